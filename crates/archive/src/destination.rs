@@ -21,19 +21,22 @@ pub enum Destination {
 }
 
 impl Destination {
+    /// The name under which the cluster lists an archive here. It does not depend on the working directory.
+    pub fn full_name(&self) -> String {
+        match self {
+            Self::Directory(path) => {
+                let absolute = std::path::absolute(path).unwrap_or_else(|_| path.clone());
+                PathBuf::from_iter(absolute.components()).display().to_string()
+            }
+            Self::S3 { .. } => self.to_string(),
+        }
+    }
+
     /// Interprets an argument of the command line, which need not be UTF-8.
     pub fn from_path(path: &Path) -> Result<Self, Error> {
         match path.to_str() {
             Some(text) => text.parse(),
             None => Ok(Self::Directory(path.to_owned())),
-        }
-    }
-
-    /// Whether this is in a bucket or is an existing directory, and so cannot be a backup file.
-    pub fn is_archive(&self) -> bool {
-        match self {
-            Self::Directory(path) => path.is_dir(),
-            Self::S3 { .. } => true,
         }
     }
 }
@@ -51,7 +54,7 @@ impl FromStr for Destination {
         };
         if !scheme.eq_ignore_ascii_case("s3") {
             return Err(Error::Options(format!(
-                "an archive is in a directory or at s3://BUCKET/PREFIX, not at {scheme}://"
+                "archives and backups are on a disk or at s3://BUCKET/PREFIX, not at {scheme}://"
             )));
         }
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));

@@ -20,7 +20,17 @@ const COMPRESSION_MAX: usize = 255;
 
 const MAGIC: &[u8] = b"QRTA";
 const VERSION: u8 = 1;
+/// The version of a piece that has [`Settings`].
+const WITH_SETTINGS: u8 = 2;
 const CHECKSUM_BYTES: usize = 8;
+
+/// The bits of a piece's flags.
+const HAS_USERS: u64 = 1;
+const SINGLE_MODE: u64 = 2;
+const CLOCKS_DIFFER: u64 = 4;
+const TRACKED: u64 = 8;
+/// Stands for a number of changes that is not known.
+const UNKNOWN: u64 = u64::MAX;
 
 /// The object that says whose archive this is.
 pub(crate) const IDENTITY: &str = "identity";
@@ -43,8 +53,8 @@ enum Kind {
 pub struct Piece {
     /// Counted from 1, without gaps.
     pub number: u64,
-    /// The cluster's time up to which all shards are archived with this piece. It never falls, and is 0 until the
-    /// first bases are whole.
+    /// The cluster's time up to which all shards are archived with this piece. It is 0 until the first bases are
+    /// whole, and falls only after a checkpoint that was taken with a corrected clock.
     pub time_ms: u64,
     /// Parts of bases and log entries, in order.
     pub records: Vec<Bytes>,
@@ -52,7 +62,20 @@ pub struct Piece {
     pub state: Bytes,
 }
 
-/// The header fields by which a piece continues the one before it.
+/// How an archive was written. Each piece has them, so they are replaced atomically and are never pruned.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Settings {
+    /// How far back times stay restorable.
+    pub retention_ms: u64,
+    /// The time that the writer was told to leave between two pieces, or 0.
+    pub interval_ms: u64,
+    /// Whether the users are archived.
+    pub has_users: bool,
+    /// Whether the cluster was in single mode, in which Redis clients number the databases differently.
+    pub is_single_mode: bool,
+}
+
+/// The header fields by which a piece continues the one before it, and those that describe its writer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Link {
     /// A random number of the writer, so that no two writers make the same bytes.
@@ -65,6 +88,16 @@ pub(crate) struct Link {
     pub(crate) written_ms: u64,
     /// The writer has stopped in good order with this piece.
     pub(crate) is_closing: bool,
+    /// `None` in version 1, which also lacks the fields below.
+    pub(crate) settings: Option<Settings>,
+    /// The writer's clock disagreed with that of some shard's leader.
+    pub(crate) clocks_differ: bool,
+    /// The cluster's number of changes to the users when they were last dumped.
+    pub(crate) user_changes: Option<u64>,
+    /// The random number by which the cluster knows the archive; 0 in version 1.
+    pub(crate) archive_id: u64,
+    /// The cluster was seen to know the archive by that number.
+    pub(crate) is_tracked: bool,
 }
 
 /// A piece with all that its object says about it.
@@ -109,7 +142,7 @@ pub(crate) fn checkpoint_name(first: u64) -> String {
 }
 
 pub(crate) fn encode_identity(cluster: ClusterId) -> Bytes {
-    seal(begin(Kind::Identity, cluster, &[])).0
+    seal(begin(VERSION, Kind::Identity, cluster, &[])).0
 }
 
 pub(crate) fn decode_identity(object: &Bytes) -> Result<ClusterId, Error> {
@@ -120,7 +153,7 @@ pub(crate) fn decode_identity(object: &Bytes) -> Result<ClusterId, Error> {
 impl Checkpoint {
     pub(crate) fn encode(&self, cluster: ClusterId) -> Bytes {
         let fields = [self.first, self.whole, self.from_ms, self.bytes, self.end_offset];
-        seal(begin(Kind::Checkpoint, cluster, &fields)).0
+        seal(begin(VERSION, Kind::Checkpoint, cluster, &fields)).0
     }
 
     pub(crate) fn decode(cluster: ClusterId, first: u64, object: &Bytes) -> Result<Self, Error> {
@@ -159,7 +192,7 @@ impl Stored {
             contents.put_u32_le(part.len() as u32);
             contents.put_slice(part);
         }
-        let fields = [
+        let mut fields = vec![
             piece.number,
             piece.time_ms,
             link.writer,
@@ -167,9 +200,25 @@ impl Stored {
             link.offset,
             link.written_ms,
             link.is_closing.into(),
-            bytes as u64,
         ];
-        let mut object = begin(Kind::Piece, cluster, &fields);
+        if let Some(settings) = link.settings {
+            let flag = |is_set, bit| if is_set { bit } else { 0 };
+            let flags = flag(settings.has_users, HAS_USERS)
+                | flag(settings.is_single_mode, SINGLE_MODE)
+                | flag(link.clocks_differ, CLOCKS_DIFFER)
+                | flag(link.is_tracked, TRACKED);
+            let user_changes = link.user_changes.unwrap_or(UNKNOWN);
+            fields.extend([
+                flags,
+                settings.retention_ms,
+                settings.interval_ms,
+                user_changes,
+                link.archive_id,
+            ]);
+        }
+        fields.push(bytes as u64);
+        let version = link.settings.map_or(VERSION, |_| WITH_SETTINGS);
+        let mut object = begin(version, Kind::Piece, cluster, &fields);
         object.put_slice(&lz4_flex::block::compress(&contents));
         let (object, checksum) = seal(object);
         let stored = Self {
@@ -186,13 +235,27 @@ impl Stored {
         let mut body = Body::open(&name, Kind::Piece, object)?;
         body.expect_place(cluster, number)?;
         let time_ms = body.number()?;
-        let link = Link {
+        let mut link = Link {
             writer: body.number()?,
             previous: body.number()?,
             offset: body.number()?,
             written_ms: body.number()?,
             is_closing: body.number()? != 0,
+            ..Link::default()
         };
+        if body.version == WITH_SETTINGS {
+            let flags = body.number()?;
+            link.settings = Some(Settings {
+                retention_ms: body.number()?,
+                interval_ms: body.number()?,
+                has_users: flags & HAS_USERS != 0,
+                is_single_mode: flags & SINGLE_MODE != 0,
+            });
+            link.clocks_differ = flags & CLOCKS_DIFFER != 0;
+            link.is_tracked = flags & TRACKED != 0;
+            link.user_changes = Some(body.number()?).filter(|changes| *changes != UNKNOWN);
+            link.archive_id = body.number()?;
+        }
         body.decompress()?;
         let state = body.part()?;
         let mut records = Vec::new();
@@ -213,8 +276,8 @@ impl Stored {
     }
 }
 
-fn begin(kind: Kind, cluster: ClusterId, fields: &[u64]) -> Vec<u8> {
-    let mut object = [MAGIC, &[VERSION, kind as u8]].concat();
+fn begin(version: u8, kind: Kind, cluster: ClusterId, fields: &[u64]) -> Vec<u8> {
+    let mut object = [MAGIC, &[version, kind as u8]].concat();
     object.put_u128_le(cluster.0);
     fields.iter().for_each(|&field| object.put_u64_le(field));
     object
@@ -230,6 +293,7 @@ pub(crate) fn seal(mut object: Vec<u8>) -> (Bytes, u64) {
 /// The unread part of an object whose checksum is right.
 struct Body<'a> {
     name: &'a str,
+    version: u8,
     cluster: ClusterId,
     checksum: u64,
     rest: Bytes,
@@ -239,6 +303,7 @@ impl<'a> Body<'a> {
     fn open(name: &'a str, kind: Kind, object: &Bytes) -> Result<Self, Error> {
         let mut body = Self {
             name,
+            version: 0,
             cluster: ClusterId::default(),
             checksum: 0,
             rest: object.clone(),
@@ -254,7 +319,8 @@ impl<'a> Body<'a> {
             return Err(body.damaged("its checksum is wrong"));
         }
         let version = body.take(1)?.get_u8();
-        if version != VERSION {
+        body.version = version;
+        if !(VERSION..=WITH_SETTINGS).contains(&version) {
             let name = name.to_owned();
             return Err(Error::Version { name, version });
         }

@@ -8,6 +8,7 @@
 //! | module | purpose |
 //! | --- | --- |
 //! | [`follow`] | the archiver, which reads the cluster |
+//! | `clock` | the archiver's clocks |
 //! | `destination` | parses where an archive is |
 //! | `objects` | stores named objects in a directory or a bucket, with retries |
 //! | `format` | the names and bytes of the objects |
@@ -15,10 +16,14 @@
 //! | `verify` | checks a whole archive |
 //! | `writer`, `prune` | append pieces, one writer at a time; delete what the retention does not need |
 //! | [`replay`] | rebuilds the data as it was at a time |
+//! | [`feed`], `consumer` | replay an archive while it is written, for a following export |
 
 mod catalog;
+mod clock;
+mod consumer;
 mod destination;
 mod error;
+pub mod feed;
 pub mod follow;
 mod format;
 mod objects;
@@ -34,10 +39,11 @@ use std::fmt;
 use std::path::Path;
 
 pub use catalog::Catalog;
+pub use clock::{Clock, Reading};
 pub use destination::Destination;
 pub use error::Error;
-pub use format::{Checkpoint, PIECE_BYTES, Piece};
-pub use objects::S3Options;
+pub use format::{Checkpoint, PIECE_BYTES, Piece, Settings};
+pub use objects::{BucketFile, S3Options};
 pub use reader::Reader;
 pub use verify::Verdict;
 pub use writer::{IDLE_INTERVAL, Writer, WriterOptions};

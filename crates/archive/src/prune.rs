@@ -29,7 +29,7 @@ impl Archive {
         };
         self.delete_all(old, checkpoint_name).await?;
         let mut deleted = 0;
-        let folders = self.list_folders().await?;
+        let folders = self.list_folders(0).await?;
         for folder in folders
             .into_iter()
             .take_while(|folder| folder * FOLDER_PIECES < first)

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use quorate_storage::ClusterId;
 
 use crate::replay::Times;
-use crate::{Archive, Catalog, Error};
+use crate::{Archive, Catalog, Error, Settings};
 
 /// How many problems are described. Any further ones are only counted.
 const PROBLEMS_MAX: usize = 20;
@@ -15,6 +15,8 @@ const PROBLEMS_MAX: usize = 20;
 pub struct Verdict {
     /// The cluster whose archive it is.
     pub cluster: ClusterId,
+    /// The settings of the last writer, if it has recorded them.
+    pub settings: Option<Settings>,
     /// The number of sound checkpoints.
     pub checkpoints: usize,
     /// The number of sound pieces.
@@ -30,6 +32,14 @@ pub struct Verdict {
 }
 
 impl Verdict {
+    /// The periods between those that can be restored.
+    pub fn holes(&self) -> Vec<RangeInclusive<u64>> {
+        self.times
+            .windows(2)
+            .map(|pair| pair[0].end() + 1..=pair[1].start() - 1)
+            .collect()
+    }
+
     fn note(&mut self, problem: &impl ToString) {
         self.problem_count += 1;
         if self.problems.len() < PROBLEMS_MAX {
@@ -59,6 +69,7 @@ impl Archive {
     ) -> Result<Option<Verdict>, Error> {
         let mut verdict = Verdict {
             cluster: catalog.cluster,
+            settings: catalog.settings(),
             checkpoints: catalog.checkpoints.len(),
             ..Verdict::default()
         };

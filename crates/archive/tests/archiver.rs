@@ -8,13 +8,16 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use quorate_archive::follow::Progress;
+use quorate_archive::Reading;
+use quorate_archive::follow::{ClockCheck, Progress};
+use quorate_archive::replay::MemoryArchive;
 use quorate_proto::{
     ArchiveRecord, Base, Command, Epoch, FirstRegion, KeySpace, LogPage, Membership, OnDemand, Op,
     RECOVERY_STRIDE, Split, Unsplittable, UnsplittableSet, decode_archive_record,
 };
 use quorate_raft::{ConfState, Entry, Index, Payload, ReplicaId, SnapshotMeta, Term};
 use quorate_request::{Address, Span};
+use quorate_storage::engine::{ModelDisk, ModelEngine};
 use quorate_storage::{ShardId, StoreId};
 
 /// Makes a test of each function, and lists them for the mutants.
@@ -46,10 +49,14 @@ cases! {
     a_forced_recovery_is_a_break_even_if_the_log_matches
     a_shard_that_a_recovery_has_undone_is_dropped
     new_bases_leave_no_gap_in_the_entries_or_the_times
+    a_checkpoint_outlasts_a_merge_that_the_archiver_has_missed
     entries_that_skip_an_index_are_refused
+    a_clock_is_trusted_only_while_others_vouch_for_it
+    no_round_counts_while_the_clock_is_behind_the_archive
 }
 
 const TERM: Term = Term(1);
+const MEMBER: (ReplicaId, StoreId) = (ReplicaId(1), StoreId(1));
 
 struct Shard {
     span: Span,
@@ -141,7 +148,7 @@ impl World {
             is_automatic: false,
             border,
             child: ShardId(child),
-            replicas: Vec::new(),
+            replicas: vec![MEMBER],
             epoch: self.shard(parent).epoch,
         };
         self.write(parent, Op::Split(Box::new(split)));
@@ -203,11 +210,19 @@ fn base_of(shard: ShardId, of: &Shard) -> Base {
         meta: SnapshotMeta {
             index: of.applied(),
             term: TERM,
-            conf_state: ConfState::default(),
+            conf_state: ConfState {
+                voters: [MEMBER.0].into(),
+                ..ConfState::default()
+            },
         },
         epoch: of.epoch,
         span: of.span.clone(),
-        membership: Membership::default(),
+        membership: Membership {
+            last_replica: MEMBER.0,
+            members: vec![MEMBER],
+            wanted: vec![MEMBER],
+            before: vec![MEMBER],
+        },
         stamp_ms: 0,
         wall_ms: 1,
     }
@@ -330,10 +345,92 @@ fn new_bases_leave_no_gap_in_the_entries_or_the_times() {
     assert_eq!(world.time_ms, world.now_ms - 1_000);
 }
 
+/// Shard 2 and the child of shard 1 lose their logs during a checkpoint, and are merged. The archiver claimed the later
+/// times, but a restore waited for another base of shard 2, and kept the child beside the merged shard.
+fn a_checkpoint_outlasts_a_merge_that_the_archiver_has_missed() {
+    let (mut world, mut archive) = (World::new(), MemoryArchive::default());
+    let mut progress = archive.resume();
+    for id in [1, 2] {
+        progress.begin_base(base_of(ShardId(id), world.shard(id)));
+        progress.end_base();
+    }
+    world.split(1, 3, 4_000);
+    let mut round = progress.begin_round(1);
+    progress.take_log(&mut round, ShardId(2), None).unwrap();
+    world
+        .shards
+        .insert(ShardId(4), Shard::new(Span::from_slots(4_000..16_384)));
+    world.shard(4).epoch.version = 3;
+    progress.begin_base(base_of(ShardId(4), world.shard(4)));
+    progress.end_base();
+    let listed = [1, 4].map(ShardId);
+    for now_ms in [1_000, 2_000, 3_000] {
+        let mut round = progress.begin_round(now_ms);
+        for id in listed {
+            let page = world.shards[&id].page_after(progress.position(id).0);
+            progress.take_log(&mut round, id, page).unwrap();
+        }
+        progress.end_round(round, &listed, &[], now_ms + 1);
+        archive.append(&mut progress);
+    }
+    assert_eq!(Vec::from_iter(archive.times()), [1_001..=2_000]);
+    let engine = ModelEngine::open(&ModelDisk::new()).unwrap();
+    let state = archive.replay(2_000, Box::new(engine)).unwrap();
+    assert_eq!(Vec::from_iter(state.shards().shards().map(|of| of.shard)), listed);
+}
+
 fn entries_that_skip_an_index_are_refused() {
     let mut world = World::new();
     (0..2).for_each(|_| world.write(1, Op::Noop));
     let (page, mut round) = (world.shard(1).page_after(Index(2)), world.progress.begin_round(0));
     let error = world.progress.take_log(&mut round, ShardId(1), page).unwrap_err();
     assert_eq!(error.to_string(), "shard 1 sent entries that do not follow 1");
+}
+
+fn a_clock_is_trusted_only_while_others_vouch_for_it() {
+    let at = |wall_ms, monotonic_ms| Reading {
+        wall_ms,
+        monotonic_ms,
+    };
+    let mut check = ClockCheck::default();
+    for (now, leaders_ms, is_trusted, case) in [
+        (at(50_000, 0), &[][..], false, "no leader answers"),
+        (
+            at(50_000, 0),
+            &[10_000, 10_000, 50_000],
+            false,
+            "most leaders disagree",
+        ),
+        (
+            at(10_000, 0),
+            &[9_000, 11_000, 50_000],
+            true,
+            "one leader is wrong",
+        ),
+        (
+            at(610_000, 600_000),
+            &[900_000; 3],
+            true,
+            "the leaders' clocks have jumped",
+        ),
+        (at(700_000, 600_000), &[], false, "our clock has jumped"),
+        (
+            at(1_210_000, 1_200_000),
+            &[1_212_500; 3],
+            false,
+            "ours may have drifted",
+        ),
+    ] {
+        assert!(check.is_due(now), "{case}");
+        check.compare(now, leaders_ms, now);
+        assert_eq!(check.trusts(now), is_trusted, "{case}");
+    }
+}
+
+fn no_round_counts_while_the_clock_is_behind_the_archive() {
+    let mut world = World::new();
+    world.now_ms -= 1_500;
+    world.write(1, Op::Noop);
+    assert_eq!(world.cycle(), "1: 2..=2");
+    assert_eq!(world.cycle(), "complete");
 }

@@ -104,10 +104,10 @@ impl Client {
 
 /// Generates blocking wrappers for the asynchronous client's methods of the same name.
 macro_rules! blocking {
-    ($(fn $name:ident($($arg:ident: $type:ty),*) -> $result:ty;)*) => {
+    ($(fn $name:ident$(<$generic:ident: $bound:path>)?($($arg:ident: $type:ty),*) -> $result:ty;)*) => {
         impl Client {$(
             #[doc = concat!("As [`Client::", stringify!($name), "`](crate::Client::", stringify!($name), ").")]
-            pub fn $name(&self, $($arg: $type),*) -> $result {
+            pub fn $name$(<$generic: $bound>)?(&self, $($arg: $type),*) -> $result {
                 self.runtime.block_on(self.client.$name($($arg),*))
             }
         )*}
@@ -174,6 +174,15 @@ blocking! {
     fn shards_from(slot: u16, limit: u16) -> Result<Vec<Shard>, Error>;
     fn store(id: u64) -> Result<Option<Store>, Error>;
     fn timestamps(count: u32) -> Result<u64, Error>;
+}
+
+#[cfg(feature = "json")]
+blocking! {
+    fn json_set(key: impl AsRef<[u8]>, path: &str, value: &(impl serde::Serialize + ?Sized)) -> Result<bool, Error>;
+    fn json_merge(key: impl AsRef<[u8]>, path: &str, patch: &(impl serde::Serialize + ?Sized)) -> Result<bool, Error>;
+    fn json_get<T: serde::de::DeserializeOwned>(key: impl AsRef<[u8]>) -> Result<Option<T>, Error>;
+    fn json_select<T: serde::de::DeserializeOwned>(key: impl AsRef<[u8]>, path: &str) -> Result<Vec<T>, Error>;
+    fn json_delete(key: impl AsRef<[u8]>, path: &str) -> Result<u64, Error>;
 }
 
 /// Iterates over the keys, and ends after an error. [`Client::scan`] creates it.

@@ -11,6 +11,7 @@
 //! - **Scripts, blocking pops, streams and messages** run once, too: [`Client::eval`], [`Client::pop`],
 //!   [`Client::stream_add`], [`Client::publish`]. A [`Subscription`] moves to another node when its own fails.
 //! - **[Ordered keys](ordered)** have ranges, and transactions over any keys.
+//! - **JSON documents** are read and written through serde, with the feature `json`.
 //!
 //! [`Client`] has the commands. It needs a [tokio](https://docs.rs/tokio) runtime with I/O and time drivers.
 //! [`blocking::Client`] has the same commands for programs without one.
@@ -57,6 +58,8 @@ mod command;
 mod commands;
 mod counters;
 mod endpoint;
+#[cfg(feature = "json")]
+mod json;
 mod lookups;
 mod net;
 mod options;

@@ -40,6 +40,9 @@ pub(crate) struct Shape {
     /// leave them out.
     #[serde(default)]
     pub(crate) has_field_deadlines: bool,
+    /// The same for documents and Bloom filters.
+    #[serde(default)]
+    pub(crate) has_module_types: bool,
 }
 
 impl Shape {
@@ -56,6 +59,7 @@ impl Default for Shape {
             spread: 0,
             bytes_max: VALUE_BYTES_MAX as usize,
             has_field_deadlines: true,
+            has_module_types: true,
         }
     }
 }
@@ -64,7 +68,7 @@ pub(crate) struct Cluster {
     pub(crate) shape: Shape,
     pub(crate) timeout: Duration,
     retry_for: Duration,
-    common: Endpoint,
+    pub(crate) common: Endpoint,
     /// The known nodes. Requests go to the first.
     nodes: Vec<String>,
     link: Option<Link>,
@@ -193,7 +197,16 @@ fn has_databases(link: &mut Link) -> Result<(), LinkError> {
 }
 
 pub(crate) fn has_field_deadlines(link: &mut Link) -> Result<bool, LinkError> {
-    Ok(match link.ask(&[b"HTTL", b"", b"FIELDS", b"1", b""])? {
+    knows(link, &[b"HTTL", b"", b"FIELDS", b"1", b""])
+}
+
+pub(crate) fn has_module_types(link: &mut Link) -> Result<bool, LinkError> {
+    knows(link, &[b"BF.CARD", b""])
+}
+
+/// Whether a server has the command of this read.
+fn knows(link: &mut Link, read: &[&[u8]]) -> Result<bool, LinkError> {
+    Ok(match link.ask(read)? {
         Reply::Error(why) => !why.starts_with("ERR unknown command") && !why.contains("needs version"),
         _ => true,
     })

@@ -7,6 +7,7 @@ use quorate_model_redis::Kind;
 use quorate_model_redis::commands::dump::{self, Value, timed_hash};
 use quorate_proto::Field;
 
+use crate::bloom;
 use crate::stream::{self, Piece};
 
 /// The version of Redis's format that is written here. Redis reads it from 5.0 on.
@@ -45,7 +46,7 @@ impl Content for Value {
     }
 
     fn add(&self, key: &Bytes) -> Vec<Vec<Bytes>> {
-        let mut commands = Vec::from_iter(add(key, self));
+        let mut commands = add(key, self);
         if let Value::TimedHash(fields) = self {
             commands.extend(expire_fields(key, fields));
         }
@@ -81,8 +82,15 @@ fn whole(key: Bytes, value: &Value, deadline_ms: Option<i64>, replaces: bool) ->
         payload.extend(timed_hash::HEAD);
         version = timed_hash::VERSION;
     }
-    dump::put_length(&mut payload, value.elements() as u64);
-    dump::put_elements(&mut payload, value);
+    match value {
+        Value::Bloom(chunks) => dump::module::put_filter(&mut payload, chunks)
+            .expect("`bloom::parts` has checked a filter of one part"),
+        Value::Json(_) => dump::put_elements(&mut payload, value),
+        _ => {
+            dump::put_length(&mut payload, value.elements() as u64);
+            dump::put_elements(&mut payload, value);
+        }
+    }
     restore(key, dump::seal(payload, version), deadline_ms, replaces)
 }
 
@@ -93,10 +101,17 @@ fn restore(key: Bytes, payload: Vec<u8>, deadline_ms: Option<i64>, replaces: boo
     words
 }
 
-/// The command that adds these elements to a key, or sets it to this string. Nothing if there are no elements.
-fn add(key: &Bytes, value: &Value) -> Option<Vec<Bytes>> {
+/// The commands that add these elements to a key, or set it to this string or document. None if there are no elements.
+fn add(key: &Bytes, value: &Value) -> Vec<Vec<Bytes>> {
     let (name, rest) = match value {
         Value::String(string) => ("SET", vec![string.clone()]),
+        Value::Json(text) => ("JSON.SET", vec!["$".into(), text.clone()]),
+        Value::Bloom(chunks) => {
+            return chunks
+                .iter()
+                .map(|chunk| bloom::load(key, chunk.clone()))
+                .collect();
+        }
         Value::List(elements) => ("RPUSH", elements.clone()),
         Value::Set(members) => ("SADD", members.clone()),
         Value::Hash(fields) => ("HSET", fields.iter().cloned().flat_map(<[_; 2]>::from).collect()),
@@ -114,7 +129,7 @@ fn add(key: &Bytes, value: &Value) -> Option<Vec<Bytes>> {
             ("ZADD", members.iter().flat_map(pair).collect())
         }
     };
-    (!rest.is_empty()).then(|| [name.into(), key.clone()].into_iter().chain(rest).collect())
+    Vec::from_iter((!rest.is_empty()).then(|| [name.into(), key.clone()].into_iter().chain(rest).collect()))
 }
 
 pub(crate) fn expire(key: &Bytes, deadline_ms: i64) -> Vec<Bytes> {

@@ -64,6 +64,12 @@ impl<R: Read> Input<R> {
         Some(())
     }
 
+    /// Waits for at least one byte, and returns up to `bytes_max` of those that have arrived.
+    pub(crate) fn available(&mut self, bytes_max: u64) -> Option<Bytes> {
+        self.peek()?;
+        self.take_long(bytes_max.min(self.from.buffer().len() as u64))
+    }
+
     /// The next line with its line break, which the last one may lack. Nothing if it is longer than `bytes_max`.
     pub(crate) fn line(&mut self, bytes_max: usize) -> Option<Vec<u8>> {
         let mut line = Vec::new();

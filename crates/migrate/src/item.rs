@@ -189,6 +189,7 @@ pub enum Reason {
     Unreadable,
     CutOff,
     UncertainTrim,
+    SlotImport,
 }
 
 impl Reason {
@@ -211,6 +212,7 @@ impl Reason {
             Reason::Refused => "refused",
             Reason::Unreadable => "value that cannot be read",
             Reason::CutOff => "unfinished end of an append-only file",
+            Reason::SlotImport => "keys that had not arrived yet from another master",
             Reason::UncertainTrim => {
                 "acknowledged entries that Redis may keep; an RDB file gives an exact copy"
             }

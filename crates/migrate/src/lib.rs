@@ -14,15 +14,22 @@
 //! | `libraries` | function libraries |
 //! | `read` | the sources |
 //! | `plan`, `content` | turn an item into writes for Quorate or Redis |
-//! | `import` | sends writes in batches, exactly once and in order, and resumes after a crash |
+//! | `import` | sends writes in batches, exactly once and in order, and resumes after a crash; follows a Redis as its replica |
 //! | `restore` | sends selected keys of a backup to a live cluster |
-//! | `export` | reads the cluster, and writes to a file or a Redis |
+//! | `export` | reads the cluster, and writes to a file or a Redis; keeps a Redis or another cluster current |
+//! | `compare` | lists the keys that differ between the cluster and another server |
+//! | `bookkeeping` | the keys in which followers keep their positions |
+//! | `audit`, `session` | how followers notice other clients' writes; how they fetch replies that were lost |
 //! | `input`, `link` | incremental reading of files and sockets; a pipelined connection |
-//! | `cluster`, `redis` | the connections to Quorate and to Redis |
+//! | `cluster`, `redis`, `remote` | the connections to Quorate, to Redis, and to either |
 //! | `tally`, `observer`, `failure` | counts, progress reports and errors |
 //! | `pace` | the rate limit |
 
+mod audit;
+mod bloom;
+mod bookkeeping;
 mod cluster;
+mod compare;
 mod content;
 mod export;
 mod failure;
@@ -37,15 +44,20 @@ mod placeholders;
 mod plan;
 mod read;
 mod redis;
+mod remote;
 mod restore;
+mod session;
 mod stream;
 mod tally;
 
 pub use cluster::Nodes;
+pub use compare::{Compare, Compared, Finding, Fingerprint, Mismatch};
 pub use export::Export;
 pub use export::file::Format;
+pub use export::follow::{Followed, FollowingExport};
 pub use failure::{Cause, Failure};
 pub use import::Import;
+pub use import::follow::Following;
 pub use item::Reason;
 pub use observer::{Observer, Progress};
 pub use plan::{Choices, Existing};

@@ -30,7 +30,7 @@ impl Libraries {
         self.0.insert(name_of(&code), code);
     }
 
-    fn restore(&mut self, dump: &Bytes) -> Option<()> {
+    pub(crate) fn restore(&mut self, dump: &Bytes) -> Option<()> {
         libraries::read(dump)
             .ok()?
             .into_iter()

@@ -151,6 +151,11 @@ impl Link {
         resp::encode(&mut self.out, words);
     }
 
+    /// Queues commands that are encoded already.
+    pub(crate) fn push_encoded(&mut self, commands: &[u8]) {
+        self.out.extend_from_slice(commands);
+    }
+
     /// Sends a command when no reply is outstanding, and returns its reply.
     pub(crate) fn ask(&mut self, words: &[&[u8]]) -> Result<Reply, LinkError> {
         self.push(words);

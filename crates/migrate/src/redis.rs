@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorate_client::Endpoint;
 use quorate_client::resp::Reply;
+use quorate_client::slots::slot_of;
 use quorate_model_redis::DATABASES;
 use quorate_tls::rustls::pki_types::ServerName;
 
@@ -122,6 +123,13 @@ impl Server {
         }
         Ok(all)
     }
+}
+
+/// Whether a key's slot lies in one of these inclusive ranges, which must be in order.
+pub(crate) fn is_in_slots(key: &[u8], ranges: &[(u16, u16)]) -> bool {
+    let slot = slot_of(key);
+    let at = ranges.partition_point(|(_, last)| *last < slot);
+    ranges.get(at).is_some_and(|(first, _)| *first <= slot)
 }
 
 fn has_mode(info: &[(String, String)], mode: &str) -> bool {

@@ -10,7 +10,7 @@ use crate::item::Reason;
 /// The types of keys. `--json` shows these names.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[allow(missing_docs, reason = "they are those of TYPE")]
+#[allow(missing_docs, reason = "the names are those of the types")]
 pub enum Type {
     String,
     List,
@@ -18,6 +18,8 @@ pub enum Type {
     Zset,
     Hash,
     Stream,
+    Json,
+    Bloom,
 }
 
 impl From<Kind> for Type {
@@ -29,6 +31,8 @@ impl From<Kind> for Type {
             Kind::SortedSet => Type::Zset,
             Kind::Hash => Type::Hash,
             Kind::Stream => Type::Stream,
+            Kind::Json => Type::Json,
+            Kind::Bloom => Type::Bloom,
         }
     }
 }
@@ -60,6 +64,9 @@ pub struct Tally {
     /// Function libraries that existed already and were kept.
     #[serde(default)]
     pub libraries_kept: u64,
+    /// Users that were created or replaced.
+    #[serde(default)]
+    pub users: u64,
     /// Commands that were run or replayed.
     pub commands: u64,
     /// Keys that were there already, and stay as they were.

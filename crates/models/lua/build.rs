@@ -39,6 +39,27 @@ const PATCHES: &[(&str, &str, &str)] = &[
         "count++;",
         r#"if (++count > (1 << 24)) luaX_lexerror(ls, "long bracket has too many levels", 0);"#,
     ),
+    // Casts and NaNs must be the same on every processor: see `numbers.h`.
+    (
+        "lua.h",
+        "#include \"luaconf.h\"",
+        "#include \"luaconf.h\"\n#include \"numbers.h\"",
+    ),
+    (
+        "lstrlib.c",
+        "(int)luaL_checknumber(L, arg)",
+        "luai_toint32(luaL_checknumber(L, arg))",
+    ),
+    (
+        "lstrlib.c",
+        "(LUA_INTFRM_T)luaL_checknumber(L, arg)",
+        "(LUA_INTFRM_T)luai_toint64(luaL_checknumber(L, arg))",
+    ),
+    (
+        "lstrlib.c",
+        "(unsigned LUA_INTFRM_T)luaL_checknumber(L, arg)",
+        "(unsigned LUA_INTFRM_T)luai_touint64(luaL_checknumber(L, arg))",
+    ),
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -54,6 +75,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         fs::write(&copy, fs::read(entry.path())?)?;
         files.push(copy);
     }
+    fs::write(patched.join("numbers.h"), include_str!("numbers.h"))?;
     for (file, old, new) in PATCHES {
         let text = fs::read_to_string(patched.join(file))?;
         if text.matches(old).count() != 1 {
@@ -72,6 +94,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     build
         .files(files)
         .define("LUA_USE_POSIX", None)
+        // On arm64 compilers would fuse the multiplication and subtraction of `%`, which rounds differently.
+        .flag("-ffp-contract=off")
         .warnings(false)
         // `mlua-sys` calls Lua too, and the linker comes to it after this crate.
         .link_lib_modifier("+whole-archive")

@@ -112,6 +112,8 @@ enum Command {
     Import(migrate::import::ImportArgs),
     /// Copy all keys to a running Redis, an RDB file, or a file of commands
     Export(migrate::export::ExportArgs),
+    /// List the keys that differ between the cluster and a Redis or another cluster
+    Compare(migrate::compare::CompareArgs),
     /// Make certificates and secrets
     Cert(cert::CertArgs),
     /// Measure the throughput and latency of Quorate or another Redis-compatible server
@@ -171,6 +173,7 @@ pub fn run() -> ExitCode {
         Command::Restore(args) => backup::restore(args),
         Command::Import(args) => migrate::import::run(&args),
         Command::Export(args) => migrate::export::run(&args),
+        Command::Compare(args) => migrate::compare::run(&args),
         Command::Bench(args) => bench::run(args),
         Command::Check(args) => return check::run(&args),
         Command::Debug(args) => debug::run(args),

@@ -11,9 +11,7 @@ use crate::kv::{Effect, Target, text_of, unexpected};
 
 mod atomic;
 mod compact;
-mod copies;
 mod database;
-mod disks;
 pub(crate) mod losses;
 mod may_stop;
 mod merge;
@@ -33,7 +31,6 @@ mod surveys;
 pub(crate) mod table;
 mod upgrade;
 mod wait;
-mod zones;
 
 use replica::BY_HAND;
 use store_name::StoreName;
@@ -41,7 +38,7 @@ use table::Format;
 
 /// Help of the lists that come from the controller.
 const LISTED: &str = "The list comes from the controller, which learns it from heartbeats. If the controller does not \
-                      answer, the list shows what the node itself knows. docs/placement.md explains the fields.";
+                      answer, the list shows what the node itself knows. docs/reference/scheduling.md explains the fields.";
 
 /// `ctl …`
 #[derive(Args, Debug)]

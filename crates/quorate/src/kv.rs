@@ -19,6 +19,7 @@ mod read;
 mod target;
 mod write;
 
+pub(crate) use numbering::is_single;
 pub use raw::{RawArgs, raw};
 pub use read::{GetArgs, PingArgs, ScanArgs, get, ping, scan};
 pub use target::Target;

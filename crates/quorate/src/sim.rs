@@ -35,7 +35,9 @@ const SHRINK_ATTEMPTS: u64 = 200;
   moves         crashes and partitions while shards move
   splits        the same while shards are split
   placement     the same while groups and stores join and leave
-  everything    all of these faults; each seed draws a mix of all workloads, also of those below
+  users         users change while clients stay logged in
+  followers     followers serve most reads
+  everything    all of these faults; each seed draws a mix of all workloads but `users`, also of those below
   queues        all faults, splits and moves, with more scripts, waits, streams and messages
   ordered       all faults, splits and moves, with ordered keys and clients that die in transactions
   transactions  all faults, also aimed at the steps of transactions over shards

@@ -6,10 +6,12 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use quorate::client::Reply;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::support::{Cluster, ask, ok, page, quorate, run_to_end, until};
+use crate::support::http::http;
+use crate::support::{Cluster, ask, metric, ok, page, quorate, run_to_end, until};
 
 const WITHIN: Duration = Duration::from_secs(60);
 
@@ -22,7 +24,7 @@ impl Archiver {
         Self(command.args(flags).stderr(Stdio::null()).spawn().unwrap())
     }
 
-    fn terminate(mut self) -> Option<i32> {
+    pub(crate) fn terminate(mut self) -> Option<i32> {
         kill_process(Pid::from_child(&self.0), Signal::TERM).unwrap();
         self.0.wait().unwrap().code()
     }
@@ -139,6 +141,102 @@ fn an_archiver_stops_resumes_and_recovers_from_damage_with_new_bases() {
 }
 
 #[test]
+fn a_cluster_that_is_rebuilt_with_its_token_does_not_continue_the_old_logs() {
+    let mut cluster = Cluster::prepare_each(1, 1, &[], |_, peers| peers.to_vec());
+    let destination = cluster.dir.path().join("archive");
+    // The second log is longer than the first, and so seems to continue it.
+    for writes in [1, 50] {
+        cluster.nodes[0].start();
+        cluster.wait_ready();
+        let mut client = cluster.client(0);
+        (0..writes).for_each(|_| assert_eq!(ask(&mut client, &format!("SET {writes} 1")), ok()));
+        let archiver = Archiver::start(&cluster, &destination, &[]);
+        until("the archiver has reported", || {
+            http(&cluster.nodes[0], "GET", "/v1/health", "").1["archives"][0]["restorable"] == true
+        });
+        assert_eq!(archiver.terminate(), Some(0));
+        cluster.nodes[0].kill();
+        fs::remove_dir_all(&cluster.nodes[0].data).unwrap();
+    }
+    let (code, report) = verify(&destination);
+    let ranges = report["times"].as_array().unwrap().len();
+    assert_eq!((code, ranges), (Some(0), 2), "{report}");
+}
+
+/// Waits until `ctl status`, `/v1/health` and the metrics all have exactly these kinds of findings.
+fn judged(cluster: &Cluster, kinds: &[&str], is_wanted: impl Fn(&Value) -> bool) {
+    let node = &cluster.nodes[0];
+    until(&format!("the findings are {kinds:?}"), || {
+        let printed = quorate()
+            .args(["ctl", "status", "--json", "--endpoints", &node.addr()])
+            .output()
+            .unwrap();
+        let documents = [
+            serde_json::from_slice(&printed.stdout).unwrap(),
+            http(node, "GET", "/v1/health", "").1,
+        ];
+        let agrees = |document: &Value| {
+            let findings = document["findings"].as_array().unwrap().iter();
+            findings
+                .map(|finding| finding["kind"].as_str().unwrap())
+                .eq(kinds.iter().copied())
+                && is_wanted(document)
+        };
+        let metrics = page(node, "/metrics");
+        printed.status.success()
+            && documents.iter().all(agrees)
+            && metrics.contains(&format!("\nquorate_health_level_number {}\n", kinds.len().min(1)))
+            && kinds
+                .iter()
+                .all(|kind| metrics.contains(&format!("quorate_health_findings{{kind=\"{kind}\"}} 1")))
+    });
+}
+
+#[test]
+fn the_verdict_covers_each_archive_and_the_holds() {
+    let cluster = Cluster::alone_with(&["--replicas", "1"]);
+    let destinations = ["one", "two"].map(|name| cluster.dir.path().join(name));
+    let [first, _second] = destinations
+        .each_ref()
+        .map(|destination| Archiver::start(&cluster, destination, &[]));
+    judged(&cluster, &[], |health| {
+        health["archives"][1]["restorable"] == true
+    });
+
+    assert_eq!(first.terminate(), Some(0));
+    until("the running archiver does not hide the stopped one", || {
+        let archives = &http(&cluster.nodes[0], "GET", "/v1/health", "").1["archives"];
+        let [stopped, running] = [0, 1].map(|nth| archives[nth]["age-seconds"].as_f64().unwrap());
+        stopped.min(metric(&cluster.nodes[0], "archive_age_seconds")) > running + 3.0
+    });
+
+    fs::remove_file(destinations[0].join("pieces/000000000/001")).unwrap();
+    let first = Archiver::start(&cluster, &destinations[0], &[]);
+    let timestamp = ask(&mut cluster.client(0), "QUORATE TSO");
+    let Reply::Int(timestamp) = timestamp else {
+        panic!("{timestamp:?}")
+    };
+    ask(
+        &mut cluster.client(0),
+        &format!("TXN HOLD gc_worker {timestamp} {}", i64::MAX),
+    );
+    judged(&cluster, &["archive-incomplete", "safe-point"], |health| {
+        health["archives"][0]["missing-piece"] == 1 && health["holds"][0]["service"] == "gc_worker"
+    });
+
+    assert_eq!(first.terminate(), Some(0));
+    ask(&mut cluster.client(0), "TXN HOLD gc_worker 0 0");
+    for (code, text) in [(0, "has forgotten"), (1, "no such archive")] {
+        let mut forget = archive(&cluster, &destinations[0]);
+        forget.arg("--forget");
+        assert_refused(forget, code, text);
+    }
+    judged(&cluster, &[], |health| {
+        health["archives"].as_array().unwrap().len() == 1
+    });
+}
+
+#[test]
 fn a_bucket_without_keys_is_refused_before_any_request() {
     let server = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", server.local_addr().unwrap());
@@ -155,4 +253,18 @@ fn a_bucket_without_keys_is_refused_before_any_request() {
     }
     server.set_nonblocking(true).unwrap();
     assert!(server.accept().is_err());
+}
+
+#[test]
+fn a_destination_that_looks_like_a_subcommand_gets_a_hint() {
+    let (directory, silent) = (
+        tempfile::tempdir().unwrap(),
+        TcpListener::bind("127.0.0.1:0").unwrap(),
+    );
+    let mut command = quorate();
+    command
+        .args(["archive", "status", "--timeout-ms", "50", "--endpoints"])
+        .arg(silent.local_addr().unwrap().to_string());
+    command.current_dir(&directory).stdin(Stdio::null());
+    assert_refused(command, 1, "has no subcommand `status`");
 }

@@ -19,7 +19,7 @@ const RECOVERY: Duration = Duration::from_secs(600);
 /// after so many bytes.
 const DURABLE_EVERY: u64 = 32 * MIB;
 
-/// The most that the log's directory may take (docs/operations.md, "How large the log becomes").
+/// The most that the log's directory may take (docs/reference/node.md, "How large the log becomes").
 fn log_bytes_max(retention: u64, segment: u64) -> u64 {
     2 * (retention + retention / 4 + 2 * DURABLE_EVERY) + 6 * segment
 }

@@ -10,7 +10,7 @@ use quorate::client::{Client, Reply};
 use quorate::dev::probe;
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::{TIMEOUT, bulk, ok, quorate};
+use crate::support::{PATIENCE, bulk, ok, quorate};
 
 /// A running `dev`, and the lines that it prints.
 struct Dev {
@@ -68,7 +68,7 @@ impl Dev {
     }
 
     fn client(&self, node: u16) -> Client {
-        Client::connect(&format!("127.0.0.1:{}", self.base + node), TIMEOUT).unwrap()
+        Client::connect(&format!("127.0.0.1:{}", self.base + node), PATIENCE).unwrap()
     }
 
     fn stop(mut self, signal: Signal) -> Option<i32> {
@@ -115,7 +115,7 @@ fn set_on_one_node_read_on_the_others_and_find_it_again() {
         sentinels.join(",")
     );
     assert!(hints.contains(&line), "{hints}");
-    let role = Client::connect(&sentinels[2], TIMEOUT)
+    let role = Client::connect(&sentinels[2], PATIENCE)
         .unwrap()
         .command(&[b"ROLE"]);
     assert!(matches!(role.unwrap(), Reply::Array(role) if role[0] == bulk("sentinel")));
@@ -282,7 +282,7 @@ fn a_dead_node_is_reported_and_no_node_outlives_dev() {
     let told = dev.wait_for("the other nodes continue").join("\n");
     assert!(told.contains("node 2") && told.contains("signal 9"), "{told}");
     // Two of the three nodes still serve.
-    let deadline = Instant::now() + TIMEOUT;
+    let deadline = Instant::now() + PATIENCE;
     while dev.client(0).command(&[b"SET", b"k", b"v"]).unwrap() != ok() {
         assert!(Instant::now() < deadline, "the remaining two nodes do not serve");
     }
@@ -300,7 +300,7 @@ fn a_dead_node_is_reported_and_no_node_outlives_dev() {
     crate::support::until("node 2 is ready", || probe::ready(dev.base + 201).is_ok());
 
     kill_process(Pid::from_child(&dev.child), Signal::KILL).unwrap();
-    let deadline = Instant::now() + TIMEOUT;
+    let deadline = Instant::now() + PATIENCE;
     while dev.any_port_is_open() {
         assert!(Instant::now() < deadline, "nodes still run after dev has ended");
         std::thread::sleep(Duration::from_millis(50));
@@ -318,7 +318,7 @@ fn three_nodes_serve_all_types_transactions_and_databases() {
         client.command(&words).unwrap()
     };
     let (mut one, mut other) = (dev.client(0), dev.client(1));
-    let deadline = Instant::now() + TIMEOUT;
+    let deadline = Instant::now() + PATIENCE;
     while ask(&mut one, "SELECT 1") != ok() || ask(&mut other, "SELECT 1") != ok() {
         assert!(Instant::now() < deadline, "the cluster does not switch");
         std::thread::sleep(Duration::from_millis(50));

@@ -302,7 +302,7 @@ fn startup_errors_are_quoted_as_the_code_has_them() {
     let code: String = sources.map(|path| read(path)).collect();
     // Long texts go on behind a backslash.
     let code: String = code.split("\\\n").map(str::trim_start).collect();
-    let page = read(&root().join("docs/operations.md"));
+    let page = read(&root().join("docs/reference/node.md"));
     let table = page
         .split("\n## ")
         .find(|part| part.starts_with("Startup errors"));

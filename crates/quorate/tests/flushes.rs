@@ -9,6 +9,8 @@ use crate::support::{Cluster, ask, bytes_under, files_under, ok, until};
 const MIB: u64 = 1 << 20;
 
 fn flush_again_and_again(rounds: u32) {
+    // Compactions have a low priority, and would get almost no processor time beside other clusters.
+    quorate_testing::turn::alone();
     let cluster = Cluster::alone_with(&[
         "--log-segment-bytes=1MiB",
         "--log-retention-bytes-per-shard=256KiB",

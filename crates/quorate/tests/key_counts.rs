@@ -4,11 +4,11 @@ use quorate::client::Reply;
 use quorate_store::kv::slot_of;
 
 use crate::support::control::done;
-use crate::support::{Cluster, ask, ok, until};
+use crate::support::{Cluster, LONG_TIMEOUTS, ask, ok, until};
 
 #[test]
 fn info_is_exact_for_keys_that_no_sample_would_show() {
-    let mut cluster = Cluster::alone();
+    let mut cluster = Cluster::alone_with(LONG_TIMEOUTS);
     let mut client = cluster.client(0);
     // More than INFO would scan, and all in one slot.
     let pairs = String::from_iter((0..2500).map(|n| format!(" {{tag}}{n} v")));

@@ -7,16 +7,23 @@ use std::time::Duration;
 use quorate::client::slots::slot_of;
 use quorate::client::{Client, Reply};
 
-use crate::support::{Cluster, ask, ok};
+use crate::support::control::{done, shards};
+use crate::support::{Cluster, ask, ok, until};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Elements of the list, and bytes of each.
 const COUNT: usize = 800;
 const BYTES: usize = 200_000;
+/// Leaders change only when a test says so. A store whose sync outlasts an election timeout would hand its shards over.
+const FLAGS: [&str; 3] = [
+    "--election-ticks=60",
+    "--request-timeout-ms=50000",
+    "--schedule=off",
+];
 
-fn fill(client: &mut Client) {
+fn fill(client: &mut Client, count: usize) {
     let element = vec![b'e'; BYTES];
-    for n in 0..COUNT {
+    for n in 0..count {
         let wanted = Reply::Int(n as i64 + 1);
         assert_eq!(client.command(&[b"RPUSH", b"list", &element]).unwrap(), wanted);
     }
@@ -31,11 +38,10 @@ fn ask_all(cluster: &Cluster, node: usize) -> TcpStream {
 
 #[test]
 fn a_long_reply_is_that_of_one_moment_and_takes_little_memory() {
-    // A store whose sync outlasts an election timeout hands its shards over.
-    let mut cluster = Cluster::start(3, &["--election-ticks", "60", "--request-timeout-ms", "50000"]);
+    let mut cluster = Cluster::start(3, &FLAGS);
     let leader = cluster.wait_leader_of(slot_of(b"list"));
     let mut client = Client::connect(&cluster.nodes[leader].addr(), PATIENCE).unwrap();
-    fill(&mut client);
+    fill(&mut client, COUNT);
     let element = [format!("${BYTES}\r\n").as_bytes(), &[b'e'; BYTES], b"\r\n"].concat();
 
     for node in [leader, (leader + 1) % 3] {
@@ -79,4 +85,33 @@ fn a_long_reply_is_that_of_one_moment_and_takes_little_memory() {
         "the client had it all before the leader was killed"
     );
     assert!(!rest.ends_with(b"+PONG\r\n"));
+}
+
+#[test]
+fn a_long_reply_outlasts_a_leadership_transfer_and_a_split() {
+    const COUNT: usize = 150;
+    let (cluster, slot) = (Cluster::start(3, &FLAGS), slot_of(b"list"));
+    let leader = cluster.wait_leader_of(slot);
+    fill(&mut cluster.client(leader), COUNT);
+    let streams = [0, 1, 2].map(|node| ask_all(&cluster, node));
+    for stream in &streams {
+        assert_eq!(stream.peek(&mut [0]).unwrap(), 1);
+    }
+
+    let all = shards(&cluster, 0);
+    let shard = all.iter().find(|shard| shard.slots.contains(&slot)).unwrap().id;
+    let next = cluster.nodes[(leader + 1) % 3].id;
+    until("another node leads", || {
+        done(&cluster, 0, &format!("transfer {shard} {next}"));
+        cluster.wait_leader_of(slot) != leader
+    });
+    done(&cluster, 0, &format!("split {shard} --slot {slot}"));
+
+    let element = format!("${BYTES}\r\n{}\r\n", "e".repeat(BYTES));
+    let wanted = format!("*{COUNT}\r\n{}+PONG\r\n", element.repeat(COUNT));
+    for (node, mut stream) in streams.into_iter().enumerate() {
+        let mut got = vec![0; wanted.len()];
+        stream.read_exact(&mut got).unwrap();
+        assert!(got == wanted.as_bytes(), "through node {node}");
+    }
 }

@@ -23,8 +23,8 @@ const STORE_LAYERS: &str = "time api error error_replies counters shared records
                             replica shards requests snapshots membership replay repair users control start store";
 
 /// The folders and files of the Redis model. Each imports only those before it.
-const REDIS_LAYERS: &str = "text error layout routing keys collections encodings key_stats gc ops commands apply query \
-                            scripts sessions dedicated waits watches changed_keys cross_shard backup snapshot";
+const REDIS_LAYERS: &str = "text error layout routing keys collections json bloom encodings key_stats gc ops commands apply query \
+                            waits request scripts sessions dedicated watches changed_keys cross_shard backup snapshot";
 
 /// Structs whose fields are counted, with their crates.
 const STRUCTS: &[(&str, &str)] = &[
@@ -522,7 +522,7 @@ fn packages() -> Vec<PathBuf> {
 
 /// The layers in `crates/`. A crate depends only on crates of its own layer and of earlier ones.
 const LAYERS: &str =
-    "base raft replication models cluster frontends client node server migrate archive testing quorate";
+    "base raft replication models cluster frontends client node server archive migrate testing quorate";
 
 #[test]
 fn no_crate_depends_on_a_later_layer() {
@@ -602,7 +602,8 @@ fn every_file_of_tests_is_part_of_a_program() {
             .any(|file| file.exists());
             let is_named = name == "main"
                 || main.contains(&format!("mod {name};"))
-                || manifest.contains(&format!("name = \"{name}\"\n\n"));
+                || manifest.contains(&format!("name = \"{name}\"\n\n"))
+                || manifest.contains(&format!("path = \"tests/{name}/mod.rs\""));
             assert!(!is_code || is_named, "tests/main.rs lacks {}", path.display());
         }
     }

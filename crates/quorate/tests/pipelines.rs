@@ -9,7 +9,7 @@ use quorate::client::{Client, Reply};
 use quorate_testing::resp::{self, encode};
 use rustix::process::Signal;
 
-use crate::support::{Cluster, ask};
+use crate::support::{Cluster, LONG_TIMEOUTS, ask};
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
@@ -90,7 +90,7 @@ fn pairs(count: usize, bytes: usize) -> Vec<u8> {
 
 #[test]
 fn long_pipelines_are_answered() {
-    let cluster = Cluster::start(3, &[]);
+    let cluster = Cluster::start(3, LONG_TIMEOUTS);
     let mut stream = connect(&cluster, 0);
     for (count, bytes) in [(20, 1_000_000), (1_500, 10_000)] {
         let wants = [b"+OK\r\n", &value_reply(bytes)[..]];
@@ -126,7 +126,7 @@ fn a_pipeline_whose_leader_dies_runs_once_and_in_order() {
 fn large_replies_that_are_not_read_take_little_memory() {
     const BYTES: usize = 16 << 20;
     const GETS: usize = 60;
-    let cluster = Cluster::alone();
+    let cluster = Cluster::alone_with(LONG_TIMEOUTS);
     let mut stream = connect(&cluster, 0);
     let value = vec![b'v'; BYTES];
     talk(&mut stream, &encode(&[b"SET", b"large", &value]), b"+OK\r\n");

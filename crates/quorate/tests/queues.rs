@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::io::{BufReader, Write as _};
 use std::net::{Shutdown, TcpStream};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate::client::{Client, Reply};
 use quorate_testing::resp;
@@ -12,7 +12,7 @@ use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 
 use crate::support::control::{done, shards};
 use crate::support::until;
-use crate::support::{Cluster, ask, bulk, metric, ok};
+use crate::support::{Cluster, LONG_TIMEOUTS, ask, bulk, metric, ok};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -204,7 +204,7 @@ fn ten_thousand_clients_stay_blocked_when_their_leader_dies_and_each_gets_one_el
     )
     .unwrap();
     let each = most.map_or(5000, |most| (most as usize / 3).min(5000));
-    let mut cluster = Cluster::start(3, &["--schedule", "off"]);
+    let mut cluster = Cluster::start(3, &[LONG_TIMEOUTS, &["--schedule", "off"]].concat());
     let leader = cluster.wait_leader_of(0);
     let others = [(leader + 1) % 3, (leader + 2) % 3];
     let mut lines = Vec::new();
@@ -370,4 +370,76 @@ fn events_are_set_for_the_cluster_and_keys_expire_in_order() {
     for key in 1..=50 {
         assert_eq!(listener.read(), format!("message __keyevent@3__:expired k{key}"));
     }
+}
+
+/// The promise has time limits that no setting changes (docs/reference/scripts-and-queues.md), so only the simulator can
+/// demand it of every client, in `batches::blocked`.
+#[test]
+fn a_blocked_client_is_served_before_the_next_write() {
+    let cluster = Cluster::start(
+        3,
+        &[LONG_TIMEOUTS, &["--election-ticks=60", "--schedule=off"]].concat(),
+    );
+    let mut producer = Line::open(&cluster, 0, 0);
+    // A node counts a client as blocked before the leader has its wait. A write that follows on the same path shows
+    // that it has.
+    let block = |node, command: &str, count| {
+        let mut line = Line::open(&cluster, node, 0);
+        line.send(command);
+        await_blocked(&cluster, node, count);
+        assert_eq!(ask(&mut cluster.client(node), "SET {k}barrier 1"), ok());
+        line
+    };
+    let elections = || -> f64 {
+        cluster
+            .nodes
+            .iter()
+            .map(|node| metric(node, "store_elections_total"))
+            .sum()
+    };
+    let mut served = 0;
+    for node in 0..3 {
+        for (blocking, push) in [
+            ("XREAD BLOCK 9000 STREAMS k 0", "XADD k * text done"),
+            ("BLPOP k 9", "RPUSH k done"),
+            ("BZPOPMIN k 9", "ZADD k 1 done"),
+        ] {
+            for (delete, is_pipelined) in [("DEL k", true), ("DEL k", false), ("DEL k a b", true)] {
+                let elections_before = elections();
+                let mut consumer = block(node, blocking, 1);
+                let began = Instant::now();
+                if is_pipelined {
+                    producer.send(&format!("{push}\r\n{delete}")).read();
+                } else {
+                    producer.send(push).read();
+                    producer.send(delete);
+                }
+                let (deleted, took, got) = (producer.read(), began.elapsed(), consumer.read());
+                // A write waits for a stalled node for half a second, and a new leader knows no waits. An overloaded
+                // machine causes both.
+                assert!(
+                    got.contains("done")
+                        || took >= Duration::from_millis(500)
+                        || elections() > elections_before,
+                    "{blocking} at node {node}: {got}, {delete}: {deleted} after {took:?}"
+                );
+                // At any speed, either the client or the deletion gets the element. XREAD takes nothing.
+                let is_popped = got.contains("done") && !blocking.starts_with("XREAD");
+                assert_eq!(
+                    deleted,
+                    if is_popped { ":0" } else { ":1" },
+                    "{blocking} at node {node}: {got}, {delete}"
+                );
+                served += usize::from(got.contains("done"));
+                await_blocked(&cluster, node, 0);
+            }
+        }
+    }
+    assert!(served > 18, "only {served} of 27 clients were served");
+
+    let _pop = block(0, "BLPOP k 0", 1);
+    assert_eq!(producer.send("XGROUP CREATE k g 0 MKSTREAM").read(), "+OK");
+    let mut reader = block(0, "XREADGROUP GROUP g c BLOCK 9000 STREAMS k >", 2);
+    producer.send("DEL k").read();
+    assert!(reader.read().contains("NOGROUP"));
 }

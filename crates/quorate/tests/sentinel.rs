@@ -10,6 +10,8 @@ use crate::support::{Cluster, Node, SHARDS, ask, bulk, free_ports, ok, until};
 
 const ADDRESS: &str = "SENTINEL get-master-addr-by-name mymaster";
 const PATIENCE: Duration = Duration::from_secs(60);
+/// For tests in which no node fails. A master that stalls for three election timeouts is replaced, by default after 1.5 s.
+const SLOW_FAILOVER: &[&str] = &["--election-ticks=20"];
 /// The fields of Redis 8's Sentinel: those of every instance, and those that follow for each role.
 const FIELDS: &str = "name ip port runid flags link-pending-commands link-refcount last-ping-sent last-ok-ping-reply \
                       last-ping-reply down-after-milliseconds";
@@ -23,24 +25,36 @@ const OF_SENTINEL: &str = "last-hello-message voted-leader voted-leader-epoch";
 struct Sentinels {
     cluster: Cluster,
     ports: [u16; 3],
+    /// The client ports that the nodes advertise.
+    advertised: [u16; 3],
 }
 
 impl Sentinels {
-    fn start(mut cluster: Cluster) -> Self {
+    fn start(cluster: Cluster) -> Self {
+        let advertised = [0, 1, 2].map(|at| cluster.nodes[at].client);
+        Self::advertising(cluster, advertised)
+    }
+
+    fn advertising(mut cluster: Cluster, advertised: [u16; 3]) -> Self {
         let ports = free_ports();
-        for (node, port) in cluster.nodes.iter_mut().zip(ports) {
+        for ((node, port), client) in cluster.nodes.iter_mut().zip(ports).zip(advertised) {
+            node.args.push(format!("--advertise-listen=127.0.0.1:{client}"));
             node.args.push(format!("--sentinel-listen=127.0.0.1:{port}"));
             node.start();
         }
         cluster.wait_ready();
-        Self { cluster, ports }
+        Self {
+            cluster,
+            ports,
+            advertised,
+        }
     }
 
     /// The node that a Sentinel names as the master, if it answers.
     fn named_by(&self, at: usize) -> Option<usize> {
         let reply = try_ask(self.ports[at], ADDRESS)?;
-        let is_named = |node: &Node| text(&reply) == format!("127.0.0.1 {}", node.client);
-        self.cluster.nodes.iter().position(is_named)
+        let is_named = |port: &u16| text(&reply) == format!("127.0.0.1 {port}");
+        self.advertised.iter().position(is_named)
     }
 
     /// Waits until these Sentinels name one of themselves, and each lists the others as healthy replicas.
@@ -74,7 +88,7 @@ impl Sentinels {
         let listeners: Vec<Client> = listeners.collect();
         fault(&mut self.cluster.nodes[old]);
         let new = self.master_among(&others);
-        let [from, to] = [old, new].map(|at| self.cluster.nodes[at].client);
+        let [from, to] = [old, new].map(|at| self.advertised[at]);
         for mut listener in listeners {
             let event = next_on(&mut listener, "+switch-master");
             assert_eq!(event, format!("mymaster 127.0.0.1 {from} 127.0.0.1 {to}"));
@@ -133,7 +147,7 @@ fn values(instances: &str, of_role: &str, field: &str) -> Vec<String> {
 
 #[test]
 fn the_port_replies_as_redis_sentinel_and_its_replicas_serve_reads() {
-    let sentinels = Sentinels::start(Cluster::prepare(3, &[]));
+    let sentinels = Sentinels::start(Cluster::prepare(3, SLOW_FAILOVER));
     let master = sentinels.master_among(&[0, 1, 2]);
     let (cluster, client) = (&sentinels.cluster, &mut connect(sentinels.ports[1]));
     let port = cluster.nodes[master].client;
@@ -310,4 +324,63 @@ fn a_master_that_is_cut_off_is_replaced_and_sends_its_clients_away() {
     assert!(say(client, "SENTINEL ckquorum mymaster").starts_with("NOQUORUM 1 usable"));
     proxy.heal();
     assert_eq!(sentinels.master_among(&[0, 1, 2]), new);
+}
+
+#[test]
+fn a_master_whose_client_address_fails_is_replaced() {
+    let (proxy, cluster) = (Proxy::new(1), Cluster::prepare(3, &[]));
+    let advertised = [0, 1, 2].map(|at| proxy.link(End::Clients, End::Node(at), cluster.nodes[at].client));
+    let mut sentinels = Sentinels::advertising(cluster, advertised);
+    let old = sentinels.master_among(&[0, 1, 2]);
+    let new = sentinels.fail_over(old, |_| proxy.refuse_clients(old));
+    until("the old master agrees", || sentinels.named_by(old) == Some(new));
+    assert_eq!(ask(&mut connect(advertised[new]), "SET k v"), ok());
+}
+
+#[test]
+fn an_administrator_moves_the_master_even_if_no_node_reaches_the_advertised_addresses() {
+    let sentinels = Sentinels::advertising(Cluster::prepare(3, SLOW_FAILOVER), free_ports());
+    let old = sentinels.master_among(&[0, 1, 2]);
+    let log = |at: usize| std::fs::read_to_string(sentinels.cluster.nodes[at].log()).unwrap();
+    until("all probes fail", || {
+        (0..3).all(|at| log(at).matches("Sentinel cannot reach").count() >= 2)
+    });
+    assert_eq!(sentinels.master_among(&[0, 1, 2]), old);
+
+    let failover = "SENTINEL failover mymaster";
+    assert_eq!(
+        say(&mut sentinels.cluster.client(0), failover),
+        "NOGOODSLAVE No suitable replica to promote"
+    );
+    let client = &mut connect(sentinels.ports[0]);
+    assert_eq!(
+        say(client, "SENTINEL failover other"),
+        "ERR No such master with that name"
+    );
+    assert_eq!(say(client, "ACL SETUSER app on >secret +sentinel"), "OK");
+    assert!(
+        !say(client, "ACL GETUSER app").contains("failover"),
+        "older nodes can read the rules"
+    );
+    assert_eq!(
+        say(client, "ACL SETUSER operator on >secret +sentinel|failover"),
+        "OK"
+    );
+    assert_eq!(say(client, "AUTH app secret"), "OK");
+    assert!(say(client, failover).starts_with("NOPERM"));
+    assert_eq!(say(client, "AUTH operator secret"), "OK");
+    let mut listener = sentinels.listen(1, "SUBSCRIBE +switch-master +sdown");
+    listener.receive().unwrap();
+    until("a replica can take over", || say(client, failover) == "OK");
+    let event = text(&listener.receive().unwrap());
+    let [from, to] = [old, sentinels.master_among(&[0, 1, 2])].map(|at| sentinels.advertised[at]);
+    assert_eq!(
+        event,
+        format!("message +switch-master mymaster 127.0.0.1 {from} 127.0.0.1 {to}")
+    );
+    until("it is audited", || {
+        log(0)
+            .lines()
+            .any(|line| line.contains(failover) && line.contains("operator"))
+    });
 }

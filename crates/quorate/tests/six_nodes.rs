@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use quorate::client::Reply;
 
 use crate::support::control::shards;
-use crate::support::{Cluster, Node, SHARDS, TIMEOUT, ask, bulk, ok, quorate};
+use crate::support::{Cluster, Node, PATIENCE, SHARDS, ask, bulk, ok, quorate};
 
 /// One key for each shard. Hash tags are tried until every shard has one.
 fn keys(cluster: &Cluster) -> Vec<String> {
@@ -29,7 +29,7 @@ fn keys(cluster: &Cluster) -> Vec<String> {
 
 /// The controller soon knows every store: that it is up, its addresses and its shards. Every node reports the same.
 fn assert_registered(cluster: &Cluster, via: usize) {
-    let deadline = Instant::now() + TIMEOUT;
+    let deadline = Instant::now() + PATIENCE;
     loop {
         let output = quorate()
             .args([

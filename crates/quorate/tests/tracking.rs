@@ -7,7 +7,7 @@ use quorate::client::Reply;
 use rustix::process::Signal;
 
 use crate::queues::Line;
-use crate::support::{Cluster, ask, metric, ok, until};
+use crate::support::{Cluster, LONG_TIMEOUTS, ask, metric, ok, until};
 
 fn tracker(cluster: &Cluster, node: usize, database: u8, options: &str) -> Line {
     let mut line = Line::open(cluster, node, database);
@@ -32,9 +32,14 @@ fn run(line: &mut Line, commands: &str) -> String {
 }
 
 /// With one worker, an invalidation is out before the write is answered, and no stall looks like a silent leader.
+/// The scheduler is off because a split invalidates all keys.
+fn steady_node() -> Cluster {
+    Cluster::alone_with(&[LONG_TIMEOUTS, &["--workers=1", "--schedule=off"]].concat())
+}
+
 #[test]
 fn each_mode_invalidates_what_it_should() {
-    let cluster = Cluster::alone_with(&["--workers", "1"]);
+    let cluster = steady_node();
     for database in [0, 1] {
         let writer = &mut Line::open(&cluster, 0, database);
         for (options, reads, writes, expected) in [
@@ -230,5 +235,31 @@ fn the_caches_of_redis_py_and_node_redis_follow_writes_and_a_change_of_leader() 
     }
     for (_, mut child) in scripts {
         assert!(child.wait().unwrap().success());
+    }
+}
+
+/// Scripts that arrive together share a log entry, or with keys of two shards a batch of the coordinator.
+#[test]
+fn each_client_hears_of_the_key_that_its_own_script_has_read() {
+    let cluster = steady_node();
+    for (database, declared) in [(0, "1 {t}"), (1, "1 {t}"), (0, "2 {t} b")] {
+        let writer = &mut Line::open(&cluster, 0, database);
+        let mut readers = Vec::from_iter((0..8).map(|_| tracker(&cluster, 0, database, "")));
+        for _ in 0..5 {
+            for (nth, reader) in readers.iter_mut().enumerate() {
+                reader.send(&format!(
+                    "EVAL_RO redis.call([[get]],ARGV[1]) {declared} {{t}}{nth}"
+                ));
+            }
+            for (nth, reader) in readers.iter_mut().enumerate() {
+                assert_eq!(reader.read(), "_");
+                run(writer, &format!("INCR {{t}}{nth}"));
+                assert_eq!(
+                    run(reader, ""),
+                    format!("{{t}}{nth}"),
+                    "{declared} in database {database}"
+                );
+            }
+        }
     }
 }

@@ -7,7 +7,7 @@ use quorate::client::{Client, Reply};
 use rustix::process::Signal;
 
 use crate::support::control::{done, shards};
-use crate::support::{Cluster, Node, TIMEOUT, ask, bulk, files_under, metric, ok, page, until};
+use crate::support::{Cluster, Node, PATIENCE, ask, bulk, files_under, metric, ok, page, until};
 
 const WORKERS: usize = 4;
 
@@ -36,7 +36,7 @@ fn text(client: &mut Client, command: &str) -> String {
 fn waiting(cluster: &Cluster, command: &str) -> (Client, i64) {
     let addr = cluster.nodes[0].addr();
     let mut socket = TcpStream::connect(&addr).unwrap();
-    let mut client = Client::over(socket.try_clone().unwrap(), &addr, TIMEOUT);
+    let mut client = Client::over(socket.try_clone().unwrap(), &addr, PATIENCE);
     let Reply::Int(id) = ask(&mut client, "CLIENT ID") else {
         panic!("no id");
     };
@@ -175,7 +175,7 @@ fn every_connection_sees_the_whole_node() {
     assert_eq!(metric(node, "store_forwards_total"), 0.0);
     assert_eq!(page(node, "/status").matches("\"lease_held\"").count(), 9);
     node.signal(Signal::TERM);
-    assert!(node.wait_exit(TIMEOUT).success());
+    assert!(node.wait_exit(PATIENCE).success());
 }
 
 #[test]
@@ -299,7 +299,7 @@ fn a_log_that_fails_on_one_worker_ends_the_process() {
             .is_ok_and(|reply| reply == ok())
     });
     let node = &mut cluster.nodes[0];
-    assert_eq!(node.wait_exit(TIMEOUT).code(), Some(1));
+    assert_eq!(node.wait_exit(PATIENCE).code(), Some(1));
     let said = std::fs::read_to_string(node.log()).unwrap();
     assert!(
         said.contains("the node stops, because nothing more can be acknowledged safely"),

@@ -42,6 +42,8 @@ pub(crate) enum Proof {
     Password(Credentials),
     /// The name in a client certificate that TLS has verified against the clients' CA.
     Certificate(Arc<str>),
+    /// The node itself, which needs no permission.
+    ThisNode,
 }
 
 /// A call on its way to a worker.

@@ -5,6 +5,8 @@
 use quorate_store::Times;
 use rustix::time::{ClockId, clock_gettime};
 
+use crate::platform;
+
 /// Reads both clocks.
 pub(crate) fn now() -> Times {
     let mono_us = mono_us();
@@ -14,10 +16,10 @@ pub(crate) fn now() -> Times {
     Times { mono_us, wall_ms }
 }
 
-/// The monotonic clock. It keeps counting while the machine is suspended (`CLOCK_BOOTTIME`), so that a leader lease has
+/// The monotonic clock. It keeps counting while the machine is suspended, so that a leader lease has
 /// expired when the machine resumes (L1).
 pub(crate) fn mono_us() -> u64 {
-    let boot = clock_gettime(ClockId::Boottime);
+    let boot = clock_gettime(platform::MONOTONIC_CLOCK);
     boot.tv_sec.unsigned_abs() * 1_000_000 + boot.tv_nsec.unsigned_abs() / 1000
 }
 

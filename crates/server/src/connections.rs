@@ -6,25 +6,28 @@
 //! ([`Connections::unfinished`]), which the reactor works through before it polls again. A turn (one iteration of the
 //! event loop) reads and writes a limited amount per connection, so that no connection delays the others for long.
 //!
-//! If a client does not read its replies, its input is buffered, within limits per client and per node (`stall`). If
-//! the server ends a session, the connection stays open until the client has had time to read the reason.
+//! If a client does not read its replies, its input is buffered, within limits per client (`stall`) and per node
+//! (`memory`). If the server ends a session, the connection stays open until the client has had time to read
+//! the reason.
 //!
 //! A connection's *place* (`at`) is its index in the table of [`Connections`]. Places are reused, so anything that
 //! outlives a turn refers to a connection by its id.
 
 mod drain;
+mod memory;
 mod stall;
 mod unauthenticated;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Read, Write};
+use std::sync::Arc;
 use std::time::Duration;
 
 use mio::event::Event;
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 use quorate_proto::Topic;
-use quorate_resp::{ClientSession, Numbering, Output};
+use quorate_resp::{ClientMemory, ClientSession, Numbering, Output};
 use quorate_store::{RouteMode, Worker};
 use quorate_tls::Stream;
 
@@ -33,6 +36,8 @@ use stall::Stall;
 
 /// Bytes that one read asks for.
 const READ_BYTES: usize = 64 << 10;
+/// The same while memory is scarce, because all connections are read before any of their commands can be refused.
+const SCARCE_READ_BYTES: usize = 2 << 10;
 /// Reads per connection and turn, so that a fast client does not starve the others.
 const READS_PER_TURN: usize = 4;
 /// Bytes that are written to a connection at a time, for the same reason.
@@ -113,19 +118,23 @@ pub(crate) struct Connections {
     /// Open connections that were refused.
     refused: usize,
     worker: Worker,
-    /// The memory that this worker's connections use, and the limit for all workers together.
+    /// The budget of all workers' connections, and how much of it this worker's use.
+    memory: Arc<ClientMemory>,
     held: usize,
-    held_max: usize,
-    /// The memory that the other workers' connections use.
-    pub(crate) held_by_others: usize,
+    /// The places of the connections that wait for memory, by their tickets.
+    tickets: BTreeMap<u64, usize>,
+    /// The first ticket in the node's queue for memory, and the time of the first tick that saw it there.
+    first_ticket: (Option<u64>, u64),
+    /// [`ClientMemory::crowded_out`] at the last tick.
+    crowded_out: usize,
     bytes_in: u64,
     bytes_out: u64,
     scratch: Box<[u8]>,
 }
 
 impl Connections {
-    /// `held_max` limits the memory of the connections of all workers together.
-    pub(crate) fn new(first_token: usize, held_max: usize, worker: Worker) -> Self {
+    /// All workers share one `memory`.
+    pub(crate) fn new(first_token: usize, memory: Arc<ClientMemory>, worker: Worker) -> Self {
         Self {
             first_token,
             places: Vec::new(),
@@ -144,8 +153,10 @@ impl Connections {
             refused: 0,
             worker,
             held: 0,
-            held_max,
-            held_by_others: 0,
+            memory,
+            tickets: BTreeMap::new(),
+            first_ticket: (None, 0),
+            crowded_out: 0,
             bytes_in: 0,
             bytes_out: 0,
             scratch: vec![0; READ_BYTES].into_boxed_slice(),
@@ -173,6 +184,7 @@ impl Connections {
             socket,
             session: ClientSession::new(id, peer, mode, wall_ms)
                 .with_number(number)
+                .with_memory(Arc::clone(&self.memory))
                 .with_numbering(numbering),
             id,
             number,
@@ -225,7 +237,6 @@ impl Connections {
             served: (self.open - self.refused) as u64,
             blocked: self.blocked_clients as u64,
             newcomers: self.newcomers.len() as u64,
-            held: self.held as u64,
             bytes_in: self.bytes_in,
             bytes_out: self.bytes_out,
             ..Tally::default()
@@ -337,6 +348,8 @@ impl Connections {
     pub(crate) fn free_buffers(&mut self) {
         for connection in self.places.iter_mut().flatten() {
             connection.session.free_buffers();
+            let held = connection.session.report_memory();
+            self.held = self.held + held - std::mem::replace(&mut connection.held, held);
         }
     }
 
@@ -371,11 +384,16 @@ impl Connections {
             return false;
         }
         let mut got = connection.session.release_ahead(READ_BYTES * READS_PER_TURN);
+        let wanted = if self.memory.is_scarce() {
+            SCARCE_READ_BYTES
+        } else {
+            READ_BYTES
+        };
         for _ in 0..READS_PER_TURN {
             if !connection.wants_read(ahead_max) {
                 break;
             }
-            match connection.socket.read(&mut self.scratch) {
+            match connection.socket.read(&mut self.scratch[..wanted]) {
                 Ok(0) => {
                     connection.ended = true;
                     connection.session.hang_up();
@@ -387,9 +405,12 @@ impl Connections {
                     } else {
                         connection.session.receive(&self.scratch[..n]);
                         got = true;
+                        if n >= SCARCE_READ_BYTES {
+                            connection.session.report_memory();
+                        }
                     }
                     // A short read has emptied the socket. The next byte raises a new event.
-                    connection.readable = n == self.scratch.len() || connection.ending;
+                    connection.readable = n == wanted || connection.ending;
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => connection.readable = false,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -411,9 +432,18 @@ impl Connections {
     /// Sends a limited amount of each touched connection's output. Closes the connections that are done, and queues
     /// those that can go on without another event.
     pub(crate) fn flush(&mut self, registry: &Registry) {
-        if self.dirty.is_empty() {
-            return;
+        if !self.dirty.is_empty() {
+            self.flush_touched(registry);
         }
+        if self.memory.is_exceeded() {
+            self.close_largest(registry);
+        }
+        if self.awaits_memory() {
+            self.wake_granted();
+        }
+    }
+
+    fn flush_touched(&mut self, registry: &Registry) {
         let mut dirty = std::mem::take(&mut self.dirty);
         for at in dirty.drain(..) {
             let Some(connection) = self.places.get_mut(at).and_then(Option::as_deref_mut) else {
@@ -438,7 +468,10 @@ impl Connections {
                 continue;
             }
             let goes_on = resumes || session.paused() || session.can_release_ahead();
-            let held = session.held();
+            let held = session.report_memory();
+            if let Some(ticket) = session.memory_ticket() {
+                self.tickets.insert(ticket, at);
+            }
             let waits = session.is_blocked();
             self.blocked_clients = self.blocked_clients + usize::from(waits)
                 - usize::from(std::mem::replace(&mut connection.waits, waits));
@@ -457,7 +490,6 @@ impl Connections {
         // Connections that have more to send.
         dirty.append(&mut self.dirty);
         self.dirty = dirty;
-        self.close_largest(registry);
     }
 
     /// Sends all output that the sockets accept.

@@ -9,6 +9,8 @@ use std::net::{SocketAddr, TcpListener};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use crate::platform;
+
 /// The descriptors that the node reserves besides its log segments: the engine's tables (256), peer connections and
 /// their handshakes, HTTP, journals, threads.
 const OWN: u64 = 1024;
@@ -25,14 +27,15 @@ pub(crate) fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
     Ok(listener)
 }
 
-/// Raises the soft limit to the hard one.
+/// Raises the soft limit as far as the system allows.
 pub(crate) fn raise() {
     let limit = getrlimit(Resource::Nofile);
-    if limit.current == limit.maximum {
+    let highest = platform::open_files_max(limit.maximum);
+    if limit.current.unwrap_or(u64::MAX) >= highest.unwrap_or(u64::MAX) {
         return;
     }
     let raised = Rlimit {
-        current: limit.maximum,
+        current: highest,
         ..limit
     };
     if let Err(error) = setrlimit(Resource::Nofile, raised) {

@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 
 mod api;
 mod changes;
+mod health;
 mod listener;
 mod node;
 mod page;
@@ -21,6 +22,7 @@ mod routes;
 pub(crate) use listener::Endpoint;
 pub(crate) use node::dispatcher;
 
+use crate::calls::{Caller, Proof};
 use crate::descriptors;
 use crate::status::Shared;
 
@@ -68,6 +70,9 @@ pub(crate) fn spawn(addr: SocketAddr, shared: Arc<Shared>, endpoint: Endpoint) -
                 let listener = tokio::net::TcpListener::from_std(listener)?;
                 let router = routes::router(Arc::clone(&shared));
                 let most = descriptors::share(CONNECTIONS_MAX, 8);
+                let itself = Caller { address: addr, login: Some(Proof::ThisNode) };
+                let node = node::Node::new(Arc::clone(&endpoint.dispatcher), itself);
+                tokio::spawn(health::refresh_for_metrics(Arc::clone(&shared), node));
                 tokio::spawn(listener::serve(
                     listener,
                     most,
@@ -150,6 +155,8 @@ mod tests {
                 lease_held: true,
                 rebuild: None,
                 catching_up: false,
+                held_ms: 0,
+                sweep_backlog_ms: 0,
             }],
             ..NodeStatus::default()
         });

@@ -29,6 +29,7 @@
 //! | `node_command` | `QUORATE` commands about the node itself |
 //! | `view` | what client connections know of the node: routes, stores, counters |
 //! | `publish`, [`status`], [`metrics`], `http` | collects the node's status; as JSON; as metrics; the HTTP server |
+//! | [`health`] | the verdict on the cluster's health, for `ctl status`, the page and metrics |
 //! | `serving` | whether clients should use this node |
 //! | `rates` | recent throughput and latencies |
 //! | `zones` | how many shards the loss of each zone would stop |
@@ -39,6 +40,7 @@
 //! | `certificates`, `exposure` | reloads certificates when they change; warns of insecure settings |
 //! | `memory`, `allocator` | how much memory the node may use; returns free memory to the system |
 //! | `file_system` | warns of a data directory on a file system that loses data or is slow to read |
+//! | `platform` | what differs between Linux and macOS |
 //! | `clock` | the monotonic and wall clocks |
 //!
 //! Codes such as P4 name rules in `docs/internals/rules.md`.
@@ -47,6 +49,7 @@ pub mod agreement;
 pub mod config;
 pub mod escaped_key;
 pub mod explain;
+pub mod health;
 pub mod json;
 pub mod metrics;
 pub mod offline;
@@ -72,6 +75,7 @@ mod mailboxes;
 mod memory;
 mod new_store;
 mod node_command;
+mod platform;
 mod pool;
 mod process;
 mod publish;

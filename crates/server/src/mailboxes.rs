@@ -43,8 +43,6 @@ tally! {
     tracking,
     /// Connections that may not have logged in.
     newcomers,
-    /// The memory that connections use, in bytes.
-    held,
     /// Totals since the start.
     accepted,
     refused,

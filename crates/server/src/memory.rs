@@ -1,26 +1,16 @@
 //! Finds out how much memory the node may use, and divides it among scripts, the Raft log and the engine.
 
-use std::fs::read_to_string;
-use std::path::{Path, PathBuf};
-
 use quorate_storage::engine::LsmOptions;
+
+use crate::platform;
 
 /// The memory that is assumed if the system does not report it.
 const BYTES_ASSUMED: u64 = 2 << 30;
 
 /// The memory that the node may use: the machine's, or what its container or service is allowed if that is less.
 pub(crate) fn usable_bytes() -> u64 {
-    let machine = read_to_string("/proc/meminfo").ok();
-    let machine = machine
-        .as_deref()
-        .and_then(machine_bytes)
-        .unwrap_or(BYTES_ASSUMED);
-    limit_files(&read_to_string("/proc/self/cgroup").unwrap_or_default())
-        .into_iter()
-        .filter_map(|file| read_to_string(file).ok())
-        // The file contains "max" if there is no limit.
-        .filter_map(|limit| limit.trim().parse().ok())
-        .fold(machine, u64::min)
+    let machine = platform::total_memory_bytes().unwrap_or(BYTES_ASSUMED);
+    platform::memory_limit_bytes().map_or(machine, |limit| limit.min(machine))
 }
 
 /// The memory limit for all running scripts together.
@@ -62,45 +52,9 @@ pub(crate) fn for_engine(usable_bytes: u64, cache_bytes: u64) -> LsmOptions {
     options
 }
 
-/// The files with the memory limits of the process's cgroup and of its ancestors. A container sees its own cgroup as
-/// the root.
-fn limit_files(groups: &str) -> Vec<PathBuf> {
-    // cgroup v2 names no controller; v1 has a tree for each. Above `memory.high` Linux throttles the process.
-    let versions = [
-        ("", "memory.max"),
-        ("", "memory.high"),
-        ("memory", "memory.limit_in_bytes"),
-    ];
-    let mut files = Vec::new();
-    for (controller, file) in versions {
-        let group = groups.lines().find_map(|line| {
-            let (_, named) = line.split_once(':')?;
-            named.strip_prefix(controller)?.strip_prefix(":/")
-        });
-        let tree = Path::new("/sys/fs/cgroup").join(controller);
-        let above = Path::new(group.unwrap_or_default()).ancestors();
-        files.extend(above.map(|group| tree.join(group).join(file)));
-    }
-    files
-}
-
-fn machine_bytes(meminfo: &str) -> Option<u64> {
-    let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-    let kib: u64 = line.split_whitespace().next()?.parse().ok()?;
-    Some(kib * 1024)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_total_is_found_among_the_others() {
-        let meminfo = "MemFree:  1 kB\nMemTotal:       16374512 kB\nMemAvailable:    2 kB\n";
-        assert_eq!(machine_bytes(meminfo), Some(16_374_512 * 1024));
-        assert_eq!(machine_bytes("MemFree: 1 kB\n"), None);
-        assert!(usable_bytes() > 0);
-    }
 
     #[test]
     fn the_engine_follows_a_small_limit() {
@@ -134,30 +88,5 @@ mod tests {
             [64, 512, 8192, 65_536].map(|mib| for_log_mib(mib << 20)),
             [16, 64, 1024, 1024]
         );
-    }
-
-    #[test]
-    fn limits_are_looked_for_from_the_own_group_up_to_the_root() {
-        let below = |file| Path::new("/sys/fs/cgroup").join(file);
-        let service = [
-            "system.slice/quorate.service/memory.max",
-            "system.slice/memory.max",
-            "memory.max",
-            "system.slice/quorate.service/memory.high",
-            "system.slice/memory.high",
-            "memory.high",
-            "memory/memory.limit_in_bytes",
-        ];
-        assert_eq!(
-            limit_files("0::/system.slice/quorate.service\n"),
-            service.map(below)
-        );
-        let old = [
-            "memory.max",
-            "memory.high",
-            "memory/own/memory.limit_in_bytes",
-            "memory/memory.limit_in_bytes",
-        ];
-        assert_eq!(limit_files("5:cpu:/other\n4:memory:/own\n"), old.map(below));
     }
 }

@@ -1,5 +1,6 @@
 //! Renders the node's status in Prometheus's text format.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::UNIX_EPOCH;
@@ -57,6 +58,7 @@ pub fn prometheus(shared: &Shared) -> String {
         out.disk(&status);
         out.engine(&status.engine);
         out.cluster(&status);
+        out.health(shared);
         out.shards(&status.shards);
     }
     out.text
@@ -359,7 +361,7 @@ impl Exposition {
         );
         self.if_known(
             "quorate_archive_age_seconds",
-            "Since the newest time that the archive can restore, or since it was begun. Absent without an archive.",
+            "Since the newest time that the archive can restore, or since it was begun; of several, the highest. Absent without one.",
             status.archive_age_s,
         );
         self.if_known(
@@ -410,6 +412,50 @@ impl Exposition {
         );
     }
 
+    /// The verdict on the whole cluster. Most nodes have none, and write no samples.
+    fn health(&mut self, shared: &Shared) {
+        let (verdict, copies) = shared.verdict().clone().unzip();
+        let copies = copies.unwrap_or_default();
+        self.if_known(
+            "quorate_health_level_number",
+            "The verdict of ctl status: 0 well, 1 warning, 2 problem, 3 outage.",
+            verdict.as_ref().map(|verdict| verdict.level as u64),
+        );
+        let mut kinds = BTreeMap::new();
+        for finding in verdict.iter().flat_map(|verdict| &verdict.findings) {
+            *kinds.entry(format!("{{kind=\"{}\"}}", finding.kind)).or_default() += 1.0;
+        }
+        self.family("quorate_health_findings", "The findings of that verdict.", kinds);
+        let labels = |destination: &str, id: &str| {
+            let destination = destination.replace('\\', "\\\\").replace('"', "\\\"");
+            format!("{{destination=\"{destination}\",id=\"{id}\"}}")
+        };
+        self.family(
+            "quorate_health_export_lag_seconds",
+            "Since the moment that the target of this following export holds, or since its first copy was begun.",
+            (copies.exports.iter()).map(|export| (labels(&export.destination, &export.id), export.lag_seconds as f64)),
+        );
+        let archives =
+            (copies.archives.iter()).map(|archive| (labels(&archive.destination, &archive.id), archive));
+        self.family(
+            "quorate_health_archive_age_seconds",
+            "Since the newest time that this archive can restore, or since it was begun.",
+            archives
+                .clone()
+                .map(|(labels, archive)| (labels, archive.age_seconds as f64)),
+        );
+        self.family(
+            "quorate_health_archive_holes",
+            "Periods between its first and last time that it cannot restore.",
+            archives.map(|(labels, archive)| (labels, archive.holes as f64)),
+        );
+        self.if_known(
+            "quorate_health_oldest_hold_seconds",
+            "How far back the oldest hold keeps the safe point. Absent without a hold.",
+            copies.holds.iter().map(|hold| hold.age_seconds).max(),
+        );
+    }
+
     fn shards(&mut self, rows: &[ShardRow]) {
         type Column = (&'static str, &'static str, fn(&ShardRow) -> f64);
         let columns: [Column; 9] = [
@@ -451,9 +497,10 @@ impl Exposition {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::health::{ClusterHealth, Lists, Reports};
     use crate::status::tests::row;
 
-    /// The row of a family in `docs/monitoring.md`, up to its help text.
+    /// The row of a family in `docs/reference/metrics.md`, up to its help text.
     fn page_row(family: &str) -> String {
         let (help, rest) = family.split_once("\n# TYPE ").unwrap();
         let (name, help) = help.split_once(' ').unwrap();
@@ -476,11 +523,15 @@ mod tests {
             shards_depending_on_zone: [("a".to_owned(), 0)].into(),
             ..NodeStatus::default()
         });
+        let mut health = ClusterHealth::new(Lists::default(), |_| Reports::new());
+        health.copies.archives.push(Default::default());
+        health.copies.exports.push(Default::default());
+        *shared.verdict() = Some((health.verdict(), health.copies));
         shared
             .grpc
             .durations()
             .insert(("RawGet", quorate_grpc::Ending::Ok), Histogram::default());
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/monitoring.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/metrics.md");
         let page = std::fs::read_to_string(path).unwrap();
         let begin = page.find("| `quorate_").unwrap();
         let end = begin + page[begin..].find("\n\n").unwrap() + 1;
@@ -498,7 +549,7 @@ mod tests {
         }
         assert!(
             page == wanted,
-            "docs/monitoring.md differs from the declarations; this renews its table:\n\
+            "docs/reference/metrics.md differs from the declarations; this renews its table:\n\
              QUORATE_GOLDEN=write cargo test -p quorate-server --lib the_page_has_what_is_declared"
         );
     }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_proto::OnDemand;
+use quorate_proto::{CLUSTER_VERSION_MAX, OnDemand};
 use quorate_raft::Role;
 use quorate_resp::NodeView;
 use quorate_store::rsm::CONTROLLER;
@@ -15,6 +15,7 @@ use quorate_transport::{Circuits, Peers, WorkerLinks};
 
 use crate::config::{HostPort, ServerConfig};
 use crate::connections::Connections;
+use crate::health::NodeReport;
 use crate::log_writer::LogWriter;
 use crate::serving::{Failovers, Serving};
 use crate::status::{
@@ -117,6 +118,39 @@ impl Publisher {
 
     pub(crate) fn shared(&self) -> &Shared {
         &self.shared
+    }
+
+    /// This node's part of the verdict on the cluster, once it has published a status.
+    pub(crate) fn health_report(&self, view: &NodeView, wall_ms: u64) -> Option<NodeReport> {
+        let status = self.shared.status()?;
+        let by_shard = |ms: fn(&ShardRow) -> u64| {
+            status
+                .shards
+                .iter()
+                .map(|row| (row.shard, ms(row)))
+                .filter(|(_, ms)| *ms > 0)
+                .collect()
+        };
+        let unconnected = view.stores.iter().filter(|store| !store.up || store.is_relayed);
+        let rebuilding = status.shards.iter().filter(|row| row.rebuild.is_some());
+        Some(NodeReport {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            cluster_versions: Some((status.cluster_version.into(), CLUSTER_VERSION_MAX.into())),
+            is_upgrade_held: status.upgrade_held,
+            warnings: [&status.disagreements[..], &status.warnings].concat(),
+            unconnected: unconnected.map(|store| store.id.0).collect(),
+            rebuilding: rebuilding.map(|row| row.shard).collect(),
+            held_ms: by_shard(|row| row.held_ms),
+            sweep_backlog_ms: by_shard(|row| row.sweep_backlog_ms),
+            wall_ms: Some(wall_ms),
+            archive_age_s: status.archive_age_s,
+            is_archive_restorable: view
+                .stats
+                .copies
+                .archive
+                .is_some_and(|archive| archive.is_restorable),
+            backup_age_s: status.backup_age_s,
+        })
     }
 
     /// Takes the client failovers that the last published status calls for.
@@ -289,6 +323,8 @@ fn shard(row: &ReplicaStatus) -> ShardRow {
         lease_held: row.lease,
         rebuild: row.rebuild.as_ref().map(ToString::to_string),
         catching_up: row.catching_up,
+        held_ms: row.held_ms,
+        sweep_backlog_ms: row.sweep_backlog_ms,
     }
 }
 

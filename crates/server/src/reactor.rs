@@ -37,7 +37,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mio::{Events, Poll, Token};
-use quorate_resp::{Election, LatencyEvent};
+use quorate_resp::{ClientMemory, Election, LatencyEvent};
 use quorate_store::{Input, Registration, Store, StoreError, Times};
 use quorate_transport::WorkerLinks;
 
@@ -91,6 +91,7 @@ pub(crate) struct Parts {
     pub(crate) config: ServerConfig,
     pub(crate) poll: Poll,
     pub(crate) mailboxes: Arc<Mailboxes<Message>>,
+    pub(crate) client_memory: Arc<ClientMemory>,
     pub(crate) ports: Ports,
     pub(crate) calls: Calls,
     pub(crate) links: Option<Links>,
@@ -135,6 +136,7 @@ pub(crate) struct Reactor {
     calls: Calls,
     users: Users,
     election: Option<Election>,
+    probes: sentinel::Probes,
 
     // The node's state as sessions, gRPC and HTTP see it.
     view: ViewKeeper,
@@ -146,10 +148,10 @@ pub(crate) struct Reactor {
 impl Reactor {
     fn new(parts: Parts) -> Self {
         let (config, times, worker) = (parts.config, clock::now(), parts.store.worker());
-        let clients_bytes_max = usize::try_from(config.clients_bytes_max).unwrap_or(usize::MAX);
         Self {
             poller: Poller::new(parts.poll, u64::from(config.tick_ms) * 1000),
             election: sentinel::election(&config, &parts.store),
+            probes: sentinel::Probes::default(),
             config,
             times,
             stop: Stop::new(parts.shutdown),
@@ -161,7 +163,7 @@ impl Reactor {
             worker_links: parts.worker_links,
             workers: Workers::new(worker, parts.mailboxes),
             ports: parts.ports,
-            connections: Connections::new(FIRST_CLIENT_TOKEN, clients_bytes_max, worker),
+            connections: Connections::new(FIRST_CLIENT_TOKEN, parts.client_memory, worker),
             exchange: Exchange::default(),
             subscribers: Subscribers::default(),
             trackers: Trackers::default(),
@@ -201,6 +203,9 @@ impl Reactor {
             }
             let timeout = if has_work || mailbox == MailboxState::HasMessages {
                 Duration::ZERO
+            } else if self.connections.awaits_memory() {
+                // No event tells that another worker has freed memory.
+                Duration::from_millis(1)
             } else {
                 let until_alarm = alarm_us.map_or(Duration::MAX, Duration::from_micros);
                 self.poller.until_tick().min(until_alarm)
@@ -325,7 +330,7 @@ impl Reactor {
         self.send();
         self.scripts.release_applied(&self.store);
         while let Some(message) = self.store.effects().panics.pop() {
-            tracing::error!(panic = %message, "a request has met a bug and failed; the node keeps running; please report this");
+            tracing::error!(panic = %message, "a request has met a bug, and fails or runs again; the node keeps running; please report this");
         }
         if !self.store.effects().rounds.is_empty() {
             let node = quorate_resp::ScriptNode {
@@ -383,7 +388,7 @@ impl Reactor {
     }
 
     /// Improves group commit: if several entries wait for the next sync, polls briefly for more that can share it.
-    /// Nodes on the same cores are often about to send some (docs/performance.md). A single entry is not delayed.
+    /// Nodes on the same cores are often about to send some (docs/adr/0001). A single entry is not delayed.
     fn gather(&mut self) -> Result<(), RunError> {
         for _ in 0..GATHER_ROUNDS {
             let entries: usize = self

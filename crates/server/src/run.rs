@@ -23,7 +23,7 @@ use crate::config::{ConfigError, ServerConfig};
 use crate::data_dir::{DataDir, DataDirError};
 use crate::held_store::HeldStore;
 use crate::remembered::{Inherited, Remembered};
-use crate::{clock, data_dir, descriptors, exposure, memory, new_store, start};
+use crate::{clock, data_dir, descriptors, exposure, memory, new_store, platform, start};
 
 /// Why a node did not start, or stopped by itself, in one line for the operator.
 #[derive(Debug, thiserror::Error)]
@@ -211,7 +211,7 @@ pub fn run_and_notify(
     node.run(opened, started)
 }
 
-/// The most segments that the log can have. Each needs a descriptor (`docs/operations.md`, "How large the log
+/// The most segments that the log can have. Each needs a descriptor (`docs/reference/node.md`, "How large the log
 /// becomes").
 fn log_segments_max(config: &ServerConfig) -> u64 {
     let kept = config.log_retention_bytes;
@@ -294,7 +294,7 @@ fn check_identity(found: &Identity, config: &ServerConfig) -> Result<(), RunErro
     Ok(())
 }
 
-/// Opens the workers' logs and the engine, all in parallel unless the loss of the logs must be recorded first.
+/// Opens the workers' logs and the engine, all in parallel unless the loss of a log must be recorded first.
 pub(crate) fn open(
     dir: &DataDir,
     identity: Identity,
@@ -315,9 +315,10 @@ pub(crate) fn open(
     };
     let set = LogSet::find(disk, identity, options).map_err(log_failed)?;
     let open_logs = || set.open_for(workers, |shard| worker_of(shard, workers), open_each);
-    let (engine, logs) = if set.is_missing() {
+    let lost = set.lost().map_err(log_failed)?;
+    let (engine, logs) = if lost.contains(&true) {
         let mut engine = open_engine(dir, config)?;
-        Store::mark_log_lost(&mut engine)?;
+        Store::mark_logs_lost(&mut engine, &lost)?;
         (Ok(engine), open_logs())
     } else {
         std::thread::scope(|scope| {
@@ -399,13 +400,6 @@ fn restore_engine(opened: &mut Opened, dir: &DataDir, config: &ServerConfig) -> 
 
 pub(crate) fn random_u128() -> Result<u128, RunError> {
     let mut bytes = [0; 16];
-    let mut filled = 0;
-    while filled < bytes.len() {
-        filled += rustix::rand::getrandom(&mut bytes[filled..], rustix::rand::GetRandomFlags::empty())
-            .map_err(|error| RunError::Os {
-                what: "getrandom",
-                source: error.into(),
-            })?;
-    }
+    platform::fill_random(&mut bytes).map_err(RunError::os("getrandom"))?;
     Ok(u128::from_le_bytes(bytes))
 }

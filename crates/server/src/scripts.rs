@@ -17,7 +17,7 @@ use quorate_proto::{Library, RedisVersion, Reply};
 use quorate_resp::{Caller, ScriptNode};
 use quorate_storage::ShardId;
 use quorate_store::kv::scripts::{Runner, ScriptCall, ScriptMode, Shard};
-use quorate_store::{Round, Rounded, Store, StoreError, Times};
+use quorate_store::{Round, RoundResult, Store, StoreError, Times};
 
 use crate::config::ServerConfig;
 use crate::memory;
@@ -41,7 +41,7 @@ const EFFECTS_TOO_LARGE: &[u8] =
     so this one was cut off; it has changed nothing";
 
 /// The result of a round, and the memory that its effects have reserved.
-type Ended = (Rounded, Share);
+type Ended = (RoundResult, Share);
 
 #[derive(Clone)]
 struct Limits {
@@ -373,6 +373,7 @@ mod tests {
         let setting = scripts::Setting {
             counts: &RefCell::default(),
             adds_data: &Default::default(),
+            awaited: None,
             spaces: Space(1).into(),
             time: 1u64.into(),
             key_events: KeyEvents::default(),

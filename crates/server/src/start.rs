@@ -103,6 +103,8 @@ impl Node {
         let mailboxes = Arc::new(Mailboxes::new(wakers.clone()));
         let script_pool = ScriptPool::new(config);
         let job_pools = JobPools::new();
+        let client_memory =
+            quorate_resp::ClientMemory::new(usize::try_from(config.clients_bytes_max).unwrap_or(usize::MAX));
         let mut workers = Vec::new();
         let inputs = polls.into_iter().zip(wakers).zip(calls);
         for ((mut store, log), ((poll, waker), calls)) in stores.into_iter().zip(logs).zip(inputs) {
@@ -127,6 +129,7 @@ impl Node {
                 config: config.clone(),
                 poll,
                 mailboxes: Arc::clone(&mailboxes),
+                client_memory: Arc::clone(&client_memory),
                 ports: Ports::none(Arc::clone(&self.certificates)),
                 calls,
                 links: None,

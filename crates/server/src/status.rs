@@ -16,9 +16,10 @@ use quorate_proto::DiskReport;
 use quorate_storage::engine::EngineFigures;
 use quorate_store::{Counter, ShardRoute, counters};
 use serde::{Serialize, Serializer};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::grpc;
+use crate::health::{Copies, Verdict};
 use crate::rates::History;
 pub use quorate_resp::histogram::Histogram;
 pub use quorate_resp::latency::Latencies;
@@ -76,6 +77,12 @@ pub struct ShardRow {
     pub rebuild: Option<String>,
     /// Whether the local replica is a voter that gets a snapshot, or has not reached its leader since the node started.
     pub catching_up: bool,
+    /// For how long a cross-shard transaction has held locks here.
+    #[serde(skip)]
+    pub held_ms: u64,
+    /// For how long the leader has had expired or deleted data to remove.
+    #[serde(skip)]
+    pub sweep_backlog_ms: u64,
 }
 
 counters! {
@@ -280,6 +287,9 @@ pub struct Shared {
     pub(crate) grpc: grpc::Metrics,
     /// Becomes true when the node, which is shutting down, closes its ports.
     pub(crate) is_closing: watch::Sender<bool>,
+    /// Notified at each request for the metrics.
+    pub(crate) scraped: Notify,
+    verdict: Mutex<Option<(Verdict, Copies)>>,
     history: Mutex<History>,
     stopping: AtomicBool,
     users: Mutex<Option<Arc<Table>>>,
@@ -293,6 +303,8 @@ impl Default for Shared {
             started_wall: SystemTime::now(),
             grpc: grpc::Metrics::default(),
             is_closing: watch::Sender::new(false),
+            scraped: Notify::new(),
+            verdict: Mutex::default(),
             history: Mutex::default(),
             stopping: AtomicBool::new(false),
             users: Mutex::default(),
@@ -324,6 +336,11 @@ impl Shared {
     /// The users, once the reactor has read them.
     pub(crate) fn users(&self) -> MutexGuard<'_, Option<Arc<Table>>> {
         self.users.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The last verdict on the cluster, if this node makes the one for the metrics.
+    pub(crate) fn verdict(&self) -> MutexGuard<'_, Option<(Verdict, Copies)>> {
+        self.verdict.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn history(&self) -> MutexGuard<'_, History> {
@@ -435,6 +452,8 @@ pub(crate) mod tests {
             lease_held: false,
             rebuild: None,
             catching_up: false,
+            held_ms: 0,
+            sweep_backlog_ms: 0,
         }
     }
 

@@ -17,6 +17,7 @@ use quorate_store::{RouteMode, SLOTS, ShardRoute, Store};
 
 use crate::config::{HostPort, PipelineOrder, RedisMode, ServerConfig};
 use crate::mailboxes::Tally;
+use crate::platform;
 use crate::process::ThisSystem;
 
 /// No further command of a connection runs while more bytes of its replies wait to be sent.
@@ -116,7 +117,6 @@ impl ViewKeeper {
                     PipelineOrder::Work => quorate_resp::PipelineOrder::Work,
                     PipelineOrder::Full => quorate_resp::PipelineOrder::Full,
                 },
-                gathers_pipelines: true,
                 output_bytes_max: OUTPUT_BYTES_MAX,
                 pipeline_bytes_max: config.pipeline_bytes_max,
                 request_timeout_ms: config.request_timeout_ms,
@@ -360,7 +360,7 @@ impl ViewKeeper {
             };
         }
         if self.refreshes.is_multiple_of(REFRESHES_PER_MEMORY) {
-            stats.memory_bytes = memory_bytes();
+            stats.memory_bytes = platform::resident_bytes();
         }
         self.refreshes = self.refreshes.wrapping_add(1);
     }
@@ -376,15 +376,4 @@ fn own_info(id: StoreId, config: &ServerConfig) -> StoreInfo {
         up: true,
         is_relayed: false,
     }
-}
-
-/// Resident memory of the process; 0 where the system does not say.
-fn memory_bytes() -> u64 {
-    let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
-    let pages = statm
-        .split(' ')
-        .nth(1)
-        .and_then(|pages| pages.parse::<u64>().ok())
-        .unwrap_or(0);
-    pages * rustix::param::page_size() as u64
 }

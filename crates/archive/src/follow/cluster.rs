@@ -5,34 +5,29 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use quorate_client::resp::Reply;
 use quorate_client::{Client, Command, Error as ClientError, Reason};
-use quorate_proto::{ArchiveAnswer, Base, FirstRegion, LogPage, Merge, decode_archive_answer};
+use quorate_proto::{
+    ArchiveAnswer, ArchiveReport, Base, FirstRegion, LogPage, Merge, decode_archive_answer,
+    encode_archive_report,
+};
 use quorate_raft::{Index, Term};
 use quorate_storage::{ClusterId, ShardId};
 
-use super::Error;
+use super::{Error, Older, Page, Source};
 
 /// How long the client retries a request whose answer is small. A round waits for it, so this is short.
 const BRIEFLY: Duration = Duration::from_secs(3);
 /// How long a new cluster may take to agree on its version.
 const VERSION_WAIT: Duration = Duration::from_secs(10);
-/// The most replicas of a shard, while all of them move.
-const REPLICAS_MAX: u64 = 18;
+/// A search among the stores is given up after this many requests have failed.
+const FAILURES_MAX: u32 = 9;
 
 #[derive(Clone)]
-pub(super) struct Cluster {
+pub(crate) struct Cluster {
     client: Client,
 }
 
-/// The answer to a request for a page of a base.
-pub(super) enum Page {
-    Rows(Bytes),
-    End,
-    /// The node that has the view does not lead the shard any more, or has restarted.
-    Lost,
-}
-
 impl Cluster {
-    pub(super) fn new(client: &Client) -> Self {
+    pub(crate) fn new(client: &Client) -> Self {
         Self {
             client: client.clone(),
         }
@@ -50,134 +45,10 @@ impl Cluster {
         }
     }
 
-    /// The cluster, and its data shards as far as the node knows them.
-    pub(super) async fn shards(&self) -> Result<(ClusterId, Vec<ShardId>), Error> {
-        match decode(self.ask_briefly(step("SHARDS", &[])).await?)? {
-            ArchiveAnswer::Shards { cluster, shards } => Ok((cluster, shards)),
-            _ => Err(unexpected("SHARDS")),
-        }
-    }
-
-    /// The key spaces that were made on demand, and the number of changes to the users.
-    pub(super) async fn controller(&self) -> Result<(Vec<FirstRegion>, u64), Error> {
-        match decode(self.ask_briefly(step("CONTROLLER", &[])).await?)? {
-            ArchiveAnswer::Controller { key_spaces, users } => Ok((key_spaces, users)),
-            _ => Err(unexpected("CONTROLLER")),
-        }
-    }
-
-    /// The entries after this one. `None` if the shard's log does not have it.
-    pub(super) async fn log(
-        &self,
-        shard: ShardId,
-        (index, term): (Index, Term),
-    ) -> Result<Option<LogPage>, Error> {
-        match self
-            .ask_for_data(step("LOG", &[shard.0, index.0, term.0]))
-            .await?
-        {
-            Reply::Nil => Ok(None),
-            reply => match decode(reply)? {
-                ArchiveAnswer::Log(page) => Ok(Some(*page)),
-                _ => Err(unexpected("LOG")),
-            },
-        }
-    }
-
-    /// Some entries after this one, from any replica that still has them and answers.
-    pub(super) async fn older_log(&self, shard: ShardId, (index, term): (Index, Term)) -> Option<LogPage> {
-        for nth in 0..REPLICAS_MAX {
-            match self
-                .ask_for_data(step("LOG", &[shard.0, index.0, term.0, nth]))
-                .await
-            {
-                // The shard has no further replica.
-                Ok(Reply::Simple(_)) => break,
-                reply => match reply.and_then(decode) {
-                    Ok(ArchiveAnswer::Log(page)) if !page.entries.is_empty() => return Some(*page),
-                    _ => {}
-                },
-            }
-        }
-        None
-    }
-
-    /// Some entries after this one of a shard that a merge has ended, from any store that has kept them.
-    pub(super) async fn ended_log(
-        &self,
-        shard: ShardId,
-        (index, term): (Index, Term),
-    ) -> Option<(LogPage, Merge)> {
-        for nth in 0.. {
-            match self
-                .ask_for_data(step("ENDED", &[shard.0, index.0, term.0, nth]))
-                .await
-            {
-                Ok(Reply::Nil) => {}
-                // One store that is slow to answer must not hide the others.
-                Err(Error::Unavailable(_)) if nth < REPLICAS_MAX => {}
-                reply => {
-                    return match reply.and_then(decode) {
-                        Ok(ArchiveAnswer::EndedLog { page, merge }) => Some((*page, *merge)),
-                        _ => None,
-                    };
-                }
-            }
-        }
-        None
-    }
-
-    /// Opens a view of a shard, and returns its number.
-    pub(super) async fn open(&self, shard: ShardId) -> Result<(i64, Base), Error> {
-        match self.ask_briefly(step("OPEN", &[shard.0])).await {
-            // Views that other tools have left open time out.
-            Err(Error::Refused(why)) if why.starts_with("BUSY") => Err(Error::Unavailable(why)),
-            reply => match decode(reply?)? {
-                ArchiveAnswer::Opened { view, base } if base.shard == shard => Ok((view, *base)),
-                _ => Err(unexpected("OPEN")),
-            },
-        }
-    }
-
-    pub(super) async fn page(&self, shard: ShardId, view: i64, page: u64) -> Result<Page, Error> {
-        let command = step("PAGE", &[shard.0])
-            .arg(view.to_string())
-            .arg(page.to_string());
-        Ok(match self.ask_for_data(command).await? {
-            Reply::Bulk(pairs) => Page::Rows(pairs.into()),
-            Reply::Nil => Page::Lost,
-            Reply::Simple(_) => Page::End,
-            _ => return Err(unexpected("PAGE")),
-        })
-    }
-
-    pub(super) async fn close(&self, shard: ShardId, view: i64) {
-        // If this fails, the node releases the view after a timeout.
-        let _ = self
-            .ask_briefly(step("CLOSE", &[shard.0]).arg(view.to_string()))
-            .await;
-    }
-
-    pub(super) async fn users(&self) -> Result<Bytes, Error> {
-        match self
-            .ask_briefly(Command::read("QUORATE").arg("USERS").arg("DUMP"))
-            .await?
-        {
-            Reply::Bulk(dump) => Ok(dump.into()),
-            _ => Err(Error::Refused("the node sent no dump of the users".to_owned())),
-        }
-    }
-
-    pub(super) async fn begin(&self) -> Result<(), Error> {
-        self.ask_briefly(step("BEGIN", &[])).await.map(drop)
-    }
-
-    pub(super) async fn reached(&self, time_ms: u64) -> Result<(), Error> {
-        self.ask_briefly(step("REACHED", &[time_ms])).await.map(drop)
-    }
-
-    pub(super) async fn forget(&self) -> Result<(), Error> {
-        ask(&self.client, step("FORGET", &[])).await.map(drop)
+    /// Returns whether the cluster has known such an archive.
+    pub(crate) async fn forget(&self, destination: Option<String>) -> Result<bool, Error> {
+        let command = destination.into_iter().fold(step("FORGET", &[]), Command::arg);
+        Ok(ask(&self.client, command).await? != Reply::Int(0))
     }
 
     async fn ask_briefly(&self, command: Command) -> Result<Reply, Error> {
@@ -192,6 +63,152 @@ impl Cluster {
                 ask(&self.client, command).await
             }
             result => result.map_err(error_of),
+        }
+    }
+}
+
+impl Source for Cluster {
+    async fn shards(&self) -> Result<(ClusterId, Vec<ShardId>), Error> {
+        match decode(self.ask_briefly(step("SHARDS", &[])).await?)? {
+            ArchiveAnswer::Shards { cluster, shards } => Ok((cluster, shards)),
+            _ => Err(unexpected("SHARDS")),
+        }
+    }
+
+    async fn controller(&self) -> Result<(Vec<FirstRegion>, u64), Error> {
+        match decode(self.ask_briefly(step("CONTROLLER", &[])).await?)? {
+            ArchiveAnswer::Controller { key_spaces, users } => Ok((key_spaces, users)),
+            _ => Err(unexpected("CONTROLLER")),
+        }
+    }
+
+    async fn log(&self, shard: ShardId, (index, term): (Index, Term)) -> Result<Option<LogPage>, Error> {
+        match self
+            .ask_for_data(step("LOG", &[shard.0, index.0, term.0]))
+            .await?
+        {
+            Reply::Nil => Ok(None),
+            reply => match decode(reply)? {
+                ArchiveAnswer::Log(page) => Ok(Some(*page)),
+                _ => Err(unexpected("LOG")),
+            },
+        }
+    }
+
+    async fn older_log(&self, shard: ShardId, (index, term): (Index, Term)) -> Older {
+        let (mut older, mut failures) = (Older::Gone, 0);
+        for nth in 0.. {
+            match self
+                .ask_for_data(step("LOG", &[shard.0, index.0, term.0, nth]))
+                .await
+            {
+                // There is no further store.
+                Ok(Reply::Simple(_)) => break,
+                Ok(Reply::Nil) => {}
+                // The store is not connected.
+                Ok(Reply::Int(_)) => older = Older::Unanswered,
+                reply => match reply.and_then(decode) {
+                    Ok(ArchiveAnswer::Log(page)) if !page.entries.is_empty() => return Older::Found(*page),
+                    Ok(_) => {}
+                    Err(_) if failures == FAILURES_MAX => break,
+                    Err(_) => (older, failures) = (Older::Unanswered, failures + 1),
+                },
+            }
+        }
+        older
+    }
+
+    async fn ended_log(&self, shard: ShardId, (index, term): (Index, Term)) -> Option<(LogPage, Merge)> {
+        let mut failures = 0;
+        for nth in 0.. {
+            match self
+                .ask_for_data(step("ENDED", &[shard.0, index.0, term.0, nth]))
+                .await
+            {
+                Ok(Reply::Nil) => {}
+                // One store that is slow to answer must not hide the others.
+                Err(Error::Unavailable(_)) if failures < FAILURES_MAX => failures += 1,
+                reply => {
+                    return match reply.and_then(decode) {
+                        Ok(ArchiveAnswer::EndedLog { page, merge }) => Some((*page, *merge)),
+                        _ => None,
+                    };
+                }
+            }
+        }
+        None
+    }
+
+    async fn open(&self, shard: ShardId) -> Result<(i64, Base), Error> {
+        match self.ask_briefly(step("OPEN", &[shard.0])).await {
+            // Views that other tools have left open time out.
+            Err(Error::Refused(why)) if why.starts_with("BUSY") => Err(Error::Unavailable(why)),
+            reply => match decode(reply?)? {
+                ArchiveAnswer::Opened { view, base } if base.shard == shard => Ok((view, *base)),
+                _ => Err(unexpected("OPEN")),
+            },
+        }
+    }
+
+    async fn page(&self, shard: ShardId, view: i64, page: u64) -> Result<Page, Error> {
+        let command = step("PAGE", &[shard.0])
+            .arg(view.to_string())
+            .arg(page.to_string());
+        Ok(match self.ask_for_data(command).await? {
+            Reply::Bulk(pairs) => Page::Rows(pairs.into()),
+            Reply::Nil => Page::Lost,
+            Reply::Simple(_) => Page::End,
+            _ => return Err(unexpected("PAGE")),
+        })
+    }
+
+    async fn close(&self, shard: ShardId, view: i64) {
+        let _ = self
+            .ask_briefly(step("CLOSE", &[shard.0]).arg(view.to_string()))
+            .await;
+    }
+
+    async fn users(&self) -> Result<Bytes, Error> {
+        match self
+            .ask_briefly(Command::read("QUORATE").arg("USERS").arg("DUMP"))
+            .await?
+        {
+            Reply::Bulk(dump) => Ok(dump.into()),
+            _ => Err(Error::Refused("the node sent no dump of the users".to_owned())),
+        }
+    }
+
+    async fn tracks(&self, archive_id: u64) -> Result<bool, Error> {
+        // Unlike the listing, this request tells a node that is still starting from one that is too old.
+        self.shards().await?;
+        let id = Reply::Bulk(format!("{archive_id:016x}").into());
+        let has_id = |row: &Reply| matches!(row, Reply::Array(fields) if fields.contains(&id));
+        match self.ask_briefly(Command::read("QUORATE").arg("ARCHIVES")).await? {
+            Reply::Array(rows) => Ok(rows.iter().any(has_id)),
+            _ => Err(Error::Refused("unexpected reply to QUORATE ARCHIVES".to_owned())),
+        }
+    }
+
+    async fn report(&self, report: ArchiveReport) -> Result<(), Error> {
+        let mut bytes = Vec::new();
+        encode_archive_report(&mut bytes, &report);
+        match self.ask_briefly(step("REPORT", &[]).arg(bytes)).await {
+            Err(Error::Refused(why)) if why.contains("out of range") => Err(Error::Refused(
+                "the cluster has too many archives; give one up with `quorate archive --forget DESTINATION`"
+                    .to_owned(),
+            )),
+            // A report without a destination would pass for that of an archive, and could release its logs.
+            Err(Error::Refused(why)) if report.destination.starts_with(b"redis://") => Err(Error::Refused(
+                format!("the cluster cannot track a following export, which needs cluster version 17: {why}"),
+            )),
+            // Until its upgrade is finished, a cluster takes only the newest time.
+            Err(Error::Refused(_)) => {
+                let command = report
+                    .reached_ms
+                    .map_or(step("BEGIN", &[]), |time_ms| step("REACHED", &[time_ms]));
+                self.ask_briefly(command).await.map(drop)
+            }
+            sent => sent.map(drop),
         }
     }
 }

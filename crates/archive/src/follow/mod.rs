@@ -10,50 +10,62 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | `progress` | turns the cluster's answers into records, without sockets and clocks |
-//! | `cluster` | sends the requests |
+//! | `logs`, `bases` | read the shards' logs in rounds, and their bases in between |
+//! | `history` | notices a cluster that was rebuilt with its old id |
+//! | `clocks`, `clock_check` | read the leaders' clocks, and decide whether the archiver's is right |
+//! | `coverage`, `report` | find the times that can be restored, and tell the cluster |
+//! | `users` | decides when the users are dumped |
+//! | `source`, `cluster` | declare the requests, and send them |
 //!
 //! Codes such as Y5 name rules in `docs/internals/rules.md`.
 
+mod bases;
+mod clock_check;
+mod clocks;
 mod cluster;
+mod coverage;
+mod history;
+mod logs;
 mod progress;
+mod report;
+mod source;
+mod users;
 
-use std::collections::VecDeque;
-use std::convert::Infallible;
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use bytes::Bytes;
 use quorate_client::Client;
 use quorate_storage::{ClusterId, ShardId};
-use tokio::task::JoinSet;
 
-use crate::writer::now_ms;
-use crate::{IDLE_INTERVAL, PIECE_BYTES, Writer};
-use cluster::{Cluster, Page};
+use crate::{Destination, IDLE_INTERVAL, PIECE_BYTES, Reading, Writer};
+use bases::OpenBase;
+pub use clock_check::ClockCheck;
+pub(crate) use cluster::Cluster;
+use coverage::Coverage;
+use history::History;
 pub use progress::{Progress, Round};
+pub use source::{Older, Page, Source};
+use users::Users;
 
 /// The time from one round to the next while entries come, and while none do.
 const ROUND_BUSY: Duration = Duration::from_millis(500);
 const ROUND_IDLE: Duration = Duration::from_secs(1);
+/// The time from one round to the next while entries come, if a following export waits for each.
+const ROUND_CONSUMED: Duration = Duration::from_millis(250);
+/// The time from one round to the next while the archiver stops.
+const ROUND_STOPPING: Duration = Duration::from_millis(50);
 /// The time from one piece to the next while entries come, and while none do.
 const PIECE_BUSY: Duration = Duration::from_millis(900);
 const PIECE_IDLE: Duration = IDLE_INTERVAL.saturating_sub(Duration::from_millis(1_500));
 /// An entry can be restored after the round that has read it, and two more.
 const ROUNDS_TO_RESTORE: u32 = 3;
-/// The least time between two reports to the controller, each of which is an entry in its log.
-const REPORT_EVERY: Duration = Duration::from_secs(2);
-/// The most logs that are read at once.
-const READS_MAX: usize = 16;
-/// How long it may take until a change of the users has reached the node that dumps them.
-const USERS_SETTLE: Duration = Duration::from_secs(5);
+/// How often the archiver looks for missing pieces, and among how many. A listing has a thousand, and is charged for.
+const CHECK_EVERY: Duration = Duration::from_secs(30);
+const CHECK_PIECES: u64 = 3_000;
+/// The number of pieces that a stopping archiver has time to look for.
+const CHECK_PIECES_AT_STOP: u64 = 64_000;
 /// The least time between two warnings about the cluster.
 const WARN_EVERY: Duration = Duration::from_secs(30);
-
-/// What is archived besides the data.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Options {
-    /// The users with their password hashes, which needs the right to `ACL SETUSER`.
-    pub users: bool,
-}
 
 /// Why an archiver has stopped.
 #[derive(Debug, thiserror::Error)]
@@ -67,6 +79,9 @@ pub enum Error {
     /// The cluster has refused a request, or sent something that this release cannot read.
     #[error("{0}")]
     Refused(String),
+    /// The archiver was told to stop while its clock could not be trusted. A running archiver waits instead.
+    #[error("the last writes cannot be restored yet, because {0}")]
+    Clock(String),
     /// The addresses lead to another cluster than they did at the start.
     #[error("the nodes are of cluster {now}, and the archive is of cluster {archived}")]
     OtherCluster {
@@ -82,250 +97,216 @@ pub async fn cluster_id(client: &Client) -> Result<ClusterId, Error> {
     Cluster::new(client).id().await
 }
 
-/// Tells the cluster that it has no archive any more. Its nodes stop keeping logs for it and showing its age.
-pub async fn forget(client: &Client) -> Result<(), Error> {
-    Cluster::new(client).forget().await
-}
-
-/// Archives the cluster until an error. The future may be dropped at any time.
-pub async fn follow(client: &Client, writer: &mut Writer, options: Options) -> Result<Infallible, Error> {
-    let progress = Progress::resume(writer.resumed(), writer.next());
-    let mut archiver = Archiver {
-        cluster: Cluster::new(client),
-        writer,
-        progress,
-        options,
-        base: None,
-        users: Users::default(),
-        quiet_rounds: 0,
-        appended: Instant::now(),
-        reported: None,
-        warned: None,
-    };
-    archiver.record_checkpoint().await?;
-    loop {
-        archiver.cycle().await?;
+/// Tells the cluster that one archive, or each, is given up. Its nodes stop keeping logs for it and showing its age.
+pub async fn forget(client: &Client, destination: Option<&Destination>) -> Result<(), Error> {
+    match Cluster::new(client)
+        .forget(destination.map(Destination::full_name))
+        .await?
+    {
+        true => Ok(()),
+        false => Err(Error::Refused(
+            "the cluster knows no such archive; `quorate ctl status` lists its archives".to_owned(),
+        )),
     }
 }
 
-struct Archiver<'a> {
-    cluster: Cluster,
+/// Archives the cluster until `stop` is set, and all writes that were acknowledged before that can be restored. The
+/// future may be dropped at any time.
+pub async fn follow(client: &Client, writer: &mut Writer, stop: &AtomicBool) -> Result<(), Error> {
+    let mut archiver = Archiver::start(Cluster::new(client), writer).await?;
+    while let Some(pause) = archiver.cycle(stop.load(Ordering::SeqCst)).await? {
+        tokio::time::sleep(pause).await;
+    }
+    Ok(())
+}
+
+/// An archiver. It never sleeps, and reads the time from its writer's clock.
+pub struct Archiver<'a, S> {
+    cluster: S,
     writer: &'a mut Writer,
     progress: Progress,
-    options: Options,
+    clock: ClockCheck,
+    /// Whether the archive's time may go back to the clock's, once that is confirmed. It takes an operator's request for
+    /// new bases, since a cluster that boots with all clocks years behind would otherwise hide its whole history.
+    may_set_time_back: bool,
+    phase: Phase,
     /// The base that is being read.
     base: Option<OpenBase>,
     users: Users,
+    coverage: Coverage,
+    history: History,
     /// The rounds since the last record with data.
     quiet_rounds: u32,
-    appended: Instant,
-    reported: Option<Instant>,
-    warned: Option<Instant>,
+    appended: Reading,
+    /// When it last looked for missing pieces.
+    checked: Reading,
+    reported: Option<Reading>,
+    warned: Option<Reading>,
 }
 
-#[derive(Clone, Copy)]
-struct OpenBase {
-    shard: ShardId,
-    view: i64,
-    /// The next page.
-    page: u64,
+/// How far an archiver is with stopping (Y11).
+#[derive(Clone, Copy, PartialEq)]
+enum Phase {
+    Running,
+    /// It needs a complete round, which has all writes from before the request to stop.
+    LastRound,
+    /// That round ended at this time, which must become restorable. At an earlier one a leader's clock would decide.
+    Until(u64),
 }
 
-/// The users that the newest checkpoint has.
-#[derive(Default)]
-struct Users {
-    /// Their number of changes.
-    change: Option<u64>,
-    dump: Bytes,
-    /// When to dump them once more, because the node may not have had that change.
-    again: Option<Instant>,
-}
+impl<'a, S: Source> Archiver<'a, S> {
+    /// Resumes after the writer's newest piece.
+    pub async fn start(cluster: S, writer: &'a mut Writer) -> Result<Self, Error> {
+        let mut archiver = Self {
+            cluster,
+            progress: Progress::resume(writer.resumed(), writer.next()),
+            clock: ClockCheck::default(),
+            may_set_time_back: writer.options.checkpoint_at_start,
+            phase: Phase::Running,
+            base: None,
+            users: Users::resume(writer.link.user_changes),
+            coverage: Coverage::default(),
+            history: History::default(),
+            quiet_rounds: 0,
+            appended: writer.now(),
+            checked: writer.now(),
+            reported: None,
+            warned: None,
+            writer,
+        };
+        archiver.record_checkpoint().await?;
+        archiver.writer.check_newest(u64::MAX).await?;
+        Ok(archiver)
+    }
 
-impl Archiver<'_> {
-    /// A round, a piece if one is due, and bases until the next round.
-    async fn cycle(&mut self) -> Result<(), Error> {
-        let begun = Instant::now();
-        if self.reported.is_none() || self.progress.needs_checkpoint() {
-            let reported = self.report().await;
-            self.tolerate(reported)?;
+    /// A round, a piece if one is due, and some of the missing bases. Returns the pause before the next cycle, or `None`
+    /// once a stop is complete.
+    pub async fn cycle(&mut self, should_stop: bool) -> Result<Option<Duration>, Error> {
+        if self.writer.is_consumer_behind() {
+            self.report().await?;
+            return Ok(Some(ROUND_IDLE));
         }
-        if self.progress.needs_checkpoint() || self.writer.wants_checkpoint() {
+        let begun = self.writer.now();
+        if should_stop && self.phase == Phase::Running {
+            self.phase = Phase::LastRound;
+            self.writer.check_newest(CHECK_PIECES_AT_STOP).await?;
+        } else if begun.since(self.checked) >= CHECK_EVERY {
+            self.writer.check_more(CHECK_PIECES).await?;
+            self.checked = self.writer.now();
+        }
+        if self.reported.is_none() {
+            self.report().await?;
+        }
+        let compared = self.compare_clocks().await;
+        self.tolerate(compared)?;
+        if self.usable_from_ms().is_none() || self.phase == Phase::Running && self.writer.wants_checkpoint() {
             self.begin_checkpoint();
         }
+        let last_ended_ms = self.progress.ended_ms();
         let listed = self.round().await;
         let listed = self.tolerate(listed)?.unwrap_or_default();
+        if self.phase == Phase::LastRound && self.progress.ended_ms() > last_ended_ms {
+            self.phase = Phase::Until(self.progress.ended_ms());
+        }
         self.quiet_rounds = self.quiet_rounds.saturating_add(1);
-        let is_busy = self.quiet_rounds <= ROUNDS_TO_RESTORE + 1;
-        let interval = if is_busy { PIECE_BUSY } else { PIECE_IDLE };
-        if self.appended.elapsed() >= interval || self.progress.whole_checkpoint().is_some() {
+        if self.is_piece_due() {
             self.append().await?;
-            let reported = self.report().await;
-            self.tolerate(reported)?;
+            self.report().await?;
+        }
+        if self.has_stopped().await? {
+            return Ok(None);
         }
         let bases = self.read_bases(&listed).await;
         self.tolerate(bases)?;
-        let pause = if is_busy { ROUND_BUSY } else { ROUND_IDLE }.saturating_sub(begun.elapsed());
+        let period = match self.phase {
+            Phase::Running if self.is_busy() && self.writer.consumer.is_some() => ROUND_CONSUMED,
+            Phase::Running if self.is_busy() => ROUND_BUSY,
+            Phase::Running => ROUND_IDLE,
+            Phase::LastRound | Phase::Until(_) => ROUND_STOPPING,
+        };
         // A round's end is rounded up to a millisecond, and the next one must begin after it.
-        tokio::time::sleep(pause.max(Duration::from_millis(2))).await;
-        Ok(())
+        Ok(Some(
+            period
+                .saturating_sub(self.elapsed(begun))
+                .max(Duration::from_millis(2)),
+        ))
+    }
+
+    fn elapsed(&self, since: Reading) -> Duration {
+        self.writer.now().since(since)
+    }
+
+    fn is_busy(&self) -> bool {
+        self.quiet_rounds <= ROUNDS_TO_RESTORE + 1
+    }
+
+    fn is_piece_due(&self) -> bool {
+        let interval = match self.phase {
+            Phase::Until(time_ms) if self.progress.time_ms() >= time_ms.max(self.writer.time_ms() + 1) => {
+                Duration::ZERO
+            }
+            Phase::Running
+                if self.writer.consumer.is_some() && self.progress.time_ms() > self.writer.time_ms() =>
+            {
+                Duration::ZERO
+            }
+            Phase::Running if self.restorable_ms().is_some() && self.is_busy() => {
+                PIECE_BUSY.max(self.writer.options.interval)
+            }
+            Phase::Running if !self.is_busy() => PIECE_IDLE.max(self.writer.options.interval),
+            _ => PIECE_BUSY,
+        };
+        self.elapsed(self.appended) >= interval || self.progress.whole_checkpoint().is_some()
+    }
+
+    /// The first time of the newest checkpoint, unless a break or a lost piece follows it.
+    fn usable_from_ms(&self) -> Option<u64> {
+        let from_ms = self.writer.intact_checkpoint()?.from_ms;
+        (from_ms >= self.progress.since_ms()?).then_some(from_ms)
+    }
+
+    /// The archive's newest time, if the newest checkpoint can restore it.
+    fn restorable_ms(&self) -> Option<u64> {
+        let time_ms = self.writer.time_ms();
+        (self.usable_from_ms()? < time_ms).then_some(time_ms)
+    }
+
+    /// Whether a stop is complete. A wrong clock makes a stop fail, and only delays a running archiver.
+    async fn has_stopped(&mut self) -> Result<bool, Error> {
+        if matches!(self.phase, Phase::Until(time_ms) if self.restorable_ms() >= Some(time_ms)) {
+            return Ok(true);
+        }
+        if let Some(cause) = self.clock_trouble() {
+            if self.phase != Phase::Running {
+                self.append().await?;
+                return Err(Error::Clock(cause));
+            }
+            if self.may_warn() {
+                tracing::warn!("writes are saved, but the archive gets no new times, because {cause}");
+            }
+        }
+        Ok(false)
+    }
+
+    async fn shards(&self) -> Result<Vec<ShardId>, Error> {
+        let ((now, listed), archived) = (self.cluster.shards().await?, self.writer.cluster());
+        if now != archived {
+            return Err(Error::OtherCluster { archived, now });
+        }
+        Ok(listed)
     }
 
     fn begin_checkpoint(&mut self) {
         if self.progress.begin_checkpoint(self.writer.next()) {
             tracing::info!("taking a new base of every shard");
-            self.users = Users::default();
+            self.users.begin_checkpoint();
         }
-    }
-
-    /// Reads the logs of all shards. Returns the shards that the node has listed.
-    async fn round(&mut self) -> Result<Vec<ShardId>, Error> {
-        let mut round = self.progress.begin_round(now_ms());
-        let (cluster, listed) = self.cluster.shards().await?;
-        if cluster != self.writer.cluster() {
-            return Err(Error::OtherCluster {
-                archived: self.writer.cluster(),
-                now: cluster,
-            });
-        }
-        // Without the controller no round is complete, but the entries are saved all the same.
-        let controller = self.cluster.controller().await;
-        let controller = self.tolerate(controller)?;
-        let key_spaces = controller.as_ref().map(|(key_spaces, _)| &key_spaces[..]);
-        loop {
-            let shards = self.progress.next_shards(&mut round, &listed, key_spaces);
-            if !shards.is_empty() {
-                self.read_logs(&mut round, shards.into()).await?;
-            } else if let Some(shard) = self.progress.next_ended(&mut round, &listed) {
-                self.read_ended(&mut round, shard).await?;
-            } else {
-                break;
-            }
-        }
-        if let Some((key_spaces, users)) = &controller {
-            if self.options.users {
-                self.read_users(*users).await?;
-            }
-            self.progress.end_round(round, &listed, key_spaces, now_ms() + 1);
-        }
-        Ok(listed)
-    }
-
-    async fn read_logs(&mut self, round: &mut Round, mut waiting: VecDeque<ShardId>) -> Result<(), Error> {
-        let mut reads = JoinSet::new();
-        loop {
-            while reads.len() < READS_MAX
-                && let Some(shard) = waiting.pop_front()
-            {
-                let (cluster, after) = (self.cluster.clone(), self.progress.position(shard));
-                reads.spawn(async move { (shard, cluster.log(shard, after).await) });
-            }
-            let Some(read) = reads.join_next().await else {
-                return Ok(());
-            };
-            let (shard, page) = read.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
-            let Some(page) = self.tolerate(page)? else {
-                continue;
-            };
-            if page.as_ref().is_none_or(|page| !page.entries.is_empty()) {
-                self.quiet_rounds = 0;
-            }
-            // A leader that has begun with a snapshot, as after a move, lacks entries that other replicas may have.
-            if page.is_none()
-                && let Some(older) = self.cluster.older_log(shard, self.progress.position(shard)).await
-            {
-                waiting.extend(self.progress.take_entries(shard, older)?.then_some(shard));
-            } else if self.progress.take_log(round, shard, page)? {
-                waiting.push_back(shard);
-            }
-            self.append_if_due().await?;
-        }
-    }
-
-    /// Reads the last entries of a shard that a merge has ended, if any node has them.
-    async fn read_ended(&mut self, round: &mut Round, shard: ShardId) -> Result<(), Error> {
-        while let Some((page, merge)) = self.cluster.ended_log(shard, self.progress.position(shard)).await {
-            self.quiet_rounds = 0;
-            let has_more = self.progress.take_ended(round, shard, page, &merge)?;
-            self.append_if_due().await?;
-            if !has_more {
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    async fn read_users(&mut self, change: u64) -> Result<(), Error> {
-        let is_changed = self.users.change != Some(change);
-        if !is_changed && self.users.again.is_none_or(|again| Instant::now() < again) {
-            return Ok(());
-        }
-        let dump = self.cluster.users().await?;
-        if dump != self.users.dump {
-            self.progress.take_users(now_ms(), dump.clone());
-        }
-        self.users = Users {
-            change: Some(change),
-            dump,
-            again: is_changed.then(|| Instant::now() + USERS_SETTLE),
-        };
-        Ok(())
-    }
-
-    /// Reads the missing bases for as long as a round takes at least, however late the next one is.
-    async fn read_bases(&mut self, listed: &[ShardId]) -> Result<(), Error> {
-        let begun = Instant::now();
-        // A break or a merge has made the rows useless.
-        if let Some(base) = self
-            .base
-            .take_if(|base| !self.progress.is_reading_base(base.shard))
-        {
-            self.cluster.close(base.shard, base.view).await;
-        }
-        let mut shards = listed.iter().copied();
-        while begun.elapsed() < ROUND_BUSY {
-            if let Some(base) = self.base {
-                self.read_page(base).await?;
-            } else if let Some(shard) = shards.find(|shard| self.progress.lacks_base(*shard)) {
-                let opened = self.cluster.open(shard).await;
-                if let Some((view, base)) = self.tolerate(opened)? {
-                    self.progress.begin_base(base);
-                    self.base = Some(OpenBase { shard, view, page: 0 });
-                }
-            } else {
-                break;
-            }
-            self.quiet_rounds = 0;
-            self.append_if_due().await?;
-        }
-        Ok(())
-    }
-
-    async fn read_page(&mut self, base: OpenBase) -> Result<(), Error> {
-        let OpenBase { shard, view, page } = base;
-        match self.cluster.page(shard, view, page).await? {
-            Page::Rows(pairs) => {
-                self.progress.take_rows(pairs);
-                self.base = Some(OpenBase {
-                    page: page + 1,
-                    ..base
-                });
-            }
-            Page::End => {
-                self.progress.end_base();
-                self.base = None;
-                self.cluster.close(shard, view).await;
-            }
-            Page::Lost => {
-                tracing::info!(%shard, "the shard has another leader, so its base is read again");
-                self.base = None;
-            }
-        }
-        Ok(())
     }
 
     /// Bounds the memory, and shows other archivers that this one is alive while a round takes long.
     async fn append_if_due(&mut self) -> Result<(), Error> {
-        if self.progress.bytes() >= PIECE_BYTES || self.appended.elapsed() >= IDLE_INTERVAL {
+        let silence_max = IDLE_INTERVAL + self.writer.options.interval;
+        if self.progress.bytes() >= PIECE_BYTES || self.elapsed(self.appended) >= silence_max {
             self.append().await?;
         }
         Ok(())
@@ -337,8 +318,10 @@ impl Archiver<'_> {
             self.begin_checkpoint();
         }
         let (records, state, time_ms) = self.progress.take_piece();
+        self.writer.link.clocks_differ = self.clock.difference().is_some();
+        self.writer.link.user_changes = self.users.changes;
         self.writer.append(&records, &state, time_ms).await?;
-        self.appended = Instant::now();
+        self.appended = self.writer.now();
         self.record_checkpoint().await
     }
 
@@ -351,30 +334,23 @@ impl Archiver<'_> {
         Ok(())
     }
 
-    /// Tells the cluster how far the archive is durable, so that its nodes keep the later entries.
-    async fn report(&mut self) -> Result<(), Error> {
-        if self
-            .reported
-            .is_some_and(|reported| reported.elapsed() < REPORT_EVERY)
-        {
-            return Ok(());
+    fn may_warn(&mut self) -> bool {
+        let is_due = self
+            .warned
+            .is_none_or(|warned| self.elapsed(warned) >= WARN_EVERY);
+        if is_due {
+            self.warned = Some(self.writer.now());
         }
-        match self.writer.time_ms() {
-            0 if self.reported.is_some() => return Ok(()),
-            0 => self.cluster.begin().await?,
-            time_ms => self.cluster.reached(time_ms).await?,
-        }
-        self.reported = Some(Instant::now());
-        Ok(())
+        is_due
     }
 
     /// Turns an error that may pass into `None`.
     fn tolerate<T>(&mut self, result: Result<T, Error>) -> Result<Option<T>, Error> {
         match result {
             Err(Error::Unavailable(error)) => {
-                if self.warned.is_none_or(|warned| warned.elapsed() >= WARN_EVERY) {
+                self.history.compared.clear();
+                if self.may_warn() {
                     tracing::warn!(%error, "the archive falls behind until the cluster answers");
-                    self.warned = Some(Instant::now());
                 }
                 Ok(None)
             }

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Fault;
-use crate::format::OBJECT_BYTES_MAX;
 
 /// The folder of the files that are being written.
 const UNFINISHED: &str = ".unfinished";
@@ -37,14 +36,13 @@ impl Directory {
         .await
     }
 
-    pub(super) async fn get(&self, name: &str) -> Result<Option<Bytes>, Fault> {
-        self.run(name, |_, path| {
+    pub(super) async fn get(&self, name: &str, bytes_max: u64) -> Result<Option<Bytes>, Fault> {
+        self.run(name, move |_, path| {
             let Some(file) = if_present(File::open(path))? else {
                 return Ok(None);
             };
             let bytes = file.metadata()?.len();
-            if bytes > OBJECT_BYTES_MAX {
-                // It is damaged, which the decoder also says of an empty object.
+            if bytes > bytes_max {
                 return Ok(Some(Bytes::new()));
             }
             let mut object = Vec::with_capacity(bytes as usize);

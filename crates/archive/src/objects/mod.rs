@@ -2,22 +2,28 @@
 //! error that leaves this module is final.
 
 mod directory;
+mod file;
 mod s3;
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tokio::task::JoinError;
 
 use crate::Error;
+use crate::format::OBJECT_BYTES_MAX;
 use directory::Directory;
+pub use file::BucketFile;
 use s3::Bucket;
 pub use s3::S3Options;
 
-/// How long a request is retried by default. It is short, so that a wrong endpoint is reported at once.
-const RETRY_FOR: Duration = Duration::from_secs(3);
+/// How long a request is retried until the storage has answered one, so that a wrong endpoint is reported at once.
+const RETRY_BRIEFLY: Duration = Duration::from_secs(3);
+/// The default for a bucket from then on. A restore that gives up has to begin again.
+const RETRY_BUCKET: Duration = Duration::from_secs(300);
 /// An attempt that timed out has used up the time for retries, and still deserves some.
 const ATTEMPTS_MIN: u32 = 3;
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
@@ -28,6 +34,14 @@ const BACKOFF_MAX: Duration = Duration::from_secs(5);
 pub(crate) struct Objects {
     backend: Backend,
     pub(crate) retry_for: Duration,
+    has_answered: Arc<AtomicBool>,
+}
+
+/// A page of a listing.
+struct Listed {
+    names: Vec<String>,
+    /// The token of the next page, if there is one.
+    next: Option<String>,
 }
 
 #[derive(Clone)]
@@ -40,23 +54,33 @@ enum Backend {
 enum Fault {
     /// It may work later: a timeout, a server's error, a full disk.
     Transient(String),
+    /// The server is the right one, and asks for fewer requests.
+    Throttled(String),
     /// A retry would not help: access is denied, or the bucket is gone.
     Permanent(String),
 }
 
 impl Objects {
-    pub(crate) fn directory(path: &Path) -> Self {
+    fn new(backend: Backend) -> Self {
+        let retry_for = match backend {
+            Backend::Directory(_) => RETRY_BRIEFLY,
+            Backend::S3(_) => RETRY_BUCKET,
+        };
         Self {
-            backend: Backend::Directory(Directory::new(path)),
-            retry_for: RETRY_FOR,
+            backend,
+            retry_for,
+            has_answered: Arc::default(),
         }
     }
 
+    pub(crate) fn directory(path: &Path) -> Self {
+        Self::new(Backend::Directory(Directory::new(path)))
+    }
+
     pub(crate) fn s3(bucket: &str, prefix: &str, options: &S3Options) -> Result<Self, Error> {
-        Ok(Self {
-            backend: Backend::S3(Arc::new(Bucket::new(bucket, prefix, options)?)),
-            retry_for: RETRY_FOR,
-        })
+        Ok(Self::new(Backend::S3(Arc::new(Bucket::new(
+            bucket, prefix, options,
+        )?))))
     }
 
     /// Makes the archive's directory if it is absent. A bucket must exist.
@@ -76,8 +100,15 @@ impl Objects {
             .await
     }
 
+    /// Reads an object. One that is too large to be valid comes back empty, which its decoder reports as damage.
     pub(crate) async fn get(&self, name: &str) -> Result<Option<Bytes>, Error> {
-        self.retry("read", name, || self.backend.get(name)).await
+        self.get_up_to(name, OBJECT_BYTES_MAX).await
+    }
+
+    /// Reads an object. It comes back empty if it is larger than `bytes_max`.
+    pub(crate) async fn get_up_to(&self, name: &str, bytes_max: u64) -> Result<Option<Bytes>, Error> {
+        self.retry("read", name, || self.backend.get(name, bytes_max))
+            .await
     }
 
     pub(crate) async fn exists(&self, name: &str) -> Result<bool, Error> {
@@ -97,7 +128,7 @@ impl Objects {
             if self.backend.create(name, object).await? {
                 return Ok(true);
             }
-            match self.backend.get(name).await? {
+            match self.backend.get(name, OBJECT_BYTES_MAX).await? {
                 Some(found) => Ok(found == *object),
                 None => Err(Fault::Transient("another write of it is under way".to_owned())),
             }
@@ -105,17 +136,36 @@ impl Objects {
         self.retry("write", name, attempt).await
     }
 
-    /// The names of the objects and folders directly in a folder, without that folder's name.
-    pub(crate) async fn list(&self, folder: &str) -> Result<Vec<String>, Error> {
+    /// The names of the objects and folders directly in a folder, without that folder's name. Those up to the
+    /// object `after` may be left out. Each page has its own time limit and retries.
+    pub(crate) async fn list(&self, folder: &str, after: Option<&str>) -> Result<Vec<String>, Error> {
         let shown = if folder.is_empty() { "the archive" } else { folder };
-        self.retry("list", shown, || self.backend.list(folder)).await
+        let (mut names, mut token) = (Vec::new(), None::<String>);
+        loop {
+            let page = self
+                .retry("list", shown, || {
+                    self.backend.list(folder, after, token.as_deref())
+                })
+                .await?;
+            names.extend(page.names);
+            token = page.next;
+            if token.is_none() {
+                return Ok(names);
+            }
+        }
     }
 
     /// The names in a folder that are numbers of this many digits, in ascending order.
-    pub(crate) async fn list_numbers(&self, folder: &str, digits: usize) -> Result<Vec<u64>, Error> {
-        let mut names = self.list(folder).await?;
+    pub(crate) async fn list_numbers(
+        &self,
+        folder: &str,
+        after: Option<&str>,
+        digits: usize,
+    ) -> Result<Vec<u64>, Error> {
+        let mut names = self.list(folder, after).await?;
         names.retain(|name| name.len() == digits && name.bytes().all(|byte| byte.is_ascii_digit()));
         names.sort_unstable();
+        names.dedup();
         Ok(names.iter().filter_map(|name| name.parse().ok()).collect())
     }
 
@@ -137,14 +187,23 @@ impl Objects {
         let (begun, mut backoff, mut attempts) = (Instant::now(), BACKOFF_MIN, 0);
         loop {
             attempts += 1;
-            match attempt().await {
+            let result = attempt().await;
+            if matches!(result, Ok(_) | Err(Fault::Throttled(_))) {
+                self.has_answered.store(true, Ordering::Relaxed);
+            }
+            let limit = if self.has_answered.load(Ordering::Relaxed) {
+                self.retry_for
+            } else {
+                self.retry_for.min(RETRY_BRIEFLY)
+            };
+            match result {
                 Ok(value) => return Ok(value),
-                Err(Fault::Transient(cause))
-                    if attempts < ATTEMPTS_MIN || begun.elapsed() < self.retry_for =>
+                Err(Fault::Transient(cause) | Fault::Throttled(cause))
+                    if attempts < ATTEMPTS_MIN || begun.elapsed() < limit =>
                 {
                     tracing::warn!(error = %cause, "cannot {verb} {name}; trying again");
                 }
-                Err(Fault::Transient(cause) | Fault::Permanent(cause)) => {
+                Err(Fault::Transient(cause) | Fault::Throttled(cause) | Fault::Permanent(cause)) => {
                     let action = format!("{verb} {name}");
                     return Err(Error::Storage { action, cause });
                 }
@@ -156,17 +215,17 @@ impl Objects {
 }
 
 impl Backend {
-    async fn get(&self, name: &str) -> Result<Option<Bytes>, Fault> {
+    async fn get(&self, name: &str, bytes_max: u64) -> Result<Option<Bytes>, Fault> {
         match self {
-            Self::Directory(directory) => directory.get(name).await,
-            Self::S3(bucket) => bucket.get(name).await,
+            Self::Directory(directory) => directory.get(name, bytes_max).await,
+            Self::S3(bucket) => bucket.get(name, bytes_max).await,
         }
     }
 
     async fn exists(&self, name: &str) -> Result<bool, Fault> {
         match self {
             Self::Directory(directory) => directory.exists(name).await,
-            Self::S3(bucket) => bucket.exists(name).await,
+            Self::S3(bucket) => Ok(bucket.head(name).await?.is_some()),
         }
     }
 
@@ -177,10 +236,13 @@ impl Backend {
         }
     }
 
-    async fn list(&self, folder: &str) -> Result<Vec<String>, Fault> {
+    async fn list(&self, folder: &str, after: Option<&str>, token: Option<&str>) -> Result<Listed, Fault> {
         match self {
-            Self::Directory(directory) => directory.list(folder).await,
-            Self::S3(bucket) => bucket.list(folder).await,
+            Self::Directory(directory) => Ok(Listed {
+                names: directory.list(folder).await?,
+                next: None,
+            }),
+            Self::S3(bucket) => bucket.list(folder, after, token).await,
         }
     }
 

@@ -1,22 +1,38 @@
 //! Objects in an S3 bucket, through the library `object_store`.
 
+use std::ops::Range;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
+use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
+use object_store::multipart::{MultipartStore as _, PartId};
 use object_store::path::Path;
-use object_store::{Certificate, ClientOptions, ObjectStore as _, ObjectStoreExt as _, PutMode, RetryConfig};
+use object_store::{
+    Certificate, ClientOptions, GetOptions, ObjectMeta, ObjectStore as _, ObjectStoreExt as _, PutMode,
+    RetryConfig,
+};
 
-use super::Fault;
+use super::{Fault, Listed};
 use crate::Error;
 use crate::destination::is_plain_name;
-use crate::format::OBJECT_BYTES_MAX;
 
 /// The time limit of a request without a large body.
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// A transfer that is slower than this many bytes a second counts as stuck.
 const RATE_MIN: u64 = 128 << 10;
+/// A page of a listing may take this many times the time limit: the server may have to skip many delete markers.
+const LISTING_FACTOR: u32 = 9;
+/// The error codes at which no retry helps. The library does not classify them for every kind of request.
+const PERMANENT_CODES: [&str; 6] = [
+    "AccessDenied",
+    "InvalidAccessKeyId",
+    "InvalidRequest",
+    "NoSuchUpload",
+    "NotImplemented",
+    "SignatureDoesNotMatch",
+];
 
 /// How to reach a bucket. It has no `Debug`, because the variables hold secrets.
 #[derive(Clone, Default)]
@@ -44,7 +60,17 @@ pub(super) struct Bucket {
 impl Bucket {
     pub(super) fn new(bucket: &str, prefix: &str, options: &S3Options) -> Result<Self, Error> {
         let mut builder = AmazonS3Builder::new();
-        for (name, value) in &options.variables {
+        let is_no_checksum =
+            |(name, value): &(String, String)| name == "AWS_CHECKSUM_ALGORITHM" && value == "none";
+        // A bucket with Object Lock refuses an upload that has no checksum.
+        if !options.variables.iter().any(is_no_checksum) {
+            builder = builder.with_checksum_algorithm(Checksum::SHA256);
+        }
+        for (name, value) in options
+            .variables
+            .iter()
+            .filter(|variable| !is_no_checksum(variable))
+        {
             let is_set = name.starts_with("AWS_") && !value.is_empty();
             if is_set && let Ok(key) = name.to_ascii_lowercase().parse() {
                 builder = builder.with_config(key, value);
@@ -81,19 +107,18 @@ impl Bucket {
         })
     }
 
-    pub(super) async fn get(&self, name: &str) -> Result<Option<Bytes>, Fault> {
+    pub(super) async fn get(&self, name: &str, bytes_max: u64) -> Result<Option<Bytes>, Fault> {
         let Some(found) = if_present(self.in_time(0, self.store.get(&self.path(name))).await?)? else {
             return Ok(None);
         };
-        if found.meta.size > OBJECT_BYTES_MAX {
-            // It is damaged, which the decoder also says of an empty object.
+        if found.meta.size > bytes_max {
             return Ok(Some(Bytes::new()));
         }
         Ok(Some(self.in_time(found.meta.size, found.bytes()).await??))
     }
 
-    pub(super) async fn exists(&self, name: &str) -> Result<bool, Fault> {
-        Ok(if_present(self.in_time(0, self.store.head(&self.path(name))).await?)?.is_some())
+    pub(super) async fn head(&self, name: &str) -> Result<Option<ObjectMeta>, Fault> {
+        if_present(self.in_time(0, self.store.head(&self.path(name))).await?)
     }
 
     pub(super) async fn create(&self, name: &str, object: Bytes) -> Result<bool, Fault> {
@@ -106,17 +131,34 @@ impl Bucket {
         }
     }
 
-    pub(super) async fn list(&self, folder: &str) -> Result<Vec<String>, Fault> {
+    /// One page of a listing. With `after`, the server skips the keys up to that name.
+    pub(super) async fn list(
+        &self,
+        folder: &str,
+        after: Option<&str>,
+        token: Option<&str>,
+    ) -> Result<Listed, Fault> {
         let path = self.path(folder);
-        let listed = self
-            .in_time(0, self.store.list_with_delimiter(Some(&path)))
-            .await??;
+        let prefix = Some(format!("{path}/")).filter(|prefix| prefix != "/");
+        let options = PaginatedListOptions {
+            offset: after.map(|name| self.path(name).to_string()),
+            delimiter: Some("/".into()),
+            page_token: token.map(str::to_owned),
+            ..PaginatedListOptions::default()
+        };
+        let request = self.store.list_paginated(prefix.as_deref(), options);
+        let page = within(self.timeout * LISTING_FACTOR, request).await??;
+        let (listed, next) = (page.result, page.page_token.filter(|next| !next.is_empty()));
+        if next.is_some() && next.as_deref() == token {
+            return Err(Fault::Permanent("the server repeats a page".to_owned()));
+        }
         let objects = listed.objects.iter().map(|object| &object.location);
         // Consoles make an empty object with a folder's own name.
         let paths = objects
             .chain(&listed.common_prefixes)
             .filter(|found| **found != path);
-        Ok(paths.filter_map(Path::filename).map(str::to_owned).collect())
+        let names = paths.filter_map(Path::filename).map(str::to_owned).collect();
+        Ok(Listed { names, next })
     }
 
     pub(super) async fn delete(&self, name: &str) -> Result<(), Fault> {
@@ -129,10 +171,74 @@ impl Bucket {
 
     /// Runs a request that transfers this many bytes, within a time limit.
     async fn in_time<T>(&self, bytes: u64, request: impl Future<Output = T>) -> Result<T, Fault> {
-        let limit = self.timeout + Duration::from_secs(bytes / RATE_MIN);
-        let late = |_| Fault::Transient(format!("the server has not answered within {limit:?}"));
-        tokio::time::timeout(limit, request).await.map_err(late)
+        within(self.timeout + Duration::from_secs(bytes / RATE_MIN), request).await
     }
+}
+
+/// Requests for a large object, whose key is the prefix itself.
+impl Bucket {
+    pub(super) async fn begin_upload(&self) -> Result<String, Fault> {
+        Ok(self
+            .in_time(0, self.store.create_multipart(&self.prefix))
+            .await??)
+    }
+
+    pub(super) async fn upload_part(
+        &self,
+        upload: &str,
+        number: usize,
+        part: Bytes,
+    ) -> Result<PartId, Fault> {
+        let (upload, bytes) = (upload.to_owned(), part.len() as u64);
+        let request = self.store.put_part(&self.prefix, &upload, number, part.into());
+        Ok(self.in_time(bytes, request).await??)
+    }
+
+    pub(super) async fn complete_upload(
+        &self,
+        upload: &str,
+        parts: Vec<PartId>,
+        bytes: u64,
+    ) -> Result<(), Fault> {
+        let upload = upload.to_owned();
+        // Some servers copy the parts now, though much faster than they were sent.
+        self.in_time(
+            bytes / 100,
+            self.store.complete_multipart(&self.prefix, &upload, parts),
+        )
+        .await??;
+        Ok(())
+    }
+
+    /// A failure is ignored: it only leaves parts for the bucket's lifecycle rules.
+    pub(super) async fn abort_upload(&self, upload: &str) {
+        let _ = self
+            .in_time(0, self.store.abort_multipart(&self.prefix, &upload.to_owned()))
+            .await;
+    }
+
+    pub(super) async fn get_range(&self, version: &ObjectMeta, range: Range<u64>) -> Result<Bytes, Fault> {
+        let bytes = range.end - range.start;
+        let options = GetOptions {
+            if_match: version.e_tag.clone(),
+            range: Some(range.into()),
+            ..GetOptions::default()
+        };
+        match self
+            .in_time(0, self.store.get_opts(&self.prefix, options))
+            .await?
+        {
+            Err(object_store::Error::Precondition { .. } | object_store::Error::NotFound { .. }) => Err(
+                Fault::Permanent("it was replaced or deleted meanwhile".to_owned()),
+            ),
+            found => Ok(self.in_time(bytes, found?.bytes()).await??),
+        }
+    }
+}
+
+async fn within<T>(limit: Duration, request: impl Future<Output = T>) -> Result<T, Fault> {
+    let late = |_| Fault::Transient(format!("the server has not answered within {limit:?}"));
+    tokio::time::timeout(limit, request).await.map_err(late)
 }
 
 /// Without keys the library would ask the network for credentials, which only the option allows.
@@ -212,7 +318,11 @@ fn if_present<T>(result: object_store::Result<T>) -> Result<Option<T>, Fault> {
 }
 
 fn is_bucket_gone(error: &object_store::Error) -> bool {
-    error.to_string().contains("<Code>NoSuchBucket</Code>")
+    has_code(error, "NoSuchBucket")
+}
+
+fn has_code(error: &object_store::Error, code: &str) -> bool {
+    error.to_string().contains(&format!("<Code>{code}</Code>"))
 }
 
 impl From<object_store::Error> for Fault {
@@ -221,6 +331,10 @@ impl From<object_store::Error> for Fault {
         match error {
             _ if is_bucket_gone(&error) => Self::Permanent("the bucket does not exist".to_owned()),
             PermissionDenied { .. } | Unauthenticated { .. } => Self::Permanent(describe(&error)),
+            _ if PERMANENT_CODES.iter().any(|code| has_code(&error, code)) => {
+                Self::Permanent(describe(&error))
+            }
+            _ if has_code(&error, "SlowDown") => Self::Throttled(describe(&error)),
             _ => Self::Transient(describe(&error)),
         }
     }

@@ -26,8 +26,10 @@ type At = (ShardId, Index);
 
 /// The entries of the window that batches depend on.
 #[derive(Default)]
-struct Steps {
+pub(super) struct Steps {
     committed: BTreeSet<BatchId>,
+    /// The shards that have a Decide.
+    pub(super) coordinators: BTreeSet<ShardId>,
     /// The Prepares and Decides, without which a batch is not whole.
     required: Vec<(BatchId, At)>,
     finishes: Vec<(BatchId, At)>,
@@ -38,7 +40,7 @@ struct Steps {
 }
 
 impl Steps {
-    fn read(window: &Spool, replay: &Replay) -> Result<Self, Fault> {
+    pub(super) fn read(window: &Spool, replay: &Replay) -> Result<Self, Fault> {
         let mut steps = Self::default();
         for coordinator in replay.shards().filter(|shard| shard.span.is_coordinator()) {
             steps.committed.extend(replay.decisions(coordinator.shard)?);
@@ -53,6 +55,7 @@ impl Steps {
                 match op {
                     Op::Decide(decide) | Op::DecideAndPublish { decide, .. } => {
                         let batch = decide.commits.map(|(batch, _)| batch);
+                        steps.coordinators.insert(shard);
                         steps.committed.extend(batch);
                         steps.required.extend(batch.map(|batch| (batch, at)));
                     }
@@ -103,8 +106,7 @@ impl Steps {
 
 impl Batches {
     /// Finds these batches, and shortens the cut so that no other takes effect in the window.
-    pub(super) fn shorten(cut: &mut Cut, window: &Spool, replay: &Replay) -> Result<Self, Fault> {
-        let mut steps = Steps::read(window, replay)?;
+    pub(super) fn shorten(cut: &mut Cut, steps: &Steps, replay: &Replay) -> Result<Self, Fault> {
         for (batch, _) in (steps.finishes.iter()).filter(|(_, (shard, index))| cut.has(*shard, *index)) {
             require_coordinator(replay, *batch)?;
         }
@@ -116,8 +118,8 @@ impl Batches {
                 .for_each(|(shard, index)| cut.end_before(shard, index));
         }
         let is_absent = steps.absent_from(cut);
-        steps.committed.retain(|batch| !is_absent(batch));
-        Ok(Self(steps.committed))
+        let whole = steps.committed.iter().filter(|batch| !is_absent(batch));
+        Ok(Self(whole.copied().collect()))
     }
 
     /// Commits the batches that shards have only prepared at the cut. Any other prepared batch has no effect on keys.

@@ -8,6 +8,7 @@ use std::ops::{Range, RangeInclusive};
 
 use quorate_proto::{ArchiveRecord, Base, decode_archive_record};
 use quorate_raft::{Entry, Index};
+use quorate_request::Span;
 use quorate_storage::ShardId;
 use quorate_store::FIRST;
 
@@ -21,8 +22,11 @@ pub(super) struct Chain {
     logs: BTreeMap<ShardId, Log>,
     /// The indexes of the bases whose last rows are still to come.
     loading: BTreeMap<ShardId, Index>,
-    /// Shards whose base was followed by a break, and that need another for the checkpoint to be whole.
+    /// Shards whose base was followed by a break, and that need another for the checkpoint to be whole. The base of a
+    /// shard into which they were merged does as well.
     broken: BTreeSet<ShardId>,
+    /// The span of each shard's newest base.
+    spans: BTreeMap<ShardId, Span>,
     /// Whether the checkpoint's first time is reached, so that every shard has its base.
     is_whole: bool,
     /// When the last two rounds began, the older one first.
@@ -75,6 +79,7 @@ impl Chain {
             logs: BTreeMap::new(),
             loading: BTreeMap::new(),
             broken: BTreeSet::new(),
+            spans: BTreeMap::new(),
             is_whole: false,
             begun_ms: [None; 2],
         }
@@ -107,6 +112,7 @@ impl Chain {
                 self.loading.remove(&base.shard);
                 self.loading
                     .extend(is_used.then_some((base.shard, base.meta.index)));
+                self.spans.insert(base.shard, base.span.clone());
                 return Ok(is_used);
             }
             ArchiveRecord::Rows { shard, is_last, .. } => {
@@ -115,7 +121,8 @@ impl Chain {
                 };
                 if *is_last {
                     self.loading.remove(shard);
-                    self.broken.remove(shard);
+                    self.broken
+                        .retain(|broken| !self.spans[broken].overlaps(&self.spans[shard]));
                     self.logs.entry(*shard).or_default().base = Some(index);
                 }
             }

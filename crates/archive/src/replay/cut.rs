@@ -38,7 +38,7 @@ impl Cut {
         let mut ends = BTreeMap::new();
         while let Some(shard) = left.pop_first() {
             let mut children = Vec::new();
-            ends.insert(shard, end_of(shard, window, bounds, &mut children)?);
+            ends.insert(shard, end_of(shard, window, replay, bounds, &mut children)?);
             let is_whole = |shard| ends.get(&shard) == Some(&NO_END);
             let merges = window
                 .merges()
@@ -89,7 +89,8 @@ impl Cut {
         // The child of a split has a state only after its parent is done. If the split is refused, it never has.
         while let Some((&shard, &end)) = self.0.iter().find(|(shard, _)| replay.applied(**shard).is_some()) {
             self.0.remove(&shard);
-            for run in window.runs(shard) {
+            let runs = window.runs_after(shard, replay.applied(shard));
+            for run in runs.take_while(|run| run.first < end) {
                 let entries = window.read(run)?;
                 replay.apply(
                     shard,
@@ -105,10 +106,11 @@ impl Cut {
 fn end_of(
     shard: ShardId,
     window: &Spool,
+    replay: &Replay,
     bounds: Bounds,
     children: &mut Vec<ShardId>,
 ) -> Result<Index, Fault> {
-    for run in window.runs(shard) {
+    for run in window.runs_after(shard, replay.applied(shard)) {
         for entry in window.read(run)? {
             // The commands of one entry have the same times, and a split has an entry of its own.
             let first = commands(shard, &entry).next().transpose()?;

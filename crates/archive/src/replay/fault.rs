@@ -4,6 +4,8 @@ use quorate_raft::Index;
 use quorate_storage::ShardId;
 use quorate_store::StoreError;
 
+use super::format_time;
+
 /// Why an archive cannot be replayed up to a time.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -37,6 +39,20 @@ pub enum Fault {
     /// The transactions around the time cannot be made whole.
     #[error("no consistent state is known for this time, because {0}; try a time a few seconds away")]
     NoCut(&'static str),
+    /// The time lies between two distant rounds, and the clocks cannot tell which entries precede it.
+    #[error(
+        "it is unknown which writes precede this time: the archiver noted no times between {} and {}, and {evidence}; \
+         choose a time outside that period, or accept a wrong moment with --ignore-clocks",
+        format_time(*.from_ms), format_time(*.to_ms)
+    )]
+    Clocks {
+        /// The start of the last round before the time.
+        from_ms: u64,
+        /// The end of the first round after it.
+        to_ms: u64,
+        /// What shows that a clock was wrong.
+        evidence: String,
+    },
     /// The archive's storage has failed.
     #[error(transparent)]
     Archive(#[from] crate::Error),
@@ -44,7 +60,7 @@ pub enum Fault {
     #[error("the replay has failed: {0}")]
     Store(#[from] StoreError),
     /// A temporary file cannot be written or read.
-    #[error("cannot keep entries in TMPDIR: {0}")]
+    #[error("cannot keep entries in a temporary file: {0}")]
     Spool(#[from] std::io::Error),
 }
 
@@ -54,9 +70,12 @@ impl Fault {
         match self {
             Self::Outside | Self::Break { .. } | Self::Gap { .. } | Self::MissingPiece(_) => true,
             Self::Archive(error) => error.is_loss(),
-            Self::Unfinished | Self::Inconsistent(_) | Self::NoCut(_) | Self::Store(_) | Self::Spool(_) => {
-                false
-            }
+            Self::Unfinished
+            | Self::Inconsistent(_)
+            | Self::NoCut(_)
+            | Self::Clocks { .. }
+            | Self::Store(_)
+            | Self::Spool(_) => false,
         }
     }
 }

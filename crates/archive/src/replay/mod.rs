@@ -23,11 +23,16 @@
 //! | `chain` | checks that the records from a checkpoint on have no gap |
 //! | `times` | finds the times that can be restored |
 //! | `replayer` | takes the pieces, and applies what lies before the window |
+//! | `loader` | loads the bases, and spools the entries |
+//! | `mirror` | goes on from cut to cut, for a following export |
 //! | `spool` | keeps entries in a temporary file until they are applied |
 //! | `cut` | cuts the logs by time |
+//! | `pause` | checks the clocks if the rounds around the time are far apart |
+//! | `users` | finds the users of the time |
 //! | `batches` | moves the cut so that every cross-shard batch is whole or absent |
 //! | `percolator` | does the same for the transactions of the key space `txn` |
 //! | `state` | reads the result as the parts of a backup |
+//! | `memory` | replays an archive that is kept in memory, for the simulator |
 //! | `fault` | what can go wrong |
 //!
 //! Codes such as Y1 name rules in `docs/internals/rules.md`.
@@ -36,11 +41,16 @@ mod batches;
 mod chain;
 mod cut;
 mod fault;
+mod loader;
+mod memory;
+mod mirror;
+mod pause;
 mod percolator;
 mod replayer;
 mod spool;
 mod state;
 mod times;
+mod users;
 
 use std::ops::RangeInclusive;
 
@@ -48,9 +58,24 @@ use quorate_storage::engine::Engine;
 
 use crate::{Archive, Catalog};
 pub use fault::Fault;
+pub use memory::MemoryArchive;
+pub use mirror::{Mirror, Moment, Segment};
 use replayer::Replayer;
+use spool::Spool;
 pub use state::{Part, State};
 pub use times::{Times, format_time};
+pub use users::Users;
+
+/// The time to restore, in milliseconds since the Unix epoch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum When {
+    /// The archive's newest time. It is never refused because of a clock.
+    Newest,
+    /// Just before this time.
+    At(u64),
+    /// The same, even if the archive shows that a clock was wrong then.
+    IgnoringClocks(u64),
+}
 
 /// Why a time cannot be restored, and which times can.
 #[derive(Debug, thiserror::Error)]
@@ -75,29 +100,22 @@ pub enum Error {
     Failed(#[from] Fault),
 }
 
-/// Replays an archive into an empty engine, up to just before `time_ms`, or else up to the archive's newest time. Blocks
-/// its thread while it applies entries.
+/// Replays an archive into an empty engine. Blocks its thread while it applies entries.
 ///
 /// # Errors
 ///
 /// If the archive lacks that time, or it or the temporary files cannot be read.
-pub async fn replay(
-    archive: &Archive,
-    time_ms: Option<u64>,
-    engine: Box<dyn Engine>,
-) -> Result<State, Error> {
+pub async fn replay(archive: &Archive, when: When, engine: Box<dyn Engine>) -> Result<State, Error> {
     let catalog = archive.catalog().await.map_err(Fault::from)?;
-    let first = catalog.checkpoints.first();
-    let Some(first) = first.filter(|first| first.from_ms <= catalog.time_ms) else {
-        return Err(Fault::Unfinished.into());
+    let all = catalog.earliest_ms().map(|from_ms| from_ms..=catalog.time_ms);
+    let all = all.filter(|all| !all.is_empty()).ok_or(Fault::Unfinished)?;
+    let time_ms = match when {
+        When::Newest => catalog.time_ms,
+        When::At(time_ms) | When::IgnoringClocks(time_ms) => time_ms,
     };
-    let (time_ms, all) = (
-        time_ms.unwrap_or(catalog.time_ms),
-        first.from_ms..=catalog.time_ms,
-    );
     // A mistyped time is refused without reading the whole archive.
     let (fault, times) = if all.contains(&time_ms) {
-        match read_up_to(archive, &catalog, time_ms, engine).await {
+        match read_up_to(archive, &catalog, when, time_ms, engine).await {
             Ok(state) => return Ok(state),
             Err(fault) if fault.is_hole() => (fault, times(archive, &catalog).await?),
             Err(fault) => return Err(fault.into()),
@@ -116,13 +134,26 @@ pub async fn replay(
 async fn read_up_to(
     archive: &Archive,
     catalog: &Catalog,
+    when: When,
     time_ms: u64,
     engine: Box<dyn Engine>,
 ) -> Result<State, Fault> {
-    let mut replayer = Replayer::new(catalog, time_ms, engine)?;
+    let mut replayer = Replayer::new(
+        (catalog.cluster, &catalog.checkpoints),
+        when,
+        time_ms,
+        engine,
+        Spool::in_file(&std::env::temp_dir())?,
+    )?;
     let mut reader = archive.reader(catalog, replayer.first_piece());
     while !replayer.has_enough() {
-        replayer.push(&reader.next().await?.ok_or(Fault::Outside)?)?;
+        match reader.next_stored().await {
+            Ok(Some(stored)) => replayer.push(&stored.piece, &stored.link)?,
+            Ok(None) => break,
+            // The pieces after the window only serve to check the clocks.
+            Err(error) if error.is_loss() && replayer.has_window() => {}
+            Err(error) => return Err(error.into()),
+        }
     }
     replayer.finish()
 }

@@ -4,6 +4,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::io::{Read as _, Seek as _, SeekFrom, Write as _};
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
 
 use quorate_proto::{ArchiveRecord, Command, Commands, Op, decode_archive_record};
 use quorate_raft::{Entry, Index, Payload};
@@ -14,10 +16,15 @@ use quorate_store::replay::Replay;
 use super::fault::Fault;
 
 pub(super) struct Spool {
-    file: File,
+    medium: Medium,
     bytes: u64,
     runs: BTreeMap<ShardId, VecDeque<Run>>,
     merges: Vec<Merge>,
+}
+
+enum Medium {
+    File(File),
+    Memory(Vec<u8>),
 }
 
 /// A merge that is not applied yet. It follows all entries of the two shards that it has ended.
@@ -33,26 +40,52 @@ pub(super) struct Merge {
 pub(super) struct Run {
     /// The number of rounds that had ended before the record.
     pub(super) round: u64,
+    /// The indexes of its first and last entry.
+    pub(super) first: Index,
+    last: Index,
     offset: u64,
-    bytes: usize,
+    pub(super) bytes: usize,
 }
 
 impl Spool {
-    pub(super) fn new() -> Result<Self, Fault> {
+    pub(super) fn in_file(directory: &Path) -> Result<Self, Fault> {
         Ok(Self {
-            file: tempfile::tempfile()?,
-            bytes: 0,
-            runs: BTreeMap::new(),
-            merges: Vec::new(),
+            medium: Medium::File(tempfile::tempfile_in(directory)?),
+            ..Self::in_memory()
         })
     }
 
+    pub(super) fn in_memory() -> Self {
+        Self {
+            medium: Medium::Memory(Vec::new()),
+            bytes: 0,
+            runs: BTreeMap::new(),
+            merges: Vec::new(),
+        }
+    }
+
     /// Adds an encoded [`ArchiveRecord::Entries`].
-    pub(super) fn push(&mut self, shard: ShardId, round: u64, record: &[u8]) -> Result<(), Fault> {
-        self.file.seek(SeekFrom::Start(self.bytes))?;
-        self.file.write_all(record)?;
+    pub(super) fn push(
+        &mut self,
+        shard: ShardId,
+        round: u64,
+        entries: &[Entry],
+        record: &[u8],
+    ) -> Result<(), Fault> {
+        let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
+            return Ok(());
+        };
+        match &mut self.medium {
+            Medium::File(file) => {
+                file.seek(SeekFrom::Start(self.bytes))?;
+                file.write_all(record)?;
+            }
+            Medium::Memory(bytes) => bytes.extend_from_slice(record),
+        }
         self.runs.entry(shard).or_default().push_back(Run {
             round,
+            first: first.index,
+            last: last.index,
             offset: self.bytes,
             bytes: record.len(),
         });
@@ -72,6 +105,39 @@ impl Spool {
         self.runs.remove(&shard);
     }
 
+    /// Forgets the merges that a cut has applied, and the entries of their shards. Returns whether there was any.
+    pub(super) fn remove_merged(&mut self, replay: &Replay) -> bool {
+        let before = self.merges.len();
+        for merge in self
+            .merges
+            .extract_if(.., |merge| replay.applied(merge.merged).is_some())
+        {
+            self.runs.remove(&merge.ended.0);
+            self.runs.remove(&merge.ended.1);
+        }
+        self.merges.len() < before
+    }
+
+    /// Frees the space of forgotten entries, once they take most of the file.
+    pub(super) fn compact(&mut self) -> Result<(), Fault> {
+        let mut runs = Vec::from_iter(self.runs.values_mut().flatten());
+        if let Medium::File(file) = &self.medium
+            && self.bytes > 8 * runs.iter().map(|run| run.bytes as u64).sum::<u64>()
+        {
+            runs.sort_by_key(|run| run.offset);
+            self.bytes = 0;
+            for run in runs {
+                let mut record = vec![0; run.bytes];
+                file.read_exact_at(&mut record, run.offset)?;
+                file.write_all_at(&record, self.bytes)?;
+                run.offset = self.bytes;
+                self.bytes += run.bytes as u64;
+            }
+            file.set_len(self.bytes)?;
+        }
+        Ok(())
+    }
+
     /// The shards that have entries here.
     pub(super) fn shards(&self) -> impl Iterator<Item = ShardId> {
         self.runs.keys().copied()
@@ -81,10 +147,21 @@ impl Spool {
         self.runs.get(&shard).into_iter().flatten().copied()
     }
 
+    /// The runs of a shard that have an entry after `applied`.
+    pub(super) fn runs_after(&self, shard: ShardId, applied: Option<Index>) -> impl Iterator<Item = Run> {
+        self.runs(shard).filter(move |run| Some(run.last) > applied)
+    }
+
     pub(super) fn read(&self, run: Run) -> Result<Vec<Entry>, Fault> {
-        let (mut file, mut record) = (&self.file, vec![0; run.bytes]);
-        file.seek(SeekFrom::Start(run.offset))?;
-        file.read_exact(&mut record)?;
+        let mut record = vec![0; run.bytes];
+        match &self.medium {
+            Medium::File(file) => {
+                let mut file = file;
+                file.seek(SeekFrom::Start(run.offset))?;
+                file.read_exact(&mut record)?;
+            }
+            Medium::Memory(bytes) => record.copy_from_slice(&bytes[run.offset as usize..][..run.bytes]),
+        }
         match decode_archive_record(&record.into()) {
             Ok(ArchiveRecord::Entries { entries, .. }) => Ok(entries),
             _ => Err(std::io::Error::other("the file has changed").into()),
@@ -116,7 +193,9 @@ impl Spool {
                 self.merges.remove(at);
             }
             for (shard, run) in due {
-                replay.apply(shard, &self.read(run)?)?;
+                if Some(run.last) > replay.applied(shard) {
+                    replay.apply(shard, &self.read(run)?)?;
+                }
             }
         }
     }

@@ -9,6 +9,8 @@ use quorate_store::Descriptor;
 use quorate_store::replay::Replay;
 
 use super::fault::Fault;
+use super::users::Users;
+use crate::Settings;
 
 /// The cluster's data just before a time.
 pub struct State {
@@ -17,7 +19,8 @@ pub struct State {
     time_ms: u64,
     /// The timestamp at which `txn` is read.
     read_ts: u64,
-    users: Option<Bytes>,
+    users: Users,
+    settings: Option<Settings>,
 }
 
 /// A part of a backup.
@@ -37,7 +40,8 @@ impl State {
         replay: Replay,
         (cluster, time_ms): (ClusterId, u64),
         read_ts: u64,
-        users: Option<Bytes>,
+        users: Users,
+        settings: Option<Settings>,
     ) -> Result<Self, Fault> {
         shards_of(&replay, KeySpace::Raw)?;
         let moved = Vec::from_iter(slot_shards(&replay)?[0].given_away.databases());
@@ -54,6 +58,7 @@ impl State {
             time_ms,
             read_ts,
             users,
+            settings,
         })
     }
 
@@ -63,10 +68,22 @@ impl State {
         self.time_ms
     }
 
-    /// The users as a backup holds them, if they were archived.
+    /// The replayed shards.
     #[must_use]
-    pub fn users(&self) -> Option<&Bytes> {
-        self.users.as_ref()
+    pub fn shards(&self) -> &Replay {
+        &self.replay
+    }
+
+    /// The users of that time.
+    #[must_use]
+    pub fn users(&self) -> &Users {
+        &self.users
+    }
+
+    /// The settings of the archiver that wrote the last round before the time, if it has recorded them.
+    #[must_use]
+    pub fn settings(&self) -> Option<Settings> {
+        self.settings
     }
 
     /// The payload of FUNCTION DUMP, if there is any library.
@@ -199,7 +216,7 @@ pub(super) fn shards_of(replay: &Replay, space: KeySpace) -> Result<Vec<&Descrip
 }
 
 /// The shards of slots in their order. There is at least one.
-fn slot_shards(replay: &Replay) -> Result<Vec<&Descriptor>, Fault> {
+pub(super) fn slot_shards(replay: &Replay) -> Result<Vec<&Descriptor>, Fault> {
     let shards = replay.shards().filter(|shard| shard.span.has_hash_slots());
     in_order(shards.collect(), &Span::ALL_SLOTS)
 }

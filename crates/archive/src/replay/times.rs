@@ -18,6 +18,8 @@ pub struct Times {
     /// A chain for each checkpoint that has begun and not ended, oldest first.
     chains: Vec<Chain>,
     ended: Vec<RangeInclusive<u64>>,
+    /// The archive's newest time. Rounds have later ones only if a clock was ahead and has been corrected.
+    newest_ms: u64,
 }
 
 impl Times {
@@ -28,6 +30,7 @@ impl Times {
             ahead: catalog.checkpoints.iter().copied().collect(),
             chains: Vec::new(),
             ended: Vec::new(),
+            newest_ms: catalog.time_ms,
         }
     }
 
@@ -70,6 +73,10 @@ impl Times {
     #[must_use]
     pub fn finish(mut self) -> Vec<RangeInclusive<u64>> {
         self.end_chains(|_| true);
+        self.ended.retain_mut(|range| {
+            *range = *range.start()..=self.newest_ms.min(*range.end());
+            range.start() <= range.end()
+        });
         self.ended.sort_by_key(|range| *range.start());
         self.ended.dedup_by(|next, merged| {
             let touches = *next.start() <= merged.end().saturating_add(1);

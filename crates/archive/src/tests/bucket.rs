@@ -1,10 +1,15 @@
 //! Buckets that are slow, full or gone, wrong options, and the number of requests.
 
+use std::io::{Read as _, Write as _};
 use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_random::Rng;
 
 use super::mock::{Mishap, Mock};
 use super::{CLUSTER, append, block_on, hasty, read};
-use crate::{Archive, Destination, Error, S3Options, WriterOptions};
+use crate::format::piece_name;
+use crate::{Archive, BucketFile, Destination, Error, S3Options, WriterOptions};
 
 fn open(options: &S3Options) -> Result<Archive, Error> {
     Archive::open(&"s3://b/a".parse().unwrap(), options)
@@ -189,7 +194,7 @@ fn an_append_is_one_request_and_a_start_does_not_list_old_pieces() {
             .iter()
             .filter(|request| request.contains("list-type"))
             .count();
-        assert_eq!(listings, 4);
+        assert_eq!(listings, 3);
     });
 }
 
@@ -214,5 +219,132 @@ fn a_bucket_that_forbids_deleting_is_still_written() {
         }
         append(&mut writer, "d", 6000).await.unwrap();
         assert_eq!(read(&archive, 1).await.replace('|', ""), "abcd");
+    });
+}
+
+#[test]
+fn a_reader_outlasts_throttling_and_errors_of_a_server_that_has_answered() {
+    let reads = [("", 503, "SlowDown"), ("GET /b/a/pieces", 500, "InternalError")].map(|refusal| {
+        let mock = Mock::start();
+        block_on(async { append(&mut mock.archive().writer(CLUSTER, hasty()).await?, "a", 1).await })
+            .unwrap();
+        mock.state().refusal = Some(refusal);
+        let archive = mock.archive();
+        (mock, std::thread::spawn(move || block_on(read(&archive, 1))))
+    });
+    std::thread::sleep(Duration::from_secs(5));
+    reads.iter().for_each(|(mock, _)| mock.state().refusal = None);
+    assert_eq!(reads.map(|(_, read)| read.join().unwrap()), ["a", "a"]);
+}
+
+#[test]
+fn uploads_have_the_checksum_that_object_lock_needs_unless_it_is_turned_off() {
+    let mock = Mock::start();
+    mock.state().has_object_lock = true;
+    let write = |options: &S3Options| {
+        block_on(async { append(&mut open(options)?.writer(CLUSTER, hasty()).await?, "a", 1).await })
+    };
+    let mut options = mock.options();
+    assert_eq!(write(&options), Ok(1));
+    options
+        .variables
+        .push(("AWS_CHECKSUM_ALGORITHM".into(), "none".into()));
+    assert!(
+        write(&options)
+            .unwrap_err()
+            .to_string()
+            .contains("InvalidRequest")
+    );
+}
+
+#[test]
+fn a_listing_may_have_many_slow_pages_and_skips_what_precedes_the_newest_checkpoint() {
+    let mock = Mock::start();
+    let options = S3Options {
+        timeout: Some(Duration::from_secs(1)),
+        ..mock.options()
+    };
+    block_on(async {
+        let archive = open(&options).unwrap();
+        archive.writer(CLUSTER, hasty()).await.unwrap();
+        mock.state()
+            .objects
+            .insert(format!("a/{}", piece_name(4_998)), Vec::new());
+        mock.state().empty_pages = (22, Duration::from_millis(50));
+        let mut writer = archive.writer(CLUSTER, hasty()).await.unwrap();
+        for number in 4_999..=5_002 {
+            assert_eq!(append(&mut writer, "a", 1).await, Ok(number));
+        }
+        writer.checkpoint(4_999, 1).await.unwrap();
+        mock.state().requests.clear();
+        assert_eq!(archive.catalog().await.unwrap().last, 5_002);
+        assert!(!mock.state().requests.concat().contains("continuation-token"));
+
+        // The search for missing pieces continues where it has stopped, also in another folder.
+        archive.objects.delete(&piece_name(4_999)).await.unwrap();
+        for is_found in [false, true] {
+            writer.check_more(2).await.unwrap();
+            assert_eq!(writer.wants_checkpoint(), is_found);
+        }
+    });
+}
+
+#[test]
+fn only_small_pieces_are_read_far_ahead() {
+    let (mock, mut random) = (Mock::start(), Rng::new(1));
+    let large = Bytes::from_iter((0..600_000).map(|_| random.next_u64() as u8));
+    let records = |number| [large.slice(..if number == 70 { large.len() } else { number })];
+    block_on(async {
+        let archive = mock.archive();
+        let mut writer = archive.writer(CLUSTER, hasty()).await.unwrap();
+        for number in 1..=80 {
+            writer.append(&records(number), b"", 1).await.unwrap();
+        }
+        let mut reader = archive.reader(&archive.catalog().await.unwrap(), 1);
+        for number in 1..=80 {
+            assert!(
+                reader.next().await.unwrap().unwrap().records == records(number),
+                "{number}"
+            );
+        }
+        assert_eq!(reader.next().await, Ok(None));
+    });
+    // The first request for the large piece was made far ahead, and dropped at its size.
+    let requests = mock.state().requests.concat();
+    assert_eq!(
+        [69, 70].map(|number| requests
+            .matches(&format!("GET /b/a/{}", piece_name(number)))
+            .count()),
+        [1, 2]
+    );
+}
+
+#[test]
+fn a_file_is_moved_in_parts_and_a_failed_upload_keeps_the_old_one() {
+    let mock = Mock::start();
+    mock.state().has_object_lock = true;
+    let mut object = BucketFile::open("b", "a/monday", &mock.options()).unwrap();
+    object.part_bytes = 4;
+    let mut file = tempfile::tempfile().unwrap();
+    file.write_all(b"0123456789").unwrap();
+    block_on(async {
+        assert!(object.download().await.unwrap().is_none());
+        mock.state().mishaps.push_back(Mishap::Fail(503));
+        object.upload(&file).await.unwrap();
+        object.check_writable().await.unwrap();
+
+        file.write_all(b"more").unwrap();
+        mock.state().refusal = Some(("PUT /b/a/monday?partNumber=3", 403, "AccessDenied"));
+        assert!(object.upload(&file).await.is_err());
+        assert!(mock.state().parts.is_empty());
+        let mut text = String::new();
+        object
+            .download()
+            .await
+            .unwrap()
+            .unwrap()
+            .read_to_string(&mut text)
+            .unwrap();
+        assert_eq!(text, "0123456789");
     });
 }

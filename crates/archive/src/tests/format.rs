@@ -5,7 +5,7 @@ use quorate_random::Rng;
 
 use super::CLUSTER;
 use crate::format::{Link, Stored, decode_identity, encode_identity, seal};
-use crate::{Checkpoint, Error, Piece};
+use crate::{Checkpoint, Error, Piece, Settings};
 
 const IDENTITY: &str = "515254410101070000000000000000000000000000000a67f46413559c63";
 const CHECKPOINT: &str = "51525441010307000000000000000000000000000000\
@@ -16,6 +16,12 @@ const PIECE: &str = "51525441010207000000000000000000000000000000\
     0700000000000000080000000000000001000000000000003500000000000000\
     bf010000007328000000616202001160616200000000\
     063c49b8ba79fc8e";
+/// Without its checksum.
+const PIECE_WITH_SETTINGS: &str = "51525441020207000000000000000000000000000000\
+    0300000000000000040000000000000005000000000000000600000000000000\
+    070000000000000008000000000000000100000000000000\
+    050000000000000009000000000000000a000000000000000b000000000000000c000000000000003500000000000000\
+    bf010000007328000000616202001160616200000000";
 
 fn checkpoint() -> Checkpoint {
     Checkpoint {
@@ -40,6 +46,7 @@ fn piece() -> (Stored, Bytes) {
         offset: 7,
         written_ms: 8,
         is_closing: true,
+        ..Link::default()
     };
     Stored::encode(CLUSTER, piece, link).unwrap()
 }
@@ -68,6 +75,24 @@ fn objects_have_their_golden_bytes() {
 }
 
 #[test]
+fn a_piece_with_settings_has_its_golden_bytes() {
+    let Stored { piece, mut link, .. } = piece().0;
+    link.settings = Some(Settings {
+        retention_ms: 9,
+        interval_ms: 10,
+        has_users: true,
+        is_single_mode: false,
+    });
+    (link.clocks_differ, link.user_changes, link.archive_id) = (true, Some(11), 12);
+    let (stored, object) = Stored::encode(CLUSTER, piece, link).unwrap();
+    assert_eq!(
+        format!("{:x}", object.slice(..object.len() - 8)),
+        PIECE_WITH_SETTINGS
+    );
+    assert_eq!(Stored::decode(CLUSTER, 3, &object), Ok(stored));
+}
+
+#[test]
 fn every_flipped_bit_and_every_truncation_is_damage() {
     let is_damaged = |object: Bytes| {
         errors(&object)
@@ -90,9 +115,9 @@ fn every_flipped_bit_and_every_truncation_is_damage() {
 fn a_later_version_is_not_mistaken_for_damage() {
     let mut object = piece().1.to_vec();
     object.truncate(object.len() - 8);
-    object[4] = 2;
+    object[4] = 3;
     let error = Stored::decode(CLUSTER, 3, &seal(object).0).unwrap_err();
-    assert!(matches!(error, Error::Version { version: 2, .. }));
+    assert!(matches!(error, Error::Version { version: 3, .. }));
 }
 
 #[test]

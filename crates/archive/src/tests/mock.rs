@@ -1,11 +1,10 @@
-//! An S3 server on loopback with one bucket, `b`. It knows the five requests that an archive makes.
+//! An S3 server on loopback with one bucket, `b`. It knows the requests for archives and backups.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard};
-
-use crate::{Archive, S3Options};
+use std::time::Duration;
 
 pub(super) struct Mock {
     pub(super) url: String,
@@ -22,6 +21,12 @@ pub(super) struct State {
     /// The requests that begin like this are refused with this status and code.
     pub(super) refusal: Option<(&'static str, u16, &'static str)>,
     pub(super) ignores_conditions: bool,
+    /// Whether an upload needs a checksum.
+    pub(super) has_object_lock: bool,
+    /// How many empty pages begin a listing of `a/pieces/` from its start, as delete markers cause, and the time for each.
+    pub(super) empty_pages: (u32, Duration),
+    /// The parts of the multipart upload that is under way.
+    pub(super) parts: BTreeMap<u32, Vec<u8>>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -53,22 +58,14 @@ impl Mock {
         self.state.lock().unwrap()
     }
 
-    /// Options with keys. Even a request for the instance's credentials would come to this server.
-    pub(super) fn options(&self) -> S3Options {
+    /// Variables with keys. Even a request for the instance's credentials would come to this server.
+    pub(super) fn variables(&self) -> Vec<(String, String)> {
         let variables = [
             ("AWS_METADATA_ENDPOINT", &self.url[..]),
             ("AWS_ACCESS_KEY_ID", "id"),
             ("AWS_SECRET_ACCESS_KEY", "secret"),
         ];
-        S3Options {
-            endpoint: Some(self.url.clone()),
-            variables: variables.map(|(name, value)| (name.into(), value.into())).into(),
-            ..S3Options::default()
-        }
-    }
-
-    pub(super) fn archive(&self) -> Archive {
-        Archive::open(&"s3://b/a".parse().unwrap(), &self.options()).unwrap()
+        variables.map(|(name, value)| (name.into(), value.into())).into()
     }
 }
 
@@ -86,11 +83,23 @@ fn serve(socket: TcpStream, state: &Mutex<State>) -> io::Result<()> {
             .find_map(|line| line.strip_prefix("content-length: "));
         let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
         socket.read_exact(&mut body)?;
-        let Some((status, body)) = state.lock().unwrap().answer(&head, body) else {
+        let Some((mut status, mut body)) = state.lock().unwrap().answer(&head, body) else {
             continue;
         };
+        let mut range = String::new();
+        if let Some((first, last)) = head
+            .lines()
+            .find_map(|line| line.strip_prefix("range: bytes=")?.split_once('-'))
+            && status == 200
+        {
+            range = format!("content-range: bytes {first}-{last}/{}\r\n", body.len());
+            (status, body) = (
+                206,
+                body[first.parse::<usize>().unwrap()..=last.parse().unwrap()].to_vec(),
+            );
+        }
         let mut answer = format!(
-            "HTTP/1.1 {status} X\r\ncontent-length: {}\r\netag: \"1\"\r\n\
+            "HTTP/1.1 {status} X\r\n{range}content-length: {}\r\netag: \"1\"\r\n\
              last-modified: Thu, 01 Jan 2026 00:00:00 GMT\r\n\r\n",
             body.len()
         )
@@ -110,10 +119,42 @@ impl State {
         if let Some((_, status, code)) = self.refusal.filter(|(start, ..)| request.starts_with(start)) {
             return error(status, code);
         }
-        if let Some((_, prefix)) = request.split_once("prefix=") {
-            return Some((200, self.list(&prefix.replace("%2F", "/")).into_bytes()));
+        let request = request.replace("%2F", "/");
+        let (request, query) = request.split_once('?').unwrap_or((&request, ""));
+        let query = BTreeMap::from_iter(
+            query
+                .split('&')
+                .map(|pair| pair.split_once('=').unwrap_or((pair, ""))),
+        );
+        let ok = |xml: &str| Some((200, format!("<Result>{xml}</Result>").into_bytes()));
+        if let Some(&prefix) = query.get("prefix") {
+            let after = query.get("start-after").copied().unwrap_or_default();
+            let page = query
+                .get("continuation-token")
+                .map_or(0, |page| page.parse::<u32>().unwrap());
+            if (prefix, after) == ("a/pieces/", "") && page < self.empty_pages.0 {
+                std::thread::sleep(self.empty_pages.1);
+                return ok(&format!(
+                    "<NextContinuationToken>{}</NextContinuationToken>",
+                    page + 1
+                ));
+            }
+            return ok(&self.list(prefix, after));
         }
         match request.split_once(" /b/").unwrap() {
+            ("POST", _) if query.contains_key("uploads") => ok("<UploadId>1</UploadId>"),
+            ("POST", key) => {
+                let parts = std::mem::take(&mut self.parts).into_values();
+                self.objects.insert(key.to_owned(), parts.flatten().collect());
+                ok("<ETag>1</ETag>")
+            }
+            ("DELETE", _) if query.contains_key("uploadId") => {
+                self.parts.clear();
+                Some((204, Vec::new()))
+            }
+            ("PUT", _) if self.has_object_lock && !head.contains("x-amz-checksum-sha256: ") => {
+                error(400, "InvalidRequest")
+            }
             ("PUT", key) => {
                 let mishap = self.mishaps.pop_front();
                 match mishap {
@@ -125,7 +166,10 @@ impl State {
                 if is_conditional && self.objects.contains_key(key) {
                     return error(412, "PreconditionFailed");
                 }
-                self.objects.insert(key.to_owned(), body);
+                match query.get("partNumber") {
+                    Some(number) => self.parts.insert(number.parse().unwrap(), body),
+                    None => self.objects.insert(key.to_owned(), body),
+                };
                 mishap.is_none().then_some((200, Vec::new()))
             }
             ("DELETE", key) => {
@@ -139,8 +183,12 @@ impl State {
         }
     }
 
-    fn list(&self, prefix: &str) -> String {
-        let names = self.objects.keys().filter_map(|key| key.strip_prefix(prefix));
+    fn list(&self, prefix: &str, after: &str) -> String {
+        let names = self
+            .objects
+            .keys()
+            .filter(|key| key.as_str() > after)
+            .filter_map(|key| key.strip_prefix(prefix));
         let elements = names.map(|name| match name.split_once('/') {
             Some((folder, _)) => {
                 format!("<CommonPrefixes><Prefix>{prefix}{folder}/</Prefix></CommonPrefixes>")
@@ -150,7 +198,6 @@ impl State {
                  <LastModified>2026-01-01T00:00:00Z</LastModified></Contents>"
             ),
         });
-        let elements = String::from_iter(BTreeSet::from_iter(elements));
-        format!("<ListBucketResult>{elements}</ListBucketResult>")
+        String::from_iter(BTreeSet::from_iter(elements))
     }
 }

@@ -10,9 +10,23 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_storage::ClusterId;
 
-use crate::{Archive, Error, Writer, WriterOptions};
+use crate::{Archive, Error, S3Options, Writer, WriterOptions};
 
 const CLUSTER: ClusterId = ClusterId(7);
+
+impl mock::Mock {
+    fn options(&self) -> S3Options {
+        S3Options {
+            endpoint: Some(self.url.clone()),
+            variables: self.variables(),
+            ..S3Options::default()
+        }
+    }
+
+    fn archive(&self) -> Archive {
+        Archive::open(&"s3://b/a".parse().unwrap(), &self.options()).unwrap()
+    }
+}
 
 fn block_on<T>(work: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -22,7 +36,7 @@ fn block_on<T>(work: impl Future<Output = T>) -> T {
 /// Options with which a writer takes over at once, gives up soon, and keeps one second.
 fn hasty() -> WriterOptions {
     WriterOptions {
-        retention: Duration::from_secs(1),
+        retention: Some(Duration::from_secs(1)),
         retry_for: Duration::ZERO,
         takeover_after: Duration::ZERO,
         ..WriterOptions::default()

@@ -248,3 +248,31 @@ fn a_directory_is_private_loses_its_leftovers_and_is_not_made_again() {
         assert!(!root.exists());
     });
 }
+
+#[test]
+fn a_forgotten_retention_shortens_nothing_even_if_none_is_recorded() {
+    const DAY_MS: u64 = 86_400_000;
+    let keeping = |days: Option<u64>| WriterOptions {
+        retention: days.map(|days| Duration::from_millis(days * DAY_MS)),
+        ..hasty()
+    };
+    for (is_recorded, days) in [(true, 90), (false, 81)] {
+        on_both_storages(async |archive| {
+            let mut writer = archive.writer(CLUSTER, keeping(Some(90))).await.unwrap();
+            writer.link.settings.take_if(|_| !is_recorded);
+            let now_ms = writer.now().wall_ms - 60_000;
+            for time_ms in [now_ms - 80 * DAY_MS, now_ms - 40 * DAY_MS] {
+                let first = append(&mut writer, "a", time_ms).await.unwrap();
+                writer.pruned().await;
+                writer.checkpoint(first, time_ms).await.unwrap();
+            }
+            for (given, days, kept) in [(None, days, &[1, 2][..]), (Some(3), 3, &[2]), (None, 3, &[2])] {
+                let mut writer = archive.writer(CLUSTER, keeping(given)).await.unwrap();
+                append(&mut writer, "b", now_ms).await.unwrap();
+                writer.pruned().await;
+                assert_eq!(writer.settings().retention_ms, days * DAY_MS);
+                assert_eq!(firsts(&archive).await, kept);
+            }
+        });
+    }
+}

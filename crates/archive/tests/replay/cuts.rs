@@ -2,8 +2,9 @@
 //! `docs/internals/rules.md`).
 
 use bytes::Bytes;
+use quorate_archive::replay::{Error, Fault, Users, When};
 use quorate_proto::ordered::{KeyRange, OrderedWrite};
-use quorate_proto::{BatchId, Decide, Finish, LockToken, Op, Prepare};
+use quorate_proto::{ArchiveRecord, BatchId, Decide, Finish, LockToken, Op, Prepare};
 use quorate_request::{Address, KeySpace, Span};
 use quorate_store::FIRST;
 
@@ -12,9 +13,11 @@ use super::world::{COORDINATOR, World};
 
 /// Restores a generated history to many times. Its leaders' clocks agree, or differ a little, or by hours.
 pub(crate) fn run(seed: u64) {
-    // Generated histories hardly ever have this case.
-    if seed == 0 {
+    // Generated histories hardly ever have these cases.
+    if seed == 1 {
         leave_out_a_chain_of_batches();
+        refuse_a_pause_that_the_entries_contradict();
+        refuse_users_that_changed_around_the_time();
     }
     let skew_ms = [0, 60, 250, 7_200_000][seed as usize % 4];
     let Workload {
@@ -120,6 +123,49 @@ fn leave_out_a_chain_of_batches() {
     assert!(
         keys.is_empty(),
         "a restore is a consistent cut at its time\n    {keys:?}"
+    );
+}
+
+/// Y9. Either a leader's clock is wrong while the archiver is down, or the rounds are an hour ahead of the entries, as
+/// release 0.1.3 recorded them after its clock had been.
+fn refuse_a_pause_that_the_entries_contradict() {
+    for (skew_ms, is_in_pause) in [(7_200_000, true), (-60_000, true), (-3_600_000, false)] {
+        let mut world = World::new();
+        let (shard, time_ms) = (world.holder(&Address::hashed(b"a")), world.now_ms + 30_000);
+        world.logs.get_mut(&shard).unwrap().skew_ms = skew_ms;
+        if is_in_pause {
+            world.write(shard, Op::Noop);
+        }
+        world.now_ms += 3_600_000;
+        (0..8).for_each(|_| world.round());
+        world.end_piece();
+        if !is_in_pause {
+            world.write(shard, Op::Noop);
+        }
+        let restored = world.store().restore(time_ms);
+        assert!(
+            matches!(restored, Err(Error::Failed(Fault::Clocks { .. }))),
+            "a restore is right or refused\n    skew {skew_ms}: {restored:?}"
+        );
+    }
+}
+
+/// Y10.
+fn refuse_users_that_changed_around_the_time() {
+    let (mut world, mut time_ms) = (World::new(), 0);
+    for dump in ["old", "new"].map(Bytes::from) {
+        time_ms = world.now_ms;
+        world.now_ms += 100;
+        world.records.push(ArchiveRecord::Users {
+            wall_ms: world.now_ms,
+            dump,
+        });
+        world.round();
+    }
+    let users = world.store().replay(When::At(time_ms)).unwrap().users().clone();
+    assert!(
+        matches!(users, Users::Unknown { .. }),
+        "a restore is right or refused\n    {users:?}"
     );
 }
 

@@ -5,5 +5,8 @@
 mod cuts;
 mod databases;
 mod holes;
+mod mirror;
+mod mishaps;
+mod running;
 mod workload;
 mod world;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use quorate_archive::replay::{Error, Fault, Part, Times, replay};
+use quorate_archive::replay::{Error, Fault, Part, State, Times, When, replay};
 use quorate_archive::{Archive, WriterOptions};
 use quorate_proto::ordered::{OrderedPiece, OrderedWrite};
 use quorate_proto::{
@@ -44,7 +44,7 @@ pub(crate) struct Log {
     pub(crate) skew_ms: i64,
     /// The number of entries that the archiver has read.
     pub(crate) archived: usize,
-    entries: Vec<Entry>,
+    pub(crate) entries: Vec<Entry>,
     stamp_ms: u64,
     /// The empty first state, until the archiver has stored it.
     first: Option<Base>,
@@ -59,11 +59,11 @@ struct Piece {
     checkpoint: Option<(u64, u64)>,
 }
 
-fn engine() -> Box<dyn Engine> {
+pub(crate) fn engine() -> Box<dyn Engine> {
     Box::new(ModelEngine::open(&ModelDisk::new()).unwrap())
 }
 
-fn block_on<T>(work: impl Future<Output = T>) -> T {
+pub(crate) fn block_on<T>(work: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.unwrap().block_on(work)
 }
@@ -281,8 +281,12 @@ impl World {
 
     pub(crate) fn read_base(&mut self, shard: ShardId) {
         self.read_log(shard);
+        self.add_base(self.base(shard), self.cluster.export(shard).unwrap());
+    }
+
+    pub(crate) fn base(&self, shard: ShardId) -> Base {
         let of = self.descriptor(shard).clone();
-        let base = Base {
+        Base {
             shard,
             meta: SnapshotMeta {
                 index: self.cluster.applied(shard).unwrap(),
@@ -293,9 +297,8 @@ impl World {
             span: of.span,
             membership: of.membership,
             stamp_ms: self.logs[&shard].stamp_ms,
-            wall_ms: self.now_ms,
-        };
-        self.add_base(base, self.cluster.export(shard).unwrap());
+            wall_ms: self.now_ms.saturating_add_signed(self.logs[&shard].skew_ms),
+        }
     }
 
     fn add_base(&mut self, base: Base, pairs: Bytes) {
@@ -364,10 +367,10 @@ impl World {
         self.round();
         self.round();
         self.end_piece();
-        let directory = tempfile::tempdir().unwrap();
-        let archive = Archive::directory(directory.path());
+        let stored = Stored::new();
         block_on(async {
-            let mut writer = archive
+            let mut writer = stored
+                .archive
                 .writer(ClusterId(1), WriterOptions::default())
                 .await
                 .unwrap();
@@ -378,12 +381,12 @@ impl World {
                 }
             }
         });
-        Stored { archive, directory }
+        stored
     }
 }
 
 pub(crate) struct Stored {
-    archive: Archive,
+    pub(crate) archive: Archive,
     pub(crate) directory: TempDir,
 }
 
@@ -394,30 +397,47 @@ pub(crate) struct Keys {
     pub(crate) txn: BTreeMap<String, String>,
 }
 
-impl Stored {
-    pub(crate) fn restore(&self, time_ms: u64) -> Result<Keys, Error> {
-        let state = block_on(replay(&self.archive, Some(time_ms), engine()))?;
+impl Keys {
+    pub(crate) fn of(state: &State) -> Self {
         let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
-        let mut keys = Keys::default();
-        state.read(&state.key_spaces()?, |part| {
-            match part {
-                Part::Ordered(OrderedPiece::TxnPairs(pairs)) => {
-                    keys.txn
-                        .extend(pairs.iter().map(|(key, value)| (text(key), text(value))));
-                }
-                Part::Page(page) => {
-                    for record in Record::decode_all(page).map(Result::unwrap) {
-                        let Content::String(value) = &record.content else {
-                            panic!("{record:?}")
-                        };
-                        keys.redis.insert(text(&record.key), text(value));
+        let mut keys = Self::default();
+        state
+            .read(&state.key_spaces().unwrap(), |part| {
+                match part {
+                    Part::Ordered(OrderedPiece::TxnPairs(pairs)) => {
+                        keys.txn
+                            .extend(pairs.iter().map(|(key, value)| (text(key), text(value))));
                     }
+                    Part::Page(page) => {
+                        for record in Record::decode_all(page).map(Result::unwrap) {
+                            let Content::String(value) = &record.content else {
+                                panic!("{record:?}")
+                            };
+                            keys.redis.insert(text(&record.key), text(value));
+                        }
+                    }
+                    Part::Ordered(_) | Part::Shard(_) => {}
                 }
-                Part::Ordered(_) | Part::Shard(_) => {}
-            }
-            Ok::<_, Fault>(())
-        })?;
-        Ok(keys)
+                Ok::<_, Fault>(())
+            })
+            .unwrap();
+        keys
+    }
+}
+
+impl Stored {
+    pub(crate) fn new() -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let archive = Archive::directory(directory.path());
+        Self { archive, directory }
+    }
+
+    pub(crate) fn replay(&self, when: When) -> Result<State, Error> {
+        block_on(replay(&self.archive, when, engine()))
+    }
+
+    pub(crate) fn restore(&self, time_ms: u64) -> Result<Keys, Error> {
+        Ok(Keys::of(&self.replay(When::At(time_ms))?))
     }
 
     /// The times of an archive that lacks no piece.

@@ -28,6 +28,7 @@
 //! Codes such as P7 name rules in `docs/internals/rules.md`.
 
 mod balance;
+mod copies;
 mod history;
 mod key_spaces;
 mod liveness;

@@ -10,6 +10,7 @@
 //! 'i'  ->  the next id: version:u8 next_id:u64 LE
 //! 'k' shard:u64 BE  ->  the shard with which a key space began: version:u8, FirstRegion
 //! 'p'  ->  how recent the archive and the last backup are: version:u8, Copies; no row before the first report
+//! 'q'  ->  the archives: version:u8, TrackedArchives; no row while no archiver has reported an id
 //! 'r' shard:u64 BE  ->  how the shard went on after it lost its majority: version:u8, Recovery
 //! 's' store:u64 BE  ->  the store's newest registration: version:u8, StoreRecord
 //! 'version of the cluster: start a newer quorate'  ->  the version that the cluster has switched to: version:u8 number:u16 LE;
@@ -23,10 +24,11 @@ use std::fmt::Display;
 use bytes::{Buf, Bytes};
 use quorate_proto::{
     CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Copies, Delta, FirstRegion, FirstState, Recovery, SafePoint,
-    Service, StoreRecord, Users, decode_copies, decode_delta, decode_first_region, decode_first_state,
-    decode_recovery, decode_safe_point, decode_service, decode_store_record, decode_users, encode_copies,
-    encode_delta, encode_first_region, encode_first_state, encode_recovery, encode_safe_point,
-    encode_service, encode_store_record, encode_users,
+    Service, StoreRecord, TrackedArchives, Users, decode_copies, decode_delta, decode_first_region,
+    decode_first_state, decode_recovery, decode_safe_point, decode_service, decode_store_record,
+    decode_tracked_archives, decode_users, encode_copies, encode_delta, encode_first_region,
+    encode_first_state, encode_recovery, encode_safe_point, encode_service, encode_store_record,
+    encode_tracked_archives, encode_users,
 };
 use quorate_raft::Term;
 use quorate_storage::StoreId;
@@ -39,6 +41,8 @@ pub(crate) const FIRST: &[u8] = b"b";
 pub(crate) const ATOMIC: &[u8] = b"a";
 /// The row that says how recent the archive and the last backup are.
 pub(crate) const COPIES: &[u8] = b"p";
+/// The row of the archives.
+pub(crate) const ARCHIVES: &[u8] = b"q";
 /// The row of the next id.
 pub(crate) const NEXT_ID: &[u8] = b"i";
 /// The row of the safe point.
@@ -145,6 +149,16 @@ pub(crate) fn copies_row(copies: &Copies) -> (Bytes, Option<Bytes>) {
     let mut value = Vec::new();
     encode_copies(&mut value, copies);
     (Bytes::from_static(COPIES), Some(value.into()))
+}
+
+pub(crate) fn archives_value(archives: &TrackedArchives) -> Bytes {
+    let mut value = Vec::new();
+    encode_tracked_archives(&mut value, archives);
+    value.into()
+}
+
+pub(crate) fn read_archives(value: &Bytes) -> Result<TrackedArchives, String> {
+    decode_tracked_archives(value).map_err(|error| format!("the archives: {error}"))
 }
 
 pub(crate) fn read_copies(value: &Bytes) -> Result<Copies, String> {

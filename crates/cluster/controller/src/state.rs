@@ -19,6 +19,7 @@ use quorate_storage::{ShardId, StoreId};
 use quorate_store::Counters;
 use quorate_store::rsm::{Leadership, Policy, Response, RowChanges, StateMachine};
 
+use crate::copies::CopyTracker;
 use crate::history::History;
 use crate::overview::Overview;
 use crate::schedule::{Cluster, StoreInfo};
@@ -51,8 +52,7 @@ pub struct Controller {
     pub(crate) users: Users,
     /// Whether writes over several slots are atomic, once that is recorded.
     atomic: Option<bool>,
-    /// How recent the archive and the last backup are, once either was reported.
-    copies: Option<Copies>,
+    copies: CopyTracker,
     /// The timestamp oracle.
     timestamps: Timestamps,
     safe_point: SafePoint,
@@ -222,7 +222,8 @@ impl StateMachine for Controller {
                 rows::SAFE_POINT => self.safe_point = rows::read_safe_point(value)?,
                 rows::CLUSTER => self.switched_to = rows::read_cluster(value)?,
                 rows::ATOMIC => self.atomic = Some(rows::read_atomic(value)?),
-                rows::COPIES => self.copies = Some(rows::read_copies(value)?),
+                rows::COPIES => self.copies.summary = Some(rows::read_copies(value)?),
+                rows::ARCHIVES => self.copies.archives = rows::read_archives(value)?,
                 rows::USERS => self.users = rows::read_users(value)?,
                 rows::TIMESTAMPS => self.timestamps = Timestamps::loaded(rows::read_timestamps(value)?),
                 [rows::SERVICE, ..] => {
@@ -280,12 +281,9 @@ impl StateMachine for Controller {
                 }
                 Ok(Answer::Ok)
             }
-            ControlCommand::Copied(report) => {
-                let copies = self.copies.get_or_insert_default();
-                copies.take_report(*report, stamp_ms);
-                rows.push(rows::copies_row(copies));
-                Ok(Answer::Ok)
-            }
+            ControlCommand::Copied(report) => self.copies.take_report(*report, stamp_ms, rows),
+            ControlCommand::TrackArchive(report) => self.copies.track(report, stamp_ms, rows),
+            ControlCommand::ForgetArchive(destination) => Ok(self.copies.forget(destination, rows)),
             ControlCommand::SetUsers { change, table } => Ok(self.set_users(*change, table, rows)),
         };
         self.update_user_stores(rows);
@@ -319,6 +317,8 @@ impl StateMachine for Controller {
             | ControlCommand::SetUsers { .. }
             | ControlCommand::SetAtomic { .. }
             | ControlCommand::Copied(_)
+            | ControlCommand::TrackArchive(_)
+            | ControlCommand::ForgetArchive(_)
             | ControlCommand::MakeKeySpace { .. }
             | ControlCommand::RecordKeySpace(_)
             | ControlCommand::RaiseTimestamps { .. }
@@ -431,7 +431,7 @@ impl StateMachine for Controller {
     }
 
     fn copies(&self) -> Option<Copies> {
-        self.copies
+        self.copies.summary
     }
 
     fn atomic(&self) -> Option<bool> {
@@ -496,6 +496,8 @@ impl StateMachine for Controller {
                 return ArchiveAnswer::Controller { key_spaces, users }.into();
             }
             ControlQuery::SafePoint => return Answer::Int(self.safe_point.at as i64),
+            ControlQuery::Archives => rows::archives_value(&self.copies.archives),
+            ControlQuery::Holds => rows::safe_point_row(&self.safe_point).1.unwrap_or_default(),
             ControlQuery::Moves => encode_moves(&self.moves(&overview)),
             ControlQuery::Operations => encode_operations(&overview.operations(leadership.now_us)),
             ControlQuery::Merge(border) => {

@@ -1,7 +1,6 @@
 //! Reports which shards would lose their majority if a zone failed.
 //!
-//! This considers only where replicas are placed, not whether they are up, so a restart does not change the answer. The
-//! status page applies the same rules in `judge.js`.
+//! This considers only where replicas are placed, not whether they are up, so a restart does not change the answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,7 +3,9 @@
 //! Codes such as O1 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
-use quorate_proto::{Answer, ForwardBody, KeySpace, Query, Region, Session, UnknownReason};
+use quorate_proto::{
+    Answer, CoordinatorReason, ForwardBody, KeySpace, Query, Region, Session, UnknownReason,
+};
 use quorate_request::Span;
 use quorate_storage::{ShardId, StoreId};
 
@@ -71,6 +73,14 @@ impl Requester {
 pub enum Target {
     /// The shard that has this slot.
     Slot(u16),
+    /// The shard that has exactly these slots, for a write to all its keys. If a split or a merge has changed its range,
+    /// the request is refused with [`Refusal::ShardEndsAt`] or [`Refusal::ShardSplit`].
+    Slots {
+        /// The first slot.
+        start: u16,
+        /// The slot after the last.
+        end: u16,
+    },
     /// A shard by its id.
     Shard(ShardId),
     /// The shard that has the request's key in an ordered key space: see [`Target::of_ordered`].
@@ -147,6 +157,8 @@ impl ClientRequest {
 pub trait FastPath {
     /// The answer, if the leader is here and has it at once.
     fn read(&mut self, times: Times, stream: u64, slot: u16, query: &Query) -> Option<Answer>;
+    /// Like [`Self::read`], for simple reads of strings in any slots. Either all are answered, as of one moment, or none.
+    fn read_together(&mut self, times: Times, stream: u64, reads: &[(u16, Query)]) -> Option<Vec<Answer>>;
     /// Returns whether the write was taken. If so, its outcome is reported under `id`, like that of any request, and
     /// `body` must not be used any more.
     fn write(
@@ -227,7 +239,7 @@ pub enum Refusal {
     EarlierFailed,
     /// The request needs more than its shard has: keys or a database. The coordinator can run it (Q3).
     #[error("the request needs data of another shard")]
-    LeavesSlot,
+    NeedsCoordinator(CoordinatorReason),
     /// Too many requests under way.
     #[error("too many requests under way")]
     Busy,
@@ -240,6 +252,9 @@ pub enum Refusal {
     /// The request was meant for a whole shard, and the shard was split or merged.
     #[error("the shard was split or merged meanwhile")]
     ShardSplit,
+    /// A shard begins with the request's [`Target::Slots`], but ends before this slot instead.
+    #[error("the shard was split or merged, and now ends before slot {0}")]
+    ShardEndsAt(u16),
     /// The key does not fit the engine.
     #[error("the key is longer than {} bytes", quorate_model_common::KEY_BYTES_MAX)]
     KeyTooLong,

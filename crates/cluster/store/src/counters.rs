@@ -7,7 +7,7 @@ pub struct Counter {
     pub metric: &'static str,
     /// Its key in `/status`.
     pub key: &'static str,
-    /// Its HELP text, with which its row in `docs/monitoring.md` begins, too.
+    /// Its HELP text, with which its row in `docs/reference/metrics.md` begins, too.
     pub help: &'static str,
     /// Times are in microseconds.
     pub value: u64,

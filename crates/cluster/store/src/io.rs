@@ -258,6 +258,8 @@ pub struct StoreOptions {
     pub durable_every_bytes: u64,
     /// Bytes of long answers to writes that a worker makes in one turn. Further ones are dropped.
     pub answers_bytes_max: u64,
+    /// Bytes of rows that a coordinator fetches for one transaction. One that needs more is refused.
+    pub fetched_bytes_max: u64,
     /// Rows that one read or entry may touch on the store's own thread. If it needs more, it becomes a job.
     pub work_rows_max: u64,
     /// The most bytes of entries in one append message.
@@ -310,6 +312,7 @@ impl Default for StoreOptions {
             log_compaction: true,
             durable_every_bytes: 32 << 20,
             answers_bytes_max: 128 << 20,
+            fetched_bytes_max: 256 << 20,
             // Less than one full sweep of a collection's elements, so that sweeps, up to 32 in a row, run as jobs.
             work_rows_max: 768,
             append_bytes_max: 1 << 20,

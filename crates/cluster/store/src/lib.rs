@@ -73,7 +73,8 @@ pub use io::{
     BULK_ANSWER_BYTES_MIN, Effects, HEARTBEAT_EVERY_TICKS, Input, LeaseTiming, Registration, StoreOptions,
 };
 pub use model::{
-    Audience, Blocked, BlockedStep, CodeCache, Round, Rounded, hold_timeout_ms, is_worth_repeating, kv, rsm,
+    Audience, Blocked, BlockedStep, CodeCache, Round, RoundResult, hold_timeout_ms, is_worth_repeating, kv,
+    rsm,
 };
 pub use pending::jobs::{Job, JobDone, JobKind};
 pub use quorate_member::LogToken;

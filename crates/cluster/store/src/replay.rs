@@ -6,7 +6,7 @@
 //!
 //! Codes such as F4 name rules in `docs/internals/rules.md`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_model_common::{Space, sessions};
@@ -37,6 +37,8 @@ pub struct Replay {
     loading: BTreeMap<ShardId, (Base, Space)>,
     /// The shards that merges have ended, each with its last entry.
     ended: BTreeMap<ShardId, Index>,
+    /// The shards that have applied an operation which is not in their log.
+    amended: BTreeSet<ShardId>,
 }
 
 /// Loading and applying.
@@ -51,6 +53,7 @@ impl Replay {
             shards: BTreeMap::new(),
             loading: BTreeMap::new(),
             ended: BTreeMap::new(),
+            amended: BTreeSet::new(),
         }
     }
 
@@ -187,10 +190,25 @@ impl Replay {
         Ok(true)
     }
 
+    /// The engine that holds the rows of all shards.
+    pub fn engine(&mut self) -> &mut dyn Engine {
+        &mut *self.engine
+    }
+
+    /// Runs `work`, and then forgets its calls of [`Replay::apply_extra`], so that the logs can go on. The caller must
+    /// restore the rows that they have changed.
+    pub fn tentatively<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+        let before = (self.shards.clone(), self.amended.clone());
+        let result = work(self);
+        (self.shards, self.amended) = before;
+        result
+    }
+
     /// Applies an operation that is not in the shard's log, to complete a transaction. The shard's applied index stays
     /// as it is, but no entry of the log may follow.
     pub fn apply_extra(&mut self, shard: ShardId, op: Op) -> Result<(), StoreError> {
         let applied = self.shards[&shard].applied;
+        self.amended.insert(shard);
         // The cut may lie between the freeze for a merge and its end.
         self.shards
             .entry(shard)
@@ -225,6 +243,18 @@ impl Replay {
     pub fn applied(&self, shard: ShardId) -> Option<Index> {
         let applied = self.shards.get(&shard).map(|state| state.applied.index);
         applied.or_else(|| self.ended.get(&shard).copied())
+    }
+
+    /// The digest that a replica has after the same entry. `None` after [`Replay::apply_extra`].
+    pub fn digest(&self, shard: ShardId) -> Result<Option<(Applied, u64)>, StoreError> {
+        if self.amended.contains(&shard) {
+            return Ok(None);
+        }
+        let state = &self.shards[&shard];
+        Ok(Some((
+            state.applied,
+            model::digest(&*self.engine, &state.descriptor)?,
+        )))
     }
 
     /// The inverse of [`Replay::load`]: all rows of a shard as one chunk. Only for small shards, as in tests.

@@ -36,9 +36,19 @@ pub const CATEGORIES: [&str; 21] = [
     "scripting",
 ];
 
+/// The categories of Redis 8's modules. A rule that names one is stored as a rule for each of its commands.
+pub const MODULE_CATEGORIES: [&str; 2] = ["json", "bloom"];
+
+/// The bits of the categories from `set` to `stream`, each of which is a data type.
+const DATA_TYPES: u32 = (1 << 12) - (1 << 3);
+
+/// The rules `+sentinel` and `-sentinel` are stored as one rule for each subcommand except this one: older nodes could
+/// not decode its name, and `+sentinel` is given to applications, which must not move the master.
+pub(crate) const SENTINEL_FAILOVER: &str = "sentinel|failover";
+
 /// Commands that Redis 7.0 lacks, each with its counterpart. Unless a rule names such a command, it is allowed if its
 /// counterpart is.
-pub(crate) const OWN: [(&str, &str); 35] = [
+pub(crate) const OWN: [(&str, &str); 36] = [
     ("cas", "getset"),
     ("client|no-touch", "client|setname"),
     ("client|setinfo", "client|setname"),
@@ -66,6 +76,7 @@ pub(crate) const OWN: [(&str, &str); 35] = [
     ("quorate|tso", "time"),
     ("quorate|warnings", "info"),
     ("sentinel|ckquorum", "cluster|slots"),
+    (SENTINEL_FAILOVER, "failover"),
     ("sentinel|get-master-addr-by-name", "cluster|slots"),
     ("sentinel|help", "cluster|slots"),
     ("sentinel|master", "cluster|slots"),
@@ -119,41 +130,70 @@ pub(crate) struct Later {
     pub(crate) command: Command,
     /// Nodes without this feature cannot decode a rule that names the command.
     pub(crate) feature: Feature,
-    /// The indexes in [`COMMANDS`] of the commands with exactly the same categories.
+    /// The indexes in [`COMMANDS`] of the commands with exactly the same categories. For a module's command, those
+    /// of all data types whose other categories are the same: `+@read` allows JSON.GET, and `+@string` does not.
     pub(crate) peers: Vec<usize>,
+    /// Its entry of [`MODULE_CATEGORIES`], if any.
+    pub(crate) module: Option<&'static str>,
 }
 
 fn is_later(spec: &Spec) -> bool {
     spec.feature.since() > Feature::Queues.since()
 }
 
+pub(crate) static LATER: LazyLock<Vec<Later>> = LazyLock::new(|| {
+    let later = |spec: &Spec| {
+        let command = Command::of(spec);
+        let module = MODULE_CATEGORIES
+            .into_iter()
+            .find(|category| spec.is_in(category));
+        let is_peer = |categories: u32| match module {
+            Some(_) => categories & DATA_TYPES != 0 && categories & !DATA_TYPES == command.categories,
+            None => categories == command.categories,
+        };
+        let peers = Vec::from_iter((0..COMMANDS.len()).filter(|at| is_peer(COMMANDS[*at].categories)));
+        assert!(!peers.is_empty(), "no rule would forbid {}", spec.name);
+        Later {
+            command,
+            feature: spec.feature,
+            peers,
+            module,
+        }
+    };
+    commands::all()
+        .filter(|spec| is_later(spec) && find(spec.name).is_none())
+        .map(later)
+        .collect()
+});
+
 /// Finds a [`Later`] command by name, ignoring case.
 pub(crate) fn later(name: &[u8]) -> Option<&'static Later> {
-    static LATER: LazyLock<Vec<Later>> = LazyLock::new(|| {
-        let later = |spec: &Spec| {
-            let command = Command::of(spec);
-            let peers = Vec::from_iter(
-                (0..COMMANDS.len()).filter(|at| COMMANDS[*at].categories == command.categories),
-            );
-            assert!(!peers.is_empty(), "no rule would forbid {}", spec.name);
-            Later {
-                command,
-                feature: spec.feature,
-                peers,
-            }
-        };
-        commands::all()
-            .filter(|spec| is_later(spec) && find(spec.name).is_none())
-            .map(later)
-            .collect()
-    });
     LATER
         .iter()
         .find(|later| name.eq_ignore_ascii_case(later.command.name.as_bytes()))
 }
 
-/// The feature that nodes need to decode a rule with this name of a command, if users alone are not enough.
+/// The commands in one of the [`MODULE_CATEGORIES`]; `None` for any other name.
+pub(crate) fn of_module(category: &[u8]) -> Option<impl Iterator<Item = &'static str> + use<>> {
+    let category = MODULE_CATEGORIES
+        .into_iter()
+        .find(|known| category.eq_ignore_ascii_case(known.as_bytes()))?;
+    Some(
+        LATER
+            .iter()
+            .filter(move |later| later.module == Some(category))
+            .map(|later| later.command.name),
+    )
+}
+
+/// The feature that nodes need to decode a rule with this name of a command or category, if users alone are not enough.
 pub(crate) fn feature_of(name: &[u8]) -> Option<Feature> {
+    if name.eq_ignore_ascii_case(SENTINEL_FAILOVER.as_bytes()) {
+        return Some(Feature::SentinelProbes);
+    }
+    if name.strip_prefix(b"@").and_then(of_module).is_some() {
+        return Some(Feature::ModuleTypes);
+    }
     let container = name.split(|byte| *byte == b'|').next()?;
     if container.eq_ignore_ascii_case(b"sentinel") {
         return Some(Feature::SentinelMaster);
@@ -187,6 +227,9 @@ pub(crate) fn is_subcommand(name: &str, container: &str) -> bool {
 /// Redis's commands in a category; `None` if there is no such category.
 #[must_use]
 pub fn commands_in(name: &str) -> Option<Vec<&'static str>> {
+    if let Some(commands) = of_module(name.as_bytes()) {
+        return Some(commands.collect());
+    }
     let category = category(name)?;
     let commands = COMMANDS.iter().filter(|command| command.is_in(category));
     Some(commands.map(|command| command.name).collect())

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use crate::catalog::{self, CATEGORIES, COMMANDS, OWN};
+use crate::catalog::{self, CATEGORIES, COMMANDS, LATER, OWN, SENTINEL_FAILOVER};
 use crate::rule::Problem;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -46,11 +46,23 @@ impl Commands {
         }
         match (self.own.get(name), OWN.iter().find(|(own, _)| *own == name)) {
             (Some(allowed), _) => *allowed,
+            // This is how `-sentinel` forbids it.
+            (None, _) if name == SENTINEL_FAILOVER && self.own.get("sentinel|master") == Some(&false) => {
+                false
+            }
             (None, Some((_, counterpart))) => self.allow(counterpart, b""),
             // No rule can name these, since older nodes could not read it.
             (None, None) if matches!(name, "ifunchanged" | "watchmark") => self.allow("watch", b""),
             (None, None) if name == "waitaof" => self.allow("wait", b""),
             (None, None) if name == "cluster|myshardid" => self.allow("cluster|myid", b""),
+            (None, None) if matches!(name, "client|capa" | "client|import-source") => {
+                self.allow("client|setinfo", b"")
+            }
+            (None, None) if name == "json.debug|help" => self.allow("json.debug|memory", b""),
+            // It shows code, as FUNCTION LIST does.
+            (None, None) if name == "script|show" => {
+                self.allow("script|exists", b"") && self.allow("function|list", b"")
+            }
             (None, None) => catalog::later(name.as_bytes()).map_or(self.has_others, |later| {
                 later.peers.iter().all(|at| self.allowed[*at])
             }),
@@ -62,6 +74,8 @@ impl Commands {
         let name = given.to_ascii_lowercase();
         if name == "@all" {
             *self = Self::new(allowed);
+        } else if let Some(commands) = name.as_bytes().strip_prefix(b"@").and_then(catalog::of_module) {
+            self.own.extend(commands.map(|command| (command, allowed)));
         } else if let Some(category) = name.strip_prefix('@') {
             self.set_category(catalog::category(category).ok_or(Problem::Unknown)?, allowed);
         } else if let Some(at) = catalog::find(&name) {
@@ -69,8 +83,18 @@ impl Commands {
             self.own.retain(|own, _| !catalog::is_subcommand(own, &name));
         } else if let Some(later) = catalog::later(name.as_bytes()) {
             self.own.insert(later.command.name, allowed);
+            let subcommands = LATER
+                .iter()
+                .map(|later| later.command.name)
+                .filter(|own| catalog::is_subcommand(own, &name));
+            self.own.extend(subcommands.map(|own| (own, allowed)));
         } else {
-            let is_named = |own: &&str| *own == name || catalog::is_subcommand(own, &name);
+            if name == "sentinel" && !allowed {
+                self.own
+                    .retain(|own, is_allowed| *own != SENTINEL_FAILOVER || !*is_allowed);
+            }
+            let is_named =
+                |own: &&str| *own == name || catalog::is_subcommand(own, &name) && *own != SENTINEL_FAILOVER;
             let own: Vec<&str> = OWN.iter().map(|(own, _)| *own).filter(is_named).collect();
             if own.is_empty() {
                 let parts = given.rsplit_once('|').filter(|_| allowed);
@@ -113,9 +137,15 @@ impl Commands {
         for at in (0..COMMANDS.len()).filter(|at| COMMANDS[*at].is_in(category)) {
             self.set(at, allowed);
         }
-        self.own.retain(|own, _| {
-            catalog::later(own.as_bytes()).is_none_or(|later| !later.command.is_in(category))
-        });
+        for later in LATER.iter().filter(|later| later.command.is_in(category)) {
+            match self.own.get_mut(later.command.name) {
+                // Left to its many peers, a module's command would be forbidden by a later rule about another type.
+                Some(own) if later.module.is_some() => *own = allowed,
+                _ => {
+                    self.own.remove(later.command.name);
+                }
+            }
+        }
         for (own, counterpart) in OWN {
             if catalog::find(counterpart).is_some_and(|at| COMMANDS[at].is_in(category)) {
                 self.own.remove(own);

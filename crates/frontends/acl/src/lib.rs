@@ -26,7 +26,7 @@ mod table;
 mod user;
 
 pub use backup::{Existing, Restored};
-pub use catalog::{CATEGORIES, commands_in};
+pub use catalog::{CATEGORIES, MODULE_CATEGORIES, commands_in};
 pub use login::Login;
 pub use password::{Digest, SlowHash};
 pub use rule::{ChangeError, Rules};

@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use quorate_proto::{
-    Config, ControlQuery, LossRow, MemberRole, MoveRow, PlannedMove, Service, ShardMember, ShardRow,
-    StoreHeartbeat, StoreRow, StoreState, decode_config, decode_losses, decode_moves, decode_operations,
-    decode_plan, decode_shards, decode_store_rows,
+    Config, ControlQuery, LossRow, MemberRole, MoveRow, PlannedMove, SafePointHold, Service, ShardMember,
+    ShardRow, StoreHeartbeat, StoreRow, StoreState, TIMESTAMP_COUNT_BITS, TrackedArchive, decode_config,
+    decode_losses, decode_moves, decode_operations, decode_plan, decode_safe_point, decode_shards,
+    decode_store_rows, decode_tracked_archives,
 };
 use quorate_request::Span;
 use quorate_storage::{ShardId, StoreId};
@@ -31,6 +32,10 @@ pub enum Listing {
     Operations,
     /// Shards that have lost their majority.
     Losses,
+    /// Archives.
+    Archives,
+    /// Holds on the safe point.
+    Holds,
 }
 
 impl Listing {
@@ -48,6 +53,8 @@ impl Listing {
             ControlQuery::Operations => Listing::Operations,
             ControlQuery::SafePoint | ControlQuery::Merge(_) => unreachable!("it is a number"),
             ControlQuery::Losses { .. } => Listing::Losses,
+            ControlQuery::Archives => Listing::Archives,
+            ControlQuery::Holds => Listing::Holds,
         }
     }
 
@@ -69,6 +76,11 @@ impl Listing {
             Listing::Losses => decode_losses(bytes).map(|list| rows(loss, &list)),
             Listing::Moves => decode_moves(bytes).map(|list| rows(under_way, &list)),
             Listing::Operations => decode_operations(bytes).map(|list| rows(operation, &list)),
+            Listing::Archives => decode_tracked_archives(bytes)
+                .map(|all| Field::Rows(all.by_id.into_values().map(archive).collect())),
+            Listing::Holds => {
+                decode_safe_point(bytes).map(|point| Field::Rows(point.holds.into_iter().map(hold).collect()))
+            }
         };
         field.map_err(|error| format!("ERR the controller's answer cannot be read: {error}"))
     }
@@ -224,6 +236,32 @@ fn config(config: &Config) -> Row {
         ("config", number(config.num)),
         ("groups", Field::Rows(groups.collect())),
         ("shards", Field::Rows(shards.collect())),
+    ]
+}
+
+fn archive(TrackedArchive { progress, report }: TrackedArchive) -> Row {
+    let range = |(from_ms, to_ms): (u64, u64)| vec![("from-ms", number(from_ms)), ("to-ms", number(to_ms))];
+    let is_restorable = report.reached_ms.is_some() || !report.times.is_empty();
+    vec![
+        ("id", Field::Text(format!("{:016x}", report.id).into())),
+        ("destination", Field::Text(report.destination)),
+        ("time-ms", number(progress.time_ms)),
+        ("restorable", number(is_restorable)),
+        (
+            "times",
+            Field::Rows(report.times.into_iter().map(range).collect()),
+        ),
+        ("missing-piece", Field::Number(report.missing_piece)),
+        ("clock-difference-ms", Field::Number(report.clock_difference_ms)),
+    ]
+}
+
+fn hold((service, hold): (Bytes, SafePointHold)) -> Row {
+    vec![
+        ("service", Field::Text(service.escape_ascii().collect())),
+        ("timestamp", number(hold.at)),
+        ("time-ms", number(hold.at >> TIMESTAMP_COUNT_BITS)),
+        ("until-ms", number(hold.until_ms)),
     ]
 }
 

@@ -25,7 +25,7 @@ use crate::survey::survey_right;
 pub enum Request {
     /// Checks that the caller may see the node's status and metrics.
     Observe,
-    /// A question for all nodes instead of the store: hot keys, slow commands, or whether this node may stop.
+    /// A question for all nodes instead of the store: hot keys, slow commands, health, or whether this node may stop.
     Survey(Subject),
     /// The stores, or one of them.
     Stores(Option<StoreId>),
@@ -37,6 +37,10 @@ pub enum Request {
     Moves,
     /// The scheduling operations that are impossible, running, or have ended lately.
     Operations,
+    /// The archives.
+    Archives,
+    /// The holds on the safe point.
+    Holds,
     /// A dry run of a placement change.
     Plan(PlacementCommand),
     /// Changes the placement.
@@ -88,6 +92,7 @@ impl Request {
             Self::Shards(_) => ("quorate|map", ""),
             Self::Config(_) => ("quorate|config", ""),
             Self::Moves | Self::Operations => ("quorate|moves", ""),
+            Self::Archives | Self::Holds => ("quorate|status", ""),
             Self::Plan(_) => ("quorate|plan", ""),
             Self::Place(_) => ("quorate|place", ""),
             Self::SetStore(..) => ("quorate|store", ""),
@@ -127,6 +132,8 @@ impl Request {
             | Self::Config(_)
             | Self::Moves
             | Self::Operations
+            | Self::Archives
+            | Self::Holds
             | Self::Ordered(_)
             | Self::Plan(_) => return None,
             Self::Place(command) => format!("PLACE {}", placement_words(command).join(" ")),
@@ -178,6 +185,8 @@ impl Request {
             Self::Config(num) => list(ControlQuery::Config { num }),
             Self::Moves => list(ControlQuery::Moves),
             Self::Operations => list(ControlQuery::Operations),
+            Self::Archives => list(ControlQuery::Archives),
+            Self::Holds => list(ControlQuery::Holds),
             Self::Merge(slot) => merge(Address::from_slot(arguments::split_slot(Some(slot))?)),
             Self::MergeAt(space, key) => merge(arguments::split_key(space, &key)?),
             Self::Plan(command) | Self::Place(command) if names_nothing(&command) => {

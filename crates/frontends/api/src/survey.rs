@@ -1,5 +1,5 @@
-//! Surveys: answers that are merged from one report per node. They cover hot keys, slow commands, and whether a node
-//! may stop.
+//! Surveys: answers that are merged from one report per node. They cover hot keys, slow commands, health, and whether a
+//! node may stop.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +22,7 @@ pub struct Survey {
     slow: Vec<(StoreId, SlowCommand)>,
     hot: BTreeMap<(u8, u64), HotKey>,
     stop: BTreeMap<StoreId, StopReport>,
+    health: Vec<Row>,
 }
 
 impl Survey {
@@ -33,6 +34,10 @@ impl Survey {
             Seen::Stop(report) => {
                 self.stop.insert(from, *report);
             }
+            Seen::Health(report) => self.health.push(vec![
+                ("store", Field::Number(Some(from.0))),
+                ("report", Field::Text(report)),
+            ]),
             Seen::HotKeys(all) => {
                 for key in all {
                     let sum = self.hot.entry((key.database, key.digest));
@@ -68,6 +73,7 @@ impl Survey {
                 let obstacles = obstacles_to_stop(asker, &self.stop).into_iter();
                 ("shards", obstacles.map(obstacle).collect())
             }
+            Subject::Health => ("reports", self.health),
             Subject::SlowCommands => {
                 self.slow.sort_by_key(|(_, command)| Reverse(command.wall_ms));
                 (
@@ -105,7 +111,7 @@ pub fn survey_right(subject: Subject) -> (&'static str, &'static str) {
     match subject {
         Subject::SlowCommands => ("slowlog|get", "get"),
         Subject::HotKeys => ("monitor", ""),
-        Subject::Stop { reserves: false } => ("quorate|status", ""),
+        Subject::Health | Subject::Stop { reserves: false } => ("quorate|status", ""),
         // A reservation holds up the restarts of other nodes.
         Subject::Stop { reserves: true } => ("quorate|store", ""),
     }

@@ -96,7 +96,11 @@ async fn answer(session: &Session, request: pb::Request) -> Result<Reply, Failur
     };
     let (mut job, parts, is_descending, needs_values) = pool.run(prepare).await?;
 
-    let mut pages = Pages::new(&scope, Source::Txn(scope.snapshot(request.start_ts)), parts);
+    let mut pages = Pages::new(
+        &scope,
+        Source::isolated(&scope, scope.snapshot(request.start_ts)),
+        parts,
+    );
     pages.is_reverse = is_descending;
     pages.keys_only = !needs_values;
     let (mut spool, mut page, mut page_rows) = (Spool::new(session), Pairs::new(), FIRST_PAGE_ROWS);

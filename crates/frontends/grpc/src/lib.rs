@@ -1,4 +1,4 @@
-//! The gRPC front end: the calls of TinyKV and TiKV (`docs/grpc.md`, ADR 21).
+//! The gRPC front end: the calls of TinyKV and TiKV (`docs/reference/grpc-calls.md`, ADR 21).
 //!
 //! It decodes a call, checks the region that it names against the node's [`Map`], makes typed calls through a [`Node`],
 //! and encodes the outcome. The workers check permissions, and the shards enforce the rules of transactions.

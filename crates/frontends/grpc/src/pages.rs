@@ -27,6 +27,19 @@ pub(crate) type Pairs = Vec<(Bytes, Found)>;
 pub(crate) enum Source {
     Raw(Column),
     Txn(ReadAt),
+    /// Like `Txn`, but a locked key shows its last committed version.
+    Committed(ReadAt),
+}
+
+impl Source {
+    /// The transactional keys, at the isolation level that a call asks for.
+    pub(crate) fn isolated(scope: &Scope<'_>, at: ReadAt) -> Self {
+        if scope.is_read_committed() {
+            Self::Committed(at)
+        } else {
+            Self::Txn(at)
+        }
+    }
 }
 
 /// Something to read.
@@ -56,7 +69,7 @@ pub(crate) struct Pages<'a> {
 impl<'a> Pages<'a> {
     pub(crate) fn new(scope: &'a Scope<'a>, source: Source, parts: impl IntoIterator<Item = Part>) -> Self {
         // A read of the newest versions is no snapshot either.
-        let is_snapshot = matches!(&source, Source::Txn(at) if at.ts != u64::MAX);
+        let is_snapshot = matches!(&source, Source::Txn(at) | Source::Committed(at) if at.ts != u64::MAX);
         Self {
             is_reverse: false,
             keys_only: false,
@@ -76,15 +89,43 @@ impl<'a> Pages<'a> {
     /// The next page, with at most `wanted` pairs, or `None` after the last. A page may be empty although more follow.
     pub(crate) async fn next(&mut self, wanted: u32) -> Result<Option<Pairs>, Error> {
         assert!(wanted > 0, "a page without room for a pair makes no progress");
-        match self.left.pop_front() {
+        let mut pairs = match self.left.pop_front() {
             None => {
                 self.permit = None;
-                Ok(None)
+                return Ok(None);
             }
-            Some(Part::Range(range)) => self.scan(range, wanted).await.map(Some),
+            Some(Part::Range(range)) => self.scan(range, wanted).await?,
             Some(key) => {
                 self.left.push_front(key);
-                self.get(wanted).await.map(Some)
+                self.get(wanted).await?
+            }
+        };
+        self.pass_locks(&mut pairs);
+        Ok(Some(pairs))
+    }
+
+    /// For read committed: ends a page before its first lock. Its other keys are read again, ignoring the transactions
+    /// that hold them. Shards have no isolation levels, but can ignore locks by their start timestamps.
+    fn pass_locks(&mut self, pairs: &mut Pairs) {
+        let Source::Committed(at) = &mut self.source else {
+            return;
+        };
+        if let Some(first) = pairs
+            .iter()
+            .position(|(_, found)| matches!(found, Found::Locked(_)))
+        {
+            at.ignored.clear();
+            for (key, found) in pairs.drain(first..).rev() {
+                if let Found::Locked(lock) = found {
+                    at.ignored.insert(lock.start_ts);
+                }
+                self.left.push_front(Part::Key(key));
+            }
+        }
+        // A key of a range that is read again comes with its value.
+        if self.keys_only {
+            for (_, found) in pairs {
+                *found = Found::Value(Bytes::new());
             }
         }
     }
@@ -107,7 +148,7 @@ impl<'a> Pages<'a> {
                     column: *column,
                     scan,
                 },
-                Source::Txn(at) => OrderedRead::Scan { at: at.clone(), scan },
+                Source::Txn(at) | Source::Committed(at) => OrderedRead::Scan { at: at.clone(), scan },
             }
         };
         let mut page = page_of(
@@ -139,7 +180,7 @@ impl<'a> Pages<'a> {
                 column: *column,
                 keys: keys.clone(),
             },
-            Source::Txn(at) => OrderedRead::Get {
+            Source::Txn(at) | Source::Committed(at) => OrderedRead::Get {
                 at: at.clone(),
                 keys: keys.clone(),
             },

@@ -13,6 +13,9 @@ use crate::messages::pdpb as pb;
 use crate::scheduler::{checked_map, header};
 use crate::session::Session;
 
+/// The service name of TiDB's garbage collector. As in PD, it advances the safe point instead of holding it.
+const GC_WORKER: &str = "gc_worker";
+
 pub(crate) async fn get(
     session: &Session,
     request: pb::GetGCSafePointRequest,
@@ -82,9 +85,16 @@ pub(crate) async fn update_service(
     request: pb::UpdateServiceGCSafePointRequest,
 ) -> Result<pb::UpdateServiceGCSafePointResponse, Status> {
     let map = checked_map(session, request.header).await?;
+    let min_safe_point = if request.service_id == GC_WORKER && request.TTL > 0 {
+        // Earlier releases made an endless hold of this call.
+        hold(session, request.service_id, 0, 0).await?;
+        raise(session, request.safe_point).await?
+    } else {
+        hold(session, request.service_id, request.safe_point, request.TTL).await?
+    };
     Ok(pb::UpdateServiceGCSafePointResponse {
         header: header(&map),
-        min_safe_point: hold(session, request.service_id, request.safe_point, request.TTL).await?,
+        min_safe_point,
     })
 }
 

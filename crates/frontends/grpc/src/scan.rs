@@ -128,7 +128,11 @@ pub(crate) async fn raw_keys(session: &Session, request: pb::RawBatchGetRequest)
 pub(crate) async fn txn(session: &Session, request: pb::ScanRequest) -> Result<Reply, Error> {
     let scope = Scope::for_scan(session, Txn, request.context)?;
     let range = range(request.start_key, request.end_key, request.reverse);
-    let mut pages = Pages::new(&scope, Source::Txn(scope.snapshot(request.version)), [range]);
+    let mut pages = Pages::new(
+        &scope,
+        Source::isolated(&scope, scope.snapshot(request.version)),
+        [range],
+    );
     (pages.is_reverse, pages.keys_only) = (request.reverse, request.key_only);
     let output = Output {
         step: request.sample_step.max(1),
@@ -144,7 +148,7 @@ pub(crate) async fn txn_keys(session: &Session, request: pb::BatchGetRequest) ->
         wants_commit_ts: request.need_commit_ts,
         ..scope.snapshot(request.version)
     };
-    let pages = Pages::new(&scope, Source::Txn(at), keys);
+    let pages = Pages::new(&scope, Source::isolated(&scope, at), keys);
     Output::first(u32::MAX).reply(session, pages).await
 }
 

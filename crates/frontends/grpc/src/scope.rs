@@ -25,7 +25,7 @@ use self::region::{Stale, takes_replica};
 use crate::errors::{Error, Subject, key_error, locked};
 use crate::map::borders;
 use crate::messages::errorpb::KeyNotInRegion;
-use crate::messages::kvrpcpb::{Context, KvPair};
+use crate::messages::kvrpcpb::{Context, IsolationLevel, KvPair};
 use crate::session::Session;
 use crate::status::unexpected_answer;
 
@@ -98,7 +98,15 @@ impl<'a> Scope<'a> {
         })
     }
 
+    /// Whether reads pass all locks, and see the newest version that is committed at their timestamp.
+    pub(crate) fn is_read_committed(&self) -> bool {
+        self.context.isolation_level == IsolationLevel::RC
+    }
+
     pub(crate) fn snapshot(&self, ts: u64) -> ReadAt {
+        if self.is_read_committed() {
+            return ReadAt::from(ts);
+        }
         ReadAt {
             ts,
             wants_commit_ts: false,

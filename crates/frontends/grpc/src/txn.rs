@@ -17,14 +17,25 @@ use crate::status::unexpected_answer;
 
 pub(crate) async fn get(session: &Session, request: pb::GetRequest) -> Result<pb::GetResponse, Error> {
     let scope = Scope::new(session, Txn, request.context)?;
-    let read = OrderedRead::Get {
-        at: ReadAt {
-            wants_commit_ts: request.need_commit_ts,
-            ..scope.snapshot(request.version)
-        },
-        keys: vec![request.key],
+    let mut at = ReadAt {
+        wants_commit_ts: request.need_commit_ts,
+        ..scope.snapshot(request.version)
     };
-    let pair = scope.get(read).await?.pop();
+    let pair = loop {
+        let read = OrderedRead::Get {
+            at: at.clone(),
+            keys: vec![request.key.clone()],
+        };
+        let pair = scope.get(read).await?.pop();
+        match pair
+            .as_ref()
+            .and_then(|pair| pair.error.as_ref()?.locked.as_ref())
+        {
+            // Shards have no isolation levels, but can ignore a lock by its start timestamp.
+            Some(lock) if scope.is_read_committed() => at.ignored = [lock.lock_version].into(),
+            _ => break pair,
+        }
+    };
     let (not_found, pair) = (pair.is_none(), pair.unwrap_or_default());
     Ok(pb::GetResponse {
         error: pair.error,

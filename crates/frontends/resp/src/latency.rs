@@ -10,7 +10,7 @@ use crate::command_stats::CommandCounters;
 use crate::histogram::Histogram;
 
 /// Redis's groups of commands.
-const FAMILIES: [&str; 16] = [
+const FAMILIES: [&str; 18] = [
     "server",
     "bitmap",
     "cluster",
@@ -27,6 +27,8 @@ const FAMILIES: [&str; 16] = [
     "stream",
     "string",
     "transactions",
+    "json",
+    "bloom",
 ];
 const ACCESSES: [&str; 3] = ["read", "write", "other"];
 /// The capacity that an idle session (a connection's state) keeps for answered commands.

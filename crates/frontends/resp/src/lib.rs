@@ -48,8 +48,8 @@ pub use connection::context::{
 pub use connection::numbering::Numbering;
 pub use connection::output::Output;
 pub use connection::pending_action::PendingAction;
-pub use connection::pipeline::PipelineOrder;
 pub use connection::pushes::SUBSCRIBER_BYTES_MAX;
 pub use connection::reply::listing::write_field;
 pub use connection::session::ClientSession;
+pub use connection::{ClientMemory, PipelineOrder};
 pub use quorate_api::{Access, Refusal};

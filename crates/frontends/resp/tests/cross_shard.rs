@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use quorate_proto::{
-    Answer, CLUSTER_VERSION_MAX, COORDINATOR_SLOT, Feature, ForwardBody, Op, Query, Reply, UnknownReason,
-    Work,
+    Answer, CLUSTER_VERSION_MAX, COORDINATOR_SLOT, CoordinatorReason, Feature, ForwardBody, Op, Query, Reply,
+    UnknownReason, Work,
 };
 use quorate_resp::PipelineOrder;
 use quorate_store::kv::commands::{self, Spec, spec::PipelineRole};
@@ -15,7 +15,8 @@ use quorate_store::{ClientOutcome, ClientRequest, Refusal, RouteMode, Target};
 use crate::client_support::{FakeStore, Harness, view};
 
 const OK: ClientOutcome = ClientOutcome::Done(Answer::Ok);
-const LEFT: ClientOutcome = ClientOutcome::NotApplied(Refusal::LeavesSlot);
+const LEFT: ClientOutcome =
+    ClientOutcome::NotApplied(Refusal::NeedsCoordinator(CoordinatorReason::UndeclaredData));
 
 /// A session that expects short replies, and has the scripts `x` and `y`.
 fn session(order: PipelineOrder) -> Harness {
@@ -277,7 +278,8 @@ fn every_write_keeps_the_order_that_it_declares() {
 fn what_can_add_an_element_announces_work_and_the_manual_lists_it() {
     let mut names = BTreeSet::new();
     for spec in writes() {
-        let is_on_records = ["string", "bitmap", "hash", "hyperloglog"].contains(&spec.group);
+        let is_on_records =
+            ["string", "bitmap", "hash", "hyperloglog", "json", "bloom"].contains(&spec.group);
         if spec.order == PipelineRole::Announces {
             names.extend(spec.name.split('|').next().map(str::to_uppercase));
         } else {
@@ -593,4 +595,46 @@ fn work_is_not_announced_behind_a_write_that_the_pipeline_has_refused() {
     send(&mut node, "LPUSH a 1; MULTI; SET b 1; EXEC; LPUSH q b");
     let mut first = Some(ClientOutcome::NotApplied(Refusal::Busy));
     expect_sent(&waves(&mut node, |_| first.take().unwrap_or(OK)), "a");
+}
+
+#[test]
+fn a_script_for_two_databases_invalidates_its_own_cache_with_the_reply() {
+    let mut node = session(PipelineOrder::Work);
+    let mut store = FakeStore::new(node.view.routes.clone());
+    let mut dedicated = node.view.routes[1].clone();
+    dedicated.span = quorate_proto::Unsplittable::Database(3).span();
+    node.view.regions.push(dedicated);
+    for line in ["HELLO 3", "CLIENT TRACKING ON", "SELECT 1"] {
+        node.ask(&mut store, line);
+    }
+    // The second call goes straight to the coordinator.
+    for _ in 0..2 {
+        node.ask(&mut store, "GET a");
+        send(&mut node, "EVAL redis.call([[move]],KEYS[1],3) 1 a");
+        waves(&mut node, |request| match request.body {
+            ForwardBody::Write(Op::RunIn(_)) => LEFT,
+            _ => OK,
+        });
+        assert_eq!(node.output(), "+OK\r\n>2\r\n$10\r\ninvalidate\r\n_\r\n");
+    }
+}
+
+/// SWAPDB needs the shard of slot 0, while the other steps may be for a dedicated shard.
+#[test]
+fn swapdb_is_never_a_step_of_a_gathered_pipeline() {
+    let mut node = session(PipelineOrder::Work);
+    let alternating = "GET a; SET a 1; ".repeat(6);
+    send(
+        &mut node,
+        &format!("SELECT 3; {alternating}SWAPDB 1 2; {alternating}GET a"),
+    );
+    let mut gathered = 0;
+    waves(&mut node, |request| {
+        if steps(request) > 0 {
+            gathered += 1;
+            assert!(!format!("{request:?}").to_lowercase().contains("swapdb"));
+        }
+        succeed(request)
+    });
+    assert!(gathered >= 2, "the commands around it are gathered");
 }

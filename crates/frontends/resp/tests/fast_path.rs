@@ -1,6 +1,6 @@
 //! Which commands a session offers to the store's fast path, and that their replies stay in order.
 
-use quorate_proto::{Answer, CLUSTER_VERSION_MAX, ForwardBody, Query};
+use quorate_proto::{Answer, CLUSTER_VERSION_MAX, CommandError, ForwardBody, Query};
 use quorate_resp::ClientContext;
 use quorate_store::{ClientOutcome, FastPath, RequestId, Times};
 
@@ -17,6 +17,15 @@ impl FastPath for Open {
     fn read(&mut self, _: Times, _: u64, _: u16, _: &Query) -> Option<Answer> {
         self.reads += 1;
         Some(Answer::Nil)
+    }
+
+    fn read_together(&mut self, _: Times, _: u64, reads: &[(u16, Query)]) -> Option<Vec<Answer>> {
+        self.reads += 1;
+        let answer = |(_, query): &(u16, Query)| match query {
+            Query::Exists { .. } => Answer::Int(1),
+            _ => Answer::Error(CommandError::WrongType),
+        };
+        Some(reads.iter().map(answer).collect())
     }
 
     fn write(&mut self, _: Times, id: RequestId, _: u64, _: u16, _: &mut ForwardBody, _: u32) -> bool {
@@ -64,9 +73,18 @@ fn nothing_is_offered_that_would_overtake_or_needs_more_than_an_answer() {
         "MULTI",
         "HELLO 3\nCLIENT TRACKING ON",
     ] {
-        let (_, store) = offer(first, "GET a\nSET a 1\n");
-        assert_eq!((store.reads, store.writes.len()), (0, 0), "{first}");
+        for pipeline in ["GET a\nSET a 1\n", "MGET a z\n", "MGET z a\n"] {
+            let (_, store) = offer(first, pipeline);
+            assert_eq!((store.reads, store.writes.len()), (0, 0), "{first}: {pipeline}");
+        }
     }
+}
+
+#[test]
+fn a_read_of_several_strings_needs_no_request() {
+    let (mut client, store) = offer("", "MGET a b\nEXISTS a b a\n");
+    assert_eq!((store.reads, client.take().len()), (2, 0));
+    assert_eq!(client.output(), "*2\r\n$-1\r\n$-1\r\n:3\r\n");
 }
 
 #[test]

@@ -4,6 +4,7 @@
 
 mod acl;
 mod client_flow;
+mod client_memory;
 mod client_once;
 mod client_session;
 mod client_support;
@@ -16,6 +17,7 @@ mod newer_commands;
 mod ordered;
 mod own_answers;
 mod pushes;
+mod request_bytes;
 mod resp_parity;
 mod resp_parity_random;
 mod resp_parity_types;

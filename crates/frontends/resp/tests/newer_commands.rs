@@ -47,6 +47,24 @@ const LATER_CASES: &[(&str, &str, &str)] = &[
     (GROUP, "XNACK k g FAIL IDS 1 1", ":0\r\n"),
     (GROUP, "XREADGROUP GROUP g c CLAIM 0 STREAMS k >", "*-1\r\n"),
 ];
+/// The same for version 17.
+const EXTENDED_CASES: &[(&str, &str, &str)] = &[
+    ("PING", "JSON.SET k $ 1", "+OK\r\n"),
+    ("PING", "JSON.DEBUG MEMORY k", ":0\r\n"),
+    ("PING", "BF.ADD k 1", ":1\r\n"),
+    ("SET k 13", "BITCOUNT k 1", ":4\r\n"),
+    ("HSET k a 1", "HSETEX k NX FIELDS 1 b 1", ":0\r\n"),
+    (
+        "ZADD k 5 a",
+        "ZSCAN k 0 NOSCORES",
+        "*2\r\n$1\r\n0\r\n*1\r\n$1\r\na\r\n",
+    ),
+    (
+        "GEOADD k 1 1 a 4 4 b",
+        "GEOSEARCH k BYPOLYGON 3 0 0 5 0 0 5",
+        "*1\r\n$1\r\na\r\n",
+    ),
+];
 const GROUP: &str = "XGROUP CREATE k g 0 MKSTREAM";
 
 const REFUSAL: &str = "needs version 8 of the cluster; upgrade all nodes\r\n";
@@ -89,9 +107,21 @@ fn a_new_node_that_expects_the_newest_version_says_loading_to_what_the_first_one
 }
 
 #[test]
+fn a_new_node_also_says_loading_to_newer_options() {
+    for command in ["CONFIG SET notify-keyspace-events KS", "CLIENT LIST NOT-ID 1"] {
+        let (mut client, mut store) = connect();
+        client.view.cluster_version = 12;
+        client.view.stats.awaits_version = true;
+        let reply = client.ask(&mut store, command);
+        assert!(reply.starts_with("-LOADING "), "{command}: {reply}");
+    }
+}
+
+#[test]
 fn they_reach_no_shard_until_the_cluster_has_switched() {
     check_switch(8, CASES);
     check_switch(13, LATER_CASES);
+    check_switch(17, EXTENDED_CASES);
 }
 
 fn check_switch(version: u16, cases: &[(&str, &str, &str)]) {
@@ -133,6 +163,27 @@ fn no_rule_names_them_until_the_cluster_has_switched() {
         client.view.cluster_version = 8;
         assert_eq!(client.ask(&mut store, &line), "+OK\r\n");
         assert!(client.ask(&mut store, "ACL LIST").contains("hgetdel"));
+    }
+}
+
+#[test]
+fn modules_and_their_categories_appear_with_their_commands() {
+    let (mut client, mut store) = connect();
+    for version in [16, 17] {
+        client.view.cluster_version = version;
+        for (line, sign) in [
+            ("MODULE LIST", "ReJSON"),
+            ("INFO", "module:name=bf,"),
+            ("ACL CAT", "bloom"),
+            ("ACL SETUSER u +@json", "+OK"),
+            ("ACL LIST", "+json.get"),
+        ] {
+            assert_eq!(
+                client.ask(&mut store, line).contains(sign),
+                version == 17,
+                "{line}"
+            );
+        }
     }
 }
 

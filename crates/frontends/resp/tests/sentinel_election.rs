@@ -1,9 +1,9 @@
 //! The election of the master that Sentinel ports name, on a simulated network. Each seed picks a cluster and a series of
-//! faults, one node at a time.
+//! faults, one node at a time. Then it blocks client addresses, and asks for failovers.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use quorate_proto::{MasterClaim, SentinelHello};
+use quorate_proto::{MasterClaim, SentinelReport};
 use quorate_random::Rng;
 use quorate_resp::Election;
 use quorate_storage::StoreId;
@@ -36,7 +36,7 @@ struct Node {
     /// `None` without a Sentinel port.
     election: Option<Election>,
     fault: Option<Fault>,
-    inbox: VecDeque<(usize, SentinelHello)>,
+    inbox: VecDeque<(usize, SentinelReport)>,
     /// The connected peers, each with the ticks since it was last reachable.
     connected: BTreeMap<usize, u64>,
     /// Ticks until a node without a majority stops serving.
@@ -47,6 +47,10 @@ struct Cluster {
     nodes: Vec<Node>,
     sentinels: usize,
     cut: BTreeSet<(usize, usize)>,
+    /// The pairs of a Sentinel and a store whose client address it cannot reach.
+    blocked: BTreeSet<(usize, StoreId)>,
+    /// A node that neither probes nor exchanges reports, like one of an older release.
+    older: Option<usize>,
     rng: Rng,
     now_us: u64,
 }
@@ -80,6 +84,28 @@ impl Node {
 }
 
 impl Cluster {
+    fn election(&mut self, at: usize) -> &mut Election {
+        self.nodes[at].election.as_mut().unwrap()
+    }
+
+    /// Adds the pairs that `is_blocked` picks to `blocked`, and waits for a failover.
+    fn block(&mut self, is_blocked: impl Fn(usize, StoreId) -> bool) {
+        let pairs = (0..self.sentinels).flat_map(|from| (0..self.sentinels).map(move |to| (from, id(to))));
+        let pairs = Vec::from_iter(pairs.filter(|(from, to)| is_blocked(*from, *to)));
+        self.blocked.extend(pairs);
+        self.run(FAILOVER_TICKS);
+    }
+
+    /// SENTINEL FAILOVER at the last Sentinel. Returns the new master, unless the command is refused.
+    fn request_failover(&mut self) -> Option<MasterClaim> {
+        let election = self.election(self.sentinels - 1);
+        let next = election.topology().successor?;
+        election.adopt(Some(next));
+        self.run(FAILOVER_TICKS);
+        assert!(self.master() == next, "a requested failover lasts");
+        Some(next)
+    }
+
     fn is_open(&self, from: usize, to: usize) -> bool {
         let is_cut_off = |at: usize| self.nodes[at].fault == Some(Fault::Partition);
         from != to
@@ -120,17 +146,24 @@ impl Cluster {
         let Some(hello) = self.nodes[at].election.as_mut().and_then(Election::take_hello) else {
             return;
         };
+        let report = self.election(at).report(hello);
         for peer in Vec::from_iter(self.nodes[at].connected.keys().copied()) {
             if self.is_open(at, peer) && peer < self.sentinels {
-                self.nodes[peer].inbox.push_back((at, hello.clone()));
+                self.nodes[peer].inbox.push_back((at, report.clone()));
             }
         }
     }
 
     fn tick(&mut self, at: usize) {
         self.dial(at);
-        while let Some((from, hello)) = self.nodes[at].inbox.pop_front() {
-            self.nodes[at].election.as_mut().unwrap().hear(id(from), hello);
+        // Each claim causes reports, and each report may cause a claim. The test must end even if that never stops.
+        assert!(self.nodes[at].inbox.len() < 10_000, "the election comes to rest");
+        while let Some((from, report)) = self.nodes[at].inbox.pop_front() {
+            if self.older == Some(at) || self.older == Some(from) {
+                self.election(at).hear(id(from), report.hello);
+            } else {
+                self.election(at).hear_report(id(from), report);
+            }
             self.send(at);
         }
         let stores = self.nodes.len();
@@ -143,6 +176,11 @@ impl Cluster {
         };
         let stores = (0..stores).map(|peer| (id(peer), peer == at || node.connected.contains_key(&peer)));
         if let Some(election) = &mut node.election {
+            let targets = election.probe_targets().filter(|_| self.older != Some(at));
+            let probes = targets
+                .map(|to| (to, !self.blocked.contains(&(at, to))))
+                .collect();
+            election.set_probes(probes);
             election.tick(
                 self.now_us,
                 node.grace_ticks > 0 && node.fault != Some(Fault::Stop),
@@ -218,6 +256,8 @@ pub(crate) fn run(seed: u64) {
         nodes: (0..stores).map(|at| Node::start(at, sentinels)).collect(),
         sentinels,
         cut: BTreeSet::new(),
+        blocked: BTreeSet::new(),
+        older: (sentinels == 5 && rng.one_in(2)).then_some(0),
         rng: rng.fork(),
         now_us: 0,
     };
@@ -268,6 +308,77 @@ pub(crate) fn run(seed: u64) {
             "a master that serves stays: after {fault:?} of {at}"
         );
     }
+    if sentinels > 2 {
+        restart_before_a_failover(&mut cluster);
+    }
+    block_client_addresses(&mut cluster);
+}
+
+fn restart_before_a_failover(cluster: &mut Cluster) {
+    let master = cluster.master().store.0 as usize - 1;
+    // The replica with the lowest id, which will make the claim.
+    let restarted = usize::from(master == 0);
+    if cluster.older == Some(restarted) {
+        return;
+    }
+    for at in [restarted, master] {
+        cluster.inject(Fault::Crash, at);
+        cluster.run(FAILOVER_TICKS);
+        cluster.heal(at);
+        cluster.run(100);
+    }
+    assert!(cluster.master().store != id(restarted), "the longest uptime wins");
+}
+
+fn block_client_addresses(cluster: &mut Cluster) {
+    let first = cluster.master();
+    let any = cluster.rng.below(cluster.sentinels as u64) as usize;
+    cluster.block(|from, to| from == any && to == first.store);
+    cluster.block(|from, _| from == any);
+    assert!(
+        cluster.master() == first,
+        "a master that serves stays: the probes of {any} fail"
+    );
+    cluster.blocked.clear();
+    cluster.run(FAILOVER_TICKS);
+
+    let blocked = id(any);
+    cluster.block(|_, to| to == first.store || to == blocked);
+    let second = cluster.master();
+    if cluster.sentinels > 2 {
+        assert!(
+            ![first.store, blocked].contains(&second.store),
+            "a reachable node replaces an unreachable master"
+        );
+        assert!(second.epoch == first.epoch + 1, "the master changes once");
+        cluster.block(|_, to| to != second.store);
+        assert!(
+            cluster.request_failover().is_none(),
+            "no unreachable node is promoted"
+        );
+    } else {
+        assert!(
+            second == first,
+            "a master that serves stays: only one Sentinel probes it"
+        );
+    }
+
+    cluster.block(|_, _| true);
+    assert!(
+        cluster.election(0).topology().claim == Some(second),
+        "the master stays if no node is reachable"
+    );
+    let third = cluster.request_failover().expect("a failover needs no probes");
+    assert!(
+        third.store != second.store,
+        "a requested failover moves the master"
+    );
+    cluster.inject(Fault::Crash, third.store.0 as usize - 1);
+    cluster.run(SLOW_FAILOVER_TICKS);
+    assert!(
+        cluster.master().store != third.store,
+        "a lost master is replaced: no node is reachable"
+    );
 }
 
 #[test]

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use quorate_client::resp;
 use quorate_model_redis::Kind;
 use quorate_model_redis::commands::dump;
+use quorate_model_redis::commands::dump::module::{self, Chunk};
 use tempfile::SpooledTempFile;
 
 use crate::content::{Content, RDB_VERSION, expire};
@@ -52,6 +53,8 @@ pub(crate) struct Encoder<W> {
     held: (SpooledTempFile, u64),
     /// The encoder of the current key, if it is a stream.
     stream: Option<StreamEncoder<SpooledTempFile>>,
+    /// The chunks of the current key, if it is a Bloom filter.
+    chunks: Vec<Chunk>,
 }
 
 impl<W: Write> Encoder<W> {
@@ -62,6 +65,7 @@ impl<W: Write> Encoder<W> {
             selected: None,
             held: (SpooledTempFile::new(HELD_BYTES_MAX), 0),
             stream: None,
+            chunks: Vec::new(),
         };
         match format {
             Format::Rdb => write!(encoder.out, "REDIS{RDB_VERSION:04}")?,
@@ -110,6 +114,9 @@ impl<W: Write> Encoder<W> {
     }
 
     fn record(&mut self, part: &Part) -> io::Result<()> {
+        if let dump::Value::Bloom(chunks) = &part.value {
+            return self.filter_record(part, chunks);
+        }
         if part.is_first {
             self.held = (SpooledTempFile::new(HELD_BYTES_MAX), 0);
         }
@@ -123,7 +130,7 @@ impl<W: Write> Encoder<W> {
         if let dump::Value::TimedHash(_) = part.value {
             head.extend(dump::timed_hash::HEAD);
         }
-        if part.value.kind() != Kind::String {
+        if !matches!(part.value.kind(), Kind::String | Kind::Json) {
             dump::put_length(&mut head, self.held.1);
         }
         self.out.write_all(&head)?;
@@ -132,6 +139,20 @@ impl<W: Write> Encoder<W> {
             io::copy(&mut self.held.0, &mut self.out)?;
         }
         self.out.write_all(&elements)
+    }
+
+    fn filter_record(&mut self, part: &Part, chunks: &[Chunk]) -> io::Result<()> {
+        if part.is_first {
+            self.chunks.clear();
+        }
+        self.chunks.extend_from_slice(chunks);
+        if !part.is_last {
+            return Ok(());
+        }
+        let mut record = self.head(part)?;
+        module::put_filter(&mut record, &std::mem::take(&mut self.chunks))
+            .ok_or_else(|| io::Error::other("the chunks of a Bloom filter do not fit together"))?;
+        self.out.write_all(&record)
     }
 
     fn stream_record(&mut self, part: &Part<Vec<Piece>>) -> io::Result<()> {

@@ -1,10 +1,14 @@
 //! Copies the keys of the cluster to a running Redis or into a file.
 
+mod bloom;
+mod changes;
 pub(crate) mod file;
+pub(crate) mod follow;
+mod share;
 mod snapshot;
-mod stream;
+pub(crate) mod stream;
 mod timed_hash;
-mod walk;
+pub(crate) mod walk;
 
 use std::fs::{self, Permissions};
 use std::hash::{BuildHasher as _, RandomState};
@@ -183,7 +187,7 @@ impl Export<'_> {
         let mut server = Server::open(redis)?;
         if server.is_of_cluster() {
             return Err(Failure::new(
-                "an export cannot go to a Redis Cluster; export to a single Redis or a file",
+                "a plain export cannot go to a Redis Cluster; use --follow, or export to a single Redis or a file",
             ));
         }
         if self.choices.existing.is_none() {

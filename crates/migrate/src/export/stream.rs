@@ -215,30 +215,30 @@ fn since(idle: &Reply) -> Option<u64> {
     })
 }
 
-fn items(reply: &Reply) -> Option<&[Reply]> {
+pub(crate) fn items(reply: &Reply) -> Option<&[Reply]> {
     let Reply::Array(items) = reply else { return None };
     Some(items)
 }
 
-fn all<T>(reply: &Reply, one: impl Fn(&Reply) -> Option<T>) -> Option<Vec<T>> {
+pub(crate) fn all<T>(reply: &Reply, one: impl Fn(&Reply) -> Option<T>) -> Option<Vec<T>> {
     items(reply)?.iter().map(one).collect()
 }
 
-fn field<'r>(reply: &'r Reply, name: &str) -> Option<&'r Reply> {
+pub(crate) fn field<'r>(reply: &'r Reply, name: &str) -> Option<&'r Reply> {
     let mut pairs = items(reply)?.as_chunks().0.iter();
     pairs.find_map(|[of, value]| (string(of)? == name).then_some(value))
 }
 
-fn string(reply: &Reply) -> Option<Bytes> {
+pub(crate) fn string(reply: &Reply) -> Option<Bytes> {
     let Reply::Bulk(bytes) = reply else { return None };
     Some(Bytes::copy_from_slice(bytes))
 }
 
-fn int(reply: &Reply) -> Option<i64> {
+pub(crate) fn int(reply: &Reply) -> Option<i64> {
     let Reply::Int(number) = reply else { return None };
     Some(*number)
 }
 
-fn id(reply: &Reply) -> Option<Id> {
+pub(crate) fn id(reply: &Reply) -> Option<Id> {
     parse_id(&string(reply)?)
 }

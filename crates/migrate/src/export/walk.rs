@@ -11,7 +11,7 @@ use quorate_client::resp::Reply;
 use quorate_model_redis::Kind;
 use quorate_model_redis::commands::dump::Value;
 
-use super::{stream, timed_hash};
+use super::{bloom, stream, timed_hash};
 use crate::failure::Failure;
 use crate::item::{Item, Key, PART_BYTES, Part, parse, weight};
 use crate::link::{Head, Link, LinkError};
@@ -28,6 +28,7 @@ pub(super) struct Page {
     /// Sorted sets that have more than one page.
     large: Vec<Bytes>,
     streams: Vec<Bytes>,
+    filters: Vec<Bytes>,
     /// Hashes whose fields have deadlines.
     timed: Vec<Bytes>,
     /// The key of which only some parts were taken.
@@ -41,6 +42,7 @@ impl Page {
             left: keys.iter().cloned().map(Bytes::from).collect(),
             large: Vec::new(),
             streams: Vec::new(),
+            filters: Vec::new(),
             timed: Vec::new(),
             open: None,
         }
@@ -60,6 +62,16 @@ impl Page {
             let part = self.begin(link, name, Kind::Hash)?;
             let is_whole = timed_hash::read(link, part, &mut self.open, take)?;
             let name = self.timed.pop();
+            if !is_whole {
+                self.left.extend(name);
+                return self.read(link, take);
+            }
+        }
+        while let Some(name) = self.filters.last().cloned() {
+            link.push(&[b"PEXPIRETIME", &name]);
+            let part = self.begin(link, name, Kind::Bloom)?;
+            let is_whole = bloom::read(link, &part, take)?;
+            let name = self.filters.pop();
             if !is_whole {
                 self.left.extend(name);
                 return self.read(link, take);
@@ -117,6 +129,8 @@ impl Page {
                 Kind::Set => link.push(&[b"SMEMBERS", name]),
                 Kind::Hash => link.push(&[b"HGETALL", name]),
                 Kind::Stream => link.push(&[b"XLEN", name]),
+                Kind::Json => link.push(&[b"JSON.GET", name]),
+                Kind::Bloom => link.push(&[b"BF.CARD", name]),
                 Kind::SortedSet => {
                     link.push(&[b"ZSCAN", name, b"0", b"COUNT", MEMBERS.to_string().as_bytes()])
                 }
@@ -127,7 +141,12 @@ impl Page {
             let mut part = self.begin(link, name.clone(), kind)?;
             match link.head()? {
                 Head::Bulk(length) => {
-                    part.value = Value::String(link.body(length)?);
+                    let value = if kind == Kind::Json {
+                        Value::Json
+                    } else {
+                        Value::String
+                    };
+                    part.value = value(link.body(length)?);
                     self.end(part, take)?;
                 }
                 Head::Array(_) if kind == Kind::SortedSet => {
@@ -146,6 +165,7 @@ impl Page {
                 }
                 Head::Whole(Reply::Nil) => {}
                 Head::Whole(Reply::Int(_)) if kind == Kind::Stream => self.streams.push(name),
+                Head::Whole(Reply::Int(_)) if kind == Kind::Bloom => self.filters.push(name),
                 Head::Whole(reply) if is_too_long(&reply) && kind == Kind::SortedSet => self.large.push(name),
                 Head::Whole(reply) if has_other_type(&reply) => self.left.push_back(name),
                 Head::Whole(other) => return Err(link.unexpected("a read", &other)),
@@ -233,6 +253,7 @@ impl Page {
             };
             match &mut part.value {
                 Value::String(string) => *string = next()?,
+                Value::Json(_) | Value::Bloom(_) => return Err(link.unreadable()),
                 Value::List(all) | Value::Set(all) => all.push(next()?),
                 Value::Hash(all) => all.push((next()?, next()?)),
                 Value::TimedHash(all) => all.push((next()?, next()?).into()),
@@ -264,18 +285,12 @@ fn kind(link: &mut Link) -> Result<Kind, LinkError> {
     let Reply::Simple(name) = &reply else {
         return Err(link.unexpected("TYPE", &reply));
     };
-    Ok(match name.as_str() {
-        "string" | "none" => Kind::String,
-        "list" => Kind::List,
-        "set" => Kind::Set,
-        "zset" => Kind::SortedSet,
-        "hash" => Kind::Hash,
-        "stream" => Kind::Stream,
-        _ => {
-            return Err(LinkError::permanent(format!(
-                "a key has the type {name}, which this version does not know"
-            )));
-        }
+    let name = if name == "none" { "string" } else { name };
+    let known = Kind::ALL.into_iter().find(|kind| kind.name() == name);
+    known.ok_or_else(|| {
+        LinkError::permanent(format!(
+            "a key has the type {name}, which this version does not know"
+        ))
     })
 }
 
@@ -296,10 +311,10 @@ pub(super) fn is_still_large(link: &mut Link, scan: &str, name: &[u8]) -> Result
     }
 }
 
-pub(super) fn is_too_long(reply: &Reply) -> bool {
+pub(crate) fn is_too_long(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(why) if why.starts_with("ERR the reply would be longer"))
 }
 
-pub(super) fn has_other_type(reply: &Reply) -> bool {
+pub(crate) fn has_other_type(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(why) if why.starts_with("WRONGTYPE"))
 }

@@ -1,15 +1,20 @@
 //! Reads a source and splits it into batches. This runs on another thread, while the previous batch is being sent.
 
+use std::collections::HashMap;
 use std::sync::mpsc::{self, Receiver};
+
+use quorate_resp::{Inspected, inspect};
 
 use crate::failure::Failure;
 use crate::item::LeftOut;
 use crate::observer::Progress;
-use crate::plan::{Planner, Reach, Write};
-use crate::read::{Position, Source};
+use crate::plan::{Planner, Purpose, Reach, Write};
+use crate::read::{Position, STACK_BYTES, Source};
 use crate::tally::Outcome;
 
-/// A whole batch may become one transaction, so its size is limited to avoid stalling a node.
+/// The cluster is idle between two batches, while the state file is written. So batches are large.
+pub(super) const PIPELINE_ITEMS_MAX: usize = 16_384;
+/// A batch's writes to one slot may become one transaction, so their number and size are limited to avoid stalling a node.
 pub(crate) const ITEMS_MAX: usize = 2048;
 pub(crate) const BYTES_MAX: usize = 1 << 20;
 
@@ -29,10 +34,12 @@ pub(super) fn batches(
     planner: Planner,
     items_max: usize,
     bytes_max: usize,
-) -> Receiver<Result<(Batch, Position), Failure>> {
+) -> std::io::Result<Receiver<Result<(Batch, Position), Failure>>> {
     let (sender, receiver) = mpsc::sync_channel(0);
-    std::thread::spawn(move || {
+    let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
+    thread.spawn(move || {
         let (mut batch, mut bytes, mut is_closed) = (Batch::default(), 0, false);
+        let mut slot_writes = HashMap::new();
         loop {
             let plan = match source.next() {
                 Ok(item) => item.map(|item| planner.plan(item)),
@@ -48,6 +55,7 @@ pub(super) fn batches(
             let is_full = is_closed || is_alone || items >= items_max || bytes + more > bytes_max;
             batch.is_last = plan.is_none();
             if batch.is_last || items > 0 && is_full {
+                mark_independent(&mut batch.writes);
                 batch.progress = source.progress();
                 if sender
                     .send(Ok((std::mem::take(&mut batch), source.position())))
@@ -56,13 +64,44 @@ pub(super) fn batches(
                     return;
                 }
                 bytes = 0;
+                slot_writes.clear();
             }
             let Some(plan) = plan else { return };
+            (bytes, is_closed) = (bytes + more, is_alone);
+            for write in &plan.writes {
+                let count = slot_writes.entry((write.database, write.slot)).or_insert(0);
+                *count += 1;
+                is_closed |= *count >= ITEMS_MAX;
+            }
             batch.writes.extend(plan.writes);
             batch.outcomes.extend(plan.outcome);
             batch.left_out.extend(plan.left_out);
-            (bytes, is_closed) = (bytes + more, is_alone);
         }
-    });
-    receiver
+    })?;
+    Ok(receiver)
+}
+
+/// Marks the writes whose only key occurs once in the batch. Without that, any two keys that happen to share a slot would
+/// be sent as a transaction, which costs a commit of its own. A slot that has any other write is still one transaction.
+fn mark_independent(writes: &mut [Write]) {
+    let mut only_write = HashMap::new();
+    for (at, write) in writes
+        .iter()
+        .enumerate()
+        .filter(|(_, write)| write.reach == Reach::Key)
+    {
+        let key = match write.purpose {
+            Purpose::Key(_) if !write.words[0].starts_with(b"RENAME") => 1,
+            Purpose::Command(_) => match inspect(&write.words) {
+                Inspected::Write(keys) => keys[0],
+                _ => continue,
+            },
+            _ => continue,
+        };
+        let entry = only_write.entry((write.database, write.words[key].clone()));
+        entry.and_modify(|only| *only = None).or_insert(Some(at));
+    }
+    for at in only_write.into_values().flatten() {
+        writes[at].reach = Reach::OwnKey;
+    }
 }

@@ -1,12 +1,14 @@
 //! Copies keys from a running Redis, an RDB file or an append-only file, or runs a file of commands.
 
 pub(crate) mod batch;
+pub(crate) mod follow;
 pub(crate) mod once;
 mod state;
+mod users;
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::num::NonZeroU32;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_client::Endpoint;
@@ -22,6 +24,7 @@ use crate::plan::{Choices, Planner, Write};
 use crate::read::{File, Live, Log, Position, Source};
 use crate::tally::{Outcome, Tally};
 use state::{State, StateFile};
+use users::Users;
 
 /// What is imported, and how.
 pub struct Import {
@@ -31,6 +34,10 @@ pub struct Import {
     pub redis: Option<Endpoint>,
     /// Which keys go where.
     pub choices: Choices,
+    /// Whether the users of the running Redis are imported too.
+    pub takes_users: bool,
+    /// An ACL file whose users are imported too.
+    pub acl_file: Option<PathBuf>,
     /// The most writes a second.
     pub rate: Option<NonZeroU32>,
     /// Receives progress and warnings.
@@ -47,7 +54,12 @@ impl Import {
     ) -> Result<Source, Failure> {
         let (path, only) = (&self.path, self.choices.database);
         if let Some(redis) = self.redis.clone() {
-            return Ok(Source::Live(Box::new(Live::open(redis, only, shape.bytes_max)?)));
+            return Ok(Source::Live(Box::new(Live::open(
+                redis,
+                only,
+                shape.bytes_max,
+                self.observer.clone(),
+            )?)));
         }
         if let Some(log) = Log::open(path, only, shape.bytes_max, self.observer.clone())? {
             return Ok(Source::Log(Box::new(log)));
@@ -81,11 +93,35 @@ impl Import {
         }
     }
 
+    /// Reads the users that were asked for. This comes first, so that a mistake shows before any key is written.
+    fn read_users(&self) -> Result<Users, Failure> {
+        match (&self.acl_file, &self.redis) {
+            (Some(path), _) => Users::of_file(path),
+            _ if !self.takes_users => Ok(Users::default()),
+            (None, Some(url)) => Users::of_server(url),
+            (None, None) => Err(Failure::usage("--users needs a running Redis; see --acl-file")),
+        }
+    }
+
+    /// Says so if the source has users that are left behind.
+    fn mention_users(&self) {
+        if let Some(url) = self
+            .redis
+            .as_ref()
+            .filter(|_| !self.takes_users && self.acl_file.is_none())
+            && Users::of_server(url).is_ok_and(|users| users.has_named())
+        {
+            self.observer
+                .note("the source has users, which are copied only with --users");
+        }
+    }
+
     /// Only reads and counts the source.
     ///
     /// # Errors
     /// If it cannot be read to its end.
     pub fn count(&self) -> Result<Tally, Failure> {
+        self.read_users()?;
         let shape = Shape::default();
         let (mut source, planner) = (self.open(&shape, |_| Ok(true))?, self.planner(&shape, 0));
         let (mut tally, mut pace) = (Tally::default(), Pace::new(self.rate));
@@ -122,10 +158,11 @@ impl Import {
         report: impl FnOnce(&Tally),
     ) -> Result<Tally, Failure> {
         let file = StateFile::lock(state_path)?;
-        let earlier = file.load()?;
+        let (earlier, users) = (file.load()?, self.read_users()?);
         let mut cluster = Cluster::connect(nodes)?;
         once::check_transactions(&mut cluster)?;
         cluster.shape.has_field_deadlines = cluster.retry(crate::cluster::has_field_deadlines)?;
+        cluster.shape.has_module_types = cluster.retry(crate::cluster::has_module_types)?;
         // When resuming, keep the first run's limits: they determined how the source is split into items.
         let shape = earlier
             .as_ref()
@@ -146,6 +183,9 @@ impl Import {
         if !shape.has_field_deadlines {
             source.leave_out_field_deadlines();
         }
+        if !shape.has_module_types {
+            source.leave_out_module_types();
+        }
         self.check_file(&source, &shape)?;
         let is_resumed = earlier.is_some();
         let mut state = match earlier {
@@ -165,6 +205,7 @@ impl Import {
             }
             None => {
                 self.check_existing(&source, &mut cluster)?;
+                self.mention_users();
                 State {
                     shape,
                     choices: self.choices.clone(),
@@ -184,6 +225,13 @@ impl Import {
             }
             return Err(failure);
         }
+        users.create(
+            &mut cluster,
+            nodes,
+            self.choices.existing,
+            &mut state.tally,
+            &*self.observer,
+        )?;
         // Remove the state last: a user who has not seen the report will run the command again.
         report(&state.tally);
         file.remove()?;
@@ -216,7 +264,7 @@ impl Import {
     fn check_existing(&self, source: &Source, cluster: &mut Cluster) -> Result<(), Failure> {
         let has_keys = !matches!(source, Source::File(file) if !file.has_keys());
         match (has_keys, self.choices.existing) {
-            (false, Some(_)) => Err(Failure::usage(
+            (false, Some(_)) if self.acl_file.is_none() => Err(Failure::usage(
                 "--existing is for keys; commands do what they say",
             )),
             (true, None) => self.check_empty(cluster),
@@ -253,9 +301,10 @@ impl Import {
         let batches = batch::batches(
             source,
             self.planner(&state.shape, state.run),
-            items_max.min(batch::ITEMS_MAX),
+            items_max.min(batch::PIPELINE_ITEMS_MAX),
             state.shape.bytes_max.min(batch::BYTES_MAX),
-        );
+        )
+        .map_err(|error| Failure::new(format!("cannot start a thread: {error}")))?;
         for next in batches {
             let (batch, position) = next?;
             pace.wait(batch.writes.len());

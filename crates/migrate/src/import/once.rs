@@ -10,6 +10,7 @@
 //! key are sent without a transaction.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
 use std::time::{Duration, Instant};
 
 use quorate_client::resp::Reply;
@@ -22,17 +23,22 @@ use crate::plan::{Reach, Write};
 
 /// A shard rewrites the answers that it holds for a session with each write, so a batch is spread over many.
 const SESSIONS: usize = 64;
+/// So many consecutive requests use the same session. Requests are sorted by slot, so a shard applies them one after the
+/// other, and rewrites the session's answers only once.
+const RUN_LENGTH: NonZeroUsize = NonZeroUsize::new(32).unwrap();
 /// So many writes to one slot are cheaper as one transaction, even if their order does not matter.
 const TRANSACTION_WRITES_MIN: usize = 256;
 /// Half of the shortest `session_ttl_s`. Newer sessions also leave more time for resuming.
-const SESSION_AGE_MAX: Duration = Duration::from_secs(300);
+pub(crate) const SESSION_AGE_MAX: Duration = Duration::from_secs(300);
 
-/// The session ids and sequence numbers for a batch's requests, which use the sessions round-robin.
+/// The session ids and sequence numbers for a batch's requests, whose runs use the sessions round-robin.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Sessions {
     ids: Vec<String>,
     /// The number of each session's first request.
     first: usize,
+    /// See [`RUN_LENGTH`]. State files of releases up to 0.1.3 lack it, and have runs of one request.
+    run_length: Option<NonZeroUsize>,
     /// When the sessions were opened. `None` if they were loaded from the state file.
     #[serde(skip)]
     opened: Option<Instant>,
@@ -45,7 +51,7 @@ impl Sessions {
             .opened
             .is_some_and(|opened| opened.elapsed() < SESSION_AGE_MAX)
         {
-            self.first += writes.div_ceil(SESSIONS);
+            self.first += writes.div_ceil(SESSIONS).next_multiple_of(RUN_LENGTH.get());
             return Ok(());
         }
         self.ids = cluster.retry(|link| {
@@ -56,16 +62,16 @@ impl Sessions {
             };
             (0..SESSIONS).map(id).collect()
         })?;
-        (self.first, self.opened) = (1, Some(Instant::now()));
+        (self.first, self.run_length, self.opened) = (1, Some(RUN_LENGTH), Some(Instant::now()));
         Ok(())
     }
 
     fn push(&self, link: &mut Link, request: usize, words: &[&[u8]]) {
-        let (seq, lowest) = (
-            (self.first + request / SESSIONS).to_string(),
-            self.first.to_string(),
-        );
-        let once = ["ONCE", &self.ids[request % SESSIONS], &seq, "ACK", &lowest].map(str::as_bytes);
+        let length = self.run_length.map_or(1, NonZeroUsize::get);
+        let run = request / length;
+        let seq = self.first + run / SESSIONS * length + request % length;
+        let (seq, lowest) = (seq.to_string(), self.first.to_string());
+        let once = ["ONCE", &self.ids[run % SESSIONS], &seq, "ACK", &lowest].map(str::as_bytes);
         link.push(&[&once, words].concat());
     }
 }

@@ -21,11 +21,11 @@ const TRANSACTION_BYTES_MAX: usize = 512 << 20;
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 /// A diskless replication dump ends with a mark of this many hexadecimal digits. redis-cli cannot truncate it when
 /// writing to a pipe.
-const END_MARK_BYTES: usize = 40;
+pub(super) const END_MARK_BYTES: usize = 40;
 
 #[derive(Default)]
 pub(super) struct Commands {
-    database: u64,
+    pub(super) database: u64,
     /// The number of lines read. Once binary data has been seen, errors give offsets instead.
     lines: u64,
     pub(super) is_binary: bool,
@@ -94,6 +94,16 @@ impl Commands {
             }
         }
         Ok(self.ready.pop_front())
+    }
+
+    /// The next command, or all commands of the next transaction.
+    pub(super) fn next_transaction(
+        &mut self,
+        input: &mut Input<impl Read>,
+        options: ReadOptions,
+    ) -> Result<Option<Vec<Item>>, String> {
+        let first = self.next(input, options)?;
+        Ok(first.map(|first| std::iter::once(first).chain(self.ready.drain(..)).collect()))
     }
 
     fn classify(&self, words: Words, options: ReadOptions) -> Item {

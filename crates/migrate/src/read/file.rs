@@ -139,6 +139,7 @@ impl File {
             options: ReadOptions {
                 bytes_max,
                 has_field_deadlines: true,
+                has_module_types: true,
                 now_ms: Some(now_ms()),
             },
             reader: Reader::new(input),

@@ -5,27 +5,23 @@ use quorate_model_redis::commands::dump::{Input, Reader};
 use super::opcode::KEY_META;
 use crate::item::Reason;
 
-const MODULE: u8 = 7;
 /// The array type of Redis 8.8.
 const ARRAY: u8 = 28;
 
 /// Why a value of this encoding is left out.
 pub(super) fn reason(encoding: u8) -> Reason {
     match encoding {
-        6 | MODULE | KEY_META => Reason::Module,
+        6 | KEY_META => Reason::Module,
         _ => Reason::UnknownType,
     }
 }
 
 /// Whether [`skip`] knows where such a value ends.
 pub(super) fn can_skip(encoding: u8, is_valkey: bool) -> bool {
-    encoding == MODULE || encoding == ARRAY && !is_valkey
+    encoding == ARRAY && !is_valkey
 }
 
-pub(super) fn skip(reader: &mut Reader<impl Input>, encoding: u8) -> Option<()> {
-    if encoding == MODULE {
-        return module(reader);
-    }
+pub(super) fn skip(reader: &mut Reader<impl Input>) -> Option<()> {
     // The index of the next insertion, if there is one; then each element after its index and a tag.
     let (count, has_place) = (reader.number()?, reader.number()? != 0);
     numbers(reader, has_place.into())?;
@@ -36,7 +32,7 @@ pub(super) fn skip(reader: &mut Reader<impl Input>, encoding: u8) -> Option<()> 
     })
 }
 
-/// Skips a module's value: the id of its type, and the data that the module saved.
+/// Skips what a module has saved beside its keys: the id of its type, and the data.
 pub(super) fn module(reader: &mut Reader<impl Input>) -> Option<()> {
     reader.number()?;
     tagged(reader)

@@ -3,6 +3,7 @@
 //! DUMP gives a key as it is at one moment, however large. Its reply is read part by part as it comes.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use quorate_client::Endpoint;
 use quorate_client::resp::Reply;
@@ -16,7 +17,7 @@ use crate::failure::Failure;
 use crate::item::{Item, Key, LeftOut, Reason, now_ms};
 use crate::libraries::Libraries;
 use crate::link::{Head, LinkError, databases, field};
-use crate::observer::Progress;
+use crate::observer::{Observer, Progress};
 use crate::placeholders::Placeholders;
 use crate::redis::Server;
 
@@ -39,12 +40,33 @@ pub(crate) struct Position {
     /// The libraries of functions that are left, once all keys are read.
     functions: VecDeque<String>,
     keys_read: u64,
+    /// Each master's count of writes when the import began. Older versions did not store it.
+    #[serde(default)]
+    writes: Vec<WriteCount>,
+}
+
+/// What INFO says about a server's writes. Each save resets the count.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+struct WriteCount {
+    since_save: String,
+    saved_at: String,
+}
+
+impl WriteCount {
+    fn of(server: &Server) -> Self {
+        Self {
+            since_save: field(&server.info, "rdb_changes_since_last_save"),
+            saved_at: field(&server.info, "rdb_last_save_time"),
+        }
+    }
 }
 
 pub(crate) struct Live {
     endpoint: Endpoint,
+    observer: Arc<dyn Observer>,
     bytes_max: usize,
     pub(super) has_field_deadlines: bool,
+    pub(super) has_module_types: bool,
     pub(super) position: Position,
     keys_expected: u64,
     server: Server,
@@ -65,10 +87,17 @@ pub(crate) struct Live {
 }
 
 impl Live {
-    pub(crate) fn open(endpoint: Endpoint, only: Option<u64>, bytes_max: usize) -> Result<Self, Failure> {
+    pub(crate) fn open(
+        endpoint: Endpoint,
+        only: Option<u64>,
+        bytes_max: usize,
+        observer: Arc<dyn Observer>,
+    ) -> Result<Self, Failure> {
         let (mut left, mut keys_expected) = (VecDeque::new(), 0);
         let (mut functions, mut libraries) = (BTreeSet::new(), Libraries::default());
+        let mut writes = Vec::new();
         let masters = masters(&endpoint, |master, server| {
+            writes.push(WriteCount::of(server));
             left.extend(
                 server
                     .databases(only)?
@@ -100,8 +129,10 @@ impl Live {
         let is_unknown = |why: &str| why.starts_with("ERR") || why.starts_with("NOPERM");
         Ok(Self {
             endpoint,
+            observer,
             bytes_max,
             has_field_deadlines: true,
+            has_module_types: true,
             position: Position {
                 masters,
                 databases: left,
@@ -109,6 +140,7 @@ impl Live {
                 keys: VecDeque::new(),
                 functions: functions.into_iter().collect(),
                 keys_read: 0,
+                writes,
             },
             keys_expected,
             server,
@@ -233,6 +265,7 @@ impl Live {
             let options = ReadOptions {
                 bytes_max: self.bytes_max,
                 has_field_deadlines: self.has_field_deadlines,
+                has_module_types: self.has_module_types,
                 now_ms: Some(self.asked.1),
             };
             let item = parts.next(&mut self.server.link.reader, options);
@@ -317,7 +350,23 @@ impl Live {
                 None => Item::LeftOut(LeftOut::other(Reason::Function, name.clone())),
             }));
         }
-        if masters(&self.endpoint, |_, _| Ok(()))? != self.position.masters {
+        let found = masters(&self.endpoint, |master, server| {
+            let now = WriteCount::of(server);
+            if self
+                .position
+                .writes
+                .get(master)
+                .is_some_and(|before| *before != now)
+            {
+                let verb = if now.since_save == "0" { "may have" } else { "has" };
+                self.observer.note(&format!(
+                    "warning: {} {verb} changed during the import, so the copy may differ from it; stop its writers first, or use --follow",
+                    server.link.addr
+                ));
+            }
+            Ok(())
+        })?;
+        if found != self.position.masters {
             let why = "Redis was restarted or has moved slots meanwhile, so keys may have been missed";
             return Err(LinkError::permanent(why.to_owned()));
         }

@@ -29,6 +29,7 @@ pub(crate) struct Log {
     only: Option<u64>,
     bytes_max: usize,
     pub(super) has_field_deadlines: bool,
+    pub(super) has_module_types: bool,
     observer: Arc<dyn Observer>,
     scratch: Option<Scratch>,
     commands: u64,
@@ -88,6 +89,7 @@ impl Log {
             only,
             bytes_max,
             has_field_deadlines: true,
+            has_module_types: true,
             observer,
             scratch: None,
             commands: 0,
@@ -122,6 +124,7 @@ impl Log {
         }
         let mut keys = File::of("the temporary file of the keys", scratch.save()?, self.bytes_max)?;
         keys.options.has_field_deadlines = self.has_field_deadlines;
+        keys.options.has_module_types = self.has_module_types;
         self.keys.insert(keys).options.now_ms = self.here.now_ms;
         Ok(Some(Item::Replayed(self.commands)))
     }

@@ -12,8 +12,8 @@ use crate::redis::Server;
 
 /// What must stay the same for a scan to find every key.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub(super) struct Master {
-    pub(super) addr: String,
+pub(crate) struct Master {
+    pub(crate) addr: String,
     /// Identifies the process. A SCAN cursor is not valid after a restart.
     run_id: String,
     /// A checksum of its slots.
@@ -57,10 +57,18 @@ struct Listing {
 }
 
 /// Lists the masters, and calls `visit` with the index of each and a connection to it.
-pub(super) fn masters(
+pub(crate) fn masters(
+    endpoint: &Endpoint,
+    visit: impl FnMut(usize, &mut Server) -> Result<(), Failure>,
+) -> Result<Vec<Master>, Failure> {
+    Ok(masters_and_slots(endpoint, visit)?.0)
+}
+
+/// Like [`masters`], and also returns the index of each slot's master.
+pub(crate) fn masters_and_slots(
     endpoint: &Endpoint,
     mut visit: impl FnMut(usize, &mut Server) -> Result<(), Failure>,
-) -> Result<Vec<Master>, Failure> {
+) -> Result<(Vec<Master>, SlotMap), Failure> {
     let mut first = Server::open(endpoint)?;
     let mut map = SlotMap::default();
     if first.is_of_cluster() {
@@ -103,7 +111,7 @@ pub(super) fn masters(
             arrivals,
         });
     }
-    Ok(masters)
+    Ok((masters, map))
 }
 
 /// Fails if a slot is being migrated to or from this server. Only the server itself reports that.

@@ -5,10 +5,11 @@
 //! | `file` | a file or standard input, which holds an RDB file, commands, or an RDB file followed by commands |
 //! | `rdb`, `opcode`, `foreign` | an RDB file; skips the types that Quorate lacks |
 //! | `commands`, `expired` | commands as lines or RESP; detects those that modify an expired key |
-//! | `log`, `manifest`, `scratch` | an append-only file; its directory; its keys while it is replayed |
+//! | `log`, `manifest`, `scratch`, `scripts` | an append-only file; its directory; its keys while it is replayed; its scripts |
 //! | `live`, `masters` | a running Redis; which servers have its keys |
+//! | `replication` | what a master sends to a replica |
 //! | `records` | the records of a backup |
-//! | `parts`, `stream` | a value in Redis's form, part by part |
+//! | `parts`, `stream`, `templates`, `payload` | a value in Redis's form, part by part; the same in a RESTORE |
 
 mod commands;
 mod expired;
@@ -17,13 +18,17 @@ mod foreign;
 mod live;
 mod log;
 mod manifest;
-mod masters;
+pub(crate) mod masters;
 pub(crate) mod opcode;
 mod parts;
+mod payload;
 mod rdb;
 mod records;
+pub(crate) mod replication;
 mod scratch;
+mod scripts;
 mod stream;
+mod templates;
 #[cfg(test)]
 mod tests;
 
@@ -33,6 +38,7 @@ pub(crate) use file::File;
 pub(crate) use live::Live;
 pub(crate) use log::Log;
 pub(crate) use records::Records;
+pub(crate) use scripts::STACK_BYTES;
 
 use crate::failure::Failure;
 use crate::item::Item;
@@ -59,6 +65,15 @@ impl Source {
             Source::File(file) => file.options.has_field_deadlines = false,
             Source::Log(log) => log.has_field_deadlines = false,
             Source::Live(live) => live.has_field_deadlines = false,
+        }
+    }
+
+    /// Makes the source leave out documents and Bloom filters, for a cluster that does not support them.
+    pub(crate) fn leave_out_module_types(&mut self) {
+        match self {
+            Source::File(file) => file.options.has_module_types = false,
+            Source::Log(log) => log.has_module_types = false,
+            Source::Live(live) => live.has_module_types = false,
         }
     }
 

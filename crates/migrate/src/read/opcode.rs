@@ -1,5 +1,9 @@
 //! The opcodes of RDB records other than keys.
 
+/// Defines the field names that template hashes share, from Redis 8.10 on.
+pub(crate) const HASH_TEMPLATE: u8 = 242;
+/// Only in Valkey: lists slots that were being migrated to the server.
+pub(crate) const SLOT_IMPORT: u8 = 243;
 /// Comes before a key to which a module has attached something, from Redis 8.6 on.
 pub(crate) const KEY_META: u8 = 243;
 pub(crate) const SLOT_INFO: u8 = 244;

@@ -1,11 +1,16 @@
 //! Reads an RDB-encoded value in parts of bounded size, so that a large collection is never in memory as a whole.
 
+use std::collections::VecDeque;
+
+use quorate_model_redis::commands::dump::module::{self, Skipped};
 use quorate_model_redis::commands::dump::timed_hash::{self, TimedHash};
 use quorate_model_redis::commands::dump::{self, Input, Reader, StreamReader, Value};
 use quorate_model_redis::{KEY_BYTES_MAX, Kind};
 use quorate_proto::Field;
 
 use super::stream::Pieces;
+use super::templates::{self, TemplateHash, Templates};
+use crate::bloom;
 use crate::item::{Item, Key, PART_BYTES, Part, Reason, WORDS_MAX, weight};
 use crate::stream::Piece;
 
@@ -23,6 +28,8 @@ pub(super) struct ReadOptions {
     pub(super) now_ms: Option<i64>,
     /// Whether the cluster takes deadlines of fields.
     pub(super) has_field_deadlines: bool,
+    /// Whether the cluster takes documents and Bloom filters.
+    pub(super) has_module_types: bool,
 }
 
 impl ReadOptions {
@@ -31,6 +38,7 @@ impl ReadOptions {
         bytes_max: 512 << 20,
         now_ms: None,
         has_field_deadlines: true,
+        has_module_types: true,
     };
 
     pub(super) fn is_replay(self) -> bool {
@@ -42,21 +50,31 @@ impl ReadOptions {
 pub(super) struct Parts {
     pub(super) key: Key,
     deadline_ms: Option<i64>,
-    encoding: u8,
-    kind: Kind,
-    /// The state for a stream, which does not use `pieces`.
-    stream: Option<Box<Pieces>>,
-    timed: Option<TimedHash>,
+    layout: Layout,
     /// How many pieces are left.
     pieces: u64,
     is_first: bool,
+}
+
+enum Layout {
+    /// A value of this encoding and type.
+    Plain(u8, Kind),
+    Timed(TimedHash),
+    Template(TemplateHash),
+    /// A stream counts its pieces itself.
+    Stream(Box<Pieces>),
+    /// The parts of a module's value that are left. It is read whole, because a filter's header must be sent first and is
+    /// spread over all of it.
+    Module(Result<VecDeque<Value>, Skipped>),
 }
 
 impl Parts {
     /// Whether values of this encoding can be read.
     pub(super) fn knows(encoding: u8) -> bool {
         dump::kind_of(encoding).is_some()
+            || encoding == module::ENCODING
             || StreamReader::ENCODINGS.contains(&encoding)
+            || templates::ENCODINGS.contains(&encoding)
             || timed_hash::ENCODINGS.contains(&encoding)
     }
 
@@ -66,30 +84,56 @@ impl Parts {
         key: Key,
         deadline_ms: Option<i64>,
     ) -> Option<Self> {
-        let mut timed = None;
-        let (kind, pieces, stream) = match dump::kind_of(encoding) {
-            Some(kind) => (kind, reader.pieces(encoding)?, None),
-            None if timed_hash::ENCODINGS.contains(&encoding) => {
-                let (hash, pieces) = TimedHash::begin(reader, encoding)?;
-                timed = Some(hash);
-                (Kind::Hash, pieces, None)
-            }
-            None => (Kind::Stream, 0, Some(Box::new(Pieces::begin(reader, encoding)?))),
-        };
-        Some(Self {
-            key,
-            deadline_ms,
-            encoding,
-            kind,
-            stream,
-            timed,
-            pieces,
-            is_first: true,
+        Some(if let Some(kind) = dump::kind_of(encoding) {
+            Self::new(
+                Layout::Plain(encoding, kind),
+                reader.pieces(encoding)?,
+                key,
+                deadline_ms,
+            )
+        } else if encoding == module::ENCODING {
+            let parts = module::read(reader, u64::MAX)?.map(|value| match value {
+                Value::Bloom(chunks) => bloom::parts(chunks).into(),
+                document => VecDeque::from([document]),
+            });
+            Self::new(Layout::Module(parts), 1, key, deadline_ms)
+        } else if timed_hash::ENCODINGS.contains(&encoding) {
+            Self::timed(TimedHash::begin(reader, encoding)?, key, deadline_ms)
+        } else if templates::ENCODINGS.contains(&encoding) {
+            Self::templated(Templates::default().begin(reader, encoding)?, key, deadline_ms)
+        } else {
+            Self::new(
+                Layout::Stream(Box::new(Pieces::begin(reader, encoding)?)),
+                0,
+                key,
+                deadline_ms,
+            )
         })
     }
 
+    pub(super) fn timed((hash, pieces): (TimedHash, u64), key: Key, deadline_ms: Option<i64>) -> Self {
+        Self::new(Layout::Timed(hash), pieces, key, deadline_ms)
+    }
+
+    pub(super) fn templated((hash, fields): (TemplateHash, u64), key: Key, deadline_ms: Option<i64>) -> Self {
+        Self::new(Layout::Template(hash), fields, key, deadline_ms)
+    }
+
+    fn new(layout: Layout, pieces: u64, key: Key, deadline_ms: Option<i64>) -> Self {
+        Self {
+            key,
+            deadline_ms,
+            layout,
+            pieces,
+            is_first: true,
+        }
+    }
+
     pub(super) fn is_done(&self) -> bool {
-        self.pieces == 0 && self.stream.as_ref().is_none_or(|stream| stream.is_done())
+        match &self.layout {
+            Layout::Stream(stream) => stream.is_done(),
+            _ => self.pieces == 0,
+        }
     }
 
     /// The next part. If it does not fit into a command, the rest is read and the key is left out.
@@ -97,7 +141,22 @@ impl Parts {
         let ReadOptions {
             bytes_max, now_ms, ..
         } = options;
-        if let Some(stream) = &mut self.stream {
+        if let Layout::Module(parts) = &mut self.layout {
+            let reason = match parts {
+                _ if !options.has_module_types => Reason::Module,
+                Ok(parts) if fits(&self.key.name, parts.front()?, bytes_max) => {
+                    let value = parts.pop_front()?;
+                    self.pieces = parts.len() as u64;
+                    return Some(Item::Part(self.part(value)));
+                }
+                Ok(_) | Err(Skipped::TooLarge) => Reason::TooLarge,
+                Err(Skipped::Foreign) => Reason::Module,
+                Err(Skipped::Invalid) => Reason::Unreadable,
+            };
+            self.pieces = 0;
+            return Some(self.key.clone().left_out(reason));
+        }
+        if let Layout::Stream(stream) = &mut self.layout {
             let value = stream.part(reader)?;
             if stream.is_too_large() || !pieces_fit(&self.key.name, &value, bytes_max) {
                 while !stream.is_done() {
@@ -138,7 +197,11 @@ impl Parts {
     }
 
     fn read(&mut self, reader: &mut Reader<impl Input>, now_ms: Option<i64>) -> Option<Value> {
-        let (mut value, mut fields) = (Value::new(self.kind), Vec::new());
+        let kind = match self.layout {
+            Layout::Plain(_, kind) => kind,
+            _ => Kind::Hash,
+        };
+        let (mut value, mut fields) = (Value::new(kind), Vec::new());
         reader.renew();
         while !self.is_done()
             && reader
@@ -146,12 +209,14 @@ impl Parts {
                 .is_some_and(|(strings, bytes)| weight(strings, bytes) < PART_BYTES)
         {
             self.pieces -= 1;
-            match self.timed {
-                Some(timed) => fields.extend(timed.piece(reader)?),
-                None => reader.piece(self.encoding, &mut value)?,
+            match (&mut self.layout, &mut value) {
+                (Layout::Plain(encoding, _), value) => reader.piece(*encoding, value)?,
+                (Layout::Timed(hash), _) => fields.extend(hash.piece(reader)?),
+                (Layout::Template(hash), Value::Hash(pairs)) => pairs.push(hash.field(reader)?),
+                _ => return None,
             }
         }
-        Some(if self.timed.is_some() {
+        Some(if matches!(self.layout, Layout::Timed(_)) {
             self.hash_of(fields, now_ms)
         } else {
             value
@@ -190,6 +255,8 @@ pub(super) fn fits(key: &[u8], value: &Value, bytes_max: usize) -> bool {
         // A node allows a command some bytes beyond its longest argument.
         Value::String(string) if string.len() > bytes_max => return false,
         Value::String(string) => (1, string.len().saturating_sub(2 * LAST_PART_BYTES)),
+        Value::Json(text) => (2, size(text)),
+        Value::Bloom(chunks) => (2, chunks.iter().map(|(_, bytes)| size(bytes)).sum()),
         Value::List(all) | Value::Set(all) => (all.len(), all.iter().map(|word| size(word)).sum()),
         Value::Hash(all) => (
             2 * all.len(),

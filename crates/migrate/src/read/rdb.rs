@@ -8,15 +8,16 @@
 
 use std::io::Read;
 
-use quorate_model_redis::commands::dump::timed_hash;
-use quorate_model_redis::commands::dump::{Input as _, REDIS_VERSION_MAX, Reader, VALKEY_VERSION};
+use quorate_model_redis::commands::dump::timed_hash::{self, TimedHash};
+use quorate_model_redis::commands::dump::{Input as _, Reader};
 
 use super::foreign::{self, numbers, strings};
 use super::opcode::{
-    AUX, DEADLINE_MS, DEADLINE_S, END, FREQUENCY, FUNCTIONS, IDLE, KEY_META, MODULE_AUX, SELECT, SIZES,
-    SLOT_INFO,
+    AUX, DEADLINE_MS, DEADLINE_S, END, FREQUENCY, FUNCTIONS, HASH_TEMPLATE, IDLE, KEY_META, MODULE_AUX,
+    SELECT, SIZES, SLOT_IMPORT, SLOT_INFO,
 };
 use super::parts::{Parts, ReadOptions};
+use super::templates::{self, Templates};
 use crate::input::Input;
 use crate::item::{Item, Key, LeftOut, Reason, Subject, parse};
 
@@ -33,6 +34,9 @@ pub(super) struct Rdb {
     /// The offset of the record that is being read.
     begun: u64,
     value: Option<Parts>,
+    templates: Templates,
+    /// The database that is selected where a replication stream continues after this snapshot.
+    pub(super) stream_database: u64,
 }
 
 enum Record {
@@ -50,19 +54,11 @@ impl Rdb {
             None => (false, header.strip_prefix(b"REDIS")?),
         };
         let version = parse(digits).filter(|_| header.len() as u64 == HEADER_BYTES);
-        let newest = u32::from(if is_valkey {
-            VALKEY_VERSION
-        } else {
-            REDIS_VERSION_MAX
-        });
         Some(match version {
             None | Some(0) => {
                 Err("damaged or cut off at offset 0, within the header of an RDB file".to_owned())
             }
-            Some(version) if version > newest => Err(format!(
-                "an RDB file of version {version}, and {newest} is the newest that is known; import from the running \
-                 server instead"
-            )),
+            // A new version only adds types of records, so a file is read until one of those appears.
             Some(version) => Ok(Self {
                 is_valkey,
                 version,
@@ -70,6 +66,8 @@ impl Rdb {
                 deadline_ms: None,
                 begun: 0,
                 value: None,
+                templates: Templates::default(),
+                stream_database: 0,
             }),
         })
     }
@@ -92,9 +90,9 @@ impl Rdb {
                 Record::End => return self.check(&mut reader.from).map(|()| None),
                 Record::Unknown(byte) => {
                     return Err(format!(
-                        "the record at offset {} has the unknown type {byte}: the file is damaged, or has a type that \
-                         can only be left out by an import from the running server",
-                        self.begun
+                        "the record at offset {} has the unknown type {byte}: the RDB file of version {} is damaged, or has \
+                         a type that can only be left out by an import from the running server, without --follow",
+                        self.begun, self.version
                     ));
                 }
             }
@@ -124,7 +122,20 @@ impl Rdb {
             SLOT_INFO => numbers(reader, 3)?,
             IDLE => numbers(reader, 1)?,
             FREQUENCY => reader.from.pass(1)?,
-            AUX => strings(reader, 2)?,
+            AUX => {
+                reader.renew();
+                let (name, value) = (reader.string()?, reader.string()?);
+                if name == "repl-stream-db" {
+                    self.stream_database = parse(&value).unwrap_or_default();
+                }
+            }
+            HASH_TEMPLATE if !self.is_valkey => self.templates.define(reader)?,
+            SLOT_IMPORT if self.is_valkey => {
+                // The name of the migration, and the first and last slot of each range.
+                strings(reader, 1)?;
+                (0..reader.number()?).try_for_each(|_| numbers(reader, 2))?;
+                return left_out(Reason::SlotImport);
+            }
             FUNCTIONS => {
                 reader.renew();
                 return Some(Record::Item(Item::Library(reader.string()?)));
@@ -139,9 +150,9 @@ impl Rdb {
     fn key(&mut self, reader: &mut Reader<Input<impl Read>>, encoding: u8) -> Option<Record> {
         let is_foreign = foreign::can_skip(encoding, self.is_valkey);
         // Valkey has its own meanings for the encodings from 22 on.
-        let is_of_other =
-            encoding >= timed_hash::OF_VALKEY && self.is_valkey != (encoding == timed_hash::OF_VALKEY);
-        if !is_foreign && (!Parts::knows(encoding) || is_of_other) {
+        let is_of_other = self.is_valkey && encoding > timed_hash::OF_VALKEY;
+        let is_preview = !self.is_valkey && timed_hash::PREVIEWS.contains(&encoding);
+        if !is_foreign && !is_preview && (!Parts::knows(encoding) || is_of_other) {
             return Some(Record::Unknown(encoding));
         }
         reader.renew();
@@ -153,10 +164,16 @@ impl Rdb {
         reader.held()?;
         let deadline_ms = self.deadline_ms.take();
         if is_foreign {
-            foreign::skip(reader, encoding)?;
+            foreign::skip(reader)?;
             return Some(Record::Item(key.left_out(foreign::reason(encoding))));
         }
-        self.value = Some(Parts::begin(reader, encoding, key, deadline_ms)?);
+        self.value = Some(if is_preview {
+            Parts::timed(TimedHash::begin_preview(reader, encoding)?, key, deadline_ms)
+        } else if templates::ENCODINGS.contains(&encoding) {
+            Parts::templated(self.templates.begin(reader, encoding)?, key, deadline_ms)
+        } else {
+            Parts::begin(reader, encoding, key, deadline_ms)?
+        });
         Some(Record::Other)
     }
 

@@ -6,6 +6,7 @@ use quorate_model_redis::commands::dump::Value;
 use quorate_proto::{Content, Record, decode_elements};
 
 use super::parts::{fits, pieces_fit};
+use crate::bloom;
 use crate::failure::Failure;
 use crate::item::{Item, Key, PART_BYTES, Part, Reason, weight};
 use crate::stream::{Counters, Piece};
@@ -41,6 +42,8 @@ impl Records {
         let one = |string: &Bytes| weight(1, string.len());
         let values = match record.content {
             Content::String(string) => vec![Value::String(string)],
+            Content::Json(text) => vec![Value::Json(text)],
+            Content::Bloom(chunks) => bloom::parts(chunks),
             Content::List(all) => cut(all, one).map(Value::List).collect(),
             Content::Set(all) => cut(all, one).map(Value::Set).collect(),
             Content::SortedSet(all) => cut(all, |(member, _)| weight(2, member.len()))

@@ -6,27 +6,30 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use bytes::Bytes;
 use quorate_model_redis::KEY_BYTES_MAX;
+use quorate_model_redis::commands::dump;
 use quorate_model_redis::commands::dump::replay::{Head, Replay};
-use quorate_model_redis::commands::dump::{self, Input as _, Reader};
 use quorate_model_redis::commands::{Failure as Refusal, Stop};
 use quorate_resp::{Inspected, inspect};
 use quorate_storage::engine::LsmEngine;
 use tempfile::TempDir;
 
-use super::foreign;
 use super::opcode::{DEADLINE_MS, END, SELECT};
-use super::parts::{Parts, ReadOptions};
+use super::parts::ReadOptions;
+use super::payload;
+use super::scripts::Scripts;
+use crate::bloom;
 use crate::content::{Content, expire};
 use crate::failure::Failure;
-use crate::input::Input;
 use crate::item::{Command, Item, Key, LeftOut, Part, Reason, Subject, parse};
-use crate::placeholders::Placeholders;
 
 pub(super) struct Scratch {
     replay: Replay<LsmEngine>,
+    scripts: Scripts,
     now_ms: i64,
     /// The streams, with their databases, for which an uncertain trim was already reported.
     uncertain_trims: BTreeSet<(u64, Vec<u8>)>,
+    /// The names, in any database, under which the source may have a Bloom filter that is missing here.
+    skipped: BTreeSet<Vec<u8>>,
     /// Declared last, so that it is removed after the engine is closed.
     _directory: TempDir,
 }
@@ -44,8 +47,10 @@ impl Scratch {
         let engine = LsmEngine::open(directory.path().join("keys")).map_err(failed)?;
         Ok(Self {
             replay: Replay::new(engine, now_ms.unsigned_abs()),
+            scripts: Scripts::default(),
             now_ms,
             uncertain_trims: BTreeSet::new(),
+            skipped: BTreeSet::new(),
             _directory: directory,
         })
     }
@@ -62,6 +67,7 @@ impl Scratch {
                 if let (Subject::Key(name), Some(database)) = (&left_out.subject, left_out.database)
                     && name.len() <= KEY_BYTES_MAX
                 {
+                    self.skipped.insert(name.to_vec());
                     self.run(database, &["DEL".into(), name.clone()])?;
                 }
                 Ok(Some(left_out))
@@ -72,11 +78,38 @@ impl Scratch {
 
     /// Returns the error of a command that is refused.
     fn run(&mut self, database: u64, words: &[Bytes]) -> Result<Option<Refusal>, Failure> {
-        match self.replay.run(database, words) {
+        let ran = if is_script(words) {
+            self.scripts.replay(&mut self.replay, database, words)
+        } else {
+            self.replay.run(database, words)
+        };
+        match ran {
             Ok(()) => Ok(None),
             Err(Stop::Refused(refusal)) => Ok(Some(refusal)),
             Err(other) => Err(stopped(other)),
         }
+    }
+
+    /// As [`Self::run`], but an addition does not create a filter in place of one that was left out.
+    fn run_guarding_filters(&mut self, database: u64, words: &[Bytes]) -> Result<Option<Refusal>, Failure> {
+        let [name, key, next, ..] = words else {
+            return self.run(database, words);
+        };
+        let is_skipped = self.skipped.contains(&key[..]);
+        if is_skipped && matches!(&name[..], b"RENAME" | b"RENAMENX" | b"COPY") {
+            self.skipped.insert(next.to_vec());
+        }
+        let guarded = if is_skipped {
+            bloom::without_creation(words)
+        } else {
+            None
+        };
+        let refusal = self.run(database, guarded.as_deref().unwrap_or(words))?;
+        // valkey-bloom logs the creation of a filter with commands and options of its own.
+        if refusal.is_some() && name.starts_with(b"BF.") {
+            self.skipped.insert(key.to_vec());
+        }
+        Ok(refusal)
     }
 
     fn part(&mut self, part: &Part<impl Content>, mut commands: Vec<Vec<Bytes>>) -> Taken {
@@ -106,6 +139,7 @@ impl Scratch {
         } = command;
         let left_out = |reason| LeftOut::command(reason, *database, *place, &words[0]);
         let keys = match inspect(words) {
+            _ if is_script(words) => Vec::new(),
             Inspected::Write(keys) => keys,
             Inspected::Read => return Ok(None),
             Inspected::Other if words[0] != "CLUSTER" => return Ok(Some(left_out(Reason::NoWrite))),
@@ -136,8 +170,11 @@ impl Scratch {
             };
             return self.restore(key, deadline_ms, payload);
         }
-        let refusal = self.run(*database, words)?;
-        if self.replay.is_in_doubt() && self.uncertain_trims.insert((*database, words[1].to_vec())) {
+        let refusal = self.run_guarding_filters(*database, words)?;
+        if !is_script(words)
+            && self.replay.is_in_doubt()
+            && self.uncertain_trims.insert((*database, words[1].to_vec()))
+        {
             let name = words[1].escape_ascii().to_string();
             let what = format!("{place}: what MAXLEN ACKED trims of \"{name:.200}\" in database {database}");
             return Ok(Some(LeftOut {
@@ -159,33 +196,12 @@ impl Scratch {
 
     /// The payload is read here, since it may be newer than those that Quorate's RESTORE takes.
     fn restore(&mut self, key: Key, deadline_ms: Option<i64>, payload: &[u8]) -> Taken {
-        let mut reader = Reader::new(Input::new(payload));
-        let is_whole = payload
-            .split_last_chunk()
-            .is_some_and(|(rest, sum)| [0, dump::checksum(0, rest)].contains(&u64::from_le_bytes(*sum)));
-        let parts = match reader.from.byte().filter(|_| is_whole) {
-            Some(encoding) if Parts::knows(encoding) => {
-                Parts::begin(&mut reader, encoding, key.clone(), deadline_ms)
-            }
-            Some(encoding) => return self.take(key.left_out(foreign::reason(encoding))),
-            None => None,
-        };
-        let Some(mut parts) = parts else {
-            return self.take(key.left_out(Reason::Unreadable));
-        };
         self.run(key.database, &["DEL".into(), key.name.clone()])?;
-        let (mut placeholders, mut left_out) = (Placeholders::default(), None);
-        while !parts.is_done() {
-            let Some(item) = parts.next(&mut reader, ReadOptions::REPLAY) else {
-                return self.take(key.left_out(Reason::Unreadable));
-            };
-            if let Some(item) = placeholders.push(item)? {
-                left_out = left_out.or(self.take(item)?);
-            }
-        }
-        while let Some(item) = placeholders.pop()? {
-            left_out = left_out.or(self.take(item)?);
-        }
+        let mut left_out = None;
+        payload::read(key, deadline_ms, payload, ReadOptions::REPLAY, |item| {
+            left_out = self.take(item)?.or(left_out.take());
+            Ok(())
+        })?;
         Ok(left_out)
     }
 
@@ -199,6 +215,10 @@ impl Scratch {
         out.rewind().map_err(failed)?;
         out.into_inner().map_err(|error| failed(io::Error::from(error)))
     }
+}
+
+fn is_script(words: &[Bytes]) -> bool {
+    matches!(&words[0][..], b"EVAL" | b"EVALSHA" | b"SCRIPT")
 }
 
 fn head(head: Head<'_>) -> Vec<u8> {

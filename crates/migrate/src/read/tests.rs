@@ -117,7 +117,61 @@ fn old_and_new_encodings_are_read_or_left_out() {
         told(&valkey),
         [r#"0 None TimedHash([Field { name: b"f", value: b"v", deadline_ms: Some(70368744177663) }])"#]
     );
-    assert!(read(&rdb("REDIS0099", &[])).unwrap_err().contains("version 99"));
+}
+
+#[test]
+fn a_newer_file_is_read_until_an_unknown_type_appears() {
+    for header in ["REDIS0099", "VALKEY099"] {
+        assert_eq!(told(&rdb(header, &[b"\0\x01k\x01v"])), [r#"0 None String(b"v")"#]);
+        assert!(
+            read(&rdb(header, &[b"\x63\x01k"]))
+                .unwrap_err()
+                .contains("version 99")
+        );
+    }
+    let importing = told(&rdb("VALKEY080", &[b"\xf3\x03job\x01\x05\x09\0\x01k\x01v"]));
+    assert!(importing.len() == 2 && importing[0].contains("from another master"));
+}
+
+#[test]
+fn template_hashes_are_read() {
+    let template = b"\xf2\x07\x01\x01f";
+    let (names, values) = (
+        b"\x0a\x0a\0\0\0\x01\0\x81f\x02\xff",
+        b"\x0c\x0c\0\0\0\x02\0\x07\x01\x81v\x02\xff",
+    );
+    let records: [&[u8]; 8] = [
+        template,
+        b"\x1d\x01k\0",
+        names,
+        values,
+        b"\x1e\x01k",
+        values,
+        b"\x1f\x01k\x01\x01\x01f\x01v",
+        b"\x20\x01k\x07\x01v",
+    ];
+    assert_eq!(
+        told(&rdb("REDIS0015", &records)),
+        [r#"0 None Hash([(b"f", b"v")])"#; 4]
+    );
+    assert!(read(&rdb("REDIS0015", &records[1..])).is_err());
+    assert!(read(&rdb("REDIS0015", &[template, template])).is_err());
+}
+
+#[test]
+fn field_deadlines_of_release_candidates_are_read() {
+    let at_ms = 4_102_444_800_000_u64;
+    let table = [&b"\x16\x01k\x01\x81"[..], &at_ms.to_be_bytes(), b"\x01f\x01v"].concat();
+    let listpack = [
+        &b"\x17\x01k\x17\x17\0\0\0\x03\0\x81f\x02\x81v\x02\xf4"[..],
+        &at_ms.to_le_bytes(),
+        b"\x09\xff",
+    ]
+    .concat();
+    assert_eq!(
+        told(&rdb("REDIS0012", &[&table, &listpack])),
+        [r#"0 None TimedHash([Field { name: b"f", value: b"v", deadline_ms: Some(4102444800000) }])"#; 2]
+    );
 }
 
 #[test]

@@ -23,12 +23,12 @@ struct Response {
 
 struct Call(Value);
 
-fn calls() -> Vec<Call> {
-    let path = quorate_testing::shared("conformance/tinysql/coprocessor.jsonl.xz");
+fn calls() -> Option<Vec<Call>> {
+    let path = quorate_testing::shared_or_skip("conformance/tinysql/coprocessor.jsonl.xz")?;
     let unpacked = Command::new("xz").arg("-dc").arg(path).output().expect("xz runs");
     assert!(unpacked.status.success());
     let calls = serde_json::Deserializer::from_slice(&unpacked.stdout).into_iter();
-    calls.map(|call| Call(call.unwrap())).collect()
+    Some(calls.map(|call| Call(call.unwrap())).collect())
 }
 
 fn unhex(text: &Value) -> Vec<u8> {
@@ -100,7 +100,7 @@ impl Call {
 #[test]
 #[ignore = "needs the shared data"]
 fn recorded_queries_agree() {
-    let mut calls = calls();
+    let Some(mut calls) = calls() else { return };
     calls.retain(|call| call.0["tp"] == QUERY && !call.is_suspect());
     assert_eq!(calls.len(), 267);
     let mut differences = String::new();
@@ -123,7 +123,7 @@ fn recorded_queries_agree() {
 #[test]
 #[ignore = "needs the shared data"]
 fn recorded_statistics_agree() {
-    let mut calls = calls();
+    let Some(mut calls) = calls() else { return };
     calls.retain(|call| call.0["tp"] == ANALYZE);
     assert_eq!(calls.len(), 32);
     for call in calls {
@@ -152,7 +152,7 @@ fn recorded_statistics_agree() {
 #[test]
 #[ignore = "needs the shared data"]
 fn calls_that_the_built_in_store_gets_wrong_follow_mysql() {
-    let mut calls = calls();
+    let Some(mut calls) = calls() else { return };
     calls.retain(Call::is_suspect);
     assert_eq!(calls.len(), 21);
     let ints = |ints: &[i128]| ints.iter().map(|&int| Int(int)).collect::<Vec<_>>();

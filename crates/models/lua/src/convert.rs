@@ -13,12 +13,14 @@ const REPLY_BYTES_MAX: usize = 64 << 20;
 pub(crate) const DEPTH_MAX: usize = 1000;
 
 /// Pushes a command's reply. It is encoded as RESP and parsed again, so that a script sees the same shapes as a client.
-pub(crate) fn push_reply(stack: &mut Stack<'_>, reply: &Reply, version: Resp) -> Done {
+/// Returns whether it is an error, which can depend on the version.
+pub(crate) fn push_reply(stack: &mut Stack<'_>, reply: &Reply, version: Resp) -> Done<bool> {
     let mut held = MemoryCharge::new(stack.budget());
     held.add(2 * reply.as_bytes().len())?;
     let mut wire = Vec::with_capacity(reply.as_bytes().len() + 32);
     reply.write(version, &mut wire);
-    push_next(stack, &mut &wire[..])
+    push_next(stack, &mut &wire[..])?;
+    Ok(wire.starts_with(b"-"))
 }
 
 fn push_next(stack: &mut Stack<'_>, wire: &mut &[u8]) -> Done {
@@ -38,6 +40,7 @@ fn push_next(stack: &mut Stack<'_>, wire: &mut &[u8]) -> Done {
     match kind {
         b':' => stack.push_number(number()?),
         b'_' => stack.push_nil(),
+        b'#' => stack.push_bool(line == b"t"),
         b'+' => push_tagged(stack, "ok", |stack| stack.push_text(line)),
         b',' => push_tagged(stack, "double", |stack| stack.push_number(number()?)),
         b'-' => {

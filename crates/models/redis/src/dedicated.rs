@@ -8,14 +8,12 @@
 
 pub mod staging;
 
-use bytes::Bytes;
 use quorate_proto::{Op, Query, Run, RunIn, Unsplittable, UnsplittableSet};
 use quorate_storage::engine::{EngineError, View};
 
 use crate::commands;
-use crate::commands::functions::is_on_libraries;
 use crate::layout::{Databases, Space};
-use crate::scripts::{ScriptCall, ScriptMode};
+use crate::request::StepView;
 use crate::txn::Txn;
 
 pub use crate::layout::databases::REFUSAL;
@@ -50,18 +48,12 @@ fn unsplittable_of(database: u8) -> Option<Unsplittable> {
 }
 
 fn unsplittable_of_run(RunIn { database, run }: &RunIn) -> Option<Unsplittable> {
-    let stays = run.watched.is_empty() && run.commands.iter().all(|command| is_common(command));
+    let stays = run.watched.is_empty()
+        && run
+            .commands
+            .iter()
+            .all(|command| StepView::of(command).is_common_to_databases());
     unsplittable_of(*database).filter(|_| !stays)
-}
-
-/// Whether a command works on what all databases share, such as scripts and functions.
-#[must_use]
-pub fn is_common(command: &[Bytes]) -> bool {
-    let spec = command.first().and_then(|name| commands::find(name));
-    spec.is_some_and(|spec| spec.is_common_to_databases)
-        || is_on_libraries(command)
-        || ScriptCall::of(command)
-            .is_some_and(|call| matches!(call.mode, ScriptMode::Load | ScriptMode::Keep))
 }
 
 /// The pairs of databases among 1 to 15 that these commands use together, if `selected` is selected.

@@ -16,16 +16,19 @@
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | `text`, `error` | Redis's numbers and glob patterns; how a command fails |
+//! | `text`, `error` | Redis's numbers, hashes and glob patterns; how a command fails |
 //! | `layout`, `routing` | how keys and values are stored; which slot a request goes to |
 //! | `keys` | [`Keys`], the context of a command: lookups, lazy expiry, strings, notifications |
 //! | `collections` | lists, sets, sorted sets, hashes and streams |
+//! | `json`, `bloom` | JSON documents; Bloom filters |
 //! | `encodings`, `key_stats`, `gc` | conversion of old encodings; key counts; garbage collection |
 //! | `ops` | basic operations, such as SET, INCR and EXPIRE |
 //! | `commands` | the declaration and the implementation of each command |
 //! | `apply`, `query` | the entry points for writes and reads |
+//! | `waits` | the leader's part of blocking commands |
+//! | `request` | what a node asks for, where that runs, and how it is encoded |
 //! | `scripts`, `sessions`, `dedicated` | Lua scripts; exactly-once writes; databases with a shard of their own |
-//! | `waits`, `watches`, `changed_keys` | the leader's part of blocking commands, WATCH and client-side caching |
+//! | `watches`, `changed_keys` | the leader's part of WATCH and client-side caching |
 //! | `cross_shard`, `backup`, `snapshot` | cross-shard transactions; backups; Raft snapshots |
 //!
 //! # Rows
@@ -70,6 +73,7 @@
 
 mod apply;
 pub mod backup;
+mod bloom;
 mod changed_keys;
 mod collections;
 pub mod commands;
@@ -78,11 +82,13 @@ pub mod dedicated;
 pub mod encodings;
 mod error;
 mod gc;
+mod json;
 pub mod key_stats;
 mod keys;
 mod layout;
 mod ops;
 mod query;
+pub mod request;
 mod routing;
 pub mod scripts;
 pub mod sessions;
@@ -98,7 +104,7 @@ pub use changed_keys::changed_keys;
 pub use collections::check_tree;
 pub use commands::{Part, part};
 pub use counts::KeyCounts;
-pub use encodings::features::{changes_need_redis_8, feature_of_pair};
+pub use encodings::features::{feature_of_changes, feature_of_pair};
 pub use gc::cursor::SweepCursor;
 pub use gc::databases::{database_sweeps, first_database_deadline};
 pub use gc::elements::element_sweeps;

@@ -2,8 +2,11 @@
 //! recognized.
 
 pub use quorate_model_common::sessions::*;
-use quorate_proto::{Op, Run, RunIn};
+use quorate_proto::{Answer, Op, Outcome, Run, RunIn};
+use quorate_storage::engine::EngineError;
 use siphasher::sip::SipHasher13;
+
+use crate::request::wire::as_sent;
 
 /// A hash of a write as the client sent it. Retries have the same hash, because their deadlines are still
 /// relative.
@@ -31,22 +34,58 @@ fn hash_of(op: &Op) -> u64 {
     SipHasher13::new_with_key(b"quorate/session1").hash(&bytes)
 }
 
-/// The commands without what the node has added to them, which can differ between retries.
-fn as_sent(run: &Run) -> Run {
-    let mut sent = Run {
-        watched: Vec::new(),
-        seed: 0,
-        ..run.clone()
-    };
-    for command in &mut sent.commands {
-        crate::scripts::strip(command);
-        crate::commands::unmark(command);
-        if command
-            .first()
-            .is_some_and(|name| name == crate::commands::NODE_TEXT)
-        {
-            command.truncate(1);
+/// What a session knows of an MSET or a DEL.
+///
+/// Each key has its own position and answer in the session, whether the keys are written one by one, by one shard, or by
+/// the coordinator. So a retry finds the earlier answers whichever route it takes, even after a split between the keys.
+#[derive(Debug)]
+pub enum AnswersPerKey {
+    /// The answer of each key, if an earlier attempt has written it.
+    Known(Vec<Option<Answer>>),
+    /// The session refuses one of the keys with this outcome, so none may be written.
+    Refused(Outcome),
+}
+
+impl AnswersPerKey {
+    /// Collects the recorded outcome of each key.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first error of `recorded`.
+    pub fn look_up(
+        recorded: impl Iterator<Item = Result<Option<Outcome>, EngineError>>,
+    ) -> Result<Self, EngineError> {
+        let mut known = Vec::new();
+        for outcome in recorded {
+            known.push(match outcome? {
+                None => None,
+                Some(Outcome::Done(answer @ (Answer::Ok | Answer::Int(_)))) => Some(answer),
+                Some(refusal) => return Ok(Self::Refused(refusal)),
+            });
         }
+        Ok(Self::Known(known))
     }
-    sent
+
+    /// Calls `write` with the index of each key that has no answer yet. Returns the outcome of the whole command.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first error of `write`.
+    pub fn complete(
+        self,
+        mut write: impl FnMut(usize) -> Result<Answer, EngineError>,
+    ) -> Result<Outcome, EngineError> {
+        let known = match self {
+            Self::Known(known) => known,
+            Self::Refused(refusal) => return Ok(refusal),
+        };
+        let mut total = Answer::Int(0);
+        for (nth, answer) in known.into_iter().enumerate() {
+            total = match (total, answer.map_or_else(|| write(nth), Ok)?) {
+                (Answer::Int(deleted), Answer::Int(count)) => Answer::Int(deleted + count),
+                _ => Answer::Ok,
+            };
+        }
+        Ok(Outcome::Done(total))
+    }
 }

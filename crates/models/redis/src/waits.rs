@@ -97,7 +97,7 @@ fn narrowed(wait: &Wait, pick: impl Fn(&[Bytes]) -> Vec<Bytes>) -> Vec<Bytes> {
         .concat(),
         // The command is invalid, and its error ends the wait.
         "blmove" if !args[3..5].iter().all(is_end) => [&args[..2], &keys, &args[3..]].concat(),
-        "blmove" | "brpoplpush" => vec!["blpop".into(), args[1].clone(), "0".into()],
+        "blmove" | "brpoplpush" => vec!["blpop".into(), args[1].clone(), args[args.len() - 1].clone()],
         _ => [&args[..1], &keys, &args[1 + all..]].concat(),
     }
 }

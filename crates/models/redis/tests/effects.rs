@@ -96,6 +96,7 @@ impl Subject {
         let setting = Setting {
             counts: &Default::default(),
             adds_data: &Default::default(),
+            awaited: None,
             spaces: SPACES,
             time: 1u64.into(),
             key_events: KeyEvents::default(),

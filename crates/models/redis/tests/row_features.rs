@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_model_redis::{Space, Spaces, changes_need_redis_8, commands, encodings, feature_of_pair};
+use quorate_model_redis::{Space, Spaces, commands, encodings, feature_of_changes, feature_of_pair};
 use quorate_proto::{Answer, CLUSTER_VERSION_MAX, Feature, ForwardBody, Run, Token};
 
 use crate::model::{MapView, SPACE};
@@ -72,7 +72,7 @@ impl Shard {
         let of_snapshot = rows().any(|(key, value)| version_of(key, value) >= REDIS_8);
         let without_space = |key: &Bytes| Bytes::from([&key[..1], &key[5..]].concat());
         let changes = Vec::from_iter(rows().map(|(key, value)| (without_space(key), Some(value.clone()))));
-        assert_eq!(changes_need_redis_8(&changes), of_snapshot);
+        assert_eq!(feature_of_changes(&changes).is_some(), of_snapshot);
         of_snapshot
     }
 }
@@ -139,5 +139,26 @@ fn the_rows_of_other_types_are_not_taken_for_those_of_a_stream() {
         shard.run(CLUSTER_VERSION_MAX, &format!("srem set{removed}"));
         shard.run(CLUSTER_VERSION_MAX, "setrange long 9000000 x");
         assert!(!shard.needs_redis_8());
+    }
+}
+
+#[test]
+fn documents_and_filters_need_their_version() {
+    for (database, line) in [
+        (0, "json.set j $ 1"),
+        (1, "json.set j $ 1"),
+        (0, "bf.add f 1"),
+        (1, "bf.add f 1"),
+    ] {
+        let mut shard = Shard::new(database, 3);
+        shard.run(CLUSTER_VERSION_MAX, line);
+        let newest = shard
+            .view
+            .pairs
+            .iter()
+            .map(|(key, value)| version_of(key, value))
+            .max();
+        assert_eq!(newest, Some(Feature::ModuleTypes.since()));
+        assert!(shard.needs_redis_8(), "the effects of a script show it too");
     }
 }

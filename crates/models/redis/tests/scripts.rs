@@ -63,6 +63,7 @@ fn error_of(command: &str, cluster_version: u16) -> Option<Bytes> {
     let setting = Setting {
         counts: &Default::default(),
         adds_data: &Default::default(),
+        awaited: None,
         spaces: Space(1).into(),
         time: 1u64.into(),
         key_events: KeyEvents::default(),

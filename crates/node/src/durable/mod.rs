@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 use quorate_member::{Log, LogToken, first_records};
 use quorate_raft::{ConfState, Index, Snapshot, SnapshotMeta, Term};
 use quorate_storage::disk::Disk;
-use quorate_storage::log::{LogBatch, LogError, RaftLog, RecoveredShard};
+use quorate_storage::log::{self, LogBatch, LogError, RaftLog, RecoveredShard};
 use quorate_storage::{Identity, Incarnation, ShardId, StoreId};
 
 use crate::members::{AddressBook, SnapshotBody};
@@ -94,11 +94,15 @@ impl<D: Disk + Clone> Durable<D> {
                 identity
             }
         };
+        let damaged = |reason: String| identity::damaged("the Raft log", reason);
+        // Formatting has created a log. With a new one, the member would forget its votes and entries (P10).
+        if !log::exists(&disk, &identity)? {
+            return Err(damaged("its files are missing".into()));
+        }
         let (log, mut recovered) = RaftLog::open(disk.clone(), identity, config.log.options())?;
         for note in &recovered.notes {
             tracing::warn!(note, "found when opening the Raft log");
         }
-        let damaged = |reason: String| identity::damaged("the Raft log", reason);
         let shard = recovered.shards.remove(&LOG);
         if recovered.unlisted_quarantined || shard.as_ref().is_some_and(|shard| shard.quarantined) {
             // The member may have forgotten a vote or an entry that it acknowledged (P3).

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_member::LogToken;
 use quorate_raft::{ConfState, Entry, HardState, Index, Payload, Snapshot, SnapshotMeta, Storage, Term};
-use quorate_storage::disk::SimDisk;
+use quorate_storage::disk::{Disk, SimDisk};
 use quorate_storage::log::{LogBatch, LogOp};
 use quorate_storage::{ClusterId, Incarnation};
 
@@ -202,4 +202,18 @@ fn p2_after_a_failed_sync_nothing_more_is_written() {
     disk.fail_sync(1, Fault::Device);
     assert!(perform(&mut durable, &write(None, vec![append(2, 3, 2), hard_state(2)])).is_err());
     assert!(perform(&mut durable, &write(None, vec![append(4, 5, 2)])).is_err());
+}
+
+#[test]
+fn a_member_that_has_lost_its_log_is_refused_at_every_start() {
+    let disk = SimDisk::new(1);
+    let (mut durable, _) = open(&disk).unwrap();
+    perform(&mut durable, &write(None, vec![hard_state(3)])).unwrap();
+    for name in disk.list().unwrap().iter().filter(|name| name.ends_with(".log")) {
+        disk.remove(name).unwrap();
+    }
+    for _ in 0..2 {
+        let error = open(&disk).err().unwrap().to_string();
+        assert!(error.contains("its files are missing"), "{error}");
+    }
 }

@@ -9,54 +9,71 @@ mod s3;
 mod verify;
 
 use std::fmt::Display;
-use std::path::PathBuf;
+use std::io::IsTerminal as _;
+use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::Args;
-use quorate_archive::{Archive, Writer, WriterOptions, follow};
+use quorate_archive::replay::format_time;
+use quorate_archive::{Archive, Destination, Settings, Writer, WriterOptions, follow};
 use quorate_client::{Client, Options};
 use quorate_server::config::LogFormat;
 use tokio::time::timeout;
 
 use crate::cli::Failure;
 use crate::credentials::with_advice;
-use crate::kv::Target;
+use crate::kv::{Target, is_single};
 use crate::serve::{init_logs, watch_signals};
-pub(crate) use s3::S3Args;
+pub(crate) use s3::{S3Args, Source};
 pub(crate) use verify::verify;
 
-/// How long a stopping archiver tries to write its last piece.
+/// How long a stopping archiver tries to archive the last writes, and then to write its closing piece. Together that is
+/// less than the 30 s after which Kubernetes and our systemd unit kill it.
+const STOP_MAX: Duration = Duration::from_secs(20);
 const CLOSE_MAX: Duration = Duration::from_secs(5);
+/// With a longer interval a healthy archive would set off the alert about its age.
+const INTERVAL_MAX: Duration = Duration::from_secs(20);
+/// Destinations that were probably meant as subcommands.
+const VERBS: [&str; 10] = [
+    "check", "help", "info", "list", "ls", "restore", "start", "status", "stop", "verify",
+];
 
 /// `archive DESTINATION`
 #[derive(Args, Debug)]
 #[command(
     after_help = "Copies all data once, and from then on the changes, until SIGTERM or SIGINT. Started again, it resumes. \
                   `quorate backup verify DESTINATION` lists the times that can be restored, and `quorate restore DESTINATION \
-                  --at TIME` restores one.\n\nExit codes: 0 stopped by a signal; 1 the destination or the cluster has failed, \
-                  or another archiver is running; 2 the flags are invalid."
+                  --at TIME` restores one.\n\nExit codes: 0 stopped by a signal, and all earlier writes can be restored; 1 they \
+                  cannot, the destination or the cluster has failed, or another archiver is running; 2 the flags are invalid."
 )]
 pub struct ArchiveArgs {
     /// A directory of its own, or s3://BUCKET/PREFIX
     #[arg(required_unless_present = "forget")]
     destination: Option<PathBuf>,
-    /// How far back times stay restorable, such as 36h or 30d. What only older times need is deleted
-    #[arg(long, value_name = "DURATION", default_value = "7d", value_parser = parse_duration)]
-    retention: Duration,
-    /// Include the users, with the hashes of their passwords
+    /// How far back times stay restorable, such as 36h or 30d. What only older times need is deleted [default: as in
+    /// the last run, or 7d]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    retention: Option<Duration>,
+    /// Include the users, with the hashes of their passwords [default: as in the last run]
     #[arg(long)]
     users: bool,
+    /// Stop including the users
+    #[arg(long, conflicts_with_all = ["users", "forget"])]
+    no_users: bool,
+    /// Write only this often, up to 20s. That saves requests, and the loss of the cluster loses as many more seconds
+    #[arg(long, value_name = "DURATION", value_parser = parse_interval)]
+    interval: Option<Duration>,
     /// Begin with a new copy of all data, for example because the archive is damaged
     #[arg(long)]
     new_bases: bool,
     /// How long to retry a destination that fails, before exiting
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse_duration)]
     retry_for: Duration,
-    /// Tell the cluster that it is not archived any more, so that it keeps no log for that and reports no age
-    #[arg(long, conflicts_with_all = ["destination", "users", "new_bases"])]
+    /// Tell the cluster that this archive is given up, or without a destination each, so that it keeps no log for it
+    #[arg(long, conflicts_with_all = ["users", "new_bases"])]
     forget: bool,
     /// error, warn, info or debug
     #[arg(long, env = "QUORATE_LOG_LEVEL", value_name = "LEVEL", default_value = "info")]
@@ -77,10 +94,19 @@ fn parse_duration(text: &str) -> Result<Duration, String> {
     }
 }
 
+fn parse_interval(text: &str) -> Result<Duration, String> {
+    let interval = Some(parse_duration(text)?).filter(|interval| *interval <= INTERVAL_MAX);
+    interval.ok_or_else(|| format!("the most is {INTERVAL_MAX:?}"))
+}
+
 /// Keeps the archive until a signal or a failure.
 pub fn run(args: &ArchiveArgs) -> Result<(), Failure> {
-    let (stop, starting) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(true)));
-    watch_signals(&stop, &starting)
+    // Even an archiver that is still starting must not exit with 0 before it has the last writes.
+    let (stop, exits_at_once) = (
+        Arc::new(AtomicBool::new(false)),
+        Arc::new(AtomicBool::new(args.forget)),
+    );
+    watch_signals(&stop, &exits_at_once)
         .map_err(|error| Failure::new(format!("cannot watch for signals: {error}")))?;
     init_logs(
         &args.log_level,
@@ -90,31 +116,91 @@ pub fn run(args: &ArchiveArgs) -> Result<(), Failure> {
             LogFormat::Text
         },
     )?;
-    let Some(destination) = &args.destination else {
-        return block_on(async {
-            follow::forget(&connect(&args.target).await?)
-                .await
-                .map_err(|error| Failure::new(error.to_string()))?;
-            tracing::info!("the cluster has forgotten its archive");
-            Ok(())
-        });
+    let Some(destination) = args.destination.as_ref().filter(|_| !args.forget) else {
+        return block_on(forget(args));
     };
-    let archive = args.s3.open_or_new(destination)?;
-    block_on(async {
+    check_not_a_verb(destination)?;
+    block_on(keep(args, &args.s3.open_or_new(destination)?, &stop))
+}
+
+async fn forget(args: &ArchiveArgs) -> Result<(), Failure> {
+    let destination = args
+        .destination
+        .as_deref()
+        .map(Destination::from_path)
+        .transpose();
+    let destination = destination.map_err(|error| Failure::usage(error.to_string()))?;
+    follow::forget(&connect(&args.target).await?, destination.as_ref())
+        .await
+        .map_err(|error| Failure::new(error.to_string()))?;
+    tracing::info!("the cluster has forgotten its archive");
+    Ok(())
+}
+
+async fn keep(args: &ArchiveArgs, archive: &Archive, stop: &AtomicBool) -> Result<(), Failure> {
+    let mut started = None;
+    let work = async {
         let client = connect(&args.target).await?;
-        let mut writer = start(args, &archive, &client).await?;
-        starting.store(false, Ordering::SeqCst);
-        let options = follow::Options { users: args.users };
-        if let Some(Err(error)) = until_set(&stop, follow::follow(&client, &mut writer, options)).await {
-            return Err(about(&archive, error));
-        }
+        let writer = started.insert(start(args, archive, &client).await?);
+        Ok::<_, Failure>(follow::follow(&client, writer, stop).await)
+    };
+    let outcome = match until_stopped(stop, work).await.transpose()? {
+        Some(Ok(())) => Ok(()),
+        Some(Err(error @ follow::Error::Clock(_))) => Err(about(archive, error)),
+        Some(Err(error)) => return Err(about(archive, error)),
+        None => Err(about(
+            archive,
+            format!(
+                "the last writes were not archived within {STOP_MAX:?}; the next archiver continues from here"
+            ),
+        )),
+    };
+    if let Some(writer) = &mut started {
         match timeout(CLOSE_MAX, writer.close()).await {
-            Ok(closed) => closed.map_err(|error| about(&archive, error))?,
-            Err(_) => tracing::warn!("the archive was not closed in time; that loses nothing"),
+            Ok(closed) => closed.map_err(|error| about(archive, error))?,
+            Err(_) => tracing::warn!(
+                "the archive was not closed in time, so the next archiver will start a little later"
+            ),
         }
-        tracing::info!("stopped");
-        Ok(())
-    })
+        let newest_time = (writer.time_ms() > 0).then(|| format_time(writer.time_ms()));
+        tracing::info!(newest_time, "stopped");
+    }
+    outcome
+}
+
+/// Catches `quorate archive status`. A script may mean a directory of that name, so it only gets a warning.
+fn check_not_a_verb(destination: &Path) -> Result<(), Failure> {
+    let Some(verb) = VERBS
+        .iter()
+        .find(|verb| destination.as_os_str() == **verb && !destination.exists())
+    else {
+        return Ok(());
+    };
+    let hint = format!(
+        "`quorate archive` has no subcommand `{verb}`: `quorate ctl status` shows an archive's age, and `quorate backup \
+         verify DESTINATION` its times. For a directory of that name, write ./{verb}"
+    );
+    if std::io::stdin().is_terminal() {
+        return Err(Failure::usage(hint));
+    }
+    tracing::warn!("{hint}");
+    Ok(())
+}
+
+fn describe(settings: Settings) -> String {
+    const DAY_MS: u64 = 24 * 3600 * 1000;
+    let retention = match settings.retention_ms {
+        // The library would count in months of 30.44 days.
+        ms if ms.is_multiple_of(DAY_MS) => format!("{}d", ms / DAY_MS),
+        ms => humantime::format_duration(Duration::from_millis(ms)).to_string(),
+    };
+    let users = if settings.has_users { "with" } else { "without" };
+    let mode = if settings.is_single_mode {
+        ", single mode"
+    } else {
+        ""
+    };
+    format!("retention {retention}, {users} users{mode}")
 }
 
 async fn start(args: &ArchiveArgs, archive: &Archive, client: &Client) -> Result<Writer, Failure> {
@@ -123,6 +209,9 @@ async fn start(args: &ArchiveArgs, archive: &Archive, client: &Client) -> Result
         .map_err(|error| Failure::new(with_advice(&error.to_string())))?;
     let options = WriterOptions {
         retention: args.retention,
+        users: (args.users || args.no_users).then_some(args.users),
+        is_single_mode: is_single(&args.target)?,
+        interval: args.interval.unwrap_or_default(),
         retry_for: args.retry_for,
         checkpoint_at_start: args.new_bases,
         ..WriterOptions::default()
@@ -131,8 +220,8 @@ async fn start(args: &ArchiveArgs, archive: &Archive, client: &Client) -> Result
         .writer(cluster, options)
         .await
         .map_err(|error| about(archive, error))?;
-    let retention = humantime::format_duration(args.retention);
-    tracing::info!(%archive, %cluster, %retention, next_piece = writer.next(), "archiving");
+    let settings = describe(writer.settings());
+    tracing::info!(%archive, %cluster, settings, next_piece = writer.next(), "archiving");
     Ok(writer)
 }
 
@@ -152,15 +241,16 @@ async fn connect(target: &Target) -> Result<Client, Failure> {
     }
 }
 
-/// The result of `work`, or none if the flag is set first.
-async fn until_set<T>(flag: &AtomicBool, work: impl Future<Output = T>) -> Option<T> {
+/// The result of `work`, or none if it takes more than [`STOP_MAX`] once the flag is set.
+async fn until_stopped<T>(flag: &AtomicBool, work: impl Future<Output = T>) -> Option<T> {
     let mut work = pin!(work);
     while !flag.load(Ordering::SeqCst) {
         if let Ok(result) = timeout(Duration::from_millis(200), &mut work).await {
             return Some(result);
         }
     }
-    None
+    tracing::info!("archiving the last writes; a second signal stops at once");
+    timeout(STOP_MAX, work).await.ok()
 }
 
 /// A failure that concerns an archive.

@@ -1,7 +1,7 @@
 //! What `backup verify` prints of an archive.
 
 use std::ops::RangeInclusive;
-use std::time::Instant;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use indicatif::{HumanBytes, HumanCount, ProgressBar, ProgressFinish};
 use quorate_archive::replay::format_time;
@@ -11,8 +11,11 @@ use serde_json::{Value, json};
 use super::{about, block_on};
 use crate::cli::Failure;
 
+/// A newest time that is this far ahead of this machine's clock gets a warning.
+const AHEAD_MAX: Duration = Duration::from_secs(10);
+
 /// Checks the archive and lists its times. It fails if anything is damaged, or if no time can be restored.
-pub(crate) fn verify(archive: &Archive, is_json: bool) -> Result<(), Failure> {
+pub(crate) fn verify(archive: &Archive, is_json: bool, fails_on_holes: bool) -> Result<(), Failure> {
     let begun = Instant::now();
     let verdict = block_on(async {
         let bar = ProgressBar::no_length().with_finish(ProgressFinish::AndClear);
@@ -32,14 +35,40 @@ pub(crate) fn verify(archive: &Archive, is_json: bool) -> Result<(), Failure> {
     } else {
         println!("{}", text(&verdict, seconds));
     }
+    let holes = verdict.holes();
+    for hole in &holes {
+        eprintln!(
+            "quorate: warning: the archive has a hole: no time {} can be restored",
+            period(hole)
+        );
+    }
+    let limit = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default() + AHEAD_MAX;
+    if verdict
+        .times
+        .last()
+        .is_some_and(|times| Duration::from_millis(*times.end()) > limit)
+    {
+        eprintln!(
+            "quorate: warning: the newest time lies in the future, so this machine's clock is wrong or the archiver's was"
+        );
+    }
     match verdict.problems.first() {
         Some(problem) => Err(about(
             archive,
             format!("{problem}; only the listed times can be restored"),
         )),
         None if verdict.times.is_empty() => Err(about(archive, "no time can be restored yet")),
+        None if fails_on_holes && !holes.is_empty() => Err(about(archive, "its times have holes")),
         None => Ok(()),
     }
+}
+
+fn period(times: &RangeInclusive<u64>) -> String {
+    format!(
+        "from {} to {}",
+        format_time(*times.start()),
+        format_time(*times.end())
+    )
 }
 
 fn text(verdict: &Verdict, seconds: f64) -> String {
@@ -61,14 +90,8 @@ fn text(verdict: &Verdict, seconds: f64) -> String {
                 .map(|(heading, item)| format!("{heading:9}{item}")),
         );
     };
-    let range = |times: &RangeInclusive<u64>| {
-        format!(
-            "from {} to {}",
-            format_time(*times.start()),
-            format_time(*times.end())
-        )
-    };
-    list("times", verdict.times.iter().map(range).collect());
+    list("settings", Vec::from_iter(verdict.settings.map(super::describe)));
+    list("times", verdict.times.iter().map(period).collect());
     let more = verdict.problem_count - verdict.problems.len() as u64;
     let more = (more > 0).then(|| format!("and {} more", HumanCount(more)));
     list("damage", verdict.problems.iter().cloned().chain(more).collect());
@@ -87,6 +110,10 @@ fn json(verdict: &Verdict, seconds: f64) -> Value {
         "pieces": verdict.pieces,
         "checkpoints": verdict.checkpoints,
         "times": verdict.times.iter().map(range).collect::<Vec<_>>(),
+        "holes": verdict.holes().iter().map(range).collect::<Vec<_>>(),
+        "retention-ms": verdict.settings.map(|settings| settings.retention_ms),
+        "has-users": verdict.settings.map(|settings| settings.has_users),
+        "single-mode": verdict.settings.map(|settings| settings.is_single_mode),
         "problems": verdict.problems,
         "problem-count": verdict.problem_count,
     })

@@ -36,6 +36,8 @@ pub(super) struct Contents {
     /// The lifetime class of the current key, which is the class of its longest-lived element.
     class: usize,
     pub(super) has_field_deadlines: bool,
+    /// Whether there is a document or a Bloom filter.
+    pub(super) has_module_types: bool,
 }
 
 impl Contents {
@@ -50,6 +52,7 @@ impl Contents {
             unfinished: None,
             class: 0,
             has_field_deadlines: false,
+            has_module_types: false,
         }
     }
 
@@ -103,6 +106,7 @@ impl Contents {
         if record.is_first {
             self.class = 0;
         }
+        self.has_module_types |= matches!(record.content, Content::Json(_) | Content::Bloom(_));
         let class = self.class_of(record.deadline_ms);
         if let Content::TimedHash(fields) = &record.content {
             self.has_field_deadlines = true;
@@ -182,6 +186,8 @@ fn hash_of_key(record: &Record) -> u64 {
         Content::SortedSet(_) => Kind::SortedSet,
         Content::Hash(_) | Content::TimedHash(_) => Kind::Hash,
         Content::Stream(_) => Kind::Stream,
+        Content::Json(_) => Kind::Json,
+        Content::Bloom(_) => Kind::Bloom,
     };
     let deadline_ms = record.deadline_ms.unwrap_or(u64::MAX);
     hash(&record.key, hash(&[record.database, kind as u8], deadline_ms))
@@ -191,7 +197,12 @@ fn hash_of_key(record: &Record) -> u64 {
 fn digest(content: &Content, key: u64, before: u64) -> u64 {
     let pair = |first: &[u8], second: &[u8]| hash(second, hash(first, key));
     match content {
-        Content::String(value) => hash(value, key),
+        Content::String(value) | Content::Json(value) => hash(value, key),
+        Content::Bloom(chunks) => wrapping_sum(
+            chunks
+                .iter()
+                .map(|(cursor, bytes)| pair(&cursor.to_le_bytes(), bytes)),
+        ),
         Content::List(elements) => wrapping_sum(
             (before..)
                 .zip(elements)

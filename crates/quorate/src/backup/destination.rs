@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use quorate_archive::BucketFile;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use tempfile::TempPath;
 
@@ -28,6 +29,8 @@ enum Place {
     Temporary { temporary: TempPath, path: PathBuf },
     /// An unnamed temporary file, whose final bytes are copied to this stream.
     Stream(File),
+    /// An unnamed temporary file, which is uploaded at the end.
+    Bucket(BucketFile),
 }
 
 impl Destination {
@@ -61,6 +64,23 @@ impl Destination {
         })
     }
 
+    /// A file in a bucket. A wrong bucket or key is reported before the cluster is read.
+    pub(super) async fn in_bucket(path: &Path, object: BucketFile) -> Result<Self, Failure> {
+        object
+            .check_writable()
+            .await
+            .map_err(|error| super::about(path, error))?;
+        let name = format!("{}, through TMPDIR", path.display());
+        let file =
+            tempfile::tempfile().map_err(|error| Failure::new(format!("cannot write {name}: {error}")))?;
+        Ok(Self {
+            name,
+            file,
+            kept: 0,
+            place: Place::Bucket(object),
+        })
+    }
+
     /// The destination's name in error messages.
     pub(super) fn name(&self) -> &str {
         &self.name
@@ -77,7 +97,7 @@ impl Destination {
     /// Marks everything written so far as final.
     pub(super) fn keep(&mut self) -> io::Result<()> {
         match &mut self.place {
-            Place::Temporary { .. } => {
+            Place::Temporary { .. } | Place::Bucket(_) => {
                 self.kept = self.file.stream_position()?;
                 Ok(())
             }
@@ -98,7 +118,7 @@ impl Destination {
     }
 
     /// Completes the backup. A file is durable under its final name when this returns.
-    pub(super) fn finish(mut self) -> io::Result<()> {
+    pub(super) async fn finish(mut self) -> io::Result<()> {
         self.keep()?;
         match self.place {
             Place::Temporary { temporary, path } => {
@@ -108,6 +128,7 @@ impl Destination {
             }
             Place::Stream(stream) if stream.metadata()?.is_file() => stream.sync_all(),
             Place::Stream(_) => Ok(()),
+            Place::Bucket(object) => object.upload(&self.file).await.map_err(io::Error::other),
         }
     }
 }

@@ -28,6 +28,8 @@ const VERSION: u32 = ONLY_KEYS + WITH_USERS + WITH_FUNCTIONS + WITH_ORDERED;
 /// Added to the version in a file that has deadlines of fields, so that older builds refuse it at once. That is known only
 /// at the end, so checksums do not depend on it.
 const FIELD_DEADLINES: u32 = 100;
+/// Added instead in a file that has documents or Bloom filters.
+const MODULE_TYPES: u32 = 200;
 
 const SHARD: u8 = 1;
 const PAGE: u8 = 2;
@@ -123,11 +125,16 @@ impl Writer {
     }
 }
 
-/// Changes the version of a file that is written, to say that it has deadlines of fields.
-pub(super) fn mark_field_deadlines(file: &File) -> io::Result<()> {
+/// Changes the version of a file that is written, if it has records that older builds cannot read.
+pub(super) fn mark_newer_records(file: &File, contents: &Contents) -> io::Result<()> {
+    let mark = match (contents.has_module_types, contents.has_field_deadlines) {
+        (true, _) => MODULE_TYPES,
+        (false, true) => FIELD_DEADLINES,
+        (false, false) => return Ok(()),
+    };
     let (mut version, at) = ([0; 4], MAGIC.len() as u64);
     file.read_exact_at(&mut version, at)?;
-    file.write_all_at(&(u32::from_le_bytes(version) + FIELD_DEADLINES).to_le_bytes(), at)
+    file.write_all_at(&(u32::from_le_bytes(version) + mark).to_le_bytes(), at)
 }
 
 fn checksum(before: u64, head: &[u8], body: &[u8]) -> u64 {
@@ -183,6 +190,7 @@ impl<R: Read> Reader<R> {
             marked if (FIELD_DEADLINES + 1..=FIELD_DEADLINES + VERSION).contains(&marked) => {
                 marked - FIELD_DEADLINES
             }
+            marked if (MODULE_TYPES + 1..=MODULE_TYPES + VERSION).contains(&marked) => marked - MODULE_TYPES,
             newer => return Err(Refusal::Newer(newer)),
         };
         reader.checksum = version.into();

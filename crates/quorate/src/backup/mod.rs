@@ -10,7 +10,7 @@
 //! | `take`, `restore` | make a file from a cluster, and the reverse |
 //! | `ordered` | reads and restores the ordered key spaces |
 //! | `partial` | restores some keys into a cluster that has others |
-//! | `replayed` | makes a backup from an archive |
+//! | `time`, `replayed` | parse a time, and make a backup of it from an archive |
 //! | `users`, `functions` | read and restore the users, and the libraries of functions |
 //! | `destination` | where a backup is written until it is whole |
 //! | `pace`, `report` | the rate limit and the progress bar; what is printed at the end |
@@ -30,6 +30,7 @@ mod snapshot;
 mod take;
 #[cfg(test)]
 mod tests;
+mod time;
 mod users;
 mod views;
 mod walk;
@@ -43,7 +44,7 @@ use std::time::Instant;
 use clap::{Args, Subcommand};
 use quorate_server::config::ByteSize;
 
-use crate::archive::S3Args;
+use crate::archive::{S3Args, Source};
 use crate::cli::{Failure, UNKNOWN};
 use crate::kv::Target;
 use crate::migrate::Existing;
@@ -65,7 +66,7 @@ use walk::Timing;
 pub struct BackupArgs {
     #[command(subcommand)]
     command: Option<BackupCommand>,
-    /// The file to write, or - for standard output. An older file is replaced once the new one is whole
+    /// The file to write, s3://BUCKET/KEY, or - for standard output. An older file is replaced once the new one is whole
     #[arg(required = true)]
     file: Option<PathBuf>,
     /// Include the users, with the hashes of their passwords
@@ -76,16 +77,19 @@ pub struct BackupArgs {
     shard_by_shard: bool,
     #[command(flatten)]
     common: Common,
+    #[command(flatten)]
+    s3: S3Args,
 }
 
 #[derive(Subcommand, Debug)]
 enum BackupCommand {
     /// Check that a backup or an archive is whole and undamaged, and say what it holds; needs no cluster
     Verify {
-        /// The backup, or - for standard input; or an archive: a directory, or s3://BUCKET/PREFIX
+        /// The backup: a file, s3://BUCKET/KEY, or - for standard input; or an archive: a directory, or s3://BUCKET/PREFIX
         file: PathBuf,
-        #[command(flatten)]
-        s3: S3Args,
+        /// Exit with 1 if an archive lacks some times between its first and its last
+        #[arg(long)]
+        fail_on_holes: bool,
     },
 }
 
@@ -99,12 +103,16 @@ enum BackupCommand {
                   backup; 5 all but what was named as left out."
 )]
 pub struct RestoreArgs {
-    /// The backup, or - for standard input; or an archive: a directory, or s3://BUCKET/PREFIX. All but a pipe is verified
-    /// before anything is written
+    /// The backup: a file, s3://BUCKET/KEY, or - for standard input; or an archive: a directory, or s3://BUCKET/PREFIX.
+    /// All but a pipe is verified before anything is written
     file: PathBuf,
-    /// Restore the archive's last moment before this time, such as 2027-03-01T14:05:00+01:00 [default: its newest time]
-    #[arg(long, value_name = "TIME", value_parser = replayed::parse_time)]
+    /// Restore the archive's last moment before this time, such as 2027-03-01T14:05:00+01:00, '2027-03-01 13:05 UTC', a
+    /// Unix time or '10m ago' [default: its newest time]
+    #[arg(long, value_name = "TIME", value_parser = time::parse_time)]
     at: Option<u64>,
+    /// Restore that time even if a clock was wrong then. The moment may be off by as much as the clock was
+    #[arg(long, requires = "at")]
+    ignore_clocks: bool,
     /// First delete all keys of the ordered key spaces, or of the one that --key-space names
     #[arg(long, conflicts_with_all = ["database", "into", "patterns", "existing", "dry_run", "users", "functions"])]
     replace_ordered: bool,
@@ -146,16 +154,17 @@ pub fn backup(args: BackupArgs) -> Result<(), Failure> {
     let (begun, Common { rate, json, target }) = (Instant::now(), args.common);
     let path = match (args.command, args.file) {
         (None, Some(path)) => path,
-        (Some(BackupCommand::Verify { file, s3 }), None) => {
-            if let Some(archive) = s3.open(&file)? {
-                return crate::archive::verify(&archive, json);
-            }
-            let report = verify(&open(&file)?, &file)?;
+        (Some(BackupCommand::Verify { file, fail_on_holes }), None) => {
+            let report = match args.s3.open(&file, open)? {
+                Source::Archive(archive) => return crate::archive::verify(&archive, json, fail_on_holes),
+                Source::Backup(backup) => verify(&backup, &file)?,
+            };
             println!("{}", report.text("verified", begun, json));
             return Ok(());
         }
         _ => return Err(Failure::usage("give either a file to write or `verify FILE`")),
     };
+    let object = args.s3.file(&path)?;
     let (report, is_stream) = block_on(async {
         let cluster = Cluster::connect(&target).await?;
         let users = if args.users {
@@ -163,7 +172,10 @@ pub fn backup(args: BackupArgs) -> Result<(), Failure> {
         } else {
             None
         };
-        let destination = Destination::create(&path)?;
+        let destination = match object {
+            Some(object) => Destination::in_bucket(&path, object).await?,
+            None => Destination::create(&path)?,
+        };
         let is_stream = destination.is_stream();
         let timing = if args.shard_by_shard {
             Timing::ShardByShard
@@ -186,20 +198,23 @@ pub fn backup(args: BackupArgs) -> Result<(), Failure> {
 
 /// Restores a backup into an empty cluster, or a part of it into any.
 pub fn restore(args: RestoreArgs) -> Result<(), Failure> {
-    let (begun, path) = (Instant::now(), args.file);
-    let mut file = match (args.s3.open(&path)?, args.at) {
-        (Some(archive), at) => {
-            if !(args.users || args.functions || args.selection.is_given()) {
-                // The replay may take long.
-                block_on(async {
-                    restore::check_empty(&Cluster::connect(&args.common.target).await?).await
-                })?;
+    let (begun, path) = (Instant::now(), args.file.clone());
+    let source = args.s3.open(&path, open)?;
+    let is_whole = !(args.users || args.functions || args.selection.is_given());
+    let mut file = match (source, args.at) {
+        (Source::Archive(archive), _) => {
+            // The replay may take long, so say now what would fail afterwards.
+            let occupied =
+                async { restore::occupied_database(&Cluster::connect(&args.common.target).await?).await };
+            if is_whole && block_on(occupied)?.is_some() {
+                eprintln!(
+                    "quorate: note: the cluster has keys, so it will be refused; checking the archive first"
+                );
             }
-            replayed::backup(&archive, at, args.common.json)?
+            replayed::backup(&archive, &args)?
         }
-        (None, None) => open(&path)?,
-        (None, Some(_)) => {
-            open(&path)?;
+        (Source::Backup(file), None) => file,
+        (Source::Backup(_), Some(_)) => {
             return Err(Failure::usage(
                 "--at needs an archive; a backup has only one moment",
             ));
@@ -242,12 +257,12 @@ pub fn restore(args: RestoreArgs) -> Result<(), Failure> {
     }
     let report = block_on(async {
         let cluster = Cluster::connect(&args.common.target).await?;
-        restore::check_empty(&cluster).await?;
         if is_file {
             verify(&file, &path)?;
             io::Seek::rewind(&mut file).map_err(|error| about(&path, error))?;
-            // Check again, since verifying may have taken minutes.
-            restore::check_empty(&cluster).await?;
+        }
+        if let Some(database) = restore::occupied_database(&cluster).await? {
+            return Err(restore::not_empty(database, is_file));
         }
         if args.replace_ordered {
             let cleared = ordered::clear(&cluster).await;

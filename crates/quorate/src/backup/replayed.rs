@@ -7,16 +7,17 @@ use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 use quorate_archive::Archive;
-use quorate_archive::replay::{self, Fault, Part, State, format_time};
+use quorate_archive::replay::{self, Fault, Part, State, Users, When, format_time};
 use quorate_proto::ordered::OrderedPiece;
 use quorate_storage::engine::LsmEngine;
 use quorate_store::kv::backup::decode;
 
-use super::block_on;
 use super::contents::Contents;
 use super::format::Writer;
 use super::ordered::Tally;
+use super::{RestoreArgs, block_on};
 use crate::cli::Failure;
+use crate::kv::{Target, is_single};
 
 /// Why the state of a replay cannot be written as a backup.
 #[derive(Debug, thiserror::Error)]
@@ -27,18 +28,21 @@ enum Error {
     Io(#[from] io::Error),
     #[error("the replayed keys are inconsistent: {0}")]
     Keys(String),
+    #[error(
+        "the users of that time are unknown: they changed, or were not archived, at some moment between {} and {}; choose \
+         a time outside that period",
+        format_time(*.from_ms), format_time(*.to_ms)
+    )]
+    Users { from_ms: u64, to_ms: u64 },
 }
 
-/// Parses a time by RFC 3339 into milliseconds since the Unix epoch, rounding down.
-pub(super) fn parse_time(text: &str) -> Result<u64, String> {
-    let time = chrono::DateTime::parse_from_rfc3339(text).map_err(|_| {
-        "give a date, a time and its offset from UTC (RFC 3339), such as 2027-03-01T13:05:00Z or 2027-03-01T14:05:00.250+01:00"
-    })?;
-    u64::try_from(time.timestamp_millis()).map_err(|_| "the time is before 1970".to_owned())
-}
-
-/// Replays an archive up to a time, or else its newest, and prints that time. Returns a temporary file with the backup.
-pub(super) fn backup(archive: &Archive, time_ms: Option<u64>, is_json: bool) -> Result<File, Failure> {
+/// Replays an archive, and prints up to which time. Returns a temporary file with the backup.
+pub(super) fn backup(archive: &Archive, args: &RestoreArgs) -> Result<File, Failure> {
+    let when = match args.at {
+        None => When::Newest,
+        Some(time_ms) if args.ignore_clocks => When::IgnoringClocks(time_ms),
+        Some(time_ms) => When::At(time_ms),
+    };
     let begun = Instant::now();
     let failed =
         |error: &dyn std::fmt::Display| Failure::new(format!("{archive}: {error}; nothing was written"));
@@ -51,23 +55,46 @@ pub(super) fn backup(archive: &Archive, time_ms: Option<u64>, is_json: bool) -> 
     let spinner = ProgressBar::new_spinner().with_message("replaying the archive");
     spinner.enable_steady_tick(Duration::from_millis(200));
     let replayed = block_on(async {
-        let state = replay::replay(archive, time_ms, Box::new(engine)).await;
+        let state = replay::replay(archive, when, Box::new(engine)).await;
         let state = state.map_err(|error| failed(&error))?;
-        Ok((file_of(&state).map_err(|error| failed(&error))?, state.time_ms()))
+        if let (&Users::Unknown { from_ms, to_ms }, true) = (state.users(), args.users) {
+            return Err(failed(&Error::Users { from_ms, to_ms }));
+        }
+        Ok((
+            file_of(&state).map_err(|error| failed(&error))?,
+            state.time_ms(),
+            state.settings(),
+        ))
     });
     spinner.finish_and_clear();
-    let (file, time_ms) = replayed?;
+    let (file, time_ms, settings) = replayed?;
     let line = format!(
         "replayed the archive up to {} in {:.1} s",
         format_time(time_ms),
         begun.elapsed().as_secs_f64()
     );
-    if is_json {
+    if args.common.json {
         eprintln!("{line}");
     } else {
         println!("{line}");
     }
+    if let Some(settings) = settings.filter(|_| !args.users && !args.functions) {
+        warn_of_other_mode(settings.is_single_mode, &args.common.target);
+    }
     Ok(file)
+}
+
+/// Keys keep the cluster's database numbers, so in another mode applications look for them in the wrong database.
+fn warn_of_other_mode(was_single: bool, target: &Target) {
+    let (archive, cluster, database) = match (was_single, is_single(target)) {
+        (true, Ok(false)) => ("was", "is not", 1),
+        (false, Ok(true)) => ("was not", "is", 15),
+        _ => return,
+    };
+    eprintln!(
+        "quorate: warning: the archived cluster {archive} in single mode, and this one {cluster}: what Redis clients had in \
+         database 0 is database {database} here. Give the nodes the same --redis-mode as before"
+    );
 }
 
 fn file_of(state: &State) -> Result<File, Error> {
@@ -80,7 +107,10 @@ fn file_of(state: &State) -> Result<File, Error> {
 
 fn write(state: &State, out: &mut impl Write) -> Result<(), Error> {
     let (spaces, functions) = (state.key_spaces()?, state.functions()?);
-    let users = state.users().map(|dump| &dump[..]);
+    let users = match state.users() {
+        Users::Known(dump) => Some(&dump[..]),
+        Users::Absent | Users::Unknown { .. } => None,
+    };
     let mut writer = Writer::begin(out, users, functions.as_deref(), &spaces)?;
     let (mut tally, mut contents) = (spaces.first().map(|_| Tally::default()), Contents::new(0));
     let encoded = |piece: &OrderedPiece| {
@@ -112,24 +142,4 @@ fn write(state: &State, out: &mut impl Write) -> Result<(), Error> {
         Ok(())
     })?;
     Ok(writer.end(out, contents.end().map_err(Error::Keys)?)?)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::parse_time;
-
-    #[test]
-    fn a_time_needs_its_offset() {
-        assert_eq!(parse_time("1970-01-02T00:00:00Z"), Ok(86_400_000));
-        assert_eq!(parse_time("1970-01-02 01:30:00.2509+01:30"), Ok(86_400_250));
-        for wrong in [
-            "1970-01-02T00:00:00",
-            "1970-01-02",
-            "yesterday",
-            "1969-12-31T23:59:59Z",
-            "",
-        ] {
-            assert!(parse_time(wrong).is_err(), "{wrong}");
-        }
-    }
 }

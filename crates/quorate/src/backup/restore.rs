@@ -47,18 +47,29 @@ enum Read {
     End(Box<Report>),
 }
 
-pub(super) async fn check_empty(cluster: &Cluster) -> Result<(), Failure> {
+/// A database that has keys, if there is one.
+pub(super) async fn occupied_database(cluster: &Cluster) -> Result<Option<usize>, Failure> {
     let mut walk = Walk::new(cluster, Pace::new("check", None), Timing::ShardByShard, 0);
     while walk.next().await?.is_some() {
         if let Some(database) = walk.contents.databases.iter().position(|keys| *keys > 0) {
             walk.stop().await;
-            return Err(Failure::new(format!(
-                "the cluster is not empty: database {database} has keys; nothing was written. If they are what is left of a \
-                 restore that was cut off, {START_OVER}. To restore beside them, give --key-space, --database, --match or --existing"
-            )));
+            return Ok(Some(database));
         }
     }
-    Ok(())
+    Ok(None)
+}
+
+/// The refusal of a cluster that has keys. It suggests deleting them only if the source is known to be sound.
+pub(super) fn not_empty(database: usize, is_verified: bool) -> Failure {
+    let advice = if is_verified {
+        format!("If they are what is left of a restore that was cut off, {START_OVER}")
+    } else {
+        "The backup is not checked yet, so run `quorate backup verify` before you delete any".to_owned()
+    };
+    Failure::new(format!(
+        "the cluster is not empty: database {database} has keys; nothing was written. {advice}. To restore beside them, give \
+         --key-space, --database, --match or --existing"
+    ))
 }
 
 pub(super) async fn check_no_ordered_keys(cluster: &Cluster) -> Result<(), Failure> {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::cluster::Cluster;
 use super::destination::Destination;
-use super::format::{Writer, mark_field_deadlines};
+use super::format::{Writer, mark_newer_records};
 use super::ordered::{self, Event};
 use super::pace::Pace;
 use super::report::Report;
@@ -69,10 +69,10 @@ pub(super) async fn take(
     }
     let sum = walk.contents.end().map_err(Failure::new)?;
     writer.end(to.file(), sum).map_err(failed)?;
-    if walk.contents.has_field_deadlines && !to.is_stream() {
-        mark_field_deadlines(to.file()).map_err(failed)?;
+    if !to.is_stream() {
+        mark_newer_records(to.file(), &walk.contents).map_err(failed)?;
     }
-    to.finish().map_err(failed)?;
+    to.finish().await.map_err(failed)?;
     cluster.report_backup().await;
     Ok(Report {
         ordered,

@@ -2,7 +2,8 @@
 
 use clap::Args;
 
-use super::disks;
+use quorate_server::health::disks;
+
 use super::rows::{Fields as _, Row, print_json, rows, shard_map, stores_of_node, unknown_slots};
 use super::shortage;
 use super::table::{self, Format, Line, cell, counted, list, size, time};

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::moves::{self, Follow};
 use super::rows::{self, Fields as _, Row, print_json, rows};
 use super::shards::slots_cell;
-use super::shortage::{Capacity, Yes};
+use super::shortage::{self, Yes};
 use super::store_name::StoreName;
 use super::table::{self, Format, cell, counted, list, size};
 use super::wait::retry_until_known;
@@ -171,7 +171,7 @@ pub(super) fn run(target: &Target, place: Place, format: Format) -> Result<(), F
         retry_until_known(|| rows::send(target, effect, &all))
             .map_err(|failure| named(target, failure, &words))
     };
-    let warning = Capacity::ask(target).and_then(|capacity| capacity.after(&words));
+    let warning = shortage::capacity(target).and_then(|capacity| capacity.after(&words));
     let reply = if options.dry_run {
         let planned = send("PLAN", Effect::Read)?;
         if let Some(warning) = warning {

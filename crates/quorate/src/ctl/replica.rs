@@ -7,7 +7,7 @@ use clap::Subcommand;
 use serde_json::json;
 
 use super::rows::{Fields as _, Row, request, row_of, shard_map, shards_of_node};
-use super::shortage::Capacity;
+use super::shortage;
 use super::store_name::StoreName;
 use super::table::named;
 use super::wait::{MAP_TIMEOUT, Wait, Waiting};
@@ -122,7 +122,7 @@ impl Change {
             wanted.retain(|store| !self.remove.contains(store));
             // If the controller did not answer just now, it is not asked again.
             (!map.is_empty())
-                .then(|| Capacity::ask(target))??
+                .then(|| shortage::capacity(target))??
                 .undone(shard, &wanted)
         });
         if let Some(undone) = &undone {

@@ -2,93 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use quorate_request::{SLOTS, Unsplittable};
+use quorate_server::health::all_stores;
+pub(super) use quorate_server::health::rows::*;
 use quorate_server::json;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
-use super::disks;
 use crate::cli::Failure;
 use crate::client::Reply;
 use crate::kv::{Effect, Target, ask, unexpected};
 
-pub(super) type Row = Map<String, Value>;
-
-/// Accessors for fields that may be missing: older nodes list fewer, as does a node that answers instead of the
-/// controller.
-pub(super) trait Fields {
-    fn number(&self, name: &str) -> Option<u64>;
-    fn numbers(&self, name: &str) -> BTreeSet<u64>;
-    fn text(&self, name: &str) -> &str;
-    fn texts(&self, name: &str) -> Vec<&str>;
-    fn rows(&self, name: &str) -> Vec<&Row>;
-}
-
-impl Fields for Row {
-    fn number(&self, name: &str) -> Option<u64> {
-        self.get(name)?.as_u64()
-    }
-
-    fn numbers(&self, name: &str) -> BTreeSet<u64> {
-        items(self, name).filter_map(Value::as_u64).collect()
-    }
-
-    fn text(&self, name: &str) -> &str {
-        self.get(name).and_then(Value::as_str).unwrap_or_default()
-    }
-
-    fn texts(&self, name: &str) -> Vec<&str> {
-        items(self, name).filter_map(Value::as_str).collect()
-    }
-
-    fn rows(&self, name: &str) -> Vec<&Row> {
-        items(self, name).filter_map(Value::as_object).collect()
-    }
-}
-
-fn items<'a>(row: &'a Row, name: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
-    row.get(name).and_then(Value::as_array).into_iter().flatten()
-}
-
-/// The ids, in the field `name`, of the rows that match.
-pub(super) fn ids(rows: &[Row], name: &str, which: impl Fn(&Row) -> bool) -> BTreeSet<u64> {
-    let rows = rows.iter().filter(|row| which(row));
-    rows.filter_map(|row| row.number(name)).collect()
-}
-
 pub(super) fn row_of(rows: &[Row], shard: u64) -> Option<&Row> {
     rows.iter().find(|row| row.number("shard") == Some(shard))
-}
-
-/// The first and the last slot. The controller's shard has none.
-pub(super) fn slots(shard: &Row) -> Option<(u64, u64)> {
-    shard.number("first-slot").zip(shard.number("last-slot"))
-}
-
-/// What a shard holds, for people: `0-99`, `db3` or `raw "a".."m"`. `None` for the controller's.
-pub(super) fn range(shard: &Row) -> Option<String> {
-    match ["key-space", "start-key", "end-key"].map(|name| shard.text(name)) {
-        ["", ..] => slots(shard).map(|(first, last)| format!("{first}-{last}")),
-        [space, ..] if !shard.contains_key("start-key") => Some(space.to_owned()),
-        [space, start, ""] => Some(format!("{space} \"{start}\"..")),
-        [space, start, end] => Some(format!("{space} \"{start}\"..\"{end}\"")),
-    }
-}
-
-/// `the controller` or `the coordinator`, if a shard is one of these two. They hold no keys, so a count of shards that
-/// is shown to people leaves them out.
-pub(super) fn keyless_name(shard: &Row) -> Option<&'static str> {
-    if shard.number("shard") == Some(0) {
-        return Some("the controller");
-    }
-    let number = shard
-        .text("key-space")
-        .strip_prefix(&Unsplittable::Coordinator.to_string())?
-        .to_owned();
-    Some(if number.is_empty() {
-        "the coordinator"
-    } else {
-        "a coordinator"
-    })
 }
 
 /// Subtracts the shards without keys from the counts `shards` and `leads` of these stores.
@@ -113,25 +37,6 @@ pub(super) fn uncount_keyless(stores: &mut [Row], shards: &[Row]) {
 pub(super) fn shards_of_node(target: &Target) -> Result<Vec<Row>, Failure> {
     let of_slots = rows(target, &["SHARDS"])?;
     Ok(rows(target, &["SHARDS", "ALL"]).unwrap_or(of_slots))
-}
-
-/// Adds the shards without slots that the node knows and whose leader has not reported to the controller. Missing slots can be
-/// counted, but a whole key space could be missing unnoticed.
-pub(super) fn with_unreported(target: &Target, mut map: Vec<Row>) -> Vec<Row> {
-    let listed = ids(&map, "shard", |_| true);
-    for mut row in rows(target, &["SHARDS", "ALL"]).unwrap_or_default() {
-        if row.contains_key("key-space") && row.number("shard").is_some_and(|id| !listed.contains(&id)) {
-            row.insert("leader".into(), Value::Null);
-            map.push(row);
-        }
-    }
-    map
-}
-
-/// How many slots are in none of these shards.
-pub(super) fn unknown_slots(shards: &[Row]) -> u64 {
-    let known = shards.iter().filter_map(slots);
-    u64::from(SLOTS).saturating_sub(known.map(|(first, last)| last + 1 - first).sum())
 }
 
 /// Sends a subcommand of `QUORATE` to every store, and returns the one-word reply of each that answers.
@@ -163,30 +68,6 @@ pub(super) fn with_all_stores<T>(
         Some((row["store"].as_u64()?, result))
     };
     Ok(rows.iter().filter_map(ask).collect())
-}
-
-/// The stores that are down and were not removed. A store whose disk hangs counts as down.
-pub(super) fn down(stores: &[Row]) -> BTreeSet<u64> {
-    ids(stores, "store", |row| {
-        is_down(row) && row.text("service") != "removed"
-    })
-}
-
-fn is_down(store: &Row) -> bool {
-    store.text("state") == "down" || disks::hangs(store)
-}
-
-/// The stores whose replicas do not count: down or removed. A lost store that was removed is still listed for its
-/// shards until its replicas are replaced.
-pub(super) fn absent(stores: &[Row]) -> BTreeSet<u64> {
-    ids(stores, "store", |row| {
-        is_down(row) || row.text("service") == "removed"
-    })
-}
-
-/// The stores that are up, but whose voter is lagging, silent or being rebuilt.
-pub(super) fn behind(shard: &Row, absent: &BTreeSet<u64>) -> BTreeSet<u64> {
-    &(&shard.numbers("pending") - &shard.numbers("learners")) - absent
 }
 
 /// Sends `QUORATE` with these words.
@@ -283,43 +164,17 @@ pub(super) fn stores_of_node(target: &Target) -> Result<Vec<Row>, Failure> {
         .collect())
 }
 
-/// Adds the founding members that have never started. Shards count them as members, but the controller does not list
-/// them. Also adds the figures of slow disks, which the controller lacks.
-pub(super) fn with_unregistered(target: &Target, mut registered: Vec<Row>) -> Vec<Row> {
-    let known = ids(&registered, "store", |_| true);
-    let is_unknown = |row: &Row| row.number("store").is_some_and(|id| !known.contains(&id));
-    let of_node = stores_of_node(target).unwrap_or_default();
-    disks::add_figures(&mut registered, &of_node);
-    let mut others = Vec::from_iter(of_node.into_iter().filter(is_unknown));
-    // The controller does not list their removal either. It shows only in the config, where they are in no group any
-    // more.
-    if !known.is_empty()
-        && !others.is_empty()
-        && let Ok(config) = config(target, None)
-    {
-        let grouped: BTreeSet<u64> = config
-            .rows("groups")
-            .iter()
-            .flat_map(|group| group.numbers("stores"))
-            .collect();
-        let gone = &down(&others) - &grouped;
-        for row in others
-            .iter_mut()
-            .filter(|row| row.number("store").is_some_and(|id| gone.contains(&id)))
-        {
-            row.insert("service".into(), "removed".into());
-        }
-    }
-    registered.extend(others);
-    registered.sort_by_key(|row| row.number("store"));
-    registered
+/// Completes the controller's list of the stores with what the node knows.
+pub(super) fn with_unregistered(target: &Target, registered: Vec<Row>) -> Vec<Row> {
+    // Without stores there is no controller, and asking it again would take another timeout.
+    let config = registered.first().and_then(|_| config(target, None).ok());
+    all_stores(
+        registered,
+        &stores_of_node(target).unwrap_or_default(),
+        &config.unwrap_or_default(),
+    )
 }
 
 pub(super) fn print_json(rows: Vec<Row>) {
     println!("{:#}", Value::from_iter(rows));
-}
-
-#[cfg(test)]
-pub(super) fn row(fields: Value) -> Row {
-    fields.as_object().cloned().unwrap_or_default()
 }

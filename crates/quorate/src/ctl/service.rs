@@ -4,7 +4,7 @@ use clap::Args;
 use serde_json::json;
 
 use super::rows::{self, Fields as _, request};
-use super::shortage::{Capacity, Yes};
+use super::shortage::{self, Yes};
 use super::store_name::StoreName;
 use super::stores;
 use super::table::{cell, size};
@@ -99,7 +99,7 @@ pub(super) fn remove(target: &Target, args: &Remove, json: bool) -> Result<(), F
 /// command changes nothing, or is refused.
 fn warning(target: &Target, store: u64, is: &str) -> Option<String> {
     (stores::find(target, store).ok()?.text("service") == is).then_some(())?;
-    Capacity::ask(target)?.without(store)
+    shortage::capacity(target)?.without(store)
 }
 
 fn print_dry_run(target: &Target, store: u64, warning: Option<String>, json: bool) -> Result<(), Failure> {

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use quorate_client::slots::slot_of;
+use quorate_server::health::replicas::{has_leader, lack};
 
 use super::rows::{self, Fields as _, Listing, Row, print_json, rows, unknown_slots};
-use super::shortage::{has_leader, lack};
 use super::table::{self, Format, Line, cell, list, named, remarks, size, time};
 use crate::cli::Failure;
 use crate::kv::Target;

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::disks;
+use quorate_server::health::{disks, zone_of};
+
 use super::rows::{self, Fields as _, Listing, Row, as_registered, print_json, rows};
-use super::shortage::{self, Capacity};
+use super::shortage;
 use super::table::{self, Format, Line, cell, counted, remarks, size, time};
-use super::zones::zone_of;
 use crate::cli::Failure;
 use crate::kv::Target;
 
@@ -39,7 +39,7 @@ pub(super) fn print_all(target: &Target, format: Format) -> Result<(), Failure> 
         eprintln!("quorate: {note}");
     }
     if let Some(waiting) = waiting.filter(|waiting| !waiting.is_empty())
-        && let Some(capacity) = Capacity::ask(target)
+        && let Some(capacity) = shortage::capacity(target)
     {
         for note in waiting_notes(&waiting, capacity.replicas) {
             eprintln!("quorate: {note}");
@@ -120,7 +120,7 @@ fn line(store: &Row, config: &Row, format: Format) -> Line {
     let is_there = service != "removed";
     let state = match store.text("state") {
         _ if !is_there => "removed",
-        _ if disks::hangs(store) => "DOWN",
+        _ if rows::hangs(store) => "DOWN",
         "down" => "DOWN",
         other => other,
     };
@@ -161,7 +161,11 @@ fn line(store: &Row, config: &Row, format: Format) -> Line {
     let all = [
         silence.map(|ms| format!("silent for {}", time(ms))),
         some("full").map(|_| "disk FULL".to_owned()),
-        disks::remark(store, format),
+        if format == Format::Wide {
+            disks::state_with_figures(store)
+        } else {
+            disks::state(store).map(str::to_owned)
+        },
         (service == "draining").then(|| "draining".to_owned()),
         some("learners").map(|count| format!("{count} changing")),
         (behind > 0 && state == "up").then(|| format!("{behind} behind")),

@@ -63,6 +63,10 @@ pub(super) fn command(of: &ControlCommand) -> String {
             format!("the archive has reached {time_ms} ms")
         }
         ControlCommand::Copied(CopyReport::ArchiveEnded) => "the archive is forgotten".to_owned(),
+        ControlCommand::TrackArchive(report) => format!("{report:?}"),
+        ControlCommand::ForgetArchive(destination) => {
+            format!("the archive {} is forgotten", destination.escape_ascii())
+        }
         ControlCommand::Copied(CopyReport::BackedUp) => "a backup is finished".to_owned(),
         ControlCommand::SetAtomic { is_on, is_default } => {
             let state = if *is_on { "on" } else { "off" };

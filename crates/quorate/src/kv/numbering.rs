@@ -48,7 +48,7 @@ impl KeyFlags {
 }
 
 /// Whether the first node that answers is in single mode.
-fn is_single(target: &Target) -> Result<bool, Failure> {
+pub(crate) fn is_single(target: &Target) -> Result<bool, Failure> {
     let ask = |address: &str| match target.node(address)?.command(&[b"QUORATE", b"MODE"]) {
         Ok(Reply::Error(why)) => Err(Failure::new(with_advice(&why))),
         Ok(mode) => Ok(text_of(&mode) == "single"),

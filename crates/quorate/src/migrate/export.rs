@@ -1,22 +1,29 @@
-//! `export`: copies the keys of the cluster to a running Redis or into a file.
+//! `export`: copies the keys of the cluster to a running Redis or into a file, or keeps a Redis or another cluster current.
 
 use std::io::{self, IsTerminal as _};
 use std::num::NonZeroU32;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use clap::{Args, ValueEnum};
-use quorate_migrate::{Choices, Export, Page};
+use clap::{ArgGroup, Args, ValueEnum};
+use quorate_archive::replay::format_time;
+use quorate_client::Endpoint;
+use quorate_migrate::{Choices, Export, FollowingExport, Page};
+use quorate_server::config::LogFormat;
 use quorate_store::kv::DATABASES;
 
 use super::redis::RedisArgs;
 use super::{Existing, Screen, nodes, report};
 use crate::cli::Failure;
 use crate::kv::Target;
+use crate::serve::{init_logs, watch_signals};
 
 /// `export DESTINATION`
 #[derive(Args, Debug)]
-#[command(after_help = "Without --snapshot, keys are read one after the other while the cluster serves.")]
+#[command(after_help = "Without --snapshot, keys are read one after the other while the cluster serves.\n\nWith --follow, SIGTERM or \
+                  SIGINT makes it catch up with that moment; it exits with 0 only if it has. Started again, it resumes.",
+    group = ArgGroup::new("following").conflicts_with_all(["format", "existing", "database", "into", "snapshot", "rate"]))]
 pub struct ExportArgs {
     /// A redis[s]:// URL, a file that is not there yet, or - for standard output
     destination: String,
@@ -38,7 +45,27 @@ pub struct ExportArgs {
     /// The most keys a second [default: no limit]
     #[arg(long, value_name = "N")]
     rate: Option<NonZeroU32>,
-    /// How long to keep trying while the cluster answers no reads, in seconds
+    /// Copy into an empty Redis or Quorate cluster, and then keep it current
+    #[arg(long, group = "following")]
+    follow: bool,
+    /// End a following export for good, so that its target may be written; works without the cluster too
+    #[arg(long, group = "following")]
+    detach: bool,
+    /// Where a following export keeps its own copy of the data
+    #[arg(
+        long,
+        default_value = "quorate-export",
+        value_name = "DIRECTORY",
+        requires = "following"
+    )]
+    state: PathBuf,
+    /// Empty the target of an earlier following export of this cluster, and copy anew
+    #[arg(long, requires = "following", conflicts_with = "detach")]
+    copy_again: bool,
+    /// Accept a Redis Cluster as the target, where a transaction is whole only within each master
+    #[arg(long, requires = "following")]
+    atomic_per_master: bool,
+    /// How long to keep trying while the cluster, or the target of --follow, does not answer, in seconds
     #[arg(long, default_value_t = 60, value_name = "SECONDS")]
     retry_s: u64,
     /// Print the counts as JSON
@@ -65,6 +92,15 @@ pub fn run(args: &ExportArgs) -> Result<(), Failure> {
     let begun = Instant::now();
     let mut named = None;
     let redis = args.redis.endpoint(&args.destination, &mut named)?;
+    if args.follow || args.detach {
+        let target = redis.filter(|_| named.is_none());
+        return follow(
+            args,
+            target.ok_or_else(|| {
+                Failure::usage("a following export needs a redis:// URL without a database")
+            })?,
+        );
+    }
     let choices = Choices {
         existing: args.existing.map(Into::into),
         database: args.database.or(named),
@@ -101,6 +137,43 @@ pub fn run(args: &ExportArgs) -> Result<(), Failure> {
         eprintln!("{report}");
     } else {
         println!("{report}");
+    }
+    Ok(())
+}
+
+/// `--follow` and `--detach`
+fn follow(args: &ExportArgs, target: Endpoint) -> Result<(), Failure> {
+    let screen = Screen::new();
+    let export = FollowingExport {
+        nodes: nodes(&args.target, Duration::from_secs(args.retry_s))?,
+        target,
+        directory: &args.state,
+        copies_again: args.copy_again,
+        accepts_redis_cluster: args.atomic_per_master,
+        observer: &screen,
+    };
+    let (verb, time_ms, json) = if args.detach {
+        let time_ms = export.detach()?;
+        ("detached", time_ms, serde_json::json!({"time_ms": time_ms}))
+    } else {
+        let stop = Arc::default();
+        watch_signals(&stop, &Arc::default())
+            .map_err(|error| Failure::new(format!("cannot watch for signals: {error}")))?;
+        // The feed logs why it falls behind.
+        init_logs("warn", LogFormat::Text)?;
+        let followed = export.run(&stop);
+        screen.clear();
+        let followed = followed?;
+        ("caught up", followed.time_ms, serde_json::json!(followed))
+    };
+    if args.json {
+        println!("{json}");
+    } else {
+        println!(
+            "{verb}: {} has the writes before {}",
+            export.target.addr,
+            format_time(time_ms)
+        );
     }
     Ok(())
 }

@@ -6,24 +6,42 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use quorate_migrate::{Choices, Import, Tally};
+use quorate_migrate::{Choices, Following, Import, Tally};
 use quorate_store::kv::DATABASES;
 
 use super::redis::RedisArgs;
 use super::{Existing, Screen, nodes, report, verdict};
 use crate::cli::Failure;
 use crate::kv::Target;
+use crate::serve::watch_signals;
 
 /// `import SOURCE`
 #[derive(Args, Debug)]
 #[command(
     after_help = "If an import is interrupted, run the same command again: it goes on, and runs no write twice. A running \
-                  Redis is only read, key by key, so stop its writers first.\n\nExit codes: 0 all was imported; 5 all \
+                  Redis is only read, key by key, so stop its writers first, or use --follow.\n\nWith --follow, SIGTERM or \
+                  SIGINT is the cutover: the import catches up with that moment, and ends. A second signal only \
+                  interrupts it.\n\nExit codes: 0 all was imported; 5 all \
                   but what was named as left out; 1 it has stopped or not begun; 3 it is too late to resume."
 )]
 pub struct ImportArgs {
     /// A redis[s]:// URL, an RDB file, an appendonlydir or append-only file, a file of commands (lines or RESP), or - for standard input
     source: String,
+    /// Attach to the running Redis as a replica, and apply its changes until SIGTERM or SIGINT
+    #[arg(long, conflicts_with_all = ["existing", "dry_run", "rate", "state"])]
+    follow: bool,
+    /// With --follow, withhold deadlines that are this near until the cutover; a longer interruption may need a new copy
+    #[arg(long, default_value_t = 600, value_name = "SECONDS", requires = "follow", value_parser = clap::value_parser!(u64).range(2..=31_536_000))]
+    withhold_s: u64,
+    /// With --follow, replace the copy of an unfinished import, even if the source has lost data since
+    #[arg(long, requires = "follow")]
+    copy_again: bool,
+    /// Also copy the users of the running Redis, after the keys
+    #[arg(long)]
+    users: bool,
+    /// Also create the users of this ACL file, after the keys
+    #[arg(long, value_name = "FILE", conflicts_with = "users")]
+    acl_file: Option<PathBuf>,
     /// What happens to a key that the cluster has already; without this, the cluster must have no keys
     #[arg(long, value_name = "WHAT")]
     existing: Option<Existing>,
@@ -70,6 +88,8 @@ pub fn run(args: &ImportArgs) -> Result<(), Failure> {
             database,
             into: args.into,
         },
+        takes_users: args.users,
+        acl_file: args.acl_file.clone(),
         rate: args.rate,
         observer: screen.clone(),
     };
@@ -81,7 +101,20 @@ pub fn run(args: &ImportArgs) -> Result<(), Failure> {
         import.count().inspect(|tally| print(tally, "read"))
     } else {
         let nodes = nodes(&args.target, Duration::from_secs(args.retry_s))?;
-        import.run(&nodes, &args.state, |tally| print(tally, "imported"))
+        if args.follow {
+            let stop = Arc::default();
+            watch_signals(&stop, &Arc::default())
+                .map_err(|error| Failure::new(format!("cannot watch for signals: {error}")))?;
+            let settings = Following {
+                withhold: Duration::from_secs(args.withhold_s),
+                copies_again: args.copy_again,
+            };
+            import
+                .follow(&nodes, settings, &stop)
+                .inspect(|tally| print(tally, "imported"))
+        } else {
+            import.run(&nodes, &args.state, |tally| print(tally, "imported"))
+        }
     };
     verdict(&ended.inspect_err(|_| screen.clear())?)
 }

@@ -1,5 +1,6 @@
-//! The flags of `import` and `export`, and what they print. The work is done by `quorate_migrate`.
+//! The flags of `import`, `export` and `compare`, and what they print. The work is done by `quorate_migrate`.
 
+pub mod compare;
 pub mod export;
 pub mod import;
 mod redis;

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{done, everything, insist, is_forgotten, items, open_session, patient, say, start, tool};
 use crate::support::control::{answered, ctl};
-use crate::support::{Cluster, ask, bulk, ok, until};
+use crate::support::{Cluster, LONG_TIMEOUTS, ask, bulk, ok, until};
 
 fn set_apart(cluster: &Cluster, database: u8) -> Value {
     let mut rows = Value::Null;
@@ -132,7 +132,7 @@ fn clients_go_on_in_a_database_that_has_left_for_another_node() {
 fn a_database_moves_while_a_client_writes_to_it() {
     const KEYS: i64 = 10_000;
     // The clients call the cluster's database 1 their 0.
-    let cluster = start(3, 1, &["--redis-mode", "single"]);
+    let cluster = start(3, 1, &[LONG_TIMEOUTS, &["--redis-mode", "single"]].concat());
     let mut client = patient(&cluster);
     let fill = b"for n = 1, 1000 do redis.call('set', ARGV[1] .. n, n, 'ex', 9999); redis.call('hset', 'h', ARGV[1] .. n, n) end";
     for part in 0..KEYS / 1000 {
@@ -204,7 +204,7 @@ fn a_database_moves_while_a_client_writes_to_it() {
 
 #[test]
 fn backups_and_exports_do_not_depend_on_where_a_database_lies() {
-    let (source, target) = (start(1, 2, &[]), start(1, 3, &[]));
+    let (source, target) = (start(1, 2, LONG_TIMEOUTS), start(1, 3, LONG_TIMEOUTS));
     for (cluster, database) in [(&source, 2), (&source, 4), (&target, 3), (&target, 4)] {
         set_apart(cluster, database);
     }

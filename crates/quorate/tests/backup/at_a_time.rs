@@ -19,7 +19,7 @@ impl Drop for Archiver {
 }
 
 /// A time after all that has happened, and before all that follows.
-fn now() -> String {
+pub(super) fn now() -> String {
     std::thread::sleep(Duration::from_millis(3));
     let now = humantime::format_rfc3339_millis(SystemTime::now()).to_string();
     std::thread::sleep(Duration::from_millis(3));

@@ -7,7 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use quorate::client::Reply;
 use serde_json::Value;
 
-use super::{done, insist, patient, say, start, tool};
+use super::{assert_refused, done, insist, patient, say, start, tool};
 use crate::archiver::Archiver;
 use crate::support::control::ctl;
 use crate::support::{Cluster, ask, metric, page, until};
@@ -17,7 +17,7 @@ fn now_ms() -> u64 {
 }
 
 /// Waits until the archive has the present, and returns its ranges of times.
-fn times_once_current(cluster: &Cluster, path: &Path) -> Vec<(u64, u64)> {
+pub(crate) fn times_once_current(cluster: &Cluster, path: &Path) -> Vec<(u64, u64)> {
     let (now_ms, mut times) = (now_ms(), Vec::new());
     until("the archive has the present", || {
         let output = tool(cluster, "backup verify", path)
@@ -81,6 +81,13 @@ fn nodes_keep_their_logs_for_an_absent_archiver_but_only_so_much() {
         matches!(times[..], [(_, to_ms), (from_ms, _)] if to_ms < lost_ms && lost_ms < from_ms),
         "{times:?}"
     );
+    for (words, code) in [("backup verify", 0), ("backup verify --fail-on-holes", 1)] {
+        assert_refused(
+            &tool(&cluster, words, &path).output().unwrap(),
+            code,
+            "the archive has a hole",
+        );
+    }
 }
 
 #[test]

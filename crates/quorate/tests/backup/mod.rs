@@ -2,11 +2,12 @@
 
 mod apart;
 mod at_a_time;
-mod following;
+pub(crate) mod following;
 mod key_space;
 mod merges;
 mod ordered;
 mod partial;
+mod right_or_refused;
 mod users;
 
 use std::fs;

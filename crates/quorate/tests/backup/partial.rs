@@ -6,7 +6,7 @@ use quorate::client::{Client, Reply};
 use serde_json::json;
 
 use super::{assert_refused, done, everything, fed, items, patient, report, say, start, tool};
-use crate::support::{bulk, metric, until};
+use crate::support::{LONG_TIMEOUTS, bulk, metric, until};
 
 fn many(count: usize, each: fn(usize) -> String) -> String {
     (0..count).map(each).collect()
@@ -162,7 +162,7 @@ fn neither_a_kill_nor_a_flush_leaves_half_a_key() {
 
 #[test]
 fn many_keys_share_the_syncs_of_the_log() {
-    let cluster = start(1, 2, &[]);
+    let cluster = start(1, 2, LONG_TIMEOUTS);
     let mut client = patient(&cluster);
     // Every slot that is used gets a string and a hash, which are restored by different commands.
     let fill = "for n = 1, 1500 do redis.call('SET', 's{' .. n .. '}', n) redis.call('HSET', 'h{' .. n .. '}', 'f', n) end";

@@ -10,7 +10,7 @@ fn every_command_has_a_man_page_and_is_on_the_page_of_the_manual() {
     let pages = dir.path().join("man1");
     Ran::of(typed("man").arg(&pages), b"").is(0, "");
     let page = |name: &str| std::fs::read_to_string(pages.join(name)).unwrap();
-    let manual = include_str!("../../../../docs/cli.md");
+    let manual = include_str!("../../../../docs/reference/cli.md");
     let help = Ran::of(&mut typed("--help"), b"");
     let list = help
         .text()
@@ -25,7 +25,10 @@ fn every_command_has_a_man_page_and_is_on_the_page_of_the_manual() {
         .filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
     for name in names.filter(|name| !["", "help"].contains(name)) {
         assert!(page(&format!("quorate-{name}.1")).contains(".SH SYNOPSIS"));
-        assert!(manual.contains(&format!("`{name}")), "docs/cli.md lacks `{name}`");
+        assert!(
+            manual.contains(&format!("`{name}")),
+            "docs/reference/cli.md lacks `{name}`"
+        );
     }
     assert!(page("quorate.1").contains("Exit codes"));
     assert!(page("quorate-serve.1").contains(r"\-\-tick\-ms"));

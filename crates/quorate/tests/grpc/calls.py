@@ -368,6 +368,15 @@ def a_reader_older_than_the_safe_point_is_refused():
 
 
 @check
+def the_gc_worker_advances_the_safe_point_and_holds_nothing():
+    first, second = timestamps(2)
+    pd.UpdateServiceGCSafePoint(service_id=b"test", TTL=0)
+    assert pd.UpdateServiceGCSafePoint(service_id=b"gc_worker", TTL=2**63 - 1, safe_point=first).min_safe_point == first
+    assert pd.GetGCSafePoint().safe_point == first
+    assert pd.UpdateGCSafePoint(safe_point=second).new_safe_point == second
+
+
+@check
 def rg_07_stores_are_up_leaving_or_gone():
     assert scheduler.GetStore(store_id=2).store.address == cluster.address("raw", 2)
     fails("UNKNOWN", scheduler.GetStore, store_id=99)

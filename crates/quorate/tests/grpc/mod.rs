@@ -40,6 +40,12 @@ fn a_generated_client_gets_what_the_protocols_promise() {
 
 #[test]
 #[ignore = "needs grpcio-tools, redis-py"]
+fn every_served_field_changes_a_result() {
+    with_nodes("fields.py", &[]);
+}
+
+#[test]
+#[ignore = "needs grpcio-tools, redis-py"]
 fn refusals_are_named_and_dangerous_calls_are_audited() {
     with_nodes("safeguards.py", &[]);
 }

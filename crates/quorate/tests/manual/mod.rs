@@ -63,6 +63,7 @@ pages! {
     ordered: "docs/ordered.md";
     repair: "docs/repair.md";
     migrate: "docs/migrate.md", "needs redis-server, redis-cli";
+    cutover: "docs/cutover.md", "needs redis-server, redis-cli";
     security: "docs/security.md", "needs redis-cli, curl, redis-py";
 }
 

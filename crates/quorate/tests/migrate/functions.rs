@@ -31,7 +31,7 @@ fn owners(client: &mut Client) -> String {
 #[ignore = "needs Redis 8"]
 fn libraries_go_along() {
     let (cluster, redis) = (
-        Cluster::alone(),
+        Cluster::alone_with(&["--script-timeout-ms", "600000"]),
         Redis::start(&["--appendonly", "yes", "--appendfsync", "always"]),
     );
     let (ours, theirs) = (&mut cluster.client(0), &mut redis.client());

@@ -12,7 +12,7 @@ use super::redis::Redis;
 use super::{command, run};
 use crate::support::{Cluster, ask, bulk, until};
 
-fn text(reply: &Reply) -> String {
+pub(super) fn text(reply: &Reply) -> String {
     match reply {
         Reply::Bulk(bytes) => bytes.escape_ascii().to_string(),
         Reply::Simple(text) => text.clone(),
@@ -29,7 +29,7 @@ fn items(reply: Reply) -> Vec<Reply> {
 }
 
 /// Each key of the first databases in words; `None` for one that Quorate cannot hold.
-fn described(client: &mut Client) -> BTreeMap<(u8, String), Option<String>> {
+pub(super) fn described(client: &mut Client) -> BTreeMap<(u8, String), Option<String>> {
     let mut all = BTreeMap::new();
     for database in 0..5 {
         ask(client, &format!("SELECT {database}"));
@@ -86,6 +86,17 @@ fn value(ask: &mut dyn FnMut(&str) -> Reply) -> Option<String> {
 
 /// Sends each line of `writes.txt` so often. `last_id` is that of the newest entry of any stream.
 fn write(client: &mut Client, random: &mut Rng, last_id: &mut u64, rounds: usize) {
+    write_except(client, random, last_id, rounds, &[]);
+}
+
+/// Like [`write`], without the commands that contain one of these words.
+pub(super) fn write_except(
+    client: &mut Client,
+    random: &mut Rng,
+    last_id: &mut u64,
+    rounds: usize,
+    except: &[&str],
+) {
     for line in include_str!("writes.txt")
         .repeat(rounds)
         .lines()
@@ -105,7 +116,9 @@ fn write(client: &mut Client, random: &mut Rng, last_id: &mut u64, rounds: usize
             }
             words.push(' ');
         }
-        ask(client, &Vec::from_iter(words.split_whitespace()).join(" "));
+        if !except.iter().any(|word| words.contains(word)) {
+            ask(client, &Vec::from_iter(words.split_whitespace()).join(" "));
+        }
     }
 }
 
@@ -276,7 +289,7 @@ fn a_directory_is_read_by_its_manifest_and_what_it_lacks_is_named() {
         says("import . --dry-run", code, what);
     }
 
-    put("more", "SELECT 1\nJSON.SET j $ 1\nSWAPDB 0 1\n");
+    put("more", "SELECT 1\nTS.ADD t 1 1\nSWAPDB 0 1\n");
     says(
         "import . --database 0 --dry-run",
         5,
@@ -294,4 +307,29 @@ fn a_directory_is_read_by_its_manifest_and_what_it_lacks_is_named() {
         assert_eq!(run(&cluster, line, 0).0["commands"], 1);
         assert_eq!(ask(&mut client, "GET far"), bulk(value));
     }
+}
+
+#[test]
+fn the_scripts_of_an_old_file_are_run() {
+    let cluster = Cluster::alone();
+    let commands = r#"SET n 1
+        SADD s c a b
+        EVAL "redis.call('incrby', KEYS[1], redis.call('get', KEYS[1]) * ARGV[1])" 1 n 2
+        EVAL "redis.call('set', 'sorted', table.concat(redis.call('smembers', 's')))" 0
+        EVAL "redis.call('select', 1) redis.call('set', 'n', 9)" 0
+        EVAL "local first = math.random() math.randomseed(0) assert(first == math.random())" 0
+        SCRIPT LOAD "return 1"
+        EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 0
+        EVALSHA 0000000000000000000000000000000000000000 0
+        INCR n
+    "#;
+    fs::write(
+        cluster.dir.path().join("old.aof"),
+        format!("*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n{commands}"),
+    )
+    .unwrap();
+    let (counts, said) = run(&cluster, "import old.aof", 5);
+    assert_eq!(counts["left_out"], json!({"refused": 1}), "{said}");
+    assert!(said.contains("source is not known"), "{said}");
+    assert_eq!(text(&ask(&mut cluster.client(0), "MGET n sorted")), "4 abc");
 }

@@ -1,13 +1,19 @@
 //! `import` and `export`, between clusters of real processes and a real redis-server.
 
+mod compare;
 mod fields;
 mod functions;
 mod interrupted;
 mod keys;
 mod logs;
-mod redis;
+mod module_types;
+pub(crate) mod redis;
+mod released;
+mod replica;
 mod sources;
+mod standby;
 mod streams;
+mod users;
 
 use std::process::{Command, Stdio};
 

@@ -10,6 +10,7 @@ use crate::support::{TIMEOUT, ask, free_ports, until};
 pub(crate) const PASSWORD: &str = "hush-hush";
 
 pub(crate) struct Redis {
+    command: Command,
     child: Child,
     pub(crate) port: u16,
     pub(crate) dir: tempfile::TempDir,
@@ -23,7 +24,8 @@ impl Redis {
 
     pub(crate) fn start_of(program: &str, more: &[&str]) -> Self {
         let ([port], dir) = (free_ports(), tempfile::tempdir().unwrap());
-        let child = Command::new(program)
+        let mut command = Command::new(program);
+        let child = command
             .args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--save", ""])
             .args(["--enable-debug-command", "yes", "--requirepass", PASSWORD])
             .args(more)
@@ -31,12 +33,29 @@ impl Redis {
             .stdout(Stdio::null())
             .spawn()
             .unwrap();
-        let redis = Self { child, port, dir };
+        let redis = Self {
+            command,
+            child,
+            port,
+            dir,
+        };
+        redis.wait_ready();
+        redis
+    }
+
+    /// Kills it, and starts it with what it has saved.
+    pub(crate) fn restart(&mut self) {
+        self.child.kill().unwrap();
+        self.child.wait().unwrap();
+        self.child = self.command.spawn().unwrap();
+        self.wait_ready();
+    }
+
+    fn wait_ready(&self) {
         until("Redis answers", || {
-            Client::connect(&redis.url(), TIMEOUT)
+            Client::connect(&self.url(), TIMEOUT)
                 .is_ok_and(|mut client| ask(&mut client, "PING") == Reply::Simple("PONG".into()))
         });
-        redis
     }
 
     pub(crate) fn url(&self) -> String {

@@ -167,17 +167,16 @@ fn a_dump_comes_through_a_pipe_and_a_password_from_a_sloppy_file() {
 #[test]
 #[ignore = "needs redis-server and the shared data"]
 fn an_old_stream_with_a_wrong_count_has_the_entries_that_redis_loads() {
+    let Some(file) = quorate_testing::shared_or_skip("conformance/rdb/stream_listpacks_1.rdb") else {
+        return;
+    };
     // Redis 8 refuses this file.
     let (cluster, redis) = (Cluster::alone(), Redis::start_of("redis-server", &[]));
     let mut client = cluster.client(0);
     until("the node has streams", || {
         ask(&mut client, "XLEN none") == Reply::Int(0)
     });
-    fs::copy(
-        quorate_testing::shared("conformance/rdb/stream_listpacks_1.rdb"),
-        redis.rdb(),
-    )
-    .unwrap();
+    fs::copy(file, redis.rdb()).unwrap();
     redis.run(&["DEBUG RELOAD NOSAVE"]);
     for from in [redis.rdb().display().to_string(), redis.url()] {
         assert_eq!(

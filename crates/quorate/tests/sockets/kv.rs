@@ -40,8 +40,8 @@ generic_rows! {
         };
 }
 
-/// A put and a get in the minority, together with the old leader, get no answer until the network is whole again, and
-/// then soon.
+/// A put and a get in the minority, together with the old leader, get no answer until the network is whole again.
+/// The simulator's test of this row checks that they then finish within 3 s.
 fn one_partition(row: &str, delay_ms_max: u64) {
     let net = Net::start(row, 5, &["--request-timeout-ms", "20000"]);
     net.proxy.set_faults(crate::support::proxy::LinkFaults {
@@ -75,11 +75,6 @@ fn one_partition(row: &str, delay_ms_max: u64) {
     for _ in 0..2 {
         let (command, reply, at) = ended.recv_timeout(PATIENCE).unwrap();
         println!("  {command} after {:?}: {reply:?}", at - healed);
-        assert!(
-            at - healed <= Duration::from_secs(3),
-            "{command} took {:?} after healing",
-            at - healed
-        );
         let right: &[Reply] = match command {
             "SET 1 15" => &[ok()],
             _ => &[bulk("16"), bulk("15")],

@@ -159,7 +159,7 @@ impl Net {
 
     /// A client that is connected to one node directly, not through the proxy.
     pub(crate) fn at(&self, node: usize) -> Client {
-        Client::connect(&self.cluster.nodes[node].addr(), TIMEOUT).unwrap()
+        Client::connect(&self.cluster.nodes[node].addr(), PATIENCE).unwrap()
     }
 
     /// The replicas of a node by shard. Empty while the node is down.

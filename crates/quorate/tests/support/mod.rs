@@ -24,7 +24,10 @@ use rustix::process::{Pid, Signal, kill_process};
 pub const SHARDS: u16 = 8;
 pub const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a test waits for what must happen.
-const PATIENCE: Duration = Duration::from_secs(60);
+pub const PATIENCE: Duration = Duration::from_secs(60);
+/// Arguments for nodes that run heavy commands or scripts. An unoptimized node on a busy machine exceeds the default
+/// timeouts. These end before [`PATIENCE`], so a test that hangs shows the node's error.
+pub const LONG_TIMEOUTS: &[&str] = &["--request-timeout-ms=50000", "--script-timeout-ms=40000"];
 
 /// Waits until the condition holds.
 #[track_caller]
@@ -350,7 +353,7 @@ impl Cluster {
     }
 
     pub fn client(&self, node: usize) -> Client {
-        Client::connect(&self.nodes[node].addr(), TIMEOUT).unwrap()
+        Client::connect(&self.nodes[node].addr(), PATIENCE).unwrap()
     }
 }
 

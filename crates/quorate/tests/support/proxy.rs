@@ -58,6 +58,8 @@ struct Rules {
     blocked: BTreeSet<(End, End)>,
     /// Whether every connection that was blocked breaks.
     lose_held: bool,
+    /// Links whose new connections are closed at once.
+    refused: BTreeSet<(End, End)>,
 }
 
 struct Shared {
@@ -151,6 +153,11 @@ impl Proxy {
         self.change(|rules| _ = rules.blocked.insert((End::Node(from), End::Node(to))));
     }
 
+    /// From now on, closes new connections of clients to this node, like a port forwarder without a target.
+    pub fn refuse_clients(&self, node: usize) {
+        self.change(|rules| _ = rules.refused.insert((End::Clients, End::Node(node))));
+    }
+
     /// From now on, every connection that was blocked breaks.
     pub fn lose_held(&self) {
         self.change(|rules| rules.lose_held = true);
@@ -182,6 +189,9 @@ impl Drop for Proxy {
 
 /// Runs both directions of a connection. When one ends, so does the other.
 async fn connection(shared: Arc<Shared>, [from, to]: [End; 2], dialer: TcpStream, port: u16, number: u64) {
+    if shared.rules.lock().unwrap().refused.contains(&(from, to)) {
+        return;
+    }
     let Ok(target) = TcpStream::connect(("127.0.0.1", port)).await else {
         return;
     };

@@ -102,9 +102,15 @@ impl Log {
     /// The position up to which entries can be compacted so that at most `bytes` and `count` are left.
     #[must_use]
     pub fn excess(&self, bytes: u64, count: u64) -> Index {
+        self.excess_up_to(bytes, count, self.last())
+    }
+
+    /// Like [`Log::excess`], but neither examines nor includes the entries after `last`.
+    #[must_use]
+    pub fn excess_up_to(&self, bytes: u64, count: u64, last: Index) -> Index {
         let (mut left_bytes, mut left_count, mut index) = (self.bytes(), self.len(), self.base.0);
         for entry in &self.entries {
-            if left_bytes <= bytes && left_count <= count {
+            if left_bytes <= bytes && left_count <= count || entry.index > last {
                 break;
             }
             left_bytes -= entry_bytes(entry);
@@ -149,7 +155,7 @@ impl Log {
     }
 
     /// Removes entries up to and including `index`. Returns the new base.
-    pub(crate) fn compact(&mut self, index: Index) -> (Index, Term) {
+    pub fn compact(&mut self, index: Index) -> (Index, Term) {
         while self.base.0 < index
             && let Some(entry) = self.entries.pop_front()
         {

@@ -278,6 +278,12 @@ impl<R> Member<R> {
         self.core.storage()
     }
 
+    /// Ends the member, and returns its log.
+    #[must_use]
+    pub fn into_log(mut self) -> Log {
+        std::mem::take(self.core.storage_mut())
+    }
+
     /// Describes the snapshot that a follower gets when the log no longer has the entries that it needs, with the
     /// configuration in effect there. The host updates it with each snapshot that it makes; a host that can make one at
     /// any time updates it with each entry that it applies.

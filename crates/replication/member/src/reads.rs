@@ -107,6 +107,12 @@ impl<R> Reads<R> {
         (*first.key() <= applied).then(|| first.remove())
     }
 
+    /// Whether any confirmed read is left for [`Self::take_ready`].
+    #[must_use]
+    pub fn has_confirmed(&self) -> bool {
+        !self.confirmed.is_empty()
+    }
+
     /// Whether no read waits.
     #[must_use]
     pub fn is_empty(&self) -> bool {

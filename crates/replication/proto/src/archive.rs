@@ -110,6 +110,18 @@ wire! {
             /// Its term.
             term: Term,
         } = 3,
+        /// Like [`ArchiveQuery::LogAt`], for any store: it may also answer from the log of a replica that it has removed.
+        /// If the shard no longer exists, the request is addressed to any other. A page has at least one entry.
+        KeptLog {
+            /// The store.
+            store: StoreId,
+            /// The shard whose entries are wanted.
+            shard: ShardId,
+            /// The index of the last entry that the archive has.
+            index: Index,
+            /// Its term.
+            term: Term,
+        } = 4,
         /// Like [`ArchiveQuery::LogAt`], for a shard that a merge has ended. It is sent to any other shard on the store.
         /// Answers an [`ArchiveAnswer::EndedLog`], or Nil if the store does not have these entries.
         EndedLog {
@@ -217,7 +229,7 @@ wire! {
     /// milliseconds since the Unix epoch.
     #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
     pub struct Copies {
-        /// Set while the cluster has an archive.
+        /// Set while the cluster has an archive. Of several, it is the one that is furthest behind.
         pub archive: Option<ArchiveProgress>,
         /// When the last backup was finished.
         pub backup_ms: Option<u64>,

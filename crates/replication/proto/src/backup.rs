@@ -103,6 +103,10 @@ wire! {
         Stream(Vec<Bytes> as AtMost<PAGE_ROWS_MAX>) = 5,
         /// Fields of a hash in which some have deadlines. Empty if all fields that were examined have expired.
         TimedHash(Vec<Field> as AtMost<PAGE_ROWS_MAX>) = 6,
+        /// The text of a JSON document, always whole.
+        Json(Bytes) = 7,
+        /// Chunks of a Bloom filter in order, each with its cursor, as `BF.SCANDUMP` returns them.
+        Bloom(Vec<(u64, Bytes)> as AtMost<PAGE_ROWS_MAX>) = 8,
     }
 
     /// A field of a hash.
@@ -152,6 +156,7 @@ impl Record {
         let records = Self::decode_all(source.clone()).map_while(Result::ok);
         let features = records.map(|record| match record.content {
             Content::TimedHash(_) => Feature::FieldDeadlines,
+            Content::Json(_) | Content::Bloom(_) => Feature::ModuleTypes,
             // The kinds of pieces that hold what Redis 8 has added to streams are capital letters.
             Content::Stream(pieces)
                 if pieces
@@ -170,11 +175,12 @@ impl Record {
 }
 
 impl Content {
-    /// The number of elements; 1 for a string.
+    /// The number of elements; 1 for a string or a document.
     #[must_use]
     pub fn rows(&self) -> usize {
         match self {
-            Content::String(_) => 1,
+            Content::String(_) | Content::Json(_) => 1,
+            Content::Bloom(chunks) => chunks.len(),
             Content::List(elements) | Content::Set(elements) | Content::Stream(elements) => elements.len(),
             Content::SortedSet(members) => members.len(),
             Content::Hash(fields) => fields.len(),

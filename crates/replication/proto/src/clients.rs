@@ -51,6 +51,24 @@ wire! {
         Unpause = 7,
         /// Asks for a line that describes the node's longest-running function, for `FUNCTION STATS`.
         RunningFunction = 8,
+        /// `CLIENT LIST` or `CLIENT KILL` with the filters of [`ValkeyOptions`](crate::Feature::ValkeyOptions).
+        Matching {
+            /// A client must meet all of them.
+            conditions: Vec<ClientCondition>,
+            /// For `CLIENT KILL`, the id of the client that sent it.
+            killer: Option<u64>,
+        } = 9,
+    }
+
+    /// One filter of [`ClientsQuery::Matching`].
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct ClientCondition {
+        /// The filter's name in lower case, such as `lib-name`.
+        pub filter: Bytes,
+        /// A client meets the condition if it matches any of these.
+        pub values: Vec<Bytes>,
+        /// The client must match none of them instead.
+        pub is_negated: bool,
     }
 
     /// A query about clients, or its response.
@@ -115,6 +133,9 @@ wire! {
             /// If the answer is yes, the node counts the asker as stopped when others ask.
             reserves: bool,
         } = 150,
+        /// What the verdict on the cluster's health needs of a node. Only for nodes that know
+        /// [`Feature::HealthReports`](crate::Feature::HealthReports).
+        Health = 220,
     }
 
     /// One node's data for a [`Subject`].
@@ -126,6 +147,8 @@ wire! {
         HotKeys(Vec<HotKey>) = 2,
         /// The state of the shards that the node shares with the asking node.
         Stop(Box<StopReport>) = 150,
+        /// The node's health as JSON, so that a release can add a fact without a new cluster version.
+        Health(Bytes) = 220,
     }
 
     /// An entry of a slow log. Its texts are printable ASCII.

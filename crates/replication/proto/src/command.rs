@@ -47,7 +47,7 @@ impl Command {
 }
 
 /// The newest version of a command's bytes that this build reads.
-pub const COMMAND_VERSION: u8 = WITH_MERGES;
+pub const COMMAND_VERSION: u8 = WITH_ARCHIVE_TRACKING;
 
 /// The versions of an entry's encoding. An entry has the cluster version that introduced its operation, and that also
 /// decides how it is applied. Version 1 lacks the wall clock.
@@ -67,6 +67,7 @@ const WITH_TIKV_TRANSACTIONS: u8 = 13;
 pub(crate) const WITH_SHARED_ENTRIES: u8 = 14;
 const WITH_ARCHIVES: u8 = 15;
 const WITH_MERGES: u8 = 16;
+const WITH_ARCHIVE_TRACKING: u8 = 17;
 
 /// Set in the flags byte when a session follows the time.
 pub(crate) const FLAG_SESSION: u8 = 1;
@@ -147,7 +148,7 @@ impl Command {
             match &mut op {
                 // An older release logs the page of a newer backup, and its replicas refuse that as malformed. With the
                 // page cut off, this replica does the same.
-                Op::Load { records, .. } if needed == Some(WITH_TIKV_TRANSACTIONS) => records.truncate(1),
+                Op::Load { records, .. } if needed >= Some(WITH_TIKV_TRANSACTIONS) => records.truncate(1),
                 _ => return Err(Reader::new(source).unknown_tag("command version", version)),
             }
         }
@@ -185,6 +186,7 @@ pub fn feature_of(source: &[u8]) -> Option<Feature> {
         Some(&WITH_SHARED_ENTRIES) => Some(Feature::SharedEntries),
         Some(&WITH_ARCHIVES) => Some(Feature::Archives),
         Some(&WITH_MERGES) => Some(Feature::Merges),
+        Some(&WITH_ARCHIVE_TRACKING) => Some(Feature::ArchiveTracking),
         _ => None,
     }
 }

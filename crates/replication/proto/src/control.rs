@@ -12,8 +12,8 @@ use quorate_storage::{ClusterId, ShardId, StoreId};
 
 use crate::codec::wire;
 use crate::{
-    CopyReport, Edition, Epoch, Feature, FirstRegion, OnDemand, PlacementCommand, Recovery, SafePointCommand,
-    Service, StoreRecord,
+    ArchiveReport, CopyReport, Edition, Epoch, Feature, FirstRegion, OnDemand, PlacementCommand, Recovery,
+    SafePointCommand, Service, StoreRecord,
 };
 
 wire! {
@@ -116,6 +116,10 @@ wire! {
         } = 58,
         /// An archiver or a backup tool reports how recent its copy of the data is. Answers Ok.
         Copied(CopyReport) = 96,
+        /// An archiver reports on its archive. Answers Ok.
+        TrackArchive(ArchiveReport) = 220,
+        /// The archives at this destination are given up. Answers how many there were.
+        ForgetArchive(Bytes) = 221,
         /// Sets whether `MSET`, `DEL`, `UNLINK` and flushes over several slots are atomic. Answers Ok.
         SetAtomic {
             /// The new setting.
@@ -166,6 +170,10 @@ wire! {
         Merge(Address) = 206,
         /// Answers an [`ArchiveAnswer::Controller`](crate::ArchiveAnswer::Controller).
         ForArchiver = 96,
+        /// A [`Bulk`](crate::Answer::Bulk) for [`decode_tracked_archives`](crate::decode_tracked_archives).
+        Archives = 220,
+        /// The safe point with its holds: a [`Bulk`](crate::Answer::Bulk) for [`decode_safe_point`](crate::decode_safe_point).
+        Holds = 221,
         /// The safe point, as an integer.
         SafePoint = 64,
         /// A store checks whether its ACL users are current. Answers Ok if so, and otherwise the newer users in a
@@ -208,6 +216,7 @@ impl ControlCommand {
         match self {
             Self::SetUsers { .. } => Some(Feature::Users),
             Self::Copied(_) => Some(Feature::Archives),
+            Self::TrackArchive(_) | Self::ForgetArchive(_) => Some(Feature::ArchiveTracking),
             Self::Place(PlacementCommand::Merge { .. }) => Some(Feature::Merges),
             Self::SetAtomic { .. } => Some(Feature::CrossShard),
             Self::MakeKeySpace { space, .. } | Self::RecordKeySpace(FirstRegion { space, .. }) => {

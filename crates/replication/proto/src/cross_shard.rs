@@ -9,7 +9,7 @@
 use bytes::Bytes;
 
 use crate::codec::{Added, Fixed, wire};
-use crate::{BatchId, ForwardBody, Op, Query, Run};
+use crate::{BatchId, COORDINATOR_SLOT, ForwardBody, Op, Query, Run};
 
 wire! {
     /// A transaction, sent by the client's node to a coordinator.
@@ -65,6 +65,34 @@ wire! {
         pub commits: Option<(BatchId, Vec<u16>)>,
         /// Earlier batches that all their shards have finished. Their decisions are dropped (C9).
         pub forgets: Vec<BatchId>,
+    }
+}
+
+/// Where a request runs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Destination {
+    /// At the shard that has this slot.
+    Shard(u16),
+    /// At the coordinator with this number.
+    Coordinator(u8),
+}
+
+impl Destination {
+    /// The slot under which the client's node orders the request. All coordinators share one.
+    #[inline]
+    #[must_use]
+    pub fn slot(self) -> u16 {
+        match self {
+            Self::Shard(slot) => slot,
+            Self::Coordinator(_) => COORDINATOR_SLOT,
+        }
+    }
+
+    /// Whether it is one of the coordinators.
+    #[inline]
+    #[must_use]
+    pub fn is_coordinator(self) -> bool {
+        matches!(self, Self::Coordinator(_))
     }
 }
 

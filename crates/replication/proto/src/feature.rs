@@ -11,7 +11,7 @@ pub const CLUSTER_VERSION_MIN: u16 = 1;
 
 /// The newest cluster version that this build supports. It is also its newest peer protocol version, which is how other
 /// nodes learn what it supports.
-pub const CLUSTER_VERSION_MAX: u16 = 16;
+pub const CLUSTER_VERSION_MAX: u16 = 17;
 
 /// A feature that requires a minimum cluster version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -119,6 +119,20 @@ pub enum Feature {
     OnePhaseCommit,
     /// The node that needs transaction timestamps confirms the oracle's leader itself.
     TimestampOffers,
+    /// Shards report their blocked clients to cross-shard batches, whose transactions then yield to them.
+    BlockedClientReports,
+    /// The controller tracks each archive by itself, and stores keep the logs of ended replicas for them.
+    ArchiveTracking,
+    /// Nodes report their health to each other, and the controller lists the holds on the safe point.
+    HealthReports,
+    /// Sentinels report which client addresses they can reach, and fail over on request.
+    SentinelProbes,
+    /// A shard or coordinator that returns a request says why.
+    RefusalReasons,
+    /// Keys hold JSON documents and Bloom filters, the types of the modules RedisJSON and RedisBloom.
+    ModuleTypes,
+    /// Commands have the options that Valkey has added to them.
+    ValkeyOptions,
 }
 
 impl Feature {
@@ -176,6 +190,13 @@ impl Feature {
             | Feature::DirectedMessages
             | Feature::OnePhaseCommit
             | Feature::TimestampOffers => 16,
+            Feature::BlockedClientReports
+            | Feature::ArchiveTracking
+            | Feature::HealthReports
+            | Feature::SentinelProbes
+            | Feature::ModuleTypes
+            | Feature::ValkeyOptions
+            | Feature::RefusalReasons => 17,
         }
     }
 }

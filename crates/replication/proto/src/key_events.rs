@@ -20,7 +20,7 @@ pub struct KeyEvents(pub u16);
 
 impl KeyEvents {
     /// `None` if a letter is unknown. So are Redis's `m`, `o`, `c`, `I` and `V`, because those events are not published.
-    /// `a`, `d` and `e` are accepted: they are for arrays, modules and eviction, whose events cannot occur.
+    /// `a` and `e` are accepted: they are for arrays and eviction, whose events cannot occur.
     #[must_use]
     pub fn parse(letters: &[u8]) -> Option<Self> {
         let bits = |letter: &u8| match letter {

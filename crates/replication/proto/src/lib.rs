@@ -20,6 +20,7 @@
 
 mod answer;
 mod archive;
+mod archive_tracking;
 mod backup;
 mod clients;
 mod coalesced_heartbeat;
@@ -69,9 +70,11 @@ pub use archive::{
     ArchiveAnswer, ArchiveCursor, ArchiveProgress, ArchiveQuery, ArchiveRecord, ArchiveState, Base, Copies,
     CopyReport, LogPage, NextCheckpoint,
 };
+pub use archive_tracking::{ArchiveReport, TrackedArchive, TrackedArchives};
 pub use backup::{BACKUP_MAGIC, BackupQuery, BackupStep, Content, Field, Moment, PAGE_ROWS_MAX, Record};
 pub use clients::{
-    ClientFilter, ClientsMessage, ClientsQuery, HotKey, SAMPLED_ONE_IN, Seen, SlowCommand, Subject,
+    ClientCondition, ClientFilter, ClientsMessage, ClientsQuery, HotKey, SAMPLED_ONE_IN, Seen, SlowCommand,
+    Subject,
 };
 pub use coalesced_heartbeat::CoalescedHeartbeat;
 pub use codec::{DecodeError, DecodeProblem};
@@ -84,7 +87,7 @@ pub use controller_answers::{
     decode_store_rows, decode_stores, encode_losses, encode_moves, encode_operations, encode_plan,
     encode_registered, encode_shards, encode_store_rows, encode_stores,
 };
-pub use cross_shard::{CrossShard, Decide, Work};
+pub use cross_shard::{CrossShard, Decide, Destination, Work};
 pub use disk::{DiskReport, DiskState};
 pub use double::double;
 pub use feature::{CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Feature, RedisVersion};
@@ -95,8 +98,9 @@ pub use heartbeat::{
 pub use key_events::{KeyEvents, Notification};
 pub use library::{Library, LibraryFunction};
 pub use locks::{
-    BatchId, FetchedRange, Finish, Lock, LockSlots, LockToken, LockedSlots, OptimisticAnswer, OptimisticRead,
-    Prepare, PreparedAnswer, ReadVersion, Release, RowRange, TimedLockedSlots, ValidateRead, WatchedKey,
+    AwaitedKey, BatchId, BlockedClients, FetchedRange, Finish, Lock, LockSlots, LockToken, LockedSlots,
+    OptimisticAnswer, OptimisticRead, Prepare, PreparedAnswer, ReadVersion, Release, RowRange,
+    TimedLockedSlots, ValidateRead, WatchedKey,
 };
 pub use membership::{Epoch, Manage, MemberRole, Membership, ShardInfo, ShardMember, SplitIds};
 pub use merge::{
@@ -110,9 +114,9 @@ pub use op::{ExpireCondition, Op, Ran, Run, RunIn, Split};
 pub use operations::{OperationRow, OperationState, Reason, Task};
 pub use oracle::{OracleAnswer, OracleQuery};
 pub use peer::{
-    ForwardBody, Outcome, PeerMessage, RaftEnvelope, Request, Response, SessionRefusal, SnapshotAck,
-    SnapshotChunk, SnapshotHeader, SnapshotReport, SnapshotRequest, SnapshotState, StoreHealth, TermAnswer,
-    TermQuery, UnknownReason,
+    CoordinatorReason, ForwardBody, Outcome, PeerMessage, RaftEnvelope, Request, Response, SessionRefusal,
+    SnapshotAck, SnapshotChunk, SnapshotHeader, SnapshotReport, SnapshotRequest, SnapshotState, StoreHealth,
+    TermAnswer, TermQuery, UnknownReason,
 };
 pub use placement::{Config, Delta, GroupId, Groups, MoveRow, Place, PlacementCommand, PlannedMove};
 pub use probes::{ChangedKeys, Echo, EntryMark, Probe, ShardProgress};
@@ -132,22 +136,23 @@ pub use relay::{CircuitBody, CircuitHello, CircuitMessage, SendOrder};
 pub use reply::{Elements, OpenArray, Reply, ReplyCursor, ReplyWriter, Resp, Token, put_number_line};
 pub use roles::Roles;
 pub use safe_point::{SafePoint, SafePointCommand, SafePointHold};
-pub use sentinel::{MasterClaim, SentinelHello};
+pub use sentinel::{MasterClaim, SentinelHello, SentinelReport};
 pub use session::{AnswerRow, HeldAnswer, Kept, Session, SessionRow, SessionTotals, SessionWrite};
 pub use set::{Expiry, SetCondition, SetExpiry};
 pub use sets::{PlainSet, Sets};
 pub use shared_entry::{Commands, EntryWriter};
 pub use stored::{
-    META_VERSION, decode_admission, decode_archive_answer, decode_archive_record, decode_archive_state,
-    decode_conf_change, decode_conf_state, decode_config, decode_copies, decode_delta, decode_entry,
-    decode_epoch, decode_first_region, decode_first_state, decode_membership, decode_merge_state,
-    decode_moment, decode_payload, decode_recovery, decode_safe_point, decode_service, decode_shard_info,
-    decode_snapshot_meta, decode_span, decode_store_record, decode_users, encode_admission,
-    encode_archive_answer, encode_archive_record, encode_archive_state, encode_conf_change,
-    encode_conf_state, encode_config, encode_copies, encode_delta, encode_entry, encode_epoch,
-    encode_first_region, encode_first_state, encode_membership, encode_merge_state, encode_moment,
-    encode_payload, encode_recovery, encode_safe_point, encode_service, encode_shard_info,
-    encode_snapshot_meta, encode_span, encode_store_record, encode_users,
+    META_VERSION, decode_admission, decode_archive_answer, decode_archive_record, decode_archive_report,
+    decode_archive_state, decode_conf_change, decode_conf_state, decode_config, decode_copies, decode_delta,
+    decode_entry, decode_epoch, decode_first_region, decode_first_state, decode_membership,
+    decode_merge_state, decode_moment, decode_payload, decode_recovery, decode_safe_point, decode_service,
+    decode_shard_info, decode_snapshot_meta, decode_span, decode_store_record, decode_tracked_archives,
+    decode_users, encode_admission, encode_archive_answer, encode_archive_record, encode_archive_report,
+    encode_archive_state, encode_conf_change, encode_conf_state, encode_config, encode_copies, encode_delta,
+    encode_entry, encode_epoch, encode_first_region, encode_first_state, encode_membership,
+    encode_merge_state, encode_moment, encode_payload, encode_recovery, encode_safe_point, encode_service,
+    encode_shard_info, encode_snapshot_meta, encode_span, encode_store_record, encode_tracked_archives,
+    encode_users,
 };
 pub use usage::{ShardUsage, ShardWork, StoreUsage};
 pub use users::{Asked, Edition, Users, UsersMessage};

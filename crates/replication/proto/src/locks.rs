@@ -155,6 +155,8 @@ wire! {
     /// The answer to a [`LockSlots`] from [`Feature::ShardClocks`](crate::Feature::ShardClocks) on.
     #[derive(Clone, PartialEq, Debug)]
     pub struct TimedLockedSlots {
+        /// Empty before [`Feature::BlockedClientReports`](crate::Feature::BlockedClientReports).
+        pub blocked: BlockedClients as Added,
         /// The answer of earlier versions. Neither type decodes with bytes missing or left over, so the two cannot be
         /// confused.
         pub held: LockedSlots,
@@ -163,6 +165,26 @@ wire! {
         /// The locks that the batch does not get, because other batches have them or other requests wait for them.
         /// What they protect is left out of the answer.
         pub refused: Vec<Lock> as Added,
+    }
+
+    /// The clients that are blocked on the keys of a [`LockSlots`] (W5).
+    #[derive(Clone, PartialEq, Eq, Debug, Default)]
+    pub struct BlockedClients {
+        /// Their keys.
+        pub keys: Vec<AwaitedKey>,
+        /// The seeds of the commands of those that have been woken.
+        pub woken: Vec<u64>,
+    }
+
+    /// A key on which clients are blocked.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct AwaitedKey {
+        /// Its name, in any database.
+        pub key: Bytes,
+        /// For how long the first of them has been blocked.
+        pub blocked_us: u64,
+        /// Whether a write may have woken clients that are not served yet.
+        pub is_ready: bool,
     }
 
     /// The part of a [`RowRange`] that was read.

@@ -97,6 +97,8 @@ wire! {
         Circuit(Box<CircuitMessage>) = 160,
         /// The state of the sender's Sentinel port. The server handles it; it never reaches the store.
         Sentinel(Box<SentinelHello>) = 180,
+        /// Replaces [`PeerMessage::Sentinel`] for peers that know [`SentinelProbes`](crate::Feature::SentinelProbes).
+        SentinelReport(Box<crate::SentinelReport>) = 181,
         /// Coordinates the merge of two shards.
         Merge(Box<MergeMessage>) = 212,
     }
@@ -182,9 +184,11 @@ wire! {
         Unknown(UnknownReason) = 6,
         /// The answer to a [`PeerMessage::LimitedRead`] exceeds its limit, and would have this many bytes.
         TooLong(u32) = 9,
-        /// A script needs keys outside its slot, so it must be resent to the coordinator. From a further coordinator: the
-        /// transaction has met a conflict, and must be resent to the first. Not applied, and not recorded in its session.
-        LeavesSlot = 72,
+        /// The request must be resent to a coordinator. Not applied, and not recorded in its session.
+        NeedsCoordinator(CoordinatorReason) = 74,
+        /// Sent in place of [`Outcome::NeedsCoordinator`] before [`RefusalReasons`](crate::Feature::RefusalReasons). The
+        /// receiver infers the reason from its request.
+        LegacyNeedsCoordinator = 72,
         /// The leader or the coordinator could not run it before its deadline. Not applied.
         Late {
             /// The shard that it was waiting for, if that shard does not answer.
@@ -193,6 +197,25 @@ wire! {
         /// Not final: the leader is working on a long command, and another response follows. Extends the request's
         /// deadline by this many milliseconds (A5).
         Working(u32) = 127,
+    }
+}
+
+wire! {
+    listed:
+    /// Why a request cannot run where it was sent, but can at a coordinator of cross-shard transactions.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum CoordinatorReason {
+        /// A script uses data that it has not declared, and that its shard cannot give it.
+        UndeclaredData = 1,
+        /// A command uses two databases, and one of them has moved to another shard.
+        DatabaseMoved = 2,
+        /// The request needs the stored scripts or functions, and its database has left the shard that has them.
+        StoredCode = 3,
+        /// The shard's disk is full, and only a coordinator can tell whether this write of several keys is a retry.
+        DiskFull = 4,
+        /// At a further coordinator, the transaction has met a conflict, or follows one that has. It must go to the
+        /// first coordinator.
+        Conflict = 5,
     }
 }
 

@@ -90,8 +90,8 @@ wire! {
         RunIn(RunIn) = 9,
         /// Like [`Query::Scan`], for a given database and optionally a given type.
         ScanIn(Box<ScanIn>) = 10,
-        /// The next part of a long reply. Answers with it ([`Answer::Part`](crate::Answer::Part)), or with nil if the leader no
-        /// longer has it.
+        /// The next part of a long reply. Answers with it ([`Answer::Part`](crate::Answer::Part)), or with nil if the store lacks
+        /// its snapshot.
         Rest(Rest) = 11,
         /// A step of a backup.
         Backup(BackupQuery) = 12,
@@ -220,8 +220,11 @@ impl Query {
             Query::Control(ControlQuery::SafePoint) => Some(Feature::OrderedKeys),
             Query::Control(ControlQuery::Operations) => Some(Feature::UsageReports),
             Query::Control(ControlQuery::Merge(_)) => Some(Feature::Merges),
+            Query::Control(ControlQuery::Archives) => Some(Feature::ArchiveTracking),
+            Query::Control(ControlQuery::Holds) => Some(Feature::HealthReports),
             Query::Listing { .. } => Some(Feature::Corrections),
             Query::ReadIndex => Some(Feature::FollowerReads),
+            Query::Archive(ArchiveQuery::KeptLog { .. }) => Some(Feature::ArchiveTracking),
             Query::Archive(ArchiveQuery::EndedLog { .. }) => Some(Feature::Merges),
             Query::Archive(_) | Query::Control(ControlQuery::ForArchiver) => Some(Feature::Archives),
             Query::Backup(_) => Some(Feature::Backups),

@@ -50,6 +50,9 @@ wire! {
         BigNumber(Bytes) = 15,
         /// Three letters for a format, a colon, and a text. In RESP2 the text alone.
         Verbatim(Bytes) = 16,
+        /// The tokens of two whole replies, the first for RESP2 and the second for RESP3. Only the commands of
+        /// [`ModuleTypes`](crate::Feature::ModuleTypes) have replies that differ so much.
+        Versioned(Bytes) = 17,
     }
 }
 
@@ -260,6 +263,7 @@ impl ReplyCursor {
                 }
                 Token::Verbatim(text) if is_three => string(out, b'=', &text),
                 Token::Verbatim(text) => string(out, b'$', text.get(4..).unwrap_or_default()),
+                Token::Versioned(both) => write_versioned(both, version, out),
                 Token::Bool(is_true) if is_three => line(out, b'#', if is_true { b"t" } else { b"f" }),
                 Token::Bool(is_true) => header(out, b':', is_true.into()),
                 Token::Nil if is_three => out.put_slice(b"_\r\n"),
@@ -278,6 +282,13 @@ impl ReplyCursor {
         }
         self.at = reader.at();
         self.at == reply.0.len()
+    }
+}
+
+#[cold]
+fn write_versioned(both: Bytes, version: Resp, out: &mut impl BufMut) {
+    if let Some(reply) = Elements(both).nth(usize::from(version == Resp::Three)) {
+        reply.write(version, out);
     }
 }
 
@@ -478,6 +489,14 @@ impl ReplyWriter {
     /// A whole reply.
     pub fn reply(&mut self, reply: &Reply) {
         self.0.extend_from_slice(&reply.0);
+    }
+
+    /// A reply that `two` writes for RESP2, and `three` for RESP3.
+    pub fn versioned(&mut self, two: impl FnOnce(&mut Self), three: impl FnOnce(&mut Self)) {
+        let mut both = Self::default();
+        two(&mut both);
+        three(&mut both);
+        self.token(&Token::Versioned(both.0.into()));
     }
 
     /// Any token.

@@ -1,4 +1,6 @@
-//! The message by which the nodes with a Sentinel port agree on the master that they name to clients (ADR 36).
+//! The messages by which the nodes with a Sentinel port agree on the master that they name to clients (ADR 36).
+
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_storage::StoreId;
@@ -23,7 +25,19 @@ wire! {
         pub sees_master: bool,
     }
 
-    /// A store's claim to be the master. The highest claim wins, by epoch and then by store.
+    /// A hello, with the facts by which the Sentinels rank the candidates for master.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct SentinelReport {
+        /// The sender's state.
+        pub hello: SentinelHello,
+        /// For how long the sender has been running.
+        pub uptime_ms: u64,
+        /// Whether the sender can connect to the advertised client address of each other Sentinel's node. A node is
+        /// left out while that is uncertain.
+        pub probes: BTreeMap<StoreId, bool>,
+    }
+
+    /// The claim that a store is the master. The highest claim wins, by epoch and then by store.
     #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
     pub struct MasterClaim {
         /// One more than the epoch of the claim that this one replaces.

@@ -6,8 +6,9 @@ use quorate_request::Span;
 
 use crate::codec::{DecodeError, Reader, Wire, only};
 use crate::{
-    Admission, ArchiveAnswer, ArchiveRecord, ArchiveState, Config, Copies, Delta, Epoch, FirstRegion,
-    FirstState, Membership, MergeState, Moment, Recovery, SafePoint, Service, ShardInfo, StoreRecord, Users,
+    Admission, ArchiveAnswer, ArchiveRecord, ArchiveReport, ArchiveState, Config, Copies, Delta, Epoch,
+    FirstRegion, FirstState, Membership, MergeState, Moment, Recovery, SafePoint, Service, ShardInfo,
+    StoreRecord, TrackedArchives, Users,
 };
 
 /// The version of these encodings that this build writes, and the newest that it reads.
@@ -59,4 +60,6 @@ stored! {
     ArchiveAnswer: "answer to an archiver", encode_archive_answer, decode_archive_answer;
     ArchiveState: "state of an archiver", encode_archive_state, decode_archive_state;
     Copies: "age of the copies", encode_copies, decode_copies;
+    ArchiveReport: "report of an archiver", encode_archive_report, decode_archive_report;
+    TrackedArchives: "list of archives", encode_tracked_archives, decode_tracked_archives;
 }

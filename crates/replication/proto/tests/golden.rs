@@ -397,7 +397,16 @@ fn hello_of_a_sentinel() {
         }),
         sees_master: true,
     };
-    let cases = peer_cases([("hello".to_owned(), PeerMessage::Sentinel(Box::new(hello)))].into_iter());
+    let report = quorate_proto::SentinelReport {
+        hello: hello.clone(),
+        uptime_ms: 100,
+        probes: [(quorate_storage::StoreId(3), false)].into(),
+    };
+    let messages = [
+        ("hello".to_owned(), PeerMessage::Sentinel(Box::new(hello))),
+        ("report".to_owned(), PeerMessage::SentinelReport(Box::new(report))),
+    ];
+    let cases = peer_cases(messages.into_iter());
     check("sentinel.hex", &cases, decode_peer);
 }
 
@@ -468,6 +477,32 @@ fn lanes() {
     let messages = Gen::new(52).lane_messages().into_iter();
     let cases = peer_cases(messages.map(|message| ("message".into(), message)));
     check("lanes.hex", &cases, decode_peer);
+}
+
+#[test]
+fn blocked_clients() {
+    let key = AwaitedKey {
+        key: "jobs".into(),
+        blocked_us: 300,
+        is_ready: true,
+    };
+    let answer = TimedLockedSlots {
+        blocked: BlockedClients {
+            keys: vec![key],
+            woken: vec![u64::MAX],
+        },
+        ..Gen::new(53).timed_held()
+    };
+    assert_eq!(TimedLockedSlots::of(&answer.to_answer()).as_ref(), Some(&answer));
+    let message = PeerMessage::Response(Response {
+        id: 1,
+        outcome: Outcome::Done(answer.to_answer()),
+    });
+    check(
+        "blocked_clients.hex",
+        &peer_cases(std::iter::once(("message".into(), message))),
+        decode_peer,
+    );
 }
 
 #[test]
@@ -900,4 +935,38 @@ fn an_archivers_requests_and_records() {
             .map(|(name, message)| (name.to_owned(), message)),
     );
     check("archive.hex", &cases, decode_peer);
+
+    let report = ArchiveReport {
+        id: 7,
+        destination: "s3://b".into(),
+        reached_ms: Some(1_003),
+        times: vec![(10, 20), (900, 1_003)],
+        missing_piece: Some(4),
+        clock_difference_ms: None,
+    };
+    let write = |command| request(ForwardBody::Write(Op::Control(Box::new(command))));
+    let messages = [
+        ("track", write(ControlCommand::TrackArchive(report.clone()))),
+        (
+            "forget",
+            write(ControlCommand::ForgetArchive(report.destination.clone())),
+        ),
+        ("archives", read(Query::Control(ControlQuery::Archives))),
+        ("holds", read(Query::Control(ControlQuery::Holds))),
+    ];
+    let cases = peer_cases(
+        messages
+            .into_iter()
+            .map(|(name, message)| (name.to_owned(), message)),
+    );
+    check("archive_tracking.hex", &cases, decode_peer);
+    let progress = copies.archive.unwrap();
+    let archives = TrackedArchives {
+        by_id: [(7, TrackedArchive { progress, report })].into(),
+    };
+    check(
+        "tracked_archives.hex",
+        &[case("one", &archives, encode_tracked_archives)],
+        |bytes| decode_tracked_archives(&bytes).map(|archives| format!("{archives:?}")),
+    );
 }

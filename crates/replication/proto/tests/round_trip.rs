@@ -134,7 +134,7 @@ fn ps_10_every_kind_of_failure_survives_the_wire() {
         Outcome::Superseded,
         Outcome::DiskFull,
         Outcome::TooLong(u32::MAX),
-        Outcome::LeavesSlot,
+        Outcome::LegacyNeedsCoordinator,
         Outcome::Working(4_000),
         Outcome::Late {
             silent: Some(ShardId(3)),
@@ -151,6 +151,8 @@ fn ps_10_every_kind_of_failure_survives_the_wire() {
             .map(|refusal| Outcome::Session(*refusal)),
     );
     outcomes.extend(UnknownReason::ALL.iter().map(|reason| Outcome::Unknown(*reason)));
+    let reasons = quorate_proto::CoordinatorReason::ALL.iter();
+    outcomes.extend(reasons.map(|reason| Outcome::NeedsCoordinator(*reason)));
     let kind = |outcome: &Outcome| match outcome {
         Outcome::Done(_) => 0,
         Outcome::NotLeader { .. } => 1,
@@ -161,12 +163,13 @@ fn ps_10_every_kind_of_failure_survives_the_wire() {
         Outcome::Session(_) => 6,
         Outcome::Unknown(_) => 7,
         Outcome::TooLong(_) => 8,
-        Outcome::LeavesSlot => 9,
+        Outcome::LegacyNeedsCoordinator => 9,
         Outcome::Late { .. } => 10,
         Outcome::Working(_) => 11,
+        Outcome::NeedsCoordinator(_) => 12,
     };
     let kinds: std::collections::BTreeSet<_> = outcomes.iter().map(kind).collect();
-    assert_eq!(kinds.len(), 12, "each kind of outcome");
+    assert_eq!(kinds.len(), 13, "each kind of outcome");
     let mut forms = std::collections::BTreeSet::new();
     for outcome in outcomes {
         let message = PeerMessage::Response(Response { id: 1, outcome });

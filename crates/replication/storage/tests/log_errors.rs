@@ -181,7 +181,10 @@ fn a_missing_segment_is_noticed() {
     let text = open_error(&disk, identity()).to_string();
     assert_eq!(
         text,
-        format!("{}: is missing, although {} is there", segments[2], segments[1])
+        format!(
+            "{}: is missing, although {} is there; put it back, or see docs/repair.md",
+            segments[2], segments[1]
+        )
     );
 }
 

@@ -32,6 +32,30 @@ fn entries(positions: &[(u64, u64)]) -> Vec<LogOp> {
         .collect()
 }
 
+/// Regression test (seed 1798735328136207 of `everything`): garbage collection had moved the base and the first entries
+/// behind the tombstone, so the log seemed empty there, and replay dropped its last entry.
+#[test]
+fn the_tombstone_of_an_earlier_replica_spares_entries_whose_base_has_moved() {
+    for steps in 0..60 {
+        let disk = SimDisk::new(1);
+        let (mut log, _) = open(&disk, SEGMENT);
+        commit(&mut log, [reset(1, 56, 2), append(1, 57, 4, 2)]);
+        for n in 0..40 {
+            commit(&mut log, [reset(2, 0, 0), append(2, 1, 10, 1)]);
+            if n == 12 {
+                commit(
+                    &mut log,
+                    [append(1, 61, 1, 2), hard_state(1, 5, 2, 61), tombstone(1, 4)],
+                );
+            }
+        }
+        (0..steps).for_each(|_| _ = log.maintain().unwrap());
+        drop(log);
+        let wanted = Vec::from_iter((57..=61).map(|index| (index, 2)));
+        assert_eq!(found(&disk), wanted, "after {steps} steps");
+    }
+}
+
 /// Everything that a log keeps of a shard, and nothing after its tombstone; its neighbour loses nothing.
 #[test]
 fn ps_02_a_tombstone_clears_all_of_a_shard() {

@@ -16,6 +16,8 @@ fn worker_of(shard: ShardId, count: usize) -> usize {
 
 fn open(disk: &SimDisk, count: usize) -> Result<Vec<OpenLog<SimDisk>>, OpenError> {
     let set = LogSet::find(disk.clone(), identity(), options(SEGMENT_BYTES))?;
+    let is_new = disk.visible().is_empty();
+    assert_eq!(set.lost()?, vec![is_new; set.count()], "a crash is no loss");
     set.open_for(count, |shard| worker_of(shard, count), LogSet::open_each)
 }
 
@@ -197,5 +199,34 @@ fn a_write_that_fails_names_the_file_as_it_lies_in_the_directory() {
         let error = log.write(&batch([hard_state(1, 11, 4, 5)])).unwrap_err();
         assert!(error.file.starts_with("set1.1of2.raft-"), "{error}");
         assert!(disk.visible().contains_key(&error.file), "{error}");
+    }
+}
+
+#[test]
+fn p10_a_worker_without_segments_has_lost_its_log() {
+    for removed in ["set1.1of3.", "set1.1of3.raft-"] {
+        for step in 1.. {
+            let (disk, _) = filled(3, step);
+            for name in disk
+                .list()
+                .unwrap()
+                .iter()
+                .filter(|name| name.starts_with(removed))
+            {
+                disk.remove(name).unwrap();
+            }
+            disk.sync_dir().unwrap();
+            let set = LogSet::find(disk.clone(), identity(), options(SEGMENT_BYTES)).unwrap();
+            assert_eq!(set.lost().unwrap(), [false, true, false]);
+            // Wherever the power fails while the log is replaced, what is left of the old one is no obstacle.
+            disk.crash_at(step);
+            let is_replaced = set.open(1).is_ok();
+            disk.crash(step);
+            assert!(set.open(1).unwrap().1.shards.is_empty());
+            assert_eq!(set.lost().unwrap(), [false; 3]);
+            if is_replaced {
+                break;
+            }
+        }
     }
 }

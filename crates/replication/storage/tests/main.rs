@@ -7,6 +7,7 @@ mod engine_kill;
 mod log_common;
 mod log_errors;
 mod log_gc;
+mod log_losses;
 mod log_power_loss;
 mod log_real;
 mod log_rows;

@@ -165,7 +165,7 @@ impl Calls {
                     });
                     self.hashing.insert(id, active);
                 }
-                Ok(Verdict::Allowed(login)) => steps.extend(self.begin(active, &login, context)),
+                Ok(Verdict::Allowed(login)) => steps.extend(self.begin(active, login.as_ref(), context)),
                 Err(denied) => {
                     active.call.requests.pop_front();
                     self.answer(active, Err(denied.into()));
@@ -175,14 +175,24 @@ impl Calls {
         steps
     }
 
-    fn begin(&mut self, mut active: ActiveCall, login: &Login, context: &CallContext<'_>) -> Option<Step> {
+    fn begin(
+        &mut self,
+        mut active: ActiveCall,
+        login: Option<&Login>,
+        context: &CallContext<'_>,
+    ) -> Option<Step> {
         let mut request = active.call.requests.pop_front()?;
         if let Request::Survey(subject) = request {
             let id = self.next_id();
             self.surveying.insert(id, active);
             return Some(Step::Survey { id, subject });
         }
-        let by = || who(login.user().name(), active.call.caller.address);
+        let by = || {
+            who(
+                login.map_or(&[][..], |login| login.user().name()),
+                active.call.caller.address,
+            )
+        };
         active.audit = request
             .audited()
             .map(|command| Audit::new(by(), command.split(' ').map(str::as_bytes)));
@@ -313,7 +323,8 @@ struct ActiveCall {
 enum Verdict {
     Waits,
     NeedsHash(Credentials),
-    Allowed(Login),
+    /// The node itself has no login.
+    Allowed(Option<Login>),
 }
 
 impl ActiveCall {
@@ -330,6 +341,7 @@ impl ActiveCall {
         }
         let login = match &self.call.caller.login {
             None => Login::without_password(&context.access.users).ok_or(Denied::NoLogin)?,
+            Some(Proof::ThisNode) => return Ok(Verdict::Allowed(None)),
             Some(Proof::Certificate(name)) => context
                 .access
                 .log_in_by_certificate(name.as_bytes())
@@ -358,7 +370,7 @@ impl ActiveCall {
             steps.push(self.refused(forbidden.reason(), &forbidden.object, login.user().name()));
             return Err(Denied::Forbidden(forbidden));
         }
-        Ok(Verdict::Allowed(login))
+        Ok(Verdict::Allowed(Some(login)))
     }
 
     fn refused(&self, reason: &'static str, object: &[u8], user: &[u8]) -> Step {

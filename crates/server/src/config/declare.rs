@@ -1,5 +1,5 @@
 //! The macro that declares settings. One declaration yields the flag, the environment variable, the key in the file,
-//! the default, the range check, and the texts for `--help` and `docs/configuration.md`.
+//! the default, the range check, and the texts for `--help` and `docs/reference/configuration.md`.
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;
@@ -9,7 +9,7 @@ use super::{ConfigError, invalid};
 /// The headings that `-h` shows: what a first start needs.
 pub(super) const SHORT_HELP: [&str; 3] = ["Identity", "First start", "Addresses"];
 
-/// Declares settings, under the headings that `--help` and `docs/configuration.md` give them.
+/// Declares settings, under the headings that `--help` and `docs/reference/configuration.md` give them.
 ///
 /// ```text
 /// settings! {

@@ -1,4 +1,4 @@
-//! Tests that the tables in `docs/configuration.md` match the declared settings.
+//! Tests that the tables in `docs/reference/configuration.md` match the declared settings.
 
 use clap::{Arg, Args as _, Command};
 
@@ -32,7 +32,8 @@ fn row(arg: &Arg) -> String {
 /// Replaces the table under this heading.
 fn with_table(page: &str, heading: &str, table: &str) -> String {
     let section = page.find(&format!("\n## {heading}\n"));
-    let section = section.unwrap_or_else(|| panic!("docs/configuration.md has no heading `{heading}`"));
+    let section =
+        section.unwrap_or_else(|| panic!("docs/reference/configuration.md has no heading `{heading}`"));
     let begin = section + page[section..].find("\n| key |").unwrap() + 1;
     let end = begin + page[begin..].find("\n\n").unwrap() + 1;
     [&page[..begin], table, &page[end..]].concat()
@@ -40,7 +41,10 @@ fn with_table(page: &str, heading: &str, table: &str) -> String {
 
 #[test]
 fn the_page_has_what_is_declared() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");
+    let path = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../docs/reference/configuration.md"
+    );
     let page = std::fs::read_to_string(path).unwrap();
     let command = ConfigLayer::augment_args(Command::new("serve"));
     let args: Vec<&Arg> = command.get_arguments().collect();
@@ -57,7 +61,7 @@ fn the_page_has_what_is_declared() {
     }
     assert!(
         page == wanted,
-        "docs/configuration.md differs from the declarations; this renews its tables:\n\
+        "docs/reference/configuration.md differs from the declarations; this renews its tables:\n\
          QUORATE_GOLDEN=write cargo test -p quorate-server --lib the_page_has_what_is_declared"
     );
 }

@@ -342,7 +342,7 @@ fn unreachable(name: &'static str, value: &str) -> ConfigError {
 
 /// The machine's host name, if it is usable in an address.
 fn machine_name() -> Option<String> {
-    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?;
+    let name = crate::platform::host_name()?;
     let address: HostPort = format!("{}:1", name.trim()).parse().ok()?;
     Some(address.host)
 }

@@ -1,5 +1,5 @@
 //! All settings of a node. See [`settings!`] for the syntax. The doc comments are help texts, and the test in `page.rs`
-//! copies them into `docs/configuration.md`.
+//! copies them into `docs/reference/configuration.md`.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -54,7 +54,7 @@ settings! {
         /// What this node may hold: the controller's shard (`controller`), shards with data (`store`), or both.
         ///
         /// The node reports its roles to the controller at each start, and replicas that it may no longer hold [move
-        /// away](placement.md#roles). The first node of a cluster needs `controller`, and each member of `--bootstrap`
+        /// away](../placement.md#roles). The first node of a cluster needs `controller`, and each member of `--bootstrap`
         /// needs `store`.
         #[arg(hide_short_help = true)]
         roles: Roles as quorate_proto::Roles = RoleList(quorate_proto::Roles::BOTH);
@@ -89,14 +89,14 @@ settings! {
         join_token: Secret;
         /// Number of the group that this store enters when it joins a cluster.
         ///
-        /// A new [group](placement.md#groups) is formed once as many stores name it as a shard has replicas. Ignored if the
+        /// A new [group](../placement.md#groups) is formed once as many stores name it as a shard has replicas. Ignored if the
         /// store is in a group already, as the first members of a cluster are.
         #[arg(hide_short_help = true)]
         group: Id = "the only group, else none", in "from 1";
         /// Start a new, empty cluster although the data directory held a store before.
         ///
         /// The flag needs no value. Not with `--bootstrap` or `--join`. Ignored while the directory holds a store. See
-        /// [operations.md](operations.md#a-disk-that-is-not-mounted).
+        /// [node.md](node.md#a-disk-that-is-not-mounted).
         #[arg(num_args = 0..=1, default_missing_value = "on", hide_short_help = true)]
         new_cluster: Switch as bool = Switch::Off;
         /// Number of shards of a new cluster; the same on every member.
@@ -131,7 +131,7 @@ settings! {
         /// Required if `--http` is `0.0.0.0`, unless the node is alone.
         #[arg(hide_short_help = true)]
         advertise_http: Address = "`--http`";
-        /// Address for clients with Sentinel settings; see [failover.md](failover.md#sentinel-settings).
+        /// Address for clients with Sentinel settings; see [failover.md](../failover.md#sentinel-settings).
         sentinel_listen: Address;
         /// Sentinel address that is reported to clients. If `--sentinel-listen` is `0.0.0.0`, the default has the host of
         /// `--advertise-listen`.
@@ -140,7 +140,7 @@ settings! {
     }
 
     "gRPC" {
-        /// Address for the raw clients of TiKV and TinyKV; see [grpc.md](grpc.md).
+        /// Address for the raw clients of TiKV and TinyKV; see [grpc.md](../grpc.md).
         grpc_raw: Address;
         /// Address for the transactional clients of TiKV and TinyKV.
         grpc_txn: Address;
@@ -151,7 +151,7 @@ settings! {
         advertise_grpc_txn: Address = "`--grpc-txn`";
         /// Let only users who may run `FLUSHALL` delete ranges of ordered keys and raise the safe point.
         ///
-        /// It covers `TXN SAFEPOINT` too. Set it on every node; see [grpc.md](grpc.md#security).
+        /// It covers `TXN SAFEPOINT` too. Set it on every node; see [grpc.md](../grpc.md#security).
         #[arg(hide_short_help = true, num_args = 0..=1, default_missing_value = "on")]
         grpc_guard_dangerous: Switch as bool = Switch::Off;
     }
@@ -159,7 +159,7 @@ settings! {
     "Security" {
         /// File with the password of the default user. Others must not be able to read it.
         ///
-        /// The node gives it to the whole cluster, once for each new value: see [security.md](security.md#users).
+        /// The node gives it to the whole cluster, once for each new value: see [security.md](../security.md#users).
         requirepass_file: File;
         /// Password of the default user. Prefer the file: the flag can be seen in the process list for a moment.
         #[arg(hide_env_values = true, allow_hyphen_values = true)]
@@ -183,7 +183,7 @@ settings! {
         /// File with a secret that all nodes share. With it, they encrypt and prove to each other that they have it, and
         /// need no certificates for that.
         cluster_secret_file: File;
-        /// Also allow unencrypted peers, while [securing a running cluster](security.md#securing-a-running-cluster).
+        /// Also allow unencrypted peers, while [securing a running cluster](../security.md#securing-a-running-cluster).
         #[arg(num_args = 0..=1, default_missing_value = "on")]
         plain_peers: Switch as bool = Switch::Off;
         /// Serve `/metrics` to anybody, also without TLS.
@@ -194,35 +194,35 @@ settings! {
     "Clients" {
         /// How the node serves Redis clients.
         ///
-        /// Without it, a new node [takes `single` from its cluster](commands.md#modes).
+        /// Without it, a new node [takes `single` from its cluster](../commands.md#modes).
         redis_mode: Choice<RedisMode> as RedisMode = RedisMode::Proxy;
         /// Whether a node that is not in cluster mode answers `CLUSTER SLOTS` and the like.
         ///
         /// Turn it off for libraries that take such an answer for a Redis Cluster, as rueidis does. Cluster clients
-        /// then cannot connect. See [differences.md](reference/differences.md#cluster-topology).
+        /// then cannot connect. See [differences.md](differences.md#cluster-topology).
         cluster_probes: Choice<Switch> as bool = Switch::On;
         /// Name of the master for clients with Sentinel settings.
         ///
-        /// It has 1 to 64 letters, digits and `-_.:`. See [failover.md](failover.md#sentinel-settings).
+        /// It has 1 to 64 letters, digits and `-_.:`. See [failover.md](../failover.md#sentinel-settings).
         sentinel_name: Text as String = String::from("mymaster");
         /// Maximum size of a command.
         frame_bytes_max: Size as usize = ByteSize::mib(64), in ByteSize::kib(64)..=ByteSize::mib(64);
         /// Maximum number of client connections.
         ///
-        /// The node accepts fewer if the [open file limit](operations.md#files-and-clients) is low.
+        /// The node accepts fewer if the [open file limit](node.md#files-and-clients) is low.
         connections_max: Count as usize = 10_000, in 1..=1_000_000;
         /// Maximum number of commands that one connection has in progress; further ones wait.
         pipeline_depth_max: Count as usize = 1024, in 1..=65_536;
         /// How far the commands of a pipeline keep their order across slots.
         ///
-        /// See [guarantees.md](guarantees.md#order-in-a-pipeline).
+        /// See [guarantees.md](../guarantees.md#order-in-a-pipeline).
         pipeline_order: Choice<PipelineOrder> as PipelineOrder = PipelineOrder::Work;
         /// Memory limit for one connection whose client sends commands and does not read the replies.
         ///
         /// The memory holds commands that have not run yet, and the replies to the others. Most clients send a whole
         /// pipeline before they read, so this is about the size of the longest possible pipeline.
         pipeline_bytes_max: Size as usize = ByteSize::mib(512), in ByteSize::mib(1)..=ByteSize::gib(64);
-        /// Memory limit for all client connections together. Beyond it, the node closes the connection that uses the most.
+        /// Memory limit for all client connections together. Near it, long replies wait and large commands are refused.
         ///
         /// Set it lower if several nodes share a machine, or if other programs leave little memory.
         clients_bytes_max: Size as u64 = ByteSize(memory::usable_bytes() / 4).max(ByteSize::mib(128))
@@ -231,7 +231,7 @@ settings! {
         /// Timeout of a command; after it, the client gets an error.
         ///
         /// The error says whether the command was applied, not applied, or unknown. It comes sooner if [there is no
-        /// leader](guarantees.md#without-a-leader). A command of more than 1 MiB gets as much again for each 16 MiB.
+        /// leader](../guarantees.md#without-a-leader). A command of more than 1 MiB gets as much again for each 16 MiB.
         request_timeout_ms: Milliseconds as u32 = 5000, in 100..=600_000;
     }
 
@@ -286,7 +286,7 @@ settings! {
         clock_drift_max: Share as f64 = 0.01, in 0.0..=0.5;
         /// Time without requests after which a shard hibernates: it sends no heartbeats of its own. 0: never.
         ///
-        /// See [operations.md](operations.md#idle-shards).
+        /// See [node.md](node.md#idle-shards).
         #[arg(hide_short_help = true)]
         sleep_after_ticks: Ticks as u32 = 100, in 0..=1_000_000;
     }
@@ -295,7 +295,7 @@ settings! {
         /// Threads that serve clients and shards. Each has a share of both, and a log of its own.
         ///
         /// The number may differ between nodes, and may change at a restart: see
-        /// [operations.md](operations.md#workers). More workers than shards are of little use.
+        /// [node.md](node.md#workers). More workers than shards are of little use.
         workers: Count as usize = default_workers() => "a quarter of the cores, from 1 to 8", in 1..=WORKERS_MAX as u32;
     }
 
@@ -326,15 +326,15 @@ settings! {
         /// refused, except deletes. 0: never.
         ///
         /// This applies to the disks of the log and of the state engine. Data in memory, the log's next segment and the
-        /// space for a compaction count as used. See [repair.md](repair.md#when-a-disk-fails).
+        /// space for a compaction count as used. See [repair.md](../repair.md#when-a-disk-fails).
         low_space_bytes: Size as u64 = ByteSize::mib(256), in ByteSize(0)..=ByteSize::gib(1 << 20);
         /// Rate limit for sending snapshots, for all followers together: `auto`, or a size up to 1024GiB. 0: no limit.
         ///
         /// With `auto` the rate begins at 8MiB, rises while disks, links and the latency of writes bear it, and falls back
         /// when they do not. No limit applies while writes fill the log that a follower needs afterwards: see
-        /// [disk-space.md](internals/disk-space.md#log-retention).
+        /// [disk-space.md](../internals/disk-space.md#log-retention).
         snapshot_bytes_per_second: Rate as Option<u64> = Rate::Auto;
-        /// Size of keys and values above which a shard is [split in two](placement.md#splitting-a-shard). 0: only by hand.
+        /// Size of keys and values above which a shard is [split in two](../placement.md#splitting-a-shard). 0: only by hand.
         split_bytes: Size as u64 = ByteSize::gib(4), in ByteSize(0)..=ByteSize::gib(1 << 20);
         /// Which thread syncs the log.
         log_sync: Choice<LogSync> as LogSync = LogSync::Auto;
@@ -343,15 +343,15 @@ settings! {
     "Placement" {
         /// Whether the cluster adds, moves and replaces replicas and balances leaders by itself; the same on every node.
         ///
-        /// `off`: replicas move only by hand, and leaderships return to where they began.
+        /// `off`: replicas move only by hand, and leaderships return to where they began unless they were placed by hand.
         schedule: Switch as bool = Switch::On;
         /// Time without a heartbeat from a store until its replicas are replaced on other stores.
         replace_after_s: Seconds as u32 = 1800, in 30..=2_592_000;
-        /// Whether shards are [split to spread their load](placement.md#automatic-splits-and-merges); the same on every node.
+        /// Whether shards are [split to spread their load](scheduling.md#automatic-splits-and-merges); the same on every node.
         split_by_load: Switch as bool = Switch::On;
         /// Time without much load until small shards that were split automatically are merged again. 0: only by hand.
         merge_after_s: Seconds as u32 = 300, in 0..=2_592_000;
-        /// Whether a busy database gets a [shard of its own](placement.md#a-shard-for-one-database).
+        /// Whether a busy database gets a [shard of its own](../placement.md#a-shard-for-one-database).
         ///
         /// `MOVE`, `COPY` and `SWAPDB` between it and another database then copy the keys, at most 64 MiB.
         move_busy_databases: Switch as bool = Switch::Off;
@@ -362,7 +362,7 @@ settings! {
         /// `quorate ctl finish-upgrade`.
         ///
         /// One node with it holds the whole cluster. It can stay set for later upgrades, and does not delay a new cluster.
-        /// 0.1.2 refuses the flag and the key, but ignores the variable. See [upgrading.md](upgrading.md#upgrading-with-a-way-back).
+        /// 0.1.2 refuses the flag and the key, but ignores the variable. See [upgrading.md](../upgrading.md#upgrading-with-a-way-back).
         #[arg(num_args = 0..=1, default_missing_value = "on", hide_short_help = true)]
         hold_upgrades: Switch as bool = Switch::Off;
     }

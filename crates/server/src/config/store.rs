@@ -21,6 +21,7 @@ impl Settings {
             durable_every_bytes: (self.log_retention_bytes.min(1 << 30) / 8 / self.workers as u64)
                 .max(usual.durable_every_bytes),
             answers_bytes_max: (self.clients_bytes_max / self.workers as u64).max(usual.answers_bytes_max),
+            fetched_bytes_max: self.clients_bytes_max.min(usual.fetched_bytes_max),
             log_compaction: self.log_compaction,
             low_space_bytes: self.low_space_bytes,
             txn_retention_ms: u64::from(self.txn_retention_s) * 1000,
@@ -57,6 +58,7 @@ mod tests {
         let options = StoreOptions {
             durable_every_bytes: usual.durable_every_bytes,
             answers_bytes_max: usual.answers_bytes_max,
+            fetched_bytes_max: usual.fetched_bytes_max,
             log_retention_store_bytes: usual.log_retention_store_bytes,
             ..settings.store_options(0)
         };

@@ -17,7 +17,7 @@ pub enum RedisMode {
     /// A node answers MOVED for keys that it does not lead, as in Redis Cluster.
     Cluster,
     /// As `proxy`, but databases 0 to 14 are kept together, each in one shard, so that their transactions need no
-    /// coordinator. See [commands.md](commands.md#modes).
+    /// coordinator. See [commands.md](../commands.md#modes).
     Single,
 }
 

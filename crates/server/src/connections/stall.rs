@@ -5,12 +5,13 @@
 //! `pipeline_bytes_max` is read ahead, because otherwise client and server could wait for each other for ever. A client
 //! that reads nothing for ten seconds at its limit is closed.
 //!
-//! All connections together use at most `clients_bytes_max`. From three quarters of that on, almost nothing more is
-//! read ahead. Above it, the connection that uses the most is closed.
+//! While the node's memory for clients is scarce, almost nothing is read ahead. If other clients wait for that memory in
+//! vain, a client that reads nothing is closed sooner (`memory`).
 
 use mio::Registry;
 
 use super::Connections;
+use super::memory::STARVED_US;
 
 /// The initial read-ahead limit of a client.
 const AHEAD_BYTES: usize = 16 << 20;
@@ -77,7 +78,7 @@ impl Connections {
         if !connection.blocked {
             return 0;
         }
-        if self.held + self.held_by_others >= self.held_max / 4 * 3 || !connection.session.is_logged_in() {
+        if self.memory.is_scarce() || !connection.session.is_logged_in() {
             return AHEAD_BYTES_MIN;
         }
         let all = connection.session.limits().pipeline_bytes_max;
@@ -101,8 +102,10 @@ impl Connections {
     /// Checks the connections that wait for their client. Called every tick.
     pub(crate) fn tick(&mut self, now_us: u64, registry: &Registry) {
         self.check_newcomers(now_us, registry);
+        self.let_one_overtake();
+        let is_starved = self.is_starved(now_us);
         for at in std::mem::take(&mut self.watched) {
-            let (ahead_max, all_held_bytes) = (self.ahead_max(at), self.held + self.held_by_others);
+            let (ahead_max, all_held_bytes) = (self.ahead_max(at), self.memory.used());
             let Some(connection) = self.get(at) else { continue };
             connection.stall.listed = false;
             let Some(since_us) = connection.stall.since_us else {
@@ -116,6 +119,16 @@ impl Connections {
                     self.close(at, registry);
                     continue;
                 }
+            } else if connection.blocked && is_starved && waited_us >= STARVED_US {
+                tracing::warn!(
+                    client = connection.session.peer(),
+                    held_bytes = connection.held,
+                    all_held_bytes,
+                    "client connection closed: the client reads no replies while others wait for memory; read replies \
+                     sooner, or raise clients_bytes_max"
+                );
+                self.close(at, registry);
+                continue;
             } else if connection.blocked {
                 let held_up = connection.readable && !connection.ended && !connection.wants_read(ahead_max);
                 if connection.stall.stuck && held_up && waited_us >= STUCK_US {
@@ -133,30 +146,6 @@ impl Connections {
                 self.touch(at);
             }
             self.watch(at);
-        }
-    }
-
-    /// Closes the connections that use the most memory until the node is within its limit. Only workers above their
-    /// share do so.
-    pub(super) fn close_largest(&mut self, registry: &Registry) {
-        while self.held + self.held_by_others > self.held_max && self.held > self.held_max / self.worker.count
-        {
-            let connections = self.places.iter().enumerate();
-            let held = connections.filter_map(|(at, place)| Some((place.as_ref()?.held, at)));
-            let Some((held_bytes, at)) = held.max() else {
-                return;
-            };
-            let client = self
-                .get(at)
-                .map(|connection| connection.session.peer().to_owned());
-            tracing::warn!(
-                client,
-                held_bytes,
-                all_held_bytes = self.held + self.held_by_others,
-                "client connection closed: client buffers exceed clients_bytes_max, and this client uses the most; \
-                 send shorter pipelines, or raise the limit"
-            );
-            self.close(at, registry);
         }
     }
 }

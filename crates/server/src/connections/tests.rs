@@ -31,7 +31,7 @@ impl Node {
             poll: Poll::new().unwrap(),
             addr: listener.local_addr().unwrap(),
             listener,
-            connections: Connections::new(10, usize::MAX, Worker { number: 0, count: 1 }),
+            connections: Connections::new(10, ClientMemory::new(4 << 30), Worker { number: 0, count: 1 }),
             view: NodeView {
                 regions: Vec::new(),
                 disks: Default::default(),
@@ -327,7 +327,7 @@ fn a_client_that_sends_too_much_and_reads_nothing_is_closed() {
     node.pass(50);
     node.pass(50);
     node.settle();
-    let held = node.connections.held;
+    let held = node.connections.get(0).unwrap().session.held();
     assert!((3_000_000..4_000_000).contains(&held), "{held} bytes held");
     node.pass(9_000);
     node.settle();
@@ -343,9 +343,10 @@ fn a_client_that_sends_too_much_and_reads_nothing_is_closed() {
 #[test]
 fn the_connection_that_holds_the_most_is_closed_if_all_hold_too_much() {
     let mut node = Node::new(ClientLimits::default());
-    node.connections.held_max = 1_000_000;
+    node.connections.memory = ClientMemory::new(100_000);
     let mut clients: Vec<Client> = (0..3).map(|_| node.connect()).collect();
-    for (client, bytes) in clients.iter_mut().zip([400_000, 500_000, 300_000]) {
+    // These commands are too small to be refused.
+    for (client, bytes) in clients.iter_mut().zip([40_000, 50_000, 30_000]) {
         write!(client, "*2\r\n$4\r\nECHO\r\n${}\r\n", bytes + 1).unwrap();
         client.write_all(&vec![b'x'; bytes]).unwrap();
         node.settle();
@@ -356,7 +357,7 @@ fn the_connection_that_holds_the_most_is_closed_if_all_hold_too_much() {
         clients[at].write_all(b"x\r\nQUIT\r\n").unwrap();
     }
     node.turns_until(|node| node.connections.open() == 0);
-    assert_eq!(node.connections.held, 0);
+    assert_eq!((node.connections.held, node.connections.memory.used()), (0, 0));
 }
 
 /// The client goes on sending long after the byte that is an error, and reads only then.

@@ -45,6 +45,22 @@ impl Node {
         Ok(response_to(self.ask(request).await?))
     }
 
+    /// Makes a call that is answered with a list.
+    pub(super) async fn rows(&self, request: Request) -> Result<Vec<Map<String, Value>>, ApiError> {
+        Ok(match self.ask(request).await? {
+            Done::Listed(Field::Rows(rows)) => rows.into_iter().map(object).collect(),
+            _ => Vec::new(),
+        })
+    }
+
+    /// Makes a call that is answered with one row.
+    pub(super) async fn row(&self, request: Request) -> Result<Map<String, Value>, ApiError> {
+        Ok(match self.ask(request).await? {
+            Done::Listed(Field::Row(row)) => object(row),
+            _ => Map::new(),
+        })
+    }
+
     /// Explains a refused placement change, provided the caller may list the groups and stores.
     pub(super) async fn reasons(&self, command: &PlacementCommand) -> Option<Vec<String>> {
         let requests = vec![Request::Config(-1), Request::Stores(None)];
@@ -80,7 +96,7 @@ pub(super) fn response_to(done: Done) -> Response {
     })
 }
 
-fn object(row: Row) -> Map<String, Value> {
+pub(super) fn object(row: Row) -> Map<String, Value> {
     row.into_iter()
         .map(|(name, field)| (name.to_owned(), value(field)))
         .collect()

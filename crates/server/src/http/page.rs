@@ -10,7 +10,7 @@ use ring::digest::{SHA256, digest};
 const STYLE: &str = include_str!("page/style.css");
 const SCRIPT: &str = concat!(
     include_str!("page/text.js"),
-    include_str!("page/judge.js"),
+    include_str!("page/model.js"),
     include_str!("page/draw.js"),
     include_str!("page/main.js"),
 );

@@ -39,6 +39,7 @@ pub(super) async fn serving(State(shared): State<Arc<Shared>>) -> Response {
 }
 
 pub(super) async fn metrics(State(shared): State<Arc<Shared>>) -> Response {
+    shared.scraped.notify_one();
     (
         [(header::CONTENT_TYPE, "text/plain; version=0.0.4")],
         prometheus(&shared),

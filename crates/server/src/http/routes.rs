@@ -11,14 +11,14 @@ use serde_json::json;
 
 use super::changes::{CHANGES, change};
 use super::node::{ApiError, json_response};
-use super::{api, page, reports};
+use super::{api, health, page, reports};
 use crate::status::Shared;
 
 /// The size limit of a request body.
 const BODY_BYTES_MAX: usize = 64 << 10;
 
 /// The `GET` routes: path, description and handler.
-fn lookups() -> [(&'static str, &'static str, MethodRouter<Arc<Shared>>); 18] {
+fn lookups() -> [(&'static str, &'static str, MethodRouter<Arc<Shared>>); 19] {
     [
         ("/", "a page for people", get(page::page)),
         (
@@ -50,6 +50,11 @@ fn lookups() -> [(&'static str, &'static str, MethodRouter<Arc<Shared>>); 18] {
             get(reports::metrics),
         ),
         ("/v1", "this list", get(index)),
+        (
+            "/v1/health",
+            "the verdict on the whole cluster, as ctl status --json has it; ?rows",
+            get(health::health),
+        ),
         (
             "/v1/config",
             "the groups and their shards; ?num=N",

@@ -1,5 +1,5 @@
 //! Scatter-gather over all nodes, for CLIENT LIST, KILL, UNBLOCK and PAUSE, MONITOR, FUNCTION STATS, and surveys (hot
-//! keys, slow commands, whether a node may stop).
+//! keys, slow commands, health, whether a node may stop).
 //!
 //! The first worker sends a numbered question to each node and collects the answers until a deadline. Within a node,
 //! the question passes from worker to worker.
@@ -92,11 +92,10 @@ impl Reactor {
         others.map(|store| store.id).chain([view.store]).collect()
     }
 
-    /// The stores to ask whether this node may stop. Older releases cannot parse the question, so they count as
-    /// missing, like disconnected stores.
-    fn stores_to_ask_about_stop(&self) -> BTreeSet<StoreId> {
+    /// The stores that can parse a question of this feature. Older releases count as missing, like disconnected stores.
+    fn stores_that_know(&self, feature: Feature) -> BTreeSet<StoreId> {
         let stores = self.view.view().stores.iter().map(|store| store.id);
-        let others = stores.filter(|store| self.store.peer_knows(*store, Feature::ReplicaHealth));
+        let others = stores.filter(|store| self.store.peer_knows(*store, feature));
         others.chain([self.store.id()]).collect()
     }
 
@@ -121,7 +120,8 @@ impl Reactor {
             _ => None,
         };
         let mut awaited = match query {
-            ClientsQuery::Survey(Subject::Stop { .. }) => self.stores_to_ask_about_stop(),
+            ClientsQuery::Survey(Subject::Stop { .. }) => self.stores_that_know(Feature::ReplicaHealth),
+            ClientsQuery::Survey(Subject::Health) => self.stores_that_know(Feature::HealthReports),
             _ => self.stores_to_ask(is_for_all_nodes),
         };
         if let Some(client) = only {
@@ -193,6 +193,10 @@ impl Reactor {
                 let seen = match subject {
                     Subject::SlowCommands => Seen::SlowCommands(diagnosis.slow_commands()),
                     Subject::HotKeys => Seen::HotKeys(diagnosis.hot_keys(self.times.wall_ms)),
+                    Subject::Health => {
+                        let report = self.publisher.health_report(self.view.view(), self.times.wall_ms);
+                        Seen::Health(serde_json::to_vec(&report).unwrap_or_default().into())
+                    }
                     Subject::Stop { .. } => return self.report_for_stop((from, number), Box::default()),
                 };
                 self.tell_about_clients(from, ClientsMessage::Report { number, seen })
@@ -274,6 +278,9 @@ impl Reactor {
         // reading.
         let kills_all_but = match &query {
             ClientsQuery::Kill { filter, .. } => Some(self.connections.place_of_number(filter.asker)),
+            ClientsQuery::Matching { killer, .. } => {
+                killer.map(|killer| self.connections.place_of_number(killer))
+            }
             _ => None,
         };
         for at in places {
@@ -308,7 +315,10 @@ impl Reactor {
         let Some(mut question) = open.remove(&number) else {
             return Ok(());
         };
-        let is_list = matches!(question.query, ClientsQuery::List { .. });
+        let is_list = matches!(
+            question.query,
+            ClientsQuery::List { .. } | ClientsQuery::Matching { killer: None, .. }
+        );
         let Some(lines) = lines.filter(|lines| !is_list || held + lines.len() <= BYTES_MAX) else {
             return self.end_pending_action(question.id, |writer| {
                 writer.error(b"ERR the lists of clients are longer than 32 MiB; ask by TYPE or ID")

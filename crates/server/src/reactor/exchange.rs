@@ -169,7 +169,7 @@ impl Exchange {
     }
 }
 
-/// The size limit for a request's answer, if it is a pipelined read.
+/// The size limit for a request's answer, if it is a read that can be deferred.
 fn room_for(connections: &mut Connections, request: &ClientRequest) -> Option<u32> {
     if !matches!(request.body, ForwardBody::Read(_)) {
         return None;

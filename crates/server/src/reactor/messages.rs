@@ -229,7 +229,7 @@ impl Reactor {
                     continue;
                 }
                 if session.deliver(message) {
-                    self.connections.touch(at);
+                    self.connections.count_message(at, self.poller.registry());
                 } else if session.may_be_too_old(message) {
                     in_doubt.push(at);
                 } else {

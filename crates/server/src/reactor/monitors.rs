@@ -98,7 +98,7 @@ impl Reactor {
                 && let Some(connection) = self.connections.get(at)
             {
                 if connection.session.show(&feed) {
-                    self.connections.touch(at);
+                    self.connections.count_message(at, self.poller.registry());
                 } else {
                     tracing::warn!(
                         client = connection.session.peer(),

@@ -85,6 +85,17 @@ impl Reactor {
                         has_hellos = true;
                     }
                 }
+                PeerEvent::Message {
+                    from,
+                    message: PeerMessage::SentinelReport(report),
+                } => {
+                    if let Some(election) = &mut self.election
+                        && !self.store.users().ignores(from, self.times.mono_us)
+                    {
+                        election.hear_report(from, *report);
+                        has_hellos = true;
+                    }
+                }
                 PeerEvent::Message { from, message } => {
                     self.store.handle(self.times, Input::Peer { from, message })?;
                 }
@@ -421,6 +432,7 @@ impl Links {
                 | PeerMessage::RecoverWithout { .. }
                 | PeerMessage::Circuit(_)
                 | PeerMessage::Sentinel(_)
+                | PeerMessage::SentinelReport(_)
                 | PeerMessage::Recover(_) => send(Channel::Raft),
             };
         }

@@ -1,12 +1,15 @@
 //! Drives the election of the master that the Sentinel port names, and publishes its events there. The first worker runs
 //! the election, if the node has such a port.
 
+mod probes;
+
 use std::sync::Arc;
 
 use quorate_proto::{Feature, PeerMessage};
 use quorate_resp::{Election, SentinelEvent};
 use quorate_store::Store;
 
+pub(super) use self::probes::Probes;
 use super::Reactor;
 use crate::config::ServerConfig;
 use crate::run::RunError;
@@ -30,6 +33,12 @@ impl Reactor {
         let node = self.view.view();
         let stores = node.stores.iter().map(|store| (store.id, store.up)).collect();
         let can_serve = node.sentinel.can_serve() && !self.stop.has_begun();
+        let targets = election
+            .probe_targets()
+            .filter_map(|id| node.stores.iter().find(|store| store.id == id));
+        let probes = self.probes.poll(targets, self.config.listen);
+        election.set_probes(probes);
+        election.adopt(node.sentinel.requested_claim());
         election.tick(self.times.mono_us, can_serve, &stores);
         self.follow_election()?;
         self.send();
@@ -44,7 +53,10 @@ impl Reactor {
         let node = self.view.view();
         if let Some(hello) = election.take_hello() {
             for store in &node.stores {
-                if self.store.peer_knows(store.id, Feature::SentinelMaster) {
+                if self.store.peer_knows(store.id, Feature::SentinelProbes) {
+                    let message = PeerMessage::SentinelReport(Box::new(election.report(hello.clone())));
+                    self.store.effects().sends.push((store.id, message));
+                } else if self.store.peer_knows(store.id, Feature::SentinelMaster) {
                     let message = PeerMessage::Sentinel(Box::new(hello.clone()));
                     self.store.effects().sends.push((store.id, message));
                 }

@@ -152,7 +152,9 @@ impl Reactor {
         };
         let mut has_capacity = true;
         self.with_session(at, |session, context| has_capacity = push(session, context));
-        if !has_capacity {
+        if has_capacity {
+            self.connections.count_message(at, self.poller.registry());
+        } else {
             self.cut_off(at);
         }
     }

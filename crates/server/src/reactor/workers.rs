@@ -183,11 +183,14 @@ impl Reactor {
     }
 
     /// Sends the queued messages to the other workers. Must run before anything is written to a socket (K4).
-    #[inline]
+    #[inline(always)]
     pub(super) fn send_to_workers(&mut self) {
-        if !self.worker().has_other_workers() {
-            return;
+        if self.worker().has_other_workers() {
+            self.send_mail();
         }
+    }
+
+    fn send_mail(&mut self) {
         let (mail, workers) = (self.store.mail(), &mut self.workers);
         if !mail.is_empty() || !workers.outbox.is_empty() {
             let mail = mail.drain(..).map(|(to, message)| (to, Message::Store(message)));
@@ -221,7 +224,6 @@ impl Reactor {
         }
         let workers = &mut self.workers;
         workers.others = workers.mailboxes.take(workers.worker, &mut workers.messages);
-        self.connections.held_by_others = workers.others.held as usize;
         self.times = clock::now();
         for message in workers.messages.drain(..) {
             match message {

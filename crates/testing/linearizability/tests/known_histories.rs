@@ -36,7 +36,9 @@ fn own_histories_get_their_known_verdicts() {
 #[test]
 #[ignore = "needs the shared data"]
 fn shared_histories_get_their_known_verdicts() {
-    let dir = quorate_testing::shared("conformance/linearizability");
+    let Some(dir) = quorate_testing::shared_or_skip("conformance/linearizability") else {
+        return;
+    };
     let began = Instant::now();
     let count = check_all(&dir);
     println!("{count} histories in {:?}", began.elapsed());

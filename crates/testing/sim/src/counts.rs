@@ -66,6 +66,30 @@ counts! {
         damage: DamageCounts,
         /// What happened while links were cut.
         links: LinkCounts,
+        /// What the archiver has recorded, and the checked restores.
+        archive: ArchiveCounts,
+    }
+}
+
+counts! {
+    /// Counters of the archiver and of restores.
+    ArchiveCounts {
+        /// Complete rounds.
+        rounds: u64,
+        /// Complete rounds at a time when a gap would have failed the run.
+        promised_rounds: u64,
+        /// Times that a shard's entries did not continue.
+        breaks: u64,
+        /// Archived merges.
+        merges: u64,
+        /// Pages of entries that a shard's leader lacked, and another store had.
+        older_pages: u64,
+        /// Times that were restored.
+        restores: u64,
+        /// The shards of all those restores.
+        shards_restored: u64,
+        /// Restored shards whose content was compared with a replica's.
+        shards_compared: u64,
     }
 }
 
@@ -78,8 +102,12 @@ counts! {
         fast_reads: u64,
         /// Writes that a session has made on the fast path.
         fast_writes: u64,
-        /// Applied entries that several writes share.
+        /// Applied entries that several writes share, on all replicas.
         shared_entries: u64,
+        /// Gathered pipelines within one slot or database that sessions have sent.
+        gathered_in_slot: u64,
+        /// Gathered pipelines with several slots or with ONCE that sessions have sent.
+        gathered_across_slots: u64,
         /// Writes of sessions in the databases from 1 on.
         writes_in_databases: u64,
         /// Applied steps that copy a database for a dedicated shard.
@@ -114,6 +142,10 @@ counts! {
         flipped_with_workers: u64,
         /// Logs that were lost.
         lost_logs: u64,
+        /// Losses of all segments of one of several workers.
+        lost_worker_logs: u64,
+        /// Losses of one of several segments of a log.
+        lost_segments: u64,
         /// Engines that were lost.
         lost_engines: u64,
         /// Replicas on a damaged node whose shard was made by a split.
@@ -152,6 +184,8 @@ counts! {
         judged: u64,
         /// Operations in databases other than 0.
         in_databases: u64,
+        /// Writes that ran in a gathered pipeline.
+        gathered: u64,
         /// Transactions in which a command failed.
         partly_failed: u64,
         /// Transactions that ran after WATCH.
@@ -168,6 +202,8 @@ counts! {
     QueueCounts {
         /// Writes with scripts that ran.
         scripts: u64,
+        /// Writes that ran in a gathered pipeline.
+        gathered: u64,
         /// Writes with a script that was cut off.
         cut_off: u64,
         /// Blocking commands that found something.

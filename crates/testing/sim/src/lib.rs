@@ -24,6 +24,7 @@
 //! | `queues` | workload and checkers for scripts, blocking commands, streams and pub/sub |
 //! | `ordered` | workload and checkers for ordered (TiKV) keys |
 //! | `transactions` | workload and checkers for cross-shard transactions |
+//! | `archiver` | an archiver, and the checks of what it can restore |
 //! | `operators` | administrative requests |
 //! | `oracle` | invariants that are checked after every step |
 //! | `faults` | fault injection in the safety phase |
@@ -34,6 +35,7 @@
 //! | `batch`, `shrink` | running many seeds, and shrinking a failing run |
 //! | `prices`, `throughput` | what work costs in processor time, and measuring a cluster's throughput at those prices |
 
+mod archiver;
 mod batch;
 mod checker;
 mod cluster;
@@ -64,8 +66,8 @@ use quorate_random as rng;
 pub use batch::{Batch, Summary};
 pub use cluster::Traffic;
 pub use counts::{
-    Counts, Coverage, DamageCounts, GroupCounts, LinkCounts, OrderedCounts, PlacementCounts, QueueCounts,
-    TransactionCounts,
+    ArchiveCounts, Counts, Coverage, DamageCounts, GroupCounts, LinkCounts, OrderedCounts, PlacementCounts,
+    QueueCounts, TransactionCounts,
 };
 pub use heal::Recovery;
 pub use plan::{

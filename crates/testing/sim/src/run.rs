@@ -118,7 +118,8 @@ pub fn run_recorded(
     profile: Profile,
     options: &Options,
 ) -> (Result<Report, Box<Failure>>, History) {
-    let plan = Plan::derive(seed, profile, options);
+    let mut plan = Plan::derive(seed, profile, options);
+    plan.add_archiver(seed);
     // The world is created outside of the closure, so that its state can still be reported after a panic.
     let mut world = World::new(seed, plan.clone(), options.trace.clone());
     world.stop_at(options.until_us);

@@ -5,6 +5,7 @@ use quorate_proto::{PeerMessage, Service};
 use quorate_storage::{ClusterId, Identity, Incarnation, StoreId};
 use quorate_store::{Bootstrap, ClientOutcome, RequestId, ShardRoute};
 
+use crate::archiver::Archiver;
 use crate::cluster::{Clock, Cluster, Event, Network, Node, Sim, Turn};
 use crate::counts::Counts;
 use crate::faults::Faults;
@@ -32,6 +33,7 @@ pub struct World {
     pub(crate) queues: Queues,
     pub(crate) ordered: Ordered,
     pub(crate) transactions: Transactions,
+    pub(crate) archiver: Archiver,
     pub(crate) operators: Operators,
     pub(crate) faults: Faults,
     /// The virtual time at which the run stops.
@@ -68,6 +70,7 @@ impl World {
             queues: Queues::new(seed, &mut cluster),
             ordered: Ordered::new(seed, &mut cluster),
             transactions: Transactions::new(seed, &mut cluster),
+            archiver: Archiver::new(seed, &mut cluster),
             cluster,
             oracles,
             load,
@@ -160,6 +163,7 @@ impl World {
             self.queues.lost(node);
             self.ordered.lost(&mut self.cluster, node)?;
             self.transactions.go_on(&mut self.cluster)?;
+            self.archiver.go_on(&mut self.cluster)?;
             self.load.lost(&mut self.cluster, node)?;
         }
         self.queues.propagate(&mut self.cluster)
@@ -226,6 +230,7 @@ impl World {
             Event::Queues(step) => self.queues.go_on(cluster, step),
             Event::Ordered(step) => return self.ordered.go_on(cluster, step),
             Event::Transactions => return self.transactions.go_on(cluster),
+            Event::Archiver => return self.archiver.go_on(cluster),
             Event::TakeIds => operators.ids.take(cluster),
             Event::ChangeUsers => operators.users.change(cluster),
             Event::Placement(step) => operators.placement.go_on(cluster, step),
@@ -261,6 +266,7 @@ impl World {
         }
         self.faults
             .turned(cluster, node, &turn, self.oracles.configs.newest().num);
+        self.archiver.logged(node, &turn.log);
         self.queues.turned(cluster, node, &mut turn)?;
         let ended = cluster.nodes[node].hold(&mut cluster.sim, turn);
         ended.map_or(Ok(()), |turn| self.end_turn(node, turn))
@@ -275,9 +281,13 @@ impl World {
         let cluster = &mut self.cluster;
         if cluster.reach_clients(&mut turn)? {
             self.transactions.go_on(cluster)?;
+            self.archiver.go_on(cluster)?;
         }
         for (drawn, sent) in cluster.requests.seeds.drain(..) {
             self.load.workload.seed_replaced(sent, drawn);
+        }
+        for (tag, steps) in cluster.requests.tagged.drain(..) {
+            self.load.workload.gathered(tag, steps);
         }
         if let Some(stop) = turn.stop {
             return cluster.stopped(node, stop);

@@ -145,6 +145,8 @@ fn seeds_reach_damage_after_splits_and_moves() {
             seen.flipped_logs,
             seen.flipped_with_workers,
             seen.lost_logs,
+            seen.lost_worker_logs,
+            seen.lost_segments,
             seen.lost_engines,
             seen.after_splits,
             seen.after_moves,

@@ -16,6 +16,7 @@ fn simulate(profile: Profile, seeds: std::ops::Range<u64>, options: &Options) {
     if let Some(failure) = summary.failures.first() {
         panic!("{failure}");
     }
+    println!("{:?}", summary.counts.archive);
     if matches!(profile, Profile::Everything | Profile::Transactions) {
         assert_links_stay_cut(&summary, profile);
     }
@@ -39,6 +40,7 @@ fn assert_everything_is_reached(summary: &Summary) {
     assert_transactions_are_judged(summary, summary.runs / 4);
     assert_ordered_keys_are_judged(summary, summary.runs / 6);
     assert_followers_serve(summary, 500);
+    assert_restores_are_compared(summary);
     let seen = summary.counts.coverage;
     println!("{seen:?}");
     // Only ordered keys, and the few requests for which there is no Redis command, bypass the sessions.
@@ -48,12 +50,19 @@ fn assert_everything_is_reached(summary: &Summary) {
         seen.fast_writes,
         seen.shared_entries,
         seen.writes_in_databases,
+        seen.gathered_in_slot,
+        seen.gathered_across_slots,
         seen.waits,
         seen.deferred_reads,
         seen.log_overtakes,
         seen.mixed_messages,
     ];
     assert!(common.iter().all(|count| *count > summary.runs), "{seen:?}");
+    let gathered = [summary.counts.groups.gathered, summary.counts.queues.gathered];
+    assert!(
+        gathered.iter().all(|writes| *writes * 4 > summary.runs),
+        "writes checked in gathered pipelines: {gathered:?}"
+    );
     assert!(seen.upgrades_under_faults * 20 >= summary.runs, "{seen:?}");
     let of_merges = [seen.merges, seen.merge_rollbacks, seen.merge_strikes];
     assert!(
@@ -62,6 +71,13 @@ fn assert_everything_is_reached(summary: &Summary) {
     );
     assert!(seen.database_splits * 10 >= summary.runs, "{seen:?}");
     assert!(seen.steps_of_moves > 2 * seen.database_splits, "{seen:?}");
+}
+
+/// No property would notice that restores only end at positions whose true content is unknown.
+fn assert_restores_are_compared(summary: &Summary) {
+    let seen = summary.counts.archive;
+    assert!(seen.restores * 8 > summary.runs, "{seen:?}");
+    assert!(seen.shards_compared * 2 > seen.shards_restored, "{seen:?}");
 }
 
 fn assert_followers_serve(summary: &Summary, one_in: u64) {

@@ -1,8 +1,8 @@
 //! Tools for the tests of several crates: free ports, a limit on parallel tests, a real Redis, a reader of RESP replies,
 //! the rules for comparing them, and shared test data.
 //!
-//! Nothing here lets a test pass when something is missing. A test that needs more than Rust is marked
-//! `#[ignore = "needs …"]`, and `.ci/run outside` runs it.
+//! A test that needs more than Rust is marked `#[ignore = "needs …"]`, and `.ci/run outside` runs it. It fails if a
+//! program is missing. Only other projects' test data is optional: see [`shared_or_skip`].
 
 pub mod parity;
 pub mod ports;
@@ -10,21 +10,42 @@ mod redis;
 pub mod resp;
 pub mod turn;
 
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 pub use redis::RedisServer;
 
-/// A path in the shared data, which is in `$QUORATE_SHARED`, or else in `shared` next to the repository.
-///
-/// # Panics
-/// If it is not there.
+/// A path in the shared data: other projects' test files, in `$QUORATE_SHARED` or else in `shared` next to the
+/// repository.
 #[must_use]
 pub fn shared(path: &str) -> PathBuf {
-    let default = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../../shared");
-    let root = std::env::var_os("QUORATE_SHARED").map_or_else(default, PathBuf::from);
-    let path = root.join(path);
-    assert!(path.exists(), "{} is missing; set QUORATE_SHARED", path.display());
-    path
+    std::env::var_os("QUORATE_SHARED")
+        .map_or_else(default_shared, PathBuf::from)
+        .join(path)
+}
+
+fn default_shared() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../../shared")
+}
+
+/// Like [`shared`]. If the path is missing, this says so and returns `None`, and the test should return.
+///
+/// # Panics
+/// If the path is missing although `CI` is set and `shared` is next to the repository. Such a machine is meant to have
+/// all the data, and must not skip a test unnoticed.
+#[must_use]
+pub fn shared_or_skip(path: &str) -> Option<PathBuf> {
+    let is_required =
+        default_shared().is_dir() && std::env::var_os("CI").is_some_and(|value| !value.is_empty());
+    let path = shared(path);
+    if path.exists() {
+        return Some(path);
+    }
+    let reason = format!("{} is missing; set QUORATE_SHARED", path.display());
+    assert!(!is_required, "{reason}");
+    // The test harness would hide the output of `eprintln!`, since the test passes.
+    let _ = writeln!(std::io::stderr(), "SKIPPED: {reason}");
+    None
 }
 
 /// The number in an environment variable, such as a seed, or `default` if the variable is not set.

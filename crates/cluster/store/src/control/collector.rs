@@ -34,7 +34,7 @@ const PAUSE_TICKS: u64 = 40;
 #[derive(Debug, Default)]
 pub(crate) struct Collector {
     /// `None` between passes.
-    step: Option<Step>,
+    step: Option<GcStep>,
     is_under_way: bool,
     /// The safe point of this pass.
     point: u64,
@@ -45,7 +45,7 @@ pub(crate) struct Collector {
 
 /// The next request of a pass. A range is the part of the key space that the current walk has yet to visit.
 #[derive(Debug)]
-enum Step {
+enum GcStep {
     Timestamp,
     Follow {
         now_ts: u64,
@@ -75,7 +75,7 @@ impl Collector {
         let is_due =
             options.txn_retention_ms > 0 && paused_ms >= options.txn_retention_ms / PASSES_PER_RETENTION;
         if self.paused_ticks >= PAUSE_TICKS && (is_due || safe_point > self.collected) {
-            self.step.get_or_insert(Step::Timestamp);
+            self.step.get_or_insert(GcStep::Timestamp);
         }
         self.request(options)
     }
@@ -95,13 +95,13 @@ impl Collector {
         };
         self.paused_ticks = 0;
         self.step = match (self.step.take()?, answer) {
-            (Step::Timestamp, Answer::Int(now_ts)) => Some(Step::Follow {
+            (GcStep::Timestamp, Answer::Int(now_ts)) => Some(GcStep::Follow {
                 now_ts: now_ts as u64,
             }),
-            (Step::Follow { now_ts }, Answer::Int(allowed)) => {
+            (GcStep::Follow { now_ts }, Answer::Int(allowed)) => {
                 // A client may have set the safe point slightly ahead of the newest timestamp.
                 self.point = now_ts.min(allowed as u64);
-                (self.point > self.collected).then(|| Step::Raise(KeyRange::default()))
+                (self.point > self.collected).then(|| GcStep::Raise(KeyRange::default()))
             }
             (step, Answer::Ordered(answer)) => self.walk(step, *answer),
             _ => None,
@@ -110,15 +110,17 @@ impl Collector {
     }
 
     /// Returns the step that follows a shard's answer. A refusal ends the pass, and the next pass starts over.
-    fn walk(&mut self, step: Step, answer: OrderedAnswer) -> Option<Step> {
+    fn walk(&mut self, step: GcStep, answer: OrderedAnswer) -> Option<GcStep> {
         let all = KeyRange::default();
         Some(match (step, answer) {
-            (Step::Raise(_), OrderedAnswer::Step { rest }) => rest.map_or(Step::FindLocks(all), Step::Raise),
-            (Step::FindLocks(_), OrderedAnswer::Locks { locks, rest }) if locks.is_empty() => {
-                rest.map_or(Step::FindOld(all), Step::FindLocks)
+            (GcStep::Raise(_), OrderedAnswer::Step { rest }) => {
+                rest.map_or(GcStep::FindLocks(all), GcStep::Raise)
             }
-            (Step::FindLocks(_), OrderedAnswer::Locks { locks, .. }) => resolve_first_lock(locks),
-            (Step::Status(locks), OrderedAnswer::Status(status)) => {
+            (GcStep::FindLocks(_), OrderedAnswer::Locks { locks, rest }) if locks.is_empty() => {
+                rest.map_or(GcStep::FindOld(all), GcStep::FindLocks)
+            }
+            (GcStep::FindLocks(_), OrderedAnswer::Locks { locks, .. }) => resolve_first_lock(locks),
+            (GcStep::Status(locks), OrderedAnswer::Status(status)) => {
                 let commit_ts = match status {
                     TxnStatus::Committed(commit_ts) => Some(commit_ts),
                     TxnStatus::Locked(_) | TxnStatus::PessimisticExpired | TxnStatus::PessimisticMissing => {
@@ -129,7 +131,7 @@ impl Collector {
                     | TxnStatus::RolledBackMissing
                     | TxnStatus::Forgotten => None,
                 };
-                Step::Resolve(OrderedWrite::ResolveKeys {
+                GcStep::Resolve(OrderedWrite::ResolveKeys {
                     start_ts: locks[0].start_ts,
                     commit_ts,
                     keys: locks.into_iter().map(|lock| lock.key).collect(),
@@ -137,24 +139,24 @@ impl Collector {
             }
             // A faulty client named a primary key that is not one. Its locks are rolled back, or they would block
             // garbage collection forever.
-            (step @ Step::Status(_), OrderedAnswer::Refused(errors))
+            (step @ GcStep::Status(_), OrderedAnswer::Refused(errors))
                 if matches!(errors[..], [OrderedError::PrimaryMismatch(_)]) =>
             {
                 self.walk(step, OrderedAnswer::Status(TxnStatus::RolledBack))?
             }
             // Scan again from the resolved key: the walk moves past a key only after seeing it unlocked.
-            (Step::Resolve(write), OrderedAnswer::Done) => {
-                Step::FindLocks(KeyRange::new(write.routing_key(), all.end))
+            (GcStep::Resolve(write), OrderedAnswer::Done) => {
+                GcStep::FindLocks(KeyRange::new(write.routing_key(), all.end))
             }
-            (Step::FindOld(_), OrderedAnswer::Page(page)) if !page.pairs.is_empty() => {
-                Step::Collect(KeyRange::new(page.pairs[0].0.clone(), all.end))
+            (GcStep::FindOld(_), OrderedAnswer::Page(page)) if !page.pairs.is_empty() => {
+                GcStep::Collect(KeyRange::new(page.pairs[0].0.clone(), all.end))
             }
-            (Step::FindOld(_), OrderedAnswer::Page(ScanPage { rest, .. }))
-            | (Step::Collect(_), OrderedAnswer::Step { rest }) => {
+            (GcStep::FindOld(_), OrderedAnswer::Page(ScanPage { rest, .. }))
+            | (GcStep::Collect(_), OrderedAnswer::Step { rest }) => {
                 if rest.is_none() {
                     self.collected = self.point;
                 }
-                Step::FindOld(rest?)
+                GcStep::FindOld(rest?)
             }
             _ => return None,
         })
@@ -163,8 +165,8 @@ impl Collector {
     fn request(&mut self, options: &StoreOptions) -> Option<ClientRequest> {
         let step = self.step.as_ref()?;
         let body = match step {
-            Step::Timestamp => ForwardBody::Read(Query::TxnTimestamps { count: 1 }),
-            Step::Follow { now_ts } => {
+            GcStep::Timestamp => ForwardBody::Read(Query::TxnTimestamps { count: 1 }),
+            GcStep::Follow { now_ts } => {
                 let retention = options.txn_retention_ms.saturating_mul(1 << TIMESTAMP_COUNT_BITS);
                 let to = if retention == 0 {
                     0
@@ -173,18 +175,18 @@ impl Collector {
                 };
                 SafePointCommand::Follow { to }.into_body()
             }
-            Step::Raise(range) => OrderedWrite::RaiseSafePoint {
+            GcStep::Raise(range) => OrderedWrite::RaiseSafePoint {
                 range: range.clone(),
                 ts: self.point,
             }
             .into(),
-            Step::FindLocks(range) => OrderedRead::ScanLocks {
+            GcStep::FindLocks(range) => OrderedRead::ScanLocks {
                 range: range.clone(),
                 max_ts: self.point - 1,
                 limit: LOCKS_PER_SCAN,
             }
             .into(),
-            Step::Status(locks) => OrderedWrite::CheckStatus(CheckStatus {
+            GcStep::Status(locks) => OrderedWrite::CheckStatus(CheckStatus {
                 primary: locks[0].primary.clone(),
                 start_ts: locks[0].start_ts,
                 current_ts: u64::MAX,
@@ -193,20 +195,20 @@ impl Collector {
                 met_pessimistic_lock: false,
             })
             .into(),
-            Step::Resolve(write) => write.clone().into(),
-            Step::FindOld(range) => OrderedRead::FindOld {
+            GcStep::Resolve(write) => write.clone().into(),
+            GcStep::FindOld(range) => OrderedRead::FindOld {
                 range: range.clone(),
                 before_ts: self.point,
             }
             .into(),
-            Step::Collect(range) => OrderedWrite::Collect {
+            GcStep::Collect(range) => OrderedWrite::Collect {
                 range: range.clone(),
                 resolved_ts: self.point,
             }
             .into(),
         };
         let target = match step {
-            Step::Timestamp | Step::Follow { .. } => Target::Shard(CONTROLLER),
+            GcStep::Timestamp | GcStep::Follow { .. } => Target::Shard(CONTROLLER),
             _ => Target::of_ordered(&body),
         };
         self.is_under_way = true;
@@ -216,7 +218,7 @@ impl Collector {
 }
 
 /// Returns the step that resolves the first lock, together with the other locks of the same transaction and kind.
-fn resolve_first_lock(mut locks: Vec<LockInfo>) -> Step {
+fn resolve_first_lock(mut locks: Vec<LockInfo>) -> GcStep {
     let holder = |lock: &LockInfo| {
         (
             lock.start_ts,
@@ -227,9 +229,9 @@ fn resolve_first_lock(mut locks: Vec<LockInfo>) -> Step {
     let first @ (start_ts, _, is_pessimistic) = &holder(&locks[0]);
     locks.retain(|lock| holder(lock) == *first);
     if !is_pessimistic {
-        return Step::Status(locks);
+        return GcStep::Status(locks);
     }
-    Step::Resolve(OrderedWrite::PessimisticRollback {
+    GcStep::Resolve(OrderedWrite::PessimisticRollback {
         start_ts: *start_ts,
         for_update_ts: u64::MAX,
         keys: locks.into_iter().map(|lock| lock.key).collect(),

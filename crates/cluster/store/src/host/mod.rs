@@ -182,7 +182,7 @@ impl Host {
     }
 
     /// Reports an outcome to this worker's driver, or to the part of the store that has made the request.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn reply(&mut self, id: RequestId, outcome: ClientOutcome) {
         if id.is_own() {
             self.actions.own_reply(id, outcome);
@@ -277,6 +277,9 @@ impl Host {
                 } else {
                     Outcome::Busy
                 }
+            }
+            Outcome::NeedsCoordinator(_) if !self.knows(Feature::RefusalReasons) => {
+                Outcome::LegacyNeedsCoordinator
             }
             Outcome::Late { .. } if !self.knows(Feature::CrossShard) => Outcome::Busy,
             outcome => outcome,

@@ -10,8 +10,8 @@ use super::Host;
 use crate::model::Served;
 
 impl Host {
-    /// Counts a panic that was [contained](quorate_model_common::panics::contain), and has the driver (the server or
-    /// the simulator) log it.
+    /// Counts a panic that was [contained](quorate_model_common::panics::contain), or an error in speculative data, and
+    /// has the driver (the server or the simulator) log it.
     #[cold]
     pub(crate) fn note_panic(&mut self, panic: EngineError) {
         self.counters.request_panics += 1;

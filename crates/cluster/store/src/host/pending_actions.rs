@@ -9,7 +9,7 @@ use quorate_proto::{
 use quorate_storage::{ShardId, StoreId};
 
 use crate::api::{ClientOutcome, RequestId};
-use crate::pending::routed::{Routed, Ticket};
+use crate::pending::routed::{OrderingQueueKey, Routed, Ticket};
 use crate::pending::waiters::{FollowerRead, Waiter};
 
 #[derive(Default)]
@@ -38,9 +38,9 @@ pub(crate) enum RequestEvent {
     Finished(Ticket, ClientOutcome),
     /// The request was not proposed, and can be tried again.
     NotProposed(Box<Routed>),
-    /// The request's slot belongs to another shard by now. Store `by` has reported these shards.
+    /// The slot of a queue's requests belongs to another shard by now. Store `by` has reported these shards.
     Moved {
-        routed: Box<Routed>,
+        queue: OrderingQueueKey,
         reported: Vec<ShardInfo>,
         by: StoreId,
     },

@@ -1,9 +1,11 @@
 //! Leadership policy on top of Raft: campaigning early when the leader is known to be gone, transferring leaderships
-//! away from a store that is stopping or unhealthy, and balancing leaders when the controller does not.
+//! away from a store that is stopping or unhealthy, and balancing leaders when the controller does not. A leader that
+//! an operator has chosen is exempt from that balancing until its term ends.
 //!
 //! Codes such as L2 name rules in `docs/internals/rules.md`.
 
-use quorate_raft::{ProgressState, ReplicaId, Role};
+use quorate_proto::{ForwardBody, Manage, PeerMessage, Request};
+use quorate_raft::{ProgressState, ReplicaId, Role, Term};
 use quorate_storage::{ShardId, StoreId};
 
 use crate::error::StoreError;
@@ -21,15 +23,45 @@ pub(crate) const TRANSFER_LAG: u64 = 256;
 
 /// Transfers all leaderships away if this store is stopping or unhealthy. Otherwise balances them.
 pub(crate) fn tick(host: &mut Host, shards: &mut Shards, times: Times) -> Result<(), StoreError> {
-    // Otherwise the controller's schedulers spread leaders, and the two would undo each other's work.
-    let spreads = host.options.spread_leaders && host.options.schedule.is_none();
     if host.is_stopping() || host.health.is_unhealthy() {
         hand_over(host, shards)
-    } else if spreads && host.ticks().is_multiple_of(SPREAD_TICKS) {
+    } else if spreads(host) && host.ticks().is_multiple_of(SPREAD_TICKS) {
         spread(host, shards, times)
     } else {
         Ok(())
     }
+}
+
+/// Whether the stores balance leaders themselves. Beside the controller's schedulers, each would undo the other's work.
+fn spreads(host: &Host) -> bool {
+    host.options.spread_leaders && host.options.schedule.is_none()
+}
+
+/// Keeps the leadership at `to`, which has it or is being handed it at an operator's request.
+///
+/// Raft does not say why a leader hands over, and a store that takes over from a stopping one must give the leadership
+/// back. So `to` gets a copy of the request, which every release can read. Its answer is ignored.
+pub(crate) fn keep_at(host: &mut Host, replica: &mut Replica, to: StoreId) {
+    if to == host.id() {
+        note_chosen(replica);
+    } else if spreads(host) {
+        let request = Request {
+            id: 0,
+            shard: replica.descriptor().shard,
+            epoch: replica.descriptor().epoch,
+            timeout_ms: 0,
+            in_order: false,
+            session: None,
+            body: ForwardBody::Manage(Manage::Transfer { to }),
+        };
+        host.send((to, PeerMessage::Request(request)));
+    }
+}
+
+/// Records that an operator wants this replica to lead. A follower has yet to begin the term in which it will.
+pub(crate) fn note_chosen(replica: &mut Replica) {
+    let is_follower = replica.raft.role() == Role::Follower;
+    replica.chosen_for = Some(Term(replica.raft.term().0 + u64::from(is_follower)));
 }
 
 /// The store that should lead a shard when all stores are up, chosen round-robin by shard id.
@@ -104,6 +136,7 @@ fn spread(host: &mut Host, shards: &mut Shards, times: Times) -> Result<(), Stor
     for at in Vec::from_iter(seen.map(Replica::at)) {
         let preferred = preferred(host, shards, at);
         if preferred != host.id()
+            && shards[at].chosen_for != Some(shards[at].raft.term())
             && !host.health.is_peer_unhealthy(preferred)
             && host.peers.up_for_us(preferred, times.mono_us) >= SETTLED_US
         {
@@ -162,7 +195,7 @@ pub(crate) fn accepts_leadership(host: &Host, replica: &Replica) -> bool {
     !host.is_stopping() && (!host.health.is_unhealthy() || is_needed)
 }
 
-/// Hands a leadership to another store, as an operator has asked.
+/// Hands a leadership to another store, as the driver has asked.
 pub(crate) fn transfer_to(
     host: &mut Host,
     shards: &mut Shards,

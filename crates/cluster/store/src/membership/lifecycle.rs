@@ -6,7 +6,8 @@
 //! engine is recreated in the same way, but in quarantine, and its log is left untouched (P3).
 //!
 //! **Removal** (M4) begins with one engine batch that writes a tombstone and deletes the replica's metadata. Once that
-//! is durable, the data is deleted in slices, and then the log. If a crash interrupts this, the next start finishes it.
+//! is durable, the data is deleted in slices, and then the log, unless an archive still needs it. If a crash interrupts
+//! this, the next start finishes it.
 //!
 //! Codes such as P4 name rules in `docs/internals/rules.md`.
 
@@ -19,7 +20,7 @@ use quorate_proto::{
 };
 use quorate_raft::{ConfState, HardState, Index, MessageBody, ReplicaId, Term};
 use quorate_request::Span;
-use quorate_storage::log::LogOp;
+use quorate_storage::engine::EngineError;
 use quorate_storage::{ShardId, StoreId};
 
 use super::merge::drop_merge_plan;
@@ -28,7 +29,7 @@ use super::split_checker::drop_split_plan;
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::durability::Next;
-use crate::model::garbage::{Garbage, of_replica};
+use crate::model::garbage::of_replica;
 use crate::records::descriptor::{Applied, Descriptor, removed};
 use crate::records::forced::Forced;
 use crate::records::marks::mark_record;
@@ -192,12 +193,14 @@ pub(crate) fn created(host: &mut Host, shards: &mut Shards, at: usize) -> Result
     Ok(())
 }
 
-/// Removes a replica that is no member of its shard any more, as `info` says, and writes its tombstone (M4).
+/// Removes a replica that is no member of its shard any more, as `info` says, and writes its tombstone (M4). `stopped`
+/// gets the replica just before that.
 pub(crate) fn remove(
     host: &mut Host,
     shards: &mut Shards,
     at: usize,
     info: ShardInfo,
+    stopped: impl FnOnce(&mut Host, Replica) -> Result<(), EngineError>,
 ) -> Result<(), StoreError> {
     let registry = host.registry().clone();
     let mut registry = registry.lock();
@@ -208,19 +211,20 @@ pub(crate) fn remove(
         return Ok(());
     }
     let replica = take_out(host, shards, at);
-    let own = replica.descriptor().replica;
+    let of = replica.descriptor().clone();
+    stopped(host, replica)?;
     // After the engine was recreated, this may be an older replica than the last one that was removed.
-    let newest = registry.remove(shard, own);
+    let newest = registry.remove(shard, of.replica);
     let tombstone = Tombstone {
         replica: newest,
         info: info.clone(),
     };
-    let mut changes = removals(replica.descriptor());
+    let mut changes = removals(&of);
     let (key, value) = tombstone.record();
     changes.push((key, Some(value)));
     shards.add_tombstone(tombstone);
     let batch = host.write(changes)?;
-    let garbage = of_replica(replica.descriptor());
+    let garbage = of_replica(&of);
     host.spaces.undeleted.add(&garbage);
     let next = Next::Erase(newest, garbage);
     host.durability.after_batch(batch, shard, next);
@@ -252,12 +256,6 @@ pub(crate) fn take_out(host: &mut Host, shards: &mut Shards, at: usize) -> Repli
     let dirty = shards.iter().filter(|replica| replica.is_dirty());
     host.turn.list_anew(dirty.map(Replica::at));
     replica
-}
-
-/// Deletes a removed replica's data and log. Called once its tombstone is durable.
-pub(crate) fn erase(host: &mut Host, shard: ShardId, replica: ReplicaId, garbage: Vec<Garbage>) {
-    host.spaces.drop_data(garbage);
-    host.turn.log([LogOp::Tombstone { shard, replica }]);
 }
 
 fn nothing_known(shard: ShardId) -> ShardInfo {

@@ -26,7 +26,7 @@ use quorate_request::Address;
 use quorate_storage::StoreId;
 
 use super::database_move;
-use super::leaders::{TRANSFER_LAG, transfer};
+use super::leaders::{TRANSFER_LAG, keep_at, transfer};
 use super::merge::request_merge;
 use super::split_checker::request_split;
 use crate::error::StoreError;
@@ -34,7 +34,7 @@ use crate::host::Host;
 use crate::pending::waiters::NewWrite;
 use crate::records::descriptor::Descriptor;
 use crate::replica::apply::no_op_change;
-use crate::replica::steps::{Place, Step, can_roll_back, is_settled, next_step, wanted_by};
+use crate::replica::steps::{MembershipStep, Place, can_roll_back, is_settled, next_step, wanted_by};
 use crate::shards::Shards;
 use crate::time::Times;
 
@@ -73,7 +73,10 @@ pub(crate) fn manage(
     let wanted = match request {
         Manage::Transfer { to } => {
             let answer = match request_transfer(host, shards, at, *to)? {
-                None => Answer::Ok,
+                None => {
+                    keep_at(host, &mut shards[at], *to);
+                    Answer::Ok
+                }
                 Some(error) => Answer::Error(error),
             };
             host.answer(write.waiter, Outcome::Done(answer));
@@ -206,13 +209,14 @@ pub(crate) fn membership_tick(
     }
     let own = descriptor.replica;
     let step = next_step(conf, membership, own, |id| has_caught_up(host, shards, at, id));
-    let is_stuck = matches!(&step, Step::Wait(late) if late.iter().any(|id| is_away(host, shards, at, *id)));
+    let is_stuck =
+        matches!(&step, MembershipStep::Wait(late) if late.iter().any(|id| is_away(host, shards, at, *id)));
     if !is_stuck {
         shards[at].reconfiguration.reset_unreachable_ticks();
     }
     match step {
-        Step::Nothing => Ok(()),
-        Step::Propose(change) => {
+        MembershipStep::Nothing => Ok(()),
+        MembershipStep::Propose(change) => {
             if removes_too_early(host, shards, at, &change) {
                 let wait_us = REMOVAL_TIMEOUTS * host.options.election_timeout_us();
                 let deadline_us = shards[at]
@@ -224,7 +228,7 @@ pub(crate) fn membership_tick(
             }
             propose_change(host, shards, times, at, change, None)
         }
-        Step::HandOver(voters) => {
+        MembershipStep::HandOver(voters) => {
             // A disk may stay slow for good, and the change cannot end without a successor.
             let has_choice = voters.iter().any(|id| is_fit_to_lead(host, shards, at, *id));
             for target in voters {
@@ -238,7 +242,7 @@ pub(crate) fn membership_tick(
             }
             Ok(())
         }
-        Step::Wait(_) if is_stuck => {
+        MembershipStep::Wait(_) if is_stuck => {
             let replica = &mut shards[at];
             let away_ticks = replica.reconfiguration.count_unreachable_tick();
             let most = AWAY_TIMEOUTS * u64::from(host.options.election_ticks);
@@ -251,7 +255,7 @@ pub(crate) fn membership_tick(
             host.counters.changes_turned_round += 1;
             propose_change(host, shards, times, at, wanted_change(before), None)
         }
-        Step::Wait(_) => Ok(()),
+        MembershipStep::Wait(_) => Ok(()),
     }
 }
 

@@ -106,7 +106,7 @@ pub(crate) fn begin_split(host: &mut Host, replica: &mut Replica) -> Result<(), 
     };
     replica.backlog.wait_for(Running {
         result: host.begin_job(JobKind::Apply, Wake::Replica(shard), work),
-        _fetches: Vec::new(),
+        fetches: Vec::new(),
         since_tick: host.ticks(),
         is_long: false,
     });

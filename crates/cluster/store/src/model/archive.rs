@@ -5,14 +5,16 @@
 //!
 //! Codes such as Y5 name rules in `docs/internals/rules.md`.
 
+use quorate_member::Log;
 use quorate_proto::{Answer, ArchiveAnswer, ArchiveQuery, BackupStep, Base, CommandError, LogPage};
 use quorate_raft::{Index, SnapshotMeta, Storage as _, Term};
 
 use super::backup_views::{Opener, Place};
-use super::context::{Context, ShardState};
+use super::context::Context;
 use super::rows::export;
 use super::rsm::CONTROLLER;
 use super::verdicts::Served;
+use crate::records::descriptor::Descriptor;
 
 /// The size of a page of entries, unless a single one is larger. It is encoded on the reactor.
 const PAGE_BYTES: u64 = 1 << 20;
@@ -25,18 +27,16 @@ pub(super) fn serve(context: &Context<'_>, query: ArchiveQuery) -> Served {
     }
     match query {
         ArchiveQuery::Log { index, term } | ArchiveQuery::LogAt { index, term, .. } => {
-            Served::answer(match page_after(&context.shard, index, term) {
+            let shard = &context.shard;
+            let (log, applied) = (shard.raft.log(), shard.applied.index);
+            let page = page_after(log, empty_page(shard.descriptor, applied), (index, term));
+            Served::answer(match page.filter(|_| !shard.is_being_rebuilt) {
                 Some(page) => ArchiveAnswer::Log(Box::new(page)).into(),
                 None => Answer::Nil,
             })
         }
-        ArchiveQuery::EndedLog {
-            shard, index, term, ..
-        } => {
-            let logs = context.services.ended_logs.lock();
-            let page = logs.page(shard, (index, term), (PAGE_ENTRIES, PAGE_BYTES));
-            Served::answer(page.map_or(Answer::Nil, Answer::from))
-        }
+        // These need no replica, so the store answers them before they reach one.
+        ArchiveQuery::KeptLog { .. } | ArchiveQuery::EndedLog { .. } => Served::answer(Answer::Nil),
         // A base does not record that its shard is frozen, and a replay would execute the entries that follow.
         ArchiveQuery::Base(BackupStep::Open) if context.shard.descriptor.frozen().is_some() => {
             Served::answer(Answer::Error(CommandError::MergeUnderWay))
@@ -46,24 +46,27 @@ pub(super) fn serve(context: &Context<'_>, query: ArchiveQuery) -> Served {
     }
 }
 
-/// The applied entries after the given one, if the log has it. With the same term at that index, it also had the same
-/// entries before (Raft's Log Matching Property).
-fn page_after(shard: &ShardState<'_>, index: Index, term: Term) -> Option<LogPage> {
-    let (log, applied) = (shard.raft.log(), shard.applied.index);
-    if shard.is_being_rebuilt || index > applied || log.term(index).ok()? != term {
+/// Describes a shard to an archiver, without any entries.
+pub(crate) fn empty_page(of: &Descriptor, applied: Index) -> LogPage {
+    LogPage {
+        entries: Vec::new(),
+        epoch: of.epoch,
+        span: of.span.clone(),
+        given_away: of.given_away.0,
+        applied,
+    }
+}
+
+/// Fills an empty page with the applied entries after the given one, if the log has it. With the same term at that
+/// index, it also had the same entries before (Raft's Log Matching Property).
+pub(crate) fn page_after(log: &Log, mut page: LogPage, (index, term): (Index, Term)) -> Option<LogPage> {
+    if index > page.applied || log.term(index).ok()? != term {
         return None;
     }
-    let mut entries = Vec::new();
-    let last = applied.min(Index(index.0 + PAGE_ENTRIES));
-    log.entries(index.next(), last.next(), PAGE_BYTES, &mut entries)
+    let last = page.applied.min(Index(index.0 + PAGE_ENTRIES));
+    log.entries(index.next(), last.next(), PAGE_BYTES, &mut page.entries)
         .ok()?;
-    Some(LogPage {
-        entries,
-        epoch: shard.descriptor.epoch,
-        span: shard.descriptor.span.clone(),
-        given_away: shard.descriptor.given_away.0,
-        applied,
-    })
+    Some(page)
 }
 
 fn open_base(context: &Context<'_>) -> Answer {

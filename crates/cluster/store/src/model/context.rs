@@ -1,28 +1,22 @@
-//! The state that the store passes to a data model when it serves a request, applies entries or ticks.
+//! The state that the store passes to a data model when it serves a request, has applied entries, or ticks.
 //!
 //! Codes such as T1 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_member::Member;
-use quorate_model_common::Txn;
 use quorate_model_redis::{self as kv, EntryTime};
-use quorate_proto::{Answer, BackupStep, Command, EntryMark, KeyEvents, Moment, Publication, SessionTotals};
-use quorate_raft::{Index, Role, Term};
+use quorate_proto::{Answer, BackupStep, Moment, SessionTotals};
+use quorate_raft::{Index, Role};
 use quorate_request::Address;
-use quorate_storage::engine::{Engine, EngineError, View};
+use quorate_storage::engine::Engine;
 
 use super::backup_views::{Opener, Place};
-use super::notes::Note;
 use super::rsm::StateMachine;
 use super::services::Services;
 use super::verdicts::Served;
 use crate::pending::waiters::PendingRead;
 use crate::records::descriptor::{Applied, Descriptor};
 use crate::time::Times;
-
-/// If a command changes more keys than this, tracking clients drop their whole caches. Naming each would stall the
-/// reactor.
-const TRACKED_KEYS_MAX: usize = 16_384;
 
 /// A read-only view of a shard's state at this replica.
 pub(crate) struct ShardState<'a> {
@@ -105,87 +99,6 @@ impl Context<'_> {
             .backup_views
             .lock()
             .open(self.engine, first, shown, by, self.times.mono_us)
-    }
-}
-
-/// The transaction and side effects of a run of entries that is being applied.
-pub(crate) struct Applying<'a> {
-    pub(crate) txn: Txn<'a>,
-    pub(crate) notes: Vec<Note>,
-    /// Whether a key was converted. From then on each command needs a journal.
-    pub(crate) has_converted: bool,
-    /// Whether a database is moving to a dedicated shard; `None` until a command has needed to know.
-    pub(super) move_state: Option<kv::dedicated::MoveState>,
-    /// The controller's state machine. `None` in a background job.
-    pub(super) machine: Option<&'a mut dyn StateMachine>,
-    pub(super) key_events: KeyEvents,
-    /// The entry of the command that is being applied.
-    pub(super) entry: EntryMark,
-}
-
-impl<'a> Applying<'a> {
-    #[inline]
-    pub(crate) fn new(
-        view: &'a dyn View,
-        machine: Option<&'a mut dyn StateMachine>,
-        key_events: KeyEvents,
-    ) -> Self {
-        Self {
-            txn: Txn::new(view),
-            notes: Vec::new(),
-            has_converted: false,
-            move_state: None,
-            machine,
-            key_events,
-            entry: EntryMark::default(),
-        }
-    }
-
-    /// Updates the key statistics, once for all entries of the run.
-    #[inline]
-    pub(crate) fn settle(&mut self, descriptor: &Descriptor) -> Result<(), EngineError> {
-        kv::key_stats::settle(&mut self.txn, descriptor.spaces())
-    }
-
-    /// Begins a command at the shard's time `stamp_ms`. Also called for a duplicate whose exactly-once session already
-    /// has the answer.
-    #[inline]
-    pub(crate) fn begin_command(&mut self, (index, term): (Index, Term), stamp_ms: u64, command: &Command) {
-        let wall_ms = command.wall_ms().unwrap_or(stamp_ms);
-        self.entry = EntryMark { term, index, wall_ms };
-        if let Some((_, run)) = command.op.commands() {
-            self.notes.push(Note::Answered(run.seed));
-        }
-    }
-
-    /// Notes what the command publishes. The commands of an entry share one note, because stores take a second message
-    /// for the same entry as a duplicate (E3).
-    pub(super) fn publish(&mut self, publications: Vec<Publication>) {
-        match self
-            .notes
-            .iter_mut()
-            .rfind(|note| matches!(note, Note::Published(..)))
-        {
-            Some(Note::Published(entry, earlier)) if entry.index == self.entry.index => {
-                earlier.extend(publications)
-            }
-            _ => self.notes.push(Note::Published(self.entry, publications)),
-        }
-    }
-
-    /// Ends the transaction's journal. Returns the keys in it, for the clients that track them; `None` stands for all.
-    #[cold]
-    pub(crate) fn changed_keys(
-        &mut self,
-        of: &Descriptor,
-        begun: usize,
-    ) -> Result<Option<Vec<Bytes>>, EngineError> {
-        let rows = self.txn.end_journal(begun);
-        if self.has_converted {
-            // V1: a key that was both converted and written must still break its watches.
-            self.notes.retain(|note| !matches!(note, Note::Hidden(kv::watches::Hidden::Converted(row)) if rows.contains(row)));
-        }
-        Ok(kv::changed_keys(&self.txn, of.sessions, &rows)?.filter(|keys| keys.len() <= TRACKED_KEYS_MAX))
     }
 }
 

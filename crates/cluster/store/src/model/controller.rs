@@ -46,6 +46,8 @@ fn depends_on_earlier(command: &ControlCommand) -> bool {
         | ControlCommand::SetUsers { .. }
         | ControlCommand::SetAtomic { .. }
         | ControlCommand::Copied(_)
+        | ControlCommand::TrackArchive(_)
+        | ControlCommand::ForgetArchive(_)
         | ControlCommand::MakeKeySpace { .. }
         | ControlCommand::RecordKeySpace(_)
         | ControlCommand::RaiseTimestamps { .. }

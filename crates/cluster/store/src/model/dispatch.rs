@@ -10,13 +10,12 @@
 use bytes::Bytes;
 use quorate_model_common::Budgeted;
 use quorate_model_redis::{self as kv, EntryTime};
-use quorate_proto::{
-    Answer, Command, CommandError, EntryMark, ForwardBody, Op, Prepare, Publication, Query, SessionTotals,
-};
+use quorate_proto::{Answer, Command, CommandError, EntryMark, ForwardBody, Op, Prepare, Publication, Query};
 use quorate_storage::engine::EngineError;
 
-use super::context::{Applying, Context, ShardState, Tick};
+use super::context::{Context, ShardState, Tick};
 use super::coordinator::decisions;
+use super::execution::Applying;
 use super::following::reading_as_follower;
 use super::notes::{Lookups, Note};
 use super::reading::{Found, Reading};
@@ -194,13 +193,11 @@ impl Model {
         &mut self,
         batch: &mut Applying<'_>,
         descriptor: &Descriptor,
-        sessions: &mut SessionTotals,
         stamp_ms: u64,
         prepare: Prepare,
     ) -> Result<(), EngineError> {
-        self.keys_mut().map_or(Ok(()), |keys| {
-            keys.commit(batch, descriptor, sessions, stamp_ms, prepare)
-        })
+        self.keys_mut()
+            .map_or(Ok(()), |keys| keys.commit(batch, descriptor, stamp_ms, prepare))
     }
 
     /// Whether commands change only rows. The controller's also change its state machine, after which they read
@@ -211,9 +208,9 @@ impl Model {
     }
 
     /// Drops cached rows, because entries were undone or applied on another thread.
-    pub(crate) fn forget_cached(&mut self, of: &Descriptor) {
+    pub(crate) fn forget_cached(&mut self, descriptor: &Descriptor) {
         if let Some(keys) = self.keys_mut() {
-            keys.forget_cached(of);
+            keys.forget_cached(descriptor);
         }
     }
 
@@ -394,11 +391,13 @@ impl Model {
 
     /// Resets the model after a Raft snapshot was installed. A new replica learns its model only from its first
     /// snapshot.
-    pub(crate) fn snapshot_installed(&mut self, of: &Descriptor, applied: Applied) {
+    pub(crate) fn snapshot_installed(&mut self, descriptor: &Descriptor, applied: Applied) {
         match self.keys_mut() {
-            _ if of.span.is_coordinator() => *self = Self::of(of, applied),
-            Some(keys) if of.span.key_space().is_none() => keys.snapshot_installed(of, applied),
-            _ => *self = Self::of(of, applied),
+            _ if descriptor.span.is_coordinator() => *self = Self::of(descriptor, applied),
+            Some(keys) if descriptor.span.key_space().is_none() => {
+                keys.snapshot_installed(descriptor, applied)
+            }
+            _ => *self = Self::of(descriptor, applied),
         }
     }
 }

@@ -8,13 +8,13 @@
 //! | --- | --- |
 //! | `dispatch` | [`Model`]: the interface between a replica and its model |
 //! | `context`, `verdicts`, `notes` | a model's inputs and outputs |
+//! | `execution` | what surrounds every write: its session's answer, key tracking, and the copy of a moving database |
 //! | `requests` | properties of a request that need no replica, such as its address |
-//! | `one_shard` | the forms of a request on several slots: for the coordinator, and for a shard that has them all |
+//! | `routing` | the store's calls of the router, which chooses between a shard and a coordinator |
 //! | `rows`, `garbage` | all rows of a shard, for snapshots, digests and deletion |
 //! | `backup_views` | the snapshots that backups read |
 //! | `offline` | reads a shard that no replica serves |
 //! | `archive` | the entries and bases that an archiver reads |
-//! | `ended_logs` | the last entries of merged shards, until the archiver has them |
 //! | `reading` | a read that can run on any thread |
 //! | `following` | follower reads |
 //! | `services`, `worker_io` | state that a worker's models share, and how it reaches other stores |
@@ -22,6 +22,7 @@
 //! | `redis` | the Redis model |
 //! | `ordered` | the model of the `raw` and `txn` key spaces |
 //! | `coordinator` | the coordinator of cross-shard transactions |
+//! | `two_phase` | the answers between a coordinator and its participants |
 //! | `rounds` | the work that the driver runs on script threads |
 //! | `measurement` | the size of a shard, and where its bytes lie |
 //! | `extent` | the part of a shard that a request uses |
@@ -34,7 +35,7 @@ mod context;
 mod controller;
 pub(crate) mod coordinator;
 mod dispatch;
-mod ended_logs;
+mod execution;
 mod extent;
 mod following;
 pub(crate) mod garbage;
@@ -42,22 +43,24 @@ mod measurement;
 pub(crate) mod merge;
 mod notes;
 pub(crate) mod offline;
-pub(crate) mod one_shard;
 mod ordered;
 mod reading;
 mod redis;
 mod requests;
 mod rounds;
+pub(crate) mod routing;
 mod rows;
 pub mod rsm;
 mod services;
+pub(crate) mod two_phase;
 pub(crate) mod unsplittables;
 mod verdicts;
 mod worker_io;
 
-pub(crate) use context::{Applying, Context, ShardState, Tick};
+pub(crate) use archive::{empty_page, page_after};
+pub(crate) use context::{Context, ShardState, Tick};
 pub(crate) use dispatch::{Model, Written, bound_memory};
-pub(crate) use ended_logs::EndedLog;
+pub(crate) use execution::{Applying, Execution, Notifications};
 pub(crate) use extent::Extent;
 pub(crate) use following::{reading_as_follower, serve_as_follower, suits_follower};
 pub(crate) use measurement::Measurement;
@@ -68,8 +71,9 @@ pub(crate) use reading::{Found, Reading};
 pub use redis::audience::Audience;
 pub use redis::blocked::{Blocked, BlockedStep, hold_timeout_ms, is_worth_repeating};
 pub use redis::code_cache::CodeCache;
+pub(crate) use redis::long_replies::REPLY_IDLE_US_MAX;
 pub(crate) use redis::missing_code::{CodeFetch, CodeObstacle};
-pub(crate) use redis::moving::{Duty, next_step as next_step_of_move};
+pub(crate) use redis::moving::next_step as next_step_of_move;
 pub(crate) use redis::overlay::{Change, Executor, LogState, Overlaid};
 pub(crate) use redis::participant::prepared;
 pub(crate) use redis::pubsub::{Outbox, PubSub, WorkerState};
@@ -78,11 +82,11 @@ pub(crate) use redis::sequencer::Sequencer;
 pub(crate) use redis::summary::Summary;
 pub(crate) use requests::{
     add_prefetches, address_of_body, address_of_op, feature_of, fingerprint, frees_space, has_too_long_key,
-    is_never_recorded, is_on_keys, is_step_of_batch, may_be_limited, moved_address, moved_address_of_op,
-    named_store, needs_quorum, needs_session, prepare_retry, question_about, slot_of_answer, slot_of_query,
+    is_on_keys, is_step_of_batch, may_be_limited, moved_address, moved_address_of_op, named_store,
+    needs_quorum, needs_session, prepare_retry, question_about, slot_of_answer, slot_of_query,
     weight_in_shared_entry,
 };
-pub use rounds::{Round, Rounded};
+pub use rounds::{Round, RoundResult};
 pub(crate) use rounds::{RoundEnd, RoundOf};
 pub use rows::{digest, feature_of_pair, value};
 pub(crate) use rows::{export, import_key, split_off};

@@ -6,10 +6,10 @@ use quorate_model_common::layout::malformed;
 use quorate_model_ordered::BackupCursor;
 use quorate_model_redis::backup::{self, Cursor};
 use quorate_model_redis::commands::dump::libraries;
-use quorate_model_redis::commands::functions::SHOW_LIBRARIES;
+use quorate_model_redis::request::{Internal, Step, wire};
 use quorate_model_redis::{self as kv, Read, ReadTime};
 use quorate_proto::ordered::{OrderedAnswer, OrderedPiece, OrderedRead, OrderedWrite};
-use quorate_proto::{Answer, Query, Run, Token};
+use quorate_proto::{Answer, ForwardBody, Token};
 use quorate_storage::engine::{EngineError, View};
 
 use super::ordered::shard_of;
@@ -44,12 +44,10 @@ pub(crate) fn functions(
     view: &dyn View,
     (of, applied): (&Descriptor, Applied),
 ) -> Result<Option<Bytes>, EngineError> {
-    let query = Query::Run(Run {
-        commands: vec![[SHOW_LIBRARIES, "", "dump"].map(Bytes::from).into()],
-        ..Run::default()
-    });
+    let step = Step::on_libraries(Internal::ShowLibraries, false, ["dump".into()]);
     let time = time_of(applied, applied.stamp_ms);
-    if let Read::Answer(Answer::Reply(reply)) = kv::query(view, of.spaces(), time, &query)?
+    if let ForwardBody::Read(query) = wire::encode_step(0, step)
+        && let Read::Answer(Answer::Reply(reply)) = kv::query(view, of.spaces(), time, &query)?
         && let Some(Token::Bulk(dump)) = reply.tokens().next()
         && let Ok(codes) = libraries::read(&dump)
     {

@@ -16,23 +16,40 @@ pub(crate) struct Reading {
     work: Work,
 }
 
-/// The result of a [`Reading`]. `Expired` and `Step` need the leader's in-memory state: see `Model::conclude`.
+/// The result of a [`Reading`]. `Expired` and `Partial` need the leader's in-memory state: see `Model::conclude`.
 pub(crate) enum Found {
     Answer(Answer, KeyCounts),
+    /// The length of an answer that exceeded its limit.
+    TooLong(u32),
     /// A follower cannot answer.
     ForLeader,
     /// A key of a database must be removed first (T2).
     Expired(u8, Bytes),
-    Step(Step),
+    Partial(PartialRead),
+}
+
+impl Found {
+    /// Drops an answer that exceeds its limit. A job does so at once, since thousands of results may wait for the reactor.
+    pub(crate) fn within(self, bytes_max: Option<u32>) -> Self {
+        let bytes = match &self {
+            Self::Answer(answer, _) => answer.bytes(),
+            Self::Partial(PartialRead::FirstPart(part, _)) => part.tokens.as_bytes().len(),
+            _ => 0,
+        };
+        if bytes_max.is_some_and(|max| bytes > max as usize) {
+            return Self::TooLong(bytes as u32);
+        }
+        self
+    }
 }
 
 /// A partial result that the leader must record before it answers.
-pub(crate) enum Step {
+pub(crate) enum PartialRead {
     /// The beginning of a long reply.
     FirstPart(Part, (Spaces, ReadTime)),
     /// The fingerprints of a WATCH, and the marks that its keys got when the view was taken.
     Watched(Answer, Vec<u128>),
-    /// A further part of a long reply, a page of a listing, or the rows for a `LockSlots`.
+    /// A page of a listing, or the rows for a `LockSlots`.
     Next(Answer),
 }
 

@@ -29,21 +29,21 @@ pub(crate) enum RoundOf {
 
 /// What a [`Round`] has done. The driver passes it to [`Store::round_ended`](crate::Store::round_ended).
 #[derive(Debug)]
-pub struct Rounded(pub(crate) RoundEnd);
+pub struct RoundResult(pub(crate) RoundEnd);
 
 #[derive(Debug)]
 pub(crate) enum RoundEnd {
-    Shard(Box<round::Rounded>),
+    Shard(Box<round::ShardRoundResult>),
     Read(ScriptReadEnd),
     Batch(PassResult),
 }
 
-impl Rounded {
+impl RoundResult {
     /// The shard that proposes the round's effects. A read has none.
     #[must_use]
     pub fn shard(&self) -> Option<ShardId> {
         match &self.0 {
-            RoundEnd::Shard(rounded) => Some(rounded.shard),
+            RoundEnd::Shard(result) => Some(result.shard),
             RoundEnd::Read(_) => None,
             RoundEnd::Batch(passed) => Some(passed.batch.coordinator),
         }
@@ -82,8 +82,8 @@ impl Round {
     }
 
     /// Runs at least the first request, and others as long as there is time.
-    pub fn run(self, runner: &mut dyn Runner) -> Rounded {
-        Rounded(match self.0 {
+    pub fn run(self, runner: &mut dyn Runner) -> RoundResult {
+        RoundResult(match self.0 {
             RoundOf::Shard(round) => RoundEnd::Shard(Box::new(round.0.run(round.1, runner))),
             RoundOf::Read(read, place) => RoundEnd::Read(read.run(place, runner)),
             RoundOf::Batch(pass) => RoundEnd::Batch(pass.run(runner)),

@@ -8,7 +8,6 @@ use quorate_storage::engine::{Engine, EngineError};
 use quorate_storage::{ClusterId, Identity};
 
 use super::backup_views::BackupViews;
-use super::ended_logs::EndedLogs;
 use super::redis::code_cache::CodeCache;
 use super::redis::listings::Listings;
 use super::redis::long_replies::LongReplies;
@@ -28,8 +27,6 @@ pub(crate) struct Services {
     pub(super) listings: Listings,
     /// Shared by all workers, because a backup's next request may reach any worker of the node.
     pub(super) backup_views: Shared<BackupViews>,
-    /// Shared by all workers, because the archiver asks through a shard that still exists.
-    pub(crate) ended_logs: Shared<EndedLogs>,
 }
 
 impl Services {
@@ -46,11 +43,14 @@ impl Services {
             cluster: identity.cluster,
             key_counts: KeyCounts::default(),
             pubsub: PubSub::load(engine)?,
-            // Numbers differ between workers: after a split, the request for a reply's next part may reach another one.
-            long_replies: LongReplies::new(first_id.wrapping_add((worker as u64) << 48)),
+            long_replies: LongReplies::new(
+                identity.store,
+                worker,
+                first_id,
+                first.map(|first| &first.long_replies),
+            ),
             listings: Listings::new(),
             code_cache: first.map(|first| first.code_cache.clone()).unwrap_or_default(),
-            ended_logs: first.map(|first| first.ended_logs.clone()).unwrap_or_default(),
             backup_views: match first {
                 Some(first) => first.backup_views.clone(),
                 None => Shared::new(BackupViews::new(identity.store, first_id)),
@@ -58,7 +58,7 @@ impl Services {
         })
     }
 
-    /// Answers a request that needs no routing: an invalid write, or a read of a backup view that is open here.
+    /// Answers a request that needs no routing: an invalid write, or a read of a snapshot that is kept here.
     #[inline]
     pub(crate) fn serve_here(&self, body: &ForwardBody, now_us: u64) -> Option<Served> {
         match body {
@@ -66,6 +66,7 @@ impl Services {
             ForwardBody::Read(Query::Archive(ArchiveQuery::Base(step))) => {
                 self.backup_views.lock().serve(*step, now_us)
             }
+            ForwardBody::Read(Query::Rest(rest)) => self.long_replies.go_on(*rest, now_us),
             // Refuse an oversized write before it reaches a peer or a log.
             ForwardBody::Write(Op::Ordered(write)) => write
                 .check()
@@ -121,10 +122,10 @@ impl Services {
 
     /// Drops the snapshots and messages that have been kept for too long.
     pub(crate) fn tick(&mut self, io: &impl WorkerIo, now_us: u64) {
-        self.long_replies.tick(now_us);
         self.listings.tick(now_us);
         self.pubsub.trim(now_us);
         if io.is_first() {
+            self.long_replies.tick(now_us);
             self.backup_views.lock().tick(now_us);
         }
     }

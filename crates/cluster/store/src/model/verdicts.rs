@@ -53,8 +53,7 @@ pub(crate) enum Released {
     Write(QueuedWrite),
     /// A write that must be proposed before anything else is released, because the rest depends on whether Raft takes it.
     Urgent(QueuedWrite),
-    /// A script whose keys a split has given to another shard. It has an exactly-once session, so it is tried again
-    /// there.
+    /// A write that its node must route again after a split, such as a script whose keys are in the new shard.
     Moved(QueuedWrite),
     /// Scripts are next, and the driver (the server or the simulator) is to run them: see `Sequencer::begin_round`.
     Round,

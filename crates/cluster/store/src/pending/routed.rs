@@ -3,7 +3,7 @@
 //!
 //! Codes such as S6 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{ForwardBody, UnknownReason};
+use quorate_proto::{ForwardBody, Query, UnknownReason};
 use quorate_storage::ShardId;
 
 use crate::api::{ClientRequest, RequestId, Target};
@@ -42,9 +42,6 @@ pub(crate) struct Routed {
     pub(crate) request: ClientRequest,
     /// The number of the request on this node. An ordering queue is sorted by it.
     pub(crate) order: u64,
-    /// For a write on a whole shard: the shard's version when the write came. After a split the write is refused,
-    /// because it was meant for all of the shard.
-    pub(crate) version: Option<u64>,
     pub(crate) deadline_us: u64,
     /// When the request arrived.
     pub(crate) since_us: u64,
@@ -56,6 +53,9 @@ pub(crate) struct Routed {
     pub(crate) in_question: Option<Box<ForwardBody>>,
     /// Set once a request for the coordinator is no longer tried at the shard of its keys.
     pub(crate) needs_coordinator: bool,
+    /// The low bits of the shard's version by which this attempt is routed, mixed with its database if that may have moved.
+    /// The requests that an ordering queue has in flight all have the same. With `None` the request must be the only one.
+    pub(crate) shard_version: Option<u32>,
     pub(crate) room: AnswerLimit,
 }
 
@@ -69,13 +69,13 @@ impl Routed {
         Self {
             request,
             order: ticket.order,
-            version: None,
             deadline_us,
             since_us: deadline_us, // it is given its time
             unsure: None,
             own_session: None,
             in_question: None,
             needs_coordinator: false,
+            shard_version: ticket.shard_version,
             room: AnswerLimit::Any,
         }
     }
@@ -110,6 +110,13 @@ impl Routed {
             order: self.order,
             write: !matches!(self.request.body, ForwardBody::Read(_)),
             settles: self.in_question.is_some(),
+            shard_version: self.shard_version,
+            shows_no_data: matches!(
+                self.request.body,
+                ForwardBody::Read(
+                    Query::Wait(_) | Query::Leave { .. } | Query::Replicas { .. } | Query::KillScript
+                )
+            ),
         }
     }
 }
@@ -123,4 +130,9 @@ pub(crate) struct Ticket {
     pub(crate) write: bool,
     /// Whether the request only asks if an earlier attempt was applied (rule 2).
     pub(crate) settles: bool,
+    /// Whether its client gets no data from it, as from the wait of a blocking command. Earlier requests may then still be
+    /// repeated after it (rule 2).
+    pub(crate) shows_no_data: bool,
+    /// See [`Routed::shard_version`].
+    pub(crate) shard_version: Option<u32>,
 }

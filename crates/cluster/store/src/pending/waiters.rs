@@ -146,6 +146,8 @@ pub(crate) struct QueuedWrite {
     pub(crate) write: NewWrite,
     /// When the write arrived at the leader.
     pub(crate) since_us: u64,
+    /// Whether earlier requests of the write's connection were in flight when it arrived.
+    pub(crate) in_order: bool,
     /// The shard's version when the write arrived.
     pub(crate) version: u64,
 }

@@ -33,7 +33,15 @@ const MARGIN_TICKS: u64 = 2;
 
 /// How long a read waits for other connections' writes to its keys (R8). It is longer than a commit takes between
 /// continents, and short enough that reads go on while writes stall.
-const OPTIONAL_WAIT_US: u64 = 250_000;
+pub(crate) const OPTIONAL_WAIT_US: u64 = 250_000;
+
+/// How long a write yields to blocked clients (W6). It outlasts the reservation of one client whose node is dead.
+const YIELD_US_MAX: u64 = 1_000_000;
+
+/// When a request stops yielding to blocked clients. It keeps half of its time for itself.
+pub(crate) fn yields_until_us(since_us: u64, deadline_us: u64) -> u64 {
+    since_us + YIELD_US_MAX.min(deadline_us.saturating_sub(since_us) / 2)
+}
 
 /// A request that waits at a leader. Nothing of it is in the log.
 #[derive(Debug)]

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `descriptor` | a shard's span and members, and its applied position |
 //! | `tombstone` | that a replica was removed (M4) |
+//! | `log_end` | that the log of a removed replica is kept for an archive (Y6) |
 //! | `marks` | that a replica is being rebuilt (P3) |
 //! | `forced` | that a shard was forced to continue without its majority |
 //! | `versions` | the cluster version |
@@ -16,6 +17,7 @@ pub(crate) mod atomic;
 pub(crate) mod copies;
 pub(crate) mod descriptor;
 pub(crate) mod forced;
+pub(crate) mod log_end;
 pub(crate) mod marks;
 pub(crate) mod tombstone;
 pub(crate) mod versions;

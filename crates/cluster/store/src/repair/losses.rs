@@ -4,14 +4,15 @@
 //!
 //! - A replica is written to the engine before it gets log records (P4). So a replica that only the log knows, an
 //!   *orphan*, was lost with the engine.
-//! - A replica that has applied entries must have log records. So if only the engine knows it, its log was lost.
+//! - A replica whose creation has finished must have log records, and is quarantined without them.
 //!
-//! If the log's files are gone altogether, that is recorded before new ones are created.
+//! A new replica may lack records because the node crashed before writing them. Only the log can tell that from a loss,
+//! by reporting damage or missing files (P10).
 //!
 //! Codes such as P3 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::RECOVERY_STRIDE;
-use quorate_raft::{Index, ReplicaId, Term};
+use quorate_raft::{ReplicaId, Term};
 use quorate_storage::engine::{Engine, EngineError, View, WriteBatch};
 use quorate_storage::log::{Recovered, RecoveredShard};
 
@@ -52,33 +53,29 @@ pub(crate) fn fill_registry(
     Ok(())
 }
 
-/// Marks the replicas whose log records were lost, so that they are rebuilt. `logs` is empty if the files are gone.
-///
-/// A new replica may also lack records because the node crashed before writing them. Only the files or the other
-/// replicas tell the two cases apart, and that evidence disappears with the repair. So the conclusion is written to the
-/// engine. If the replicas are the evidence, that needs no sync: their logs are reset only after a later batch is durable.
-pub(crate) fn mark_lost_logs(
+/// Marks replicas whose log records were lost, so that they are rebuilt. An earlier mark stays, because its term may be
+/// higher.
+pub(crate) fn mark_lost<'a>(
     engine: &mut dyn Engine,
     registry: &Registry,
-    descriptors: &[Descriptor],
-    logs: &[&Recovered],
+    replicas: impl Iterator<Item = &'a Descriptor>,
 ) -> Result<(), EngineError> {
-    let mut is_lost = logs.is_empty() || logs.iter().any(|log| log.unlisted_quarantined);
     let mut changes = Vec::new();
-    for of in descriptors {
-        let has_records = records_of(of, logs).is_some();
-        if has_records || registry.is_removed(of.shard, of.replica) || load_mark(engine, of.shard)?.is_some()
-        {
-            continue;
+    for of in replicas {
+        if !registry.is_removed(of.shard, of.replica) && load_mark(engine, of.shard)?.is_none() {
+            let applied = Applied::load(engine, of.shard)?;
+            changes.push(mark_record(of.shard, Some(applied.term)));
         }
-        let applied = Applied::load(engine, of.shard)?;
-        is_lost |= !of.is_new && applied.index > Index(0);
-        changes.push(mark_record(of.shard, Some(applied.term)));
     }
-    if is_lost && !changes.is_empty() {
+    if !changes.is_empty() {
         engine.write(WriteBatch { changes })?;
     }
     Ok(())
+}
+
+/// Whether damage that names no shard may have destroyed all records of a replica.
+pub(crate) fn may_be_erased(of: &Descriptor, logs: &[&Recovered]) -> bool {
+    logs.iter().any(|log| log.unlisted_quarantined) && records_of(of, logs).is_none()
 }
 
 /// For a bootstrap replica in a recreated engine: the term for its rebuild mark, or `None` if its log can simply be

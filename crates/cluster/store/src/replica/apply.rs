@@ -18,13 +18,16 @@ use quorate_proto::{
 };
 use quorate_raft::{ConfChange, ConfChangeKind, ConfChangeSingle, Entry, Index, Payload, ReplicaId, Term};
 use quorate_request::Address;
-use quorate_storage::engine::WriteBatch;
+use quorate_storage::engine::{EngineError, View, WriteBatch};
 
 use super::Replica;
 use super::execute::{CommandResult, Executed, Limits, Run};
+use super::operations::WorkingShard;
 use crate::error::StoreError;
+use crate::host::Host;
 use crate::host::spaces::FreshSpaces;
-use crate::model::{self, Applying, Note, Outbox};
+use crate::model::rsm::StateMachine;
+use crate::model::{self, Execution, Note, Notifications, Outbox, Written};
 use crate::pending::waiters::{PendingWrite, Waiter};
 use crate::replica::steps;
 
@@ -34,7 +37,7 @@ const SHORT_ANSWER_BYTES: usize = 64 << 10;
 /// A write whose outcome is known. It is answered once the batch is written.
 pub(crate) struct DecidedWrite {
     /// The index of the write's replica in `Shards`.
-    pub(crate) at: usize,
+    pub(crate) replica_index: usize,
     pub(crate) waiter: Waiter,
     pub(crate) deadline_us: u64,
     pub(crate) outcome: Outcome,
@@ -143,30 +146,39 @@ impl Replica {
     #[inline]
     pub(crate) fn begin_run<'a>(
         &'a mut self,
-        state: Applying<'a>,
+        view: &'a dyn View,
+        machine: &'a mut dyn StateMachine,
         spaces: &'a FreshSpaces,
-        is_tracked: bool,
+        notifications: Notifications,
         batch: &mut Batch,
     ) -> (Run<'a>, &'a VecDeque<Entry>) {
         let run = Run {
-            state,
-            model: &mut self.model,
-            descriptor: Cow::Borrowed(&self.descriptor),
-            applied: self.applied,
-            sessions: self.sessions,
-            session: None,
-            spaces,
-            is_tracked,
-            keeps_results: is_tracked || !self.writes.pending.is_empty(),
-            dropped: Vec::new(),
+            execution: Execution::new(
+                view,
+                &self.descriptor,
+                self.sessions,
+                notifications,
+                Some(machine),
+            ),
+            shard: WorkingShard::new(&mut self.model, &self.descriptor, self.applied, spaces),
+            keeps_results: notifications.tracks_keys || !self.writes.pending.is_empty(),
             results: std::mem::take(&mut batch.results),
         };
         (run, &self.backlog.entries)
     }
 
-    /// Advances the replica to the state after `run`, whose rows the caller writes with `batch`. Returns whether the
-    /// run flushed the shard.
-    pub(crate) fn adopt(&mut self, run: &mut Executed, is_tracked: bool, batch: &mut Batch) -> bool {
+    /// Advances the replica to the state after `run`, whose rows the caller writes with `batch`.
+    ///
+    /// Every write takes effect through this function. It queues the answers, messages and invalidations in `batch`, and
+    /// shows the rows to the model, which breaks watches and wakes blocked clients.
+    pub(crate) fn adopt(
+        &mut self,
+        host: &mut Host,
+        run: &mut Executed,
+        written: Written<'_>,
+        is_tracked: bool,
+        batch: &mut Batch,
+    ) -> Result<(), EngineError> {
         let mut bytes = 0;
         for entry in self
             .backlog
@@ -186,6 +198,7 @@ impl Replica {
         if has_flushed {
             (self.descriptor.space, self.descriptor.is_shared) = (run.space, false);
             batch.dropped.append(&mut run.dropped);
+            host.spaces.flushed(self.descriptor.shard);
         }
         let mut is_changed = has_flushed;
         if !run.notes.is_empty() {
@@ -211,7 +224,7 @@ impl Replica {
                 is_changed = true;
                 continue;
             }
-            let (model, shard) = self.lend();
+            let (model, shard) = self.model_and_state();
             model.take_note(&mut batch.outbox, &shard, note);
         }
         if is_changed {
@@ -223,7 +236,7 @@ impl Replica {
                 self.take_result(result, is_tracked, batch);
             }
         }
-        has_flushed
+        self.model.note_changes(&self.descriptor, written, has_flushed)
     }
 
     /// Moves the parts of a result that somebody waits for into the batch. The rest may be large, and is freed with the
@@ -351,12 +364,12 @@ impl Replica {
         ended: &mut Vec<DecidedWrite>,
     ) {
         let mut result = Some((outcome, moved));
-        while let Some((at, proposed_in)) = self.writes.pending.front().map(|write| write.entry)
-            && at <= index
+        while let Some((proposed_at, proposed_in)) = self.writes.pending.front().map(|write| write.entry)
+            && proposed_at <= index
         {
             assert_eq!(
-                at, index,
-                "shard {}: a write at {at} was skipped",
+                proposed_at, index,
+                "shard {}: a write at {proposed_at} was skipped",
                 self.descriptor.shard
             );
             let own = if proposed_in == term {
@@ -386,7 +399,7 @@ impl Replica {
                 }
             };
             ended.push(DecidedWrite {
-                at: self.at,
+                replica_index: self.at,
                 waiter,
                 deadline_us,
                 outcome,

@@ -7,22 +7,22 @@
 //!
 //! Codes such as A3 name rules in `docs/internals/rules.md`.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
-use quorate_model_common::Budgeted;
+use quorate_model_common::{Budgeted, panics};
 use quorate_proto::{Command, Commands, KeyEvents, SessionTotals};
 use quorate_raft::Entry;
-use quorate_storage::engine::{PreparedBatch, View};
+use quorate_storage::engine::{EngineError, PreparedBatch, View};
 
 use super::Replica;
-use super::backlog::{JobOutput, Ran, Running};
+use super::backlog::{JobOutput, PreparedRun, Running};
 use super::execute::{Attempt, Limits, Run, data_of};
 use super::fetched::{Fetched, Fetching};
+use super::operations::WorkingShard;
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::spaces::FreshSpaces;
-use crate::model::{self, Applying, Lookups, Model, Summary};
+use crate::model::{self, Execution, Lookups, Model, Notifications, Summary};
 use crate::pending::deadlines::LONG_JOB_US;
 use crate::pending::jobs::{JobKind, Wake};
 use crate::records::descriptor::{Applied, Descriptor};
@@ -59,19 +59,11 @@ struct ReplicaCopy {
 }
 
 impl ReplicaCopy {
-    fn run<'a>(&'a self, view: &'a dyn View, model: &'a mut Model) -> Run<'a> {
+    fn run<'a>(&'a self, view: &'a dyn View, model: &'a mut Model, notifications: Notifications) -> Run<'a> {
         Run {
-            state: Applying::new(view, None, self.key_events),
-            model,
-            descriptor: Cow::Borrowed(&self.descriptor),
-            applied: self.applied,
-            sessions: self.sessions,
-            session: None,
-            spaces: &self.spaces,
-            // A3: a client may begin to track, and read the old value, before the job ends.
-            is_tracked: true,
+            execution: Execution::new(view, &self.descriptor, self.sessions, notifications, None),
+            shard: WorkingShard::new(model, &self.descriptor, self.applied, &self.spaces),
             keeps_results: true,
-            dropped: Vec::new(),
             results: Vec::new(),
         }
     }
@@ -87,9 +79,14 @@ impl ReplicaCopy {
             rows: &fetched,
         };
         let base: &dyn View = if model.can_be_undone() { &view } else { &fetching };
-        let run = self.run(base, &mut model);
+        let notifications = Notifications {
+            key_events: self.key_events,
+            // A3: a client may begin to track, and read the old value, before the job ends.
+            tracks_keys: true,
+        };
+        let run = self.run(base, &mut model, notifications);
         Ok(match run.attempt(&view, entries.iter(), self.limits, &mut 0)? {
-            Attempt::Done(executed, batch) => JobOutput::Ran(Box::new(Ran {
+            Attempt::Done(executed, batch) => JobOutput::Run(Box::new(PreparedRun {
                 executed,
                 summary: Summary::of(&batch.changes),
                 row_count: batch.changes.len() as u64,
@@ -100,21 +97,31 @@ impl ReplicaCopy {
         })
     }
 
-    /// Dry-runs each command as if it were the next, only to load its rows into the cache.
-    fn fetch(&self, view: &dyn View, commands: Vec<Command>) {
+    /// Dry-runs each command as if it were the next, only to load its rows into the cache. A command may thus meet
+    /// a state that it will never run on, so a panic is only returned (O4).
+    fn fetch(&self, view: &dyn View, commands: Vec<Command>) -> Option<EngineError> {
         let mut model = Model::of(&self.descriptor, self.applied);
         let next = (self.applied.index.next(), self.applied.term);
+        let notifications = Notifications {
+            key_events: self.key_events,
+            tracks_keys: false,
+        };
         for command in commands {
             let view = Budgeted::waiting(view, self.limits.entry_rows);
             model.forget_cached(&self.descriptor);
-            let mut run = self.run(&view, &mut model);
-            run.is_tracked = false;
-            run.state.txn.allow(self.limits.entry_rows);
-            // If the error matters, the job that applies the command meets it too.
-            _ = run
-                .command(next, command)
-                .and_then(|()| run.state.settle(&self.descriptor));
+            let mut run = self.run(&view, &mut model, notifications);
+            run.execution.begin_entry(next);
+            run.execution.allow(self.limits.entry_rows);
+            let tried = panics::contain(|| {
+                run.command(next, command)?;
+                run.execution.update_key_stats(self.descriptor.spaces())
+            });
+            // If another error matters, the job that applies the command meets it too.
+            if let Some(panic) = tried.err().filter(panics::is_panic) {
+                return Some(panic);
+            }
         }
+        None
     }
 }
 
@@ -164,7 +171,7 @@ impl Replica {
         });
         self.backlog.wait_for(Running {
             result,
-            _fetches: fetches.collect(),
+            fetches: fetches.collect(),
             since_tick: host.ticks(),
             is_long: cause == Cause::Long,
         });
@@ -172,15 +179,15 @@ impl Replica {
 
     /// Starts a job for the lookups that must be done before a run can take effect.
     #[cold]
-    pub(crate) fn look_up_in_job(&mut self, host: &mut Host, mut ran: Box<Ran>, lookups: Lookups) {
+    pub(crate) fn look_up_in_job(&mut self, host: &mut Host, mut run: Box<PreparedRun>, lookups: Lookups) {
         let (view, wake) = (host.engine.snapshot(), Wake::Replica(self.descriptor.shard));
         let result = host.begin_job(JobKind::Short, wake, move || {
-            ran.executed.notes.push(lookups.run(&*view)?);
-            Ok(JobOutput::Ran(ran))
+            run.executed.notes.push(lookups.run(&*view)?);
+            Ok(JobOutput::Run(run))
         });
         self.backlog.wait_for(Running {
             result,
-            _fetches: Vec::new(),
+            fetches: Vec::new(),
             since_tick: host.ticks(),
             is_long: false,
         });

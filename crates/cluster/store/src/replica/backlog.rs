@@ -5,12 +5,13 @@
 use std::collections::VecDeque;
 
 use quorate_raft::{Buffers, Entry, Index};
-use quorate_storage::engine::PreparedBatch;
+use quorate_storage::engine::{EngineError, PreparedBatch};
 
 use super::execute::Executed;
 use super::fetched::Fetched;
 use super::split::PreparedSplit;
 use crate::error::StoreError;
+use crate::host::Host;
 use crate::model::Summary;
 use crate::pending::jobs::Awaited;
 
@@ -30,8 +31,9 @@ pub(crate) struct Backlog {
 /// A job that is applying the entries at the front of the backlog.
 pub(crate) struct Running {
     pub(crate) result: Awaited<Result<JobOutput, StoreError>>,
-    /// Jobs that prefetch rows for this one. Dropping them cancels those that have not started.
-    pub(crate) _fetches: Vec<Awaited<()>>,
+    /// Jobs that prefetch rows for this one, and return their panic if they have one. Dropping them cancels those that
+    /// have not started.
+    pub(crate) fetches: Vec<Awaited<Option<EngineError>>>,
     pub(crate) since_tick: u64,
     /// Whether the job's work is unbounded. A bounded job is slow only if the disk is.
     pub(crate) is_long: bool,
@@ -39,7 +41,7 @@ pub(crate) struct Running {
 
 /// The result of an apply job.
 pub(crate) enum JobOutput {
-    Ran(Box<Ran>),
+    Run(Box<PreparedRun>),
     Split(Box<PreparedSplit>),
     /// A bounded job met an entry that exceeds its budget.
     TooLong,
@@ -49,7 +51,7 @@ pub(crate) enum JobOutput {
 }
 
 /// A job's run, prepared so that the reactor can adopt it without iterating over its rows.
-pub(crate) struct Ran {
+pub(crate) struct PreparedRun {
     pub(crate) executed: Executed,
     pub(crate) rows: PreparedBatch,
     pub(crate) row_count: u64,
@@ -125,7 +127,13 @@ impl Backlog {
 
     /// Takes the job's result, if there was a job. Call it only if [`Self::can_go_on`] is true.
     #[inline]
-    pub(crate) fn take_result(&mut self) -> Result<Option<JobOutput>, StoreError> {
-        self.job.take().and_then(|job| job.result.take()).transpose()
+    pub(crate) fn take_result(&mut self, host: &mut Host) -> Result<Option<JobOutput>, StoreError> {
+        let Some(job) = self.job.take() else {
+            return Ok(None);
+        };
+        for panic in job.fetches.iter().filter_map(Awaited::take).flatten() {
+            host.note_panic(panic);
+        }
+        job.result.take().transpose()
     }
 }

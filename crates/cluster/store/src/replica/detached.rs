@@ -1,10 +1,8 @@
 //! Applies committed entries to a shard's state that belongs to no Raft group, with the code that replicas use. The
 //! replay of an archive needs that.
 
-use std::borrow::Cow;
-
 use quorate_model_common::{Budgeted, sessions};
-use quorate_proto::{KeyEvents, SessionTotals};
+use quorate_proto::SessionTotals;
 use quorate_raft::{ConfChange, Entry, HardState, ReplicaId};
 use quorate_storage::engine::{View, WriteBatch};
 
@@ -12,18 +10,19 @@ use super::Replica;
 use super::apply::apply_change;
 use super::consensus::new_core;
 use super::execute::{Attempt, Limits, Run};
+use super::operations::WorkingShard;
 use super::split::{Halves, narrow};
 use crate::error::StoreError;
 use crate::host::spaces::FreshSpaces;
 use crate::io::StoreOptions;
-use crate::model::{Applying, Model, Note};
+use crate::model::{Execution, Model, Note, Notifications};
 use crate::records::descriptor::{Applied, Descriptor};
 
 /// A run starts no further entry after this many rows, which bounds the memory of its batch.
 const ROWS_MAX: u64 = 8192;
 
 /// The part of a shard's replicated state that a replica keeps in memory.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Detached {
     pub(crate) descriptor: Descriptor,
     pub(crate) applied: Applied,
@@ -43,19 +42,16 @@ impl Detached {
             Budgeted::waiting(view, 0),
             Model::of(&self.descriptor, self.applied),
         );
-        let run = Run {
-            state: Applying::new(&view, None, KeyEvents::default()),
-            model: &mut model,
-            descriptor: Cow::Borrowed(&self.descriptor),
-            applied: self.applied,
-            sessions: self.sessions,
-            session: None,
-            spaces,
-            is_tracked: false,
-            keeps_results: false,
-            dropped: Vec::new(),
-            results: Vec::new(),
-        };
+        let run = Run::without_results(
+            Execution::new(
+                &view,
+                &self.descriptor,
+                self.sessions,
+                Notifications::default(),
+                None,
+            ),
+            WorkingShard::new(&mut model, &self.descriptor, self.applied, spaces),
+        );
         let limits = Limits {
             entry_rows: u64::MAX,
             run_rows: ROWS_MAX,

@@ -5,34 +5,30 @@
 //!
 //! Codes such as X1 name rules in `docs/internals/rules.md`.
 
-use std::borrow::Cow;
-
 use quorate_model_common::Budgeted;
-use quorate_proto::KeyEvents;
 use quorate_raft::{Entry, Payload};
 use quorate_storage::engine::EngineError;
 
-use super::Replica;
 use super::execute::{ENTRY_BYTES_PER_ROW, Limits, Run, data_of};
+use super::operations::WorkingShard;
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::spaces::FreshSpaces;
-use crate::model::{Applying, Change, Executor, LogState, Model, Overlaid};
+use crate::model::{Change, Execution, Executor, LogState, Model, Notifications, Overlaid};
 use crate::records::descriptor::Descriptor;
 
 /// About the most rows that are read or written. Entries that need more take so long that waiting for their
 /// commit costs less than executing them twice.
 const ROWS_MAX: u64 = 1 << 16;
 
-impl Replica {
-    pub(crate) fn executor(&self, host: &Host) -> Executor {
-        let (descriptor, spaces) = (self.descriptor.clone(), host.spaces.fresh().clone());
-        Box::new(move |view, state, entries| execute((&descriptor, &spaces), view, state, entries))
-    }
+pub(crate) fn executor(host: &Host) -> Executor {
+    let spaces = host.spaces.fresh().clone();
+    Box::new(move |descriptor, view, state, entries| execute(descriptor, &spaces, view, state, entries))
 }
 
 fn execute(
-    (descriptor, spaces): (&Descriptor, &FreshSpaces),
+    descriptor: &Descriptor,
+    spaces: &FreshSpaces,
     view: Overlaid<'_>,
     state: LogState,
     entries: &[Entry],
@@ -43,19 +39,10 @@ fn execute(
     }
     let budgeted = Budgeted::waiting(view.base, 0);
     let (view, mut model) = (view.on(&budgeted), Model::of(descriptor, state.last));
-    let mut run = Run {
-        state: Applying::new(&view, None, KeyEvents::default()),
-        model: &mut model,
-        descriptor: Cow::Borrowed(descriptor),
-        applied: state.last,
-        sessions: state.sessions,
-        spaces,
-        is_tracked: false,
-        dropped: Vec::new(),
-        results: Vec::new(),
-        keeps_results: false,
-        session: None,
-    };
+    let mut run = Run::without_results(
+        Execution::new(&view, descriptor, state.sessions, Notifications::default(), None),
+        WorkingShard::new(&mut model, descriptor, state.last, spaces),
+    );
     let mut rows = 0;
     for entry in entries {
         let limits = Limits {
@@ -70,20 +57,20 @@ fn execute(
                 Err(_) => return Ok(None),
             },
             (None, Payload::ConfChange(_)) => {
-                (run.applied.index, run.applied.term) = (entry.index, entry.term)
+                (run.shard.applied.index, run.shard.applied.term) = (entry.index, entry.term)
             }
             // A split changes which keys the shard has.
             (None, Payload::Normal(_)) => return Ok(None),
         }
         // After a flush the keys have another prefix, which is chosen when the entry is applied.
-        if !run.dropped.is_empty() {
+        if run.execution.has_flushed() {
             return Ok(None);
         }
     }
-    run.close_session();
+    let output = run.execution.finish();
     let state = LogState {
-        last: run.applied,
-        sessions: run.sessions,
+        last: run.shard.applied,
+        sessions: output.sessions,
     };
-    Ok(Some((state, run.state.txn.into_batch().changes)))
+    Ok(Some((state, output.rows.changes)))
 }

@@ -91,7 +91,7 @@ impl Replica {
     /// work, or does not know (Z4).
     pub(crate) fn next_work_ms(&mut self) -> Option<u64> {
         let sessions_ms = self.next_session_expiry_ms()?;
-        let (model, shard) = self.lend();
+        let (model, shard) = self.model_and_state();
         Some(model.next_work_ms(&shard)?.min(sessions_ms))
     }
 

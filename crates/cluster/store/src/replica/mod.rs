@@ -16,13 +16,15 @@
 //! | `reads` | decides whether a read is served under the lease or needs a read index (rules R) |
 //! | `persist` | appends to the Raft log, and tracks what log compaction may remove |
 //! | `backlog` | committed entries that are not applied yet |
-//! | `execute`, `execute_each`, `split` | compute the rows that entries and splits write, on any thread |
-//! | `merge` | applies the steps of a merge, and computes the merged shard's first state (rules F) |
+//! | `execute`, `operations`, `split` | compute the rows that entries and splits write, on any thread |
+//! | `execute_ahead` | executes uncommitted entries, so that scripts can see their rows |
+//! | `merge`, `merge_plan` | applies the steps of a merge, keeps the leader's plan, and computes the merged shard's first state (rules F) |
 //! | `apply_job`, `fetched` | execute entries in background jobs (rules A) |
 //! | `apply` | updates the replica with the result, and decides the outcome of writes |
 //! | `detached` | applies entries to a state that belongs to no Raft group |
 //! | `sequencing` | calls the model's sequencer, and ends the requests that cannot go on waiting |
 //! | `stage` | whether the replica takes part, and what it waits for if not |
+//! | `overheard` | who leads, while the replica takes no part |
 //! | `transitions` | state changes for creation, snapshots, repair and splits |
 //! | `steps` | the next step from the present members to the wanted ones (rules M) |
 //! | `lease` | leader leases (rules L) |
@@ -41,8 +43,7 @@ pub(crate) mod backlog;
 pub(crate) mod consensus;
 pub(crate) mod detached;
 pub(crate) mod execute;
-mod execute_ahead;
-mod execute_each;
+pub(crate) mod execute_ahead;
 pub(crate) mod fetched;
 mod idle;
 mod lag;
@@ -51,7 +52,10 @@ pub(crate) mod load;
 mod load_sample;
 pub(crate) mod members;
 pub(crate) mod merge;
+mod merge_plan;
 mod new_entries;
+mod operations;
+mod overheard;
 mod persist;
 pub(crate) mod reads;
 pub(crate) mod reconfiguration;
@@ -90,7 +94,7 @@ use crate::replica::load::ShardLoad;
 use crate::replica::new_entries::NewEntries;
 use crate::replica::reconfiguration::{MergePlan, Reconfiguration};
 use crate::replica::size::Size;
-use crate::replica::stage::{Stage, Untrusted};
+use crate::replica::stage::{OverheardLeader, Stage, Untrusted};
 use crate::time::NothingDue;
 
 /// Writes that are being proposed or applied.
@@ -199,6 +203,9 @@ pub(crate) struct Replica {
     recovery: RecoveryState,
     idle: IdleState,
     pub(crate) lag: Lag,
+    overheard: Option<OverheardLeader>,
+    /// The term for which an operator has chosen this replica as the leader.
+    pub(crate) chosen_for: Option<Term>,
     /// Set while no leader of the shard can be reached.
     outage: Option<Outage>,
     /// The leader and role at the end of the last turn.
@@ -248,6 +255,8 @@ impl Replica {
             recovery: RecoveryState::default(),
             idle: IdleState::default(),
             lag: Lag::default(),
+            overheard: None,
+            chosen_for: None,
             outage: None,
             seen: (None, Role::Follower),
             dirty: false,

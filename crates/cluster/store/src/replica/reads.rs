@@ -126,10 +126,7 @@ impl Replica {
     /// Takes an archiver's read. It waits for no lock or script. It is no load, so an idle shard hibernates all the same,
     /// and then confirms the read by a round of heartbeats without waking (Z1).
     pub(crate) fn take_archive_read(&mut self, host: &mut Host, times: Times, read: PendingRead) {
-        if matches!(
-            read.query,
-            Query::Archive(ArchiveQuery::LogAt { .. } | ArchiveQuery::EndedLog { .. })
-        ) {
+        if matches!(read.query, Query::Archive(ArchiveQuery::LogAt { .. })) {
             return self.raft.reads_mut().wait_for(self.applied.index, read);
         }
         let commit = self.raft.commit();

@@ -17,7 +17,7 @@ use crate::time::Times;
 impl Replica {
     /// The model, and the part of the replica that the model may read.
     #[inline]
-    pub(crate) fn lend(&mut self) -> (&mut Model, ShardState<'_>) {
+    pub(crate) fn model_and_state(&mut self) -> (&mut Model, ShardState<'_>) {
         let shard = ShardState {
             descriptor: &self.descriptor,
             applied: &self.applied,
@@ -36,7 +36,7 @@ impl Replica {
         host: &mut Host,
         call: impl FnOnce(&mut Sequencer, &ShardState<'_>, &mut Host) -> T,
     ) -> Option<T> {
-        let (model, shard) = self.lend();
+        let (model, shard) = self.model_and_state();
         let sequencer = model.sequencer_mut()?;
         let result = call(sequencer, &shard, host);
         let output = std::mem::take(&mut sequencer.output);
@@ -67,7 +67,7 @@ impl Replica {
         let sequencer = self.model.sequencer();
         sequencer.is_some_and(|sequencer| sequencer.may_intercept_read(self.raft.term(), query, in_order))
             && {
-                let (model, shard) = self.lend();
+                let (model, shard) = self.model_and_state();
                 let sequencer = model.sequencer_mut();
                 sequencer.is_some_and(|sequencer| sequencer.intercepts_read(&shard, query, in_order))
             }
@@ -91,6 +91,7 @@ impl Replica {
             session,
             write,
             since_us: times.mono_us,
+            in_order: false,
             version: self.descriptor.epoch.version,
         };
         self.enqueue(host, Waiting::Write(queued));
@@ -145,7 +146,7 @@ impl Replica {
             is_out_of_space: self.lacks_space(host),
             work_rows_max: host.options.work_rows_max,
         };
-        let (model, shard) = self.lend();
+        let (model, shard) = self.model_and_state();
         for op in model.background_work(host, &shard, tick)? {
             self.take_background_write(host, times, op);
         }
@@ -159,7 +160,7 @@ impl Replica {
             return Ok(());
         }
         let version = host.version.in_force();
-        let (model, shard) = self.lend();
+        let (model, shard) = self.model_and_state();
         for op in model.further_sweeps(host, &shard, times.wall_ms, version)? {
             self.take_background_write(host, times, op);
         }

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use quorate_raft::{AppendWork, ReplicaId, Term};
+use quorate_storage::StoreId;
 use quorate_storage::engine::BatchSeq;
 
 /// Another voter's answer to a replica whose log was damaged (P3).
@@ -45,6 +46,15 @@ impl Stage {
     pub(crate) fn is_installing(&self) -> bool {
         matches!(self, Stage::Installing(_) | Stage::Installed(_))
     }
+}
+
+/// The sender of the latest append or heartbeat that a replica has ignored, because it takes no part in consensus.
+#[derive(Clone, Copy)]
+pub(super) struct OverheardLeader {
+    pub(super) store: StoreId,
+    pub(super) term: Term,
+    /// The tick in which the message arrived.
+    pub(super) tick: u64,
 }
 
 /// A replica that follows leaders, but must not vote yet (P3).

@@ -29,7 +29,7 @@ pub(crate) type Place = (ReplicaId, StoreId);
 
 /// The next step of a leader.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Step {
+pub(crate) enum MembershipStep {
     /// Nothing: the configuration is the wanted one.
     Nothing,
     /// Wait: these replicas have not caught up.
@@ -44,8 +44,8 @@ fn single(kind: ConfChangeKind, replica: ReplicaId) -> ConfChangeSingle {
     ConfChangeSingle { kind, replica }
 }
 
-fn change(transition: ConfChangeTransition, changes: Vec<ConfChangeSingle>) -> Step {
-    Step::Propose(ConfChange {
+fn change(transition: ConfChangeTransition, changes: Vec<ConfChangeSingle>) -> MembershipStep {
+    MembershipStep::Propose(ConfChange {
         transition,
         changes,
         ..ConfChange::default()
@@ -98,12 +98,12 @@ pub(crate) fn next_step(
     membership: &Membership,
     own: ReplicaId,
     has_caught_up: impl Fn(ReplicaId) -> bool,
-) -> Step {
+) -> MembershipStep {
     let (wanted, members) = (&membership.wanted, &membership.members);
     if is_joint(conf) {
         // M1: the leader that leaves the joint configuration must be a voter of the incoming half.
         if !conf.voters.contains(&own) {
-            return Step::HandOver(conf.voters.clone());
+            return MembershipStep::HandOver(conf.voters.clone());
         }
         return change(ConfChangeTransition::Auto, Vec::new());
     }
@@ -139,20 +139,20 @@ pub(crate) fn next_step(
             }
         }
         if !late.is_empty() {
-            return Step::Wait(late);
+            return MembershipStep::Wait(late);
         }
         let promoted = new_voters().map(|id| single(ConfChangeKind::AddVoter, id));
         let demoted = leaving.iter().map(|id| single(ConfChangeKind::AddLearner, *id));
         return change(ConfChangeTransition::Explicit, promoted.chain(demoted).collect());
     }
     let Some(old) = conf.learners.iter().find(|id| !has(wanted, **id)) else {
-        return Step::Nothing;
+        return MembershipStep::Nothing;
     };
     // M2: the old replicas stay until the new voters have caught up.
     let wanted_ids = wanted.iter().map(|(id, _)| *id);
     let late = behind(&mut wanted_ids.filter(|id| !has(&membership.before, *id)));
     if !late.is_empty() && can_roll_back(conf, membership) {
-        return Step::Wait(late);
+        return MembershipStep::Wait(late);
     }
     change(
         ConfChangeTransition::Auto,

@@ -109,7 +109,7 @@ impl Replica {
         let now_ms = command.wall_ms().unwrap_or(stamp_ms);
         let entries_before = self.writes.new.make_room((stamp_ms, command.behind_ms), weight);
         // The model sees the log up to the entry before the write's.
-        let (model, mut shard) = self.lend();
+        let (model, mut shard) = self.model_and_state();
         shard.unproposed = entries_before;
         command.op = model.propose(&shard, op, now_ms);
         self.writes.new.add(&command, weight, write);
@@ -167,7 +167,7 @@ impl Replica {
         }
         self.writes.stamp_ms = entry.stamp_ms;
         (self.load).sample_write(|| Extent::of_op(&self.descriptor.span, &queued.op));
-        let (model, shard) = self.lend();
+        let (model, shard) = self.model_and_state();
         host.discard(model.propose(&shard, queued.op, times.wall_ms));
         self.writes.new.add_alone(entry.data, queued.write);
         self.mark_dirty(host);
@@ -183,6 +183,11 @@ impl Replica {
     #[inline]
     pub(crate) fn last_taken(&self) -> Index {
         Index(self.raft.last_index().0 + self.writes.new.len() as u64)
+    }
+
+    /// Whether writes have been taken that Raft has not yet accepted.
+    pub(crate) fn has_unproposed(&self) -> bool {
+        !self.writes.new.is_empty()
     }
 
     /// Whether a proposed write has no outcome yet.

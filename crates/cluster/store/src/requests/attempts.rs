@@ -6,7 +6,7 @@
 //!
 //! Codes such as O2 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{Answer, Outcome, SessionRefusal, UnknownReason};
+use quorate_proto::{Answer, CoordinatorReason, Outcome, SessionRefusal, UnknownReason};
 use quorate_storage::StoreId;
 
 use super::gateway::Requests;
@@ -14,7 +14,7 @@ use crate::api::{ClientOutcome, Refusal, Target};
 use crate::host::Host;
 use crate::host::pending_actions::RequestEvent;
 use crate::model;
-use crate::pending::routed::Routed;
+use crate::pending::routed::{OrderingQueueKey, Routed};
 use crate::pending::waiters::Waiter;
 use crate::shards::Shards;
 
@@ -45,7 +45,7 @@ impl Requests {
                 let refusal = match refused {
                     Outcome::Superseded => Refusal::Superseded,
                     Outcome::DiskFull => Refusal::DiskFull,
-                    Outcome::LeavesSlot => Refusal::LeavesSlot,
+                    Outcome::NeedsCoordinator(reason) => Refusal::NeedsCoordinator(reason),
                     Outcome::Session(SessionRefusal::FromFuture) => Refusal::SessionFromFuture,
                     Outcome::Session(SessionRefusal::NeverRuns) => Refusal::NeverRuns,
                     Outcome::Session(_) => Refusal::OtherCommand,
@@ -100,32 +100,26 @@ impl Requests {
                 let hint = leader.filter(|leader| *leader != from && *leader != host.id());
                 self.queues.returned(routed, hint);
             }
-            // Update the shard map before retrying.
-            Outcome::StaleEpoch { shards, .. } => host.actions.tell_requests(RequestEvent::Moved {
-                routed: Box::new(routed),
-                reported: shards,
-                by: from,
-            }),
+            Outcome::StaleEpoch { shards, .. } => {
+                host.actions.tell_requests(RequestEvent::Moved {
+                    queue: routed.ticket().ordering_queue,
+                    reported: shards,
+                    by: from,
+                });
+                self.take_back_moved(host, routed);
+            }
             Outcome::Busy => self.queues.returned(routed, None),
             Outcome::DiskFull if routed.unsure.is_none() => {
                 self.conclude(host, &routed, ClientOutcome::NotApplied(Refusal::DiskFull));
             }
             // An earlier attempt may have been applied, so ask the shard. If it was not, the next attempt is refused
             // with this reason.
-            Outcome::DiskFull => self.queues.returned_as_question(routed),
-            Outcome::LeavesSlot if routed.tries_shard() => {
-                routed.leave_to_coordinator(host);
-                self.queues.wait_again(routed);
+            Outcome::DiskFull => self.queues.query_write_status(routed),
+            Outcome::NeedsCoordinator(reason) => self.needs_coordinator(host, routed, reason),
+            Outcome::LegacyNeedsCoordinator => {
+                let reason = model::routing::legacy_reason(&routed.request.body);
+                self.needs_coordinator(host, routed, reason);
             }
-            Outcome::LeavesSlot if routed.is_at_further_coordinator() => {
-                self.queues.send_to_first_coordinator(host, routed)
-            }
-            // The script will be sent to the coordinator under another session, so first make sure that no earlier
-            // attempt can still run (Q3).
-            Outcome::LeavesSlot if routed.unsure.is_some() && routed.own_session.is_some() => {
-                self.queues.returned_as_question(routed)
-            }
-            Outcome::LeavesSlot => self.refuse(host, &routed, Refusal::LeavesSlot),
             Outcome::Late { silent } => {
                 self.refuse(host, &routed, silent.map_or(Refusal::Behind, Refusal::NoLeader))
             }
@@ -149,6 +143,25 @@ impl Requests {
                 }
                 self.queues.returned(routed, None);
             }
+        }
+    }
+
+    /// Sends a returned request on to a coordinator, or leaves that to its connection.
+    fn needs_coordinator(&mut self, host: &mut Host, mut routed: Routed, reason: CoordinatorReason) {
+        if reason == CoordinatorReason::Conflict {
+            self.queues.note_conflict(host, routed.ticket().ordering_queue);
+        }
+        match model::routing::after_refusal(&routed.request, reason, host.version.in_force()) {
+            Some(destination) => {
+                routed.readdress(host, destination);
+                self.queues.wait_again(routed);
+            }
+            // The connection will send the request under another session, so first make sure that no earlier attempt
+            // can still run (Q3).
+            None if routed.unsure.is_some() && routed.own_session.is_some() => {
+                self.queues.query_write_status(routed)
+            }
+            None => self.refuse(host, &routed, Refusal::NeedsCoordinator(reason)),
         }
     }
 
@@ -218,8 +231,9 @@ impl Requests {
         }
     }
 
-    /// Retries a request whose slot has moved to another shard.
-    pub(crate) fn reroute(&mut self, host: &mut Host, shards: &Shards, routed: Routed) {
+    /// Takes back a request whose slot has moved to another shard. It waits in its ordering queue until the shard map is
+    /// updated, so that no later read is answered meanwhile.
+    fn take_back_moved(&mut self, host: &mut Host, routed: Routed) {
         host.counters.rerouted += 1;
         let names_key = model::address_of_body(&routed.request.body).is_some();
         if matches!(routed.request.target, Target::Shard(_)) && names_key {
@@ -231,6 +245,14 @@ impl Requests {
             self.conclude(host, &routed, outcome);
             return;
         }
+        self.queues.returned(routed, None);
+    }
+
+    /// Retries such a request at once, if the updated shard map names its leader.
+    pub(crate) fn reroute(&mut self, shards: &Shards, queue: OrderingQueueKey) {
+        let Some(routed) = self.queues.first(queue) else {
+            return;
+        };
         let shard = shards.shard_of(&routed.request);
         let leader = shard.and_then(|shard| shards.leader_of(shard));
         // If the key space has moved to a dedicated shard that is not known here yet, an immediate retry would bounce
@@ -239,7 +261,7 @@ impl Requests {
         let leader = leader.filter(|_| {
             model::unsplittables::of_body(body).is_none() || shards.dedicated_place(body).is_some()
         });
-        self.queues.returned(routed, leader);
+        self.queues.retry_at(queue, leader);
     }
 
     /// Whether this is a read that must not be answered yet, because an earlier request of its connection is waiting

@@ -1,8 +1,9 @@
 //! Backpressure for large read results (rule 6 of `ordering_queues`).
 //!
 //! A read can carry a limit on the size of its answer. If the answer would be larger, the read is *deferred*: it
-//! returns to its ordering queue, and the driver (the server or the simulator) resumes it when the client's connection
-//! can take that much output. A slow client therefore cannot make the node buffer large answers without bound.
+//! returns to its ordering queue (one connection's requests for one slot), and the driver (the server or the simulator)
+//! resumes it when the client's connection can take that much output. A slow client therefore cannot make the node buffer
+//! large answers without bound.
 
 use quorate_proto::{Outcome, Response};
 use quorate_storage::StoreId;
@@ -53,8 +54,8 @@ impl Requests {
     /// Handles the response to a forwarded request.
     ///
     /// Large responses travel on the bulk connection, and may overtake the message that an earlier read was deferred.
-    /// Rule 2 would then have to refuse that read. So a large response is held until earlier size-limited reads are
-    /// answered.
+    /// That read would then be refused, because a later one has taken effect (rule 2). So a large response is held until
+    /// earlier size-limited reads are answered.
     pub(crate) fn take_response(&mut self, host: &mut Host, from: StoreId, response: Response) {
         if matches!(&response.outcome, Outcome::Done(answer) if answer.bytes() >= BULK_ANSWER_BYTES_MIN) {
             self.early.insert(response.id, (from, response));

@@ -12,20 +12,22 @@
 use std::collections::BTreeMap;
 
 use quorate_proto::{
-    Feature, ForwardBody, Op, Outcome, PeerMessage, Request, Response, Session, UnknownReason,
+    CoordinatorReason, Feature, ForwardBody, Outcome, PeerMessage, Request, Response, Session, UnknownReason,
 };
 use quorate_storage::{ShardId, StoreId};
 
 use super::code_fetches::CodeFetches;
 use super::follower_choice::follower_for;
-use super::ordering_queues::{OrderingQueues, Verdict};
+use super::ordering_queues::{OrderingQueues, Verdict, shard_version};
 use super::own_sessions::OwnSessions;
+use super::reply_sources::ReplySources;
 use super::spread;
 use crate::api::{ClientOutcome, ClientRequest, Refusal, RequestId, RouteMode};
 use crate::host::Host;
 use crate::model::{self, CodeObstacle};
 use crate::pending::routed::{AnswerLimit, OrderingQueueKey, Routed, Ticket};
 use crate::pending::waiters::Waiter;
+use crate::records::descriptor::Descriptor;
 use crate::shards::Shards;
 use crate::shards::router::Place;
 use crate::time::Times;
@@ -99,6 +101,7 @@ pub(crate) struct Requests {
     pub(super) queues: OrderingQueues,
     pub(super) own: OwnSessions,
     code_fetches: CodeFetches,
+    pub(super) reply_sources: ReplySources,
 }
 
 impl Requests {
@@ -113,6 +116,7 @@ impl Requests {
             queues: OrderingQueues::default(),
             own: OwnSessions::new([seed.wrapping_add(worker.number as u64), process, store.0]),
             code_fetches: CodeFetches::default(),
+            reply_sources: ReplySources::default(),
         }
     }
 
@@ -159,15 +163,8 @@ impl Requests {
             return None;
         }
         self.last_order += 1;
-        let is_flush = matches!(request.body, ForwardBody::Write(Op::Flush));
-        let version = is_flush
-            .then(|| shards.place_for(&request))
-            .flatten()
-            .and_then(|place| shards.epoch_of(place))
-            .map(|(_, epoch)| epoch.version);
         // Boxed right away: the leader needs a box, and each move on the way there would copy the struct.
         let mut routed = Box::new(Routed {
-            version,
             deadline_us: times.mono_us.saturating_add(u64::from(request.timeout_ms) * 1000),
             since_us: times.mono_us,
             order: self.last_order,
@@ -175,16 +172,18 @@ impl Requests {
             own_session: None,
             in_question: None,
             needs_coordinator: false,
+            shard_version: None,
             room,
             request,
         });
         self.queues.choose_route(host, shards, &mut routed);
         self.queues.choose_database(shards, &routed);
         let place = shards.place_for(&routed.request);
+        routed.shard_version = shard_version(host, shards, place, &routed.request);
         let ticket = routed.ticket();
         let to = self.store_to_ask(host, shards, place, &ticket);
         let to = follower_for(host, shards, place, to, &routed.request).or(to);
-        let to = model::named_store(&routed.request.body).or(to);
+        let to = self.required_store(host, &routed.request.body).or(to);
         match self.queues.arrive(&ticket, to) {
             Verdict::Wait => {
                 self.queues.wait(*routed);
@@ -208,7 +207,7 @@ impl Requests {
         host: &Host,
         id: RequestId,
         ordering_queue: OrderingQueueKey,
-        dedicated: Option<u8>,
+        shard: &Descriptor,
     ) -> Option<Ticket> {
         let ticket = Ticket {
             id,
@@ -216,15 +215,23 @@ impl Requests {
             order: self.last_order + 1,
             write: true,
             settles: false,
+            shows_no_data: false,
+            shard_version: Some(shard.epoch.version as u32),
         };
         if self.under_way >= host.options.requests_max
-            || !self.queues.try_write(&ticket, host.id(), dedicated)
+            || !self.queues.try_write(&ticket, host.id(), shard.span.database())
         {
             return None;
         }
         self.under_way += 1;
         self.last_order = ticket.order;
         Some(ticket)
+    }
+
+    /// The only store that can answer a request, if that need not be the leader.
+    #[inline]
+    fn required_store(&self, host: &Host, body: &ForwardBody) -> Option<StoreId> {
+        model::named_store(body).or_else(|| self.reply_sources.store_for(host, body))
     }
 
     /// The store that should get a request: the leader if it is known, and otherwise a store that may know it.
@@ -260,7 +267,7 @@ impl Requests {
         let known = if replica.serves() {
             None
         } else {
-            replica.leader_store()
+            replica.leader_for_requests()
         };
         // The store that bounced this queue's requests may know of a newer leader than the local replica does.
         let hint = self.queues.hint(ticket.ordering_queue);
@@ -289,13 +296,8 @@ impl Requests {
             self.queues.examined(ticket.ordering_queue);
             return None;
         };
-        let is_as_it_was = |version: u64| {
-            shards
-                .epoch_of(place)
-                .is_some_and(|(_, epoch)| epoch.version == version)
-        };
-        if routed.version.is_some_and(|version| !is_as_it_was(version)) {
-            self.end_waiting(host, &routed, Refusal::ShardSplit);
+        if let Some(refusal) = shards.refusal_of_range(routed.request.target) {
+            self.end_waiting(host, &routed, refusal);
             self.queues.examined(ticket.ordering_queue);
             return None;
         }
@@ -355,8 +357,13 @@ impl Requests {
             let read = self.code_fetches.begin(code, queue, self.last_order);
             return self.arrive(host, shards, times, read, AnswerLimit::Any);
         }
-        // An earlier attempt may have run before the database moved.
-        if routed.settle() {
+        let (reason, cluster_version) = (CoordinatorReason::StoredCode, host.version.in_force());
+        if let Some(destination) = model::routing::after_refusal(&routed.request, reason, cluster_version) {
+            routed.readdress(host, destination);
+            self.queues.wait(routed);
+            self.queues.release(queue);
+        } else if routed.settle() {
+            // An earlier attempt may have run before the database moved.
             self.queues.wait(routed);
         } else {
             self.end_waiting(host, &routed, Refusal::ShardSplit);
@@ -500,7 +507,9 @@ impl Requests {
                     let place = shards.place_for(&first.request);
                     let to = self.store_to_ask(host, shards, place, &first.ticket());
                     let to = follower_for(host, shards, place, to, &first.request).or(to);
-                    let to = model::named_store(&first.request.body).or(to);
+                    let to = self.required_store(host, &first.request.body).or(to);
+                    let version = shard_version(host, shards, place, &first.request);
+                    self.queues.route_first_by(ordering_queue, version);
                     let Some((routed, verdict)) = self.queues.take_first(ordering_queue, to) else {
                         break;
                     };
@@ -536,6 +545,7 @@ impl Requests {
             return;
         };
         debug_assert_eq!(forward.to, from, "answers come from where the request went");
+        self.reply_sources.note(&forward.routed, from, &response.outcome);
         self.attempt_ended(host, forward.routed, from, response.outcome);
     }
 

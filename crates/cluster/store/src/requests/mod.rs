@@ -8,6 +8,7 @@
 //! | `attempts` | answers or retries a request when an attempt ends |
 //! | `waiting` | resumes or times out waiting requests |
 //! | `deferring` | backpressure for reads with large answers |
+//! | `reply_sources` | remembers the store that streams a long reply |
 //! | `code_fetches` | fetches the code of a script whose database has just moved |
 //! | `follower_choice`, `followers` | follower reads, with fallback to the leader |
 //! | `own_sessions` | the sessions that make forwarded writes safe to retry (S6) |
@@ -22,6 +23,7 @@ mod followers;
 mod gateway;
 pub(crate) mod ordering_queues;
 pub(crate) mod own_sessions;
+mod reply_sources;
 mod waiting;
 
 pub(crate) use gateway::{ForLeader, Requests};

@@ -7,7 +7,8 @@
 //!
 //! 1. All requests in flight are at the same store. A request for another store waits until they have completed,
 //!    because neither store would know of the other's requests. A follower that serves reads counts as a separate store
-//!    (R7).
+//!    (R7). They are also routed by the same version of their shard: after a split or merge, the leader returns those with
+//!    the old version, and would run a later one with the new version.
 //! 2. A request that came back is resent only when no later one is in flight. It is refused if a later one has, or may
 //!    have, taken effect.
 //! 3. A new request queues behind those that are already waiting.
@@ -29,9 +30,9 @@
 //! Codes such as O1 name rules in `docs/internals/rules.md`.
 
 mod coordinators;
+mod cross_shard;
 mod databases;
-mod one_shard;
-mod to_coordinator;
+mod shard_version;
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, VecDeque};
@@ -43,6 +44,8 @@ use rustc_hash::FxHashMap;
 use crate::api::Deferred;
 use crate::model;
 use crate::pending::routed::{AnswerLimit, OrderingQueueKey, Routed, Ticket};
+
+pub(super) use shard_version::shard_version;
 
 impl Routed {
     /// Turns a write that may have been applied into the question whether it was. Returns false if that is not
@@ -100,6 +103,8 @@ pub(crate) struct OrderingQueue {
     questions: u32,
     /// The store to which the requests in flight were sent (rule 1).
     at: StoreId,
+    /// The [`Routed::shard_version`] of the requests in flight (rule 1).
+    shard_version: Option<u32>,
     /// The highest order (sequence number) among the requests in flight.
     newest: u64,
     /// The highest order of a request that has taken effect, or may take effect.
@@ -112,9 +117,9 @@ pub(crate) struct OrderingQueue {
     deferred_from: Option<u64>,
     /// The order of the earliest request that has succeeded since [`OrderingQueues::restart_timeouts`].
     succeeded_from: Option<u64>,
-    /// Set while no further request may join those in flight; see `one_shard` and `databases`.
+    /// Set while no further request may join those in flight; see `cross_shard` and `databases`.
     is_exclusive: bool,
-    /// The number of the coordinator to which the requests in flight were sent; see `coordinators`.
+    /// The number of the coordinator to which the requests in flight were sent; see `cross_shard`.
     coordinator: u8,
     /// Whether a coordinator has sent a request back, so that all further ones go to the first.
     has_met_conflict: bool,
@@ -132,6 +137,7 @@ impl OrderingQueue {
             writes: 0,
             questions: 0,
             at: StoreId(0),
+            shard_version: None,
             newest: 0,
             decided: 0,
             hint: None,
@@ -160,7 +166,10 @@ impl OrderingQueue {
         };
         let busy = self.is_busy();
         let is_early = !ticket.settles && (ticket.order < self.newest || self.questions > 0);
-        if busy && (self.at != to || is_early || self.is_exclusive) || ticket.write && self.reads > 0 {
+        let has_same_version = ticket.shard_version.is_some() && ticket.shard_version == self.shard_version;
+        if busy && (self.at != to || !has_same_version || is_early || self.is_exclusive)
+            || ticket.write && self.reads > 0
+        {
             return Verdict::Wait;
         }
         Verdict::Go { in_order: busy }
@@ -214,6 +223,7 @@ impl OrderingQueues {
             Entry::Occupied(_) => return false,
         };
         (queue.writes, queue.at, queue.newest) = (queue.writes + 1, to, ticket.order);
+        queue.shard_version = ticket.shard_version;
         true
     }
 
@@ -235,6 +245,17 @@ impl OrderingQueues {
     /// The ordering queue's next waiting request.
     pub(crate) fn first(&self, key: OrderingQueueKey) -> Option<&Routed> {
         self.queues.get(&key)?.waiting.front()
+    }
+
+    /// Notes the [`Routed::shard_version`] of the next waiting request.
+    pub(crate) fn route_first_by(&mut self, key: OrderingQueueKey, shard_version: Option<u32>) {
+        if let Some(first) = self
+            .queues
+            .get_mut(&key)
+            .and_then(|queue| queue.waiting.front_mut())
+        {
+            first.shard_version = shard_version;
+        }
     }
 
     /// Whether this read must be repeated because an earlier request is waiting for a retry (rule 5).
@@ -284,7 +305,7 @@ impl OrderingQueues {
         );
         queue.writes += u32::from(ticket.write);
         queue.reads += u32::from(!ticket.write);
-        queue.at = to;
+        (queue.at, queue.shard_version) = (to, ticket.shard_version);
         if ticket.settles {
             queue.questions += 1;
         } else {
@@ -302,7 +323,7 @@ impl OrderingQueues {
         queue.writes -= u32::from(ticket.write);
         queue.reads -= u32::from(!ticket.write);
         queue.questions -= u32::from(ticket.settles);
-        if effect {
+        if effect && !ticket.shows_no_data {
             queue.decided = queue.decided.max(ticket.order);
         }
         if !queue.waiting.is_empty() {
@@ -419,8 +440,8 @@ impl OrderingQueues {
         queue.deferred_from.is_some()
     }
 
-    /// Requeues a write as a question, because an earlier attempt may have been applied and a retry would be refused.
-    pub(crate) fn returned_as_question(&mut self, routed: Routed) {
+    /// Requeues a write as the question whether an earlier attempt was applied, because a retry would be refused.
+    pub(crate) fn query_write_status(&mut self, routed: Routed) {
         self.take_back(routed, None, true);
     }
 
@@ -434,9 +455,15 @@ impl OrderingQueues {
         let effect = routed.unsure.is_some() && routed.in_question.is_none();
         self.wait(routed);
         self.ended(&ticket, effect);
-        if let Some(queue) = self.queues.get_mut(&ticket.ordering_queue) {
+        self.retry_at(ticket.ordering_queue, hint);
+    }
+
+    /// Names the store for the next attempt. Without one, the queue waits for a tick or a new leader.
+    pub(crate) fn retry_at(&mut self, key: OrderingQueueKey, hint: Option<StoreId>) {
+        if let Some(queue) = self.queues.get_mut(&key) {
             queue.hint = hint;
             queue.held = hint.is_none();
+            self.ready.push(key);
         }
     }
 

@@ -1,5 +1,5 @@
 //! Resumes waiting requests when a leader becomes known, and fails them when their deadline passes or their shard has
-//! had no leader for too long.
+//! had no leader for too long. They wait in ordering queues, one per connection and slot.
 
 use std::collections::BTreeSet;
 
@@ -9,6 +9,7 @@ use quorate_storage::ShardId;
 use super::gateway::{Forward, Requests};
 use crate::api::{ClientOutcome, Refusal, Target};
 use crate::host::Host;
+use crate::model::routing;
 use crate::outage::Outage;
 use crate::pending::routed::{OrderingQueueKey, Routed};
 use crate::shards::Shards;
@@ -28,8 +29,9 @@ impl Requests {
             .values_mut()
             .filter(|forward| forward.shard == shard)
         {
-            // A request at another worker of this store is always answered.
-            forward.deposed = if Some(forward.to) == leader || forward.to == host.id() {
+            let source = self.reply_sources.store_for(host, &forward.routed.request.body);
+            // A request at another worker thread of this node is always answered.
+            forward.deposed = if Some(forward.to) == source.or(leader) || forward.to == host.id() {
                 None
             } else {
                 forward.deposed.or(Some(host.ticks()))
@@ -57,7 +59,7 @@ impl Requests {
         }
     }
 
-    /// The key spaces for which requests wait, perhaps because they do not exist yet.
+    /// The key spaces (of ordered keys, or of a coordinator) for which requests wait, perhaps because they do not exist yet.
     pub(crate) fn awaited_key_spaces(&self) -> impl Iterator<Item = OnDemand> {
         self.queues
             .waiting_keys()
@@ -65,7 +67,11 @@ impl Requests {
             .filter_map(|queue| match queue.target {
                 Target::Key { space, .. } => Some(space.into()),
                 Target::Slot(COORDINATOR_SLOT) => Some(Unsplittable::Coordinator.into()),
-                Target::Slot(_) | Target::Shard(_) => None,
+                Target::Slot(_) => {
+                    let first = &self.queues.first(queue)?.request;
+                    routing::is_for_coordinator(&first.body).then(|| Unsplittable::Coordinator.into())
+                }
+                Target::Slots { .. } | Target::Shard(_) => None,
             })
     }
 
@@ -82,6 +88,7 @@ impl Requests {
     /// Answers requests that have reached their deadline or waited too long for a leader, and tries the others again.
     pub(crate) fn tick(&mut self, host: &mut Host, shards: &Shards, times: Times) {
         self.end_late_forwards(host, shards, times);
+        self.reply_sources.forget_expired(times.mono_us);
         for queue in self.queues.waiting_keys() {
             self.queues.restart_timeouts(queue, times.mono_us);
             let outage = self.outage_of_queue(host, shards, times, queue);
@@ -141,7 +148,8 @@ impl Requests {
         }
     }
 
-    /// Whether a request has waited long enough for a leader. The store's own requests go on waiting.
+    /// Whether a request has waited long enough for a leader. The store's own requests go on waiting, and the part
+    /// of a long reply needs no leader.
     fn has_waited_too_long(
         &self,
         host: &Host,
@@ -150,6 +158,7 @@ impl Requests {
         routed: &Routed,
     ) -> bool {
         !routed.request.id.is_own()
+            && self.reply_sources.store_for(host, &routed.request.body).is_none()
             && outage.is_some_and(|outage| {
                 outage.ends_wait_of(routed.since_us, &host.options, &host.deadlines, times.mono_us)
             })

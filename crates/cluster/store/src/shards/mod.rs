@@ -15,13 +15,13 @@ pub(crate) mod router;
 pub(crate) mod shard_map;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::{Index, IndexMut};
+use std::ops::{Index, IndexMut, Range};
 
 use quorate_proto::{Epoch, ForwardBody, Outcome, ShardInfo};
 use quorate_request::{Address, COORDINATOR_SLOT, DATABASES_SLOT, OnDemand, Span, Unsplittable};
 use quorate_storage::{ShardId, StoreId};
 
-use crate::api::{ClientRequest, Target};
+use crate::api::{ClientRequest, Refusal, Target};
 use crate::model;
 use crate::outage::Outage;
 use crate::records::descriptor::Descriptor;
@@ -214,12 +214,17 @@ impl Shards {
     pub(crate) fn place_for(&self, request: &ClientRequest) -> Option<Place> {
         match request.target {
             Target::Key { .. } => self.place_by_key(request),
+            // The request was readdressed because its database has moved.
+            Target::Slot(DATABASES_SLOT) if model::routing::is_for_coordinator(&request.body) => {
+                self.place_of_slot(COORDINATOR_SLOT)
+            }
+            Target::Slots { start, .. } => self.whole_shard_at(start).map(|(place, _)| place),
             Target::Slot(DATABASES_SLOT) => self
                 .dedicated_place(&request.body)
                 .or_else(|| self.router.place_of(request.target)),
             // The request may be tried at the shard of its keys; see `requests::ordering_queues`.
             Target::Slot(COORDINATOR_SLOT) => {
-                self.place_of_slot(model::one_shard::destination_of(&request.body))
+                self.place_of_slot(model::routing::addressed_slot(&request.body))
             }
             target => self.router.place_of(target),
         }
@@ -245,6 +250,33 @@ impl Shards {
     #[inline]
     pub(crate) fn has_dedicated_databases(&self) -> bool {
         self.router.has_dedicated_databases()
+    }
+
+    /// The shard that has a slot, and all its slots as of [`Shards::epoch_of`]. `None` while that range is known to be
+    /// outdated, because a newer shard has a part of it.
+    #[cold]
+    fn whole_shard_at(&self, slot: u16) -> Option<(Place, Range<u16>)> {
+        let place = self.place_of_slot(slot)?;
+        let (shard, epoch) = self.epoch_of(place)?;
+        let slots = match self.get(shard).map(Replica::descriptor) {
+            Some(own) if own.epoch == epoch => own.span.slots(),
+            _ => self.reported(shard)?.span.slots(),
+        };
+        let is_current = slots.clone().all(|slot| self.place_of_slot(slot) == Some(place));
+        is_current.then_some((place, slots))
+    }
+
+    /// The refusal of a request for [`Target::Slots`] that are not those of one shard.
+    #[inline]
+    pub(crate) fn refusal_of_range(&self, target: Target) -> Option<Refusal> {
+        let Target::Slots { start, end } = target else {
+            return None;
+        };
+        match self.whole_shard_at(start) {
+            Some((_, slots)) if slots == (start..end) => None,
+            Some((_, slots)) if slots.start == start => Some(Refusal::ShardEndsAt(slots.end)),
+            _ => Some(Refusal::ShardSplit),
+        }
     }
 
     fn place_by_key(&self, request: &ClientRequest) -> Option<Place> {
@@ -326,25 +358,29 @@ impl Shards {
         self.router.store_for(shard, is_reachable)
     }
 
-    /// The refusal for a request that was routed with an outdated epoch of the shard at `at`. It describes this shard
-    /// and the one that now has `address`, so that the sender can update its routing table.
+    /// The refusal for a request that was routed with an outdated epoch of the shard at `at`. It describes this shard,
+    /// the one that now has `address`, and those of the databases that have left, so that the sender can update its routing
+    /// table.
     pub(crate) fn stale_epoch(&self, at: usize, address: Option<Address>) -> Outcome {
         let replica = &self[at];
-        let now = address.and_then(|address| match self.router.place_at(&address)? {
+        let report_on = |address: Address| match self.router.place_at(&address)? {
             Place::Here(other) if other != at => self[other].info(),
             Place::Here(_) => None,
             Place::Elsewhere(shard) => self.reported(shard).cloned(),
-        });
+        };
+        let given_away = replica.descriptor().given_away.databases();
+        let dedicated = given_away.map(|database| Unsplittable::Database(database).address());
+        let others = address.into_iter().chain(dedicated).filter_map(report_on);
         Outcome::StaleEpoch {
             epoch: replica.descriptor().epoch,
-            shards: replica.info().into_iter().chain(now).collect(),
+            shards: replica.info().into_iter().chain(others).collect(),
         }
     }
 
     /// The store that leads a shard, if known.
     pub(crate) fn leader_of(&self, shard: ShardId) -> Option<StoreId> {
         match self.get(shard) {
-            Some(replica) => replica.leader_store(),
+            Some(replica) => replica.leader_for_requests(),
             None => match self.neighbor(shard) {
                 Some(neighbor) => neighbor.leader,
                 None => self.reported(shard)?.leader,

@@ -13,7 +13,7 @@ impl Shards {
     /// Checks whether the leader of a replica's shard can be reached.
     pub(crate) fn outage_tick(&mut self, host: &Host, times: Times, at: usize) {
         let replica = &self[at];
-        let is_led = match replica.leader_store() {
+        let is_led = match replica.leader_for_requests() {
             // A leader without a majority notices that only after an election timeout.
             Some(leader) if leader == host.id() => self.reaches_majority(host, at),
             Some(leader) => host.peers.is_up(leader),

@@ -213,10 +213,12 @@ impl Router {
     #[inline]
     pub(crate) fn place_of(&self, target: Target) -> Option<Place> {
         match target {
-            Target::Slot(slot) => match self.by_slot.get(usize::from(slot)) {
-                Some(place) => *place,
-                None => self.place_of_unsplittable(slot),
-            },
+            Target::Slot(slot) | Target::Slots { start: slot, .. } => {
+                match self.by_slot.get(usize::from(slot)) {
+                    Some(place) => *place,
+                    None => self.place_of_unsplittable(slot),
+                }
+            }
             // The key is in the request.
             Target::Key { .. } => None,
             Target::Shard(shard) => match self.by_shard.get(&shard) {

@@ -18,7 +18,7 @@ use crate::io::StoreOptions;
 use crate::shards::Shards;
 
 /// All held logs together may exceed the store's log budget by that budget divided by this.
-pub(super) const SHARE: u64 = 4;
+pub(crate) const SHARE: u64 = 4;
 
 /// The bytes and entries that a shard's log may have while it is held, if it is the only one.
 #[must_use]

@@ -21,12 +21,10 @@
 //! | `pace` | adapts the rate limit to what disks, links and clients bear (M9) |
 //! | `receive`, `excerpt` | stages the chunks, and installs the snapshot (P5) |
 //! | `log_hold` | retains the log entries that the receiver needs afterwards |
-//! | `archive_hold` | retains those that the cluster's archive lacks |
 //! | `state` | the transfers in progress |
 //!
 //! Codes such as P5 name rules in `docs/internals/rules.md`.
 
-mod archive_hold;
 mod chunking;
 pub(crate) mod excerpt;
 mod log_hold;
@@ -41,8 +39,8 @@ use crate::host::Host;
 use crate::shards::Shards;
 use crate::time::Times;
 
-pub(crate) use log_hold::log_bounds;
 pub use log_hold::log_held_max;
+pub(crate) use log_hold::{SHARE, log_bounds};
 pub(crate) use state::Snapshots;
 
 impl Snapshots {

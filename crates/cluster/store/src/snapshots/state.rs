@@ -37,8 +37,6 @@ pub(crate) struct Snapshots {
     pub(super) catching_up: BTreeSet<Receiver>,
     /// Whether snapshots ignore the rate limit, because writes fill the log that is held for them.
     pub(super) ignores_rate: bool,
-    /// The shards whose logs exceed their even share of the store's budget for an archive. They divide the extra allowance.
-    pub(super) long_logs: BTreeSet<ShardId>,
 }
 
 impl Snapshots {
@@ -55,7 +53,6 @@ impl Snapshots {
             now_us: 0,
             catching_up: BTreeSet::new(),
             ignores_rate: false,
-            long_logs: BTreeSet::new(),
         }
     }
 

@@ -17,14 +17,14 @@ use super::Store;
 use crate::api::ClientOutcome;
 use crate::error::StoreError;
 use crate::membership::split::{apply_split, begin_split};
-use crate::model::{self, Applying, Lookups, Written, garbage};
+use crate::model::{self, Lookups, Notifications, Written, garbage};
 use crate::pending::routed::Routed;
 use crate::pending::search::Searcher;
 use crate::pending::waiters::Waiter;
 use crate::pending::waiting::Interruption;
 use crate::replica::apply::{Batch, DecidedWrite, Retry};
 use crate::replica::apply_job::Cause;
-use crate::replica::backlog::{JobOutput, Ran};
+use crate::replica::backlog::{JobOutput, PreparedRun};
 use crate::replica::execute::{Attempt, Executed, data_of};
 use crate::replica::fetched::Fetching;
 use crate::replica::split::PreparedSplit;
@@ -47,25 +47,25 @@ impl Store {
             let mut batch = Batch::new(self.host.options.answers_bytes_max);
             while let Some((shard, share)) = self.to_apply.next(&self.host.options) {
                 // The replica may have been removed since it was queued.
-                if let Some(at) = self.shards.find(shard)
-                    && std::mem::take(&mut self.shards[at].backlog.is_queued_to_apply)
+                if let Some(replica_index) = self.shards.find(shard)
+                    && std::mem::take(&mut self.shards[replica_index].backlog.is_queued_to_apply)
                 {
-                    let rows = self.apply_step(times, at, share, &mut batch)?;
+                    let rows = self.apply_step(times, replica_index, share, &mut batch)?;
                     self.to_apply.spend(rows);
-                    self.shards[at].load.counts.applied_rows += rows;
-                    stepped.push(at);
+                    self.shards[replica_index].load.counts.applied_rows += rows;
+                    stepped.push(replica_index);
                 }
             }
             self.write_batch(times, None, &mut batch)?;
-            for at in stepped.drain(..) {
-                self.end_step(times, at, &mut observe)?;
+            for replica_index in stepped.drain(..) {
+                self.end_step(times, replica_index, &mut observe)?;
             }
             self.to_apply.stepped = stepped;
             self.follow_pubsub(times);
         }
         if self.follower_reads.has_waiting() {
-            let (mut parts, queue, follower_reads) = self.parts();
-            follower_reads.serve_applied(&mut parts, queue, times)?;
+            let (mut context, queue, follower_reads) = self.read_context();
+            follower_reads.serve_applied(&mut context, queue, times)?;
         }
         self.run_queues(times)
     }
@@ -83,15 +83,15 @@ impl Store {
     fn apply_step(
         &mut self,
         times: Times,
-        at: usize,
+        replica_index: usize,
         share: u64,
         batch: &mut Batch,
     ) -> Result<u64, StoreError> {
-        let (host, replica) = (&mut self.host, &mut self.shards[at]);
+        let (host, replica) = (&mut self.host, &mut self.shards[replica_index]);
         let key_events = self.services.pubsub.key_events();
-        let fetched = match (replica.backlog.take_result()?, replica.backlog.first()) {
-            (Some(JobOutput::Ran(ran)), _) => return self.take_run(times, at, ran, batch),
-            (Some(JobOutput::Split(split)), _) => return self.take_split(at, *split).map(|()| 0),
+        let fetched = match (replica.backlog.take_result(host)?, replica.backlog.first()) {
+            (Some(JobOutput::Run(run)), _) => return self.take_run(times, replica_index, run, batch),
+            (Some(JobOutput::Split(split)), _) => return self.take_split(replica_index, *split).map(|()| 0),
             (Some(JobOutput::TooLong), _) => {
                 replica.apply_in_job(host, key_events, Cause::Long);
                 return Ok(0);
@@ -119,25 +119,30 @@ impl Store {
         let view = Budgeted::new(&*host.engine, 0);
         let fetching = fetched.as_ref().map(|rows| Fetching { view: &view, rows });
         let base = fetching.as_ref().map_or(&view as &dyn View, |fetching| fetching);
-        let state = Applying::new(base, Some(self.control.machine()), key_events);
-        let (run, entries) = replica.begin_run(state, host.spaces.fresh(), is_tracked, batch);
+        let notifications = Notifications {
+            key_events,
+            tracks_keys: is_tracked,
+        };
+        let machine = self.control.machine();
+        let (run, entries) = replica.begin_run(base, machine, host.spaces.fresh(), notifications, batch);
         let mut rows = 0;
         match run.attempt(&view, entries.iter(), limits, &mut rows)? {
             Attempt::Done(mut executed, written) => {
                 if let Some(lookups) = replica.model.lookups(replica.descriptor(), &executed.notes)
                     && !look_up(host, &lookups, &mut executed)?
                 {
-                    let (model, shard) = replica.lend();
+                    let (model, shard) = replica.model_and_state();
                     model.forget_cached(shard.descriptor);
                     replica.apply_in_job(host, key_events, Cause::Cold);
                     return Ok(rows);
                 }
-                let has_flushed = replica.adopt(&mut executed, is_tracked, batch);
-                if has_flushed {
-                    host.spaces.flushed(replica.descriptor().shard);
-                }
-                let (model, shard) = replica.lend();
-                model.note_changes(shard.descriptor, Written::Rows(&written.changes), has_flushed)?;
+                replica.adopt(
+                    host,
+                    &mut executed,
+                    Written::Rows(&written.changes),
+                    is_tracked,
+                    batch,
+                )?;
                 batch.add(written, executed);
             }
             Attempt::TooLong => replica.apply_in_job(host, key_events, Cause::Long),
@@ -151,33 +156,30 @@ impl Store {
     fn take_run(
         &mut self,
         times: Times,
-        at: usize,
-        mut ran: Box<Ran>,
+        replica_index: usize,
+        mut run: Box<PreparedRun>,
         batch: &mut Batch,
     ) -> Result<u64, StoreError> {
-        let replica = &mut self.shards[at];
-        if let Some(lookups) = replica.model.lookups(replica.descriptor(), &ran.executed.notes)
-            && !look_up(&mut self.host, &lookups, &mut ran.executed)?
+        let replica = &mut self.shards[replica_index];
+        if let Some(lookups) = replica.model.lookups(replica.descriptor(), &run.executed.notes)
+            && !look_up(&mut self.host, &lookups, &mut run.executed)?
         {
-            replica.look_up_in_job(&mut self.host, ran, lookups);
+            replica.look_up_in_job(&mut self.host, run, lookups);
             return Ok(0);
         }
-        let Ran {
+        let PreparedRun {
             mut executed,
             rows,
             row_count,
             mut summary,
-        } = *ran;
+        } = *run;
         self.host.counters.rows_written += row_count;
         let is_tracked = self.services.pubsub.listening.are_keys_wanted() && replica.is_leader();
         let commands = executed.command_count() as u64;
-        let has_flushed = replica.adopt(&mut executed, is_tracked, batch);
-        if has_flushed {
-            self.host.spaces.flushed(replica.descriptor().shard);
-        }
-        let (model, shard) = replica.lend();
+        let (model, shard) = replica.model_and_state();
         model.forget_cached(shard.descriptor);
-        model.note_changes(shard.descriptor, Written::ByJob(&mut summary), has_flushed)?;
+        let written = Written::ByJob(&mut summary);
+        replica.adopt(&mut self.host, &mut executed, written, is_tracked, batch)?;
         self.write_batch(times, Some(rows), batch)?;
         if summary.key_count() as u64 > self.host.options.turn_rows_max() {
             self.host.discard((summary, executed));
@@ -186,11 +188,11 @@ impl Store {
     }
 
     #[cold]
-    fn take_split(&mut self, at: usize, split: PreparedSplit) -> Result<(), StoreError> {
-        for ended in apply_split(&mut self.host, &mut self.shards, at, split)? {
+    fn take_split(&mut self, replica_index: usize, split: PreparedSplit) -> Result<(), StoreError> {
+        for ended in apply_split(&mut self.host, &mut self.shards, replica_index, split)? {
             self.end(ended);
         }
-        self.shards[at].with_sequencer(&mut self.host, |sequencer, _, _| {
+        self.shards[replica_index].with_sequencer(&mut self.host, |sequencer, _, _| {
             sequencer.interrupt(Interruption::Split)
         });
         Ok(())
@@ -228,12 +230,12 @@ impl Store {
         for ended in std::mem::take(&mut batch.ended) {
             self.end(ended);
         }
-        for at in std::mem::take(&mut batch.new_members) {
+        for replica_index in std::mem::take(&mut batch.new_members) {
             self.host.counters.memberships_changed += 1;
-            self.shards.membership_changed(&mut self.host, at);
+            self.shards.membership_changed(&mut self.host, replica_index);
         }
-        for (at, is_rollback) in std::mem::take(&mut batch.merge_steps) {
-            self.merge_step_applied(times, at, is_rollback);
+        for (replica_index, is_rollback) in std::mem::take(&mut batch.merge_steps) {
+            self.merge_step_applied(times, replica_index, is_rollback);
         }
         Ok(())
     }
@@ -242,10 +244,10 @@ impl Store {
     fn end_step(
         &mut self,
         times: Times,
-        at: usize,
+        replica_index: usize,
         observe: &mut impl FnMut(ShardId, &Entry),
     ) -> Result<(), StoreError> {
-        let replica = &mut self.shards[at];
+        let replica = &mut self.shards[replica_index];
         let (shard, applied) = (replica.descriptor().shard, replica.applied().index);
         if !replica
             .backlog
@@ -259,31 +261,31 @@ impl Store {
             .raft
             .apply_done(applied)
             .map_err(StoreError::raft(shard))?;
-        self.collect_log(at);
+        self.collect_log(replica_index);
         // Usually nothing follows, and scheduling the replica again would be wasted.
-        let replica = &mut self.shards[at];
+        let replica = &mut self.shards[replica_index];
         if replica.needs_turn() || replica.may_release() || replica.has_blocked() {
             replica.mark_dirty(&mut self.host);
         }
         if replica.model.has_sweep_backlog() {
             replica.continue_sweeps(&mut self.host, times)?;
         }
-        self.serve_applied(times, at)
+        self.serve_applied(times, replica_index)
     }
 
     /// Answers a decided write. A write that certainly did not run (O1) is retried: in the shard that has its slot
     /// after a split, or after the entry that replaced it.
     fn end(&mut self, ended: DecidedWrite) {
         let DecidedWrite {
-            at,
+            replica_index,
             waiter,
             deadline_us,
             outcome,
             retry,
         } = ended;
         let (outcome, mut op) = match retry.map(|retry| *retry) {
-            None => return self.answer_write(at, waiter, outcome, deadline_us),
-            Some(Retry::Moved(address, op)) => (self.shards.stale_epoch(at, Some(address)), op),
+            None => return self.answer_write(replica_index, waiter, outcome, deadline_us),
+            Some(Retry::Moved(address, op)) => (self.shards.stale_epoch(replica_index, Some(address)), op),
             Some(Retry::Superseded(op)) => (outcome, op),
         };
         match waiter {
@@ -304,7 +306,7 @@ impl Store {
     }
 
     #[inline]
-    fn answer_write(&mut self, at: usize, waiter: Waiter, outcome: Outcome, deadline_us: u64) {
+    fn answer_write(&mut self, replica_index: usize, waiter: Waiter, outcome: Outcome, deadline_us: u64) {
         // A local client's answer skips the queue of pending actions, unless it would overtake something there.
         let is_next = self.host.actions.is_empty() && self.services.pubsub.receipts.is_idle();
         match (waiter, outcome) {
@@ -313,8 +315,8 @@ impl Store {
                     .finish(&mut self.host, &ticket, ClientOutcome::Done(answer));
             }
             (waiter, outcome) => {
-                let shard = self.shards[at].descriptor().shard;
-                self.parts()
+                let shard = self.shards[replica_index].descriptor().shard;
+                self.read_context()
                     .0
                     .answer_after_delivery(shard, waiter, outcome, deadline_us);
             }

@@ -19,10 +19,15 @@ use crate::time::Times;
 impl Store {
     /// Tells the coordinator of a shard whether its replica leads. Returns the replica's index if it does.
     pub(super) fn update_coordinator_role(&mut self, shard: ShardId) -> Option<usize> {
-        let at = self.shards.find(shard).filter(|at| self.shards[*at].serves());
-        self.coordinator
-            .lead(shard, at.map(|at| self.shards[at].raft.term()));
-        at
+        let replica_index = self
+            .shards
+            .find(shard)
+            .filter(|replica_index| self.shards[*replica_index].serves());
+        self.coordinator.lead(
+            shard,
+            replica_index.map(|replica_index| self.shards[replica_index].raft.term()),
+        );
+        replica_index
     }
 
     /// Takes a request that the coordinator answers from its memory, or through a batch.
@@ -38,7 +43,7 @@ impl Store {
         let session = request
             .session
             .filter(|_| matches!(request.body, ForwardBody::Write(_)));
-        let verdict = match request.body {
+        let answer = match request.body {
             ForwardBody::Write(Op::CrossShard(across)) | ForwardBody::Read(Query::CrossShard(across)) => {
                 let replica = &mut self.shards[request.at];
                 replica.load.coordinate(1);
@@ -51,11 +56,12 @@ impl Store {
                 self.coordinator.take(shard, member, request.in_order);
                 return;
             }
-            ForwardBody::Read(Query::Decision(batch)) => self.coordinator.decision(batch),
-            ForwardBody::Read(Query::KillScript) => Some(self.coordinator.kill_script(shard, times.mono_us)),
+            ForwardBody::Read(Query::Decision(batch)) => self.coordinator.decision(batch).into(),
+            ForwardBody::Read(Query::KillScript) => {
+                Answer::Int(self.coordinator.kill_script(shard, times.mono_us).into())
+            }
             body => unreachable!("{body:?} is not for the coordinator"),
         };
-        let answer = verdict.map_or(Answer::Nil, |verdict| Answer::Int(verdict.into()));
         self.host.answer(waiter, Outcome::Done(answer));
     }
 
@@ -64,11 +70,11 @@ impl Store {
     #[inline(never)]
     pub(super) fn coordinate(&mut self, times: Times) -> Result<(), StoreError> {
         for shard in self.coordinator.shards() {
-            if let Some(at) = self.update_coordinator_role(shard) {
+            if let Some(replica_index) = self.update_coordinator_role(shard) {
                 // A coordinator's shard exists only after the cluster's version switch, which this store may not have
                 // heard of.
                 self.host.note_version(Feature::CrossShard.since())?;
-                self.step_coordinator(times, at)?;
+                self.step_coordinator(times, replica_index)?;
             }
         }
         let output = self.coordinator.take_output();
@@ -80,8 +86,8 @@ impl Store {
         counters.batch_passes += output.passes.len() as u64;
         self.services.key_counts += output.key_counts;
         for (shard, decide) in output.proposals {
-            let at = self.shards.find(shard).expect("only a leader decides");
-            self.shards[at].take_own_write(&mut self.host, times, decide);
+            let replica_index = self.shards.find(shard).expect("only a leader decides");
+            self.shards[replica_index].take_own_write(&mut self.host, times, decide);
         }
         for pass in output.passes {
             self.host.out.rounds.push(Round(RoundOf::Batch(Box::new(pass))));
@@ -95,8 +101,8 @@ impl Store {
         self.run_queues(times)
     }
 
-    fn step_coordinator(&mut self, times: Times, at: usize) -> Result<(), StoreError> {
-        let (shards, replica) = (&self.shards, &self.shards[at]);
+    fn step_coordinator(&mut self, times: Times, replica_index: usize) -> Result<(), StoreError> {
+        let (shards, replica) = (&self.shards, &self.shards[replica_index]);
         let (descriptor, applied) = (replica.descriptor(), replica.applied());
         let has_receipts = self.services.pubsub.receipts.is_settled(descriptor.shard);
         let has_applied_all =
@@ -109,6 +115,7 @@ impl Store {
         self.coordinator.step(&Environment {
             shard: descriptor.shard,
             is_first,
+            fetched_bytes_max: host.options.fetched_bytes_max as usize,
             has_lanes: !is_first || host.knows(Feature::Coordinators),
             times,
             timeouts: host.timeouts(times),

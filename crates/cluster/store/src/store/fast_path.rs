@@ -17,7 +17,7 @@ use crate::replica::reads::ReadPolicy;
 use crate::shards::router::Place;
 use crate::time::Times;
 
-/// The budget of a read of one string. It is so small that it is not charged to this event-loop iteration's.
+/// The budget of a command that reads strings. It is so small that it is not charged to this event-loop iteration's.
 const STRING_ROWS_MAX: u64 = 64;
 
 impl Store {
@@ -43,6 +43,28 @@ impl Store {
         !must_wait
     }
 
+    /// The index of the leader of `slot`, if it is here and may answer a read of one string now.
+    #[inline(always)]
+    fn leader_for_string(&mut self, times: Times, stream: u64, slot: u16, query: &Query) -> Option<usize> {
+        let at = self.leader_at(self.shards.place_of_slot(slot))?;
+        let target = Target::Slot(slot);
+        let queue = OrderingQueueKey { stream, target };
+        (self.shards[at].descriptor().has_slot(slot) && self.may_read(times, at, queue, query)).then_some(at)
+    }
+
+    /// Answers a read of one string from the applied state of the leader at `at`, and takes its cost from `rows_left`.
+    #[inline(always)]
+    fn read_string(&mut self, times: Times, at: usize, query: &Query, rows_left: &mut u64) -> Option<Answer> {
+        let replica = &mut self.shards[at];
+        let view = Budgeted::new(&*self.host.engine, *rows_left);
+        let answer = self
+            .services
+            .read_key(&view, &replica.model_and_state().1, times, query)?;
+        replica.load.counts.read_rows += *rows_left - view.left();
+        *rows_left = view.left();
+        Some(answer)
+    }
+
     /// Whether nothing keeps the leader at `at` from putting a write into its log now.
     #[inline(always)]
     fn may_write(&self, at: usize, op: &Op) -> bool {
@@ -56,8 +78,8 @@ impl Store {
         if model::weight_in_shared_entry(op).is_none() {
             return false;
         }
-        let (mut parts, ..) = self.parts();
-        let (model, context) = parts.lend(times, at);
+        let (mut read_context, ..) = self.read_context();
+        let (model, context) = read_context.model(times, at);
         matches!(model.admit(&context, op), Admission::Now)
     }
 
@@ -79,7 +101,6 @@ impl Store {
         let Some(at) = self.leader_at(dedicated.or_else(|| self.shards.place_of_slot(slot))) else {
             return false;
         };
-        let database = dedicated.and(self.shards[at].descriptor().span.database());
         let is_accepted = model::feature_of(body).is_none_or(|feature| self.host.knows(feature))
             && !model::needs_session(body);
         let target = Target::Slot(slot);
@@ -87,9 +108,12 @@ impl Store {
             && is_accepted
             && self.may_write(at, op)
             && self.is_admitted(times, at, op)
-            && let Some(ticket) =
-                self.requests
-                    .write_here(&self.host, id, OrderingQueueKey { stream, target }, database)
+            && let Some(ticket) = self.requests.write_here(
+                &self.host,
+                id,
+                OrderingQueueKey { stream, target },
+                self.shards[at].descriptor(),
+            )
         {
             self.services.complete(op);
             let write = NewWrite {
@@ -131,7 +155,7 @@ impl Store {
         let view = Budgeted::new(&*host.engine, rows);
         let answer = self
             .services
-            .read_commands(&view, &replica.lend().1, times, query);
+            .read_commands(&view, &replica.model_and_state().1, times, query);
         host.read_budget.spend(rows - view.left());
         replica.load.counts.read_rows += rows - view.left();
         answer.inspect(|_| replica.count_leased_read(host, query))
@@ -140,21 +164,38 @@ impl Store {
 
 impl FastPath for Store {
     fn read(&mut self, times: Times, stream: u64, slot: u16, query: &Query) -> Option<Answer> {
-        let target = Target::Slot(slot);
-        let queue = OrderingQueueKey { stream, target };
         if matches!(query, Query::Run(_) | Query::RunIn(_)) {
-            return self.read_commands(times, slot, queue, query);
+            let target = Target::Slot(slot);
+            return self.read_commands(times, slot, OrderingQueueKey { stream, target }, query);
         }
-        let at = self.leader_at(self.shards.place_of_slot(slot))?;
-        if !self.shards[at].descriptor().has_slot(slot) || !self.may_read(times, at, queue, query) {
-            return None;
-        }
-        let (host, replica) = (&mut self.host, &mut self.shards[at]);
-        let view = Budgeted::new(&*host.engine, STRING_ROWS_MAX);
-        let answer = self.services.read_key(&view, &replica.lend().1, times, query)?;
-        replica.load.counts.read_rows += STRING_ROWS_MAX - view.left();
-        replica.count_leased_read(host, query);
+        let at = self.leader_for_string(times, stream, slot, query)?;
+        let mut rows_left = STRING_ROWS_MAX;
+        let answer = self.read_string(times, at, query, &mut rows_left)?;
+        self.shards[at].count_leased_read(&mut self.host, query);
         Some(answer)
+    }
+
+    // No entry is applied between these reads, and a key of a half-finished transaction is still locked. So the values
+    // existed together, and need no validation.
+    fn read_together(&mut self, times: Times, stream: u64, reads: &[(u16, Query)]) -> Option<Vec<Answer>> {
+        let mut leaders = Vec::with_capacity(reads.len());
+        for (slot, query) in reads {
+            leaders.push((self.leader_for_string(times, stream, *slot, query)?, query));
+        }
+        let (counted, mut rows_left) = (self.services.key_counts, STRING_ROWS_MAX);
+        let mut answers = Vec::with_capacity(reads.len());
+        for &(at, query) in &leaders {
+            let Some(answer) = self.read_string(times, at, query, &mut rows_left) else {
+                // The ordinary path will count the hits and misses.
+                self.services.key_counts = counted;
+                return None;
+            };
+            answers.push(answer);
+        }
+        for (at, query) in leaders {
+            self.shards[at].count_leased_read(&mut self.host, query);
+        }
+        Some(answers)
     }
 
     fn write(
@@ -174,9 +215,12 @@ impl FastPath for Store {
             && self.shards[at].descriptor().has_slot(slot)
             && self.shards[at].can_batch_set(&self.host, deadline_us)
             && self.may_write(at, op)
-            && let Some(ticket) =
-                self.requests
-                    .write_here(&self.host, id, OrderingQueueKey { stream, target }, None)
+            && let Some(ticket) = self.requests.write_here(
+                &self.host,
+                id,
+                OrderingQueueKey { stream, target },
+                self.shards[at].descriptor(),
+            )
         {
             self.shards[at].take_set(&mut self.host, times, (slot, set), ticket, deadline_us);
             return true;

@@ -19,7 +19,7 @@ use quorate_proto::{Answer, ForwardBody, Query, ReadIndex};
 use quorate_storage::ShardId;
 use quorate_storage::engine::EngineError;
 
-use super::parts::Parts;
+use super::read_context::ReadContext;
 use super::read_queue::{ReadQueue, Reader};
 use crate::api::{ClientOutcome, ClientRequest, RequestId, Requester, Target};
 use crate::error::StoreError;
@@ -84,15 +84,15 @@ impl FollowerReads {
     /// Serves the stale reads of this turn. Returns the requests for the read indexes of the others.
     pub(super) fn begin(
         &mut self,
-        parts: &mut Parts<'_>,
+        context: &mut ReadContext<'_>,
         queue: &mut ReadQueue,
         times: Times,
     ) -> Result<Vec<ClientRequest>, EngineError> {
         let mut by_shard: BTreeMap<ShardId, Vec<FollowerRead>> = BTreeMap::new();
         for read in std::mem::take(&mut self.new) {
             if read.may_be_stale {
-                let (served, since_us) = (serve(parts, &read, times.wall_ms)?, times.mono_us);
-                queue.submit(parts, times, Reader::Follower { read, since_us }, served);
+                let (served, since_us) = (serve(context, &read, times.wall_ms)?, times.mono_us);
+                queue.submit(context, times, Reader::Follower { read, since_us }, served);
             } else {
                 by_shard.entry(read.shard).or_default().push(read);
             }
@@ -104,12 +104,12 @@ impl FollowerReads {
             self.waiting.entry(shard).or_default().push_back(Batch {
                 request: id,
                 asked_us: times.mono_us,
-                until_tick: parts.host.ticks() + TIMEOUT_TICKS,
+                until_tick: context.host.ticks() + TIMEOUT_TICKS,
                 index: None,
                 reads,
             });
             let body = ForwardBody::Read(Query::ReadIndex);
-            let timeout_ms = (TIMEOUT_TICKS * parts.host.options.tick_us / 1000) as u32;
+            let timeout_ms = (TIMEOUT_TICKS * context.host.options.tick_us / 1000) as u32;
             ClientRequest::own(id, Target::Shard(shard), body, timeout_ms)
         };
         Ok(by_shard.into_iter().map(ask).collect())
@@ -156,17 +156,17 @@ impl FollowerReads {
     /// in the order of arrival.
     pub(super) fn serve_applied(
         &mut self,
-        parts: &mut Parts<'_>,
+        context: &mut ReadContext<'_>,
         queue: &mut ReadQueue,
         times: Times,
     ) -> Result<(), EngineError> {
         for (shard, batches) in &mut self.waiting {
             while let Some(batch) = batches.front() {
-                let reached = parts
+                let reached = context
                     .shards
                     .get(*shard)
                     .and_then(|replica| batch.reached_by(replica));
-                if reached.is_none() && parts.host.ticks() < batch.until_tick {
+                if reached.is_none() && context.host.ticks() < batch.until_tick {
                     break;
                 }
                 // R6: expiry goes by the most that the leader's clock can show by now. By a slow clock here, keys would
@@ -175,10 +175,10 @@ impl FollowerReads {
                 let waited_ms = times.mono_us.saturating_sub(since_us).div_ceil(1000);
                 for read in batches.pop_front().into_iter().flat_map(|batch| batch.reads) {
                     let served = match reached {
-                        Some(index) => serve(parts, &read, index.wall_ms.saturating_add(waited_ms))?,
+                        Some(index) => serve(context, &read, index.wall_ms.saturating_add(waited_ms))?,
                         None => Served::ELSEWHERE,
                     };
-                    queue.submit(parts, times, Reader::Follower { read, since_us }, served);
+                    queue.submit(context, times, Reader::Follower { read, since_us }, served);
                 }
             }
         }
@@ -188,16 +188,16 @@ impl FollowerReads {
 }
 
 /// Reads the replica's applied state. The result is [`Served::ELSEWHERE`] if only the leader can answer.
-fn serve(parts: &mut Parts<'_>, read: &FollowerRead, wall_ms: u64) -> Result<Served, EngineError> {
+fn serve(context: &mut ReadContext<'_>, read: &FollowerRead, wall_ms: u64) -> Result<Served, EngineError> {
     // R6: after a split the key's rows are still in this space (key prefix), but the index says nothing about the shard
     // that has them.
     let can_serve = |replica: &&Replica| {
         replica.is_readable() && model::moved_address(replica.descriptor(), &read.query).is_none()
     };
-    let Some(replica) = parts.shards.get(read.shard).filter(can_serve) else {
+    let Some(replica) = context.shards.get(read.shard).filter(can_serve) else {
         return Ok(Served::ELSEWHERE);
     };
-    let (host, descriptor, applied) = (&mut *parts.host, replica.descriptor(), replica.applied());
+    let (host, descriptor, applied) = (&mut *context.host, replica.descriptor(), replica.applied());
     let (rows, mut counts) = (host.read_budget.rows(), KeyCounts::default());
     let view = Budgeted::new(&*host.engine, rows);
     let answer =
@@ -210,7 +210,7 @@ fn serve(parts: &mut Parts<'_>, read: &FollowerRead, wall_ms: u64) -> Result<Ser
             Served::Job(reading, JobKind::after(&view))
         }
         Err(error) => host.fail_read(error)?,
-        Ok(Some(answer)) => parts.services.answer_within(answer, counts, read.bytes_max),
+        Ok(Some(answer)) => context.services.answer_within(answer, counts, read.bytes_max),
         Ok(None) => Served::ELSEWHERE,
     })
 }

@@ -8,10 +8,11 @@
 
 use std::collections::BTreeMap;
 
-use quorate_proto::{Answer, BatchId, Finish, ForwardBody, Op, Query};
+use quorate_proto::{BatchId, Finish, ForwardBody, Op, Query};
 
 use crate::api::{ClientOutcome, ClientRequest, RequestId, Requester, Target};
 use crate::host::Host;
+use crate::model::two_phase::Decision;
 use crate::replica::Replica;
 use crate::shards::Shards;
 use crate::time::Times;
@@ -52,16 +53,20 @@ impl InDoubt {
         id: RequestId,
         outcome: &ClientOutcome,
     ) {
-        let (Some(batch), ClientOutcome::Done(Answer::Int(decision))) = (self.asked.remove(&id), outcome)
-        else {
+        let (Some(batch), ClientOutcome::Done(answer)) = (self.asked.remove(&id), outcome) else {
             return;
+        };
+        let commits = match Decision::from(answer) {
+            Decision::Commit => true,
+            Decision::Abort => false,
+            Decision::Pending => return,
         };
         for replica in shards.awake_mut() {
             if replica.serves() && in_doubt(replica).any(|other| other == batch) {
                 let finish = Finish {
                     at: replica.descriptor().span.start().clone(),
                     batch,
-                    commits: *decision == 1,
+                    commits,
                 };
                 replica.take_background_write(host, times, Op::Finish(Box::new(finish)));
             }

@@ -18,8 +18,8 @@ impl Store {
             Wake::Merges => self.assemble()?,
             Wake::Snapshot(shard, peer) => self.snapshots.pump(&mut self.host, shard, peer)?,
             Wake::Read(place, kind) => {
-                let (mut parts, queue, _) = self.parts();
-                queue.job_ended(&mut parts, times, place, kind)?;
+                let (mut context, queue, _) = self.read_context();
+                queue.job_ended(&mut context, times, place, kind)?;
             }
             Wake::Sweeps(shard) => {
                 if let Some(at) = self.shards.find(shard) {

@@ -6,16 +6,16 @@
 //!
 //! Codes such as E9 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{Answer, ForwardBody, Op, Outcome, Query, Session, SessionWrite};
+use quorate_proto::{Answer, CoordinatorReason, ForwardBody, Op, Outcome, Query, Session, SessionWrite};
 
 use super::Store;
-use super::read_queue::Reader;
-use crate::api::{ClientOutcome, ClientRequest, Refusal, Target};
+use super::read_queue::{Reader, Sender};
+use crate::api::{ClientOutcome, ClientRequest, Target};
 use crate::error::StoreError;
 use crate::membership::manage::manage;
-use crate::model::{self, Admission};
+use crate::model::{self, Admission, Served};
 use crate::pending::routed::AnswerLimit;
-use crate::pending::waiters::{NewWrite, PendingRead, QueuedWrite, Waiter};
+use crate::pending::waiters::{NewWrite, PendingRead, QueuedWrite};
 use crate::pending::waiting::Waiting;
 use crate::requests::ForLeader;
 use crate::time::Times;
@@ -42,15 +42,14 @@ impl Store {
                 None => Ok(()),
             };
         }
+        if matches!(request.target, Target::Shard(shard) if self.host.worker().has(shard))
+            && let Some(answer) = self.read_kept_log(&request.body)
+        {
+            self.host.reply(request.id, ClientOutcome::Done(answer));
+            return Ok(());
+        }
         if let Some(served) = self.services.serve_here(&request.body, times.mono_us) {
-            let deadline_us = times.mono_us.saturating_add(u64::from(request.timeout_ms) * 1000);
-            let reader = Reader::Unrouted {
-                id: request.id,
-                since_us: times.mono_us,
-                deadline_us,
-            };
-            let (mut parts, queue, _) = self.parts();
-            queue.submit(&mut parts, times, reader, served);
+            self.serve_unrouted(times, Sender::Client(request.id), request.timeout_ms, served);
             return Ok(());
         }
         match self
@@ -60,6 +59,18 @@ impl Store {
             Some(request) => self.take_as_leader(times, request),
             None => Ok(()),
         }
+    }
+
+    /// Answers a request that needs no replica, after its job if it has one.
+    #[cold]
+    pub(super) fn serve_unrouted(&mut self, times: Times, sender: Sender, timeout_ms: u32, served: Served) {
+        let reader = Reader::Unrouted {
+            sender,
+            since_us: times.mono_us,
+            deadline_us: times.mono_us.saturating_add(u64::from(timeout_ms) * 1000),
+        };
+        let (mut context, queue, _) = self.read_context();
+        queue.submit(&mut context, times, reader, served);
     }
 
     /// Takes a request for a shard that this store leads.
@@ -146,10 +157,18 @@ impl Store {
         // it is left to the coordinator.
         let is_each = matches!(op, Op::Each(_));
         if is_each && replica.is_out_of_space(host, &op) {
-            host.answer(write.waiter.retrying(write.request), Outcome::LeavesSlot);
+            host.answer(
+                write.waiter.retrying(write.request),
+                Outcome::NeedsCoordinator(CoordinatorReason::DiskFull),
+            );
             return Ok(());
         }
-        if let Some(identity) = session.as_ref().filter(|_| !is_each)
+        // Earlier writes of the connection may yet be returned: if they are queued, if they follow a split or merge, or if a
+        // leadership transfer begins before they are proposed. An answer now would overtake them.
+        let must_wait = in_order
+            && (replica.has_unproposed() || replica.is_changing_span() || replica.intercepts_write(&op))
+            && !replica.lacks_space(host);
+        if let Some(identity) = session.as_ref().filter(|_| !is_each && !must_wait)
             && let Some(outcome) = replica.known_outcome(&*host.engine, times, identity, &op)?
         {
             // A replica that was elected in this turn (event-loop iteration) has not yet re-sent the messages that the
@@ -158,13 +177,13 @@ impl Store {
             if replica.is_leader() {
                 self.services.pubsub.elected(host, times.mono_us, shard, term);
             }
-            self.parts()
+            self.read_context()
                 .0
                 .answer_after_delivery(shard, write.waiter, outcome, write.deadline_us);
             return Ok(());
         }
-        let (mut parts, ..) = self.parts();
-        let (model, context) = parts.lend(times, at);
+        let (mut read_context, ..) = self.read_context();
+        let (model, context) = read_context.model(times, at);
         let admission = model.admit(&context, &mut op);
         let (replica, host) = (&mut self.shards[at], &mut self.host);
         match admission {
@@ -186,29 +205,31 @@ impl Store {
             self.refuse_flush(write);
             return Ok(());
         }
-        if matches!(op, Op::Ordered(_)) {
-            let write = QueuedWrite {
-                op,
-                session,
-                write,
-                since_us: times.mono_us,
-                version: replica.descriptor().epoch.version,
-            };
-            return self.lead_ordered_write(times, at, in_order, write);
+        let mut queued = QueuedWrite {
+            op,
+            session,
+            write,
+            since_us: times.mono_us,
+            in_order,
+            version: replica.descriptor().epoch.version,
+        };
+        if matches!(queued.op, Op::Ordered(_)) {
+            return self.lead_ordered_write(times, at, in_order, queued);
         }
-        self.services.complete(&mut op);
-        replica.take_or_queue_write(host, times, op, session, write);
+        self.services.complete(&mut queued.op);
+        if replica.intercepts_write(&queued.op) {
+            replica.enqueue(host, Waiting::Write(queued));
+        } else {
+            replica.take_write(host, times, queued.op, session, queued.write);
+        }
         Ok(())
     }
 
-    /// Refuses a flush that raced with a split or merge, because it would miss the slots that move away.
+    /// Refuses a flush that raced with a split or merge, because it would miss the slots that move away. The client's
+    /// node routes it again.
     pub(super) fn refuse_flush(&mut self, write: NewWrite) {
-        match write.waiter {
-            Waiter::Client(ticket) => self
-                .host
-                .finish(ticket, ClientOutcome::NotApplied(Refusal::ShardSplit)),
-            waiter => self.host.answer(waiter, Outcome::Busy),
-        }
+        self.host
+            .answer(write.waiter.retrying(write.request), Outcome::Busy);
     }
 
     /// Takes a read that the sequencer has not intercepted, or has released.
@@ -221,15 +242,19 @@ impl Store {
         read: PendingRead,
     ) -> Result<(), StoreError> {
         if let Some(read) = self.shards[at].take_read(&mut self.host, times, in_order, read) {
-            let (mut parts, queue, _) = self.parts();
-            queue.serve(&mut parts, times, at, read)?;
+            let (mut context, queue, _) = self.read_context();
+            queue.serve(&mut context, times, at, read)?;
         }
         Ok(())
     }
 
     /// Serves the reads whose index is applied.
+    #[inline(always)]
     pub(super) fn serve_applied(&mut self, times: Times, at: usize) -> Result<(), StoreError> {
-        let (mut parts, queue, _) = self.parts();
-        Ok(queue.serve_applied(&mut parts, times, at)?)
+        if !self.shards[at].raft.reads().has_confirmed() && !self.read_queue.awaits_write() {
+            return Ok(());
+        }
+        let (mut context, queue, _) = self.read_context();
+        Ok(queue.serve_applied(&mut context, times, at)?)
     }
 }

@@ -20,6 +20,10 @@ const IDLE_BYTES: u64 = 64 << 10;
 /// A long log is kept at three quarters of its bounds, and cut by this many entries at a time. A store's logs fill up
 /// together, and freeing half of each at once would stall all commands for 25 ms.
 const STEP_ENTRIES: u64 = 2_048;
+/// The most entries that one cut frees. A log that was held for an archive may have millions.
+const CUT_ENTRIES_MAX: u64 = 1 << 16;
+/// While an archive needs the store's whole budget, a log keeps its usual bytes divided by this for followers that lag.
+const OVER_BUDGET_DIVISOR: u64 = 16;
 
 impl Store {
     /// Has the driver (the server or the simulator) make the engine durable, if anything waits for that.
@@ -72,20 +76,33 @@ impl Store {
         if self.shards[at].idle_ticks() >= IDLE_TICKS && self.host.options.log_compaction {
             bytes = bytes.min(IDLE_BYTES);
         }
-        let log = self.shards[at].raft.log();
-        let Some((kept_bytes, kept_count)) = kept((log.bytes(), log.len()), (bytes, count)) else {
+        let (shard, log) = (self.shards[at].descriptor().shard, self.shards[at].raft.log());
+        let (archived_ms, mut bytes_kept) = (self.archived_ms(), bytes);
+        if archived_ms.is_some() {
+            self.archive_hold.count(shard, log.bytes());
+            if self.archive_hold.is_over_budget() {
+                bytes_kept /= OVER_BUDGET_DIVISOR;
+            }
+        }
+        let Some((kept_bytes, kept_count)) = kept((log.bytes(), log.len()), (bytes_kept, count)) else {
             return true;
         };
         let needed = self.snapshots.log_needed_from(&self.host, &self.shards, at);
-        let archived = self
-            .snapshots
-            .log_archived_to(&self.host, &self.shards, at, self.control.copies);
+        let archived = archived_ms.and_then(|time_ms| {
+            self.archive_hold
+                .log_archived_to(&self.host, &self.shards, at, time_ms)
+        });
         let replica = &mut self.shards[at];
         let limit = replica.durable_index().min(needed.unwrap_or(Index(u64::MAX)));
         let limit = limit.min(archived.unwrap_or(Index(u64::MAX)));
-        if limit > replica.raft.log().base().0 {
-            let target = replica.raft.log().excess(kept_bytes, kept_count).min(limit);
+        let log = replica.raft.log();
+        if limit > log.base().0 {
+            let limit = limit.min(Index(log.base().0.0 + CUT_ENTRIES_MAX));
+            let target = log.excess_up_to(kept_bytes, kept_count, limit);
             self.host.turn.log(replica.raft.compact(target));
+            if archived_ms.is_some() {
+                self.archive_hold.count(shard, replica.raft.log().bytes());
+            }
         }
         let log = replica.raft.log();
         let is_held = archived.is_some_and(|archived| archived <= replica.durable_index());

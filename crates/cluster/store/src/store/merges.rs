@@ -16,7 +16,6 @@ use super::pubsub::progress;
 use crate::error::StoreError;
 use crate::membership::lifecycle::take_out;
 use crate::membership::merge::{can_freeze, drop_merge_plan, freeze, plan_tick};
-use crate::model::EndedLog;
 use crate::pending::waiters::NewWrite;
 use crate::pending::waiting::Interruption;
 use crate::records::descriptor::{FIRST, members_only};
@@ -29,8 +28,6 @@ use crate::workers::notes::{Note, Part};
 const GATHER_TIMEOUTS: u64 = 2;
 /// Ticks between two questions of the right leader about the left shard.
 const ASK_TICKS: u64 = 10;
-/// The logs of merged shards may take the memory for a store's logs divided by this.
-const ENDED_LOGS_DIVISOR: u64 = 4;
 
 /// Deciding.
 impl Store {
@@ -286,6 +283,7 @@ impl Store {
 
     /// Stops a replica that this store is merging, and passes it to the worker of the new shard.
     pub(super) fn retire(&mut self, times: Times, at: usize) -> Result<(), StoreError> {
+        let end = self.log_end(times, at, self.shards[at].descriptor().frozen());
         let host = &mut self.host;
         let Some(merged) = self.shards[at]
             .descriptor()
@@ -296,22 +294,12 @@ impl Store {
             return Ok(());
         };
         let replica = take_out(host, &mut self.shards, at);
-        let log = replica.raft.log();
-        if self.control.copies.archive.is_some()
-            && !replica.is_being_rebuilt()
-            && let Some(log) = EndedLog::of(replica.descriptor(), log.base(), log.iter(), times.wall_ms)
-        {
-            let bytes_max = host.options.log_retention_store_bytes / ENDED_LOGS_DIVISOR;
-            self.services
-                .ended_logs
-                .lock()
-                .add(log, bytes_max.saturating_mul(host.worker().count as u64));
-        }
         host.routes_changed();
         let part = Part {
             descriptor: replica.descriptor().clone(),
             has_led: replica.is_leader(),
         };
+        self.ended_logs.take(host, &mut self.archive_hold, replica, end)?;
         if host.worker().has(merged) {
             return self.take_part(part);
         }

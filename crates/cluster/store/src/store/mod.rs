@@ -20,7 +20,7 @@
 //! | `read_queue` | serves confirmed reads, long and cold ones by jobs |
 //! | `one_phase`, `marks` | commit transactions on ordered keys in one phase |
 //! | `oracle` | fetches and offers transaction timestamps |
-//! | `parts` | the components that serving a read borrows from the store |
+//! | `read_context` | the components that serving a read borrows from the store |
 //! | `rounds` | takes the requests that a sequencer releases, and has the driver run scripts |
 //! | `jobs` | delivers the results of background jobs |
 //! | `in_doubt` | asks the coordinator about batches that stay prepared |
@@ -32,6 +32,7 @@
 //! | `tick` | runs the periodic work |
 //! | `hibernation` | stops the ticks of idle shards, and wakes them |
 //! | `log_gc` | removes log entries that the engine has made durable |
+//! | `archived_logs`, `archive_hold`, `ended_logs` | keep the entries that an archive lacks, also of removed replicas |
 //! | `merges` | decides merges, and ends the replicas of merged shards |
 //! | `may_stop` | says whether all shards can do without a node |
 //! | `status`, `regions`, `under_replicated` | report to operators, routers and checks |
@@ -40,7 +41,10 @@
 
 mod apply;
 mod apply_queue;
+mod archive_hold;
+mod archived_logs;
 mod coordinate;
+mod ended_logs;
 mod fast_path;
 mod follower_reads;
 mod hibernation;
@@ -55,9 +59,9 @@ mod merges;
 mod one_phase;
 mod open;
 mod oracle;
-mod parts;
 mod peers;
 mod pubsub;
+mod read_context;
 mod read_queue;
 mod regions;
 mod rounds;
@@ -105,11 +109,13 @@ use crate::requests::Requests;
 use crate::shards::Shards;
 use crate::snapshots::Snapshots;
 use crate::store::apply_queue::ApplyQueue;
+use crate::store::archive_hold::ArchiveHold;
+use crate::store::ended_logs::EndedLogs;
 use crate::store::follower_reads::FollowerReads;
 use crate::store::hibernation::Hibernation;
 use crate::store::in_doubt::InDoubt;
 use crate::store::marks::OnePhaseCommits;
-use crate::store::parts::Parts;
+use crate::store::read_context::ReadContext;
 use crate::store::read_queue::ReadQueue;
 use crate::store::worker_sync::WorkerSync;
 use crate::time::{SteadyClock, Times};
@@ -128,6 +134,8 @@ pub struct Store {
     one_phase: OnePhaseCommits,
     timestamps: Timestamps,
     snapshots: Snapshots,
+    archive_hold: ArchiveHold,
+    ended_logs: EndedLogs,
     control: Control,
     coordinator: Coordinators,
     users: UserCopy,
@@ -211,15 +219,15 @@ impl Store {
 
     /// Splits the borrow of the store into the two read queues and the components that they work with.
     #[inline(always)]
-    fn parts(&mut self) -> (Parts<'_>, &mut ReadQueue, &mut FollowerReads) {
-        let parts = Parts {
+    fn read_context(&mut self) -> (ReadContext<'_>, &mut ReadQueue, &mut FollowerReads) {
+        let context = ReadContext {
             host: &mut self.host,
             shards: &mut self.shards,
             requests: &mut self.requests,
             services: &mut self.services,
             control: &mut self.control,
         };
-        (parts, &mut self.read_queue, &mut self.follower_reads)
+        (context, &mut self.read_queue, &mut self.follower_reads)
     }
 
     /// Dispatches the pending actions and the steps that have become durable, until none is left.
@@ -286,7 +294,16 @@ impl Store {
                         if self.host.registry().lock().is_merging(shard) {
                             self.retire(times, at)?;
                         } else {
-                            lifecycle::remove(&mut self.host, &mut self.shards, at, info)?;
+                            let end = self.log_end(times, at, None);
+                            lifecycle::remove(
+                                &mut self.host,
+                                &mut self.shards,
+                                at,
+                                info,
+                                |host, replica| {
+                                    self.ended_logs.take(host, &mut self.archive_hold, replica, end)
+                                },
+                            )?;
                         }
                         self.snapshots.forget(&mut self.host, shard);
                         self.requests
@@ -307,14 +324,14 @@ impl Store {
             RequestEvent::Finished(ticket, outcome) => self.requests.finish(host, &ticket, outcome),
             RequestEvent::ForFollower(read) => self.follower_reads.add(*read),
             RequestEvent::NotProposed(routed) => self.requests.not_proposed(*routed),
-            RequestEvent::Moved { routed, reported, by } => {
+            RequestEvent::Moved { queue, reported, by } => {
                 for info in reported {
                     let shard = info.shard;
                     if shards.take_shard_info(host, by, info) {
                         self.requests.leader_became_known(host, shards, shard);
                     }
                 }
-                self.requests.reroute(host, shards, *routed);
+                self.requests.reroute(shards, queue);
             }
         }
     }
@@ -337,11 +354,17 @@ impl Store {
             .filter(|at| Some(shards[*at].descriptor().replica) == own);
         match (next, at) {
             (Next::Drop(garbage), _) => host.spaces.drop_data(garbage),
-            (Next::Erase(replica, garbage), _) => lifecycle::erase(host, shard, replica, garbage),
+            (Next::Erase(replica, garbage), _) => {
+                host.spaces.drop_data(garbage);
+                self.ended_logs.erase_when_archived(host, shard, replica);
+            }
             (Next::UseVersion(version), _) => host.version.record_is_durable(version),
             (Next::TellOfUsers(edition), _) => self.users.became_durable(host, times.mono_us, edition),
             (_, None) => {} // it was removed
-            (Next::WriteFirstRecords(_), Some(at)) => lifecycle::created(host, shards, at)?,
+            (Next::WriteFirstRecords(_), Some(at)) => {
+                self.ended_logs.make_room(host, shard)?;
+                lifecycle::created(host, shards, at)?;
+            }
             (Next::FinishCreation(_), Some(at)) => first_records_written(host, &mut shards[at])?,
             (Next::ResetLog(_), Some(at)) => {
                 let replica = &mut shards[at];
@@ -349,6 +372,7 @@ impl Store {
                 replica.mark_dirty(host);
             }
             (Next::StartLogOver(_, lost_term), Some(at)) => {
+                self.ended_logs.make_room(host, shard)?;
                 rebuild::start_log_over(host, &shards[at], lost_term)
             }
             (Next::Follow(_, lost_term), Some(at)) => rebuild::follow(host, shards, at, lost_term)?,
@@ -538,8 +562,8 @@ impl Store {
     /// Answers all requests with what is known of them, for example because the node stops without being drained.
     pub fn abandon(&mut self) {
         self.abandon_transactions();
-        let (mut parts, queue, _) = self.parts();
-        queue.shut_down(&mut parts);
+        let (mut context, queue, _) = self.read_context();
+        queue.shut_down(&mut context);
         self.abandon_withheld_answers();
         self.one_phase.shut_down(&mut self.host);
         self.abandon_timestamps();

@@ -10,6 +10,8 @@ use quorate_storage::engine::Engine;
 use quorate_storage::log::{LogOp, Recovered, RecoveredShard};
 
 use super::Store;
+use super::archive_hold::ArchiveHold;
+use super::ended_logs::EndedLogs;
 use super::follower_reads::FollowerReads;
 use super::hibernation::Hibernation;
 use super::in_doubt::InDoubt;
@@ -30,6 +32,7 @@ use crate::model::rsm::{CONTROLLER, StateMachine};
 use crate::model::unsplittables::allocated_space;
 use crate::records::descriptor::{self, Applied, Descriptor};
 use crate::records::forced::Forced;
+use crate::records::log_end::LogEnd;
 use crate::records::marks::load_mark;
 use crate::records::tombstone::Tombstone;
 use crate::records::{atomic, copies};
@@ -43,7 +46,7 @@ use crate::snapshots::Snapshots;
 use crate::store::marks::OnePhaseCommits;
 use crate::time::{SteadyClock, Times};
 use crate::users::UserCopy;
-use crate::workers::division::{WORKERS_MAX, Worker};
+use crate::workers::division::{WORKERS_MAX, Worker, worker_of};
 use crate::workers::registry::Registry;
 use crate::workers::team::{Common, Team};
 
@@ -63,18 +66,20 @@ impl Store {
         Ok(())
     }
 
-    /// Durably quarantines all replicas of a store whose log is [missing](quorate_storage::log::LogSet::is_missing) (P3).
+    /// Durably quarantines the replicas whose logs are lost (P10). `lost` has a flag for each worker's log, as
+    /// [`LogSet::lost`](quorate_storage::log::LogSet::lost) returns them.
     ///
     /// The caller must do so before it creates a new log. Afterwards a new replica that has lost its vote looks like one
     /// that has not written its first records yet.
-    pub fn mark_log_lost(engine: &mut dyn Engine) -> Result<(), StoreError> {
+    pub fn mark_logs_lost(engine: &mut dyn Engine, lost: &[bool]) -> Result<(), StoreError> {
         let descriptors = Descriptor::load_all(engine)?;
         if descriptors.is_empty() {
             return Ok(());
         }
         let mut registry = Registry::default();
         losses::fill_registry(&mut registry, engine, &descriptors, &[])?;
-        losses::mark_lost_logs(engine, &registry, &descriptors, &[])?;
+        let is_hit = |of: &&Descriptor| lost[worker_of(of.shard, lost.len())];
+        losses::mark_lost(engine, &registry, descriptors.iter().filter(is_hit))?;
         engine.durability().make_durable()?;
         Ok(())
     }
@@ -98,7 +103,7 @@ impl Store {
     }
 
     /// [`Store::open`] for a store with several workers. Each gets a handle of the same engine, what its own log held of the
-    /// shards that [`worker_of`](crate::worker_of) gives it, and a machine.
+    /// shards that [`worker_of`] gives it, and a machine.
     ///
     /// # Panics
     ///
@@ -123,7 +128,9 @@ impl Store {
         let logs: Vec<&Recovered> = rest.iter().map(|(recovered, _)| recovered).collect();
         let mut registry = Registry::default();
         losses::fill_registry(&mut registry, &*engines[0], &descriptors, &logs)?;
-        losses::mark_lost_logs(&mut *engines[0], &registry, &descriptors, &logs)?;
+        // These marks need no sync: the log reports its damage at every start.
+        let erased = descriptors.iter().filter(|of| losses::may_be_erased(of, &logs));
+        losses::mark_lost(&mut *engines[0], &registry, erased)?;
         let common = Common {
             registry: Shared::new(registry),
             next_space: Shared::new(
@@ -135,6 +142,8 @@ impl Store {
             version: Shared::default(),
             undeleted: Shared::default(),
         };
+        let archive_hold = ArchiveHold::new(options.log_retention_store_bytes);
+        let ended_logs = EndedLogs::default();
         options.log_retention_store_bytes /= count as u64;
         let first_id = spread(process);
         let mut workers: Vec<Self> = Vec::new();
@@ -154,6 +163,8 @@ impl Store {
                 )?,
                 shards: Shards::default(),
                 snapshots: Snapshots::new(first_id),
+                archive_hold: archive_hold.clone(),
+                ended_logs: ended_logs.clone(),
                 unknown_shards: UnknownShards::default(),
                 assemblies: Assemblies::default(),
                 steady_clock: SteadyClock::default(),
@@ -214,6 +225,21 @@ impl Store {
             }
             self.shards.push(replica);
         }
+        let worker = self.host.worker();
+        for end in LogEnd::load_all(&*self.host.engine)?
+            .into_iter()
+            .filter(|end| worker.has(end.shard))
+        {
+            // The records of the shards that have a replica were taken out above.
+            let is_intact = |log: &&mut RecoveredShard| {
+                let (index, term) = end.committed;
+                log.replica == Some(end.replica) && !log.quarantined && term_at(log, index) == Some(term)
+            };
+            match recovered.get_mut(&end.shard).filter(is_intact) {
+                Some(log) => self.ended_logs.reopen(&self.archive_hold, end, log),
+                None => _ = self.host.write(vec![descriptor::removed(end.record())])?,
+            }
+        }
         for (shard, tombstone) in Tombstone::load_all(&*self.host.engine)? {
             self.shards.take_report(tombstone.info.clone());
             if !self.host.worker().has(shard) {
@@ -227,7 +253,8 @@ impl Store {
                 && replica <= tombstone.replica
                 && log.is_none_or(|log| log.replica.is_some() || log.tombstone < Some(replica))
             {
-                self.host.turn.log([LogOp::Tombstone { shard, replica }]);
+                self.ended_logs
+                    .erase_when_archived(&mut self.host, shard, replica);
             }
             self.shards.add_tombstone(tombstone);
         }
@@ -295,7 +322,7 @@ impl Store {
     }
 
     /// Finishes the creation of a replica (P4) if the engine has it and the log has no records of it. Returns the log with
-    /// these records. If the records were lost instead, the replica has a mark, and nothing is written (P3).
+    /// these records. If the records were lost instead, the replica is quarantined, and nothing is written (P3).
     fn write_missing_first_records(
         &mut self,
         descriptor: &Descriptor,
@@ -307,7 +334,8 @@ impl Store {
         if log.replica == Some(own) {
             return log;
         }
-        if log.quarantined || mark.is_some() {
+        let had_records = !descriptor.is_new && applied.index > Index(0);
+        if log.quarantined || mark.is_some() || had_records {
             return RecoveredShard {
                 quarantined: true,
                 ..RecoveredShard::default()

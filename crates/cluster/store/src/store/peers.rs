@@ -3,18 +3,22 @@
 //!
 //! Codes such as K3 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{Outcome, PeerMessage, RaftEnvelope, Request, UnsplittableSet, UsersMessage};
+use quorate_proto::{
+    Answer, ForwardBody, Manage, Outcome, PeerMessage, Query, RaftEnvelope, Request, UnsplittableSet,
+    UsersMessage,
+};
 use quorate_raft::{Index, MessageBody};
 use quorate_storage::StoreId;
 
 use super::Store;
+use super::read_queue::Sender;
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::pending_actions::Instruction;
 use crate::io::LeaseTiming;
 use crate::membership::leaders;
 use crate::membership::lifecycle::misdirected;
-use crate::model;
+use crate::model::{self, Served};
 use crate::pending::waiters::Waiter;
 use crate::repair::rebuild::{answer_term, term_answer};
 use crate::replica::Replica;
@@ -252,7 +256,10 @@ impl Store {
                 pubsub.message(host, here, from, *message)
             })?,
             // The driver has the connections, and takes these itself.
-            PeerMessage::Clients(_) | PeerMessage::Circuit(_) | PeerMessage::Sentinel(_) => {}
+            PeerMessage::Clients(_)
+            | PeerMessage::Circuit(_)
+            | PeerMessage::Sentinel(_)
+            | PeerMessage::SentinelReport(_) => {}
             PeerMessage::Copies(copies) => self.control.take_copies(host, shards, from, copies)?,
             PeerMessage::Atomic(is_on) => self.control.take_atomic(host, shards, from, is_on)?,
             PeerMessage::FirstRegion(first) => host.actions.instruct(Instruction::FirstRegion(first)),
@@ -279,6 +286,16 @@ impl Store {
             store: from,
             id: request.id,
         };
+        if let Some(answer) = self.read_kept_log(&request.body) {
+            self.host.answer(waiter, Outcome::Done(answer));
+            return Ok(());
+        }
+        if matches!(request.body, ForwardBody::Read(Query::Rest(_))) {
+            let served = self.services.serve_here(&request.body, times.mono_us);
+            let served = served.unwrap_or(Served::answer(Answer::Nil));
+            self.serve_unrouted(times, Sender::Peer(waiter), request.timeout_ms, served);
+            return Ok(());
+        }
         let Some(at) = self.shards.find(request.shard) else {
             let leader = self.shards.leader_of(request.shard);
             self.host.answer(waiter, Outcome::NotLeader { leader });
@@ -287,6 +304,9 @@ impl Store {
             }
             return Ok(());
         };
+        if matches!(request.body, ForwardBody::Manage(Manage::Transfer { to }) if to == self.host.id()) {
+            leaders::note_chosen(&mut self.shards[at]);
+        }
         let replica = &self.shards[at];
         if request.epoch.version != replica.descriptor().epoch.version && replica.is_initialized() {
             let outcome = self.shards.stale_epoch(at, model::address_of_body(&request.body));
@@ -295,7 +315,7 @@ impl Store {
         }
         let cannot_lead = !replica.takes_requests();
         if cannot_lead && model::named_store(&request.body).is_none() {
-            let leader = replica.leader_store().filter(|_| !replica.is_leader());
+            let leader = replica.leader_for_requests().filter(|_| !replica.is_leader());
             self.host.answer(waiter, Outcome::NotLeader { leader });
             return Ok(());
         }
@@ -350,14 +370,22 @@ impl Store {
         if replica.descriptor().store_of(message.from).is_none() {
             replica.note_addresses([(message.from, from)]);
         }
-        if !replica.takes_part() || is_ignored(&self.host, times, replica, &message.body) {
-            return Ok(());
-        }
         let (sender, term) = (message.from, message.term);
         let is_from_leader = matches!(
             message.body,
             MessageBody::Append { .. } | MessageBody::Heartbeat { .. }
         );
+        if !replica.takes_part() {
+            if is_from_leader && replica.overhear(from, term, self.host.ticks()) {
+                self.host.routes_changed();
+                self.requests
+                    .leader_became_known(&mut self.host, &self.shards, envelope.shard);
+            }
+            return Ok(());
+        }
+        if is_ignored(&self.host, times, replica, &message.body) {
+            return Ok(());
+        }
         let is_response = matches!(
             message.body,
             MessageBody::AppendResponse { .. } | MessageBody::HeartbeatResponse { .. }

@@ -13,12 +13,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model_common::Budgeted;
-use quorate_proto::Outcome;
+use quorate_proto::{CoordinatorReason, Outcome};
 use quorate_raft::{Index, Term};
 use quorate_storage::ShardId;
 use quorate_storage::engine::EngineError;
 
-use super::parts::Parts;
+use super::read_context::ReadContext;
 use crate::api::{ClientOutcome, Refusal, RequestId};
 use crate::host::Host;
 use crate::model::rsm::CONTROLLER;
@@ -60,10 +60,16 @@ pub(super) enum Reader {
     },
     /// A request that this node answers without a shard, such as the next page of a backup.
     Unrouted {
-        id: RequestId,
+        sender: Sender,
         since_us: u64,
         deadline_us: u64,
     },
+}
+
+/// Who has sent a [`Reader::Unrouted`].
+pub(super) enum Sender {
+    Client(RequestId),
+    Peer(Waiter),
 }
 
 /// The leadership under which a read was confirmed. An election or a split ends it.
@@ -89,66 +95,73 @@ impl ReadQueue {
     /// Serves a leader's read that is confirmed, and whose index is applied.
     pub(super) fn serve(
         &mut self,
-        parts: &mut Parts<'_>,
+        context: &mut ReadContext<'_>,
         times: Times,
-        at: usize,
+        replica_index: usize,
         read: PendingRead,
     ) -> Result<(), EngineError> {
-        let Some(read) = return_if_premature(parts, read) else {
+        let Some(read) = return_if_premature(context, read) else {
             return Ok(());
         };
-        let descriptor = parts.shards[at].descriptor();
+        let descriptor = context.shards[replica_index].descriptor();
         let shard = descriptor.shard;
         // R2: the shard may have been split since the read came.
         let served = match model::moved_address(descriptor, &read.query) {
             Some(address) => {
-                let outcome = parts.shards.stale_epoch(at, Some(address));
-                parts.host.answer(read.waiter.retrying(read.request), outcome);
+                let outcome = context.shards.stale_epoch(replica_index, Some(address));
+                context.host.answer(read.waiter.retrying(read.request), outcome);
                 return Ok(());
             }
-            None => parts.read(times, at, &read)?,
+            None => context.read(times, replica_index, &read)?,
         };
         match served {
-            Served::Done(outcome) if self.reads.is_empty() => answer_at_leader(parts, shard, read, outcome),
+            Served::Done(outcome) if self.reads.is_empty() => answer_at_leader(context, shard, read, outcome),
             served => {
-                let reader = Reader::Leader(read, Leadership::of(&parts.shards[at]));
-                self.submit(parts, times, reader, served);
+                let reader = Reader::Leader(read, Leadership::of(&context.shards[replica_index]));
+                self.submit(context, times, reader, served);
             }
         }
         Ok(())
     }
 
     /// Takes a read that was just served. It gets a place in the queue if it needs a job or must follow one.
-    pub(super) fn submit(&mut self, parts: &mut Parts<'_>, times: Times, mut reader: Reader, served: Served) {
+    pub(super) fn submit(
+        &mut self,
+        context: &mut ReadContext<'_>,
+        times: Times,
+        mut reader: Reader,
+        served: Served,
+    ) {
         let group = reader.group();
         let follows_job = reader.is_in_order() && self.first_of(group).is_some();
         if !follows_job && !matches!(served, Served::Job(..) | Served::Script(_)) {
-            return self.proceed(parts, times, None, reader, served);
+            return self.proceed(context, times, None, reader, served);
         }
         if let Reader::Leader(read, _) = &mut reader {
             read.keep_time(times.wall_ms);
         }
         self.last_number += 1;
         let place = (group, self.last_number);
-        self.proceed(parts, times, Some(place), reader, served);
-        self.answer_in_order(parts, times, place);
+        self.proceed(context, times, Some(place), reader, served);
+        self.answer_in_order(context, times, place);
     }
 
     /// Does what `served` asks for. A read with a `place` keeps it, whatever it has to wait for. A read without one is
     /// answered, or waits in its replica, where later reads may pass it.
     fn proceed(
         &mut self,
-        parts: &mut Parts<'_>,
+        context: &mut ReadContext<'_>,
         times: Times,
         place: Option<ReadPlace>,
         reader: Reader,
         served: Served,
     ) {
-        let leader = reader.leader(parts).map(|(at, _)| at);
-        let host = &mut *parts.host;
+        let leader = reader.leader(context).map(|(replica_index, _)| replica_index);
+        let host = &mut *context.host;
         let (place, reader, state) = match (served, place, reader, leader) {
             (Served::Job(reading, kind), Some(place), reader, _) => {
-                (place, reader, self.begin_job(host, place, reading, kind))
+                let state = self.begin_job(host, place, reading, kind, reader.bytes_max());
+                (place, reader, state)
             }
             (Served::Script(script), Some(place), reader, _) => {
                 (place, reader, self.begin_script(host, place, script))
@@ -156,14 +169,19 @@ impl ReadQueue {
             (served @ (Served::Done(_) | Served::ForSequencer), Some(place), reader, _) => {
                 (place, reader, State::Ready(served))
             }
-            (Served::Done(outcome), None, reader, _) => return reader.answer(parts, outcome),
-            (Served::ForSequencer, None, Reader::Leader(read, _), Some(at)) => {
-                parts.shards[at]
+            (Served::Done(outcome), None, reader, _) => return reader.answer(context, outcome),
+            (Served::ForSequencer, None, Reader::Leader(read, _), Some(replica_index)) => {
+                context.shards[replica_index]
                     .with_sequencer(host, |sequencer, shard, _| sequencer.serve(shard, times, read));
-                return parts.shards[at].mark_dirty(host);
+                return context.shards[replica_index].mark_dirty(host);
             }
-            (Served::After(index, write), place, Reader::Leader(mut read, leadership), Some(at)) => {
-                let replica = &mut parts.shards[at];
+            (
+                Served::After(index, write),
+                place,
+                Reader::Leader(mut read, leadership),
+                Some(replica_index),
+            ) => {
+                let replica = &mut context.shards[replica_index];
                 if let Some(op) = write {
                     let taken = replica.take_own_write(host, times, *op);
                     assert_eq!(taken, index, "a read waits for the write that it has caused");
@@ -183,8 +201,8 @@ impl ReadQueue {
                     State::AwaitsWrite { index, tick },
                 )
             }
-            (Served::AfterQueue(write), place, Reader::Leader(mut read, leadership), Some(at)) => {
-                let replica = &mut parts.shards[at];
+            (Served::AfterQueue(write), place, Reader::Leader(mut read, leadership), Some(replica_index)) => {
+                let replica = &mut context.shards[replica_index];
                 read.has_awaited_write = true;
                 let Some(place) = place else {
                     return replica.enqueue(host, Waiting::Read(read.overtakable(times.wall_ms)));
@@ -201,7 +219,7 @@ impl ReadQueue {
                 )
             }
             (Served::ForSequencer | Served::After(..) | Served::AfterQueue(_), place, reader, _) => {
-                return self.proceed(parts, times, place, reader, Served::ELSEWHERE);
+                return self.proceed(context, times, place, reader, Served::ELSEWHERE);
             }
             (Served::Job(..) | Served::Script(_), None, ..) | (Served::Reading(_), ..) => {
                 unreachable!("a reading is run before it comes here, and a job has a place")
@@ -219,6 +237,7 @@ impl ReadQueue {
         place: ReadPlace,
         reading: Box<Reading>,
         kind: JobKind,
+        bytes_max: Option<u32>,
     ) -> State {
         let jobs = self.jobs.entry(kind).or_default();
         if *jobs >= JOBS_MAX {
@@ -232,7 +251,7 @@ impl ReadQueue {
         };
         let job = host.begin_job(kind, Wake::Read(place, kind), move || {
             let found = reading.run(&Budgeted::waiting(reading.view(), rows));
-            (reading, found)
+            (reading, found.map(|found| found.within(bytes_max)))
         });
         State::Job(job, (kind != JobKind::Short).then(|| host.ticks()))
     }
@@ -250,7 +269,7 @@ impl ReadQueue {
     /// Takes the result of a read-only script.
     pub(super) fn script_ended(
         &mut self,
-        parts: &mut Parts<'_>,
+        context: &mut ReadContext<'_>,
         times: Times,
         ended: ScriptReadEnd,
     ) -> Result<(), EngineError> {
@@ -261,21 +280,21 @@ impl ReadQueue {
             && awaited.is_for(&ended)
             && let Some((reader, _)) = self.reads.remove(&place)
         {
-            let served = match (ended.found, reader.leader(parts)) {
-                (Err(error), _) => parts.host.fail_read(error)?,
-                (Ok(None), _) => Served::Done(Outcome::LeavesSlot),
+            let served = match (ended.found, reader.leader(context)) {
+                (Err(error), _) => context.host.fail_read(error)?,
+                (Ok(None), _) => Served::Done(Outcome::NeedsCoordinator(CoordinatorReason::UndeclaredData)),
                 (Ok(Some(Found::Answer(answer, counts))), _) => {
-                    parts.host.counters.scripts += 1;
-                    (parts.services).answer_within(answer, counts, reader.bytes_max())
+                    context.host.counters.scripts += 1;
+                    (context.services).answer_within(answer, counts, reader.bytes_max())
                 }
-                (Ok(Some(Found::Expired(database, key))), Some((at, _))) => {
-                    let (model, shard) = parts.shards[at].lend();
+                (Ok(Some(Found::Expired(database, key))), Some((replica_index, _))) => {
+                    let (model, shard) = context.shards[replica_index].model_and_state();
                     model.remove_expired(&shard, (database, key))
                 }
                 (Ok(Some(_)), _) => Served::ELSEWHERE,
             };
-            self.proceed(parts, times, Some(place), reader, served);
-            self.answer_in_order(parts, times, place);
+            self.proceed(context, times, Some(place), reader, served);
+            self.answer_in_order(context, times, place);
         }
         Ok(())
     }
@@ -283,7 +302,7 @@ impl ReadQueue {
     /// Takes the result of a read's job. A job that has run out of its budget is followed by one of the next larger kind.
     pub(super) fn job_ended(
         &mut self,
-        parts: &mut Parts<'_>,
+        context: &mut ReadContext<'_>,
         times: Times,
         place: ReadPlace,
         kind: JobKind,
@@ -301,66 +320,71 @@ impl ReadQueue {
                 (Err(error), JobKind::Medium) if error.is_would_block() => {
                     Served::Job(reading, JobKind::Long)
                 }
-                (Err(error), _) => parts.host.fail_read(error)?,
+                (Err(error), _) => context.host.fail_read(error)?,
                 (Ok(found), _) => {
-                    parts.conclude(times, reader.leader(parts), reader.bytes_max(), &reading, found)
+                    context.conclude(times, reader.leader(context), reader.bytes_max(), &reading, found)
                 }
             };
-            self.proceed(parts, times, Some(place), reader, served);
-            self.answer_in_order(parts, times, place);
+            self.proceed(context, times, Some(place), reader, served);
+            self.answer_in_order(context, times, place);
         }
         Ok(())
+    }
+
+    /// Whether any read waits for a write to be applied.
+    pub(super) fn awaits_write(&self) -> bool {
+        !self.awaiting_write.is_empty()
     }
 
     /// Serves the reads that a replica has confirmed and whose index it has applied, and those here whose write is applied.
     pub(super) fn serve_applied(
         &mut self,
-        parts: &mut Parts<'_>,
+        context: &mut ReadContext<'_>,
         times: Times,
-        at: usize,
+        replica_index: usize,
     ) -> Result<(), EngineError> {
-        let applied = parts.shards[at].applied().index;
-        while let Some(reads) = parts.shards[at].raft.reads_mut().take_ready(applied) {
+        let applied = context.shards[replica_index].applied().index;
+        while let Some(reads) = context.shards[replica_index].raft.reads_mut().take_ready(applied) {
             for read in reads {
-                self.serve(parts, times, at, read)?;
+                self.serve(context, times, replica_index, read)?;
             }
         }
         if !self.awaiting_write.is_empty() {
-            self.serve_again(parts, times)?;
+            self.serve_again(context, times)?;
         }
         Ok(())
     }
 
     /// Serves the reads in [`State::AwaitsWrite`] that are due.
-    fn serve_again(&mut self, parts: &mut Parts<'_>, times: Times) -> Result<(), EngineError> {
+    fn serve_again(&mut self, context: &mut ReadContext<'_>, times: Times) -> Result<(), EngineError> {
         for first in std::mem::take(&mut self.awaiting_write) {
             let Some(waiting @ (_, State::AwaitsWrite { .. })) = self.reads.get(&first) else {
                 continue;
             };
-            if still_awaits_write(parts, waiting) {
+            if still_awaits_write(context, waiting) {
                 self.awaiting_write.insert(first);
                 continue;
             }
             // J3: the reads after it are served again too, or they would show an older state than it does.
             let later = (self.after(first))
-                .filter(|(_, later)| later.0.is_in_order() && !still_awaits_write(parts, later))
+                .filter(|(_, later)| later.0.is_in_order() && !still_awaits_write(context, later))
                 .map(|(place, _)| *place);
             for place in Vec::from_iter([first].into_iter().chain(later)) {
                 if let Some((reader, _)) = self.reads.remove(&place) {
-                    let served = match reader.leader(parts) {
-                        Some((at, read)) => parts.read(times, at, read)?,
+                    let served = match reader.leader(context) {
+                        Some((replica_index, read)) => context.read(times, replica_index, read)?,
                         None => Served::ELSEWHERE,
                     };
-                    self.proceed(parts, times, Some(place), reader, served);
+                    self.proceed(context, times, Some(place), reader, served);
                 }
             }
-            self.answer_in_order(parts, times, first);
+            self.answer_in_order(context, times, first);
         }
         Ok(())
     }
 
     /// Answers the read at `place` if it is ready and need not wait for others, and then those that have waited for it.
-    fn answer_in_order(&mut self, parts: &mut Parts<'_>, times: Times, place: ReadPlace) {
+    fn answer_in_order(&mut self, context: &mut ReadContext<'_>, times: Times, place: ReadPlace) {
         let mut next = Some(place);
         while let Some(place) = next
             && let Some((reader, State::Ready(_))) = self.reads.get(&place)
@@ -369,28 +393,26 @@ impl ReadQueue {
         {
             let reader = match reader {
                 Reader::Leader(read, leadership) => {
-                    return_if_premature(parts, read).map(|read| Reader::Leader(read, leadership))
+                    return_if_premature(context, read).map(|read| Reader::Leader(read, leadership))
                 }
                 reader => Some(reader),
             };
             if let Some(reader) = reader {
-                self.proceed(parts, times, None, reader, served);
+                self.proceed(context, times, None, reader, served);
             }
             next = self.first_of(place.0);
         }
     }
 
     /// Ends the reads whose time is over, and retries those that have waited long enough for a write.
-    pub(super) fn tick(&mut self, parts: &mut Parts<'_>, times: Times) -> Result<(), EngineError> {
-        let (timeouts, mut expired) = (parts.host.timeouts(times), Vec::new());
+    pub(super) fn tick(&mut self, context: &mut ReadContext<'_>, times: Times) -> Result<(), EngineError> {
+        let (timeouts, mut expired) = (context.host.timeouts(times), Vec::new());
         for (place, (reader, state)) in &mut self.reads {
             // A read that is slow because it is large gets more time: another attempt would only begin anew.
-            if let (Reader::Leader(read, _), State::Job(_, Some(since))) = (&mut *reader, state)
-                && (parts.host.ticks() - *since) * timeouts.tick_us > LONG_JOB_US
+            if let State::Job(_, Some(since)) = state
+                && (context.host.ticks() - *since) * timeouts.tick_us > LONG_JOB_US
             {
-                parts
-                    .host
-                    .prolong(&read.waiter, &mut read.deadline_us, times.mono_us);
+                reader.prolong(context.host, times.mono_us);
             }
             if reader.has_expired(timeouts) {
                 expired.push(*place);
@@ -398,19 +420,19 @@ impl ReadQueue {
         }
         for place in expired {
             if let Some((reader, _)) = self.reads.remove(&place) {
-                reader.interrupt(parts, Interruption::Timeout(None));
+                reader.interrupt(context, Interruption::Timeout(None));
             }
             if let Some(first) = self.first_of(place.0) {
-                self.answer_in_order(parts, times, first);
+                self.answer_in_order(context, times, first);
             }
         }
-        self.serve_again(parts, times)
+        self.serve_again(context, times)
     }
 
     /// Ends all reads. Lost leadership and splits need no such call: a view that was taken before them is still valid.
-    pub(super) fn shut_down(&mut self, parts: &mut Parts<'_>) {
+    pub(super) fn shut_down(&mut self, context: &mut ReadContext<'_>) {
         for (reader, _) in std::mem::take(&mut self.reads).into_values() {
-            reader.interrupt(parts, Interruption::Shutdown);
+            reader.interrupt(context, Interruption::Shutdown);
         }
     }
 
@@ -470,6 +492,19 @@ impl Reader {
         }
     }
 
+    fn prolong(&mut self, host: &mut Host, now_us: u64) {
+        match self {
+            Self::Leader(read, _) => host.prolong(&read.waiter, &mut read.deadline_us, now_us),
+            Self::Unrouted {
+                sender: Sender::Peer(waiter),
+                deadline_us,
+                ..
+            } => host.prolong(waiter, deadline_us, now_us),
+            Self::Unrouted { deadline_us, .. } => host.prolong(&Waiter::None, deadline_us, now_us),
+            Self::Follower { .. } => {}
+        }
+    }
+
     fn has_expired(&self, timeouts: Timeouts) -> bool {
         match self {
             Self::Leader(read, _) => read.has_expired(timeouts),
@@ -483,59 +518,81 @@ impl Reader {
     }
 
     /// The place of the replica that has confirmed the read, unless it was deposed or split since.
-    fn leader(&self, parts: &Parts<'_>) -> Option<(usize, &PendingRead)> {
+    fn leader(&self, context: &ReadContext<'_>) -> Option<(usize, &PendingRead)> {
         let Self::Leader(read, leadership) = self else {
             return None;
         };
-        let at = parts.shards.find(leadership.shard)?;
-        (parts.shards[at].serves() && Leadership::of(&parts.shards[at]) == *leadership).then_some((at, read))
+        let replica_index = context.shards.find(leadership.shard)?;
+        (context.shards[replica_index].serves()
+            && Leadership::of(&context.shards[replica_index]) == *leadership)
+            .then_some((replica_index, read))
     }
 
-    fn interrupt(self, parts: &mut Parts<'_>, cause: Interruption) {
+    fn interrupt(self, context: &mut ReadContext<'_>, cause: Interruption) {
         match self {
-            Self::Leader(read, _) => parts.host.interrupt(Waiting::Read(read), cause),
-            Self::Unrouted { id, .. } if cause == Interruption::Shutdown => {
+            Self::Leader(read, _) => context.host.interrupt(Waiting::Read(read), cause),
+            Self::Unrouted {
+                sender: Sender::Client(id),
+                ..
+            } if cause == Interruption::Shutdown => {
                 let outcome = ClientOutcome::NotApplied(Refusal::ShuttingDown);
-                parts.host.out.replies.push((id, outcome));
+                context.host.out.replies.push((id, outcome));
             }
-            reader => reader.answer(parts, cause.outcome(Progress::NotProposed)),
+            reader => reader.answer(context, cause.outcome(Progress::NotProposed)),
         }
     }
 
-    fn answer(self, parts: &mut Parts<'_>, outcome: Outcome) {
+    fn answer(self, context: &mut ReadContext<'_>, outcome: Outcome) {
         match self {
-            Self::Leader(read, leadership) => answer_at_leader(parts, leadership.shard, read, outcome),
-            Self::Follower { read, .. } => answer_at_follower(parts, &read, outcome),
-            Self::Unrouted { id, .. } => {
+            Self::Leader(read, leadership) => answer_at_leader(context, leadership.shard, read, outcome),
+            Self::Follower { read, .. } => answer_at_follower(context, &read, outcome),
+            Self::Unrouted {
+                sender: Sender::Peer(waiter),
+                ..
+            } => context.host.answer(waiter, outcome),
+            Self::Unrouted {
+                sender: Sender::Client(id),
+                ..
+            } => {
                 let outcome = match outcome {
                     Outcome::Done(answer) => ClientOutcome::Done(answer),
                     Outcome::Late { .. } => ClientOutcome::NotApplied(Refusal::Behind),
                     _ => ClientOutcome::NotApplied(Refusal::Busy),
                 };
-                parts.host.out.replies.push((id, outcome));
+                context.host.out.replies.push((id, outcome));
             }
         }
     }
 }
 
 #[inline(always)]
-fn answer_at_leader(parts: &mut Parts<'_>, shard: ShardId, read: PendingRead, outcome: Outcome) {
+fn answer_at_leader(context: &mut ReadContext<'_>, shard: ShardId, read: PendingRead, outcome: Outcome) {
     match (outcome, read.request) {
         // The read goes back to its ordering queue at once, so that the next read of its connection finds it there.
-        (outcome @ (Outcome::TooLong(_) | Outcome::NotLeader { .. } | Outcome::LeavesSlot), Some(routed)) => {
-            parts.requests.attempt_ended_here(parts.host, *routed, outcome);
+        (
+            outcome @ (Outcome::TooLong(_) | Outcome::NotLeader { .. } | Outcome::NeedsCoordinator(_)),
+            Some(routed),
+        ) => {
+            context
+                .requests
+                .attempt_ended_here(context.host, *routed, outcome);
         }
         // The removal of an expired key may have published an event.
         (outcome @ Outcome::Done(_), _) if read.has_awaited_write => {
-            parts.answer_after_delivery(shard, read.waiter, outcome, read.deadline_us);
+            context.answer_after_delivery(shard, read.waiter, outcome, read.deadline_us);
         }
-        (outcome, _) => parts.host.answer(read.waiter, outcome),
+        // The return of an earlier write may still be among the pending actions, so rule 5 of `ordering_queues` is checked
+        // again after those.
+        (outcome @ Outcome::Done(_), request) if read.in_order => {
+            context.host.answer(read.waiter.retrying(request), outcome)
+        }
+        (outcome, _) => context.host.answer(read.waiter, outcome),
     }
 }
 
 /// Passes the outcome to the worker of the read's client. Without an outcome, that worker asks the leader.
-fn answer_at_follower(parts: &mut Parts<'_>, read: &FollowerRead, outcome: Outcome) {
-    let host = &mut *parts.host;
+fn answer_at_follower(context: &mut ReadContext<'_>, read: &FollowerRead, outcome: Outcome) {
+    let host = &mut *context.host;
     let outcome = Some(outcome).filter(|outcome| !matches!(outcome, Outcome::NotLeader { .. }));
     match outcome {
         Some(Outcome::Done(_)) if read.may_be_stale => host.counters.reads_stale += 1,
@@ -543,7 +600,7 @@ fn answer_at_follower(parts: &mut Parts<'_>, read: &FollowerRead, outcome: Outco
         _ => {}
     }
     if read.worker == host.worker().number {
-        parts.requests.follower_answered(host, read.id, outcome);
+        context.requests.follower_answered(host, read.id, outcome);
     } else {
         host.team
             .tell(read.worker, Note::FollowerAnswer(read.id, outcome));
@@ -553,20 +610,20 @@ fn answer_at_follower(parts: &mut Parts<'_>, read: &FollowerRead, outcome: Outco
 /// Sends a read back if an earlier request of its connection has to be tried again (rule 5 of `ordering_queues`).
 /// Returns any other read.
 #[inline(always)]
-fn return_if_premature(parts: &mut Parts<'_>, read: PendingRead) -> Option<PendingRead> {
+fn return_if_premature(context: &mut ReadContext<'_>, read: PendingRead) -> Option<PendingRead> {
     match read.request {
-        Some(routed) if parts.requests.is_premature(&routed) => {
-            parts.requests.return_premature(parts.host, *routed, 0);
+        Some(routed) if context.requests.is_premature(&routed) => {
+            context.requests.return_premature(context.host, *routed, 0);
             None
         }
         _ => Some(read),
     }
 }
 
-fn still_awaits_write(parts: &Parts<'_>, (reader, state): &(Reader, State)) -> bool {
+fn still_awaits_write(context: &ReadContext<'_>, (reader, state): &(Reader, State)) -> bool {
     let State::AwaitsWrite { index, tick } = *state else {
         return false;
     };
-    let lacks_write = |(at, _): (usize, _)| parts.shards[at].applied().index < index;
-    parts.host.ticks() < tick && reader.leader(parts).is_some_and(lacks_write)
+    let lacks_write = |(replica_index, _): (usize, _)| context.shards[replica_index].applied().index < index;
+    context.host.ticks() < tick && reader.leader(context).is_some_and(lacks_write)
 }

@@ -10,16 +10,17 @@ use quorate_proto::Op;
 use super::Store;
 use crate::error::StoreError;
 use crate::membership::split_checker::propose_split;
-use crate::model::{self, CodeCache, Released, Round, RoundEnd, RoundOf, Rounded};
+use crate::model::{self, CodeCache, Released, Round, RoundEnd, RoundOf, RoundResult};
 use crate::pending::waiters::QueuedWrite;
 use crate::replica::execute::ENTRY_BYTES_PER_ROW;
+use crate::replica::execute_ahead;
 use crate::time::Times;
 
 impl Store {
     /// Takes all requests that a replica's sequencer lets go now. Returns whether scripts are next: see
     /// [`Store::begin_round`].
-    pub(super) fn release_waiting(&mut self, times: Times, at: usize) -> Result<bool, StoreError> {
-        let (host, replica) = (&mut self.host, &mut self.shards[at]);
+    pub(super) fn release_waiting(&mut self, times: Times, replica_index: usize) -> Result<bool, StoreError> {
+        let (host, replica) = (&mut self.host, &mut self.shards[replica_index]);
         if !replica.serves() {
             replica.interrupt(host, replica.not_leader());
             return Ok(false);
@@ -30,22 +31,27 @@ impl Store {
             })
             .transpose()?;
         loop {
-            let may_split = self.may_split(at);
-            let released = self.shards[at].with_sequencer(&mut self.host, |sequencer, shard, _| {
-                sequencer.release(shard, may_split)
-            });
+            let may_split = self.may_split(replica_index);
+            let released = self.shards[replica_index]
+                .with_sequencer(&mut self.host, |sequencer, shard, _| {
+                    sequencer.release(shard, may_split)
+                });
             match released.flatten() {
                 None => return Ok(false),
-                Some(Released::Read(read)) => self.lead_read(times, at, !read.is_wait_optional, read)?,
-                Some(Released::Write(queued)) => self.take_queued(times, at, queued)?,
+                Some(Released::Read(read)) => {
+                    self.lead_read(times, replica_index, !read.is_wait_optional, read)?
+                }
+                Some(Released::Write(queued)) => self.take_queued(times, replica_index, queued)?,
                 Some(Released::Urgent(queued)) => {
-                    self.take_queued(times, at, queued)?;
-                    self.shards[at].propose_new(&mut self.host, times)?;
+                    self.take_queued(times, replica_index, queued)?;
+                    self.shards[replica_index].propose_new(&mut self.host, times)?;
                 }
                 Some(Released::Moved(queued)) => {
-                    let moved = model::moved_address_of_op(self.shards[at].descriptor(), &queued.op);
-                    let outcome = self.shards.stale_epoch(at, moved);
-                    self.host.answer(queued.write.waiter, outcome);
+                    let moved =
+                        model::moved_address_of_op(self.shards[replica_index].descriptor(), &queued.op);
+                    let outcome = self.shards.stale_epoch(replica_index, moved);
+                    let write = queued.write;
+                    self.host.answer(write.waiter.retrying(write.request), outcome);
                 }
                 Some(Released::Round) => return Ok(true),
             }
@@ -53,26 +59,26 @@ impl Store {
     }
 
     /// Begins a round. Called at the end of the replica's turn, when the writes before the scripts are in the log.
-    pub(super) fn begin_round(&mut self, times: Times, at: usize) -> Result<(), StoreError> {
-        let replica = &mut self.shards[at];
+    pub(super) fn begin_round(&mut self, times: Times, replica_index: usize) -> Result<(), StoreError> {
+        let replica = &mut self.shards[replica_index];
         let log = replica.raft.log();
         // A read that was served in this turn may have taken a write.
         if !replica.serves() || log.base().0.0 + log.len() != replica.last_taken().0 {
             replica.mark_dirty(&mut self.host);
             return Ok(());
         }
-        let executor = replica.executor(&self.host);
+        let executor = execute_ahead::executor(&self.host);
         // The node that sent the request may have heard of the cluster's version switch before this one.
         self.host.note_version(Round::FEATURE.since())?;
         self.host.counters.script_rounds += 1;
         let number = self.host.counters.script_rounds;
-        let (mut parts, ..) = self.parts();
-        let (model, context) = parts.lend(times, at);
+        let (mut read_context, ..) = self.read_context();
+        let (model, context) = read_context.model(times, replica_index);
         let sequencer = model
             .sequencer_mut()
             .expect("a sequencer has asked for the round");
         let (mut round, overlay) = sequencer.begin_round(&context, number, executor);
-        round.is_out_of_space = self.shards[at].lacks_space(&self.host);
+        round.is_out_of_space = self.shards[replica_index].lacks_space(&self.host);
         round.large_bytes = ENTRY_BYTES_PER_ROW.saturating_mul(self.host.options.work_rows_max as usize);
         self.host
             .out
@@ -81,13 +87,25 @@ impl Store {
         Ok(())
     }
 
-    fn take_queued(&mut self, times: Times, at: usize, queued: QueuedWrite) -> Result<(), StoreError> {
-        let replica = &mut self.shards[at];
+    fn take_queued(
+        &mut self,
+        times: Times,
+        replica_index: usize,
+        queued: QueuedWrite,
+    ) -> Result<(), StoreError> {
+        let replica = &mut self.shards[replica_index];
         let is_split = replica.is_changing_span() || queued.version != replica.descriptor().epoch.version;
         if queued.op == Op::Flush && is_split {
             self.refuse_flush(queued.write);
         } else if let Op::Split(split) = queued.op {
-            propose_split(&mut self.host, &mut self.shards, times, at, *split, queued.write)?;
+            propose_split(
+                &mut self.host,
+                &mut self.shards,
+                times,
+                replica_index,
+                *split,
+                queued.write,
+            )?;
         } else {
             replica.take_write(&mut self.host, times, queued.op, queued.session, queued.write);
         }
@@ -116,12 +134,12 @@ impl Store {
     /// # Errors
     ///
     /// As [`Store::handle`].
-    pub fn round_ended(&mut self, times: Times, rounded: Rounded) -> Result<(), StoreError> {
-        let mut rounded = match rounded.0 {
-            RoundEnd::Shard(rounded) => *rounded,
+    pub fn round_ended(&mut self, times: Times, result: RoundResult) -> Result<(), StoreError> {
+        let mut result = match result.0 {
+            RoundEnd::Shard(result) => *result,
             RoundEnd::Read(ended) => {
-                let (mut parts, queue, _) = self.parts();
-                queue.script_ended(&mut parts, times, ended)?;
+                let (mut context, queue, _) = self.read_context();
+                queue.script_ended(&mut context, times, ended)?;
                 return self.run_queues(times);
             }
             RoundEnd::Batch(mut passed) => {
@@ -133,16 +151,16 @@ impl Store {
                 return Ok(());
             }
         };
-        if let Some(panic) = rounded.panic.take() {
+        if let Some(panic) = result.panic.take() {
             self.host.note_panic(panic);
         }
-        let Some(at) = self.shards.find(rounded.shard) else {
+        let Some(replica_index) = self.shards.find(result.shard) else {
             return Ok(());
         };
-        let replica = &mut self.shards[at];
-        let counts = rounded.counts;
+        let replica = &mut self.shards[replica_index];
+        let counts = result.counts;
         let ended = replica.with_sequencer(&mut self.host, |sequencer, shard, _| {
-            sequencer.round_ended(shard, rounded)
+            sequencer.round_ended(shard, result)
         });
         let Some((mut proposals, changes)) = ended.transpose()?.flatten() else {
             return Ok(());

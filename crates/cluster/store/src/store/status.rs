@@ -116,7 +116,11 @@ impl Store {
             Place::Here(at) => {
                 let replica = &self.shards[at];
                 let descriptor = replica.descriptor();
-                (descriptor.shard, replica.leader_store(), &descriptor.membership)
+                (
+                    descriptor.shard,
+                    replica.leader_for_requests(),
+                    &descriptor.membership,
+                )
             }
             Place::Elsewhere(shard) => {
                 let info = self.shards.reported(shard)?;

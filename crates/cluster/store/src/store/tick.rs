@@ -37,6 +37,7 @@ impl Store {
             let (host, shards) = (&mut self.host, &mut self.shards);
             shards[at].lag_tick(host.options.election_ticks, |store| host.peers.is_up(store));
             shards[at].backlog_tick(host, times);
+            shards[at].forget_silent_leader(host);
             shards.outage_tick(host, times, at);
             shards[at].time_out(host, times);
             manage::membership_tick(host, shards, times, at)?;
@@ -55,10 +56,11 @@ impl Store {
             }
             self.shards[at].mark_dirty(&mut self.host);
         }
+        self.archived_logs_tick()?;
         self.end_replaced();
         self.assemble()?;
-        let (mut parts, queue, _) = self.parts();
-        queue.tick(&mut parts, times)?;
+        let (mut context, queue, _) = self.read_context();
+        queue.tick(&mut context, times)?;
         self.tick_one_phase(times)?;
         let late = self.timestamps.tick(times);
         self.route_all(times, late)?;
@@ -68,7 +70,11 @@ impl Store {
         self.run_queues(times)?;
         let (host, shards) = (&mut self.host, &mut self.shards);
         host.health_tick();
-        model::bound_memory(shards.awake_mut().map(Replica::lend), host.ticks(), times.mono_us);
+        model::bound_memory(
+            shards.awake_mut().map(Replica::model_and_state),
+            host.ticks(),
+            times.mono_us,
+        );
         self.requests
             .awaited_key_spaces()
             .for_each(|space| self.control.key_spaces.want(space));
@@ -123,7 +129,6 @@ impl Store {
     fn store_tick(&mut self, times: Times) -> Result<Option<ClientRequest>, StoreError> {
         self.control.version_tick(&mut self.host, &self.shards)?;
         self.control.copies_tick(&mut self.host, &self.shards)?;
-        self.services.ended_logs.lock().trim(self.control.copies.archive);
         self.control.atomic_tick(&mut self.host, &self.shards)?;
         Ok(self.update_users(|store| {
             store

@@ -23,8 +23,8 @@ impl Store {
     pub fn advance(&mut self, times: Times) -> Result<(), StoreError> {
         self.dispatch_ready(times)?;
         if self.follower_reads.has_new() {
-            let (mut parts, queue, follower_reads) = self.parts();
-            for request in follower_reads.begin(&mut parts, queue, times)? {
+            let (mut context, queue, follower_reads) = self.read_context();
+            for request in follower_reads.begin(&mut context, queue, times)? {
                 self.client(times, request)?;
             }
         }
@@ -61,11 +61,14 @@ impl Store {
             self.to_apply.offer(&mut self.shards[at]);
             self.handle_role_change(times, at);
             if self.shards[at].has_blocked() {
-                self.shards[at]
-                    .with_sequencer(&mut self.host, |sequencer, shard, host| {
-                        sequencer.wake(host, shard, times)
-                    })
-                    .transpose()?;
+                let may_release = self.shards[at].with_sequencer(&mut self.host, |sequencer, shard, host| {
+                    sequencer
+                        .wake(host, shard, times)
+                        .map(|()| sequencer.follow_ready_keys(shard))
+                });
+                if may_release.transpose()? == Some(true) {
+                    self.shards[at].mark_dirty(&mut self.host);
+                }
             }
             if self.shards[at].is_asleep() && !self.shards[at].is_undisturbed() {
                 let shard = self.shards[at].descriptor().shard;

@@ -60,7 +60,11 @@ impl WorkerSync {
         for replica in shards.awake().chain(shards.visit_hibernating(host.ticks())) {
             let tells_times = tells_times || replica.is_asleep();
             let of = replica.descriptor();
-            let (leader, outage, time_ms) = (replica.leader_store(), replica.outage(), replica.session_ms());
+            let (leader, outage, time_ms) = (
+                replica.leader_for_requests(),
+                replica.outage(),
+                replica.session_ms(),
+            );
             let summary = (of.replica, of.epoch, replica.raft.term(), leader, outage);
             let is_known = |(told, told_ms): &(ReplicaSummary, u64)| {
                 *told == summary && (*told_ms == time_ms || !tells_times)

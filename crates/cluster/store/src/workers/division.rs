@@ -112,6 +112,7 @@ impl Worker {
             | PeerMessage::Clients(_)
             | PeerMessage::Circuit(_)
             | PeerMessage::Sentinel(_)
+            | PeerMessage::SentinelReport(_)
             | PeerMessage::Survivors(_)
             | PeerMessage::Atomic(_)
             | PeerMessage::Copies(_)

@@ -20,7 +20,7 @@ scenes! {
     the_controller_is_not_archived
     a_base_outlasts_writes_and_a_split
     a_new_leader_has_the_entries_that_the_archive_lacks
-    a_dead_archive_holds_a_bounded_log
+    only_bytes_limit_the_log_that_an_archive_holds
     archived_entries_are_let_go
     an_archiver_does_not_keep_a_shard_awake
 }
@@ -135,7 +135,13 @@ fn any_replica_gives_its_entries_if_it_is_named(scene: &mut Scene) {
 }
 
 fn the_controller_is_not_archived(scene: &mut Scene) {
-    for (id, body) in [(1, log(FIRST)), (2, base(BackupStep::Open))] {
+    let kept = ForwardBody::Read(Query::Archive(ArchiveQuery::KeptLog {
+        store: scene.cluster.nodes[scene.leader].store.id(),
+        shard: CONTROLLER,
+        index: FIRST.0,
+        term: FIRST.1,
+    }));
+    for (id, body) in [(1, log(FIRST)), (2, base(BackupStep::Open)), (3, kept)] {
         scene.input(Input::Client(ClientRequest {
             id: RequestId(id),
             stream: id,
@@ -174,7 +180,7 @@ fn a_base_outlasts_writes_and_a_split(scene: &mut Scene) {
     assert_eq!((page.entries.len(), page.span.slots()), (2, 0..8192));
 }
 
-/// The scene's logs keep 10 entries, and twice as many for an archive.
+/// Without an archive the scene's logs keep 10 entries.
 fn a_new_leader_has_the_entries_that_the_archive_lacks(scene: &mut Scene) {
     let before = position(scene);
     report_archived(scene);
@@ -184,12 +190,11 @@ fn a_new_leader_has_the_entries_that_the_archive_lacks(scene: &mut Scene) {
     assert_eq!(page_after(scene, before).entries.len(), 15);
 }
 
-fn a_dead_archive_holds_a_bounded_log(scene: &mut Scene) {
+fn only_bytes_limit_the_log_that_an_archive_holds(scene: &mut Scene) {
     let before = position(scene);
     report_archived(scene);
     write(scene, 60);
-    assert_eq!(longest_log(scene), 20);
-    assert_eq!(scene.ask([log(before)]), [NIL]);
+    assert_eq!(page_after(scene, before).entries.len(), 60);
 }
 
 fn archived_entries_are_let_go(scene: &mut Scene) {

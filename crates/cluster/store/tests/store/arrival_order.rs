@@ -34,9 +34,9 @@ fn fast_get(scene: &mut Scene, key: &'static str) -> Option<Answer> {
 
 /// Runs the round of scripts that the leader has begun.
 fn run_round(scene: &mut Scene) {
-    let rounded = scene.store().effects().rounds.remove(0).run(&mut Caller);
+    let result = scene.store().effects().rounds.remove(0).run(&mut Caller);
     let times = scene.cluster.times;
-    scene.store().round_ended(times, rounded).unwrap();
+    scene.store().round_ended(times, result).unwrap();
 }
 
 fn a_read_follows_an_earlier_write_to_its_key(scene: &mut Scene) {

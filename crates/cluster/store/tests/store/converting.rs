@@ -58,7 +58,8 @@ fn persist() -> ForwardBody {
 fn watch_outlasts<const N: usize>(scene: &mut Scene, writes: [ForwardBody; N]) -> bool {
     scene.stall(true);
     assert_eq!(scene.ask(writes), []);
-    let mut marks = scene.ask([command(&[kv::commands::FINGERPRINT, "a"]).into_body(0, false)]);
+    let mut marks =
+        scene.ask([command(&[kv::commands::Internal::Fingerprint.name(), "a"]).into_body(0, false)]);
     marks.extend(scene.after(READ_WAIT_TICKS));
     scene.stall(false);
     assert_eq!(scene.after(2).len(), N);

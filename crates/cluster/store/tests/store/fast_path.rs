@@ -17,10 +17,12 @@ scenes! {
     the_fast_path_needs_a_lease
     the_fast_path_waits_for_what_a_follower_has_shown
     a_prepared_slot_closes_the_fast_path
+    keys_are_read_together_or_not_at_all
     a_split_refuses_only_the_writes_of_an_entry_whose_keys_it_takes
     a_set_in_a_shared_entry_breaks_a_watch_before_it_is_applied
     sets_whose_entry_is_replaced_run_at_the_next_leader
     writes_that_raft_refuses_run_at_the_next_leader
+    a_repeated_write_does_not_overtake_one_that_raft_refuses
     commands_of_any_database_are_read_at_once_but_not_past_a_write
     a_shared_entry_within_its_budget_needs_no_job_and_a_longer_one_does
     a_session_that_is_forgotten_between_two_of_its_writes_runs_only_the_first
@@ -89,6 +91,23 @@ fn a_prepared_slot_closes_the_fast_path(scene: &mut Scene) {
     );
 }
 
+fn keys_are_read_together_or_not_at_all(scene: &mut Scene) {
+    let read_both = |scene: &mut Scene| {
+        let reads = ["b", "a"].map(|key| (kv::slot_of(key.as_bytes()), Query::Get { key: key.into() }));
+        let times = scene.cluster.times;
+        scene.store().read_together(times, STREAM, &reads)
+    };
+    scene.prepare_a(1);
+    assert_eq!(read_both(scene), None);
+    assert_eq!(scene.ask([commit(1)]), [OK]);
+    assert_eq!(read_both(scene), Some(vec![value("2"), value("10")]));
+
+    assert_eq!(scene.ask([put("a", &"x".repeat(100_000))]), [OK]);
+    let counted = scene.store().key_counts();
+    assert_eq!(read_both(scene), None);
+    assert_eq!(scene.store().key_counts(), counted);
+}
+
 fn a_split_refuses_only_the_writes_of_an_entry_whose_keys_it_takes(scene: &mut Scene) {
     // The split must not get its index before these.
     assert!(set(scene, "a", "3") && set(scene, "b", "4"));
@@ -105,7 +124,7 @@ fn a_split_refuses_only_the_writes_of_an_entry_whose_keys_it_takes(scene: &mut S
 }
 
 fn a_set_in_a_shared_entry_breaks_a_watch_before_it_is_applied(scene: &mut Scene) {
-    let marks = scene.ask([command(&[kv::commands::FINGERPRINT, "a"]).into_body(0, false)]);
+    let marks = scene.ask([command(&[kv::commands::Internal::Fingerprint.name(), "a"]).into_body(0, false)]);
     let exec = Run {
         is_transaction: true,
         watched: vec![("a".into(), kv::watches::numbers(&marks[0])[0])],
@@ -146,6 +165,36 @@ fn writes_that_raft_refuses_run_at_the_next_leader(scene: &mut Scene) {
     );
     assert_ne!(scene.cluster.leader(), Some(scene.leader));
     assert_eq!(scene.ask([get("a"), get("b")]), [value("4"), value("3")]);
+}
+
+fn a_repeated_write_does_not_overtake_one_that_raft_refuses(scene: &mut Scene) {
+    let session = Some(Session {
+        client: session_id(scene.cluster.times.wall_ms, 1),
+        seq: 1,
+        lowest: 1,
+        position: 0,
+    });
+    scene.send(incr("a"), session);
+    assert_eq!(scene.ask([]), [Answer::Int(2)]);
+    assert!(set(scene, "a", "7"));
+    scene.input(Input::Client(ClientRequest {
+        id: RequestId(100),
+        stream: STREAM,
+        target: Target::Slot(kv::slot_of(b"a")),
+        body: incr("a"),
+        session,
+        mode: RouteMode::Proxy,
+        read_from: ReadFrom::Leader,
+        timeout_ms: 60_000,
+    }));
+    let to = StoreId(scene.followers()[0] as u64 + 1);
+    scene.input(Input::TransferLeader { shard: SHARD, to });
+    let answers = scene.after(10);
+    assert!(
+        answers.contains(&OK) && answers.contains(&Answer::Int(2)),
+        "{answers:?}"
+    );
+    assert_eq!(scene.ask([get("a")]), [value("7")]);
 }
 
 fn commands_of_any_database_are_read_at_once_but_not_past_a_write(scene: &mut Scene) {

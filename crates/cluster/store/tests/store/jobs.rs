@@ -178,7 +178,8 @@ fn work_that_touches_no_rows_climbs_to_a_long_job(scene: &mut Scene) {
 
 fn a_watch_begins_with_the_view_of_its_job(scene: &mut Scene) {
     for is_written in [false, true] {
-        let jobs = scene.cold_read(command(&[kv::commands::FINGERPRINT, "a"]).into_body(0, false));
+        let jobs =
+            scene.cold_read(command(&[kv::commands::Internal::Fingerprint.name(), "a"]).into_body(0, false));
         if is_written {
             assert_eq!(scene.ask([put("a", "1")]), [OK]);
         }
@@ -261,7 +262,8 @@ fn a_cold_swap_breaks_only_the_watches_of_keys_that_it_brings(scene: &mut Scene)
     scene.ask([command(&["set", "there", "1"]).into_body(2, true)]);
     scene.cluster.nodes[scene.leader].disk.set_cold(1, 0);
     for key in ["there", "nowhere"] {
-        let marks = scene.ask([command(&[kv::commands::FINGERPRINT, key]).into_body(1, false)]);
+        let marks =
+            scene.ask([command(&[kv::commands::Internal::Fingerprint.name(), key]).into_body(1, false)]);
         // The second one hides the first from the fingerprint.
         for _ in 0..2 {
             scene.ask([command(&["swapdb", "1", "2"]).into_body(1, true)]);
@@ -326,10 +328,10 @@ fn a_large_entry_of_a_round_is_proposed_only_for_its_own_script(scene: &mut Scen
         scene.send(set("b", &large), None);
         scene.timeout_ms = 60_000;
         scene.cluster.run();
-        let rounded = scene.store().effects().rounds.remove(0).run(&mut Caller);
+        let result = scene.store().effects().rounds.remove(0).run(&mut Caller);
         scene.cluster.tick(10);
         let times = scene.cluster.times;
-        scene.store().round_ended(times, rounded).unwrap();
+        scene.store().round_ended(times, result).unwrap();
         assert_eq!(scene.outcomes_at(scene.leader).len(), 2);
         assert!(scene.ask([get("a"), get("b")]) == [value(a), b]);
     }

@@ -1,8 +1,9 @@
 //! The Redis commands that a session (a connection's state) understands, and Quorate's own.
 //!
 //! Each file declares its commands with the `commands!` macro, next to their handlers, and `table` collects the
-//! declarations. A handler either replies at once, or makes requests through the session (see `connection`). A family
-//! of commands that keeps state per connection, such as transactions, has that state in its own module.
+//! declarations. A handler replies or makes requests through its [`CommandContext`]. A command that needs several
+//! requests implements the interface in `multi_step`. A family of commands that keeps state per connection, such as
+//! transactions, has a type for it whose fields only that family can reach.
 //!
 //! | module | commands |
 //! | --- | --- |
@@ -27,6 +28,7 @@ pub(crate) mod cluster;
 pub(crate) mod data;
 pub(crate) mod diagnosis;
 pub(crate) mod inspect;
+pub(crate) mod multi_step;
 pub(crate) mod once;
 pub mod ordered;
 pub(crate) mod permissions;
@@ -37,7 +39,7 @@ pub(crate) mod table;
 pub(crate) mod tracking;
 pub(crate) mod transactions;
 
-use crate::connection::{ClientContext, ClientSession};
+use crate::connection::CommandContext;
 use crate::failure::{Failure, Handled};
 use crate::wire::{Args, parse_i64};
 
@@ -51,4 +53,4 @@ pub(crate) fn integer(text: &[u8]) -> Result<i64, Failure> {
 pub(crate) const TO_ALL_NODES: &str = "request_policy:all_nodes response_policy:all_succeeded";
 
 /// A command's handler.
-pub(crate) type Handler = fn(&mut ClientSession, &Args, &mut ClientContext<'_>) -> Handled;
+pub(crate) type Handler = fn(&mut CommandContext<'_>, &Args) -> Handled;

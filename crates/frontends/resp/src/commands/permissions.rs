@@ -67,6 +67,7 @@ pub(crate) fn check(user: &User, spec: &CommandSpec, args: &Args) -> Result<(), 
         "quorate" if args.is(1, "atomic") && args.len() == 2 => request.command = "quorate|config",
         "quorate" if args.is(1, "atomic") => request.command = "quorate|place",
         "quorate" if args.is(1, "archive") => request.command = "quorate|backup",
+        "quorate" if args.is(1, "archives") || args.is(1, "holds") => request.command = "quorate|status",
         "quorate" if args.is(1, "compact") => request.command = "quorate|store",
         // QUORATE USERS reads password hashes and creates users, so `+quorate` must not be enough.
         "quorate" if args.is(1, "users") => {

@@ -9,17 +9,19 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use quorate_acl::User;
 use quorate_model_redis::commands::CHANNEL_BYTES_MAX;
 use quorate_model_redis::glob_match;
 use quorate_proto::{ForwardBody, KeyEvents, Query, Topic, TopicKind};
-use quorate_store::{Audience, ReadFrom, RequestId, RouteMode, ShardRoute};
+use quorate_store::{Audience, RouteMode, ShardRoute};
 
+use super::multi_step::fan_out::AllOk;
+use super::multi_step::outcomes::Outcomes;
 use super::table::CommandSpec;
 use super::{Handler, commands, data, permissions};
-use crate::connection::scatter_gather::Gather;
-use crate::connection::{ClientContext, ClientSession, Part, PendingAction};
+use crate::connection::{CommandContext, Part, PendingAction};
 use crate::failure::{self, Failure, Handled};
-use crate::wire::{Args, Protocol, Writer};
+use crate::wire::{Args, Writer};
 
 commands! {
     for Handler { group: "pubsub" }
@@ -100,6 +102,8 @@ commands! {
 
 /// The estimated memory of a subscription without its name, on this node and on each other one.
 const SUBSCRIPTION_BYTES: usize = 512;
+/// Its further memory until it is confirmed: its reply, its pending action, and the messages that announce it.
+const UNCONFIRMED_BYTES: usize = 3 << 10;
 
 /// The longest pattern. Matching it against a channel may take as many steps as the product of their lengths.
 const PATTERN_BYTES_MAX: usize = 1024;
@@ -146,6 +150,39 @@ impl Subscriptions {
             TopicKind::Sharded => self.sharded = self.sharded.saturating_add_signed(by),
         }
     }
+
+    pub(crate) fn topics(&self) -> impl Iterator<Item = &Topic> {
+        self.topics.keys()
+    }
+
+    /// The wall clock at which the subscription to a topic began, if there is one.
+    pub(crate) fn since_ms(&self, topic: &Topic) -> Option<u64> {
+        self.topics.get(topic).copied()
+    }
+
+    /// Whether a user has permission for all topics.
+    pub(crate) fn are_allowed(&self, user: &User) -> bool {
+        self.topics().all(|topic| permissions::may_subscribe(user, topic))
+    }
+
+    /// Adds a topic. Returns whether it is new.
+    fn add(&mut self, topic: &Topic, wall_ms: u64) -> bool {
+        let is_new = !self.topics.contains_key(topic);
+        if is_new {
+            self.topics.insert(topic.clone(), wall_ms);
+            self.change(topic, 1);
+        }
+        is_new
+    }
+
+    /// Removes a topic. Returns whether it was there.
+    fn remove(&mut self, topic: &Topic) -> bool {
+        let was_there = self.topics.remove(topic).is_some();
+        if was_there {
+            self.change(topic, -1);
+        }
+        was_there
+    }
 }
 
 /// A message for the subscribers of a topic.
@@ -161,154 +198,102 @@ pub struct Message<'a> {
     pub until_ms: u64,
 }
 
-impl ClientSession {
-    /// The topics to which the connection subscribes.
-    pub fn topics(&self) -> impl Iterator<Item = &Topic> {
-        self.subscriptions.topics.keys()
-    }
-
-    /// Adds a message to the output. Returns false if the client has fallen too far behind, or if the message [may be
-    /// too old](ClientSession::may_be_too_old); the driver (the server's event loop) then closes the connection.
-    #[must_use]
-    pub fn deliver(&mut self, message: Message<'_>) -> bool {
-        if self.ended() || !self.subscriptions.topics.contains_key(message.topic) {
-            return true;
-        }
-        !self.may_be_too_old(message)
-            && self.push(|writer| {
-                let head: &[&[u8]] = match message.topic.kind {
-                    TopicKind::Channel => &[b"message"],
-                    TopicKind::Pattern => &[b"pmessage", &message.topic.name],
-                    TopicKind::Sharded => &[b"smessage"],
-                };
-                writer.push(head.len() + 2);
-                head.iter()
-                    .chain(&[message.channel, message.payload])
-                    .for_each(|part| writer.bulk(part));
-            })
-    }
-
-    /// Whether a message seems to predate its subscription (E3). This compares the clocks of two nodes, so the message
-    /// can neither be delivered nor safely dropped.
-    #[must_use]
-    pub fn may_be_too_old(&self, message: Message<'_>) -> bool {
-        let since_ms = self.subscriptions.topics.get(message.topic);
-        since_ms.is_some_and(|since_ms| *since_ms > message.until_ms)
-    }
-
-    /// Sets `notify-keyspace-events`.
-    pub(crate) fn set_key_events(&mut self, events: KeyEvents) {
-        self.subscriptions.is_setting_events = true;
-        self.send_pending_action(|id| PendingAction::KeyEvents { id, events });
-    }
-
-    /// Replies OK to a change of `notify-keyspace-events` only if no shard can make progress without having heard from
-    /// this node (E4). Such a shard would publish no events, and nobody would notice.
-    fn reach_all_shards(&mut self, ctx: &mut ClientContext<'_>) {
-        let node = ctx.node;
-        let is_up = |store: &&_| node.store_info(**store).is_some_and(|store| store.up);
-        let is_cut_off =
-            |route: &ShardRoute| 2 * route.stores.iter().filter(is_up).count() < route.stores.len();
-        if !node.has_all_slots() || node.routes.iter().any(is_cut_off) {
-            return self.reply(|writer| {
-                writer.error(&failure::unavailable("the setting has not reached all shards"))
-            });
-        }
-        // A store may be connected but unresponsive, so ask each shard.
-        let ask = |route: &ShardRoute| {
-            Part::to_shard(route.shard, ForwardBody::Read(Query::Replicas { wanted: 0 }))
+impl Message<'_> {
+    pub(crate) fn write(self, writer: &mut Writer<'_>) {
+        let head: &[&[u8]] = match self.topic.kind {
+            TopicKind::Channel => &[b"message"],
+            TopicKind::Pattern => &[b"pmessage", &self.topic.name],
+            TopicKind::Sharded => &[b"smessage"],
         };
-        let before = ctx.requests.len();
-        self.send_parts(
-            ctx,
-            (0, false, Gather::AllOk),
-            node.routes.iter().map(ask).collect(),
-        );
-        for request in &mut ctx.requests[before..] {
-            (request.mode, request.read_from) = (RouteMode::Proxy, ReadFrom::Leader);
-        }
+        writer.push(head.len() + 2);
+        head.iter()
+            .chain(&[self.channel, self.payload])
+            .for_each(|part| writer.bulk(part));
     }
+}
 
-    /// Finishes a SUBSCRIBE, CLIENT TRACKING ON or change of `notify-keyspace-events`, of which the cluster now knows.
-    pub(crate) fn complete_confirmation(&mut self, id: RequestId, ctx: &mut ClientContext<'_>) {
-        self.begin_tracking();
-        let mut has_replies = std::mem::take(&mut self.subscriptions.is_confirming);
-        if std::mem::take(&mut self.subscriptions.is_setting_events) {
-            self.reach_all_shards(ctx);
-            has_replies = true;
-        }
-        self.complete_pending_action(id, |writer| {
-            if !has_replies {
-                writer.ok();
-            }
+/// The error for a command that is not allowed in subscriber mode.
+pub(crate) fn refusal_while_subscribed(spec: &CommandSpec) -> String {
+    let code = match spec.name {
+        "exec" => "EXECABORT Transaction discarded because of:",
+        _ => "ERR",
+    };
+    format!(
+        "{code} Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
+        spec.name
+    )
+}
+
+/// Continues a SUBSCRIBE or a change of `notify-keyspace-events`, of which the cluster now knows. Returns whether there was
+/// one. Its replies then follow that of the pending action, which must stay empty.
+pub(crate) fn take_confirmation(ctx: &mut CommandContext<'_>) -> bool {
+    let subscriptions = &mut ctx.client_mut().subscriptions;
+    let was_subscribing = std::mem::take(&mut subscriptions.is_confirming);
+    let was_setting_events = std::mem::take(&mut subscriptions.is_setting_events);
+    if was_setting_events {
+        reach_all_shards(ctx);
+    }
+    was_subscribing || was_setting_events
+}
+
+/// Sets `notify-keyspace-events`.
+pub(crate) fn set_key_events(ctx: &mut CommandContext<'_>, events: KeyEvents) {
+    ctx.client_mut().subscriptions.is_setting_events = true;
+    ctx.send_pending_action(|id| PendingAction::KeyEvents { id, events });
+}
+
+/// Replies OK to a change of `notify-keyspace-events` only if no shard can make progress without having heard from
+/// this node (E4). Such a shard would publish no events, and nobody would notice.
+fn reach_all_shards(ctx: &mut CommandContext<'_>) {
+    let node = ctx.node;
+    let is_up = |store: &&_| node.store_info(**store).is_some_and(|store| store.up);
+    let is_cut_off = |route: &ShardRoute| 2 * route.stores.iter().filter(is_up).count() < route.stores.len();
+    if node.routes.is_empty() || node.routes.iter().any(is_cut_off) {
+        return ctx
+            .reply(|writer| writer.error(&failure::unavailable("the setting has not reached all shards")));
+    }
+    // A store may be connected but unresponsive, so ask each shard.
+    let shards = node.covered_slots(RouteMode::Proxy).into_iter();
+    let parts =
+        shards.map(|slots| Part::to_slot(slots.start, ForwardBody::Read(Query::Replicas { wanted: 0 })));
+    let parts = parts.map(|part| part.forwarded().at_leader()).collect();
+    ctx.start(AllOk::new(Outcomes::of_reads(0)), parts);
+}
+
+pub(crate) fn unsubscribe_all(ctx: &mut CommandContext<'_>) {
+    for topic in ctx.client().subscriptions.topics().cloned().collect::<Vec<_>>() {
+        leave(ctx, topic);
+    }
+}
+
+/// Ends the subscription to a topic, if there is one.
+fn leave(ctx: &mut CommandContext<'_>, topic: Topic) {
+    if ctx.client_mut().subscriptions.remove(&topic) {
+        ctx.notify(PendingAction::Subscription {
+            connection: ctx.client().identity.id,
+            topic,
+            is_on: false,
         });
     }
+}
 
-    /// Whether only subscribers' commands are allowed. That is so in RESP2, which cannot tell a message from a reply.
-    pub(crate) fn is_in_subscriber_mode(&self) -> bool {
-        !self.subscriptions.is_empty() && self.protocol == Protocol::Resp2
-    }
-
-    /// Refuses a command that is not allowed in subscriber mode. Returns whether it was refused.
-    pub(crate) fn refuse_in_subscriber_mode(&mut self, spec: &CommandSpec) -> bool {
-        if spec.while_subscribed || self.executing.is_nested {
-            return false;
+/// Replies to a SUBSCRIBE or UNSUBSCRIBE for one topic, with the number of remaining subscriptions.
+fn confirm(ctx: &mut CommandContext<'_>, command: &[u8], kind: TopicKind, name: Option<&[u8]>) {
+    let Subscriptions { topics, sharded, .. } = &ctx.client().subscriptions;
+    let count = if kind == TopicKind::Sharded {
+        *sharded
+    } else {
+        topics.len() - sharded
+    };
+    ctx.reply(|writer| {
+        writer.push(3);
+        writer.bulk(command);
+        match name {
+            Some(name) => writer.bulk(name),
+            None => writer.null(),
         }
-        let code = match spec.name {
-            "exec" => "EXECABORT Transaction discarded because of:",
-            _ => "ERR",
-        };
-        let text = format!(
-            "{code} Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
-            spec.name
-        );
-        self.reply(|writer| writer.error(text.as_bytes()));
-        true
-    }
-
-    /// Whether the user still has permission for all topics of the connection.
-    pub(crate) fn may_subscribe(&self) -> bool {
-        let login = self.login_state.login.as_ref();
-        self.topics()
-            .all(|topic| login.is_some_and(|login| permissions::may_subscribe(login.user(), topic)))
-    }
-
-    pub(crate) fn unsubscribe_all(&mut self) {
-        for topic in self.topics().cloned().collect::<Vec<_>>() {
-            self.unsubscribe(topic);
-        }
-    }
-
-    fn unsubscribe(&mut self, topic: Topic) {
-        if self.subscriptions.topics.remove(&topic).is_some() {
-            self.subscriptions.change(&topic, -1);
-            let connection = self.identity.id;
-            self.pending_actions.push(PendingAction::Subscription {
-                connection,
-                topic,
-                is_on: false,
-            });
-        }
-    }
-
-    /// Replies to a SUBSCRIBE or UNSUBSCRIBE for one topic, with the number of remaining subscriptions.
-    fn confirm(&mut self, command: &[u8], kind: TopicKind, name: Option<&[u8]>) {
-        let Subscriptions { topics, sharded, .. } = &self.subscriptions;
-        let count = if kind == TopicKind::Sharded {
-            *sharded
-        } else {
-            topics.len() - sharded
-        };
-        self.reply(|writer| {
-            writer.push(3);
-            writer.bulk(command);
-            match name {
-                Some(name) => writer.bulk(name),
-                None => writer.null(),
-            }
-            writer.int(count as i64);
-        });
-    }
+        writer.int(count as i64);
+    });
 }
 
 /// The command's name in lower case, and the kind of topics that it takes.
@@ -331,12 +316,12 @@ fn topics(args: &Args, kind: TopicKind) -> impl Iterator<Item = Topic> {
 }
 
 /// `SUBSCRIBE channel [channel ...]`, PSUBSCRIBE and SSUBSCRIBE
-fn subscribe(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn subscribe(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     if !ctx.node.has_queues() {
-        return data::unknown(session, args, ctx);
+        return data::unknown(ctx, args);
     }
     let (command, kind) = kind_of(args);
-    if kind == TopicKind::Sharded && session.executing.is_nested {
+    if kind == TopicKind::Sharded && ctx.is_nested() {
         return Err(Failure::Fixed(
             "ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client",
         ));
@@ -348,32 +333,40 @@ fn subscribe(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'
     if args.iter().any(|name| name.len() > bytes_max) {
         return Err(Failure::Fixed(too_long));
     }
+    let (memory, wall_ms) = (args.len() * UNCONFIRMED_BYTES, ctx.wall_ms);
+    if ctx.lacks_memory(
+        0,
+        memory + args.len() * SUBSCRIPTION_BYTES + 2 * args.wire_bytes(),
+    ) {
+        return ctx.reply_error(&crate::wire::ProtocolError::NoMemory.to_line());
+    }
     // The replies wait until the cluster knows of the subscriptions (E4). The driver runs `Confirm` after the
     // `Subscription` actions.
-    session.subscriptions.is_confirming = true;
-    session.send_pending_action(|id| PendingAction::Confirm { id });
+    ctx.client_mut().subscriptions.is_confirming = true;
+    ctx.send_pending_action(|id| PendingAction::Confirm { id });
+    ctx.charge_memory(memory);
     for topic in topics(args, kind) {
         let name = topic.name.clone();
-        if !session.subscriptions.topics.contains_key(&topic) {
-            session.subscriptions.topics.insert(topic.clone(), ctx.wall_ms);
-            session.subscriptions.change(&topic, 1);
-            let connection = session.identity.id;
-            session.pending_actions.push(PendingAction::Subscription {
+        if ctx.client_mut().subscriptions.add(&topic, wall_ms) {
+            let connection = ctx.client().identity.id;
+            ctx.notify(PendingAction::Subscription {
                 connection,
                 topic,
                 is_on: true,
             });
         }
-        session.confirm(&command, kind, Some(&name));
+        confirm(ctx, &command, kind, Some(&name));
     }
     Ok(())
 }
 
 /// `UNSUBSCRIBE [channel ...]`, PUNSUBSCRIBE and SUNSUBSCRIBE
-fn unsubscribe(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
+fn unsubscribe(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let (command, kind) = kind_of(args);
     let left: Vec<Topic> = match args.len() {
-        1 => session
+        1 => ctx
+            .client()
+            .subscriptions
             .topics()
             .filter(|topic| topic.kind == kind)
             .cloned()
@@ -381,21 +374,21 @@ fn unsubscribe(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContex
         _ => topics(args, kind).collect(),
     };
     if left.is_empty() {
-        session.confirm(&command, kind, None);
+        confirm(ctx, &command, kind, None);
     }
     for topic in left {
-        session.unsubscribe(topic.clone());
-        session.confirm(&command, kind, Some(&topic.name));
+        leave(ctx, topic.clone());
+        confirm(ctx, &command, kind, Some(&topic.name));
     }
     Ok(())
 }
 
 /// `PUBSUB CHANNELS [pattern]`, `NUMSUB [channel ...]`, `NUMPAT`, `SHARDCHANNELS` and `SHARDNUMSUB`
-fn describe(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
+fn describe(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     if args.len() > 3 && args.get(1).to_ascii_lowercase().ends_with(b"channels") {
-        session.reply(|writer| writer.error(&failure::malformed_subcommand("pubsub", args.get(1))));
+        ctx.reply(|writer| writer.error(&failure::malformed_subcommand("pubsub", args.get(1))));
     } else {
-        session.send_pending_action(|id| PendingAction::Audience {
+        ctx.send_pending_action(|id| PendingAction::Audience {
             id,
             args: args.clone(),
         });
@@ -428,8 +421,8 @@ pub fn describe_audience(audience: &Audience, args: &Args, writer: &mut Writer<'
 }
 
 /// PUBSUB HELP
-fn help(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
-    session.reply_help(
+fn help(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
+    ctx.reply_help(
         "PUBSUB",
         &[
             (

@@ -24,6 +24,7 @@ static FILES: &[&[Command<Handler>]] = &[
     super::server::command_info::COMMANDS,
     super::server::config::COMMANDS,
     super::server::memory::COMMANDS,
+    super::server::modules::COMMANDS,
     super::client::basic::COMMANDS,
     super::data::COMMANDS,
     super::diagnosis::monitor::COMMANDS,
@@ -164,7 +165,7 @@ fn find_command(name: &[u8]) -> Option<&'static CommandSpec> {
 }
 
 /// Finds the command of a request. The error is Redis's reply to an unknown command.
-#[inline]
+#[inline(always)]
 pub(crate) fn look_up(args: &Args) -> Result<&'static CommandSpec, Text> {
     let Some(mut spec) = find_command(args.get(0)) else {
         return Err(failure::unknown_command(args.get(0), args.iter().skip(1)));
@@ -177,6 +178,7 @@ pub(crate) fn look_up(args: &Args) -> Result<&'static CommandSpec, Text> {
 }
 
 /// Like [`look_up`], but also checks the number of arguments.
+#[inline(always)]
 pub(crate) fn resolve(args: &Args) -> Result<&'static CommandSpec, Text> {
     let spec = look_up(args)?;
     if spec.arity_fits(args.len()) {
@@ -241,7 +243,8 @@ mod tests {
             assert!(
                 spec.acl
                     .split_whitespace()
-                    .all(|of| quorate_acl::CATEGORIES.contains(&of)),
+                    .all(|of| quorate_acl::CATEGORIES.contains(&of)
+                        || quorate_acl::MODULE_CATEGORIES.contains(&of)),
                 "{name}"
             );
             assert!(
@@ -303,7 +306,9 @@ mod tests {
                 assert!(find([before, spec.name].concat().as_bytes()).is_none());
             }
         }
-        assert!(find(b"zrank 2").is_none() && find(commands::FINGERPRINT.as_bytes()).is_none());
+        assert!(
+            find(b"zrank 2").is_none() && find(commands::Internal::Fingerprint.name().as_bytes()).is_none()
+        );
         assert!(find(b"nope").is_none() && find(b"client|nope").is_none() && find(b"").is_none());
         assert!(find(&[b'a'; 1000]).is_none());
     }

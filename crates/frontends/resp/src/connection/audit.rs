@@ -7,14 +7,17 @@ use std::collections::VecDeque;
 
 use quorate_api::quoted;
 
-use super::ClientSession;
+use super::Client;
+use super::output::Output;
+use super::reply_queue::ReplyQueue;
+use super::statistics::ReplyStart;
 use crate::wire::Args;
 
 /// A connection's administrative commands that have no outcome yet.
 #[derive(Debug, Default)]
 pub(crate) struct Audits {
     /// Whether the connection has read a shard's log, which is audited only once.
-    pub(crate) has_read_logs: bool,
+    has_read_logs: bool,
     /// The command that is being executed, and the length of the output before it.
     running: Option<(Box<Audit>, usize)>,
     /// Commands that wait for their replies, in order.
@@ -31,6 +34,13 @@ struct Audit {
 }
 
 impl Audit {
+    fn new<'a>(client: &Client, words: impl IntoIterator<Item = &'a [u8]>, start: ReplyStart) -> Self {
+        Self {
+            entry_id: start.entry_id,
+            line: quorate_api::Audit::new(client.who(), words),
+        }
+    }
+
     fn log_reply(&self, reply: &[u8]) {
         match quoted(reply).split(|byte| *byte == b'\r').next() {
             Some([b'-', error @ ..]) => self.line.log(&String::from_utf8_lossy(error)),
@@ -49,59 +59,57 @@ impl Drop for Audits {
     }
 }
 
-impl ClientSession {
+impl Audits {
     /// Starts the audit of a command that is about to be executed or queued. `args` must contain no secret.
-    pub(crate) fn audit(&mut self, args: &Args) {
-        let audit = self.audit_of(args.iter());
-        if self.transaction.is_some() {
-            self.audits.is_queued = true;
+    pub(crate) fn begin(&mut self, client: &Client, args: &Args, start: ReplyStart) {
+        let audit = Audit::new(client, args.iter(), start);
+        if client.transaction.is_open() {
+            self.is_queued = true;
             audit.line.log("queued");
         } else {
-            self.audits.running = Some((Box::new(audit), self.output.len()));
+            self.running = Some((Box::new(audit), start.output));
         }
+    }
+
+    /// Notes a read of a shard's log, and returns whether it is the first.
+    pub(crate) fn is_first_log_read(&mut self) -> bool {
+        !std::mem::replace(&mut self.has_read_logs, true)
     }
 
     /// Audits an EXEC, DISCARD or RESET, since it decides whether the queued administrative commands run.
-    pub(crate) fn audit_transaction(&mut self, name: &str) {
-        if self.transaction.is_none() {
-            self.audits.is_queued = false;
+    pub(crate) fn end_transaction(&mut self, client: &Client, name: &str, start: ReplyStart) {
+        if !client.transaction.is_open() {
+            self.is_queued = false;
         } else if matches!(name, "exec" | "discard" | "reset") {
-            self.audits.running = Some((
-                Box::new(self.audit_of([name.to_uppercase().as_bytes()])),
-                self.output.len(),
+            self.running = Some((
+                Box::new(Audit::new(client, [name.to_uppercase().as_bytes()], start)),
+                start.output,
             ));
-        }
-    }
-
-    fn audit_of<'a>(&self, words: impl IntoIterator<Item = &'a [u8]>) -> Audit {
-        Audit {
-            entry_id: self.replies.next(),
-            line: quorate_api::Audit::new(self.who(), words),
         }
     }
 
     /// Called after a command's handler: logs the outcome if there is a reply already, and otherwise that it has begun.
     #[inline]
-    pub(crate) fn audit_executed(&mut self) {
-        let Some((audit, from)) = self.audits.running.take() else {
+    pub(crate) fn executed(&mut self, replies: &ReplyQueue, output: &Output) {
+        let Some((audit, from)) = self.running.take() else {
             return;
         };
-        if self.replies.get_mut(audit.entry_id).is_some() {
+        if replies.has(audit.entry_id) {
             audit.line.log("begun");
-            self.audits.waiting.push_back(*audit);
+            self.waiting.push_back(*audit);
         } else {
-            audit.log_reply(self.output.since(from));
+            audit.log_reply(output.since(from));
         }
     }
 
     /// Called when the reply at the head of the reply queue has been written to the output, at offset `from`.
     #[inline]
-    pub(crate) fn audit_replied(&mut self, from: usize) {
-        if let Some(audit) = self.audits.waiting.front()
-            && audit.entry_id == self.replies.first()
+    pub(crate) fn replied(&mut self, replies: &ReplyQueue, output: &Output, from: usize) {
+        if let Some(audit) = self.waiting.front()
+            && audit.entry_id == replies.first()
         {
-            audit.log_reply(self.output.since(from));
-            self.audits.waiting.pop_front();
+            audit.log_reply(output.since(from));
+            self.waiting.pop_front();
         }
     }
 }

@@ -13,10 +13,10 @@ use quorate_api::{Access, Admission, Attempt, CUT_OFF, Denied, Forbidden, Refusa
 use quorate_store::{RequestId, Standing};
 
 use super::input::Stage;
-use super::{ClientContext, ClientSession, PendingAction};
+use super::{ClientContext, ClientSession, NodeView, PendingAction};
 use crate::commands::permissions::{self, Refused};
 use crate::commands::table::CommandSpec;
-use crate::commands::{client, once, ordered};
+use crate::commands::{once, ordered};
 use crate::failure::Text;
 use crate::wire::Args;
 
@@ -33,34 +33,56 @@ pub(crate) enum Success {
 /// The authentication state of a connection.
 #[derive(Debug, Default)]
 pub(crate) struct LoginState {
-    pub(crate) login: Option<Login>,
+    login: Option<Login>,
     /// The password hash that the driver has computed. The postponed login command is run again with it.
-    pub(crate) hash: Option<SlowHash>,
+    hash: Option<SlowHash>,
     success: Success,
+}
+
+impl LoginState {
+    pub(crate) fn login(&self) -> Option<&Login> {
+        self.login.as_ref()
+    }
+
+    pub(crate) fn user_name(&self) -> &[u8] {
+        self.login
+            .as_ref()
+            .map_or(quorate_acl::DEFAULT, |login| login.user().name())
+    }
+
+    pub(crate) fn log_out(&mut self) {
+        self.login = None;
+    }
+
+    pub(super) fn forget_hash(&mut self) {
+        self.hash = None;
+    }
 }
 
 impl ClientSession {
     /// Logs a new connection in as the default user, if that needs no password.
     pub fn log_in_by_default(&mut self, access: &Access) {
-        if self.login_state.login.is_none() && access.standing == Standing::Current && !self.ended() {
-            self.login_state.login = Login::without_password(&access.users);
+        if self.client.auth.login.is_none() && access.standing == Standing::Current && !self.ended() {
+            self.client.auth.login = Login::without_password(&access.users);
         }
     }
 
     /// Whether the connection is logged in.
     #[must_use]
     pub fn is_logged_in(&self) -> bool {
-        self.login_state.login.is_some()
+        self.client.auth.login.is_some()
     }
 
     /// Re-evaluates the login. The driver calls this whenever the node's [`Access`] has changed. Returns whether the
     /// session now has work to do.
     pub fn users_changed(&mut self, access: &Access) -> bool {
-        if let Some(before) = self.login_state.login.take() {
-            self.login_state.login = before.under(&access.users);
-            match &self.login_state.login {
+        if let Some(before) = self.client.auth.login.take() {
+            self.client.auth.login = before.under(&access.users);
+            match &self.client.auth.login {
                 Some(now) if now.user() == before.user() => {}
-                Some(_) if self.may_subscribe() => self.recheck_at_exec(),
+                Some(now) if self.client.subscriptions.are_allowed(now.user()) => {
+                    self.client.transaction.recheck_at_exec()
+                }
                 _ => {
                     self.order.drop_waiting();
                     self.input.reach(Stage::EndedByServer);
@@ -76,10 +98,19 @@ impl ClientSession {
         std::mem::take(&mut self.order.is_held)
     }
 
+    /// Ends the session if a command is paused, because its client has gone. The client may have sent the command again
+    /// on a new connection.
+    pub(crate) fn abandon_paused(&mut self, node: &NodeView) {
+        if node.pause.is_some() && self.order.has_waiting() && self.release() {
+            self.order.drop_waiting();
+            self.end();
+        }
+    }
+
     /// Resumes a login with its password hash. `None` means that the node refuses to hash because it has too many
     /// logins.
     pub fn complete_login(&mut self, id: RequestId, hash: Option<SlowHash>, ctx: &mut ClientContext<'_>) {
-        self.login_state.hash = hash;
+        self.client.auth.hash = hash;
         if hash.is_none() {
             self.order.drop_waiting();
         }
@@ -98,7 +129,7 @@ impl ClientSession {
         changed: Result<usize, String>,
         ctx: &mut ClientContext<'_>,
     ) {
-        let success = std::mem::take(&mut self.login_state.success);
+        let success = std::mem::take(&mut self.client.auth.success);
         self.complete_pending_action(id, |writer| match (changed, success) {
             (Err(text), _) => writer.error(text.as_bytes()),
             (Ok(_), Success::Ok) => writer.ok(),
@@ -109,8 +140,8 @@ impl ClientSession {
     }
 
     pub(crate) fn send_change(&mut self, change: Change, success: Success) {
-        let by = self.who();
-        self.login_state.success = success;
+        let by = self.client.who();
+        self.client.auth.success = success;
         self.send_pending_action(|id| PendingAction::Change { id, change, by });
     }
 
@@ -126,10 +157,10 @@ impl ClientSession {
         match ctx
             .node
             .access
-            .log_in(name, self.login_state.hash.take(), ctx.wall_ms)
+            .log_in(name, self.client.auth.hash.take(), ctx.wall_ms)
         {
             Attempt::Accepted(login) => {
-                self.login_state.login = Some(login);
+                self.client.auth.login = Some(login);
                 return true;
             }
             Attempt::NeedsHash => {
@@ -158,7 +189,7 @@ impl ClientSession {
     /// Returns whether a command may run now. If not, it has been refused or postponed.
     #[inline]
     pub(crate) fn admit(&mut self, spec: &'static CommandSpec, args: &Args, ctx: &ClientContext<'_>) -> bool {
-        let is_free = self.login_state.login.as_ref().is_some_and(Login::allows_all);
+        let is_free = self.client.auth.login().is_some_and(Login::allows_all);
         is_free && ctx.node.access.standing == Standing::Current && ctx.node.pause.is_none()
             || self.examine(spec, args, ctx)
     }
@@ -174,13 +205,18 @@ impl ClientSession {
             _ => self.check_permissions(spec, args, ctx),
         };
         let Err(text) = refused else {
-            return !self.is_paused(spec, args, ctx.node) || self.hold(args);
+            let pause = ctx
+                .node
+                .pause
+                .filter(|_| !self.executing.is_nested && !self.client.is_sentinel);
+            return !pause.is_some_and(|pause| pause.stops(spec, args, &self.client.transaction))
+                || self.hold(args);
         };
-        self.fail_transaction();
+        self.client.transaction.fail();
         if spec.name == "once" && once::is_of_exec(args) {
-            self.end_transaction();
+            self.client.transaction.end();
         }
-        let text = self.malformed(args, text);
+        let text = self.client.transaction.malformed(args, text);
         self.reply(|writer| writer.error(&text));
         false
     }
@@ -203,7 +239,7 @@ impl ClientSession {
         if spec.name == "debug" {
             return Ok(());
         }
-        let Some(login) = &self.login_state.login else {
+        let Some(login) = &self.client.auth.login else {
             return if spec.has_flag("no_auth") {
                 Ok(())
             } else {
@@ -244,28 +280,16 @@ impl ClientSession {
         args: &Args,
         ctx: &ClientContext<'_>,
     ) {
-        let context = if self.transaction.is_some() || self.executing.is_nested {
+        let context = if self.client.transaction.is_open() || self.executing.is_nested {
             "multi"
         } else {
             "toplevel"
         };
-        let client = client::describe(self, Some(args), ctx);
+        let client = self.describe(Some(args), ctx);
         let refusal = Refusal::new(reason, context, [object, user, client.trim_end().as_bytes()]);
         self.pending_actions.push(PendingAction::Refused {
             refusal,
             peer: self.peer().to_owned(),
         });
-    }
-
-    pub(crate) fn user_name(&self) -> &[u8] {
-        self.login_state
-            .login
-            .as_ref()
-            .map_or(quorate_acl::DEFAULT, |login| login.user().name())
-    }
-
-    /// The user and the address of the client, for the audit log.
-    pub(crate) fn who(&self) -> String {
-        quorate_api::who(self.user_name(), self.peer())
     }
 }

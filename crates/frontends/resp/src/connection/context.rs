@@ -2,6 +2,7 @@
 //! the cluster, and the lists that collect the session's requests.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -10,7 +11,7 @@ use quorate_model_redis::KeyEvents;
 use quorate_proto::{DiskReport, Feature};
 use quorate_random::scatter;
 use quorate_storage::{ClusterId, StoreId};
-use quorate_store::{ClientRequest, CodeCache, FastPath, RequestId, RouteMode, ShardRoute};
+use quorate_store::{ClientRequest, CodeCache, FastPath, RequestId, RouteMode, SLOTS, ShardRoute};
 
 use super::numbering::Numbering;
 use super::pipeline::PipelineOrder;
@@ -38,12 +39,16 @@ pub struct ClientContext<'a> {
 }
 
 impl ClientContext<'_> {
-    /// Marks the last request to be forwarded to its leader even in cluster mode, because clients send its command to
-    /// any node. Returns that request.
-    pub(crate) fn forward_last(&mut self) -> Option<&mut ClientRequest> {
-        let request = self.requests.last_mut()?;
-        request.mode = RouteMode::Proxy;
-        Some(request)
+    /// The same environment, lent on for a shorter time.
+    #[inline]
+    pub(super) fn reborrow(&mut self) -> ClientContext<'_> {
+        ClientContext {
+            node: self.node,
+            wall_ms: self.wall_ms,
+            requests: self.requests,
+            node_commands: self.node_commands,
+            fast_path: self.fast_path.as_deref_mut(),
+        }
     }
 }
 
@@ -194,9 +199,6 @@ pub struct ClientLimits {
     pub pipeline_depth_max: usize,
     /// How strictly a connection's requests keep their order across slots.
     pub pipeline_order: PipelineOrder,
-    /// Whether requests that would wait for each other are gathered. The simulator turns this off for the clients whose
-    /// checkers look for each write in a shard's log.
-    pub gathers_pipelines: bool,
     /// No further command of a connection runs while more bytes of its replies wait to be sent.
     pub output_bytes_max: usize,
     /// Bytes that a connection may hold if its client sends without reading replies.
@@ -213,7 +215,6 @@ impl Default for ClientLimits {
             wire: Limits::default(),
             pipeline_depth_max: 1024,
             pipeline_order: PipelineOrder::default(),
-            gathers_pipelines: true,
             output_bytes_max: 1 << 20,
             pipeline_bytes_max: 512 << 20,
             request_timeout_ms: 5_000,
@@ -283,6 +284,20 @@ impl NodeView {
         self.routes
             .iter()
             .filter(move |route| all || route.leader == Some(self.store))
+    }
+
+    /// The slots of the [covered](Self::covered) shards, in order. During a split or a merge a node may briefly know no
+    /// shard for some slots. In proxy mode each such gap is listed too: a request for it waits until its shard is known.
+    /// Empty if the node knows no shard at all.
+    pub(crate) fn covered_slots(&self, mode: RouteMode) -> Vec<Range<u16>> {
+        let known = self.covered(mode).map(|route| route.span.slots());
+        if mode == RouteMode::Redirect || self.routes.is_empty() {
+            return known.collect();
+        }
+        let mut borders = vec![0];
+        borders.extend(known.flat_map(|slots| [slots.start, slots.end]).chain([SLOTS]));
+        borders.dedup();
+        borders.windows(2).map(|pair| pair[0]..pair[1]).collect()
     }
 
     /// A store's name in the Redis Cluster protocol: 40 hexadecimal digits.

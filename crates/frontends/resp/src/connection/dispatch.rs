@@ -1,16 +1,27 @@
 //! The command loop: parses the input, decides whether each command is refused, postponed, queued for EXEC or run, and calls
 //! its handler.
 
+use quorate_model_redis::commands::Compact;
+use quorate_model_redis::commands::spec::Route;
 use quorate_proto::Feature;
+use quorate_store::{ClientOutcome, Refusal};
 
+use super::flow_control::accounting::{FEW_ARGUMENTS, parsed_bytes};
 use super::input::Stage;
+use super::pipeline::Footprint;
+use super::reply::muting::drop_reply;
 use super::reply_queue::Entry;
-use super::{ClientContext, ClientSession, sending};
-use crate::commands::data::Prepared;
+use super::statistics::{ReplyStart, count_error_at};
+use super::{ClientContext, ClientSession, CommandContext};
+use crate::command_stats::Counter;
+use crate::commands::blocking::Blocking;
+use crate::commands::cluster::sentinel::{forgery, port};
+use crate::commands::scripts::code;
 use crate::commands::table::{self, CommandSpec};
-use crate::commands::{data, once};
-use crate::failure::{Failure, Handled};
-use crate::wire::Args;
+use crate::commands::transactions::remainder::Element;
+use crate::commands::{data, pubsub, transactions};
+use crate::failure::{self, Failure, Handled};
+use crate::wire::{Args, ProtocolError};
 
 /// The most requests that one call of [`ClientSession::process`] makes. Between two calls the driver (the server's
 /// event loop) returns the outcomes that are available at once.
@@ -24,15 +35,24 @@ impl ClientSession {
     /// Parses and runs the commands that have arrived, as far as the limits allow.
     pub fn process(&mut self, ctx: &mut ClientContext<'_>) {
         self.flow.follow(ctx.node.config);
-        self.resume_woken(ctx);
+        if self
+            .blocking
+            .as_ref()
+            .is_some_and(|(_, command)| command.is_held())
+        {
+            self.drive_blocked(ctx, Blocking::proceed);
+            self.drain();
+        }
         if self.has_slice() {
             self.write_next_slice();
         }
         self.ask_rest(ctx);
+        let unparsed = self.input.buffer().len();
         self.run_input(ctx);
         if self.pipeline.unsent() > 0 && !self.has_yielded() {
             self.release_held(ctx);
         }
+        self.report_growth(unparsed);
     }
 
     #[inline(always)]
@@ -46,16 +66,16 @@ impl ClientSession {
             self.input.restrict(must_log_in);
             if self.must_stop(ctx.requests.len() >= enough || commands >= COMMANDS_PER_CALL) {
                 if self.input.has_reached(Stage::HungUp) {
-                    self.notice_hang_up(ctx);
+                    self.drive_blocked(ctx, Blocking::hang_up);
                     self.abandon_paused(ctx.node);
                 }
                 return;
             }
             if let Some(args) = self.order.resume() {
                 self.execute(args, ctx);
-                self.diagnosis.totals.take_if(|_| !self.order.has_waiting());
-                self.login_state.hash.take_if(|_| !self.order.has_waiting());
-                self.executing.found_script.take_if(|_| !self.order.has_waiting());
+                if !self.order.has_waiting() {
+                    self.client.end_postponed();
+                }
                 continue;
             }
             if self.remainder.is_some() {
@@ -66,31 +86,88 @@ impl ClientSession {
                 return;
             }
             match self.input.next(&ctx.node.config.wire) {
+                Ok(None) if !self.input.buffer().is_empty() && self.lacks_memory_for_rest() => {
+                    if self.input.is_receiving("watch") {
+                        self.client.transaction.note_refused_watch();
+                    }
+                    if !self.input.refuse(ProtocolError::NoMemory) {
+                        return;
+                    }
+                }
                 Ok(None) => return,
+                Ok(Some(args)) if self.lacks_memory_for(&args) => {
+                    if args.is(0, "watch") {
+                        self.client.transaction.note_refused_watch();
+                    }
+                    self.refuse_input(ProtocolError::NoMemory);
+                }
                 Ok(Some(args)) => {
                     self.replies.muting.next_command();
                     self.execute(args, ctx);
-                    self.executing.found_script = None;
+                    self.client.code.end_command();
                 }
-                Err(error) => {
-                    self.fail_transaction();
-                    self.replies.muting.next_command();
-                    let reply_start = self.reply_start();
-                    self.reply(|writer| writer.error(&error.to_line()));
-                    self.count_error_at(reply_start.output);
-                    self.mute(reply_start);
-                    if error.ends() {
-                        self.input.reach(Stage::EndedByServer);
-                    }
-                }
+                Err(error) => self.refuse_input(error),
             }
         }
     }
 
-    /// Executes a command of a transaction on this node.
+    /// Replies to input that does not become a command.
+    #[cold]
+    fn refuse_input(&mut self, error: ProtocolError) {
+        if error == ProtocolError::NoMemory && !self.client.transaction.is_open() {
+            // The command may be a write, on which later ones of its pipeline build.
+            let (entry_id, outcome) = (
+                self.replies.next().wrapping_sub(1),
+                ClientOutcome::NotApplied(Refusal::Busy),
+            );
+            self.pipeline
+                .note_failure(entry_id, Footprint::ANY_WRITE, &outcome);
+        }
+        self.client.transaction.fail();
+        self.replies.muting.next_command();
+        let reply_start = self.reply_start();
+        self.reply(|writer| writer.error(&error.to_line()));
+        count_error_at(&self.output, reply_start.output);
+        self.mute(reply_start);
+        if error.ends() {
+            self.input.reach(Stage::EndedByServer);
+        }
+    }
+
+    /// Writes the next element of the reply to an EXEC that has commands for this node. Called in place of parsing a
+    /// command, once the shards have answered.
+    #[cold]
     #[inline(never)]
-    pub(crate) fn execute_nested(&mut self, args: Args, ctx: &mut ClientContext<'_>) {
-        self.execute(args, ctx);
+    fn continue_transaction(&mut self, ctx: &mut ClientContext<'_>) {
+        // If the transaction has not run, EXEC has its reply already: null, or an error.
+        self.remainder.take_if(|remainder| !remainder.has_run());
+        let Some(remainder) = &mut self.remainder else {
+            return;
+        };
+        remainder.withhold_skip(&mut self.replies.muting);
+        match remainder.next_element() {
+            Some(Element::Header(elements)) => {
+                let start = self.reply_start();
+                self.executing.is_nested = true;
+                self.reply(|writer| writer.array(elements));
+                self.mute(start);
+            }
+            Some(Element::Replied(counters, reply)) => self.write_element(counters, reply, ctx),
+            Some(Element::Command(args)) => self.execute(args, ctx),
+            None if !self.replies.is_empty() => self.order.run_alone(),
+            None => {
+                let last = self.replies.next().wrapping_sub(1);
+                remainder.finish(
+                    last,
+                    &mut self.replies.muting,
+                    self.client.tracking.as_deref_mut(),
+                );
+                (self.remainder, self.executing.is_nested) = (None, false);
+                self.release_pushes();
+                self.release_invalidations();
+                self.output.end_reply();
+            }
+        }
     }
 
     /// Attempts one command, does its bookkeeping, and passes the requests that it has made through the pipeline.
@@ -101,43 +178,31 @@ impl ClientSession {
         self.count(&args, reply_start, ctx);
         self.mute(reply_start);
         self.output.end_reply();
-        if ctx.requests.len() > sent {
+        // A request that has a footprint has passed the pipeline already.
+        if ctx.requests.len() > sent && self.replies.footprint(reply_start.entry_id).is_none() {
             let has_more_input = !self.input.buffer().is_empty();
             self.pipeline.follow(self.pipeline_rules(ctx));
             self.pipeline
-                .admit(&mut self.replies, ctx.requests, sent, has_more_input);
-            if self.pipeline.lacks_words(reply_start.entry_id) {
-                self.give_words(reply_start.entry_id, &args, ctx);
-            }
+                .admit_parts(&mut self.replies, ctx.requests, sent, has_more_input);
         }
         let frame = self.input.recycle(args);
-        self.time(reply_start.entry_id, frame);
+        self.statistics.time(
+            reply_start.entry_id,
+            frame,
+            self.executing.now_us,
+            self.client.identity.id,
+            &mut self.replies,
+        );
         self.take_ended(ctx);
     }
 
-    /// Tells the pipeline the command behind a compact operation that it holds, so that the command can be gathered.
-    #[inline(never)]
-    fn give_words(&mut self, entry_id: u32, args: &Args, ctx: &ClientContext<'_>) {
-        let inner = args.is(0, "once").then(|| once::inner(args)).flatten();
-        let args = inner.as_ref().map_or(args, |(_, args)| args);
-        if matches!(self.replies.get_mut(entry_id), Some(Entry::Single { .. }))
-            && self.routing.database == 0
-            && let Ok(spec) = table::look_up(args)
-            && spec.handler.is_none()
-            && !spec.alone
-            && data::is_known(spec, ctx)
-        {
-            let run = self.run_of(ctx, vec![Prepared::new(spec, args)], None);
-            self.pipeline.give_words(run);
-        }
-    }
-
     /// Refuses a command, postpones it, queues it for EXEC, or dispatches it.
+    #[inline(always)]
     fn attempt(&mut self, args: &Args, ctx: &mut ClientContext<'_>) {
-        if self.is_sentinel && self.attempt_as_sentinel(args, ctx) {
+        if self.client.is_sentinel && self.attempt_as_sentinel(args, ctx) {
             return;
         }
-        let spec = table::resolve(args).map_err(|text| self.malformed(args, text));
+        let spec = table::resolve(args).map_err(|text| self.client.transaction.malformed(args, text));
         self.statistics
             .note(spec.as_ref().map_or("NULL", |spec| spec.name), ctx.wall_ms);
         if let Ok(spec) = spec
@@ -146,14 +211,15 @@ impl ClientSession {
             return;
         }
         if let Ok(spec) = spec
-            && (self.is_in_subscriber_mode() && self.refuse_in_subscriber_mode(spec)
+            && (self.client.is_in_subscriber_mode() && self.refuse_in_subscriber_mode(spec)
                 || !self.slots_to_validate.is_empty() && self.awaits_validation(spec, args, ctx)
-                || spec.may_be_put_off && (self.refuse_forgery(spec, args) || self.postpone(spec, args, ctx)))
+                || spec.may_be_put_off
+                    && (self.refuse_forgery(spec, args) || self.awaits_code(spec, args, ctx)))
         {
             return;
         }
-        if self.queue(spec.as_ref().copied(), args, ctx) {
-            return;
+        if self.client.transaction.queues(spec.as_ref().copied(), args) {
+            return transactions::queue(&mut CommandContext::new(self, ctx), spec.as_ref().copied(), args);
         }
         if spec.as_ref().is_ok_and(|spec| spec.alone) {
             if !self.replies.is_empty() {
@@ -163,38 +229,86 @@ impl ClientSession {
             self.order.run_alone();
         }
         let (entry_id, sent) = (self.replies.next(), ctx.requests.len());
-        let bytes = args.wire_bytes() + self.queued_bytes();
+        let mebibytes = (args.wire_bytes() + self.client.transaction.queued_bytes()) >> 20;
         let outcome = match spec {
             Ok(spec) => self
                 .dispatch(spec, args, ctx)
                 .map_err(|failure| ctx.node.error_text(failure)),
             Err(text) => Err(text),
         };
-        sending::allow_time(&mut ctx.requests[sent..], bytes);
+        if mebibytes > 0 {
+            self.allow_time(ctx, entry_id, sent, mebibytes as u32);
+        }
         self.replies.add_bytes(entry_id, args.wire_bytes());
+        if args.len() > FEW_ARGUMENTS {
+            self.replies.add_parsed(entry_id, parsed_bytes(args));
+        }
         if let Err(text) = outcome {
             self.reply(|writer| writer.error(&text));
         }
-        self.audit_executed();
+        self.audits.executed(&self.replies, &self.output);
+    }
+
+    /// Handles a command in which the Sentinel port differs from the client port. Returns false for any other.
+    #[cold]
+    fn attempt_as_sentinel(&mut self, args: &Args, ctx: &mut ClientContext<'_>) -> bool {
+        if !port::knows(args) {
+            let text = failure::unknown_command(args.get(0), args.iter().skip(1));
+            self.reply(|writer| writer.error(&text));
+            return true;
+        }
+        let Ok(spec) = table::resolve(args) else {
+            return false;
+        };
+        let Some(handler) = port::handler(&CommandContext::new(self, ctx), spec) else {
+            return false;
+        };
+        self.statistics.note(spec.name, ctx.wall_ms);
+        if self.admit(spec, args, ctx)
+            && !(self.client.is_in_subscriber_mode() && self.refuse_in_subscriber_mode(spec))
+        {
+            self.statistics.begin(spec.counters(), spec.class());
+            if let Err(failure) = handler(&mut CommandContext::new(self, ctx), args) {
+                self.reply(|writer| writer.error(&ctx.node.error_text(failure)));
+            }
+        }
+        true
+    }
+
+    /// Refuses a command that is not allowed in subscriber mode. Returns whether it was refused.
+    fn refuse_in_subscriber_mode(&mut self, spec: &CommandSpec) -> bool {
+        let is_refused = !spec.while_subscribed && !self.executing.is_nested;
+        if is_refused {
+            self.reply(|writer| writer.error(pubsub::refusal_while_subscribed(spec).as_bytes()));
+        }
+        is_refused
+    }
+
+    /// Refuses a command that would forge one of Sentinel's events. Returns whether it was refused.
+    fn refuse_forgery(&mut self, spec: &CommandSpec, args: &Args) -> bool {
+        let is_refused = forgery::is_forgery(spec, args);
+        if is_refused {
+            self.client.transaction.fail();
+            self.reply(|writer| writer.error(forgery::FORGERY.as_bytes()));
+        }
+        is_refused
+    }
+
+    /// Postpones a command that may use a slot of an unfinished validated read. Returns whether the command waits.
+    fn awaits_validation(&mut self, spec: &CommandSpec, args: &Args, ctx: &ClientContext<'_>) -> bool {
+        let order = self.pipeline_order(ctx);
+        let waits = self
+            .slots_to_validate
+            .holds_back(spec, args, &self.replies, order);
+        if waits {
+            self.order.postpone(args);
+        }
+        waits
     }
 
     /// Postpones a script or function until its code is fetched from another shard. Returns whether the command waits.
-    fn postpone(&mut self, spec: &'static CommandSpec, args: &Args, ctx: &mut ClientContext<'_>) -> bool {
-        if self.is_in_script_shard(ctx.node)
-            || !ctx.node.has_queues()
-            || self.executing.found_script.is_some()
-        {
-            return false;
-        }
-        let inner = (spec.name == "once").then(|| once::inner(args)).flatten();
-        let (spec, command) = inner.as_ref().map_or((spec, args), |(spec, args)| (*spec, args));
-        let waits = match spec.name {
-            "fcall" | "fcall_ro" if self.transaction.is_none() => {
-                self.fetch_functions([command.bytes(1)].into(), ctx)
-            }
-            "exec" => self.fetch_functions(self.queued_functions(), ctx),
-            name => name.starts_with("eval") && self.fetch_script(spec, command, ctx),
-        };
+    fn awaits_code(&mut self, spec: &'static CommandSpec, args: &Args, ctx: &mut ClientContext<'_>) -> bool {
+        let waits = code::fetch_missing(&mut CommandContext::new(self, ctx), spec, args);
         if waits {
             self.order.postpone(args);
         }
@@ -202,6 +316,7 @@ impl ClientSession {
     }
 
     /// Runs a command that has passed all checks.
+    #[inline(always)]
     pub(crate) fn dispatch(
         &mut self,
         spec: &'static CommandSpec,
@@ -211,32 +326,81 @@ impl ClientSession {
         self.statistics.begin(spec.counters(), spec.class());
         self.expect_reply_of(spec, args);
         if spec.is_audited {
-            self.audit(args);
+            self.audits.begin(&self.client, args, self.reply_start());
         } else if self.audits.is_queued {
-            self.audit_transaction(spec.name);
+            self.audits
+                .end_transaction(&self.client, spec.name, self.reply_start());
         }
-        if self.routing.database > 0 && !ctx.node.knows(Feature::Databases) && !spec.has_flag("loading") {
+        if self.client.routing.database > 0
+            && !ctx.node.knows(Feature::Databases)
+            && !spec.has_flag("loading")
+        {
             return Err(Failure::Fixed(
                 "LOADING the cluster does not have this database yet; retry in a moment if the cluster is new, and \
                  otherwise upgrade all nodes",
             ));
         }
-        if self.tracking.is_some() {
+        if self.client.tracking.is_some() {
             return self.run_tracked(spec, args, ctx);
         }
         self.run_handler(spec, args, ctx)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn run_handler(
         &mut self,
         spec: &'static CommandSpec,
         args: &Args,
         ctx: &mut ClientContext<'_>,
     ) -> Handled {
-        match spec.handler {
-            Some(handler) => handler(self, args, ctx),
-            None => data::send(self, spec, args, ctx),
+        match (spec.handler, &spec.route) {
+            (Some(handler), _) => handler(&mut CommandContext::new(self, ctx), args),
+            // GET and SET need no handler, so they do not pay for building its context.
+            (None, Route::Short(parse)) if self.client.routing.database == 0 => {
+                match parse(args, ctx.wall_ms) {
+                    Ok(Compact::Read(query)) => self.read(ctx, spec, args, query),
+                    Ok(Compact::Write(op)) if !data::needs_checks(&op) => self.write(ctx, spec, args, op),
+                    parsed => data::send_compact(&mut CommandContext::new(self, ctx), spec, args, parsed),
+                }
+            }
+            (None, _) => data::send(&mut CommandContext::new(self, ctx), spec, args),
+        }
+    }
+
+    /// Counts the command that was just executed.
+    #[inline]
+    fn count(&mut self, args: &Args, reply_start: ReplyStart, ctx: &ClientContext<'_>) {
+        match self.statistics.take_current() {
+            // A postponed command, such as a login that waits for its hash, is counted when it is dispatched again.
+            Some(_) if self.order.has_waiting() => {}
+            Some(counters) => {
+                self.statistics
+                    .count_call(counters, reply_start, &mut self.replies, &self.output);
+                self.client.observe(args, ctx);
+            }
+            None => self.count_not_run(args, reply_start, ctx),
+        }
+    }
+
+    /// Counts a command that has not run: it was refused or queued, or is tried again later.
+    fn count_not_run(&mut self, args: &Args, reply_start: ReplyStart, ctx: &ClientContext<'_>) {
+        let is_refused = match self.replies.get_mut(reply_start.entry_id) {
+            Some(entry) => matches!(entry, Entry::Encoded(reply) if reply.starts_with(b"-")),
+            None => count_error_at(&self.output, reply_start.output),
+        };
+        let Ok(spec) = table::look_up(args) else { return };
+        if is_refused {
+            spec.counters().add(Counter::Rejected, 1);
+        } else if !self.order.has_waiting() && self.client.transaction.has_queued_for_shard() {
+            self.client.observe(args, ctx);
+        }
+    }
+
+    /// If replies are off, drops the reply to the command that was just executed, now or when it arrives.
+    #[inline]
+    pub(super) fn mute(&mut self, start: ReplyStart) {
+        if self.replies.muting.is_muted() {
+            drop_reply(start, &mut self.replies, &mut self.output, &self.statistics);
         }
     }
 }

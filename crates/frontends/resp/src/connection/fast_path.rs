@@ -1,10 +1,11 @@
-//! The fast path for commands on one slot.
+//! The fast path for commands on one slot, and for reads of a few strings.
 //!
 //! Much of the cost of a small command is in creating, routing and tracking a request. So the session (a connection's
 //! state) first offers it directly to the store's [`FastPath`], which accepts it if this worker leads the key's shard
 //! and the command has nothing to wait for. Otherwise it takes the ordinary path.
 
-use quorate_proto::{ForwardBody, Query};
+use quorate_model_redis::request::Access;
+use quorate_proto::{Answer, ForwardBody, Query};
 use quorate_store::{FastPath, ReadFrom, Target, Times};
 
 use super::dispatch::REQUESTS_PER_CALL;
@@ -29,8 +30,8 @@ impl ClientSession {
                 .requests
                 .iter()
                 .any(|earlier| earlier.target == Target::Slot(slot));
-        let is_plain = self.executing.once.is_none() && self.tracking.is_none();
-        if may_overtake || !is_plain || !self.pipeline.is_free(Footprint::of_plain_write(slot)) {
+        let is_plain = self.executing.once.is_none() && self.client.tracking.is_none();
+        if may_overtake || !is_plain || !self.pipeline.is_free(Footprint::plain(slot, Access::Write)) {
             return None;
         }
         let times = Times {
@@ -38,6 +39,30 @@ impl ClientSession {
             wall_ms: ctx.wall_ms,
         };
         Some((ctx.fast_path.as_deref_mut()?, times))
+    }
+
+    /// Whether reads may take the fast path, which asks only leaders and reserves no memory for its answers.
+    #[inline(always)]
+    fn may_read_fast(&self) -> bool {
+        self.client.routing.read_from == ReadFrom::Leader && !self.flow.is_memory_scarce
+    }
+
+    /// The answers to reads in several slots, if the store has all of them at once.
+    pub(super) fn try_fast_reads(
+        &mut self,
+        ctx: &mut ClientContext<'_>,
+        reads: &[(u16, Query)],
+    ) -> Option<Vec<Answer>> {
+        let (stream, ((first, _), others)) = (self.stream(), reads.split_first()?);
+        if !self.may_read_fast()
+            || others
+                .iter()
+                .any(|(slot, _)| self.fast_path(ctx, *slot).is_none())
+        {
+            return None;
+        }
+        let (store, times) = self.fast_path(ctx, *first)?;
+        store.read_together(times, stream, reads)
     }
 
     /// Replies to a read if the store can answer it at once. Returns whether it has replied.
@@ -49,8 +74,8 @@ impl ClientSession {
         query: &Query,
         shape: Shape,
     ) -> bool {
-        let (stream, protocol) = (self.stream(), self.protocol);
-        if self.routing.read_from == ReadFrom::Leader
+        let (stream, protocol) = (self.stream(), self.client.protocol);
+        if self.may_read_fast()
             && let Some((store, times)) = self.fast_path(ctx, slot)
             && let Some(answer) = store.read(times, stream, slot, query)
         {
@@ -88,12 +113,12 @@ impl ClientSession {
         if is_taken {
             let entry_id = self.replies.push(Entry::Single {
                 shape,
-                protocol: self.protocol,
+                protocol: self.client.protocol,
                 slot,
                 write: true,
             });
             self.replies
-                .swap_footprint(entry_id, Some(Footprint::of_plain_write(slot)));
+                .swap_footprint(entry_id, Some(Footprint::plain(slot, Access::Write)));
         }
         is_taken
     }

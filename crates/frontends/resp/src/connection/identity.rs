@@ -5,12 +5,14 @@ use std::hash::Hasher as _;
 use bytes::Bytes;
 use siphasher::sip128::{Hasher128 as _, SipHasher24};
 
-/// A name that a client sets with CLIENT SETNAME or SETINFO.
+/// A name that a client sets with CLIENT SETNAME, SETINFO or CAPA.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Label {
     Name,
     Library,
     LibraryVersion,
+    /// A letter for each capability.
+    Capabilities,
 }
 
 #[derive(Debug)]
@@ -21,7 +23,7 @@ pub(crate) struct Identity {
     pub(crate) number: u64,
     pub(crate) peer: String,
     pub(crate) created_ms: u64,
-    labels: [Bytes; 3],
+    labels: [Bytes; 4],
     /// How many times [`Identity::next_random`] was called.
     randoms_drawn: u64,
 }

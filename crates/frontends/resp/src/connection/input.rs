@@ -9,6 +9,10 @@ use crate::wire::{Args, Limits, Parser, ProtocolError};
 
 /// The size of the pieces in which read-ahead input is kept.
 const PIECE_BYTES: usize = 256 << 10;
+/// From this length on, an argument gets its memory when it is announced.
+const LARGE_ARGUMENT_BYTES: usize = 1 << 20;
+/// A buffer is not replaced to free less than this.
+const SHRUNK_BYTES_MIN: usize = 1 << 10;
 
 /// How far a connection is from being closed. The stage only advances.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
@@ -27,6 +31,11 @@ pub(crate) enum Stage {
 pub(crate) struct Input {
     parser: Parser,
     buffer: BytesMut,
+    /// The greatest length that `buffer` has had, or was prepared for, since it was last replaced. That much memory stays
+    /// in use after it is parsed.
+    buffer_peak: usize,
+    /// How many bytes have been put into `buffer` in all. Wraps around.
+    fed: usize,
     /// Input that was read ahead while parsing was stopped. It follows `buffer`, and is kept in pieces because one
     /// growing buffer would be copied again and again.
     ahead: VecDeque<BytesMut>,
@@ -44,6 +53,61 @@ impl Input {
         self.buffer.len() + self.ahead_bytes
     }
 
+    /// The memory that the buffer and the parser take beyond [`Input::bytes`].
+    #[inline]
+    pub(crate) fn overhead(&self) -> usize {
+        self.buffer_peak - self.buffer.len() + self.parser.table_bytes()
+    }
+
+    /// How many bytes have been parsed in all. Wraps around.
+    pub(crate) fn position(&self) -> usize {
+        self.fed.wrapping_sub(self.buffer.len())
+    }
+
+    fn count_fed(&mut self, bytes: usize) {
+        self.fed = self.fed.wrapping_add(bytes);
+        self.buffer_peak = self.buffer_peak.max(self.buffer.len());
+    }
+
+    /// If a large argument is arriving, the length of the buffer at its end.
+    fn announced(&self) -> Option<usize> {
+        let argument = self.parser.arriving()?;
+        (argument.len() >= LARGE_ARGUMENT_BYTES).then_some(argument.end)
+    }
+
+    /// If a large argument is arriving, how much more memory it needs than is counted already.
+    pub(crate) fn unreserved(&self) -> Option<usize> {
+        Some(self.announced()?.saturating_sub(self.buffer_peak))
+    }
+
+    /// Allocates the memory for the large argument that is arriving, and for the input that may come with its end.
+    pub(crate) fn reserve_announced(&mut self) {
+        if let Some(end) = self.announced() {
+            self.buffer.reserve(end + PIECE_BYTES - self.buffer.len());
+            self.buffer_peak = self.buffer_peak.max(end);
+        }
+    }
+
+    /// Moves the unparsed input to a buffer of its own size, if that frees at least half of the memory.
+    pub(crate) fn shrink(&mut self) {
+        if self.buffer_peak > 2 * self.buffer.len() + SHRUNK_BYTES_MIN && self.announced().is_none() {
+            self.buffer = BytesMut::from(&self.buffer[..]);
+            self.buffer_peak = self.buffer.len();
+        }
+    }
+
+    /// Whether the command that has partly arrived has this name.
+    pub(crate) fn is_receiving(&self, name: &str) -> bool {
+        self.parser
+            .name(&self.buffer)
+            .is_some_and(|own| own.eq_ignore_ascii_case(name.as_bytes()))
+    }
+
+    /// Discards the command that has partly arrived, and the rest of it. Returns false if there is none.
+    pub(crate) fn refuse(&mut self, why: ProtocolError) -> bool {
+        self.parser.refuse(&mut self.buffer, why)
+    }
+
     pub(crate) fn has_ahead(&self) -> bool {
         self.ahead_bytes > 0
     }
@@ -55,7 +119,8 @@ impl Input {
 
     pub(crate) fn push(&mut self, bytes: &[u8], is_ahead: bool) {
         if !is_ahead && !self.has_ahead() {
-            return self.buffer.extend_from_slice(bytes);
+            self.buffer.extend_from_slice(bytes);
+            return self.count_fed(bytes.len());
         }
         self.ahead_bytes += bytes.len();
         match self.ahead.back_mut() {
@@ -78,6 +143,7 @@ impl Input {
             }
         }
         self.ahead_bytes -= fed;
+        self.count_fed(fed);
         fed > 0
     }
 
@@ -90,9 +156,9 @@ impl Input {
     /// Returns the memory of an executed command to the parser. Returns the command in RESP encoding, for the slow log.
     #[inline]
     pub(crate) fn recycle(&mut self, args: Args) -> Bytes {
-        if args.wire_bytes() > KEPT_BYTES_MAX && self.buffer.is_empty() {
+        if args.wire_bytes() > KEPT_BYTES_MAX {
             // The memory of a large command is freed with the command, and not only with the connection.
-            self.buffer = BytesMut::new();
+            self.shrink();
         }
         self.parser.recycle(args)
     }
@@ -118,6 +184,6 @@ impl Input {
     }
 
     pub(crate) fn free_buffers(&mut self) {
-        (self.buffer, self.ahead, self.ahead_bytes) = Default::default();
+        (self.buffer, self.buffer_peak, self.ahead, self.ahead_bytes) = Default::default();
     }
 }

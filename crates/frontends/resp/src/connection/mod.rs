@@ -5,8 +5,9 @@
 //! | step | modules |
 //! | --- | --- |
 //! | Bytes are buffered and parsed, unless too much is in flight. | `input`, `flow_control` |
-//! | The command is looked up and checked, may have to wait, and goes to its handler in `commands`. | `dispatch`, `auth`, `order` |
-//! | The handler replies at once, or makes requests to the store or the driver. | `sending`, `fast_path`, `scatter_gather`, `pending_action` |
+//! | The command is looked up and checked, may have to wait, and goes to its handler in `commands`. | `dispatch`, `auth`, `order`, `slots_to_validate` |
+//! | The handler sees only a narrow context, with the state of its client. | `command_context`, `wait_context`, `client` |
+//! | The handler replies at once, or makes requests to the store or the driver. | `submit`, `sending`, `envelope`, `fast_path`, `part`, `pending_action` |
 //! | A request is held back if it must follow one for another slot. | `pipeline` |
 //! | Outcomes arrive in any order, and become replies in the order of the commands. | `completion`, `reply_queue`, `reply`, `output` |
 //! | Messages that have arrived meanwhile follow the reply. | `pushes` |
@@ -16,33 +17,44 @@
 //! and the store keeps the order of a stream. A command on all keys (FLUSHALL, SCAN, DBSIZE) runs alone: it waits for all
 //! commands before it, and those after it wait for it.
 
-pub(crate) mod audit;
+mod audit;
 pub(crate) mod auth;
-pub(crate) mod completion;
+mod client;
+mod command_context;
+mod completion;
 pub(crate) mod context;
-pub(crate) mod dispatch;
-pub(crate) mod fast_path;
-pub(crate) mod flow_control;
+mod dispatch;
+mod envelope;
+mod fast_path;
+mod flow_control;
 pub(crate) mod identity;
-pub(crate) mod input;
+mod input;
 pub(crate) mod numbering;
-pub(crate) mod order;
+mod order;
 pub(crate) mod output;
 pub(crate) mod part;
 pub(crate) mod pending_action;
-pub(crate) mod pipeline;
+mod pipeline;
 pub(crate) mod pushes;
 pub(crate) mod reply;
-pub(crate) mod reply_queue;
+mod reply_queue;
 pub(crate) mod routing;
-pub(crate) mod scatter_gather;
-pub(crate) mod sending;
+mod sending;
 pub(crate) mod session;
-pub(crate) mod statistics;
+mod slots_to_validate;
+mod statistics;
+mod submit;
+mod wait_context;
 
+pub(crate) use client::Client;
+pub(crate) use command_context::CommandContext;
 pub(crate) use context::ClientContext;
 pub(crate) use context::NodeView;
 pub(crate) use context::StoreInfo;
+pub(crate) use flow_control::accounting::ARGUMENT_BYTES;
+pub use flow_control::budget::ClientMemory;
 pub(crate) use part::Part;
 pub(crate) use pending_action::PendingAction;
+pub use pipeline::PipelineOrder;
 pub(crate) use session::ClientSession;
+pub(crate) use wait_context::WaitContext;

@@ -14,7 +14,7 @@ pub(crate) struct Order {
     /// Nothing runs until the driver (the server's event loop) reports a change: the node's copy of the users is
     /// confirmed to be current, or a CLIENT PAUSE has ended.
     pub(crate) is_held: bool,
-    /// The entry id of the group that still has requests to send.
+    /// The entry id of the multi-step command that still has requests to send.
     sending: Option<u32>,
 }
 
@@ -49,13 +49,13 @@ impl Order {
         self.waiting.take()
     }
 
-    /// Makes later commands wait until this group has sent all its requests.
-    pub(crate) fn begin_sending(&mut self, group: u32) {
-        self.sending = Some(group);
+    /// Makes later commands wait until this multi-step command has sent all its requests.
+    pub(crate) fn begin_sending(&mut self, command_id: u32) {
+        self.sending = Some(command_id);
     }
 
-    pub(crate) fn end_sending(&mut self, group: u32) {
-        self.sending.take_if(|sending| *sending == group);
+    pub(crate) fn end_sending(&mut self, command_id: u32) {
+        self.sending.take_if(|sending| *sending == command_id);
     }
 
     pub(crate) fn is_sending(&self) -> bool {

@@ -15,6 +15,8 @@ pub struct Output {
     /// Finished chunks and large values, which are sent before `tail`.
     parts: VecDeque<Bytes>,
     parts_bytes: usize,
+    /// How much of the first part has been sent. Its memory is freed only as a whole.
+    front_sent: usize,
     /// The buffer to which replies are written.
     tail: BytesMut,
 }
@@ -61,7 +63,9 @@ impl Output {
         };
         front.advance(bytes);
         self.parts_bytes -= bytes;
+        self.front_sent += bytes;
         if front.is_empty() {
+            self.front_sent = 0;
             self.parts.pop_front();
         }
     }
@@ -70,7 +74,7 @@ impl Output {
     pub fn split(&mut self) -> BytesMut {
         let mut all = BytesMut::with_capacity(self.len());
         self.parts.drain(..).for_each(|part| all.extend_from_slice(&part));
-        self.parts_bytes = 0;
+        (self.parts_bytes, self.front_sent) = (0, 0);
         all.extend_from_slice(&self.tail.split());
         all
     }
@@ -85,9 +89,14 @@ impl Output {
     #[inline]
     pub(crate) fn end_reply(&mut self) {
         if self.tail.len() > KEPT_BYTES_MAX {
-            self.parts_bytes += self.tail.len();
-            self.parts.push_back(std::mem::take(&mut self.tail).freeze());
+            self.retire_tail();
         }
+    }
+
+    #[cold]
+    fn retire_tail(&mut self) {
+        self.parts_bytes += self.tail.len();
+        self.parts.push_back(std::mem::take(&mut self.tail).freeze());
     }
 
     /// Whether the reply that was just written, when [`Output::len`] was `start`, is an error.
@@ -122,6 +131,12 @@ impl Output {
     /// The capacity of the buffer for replies.
     pub fn capacity(&self) -> usize {
         self.tail.capacity()
+    }
+
+    /// The memory that the buffers take beyond [`Output::len`].
+    #[inline]
+    pub(crate) fn overhead(&self) -> usize {
+        self.front_sent + self.tail.capacity() - self.tail.len()
     }
 
     /// Whether values of this length are written with [`Output::bulk`].

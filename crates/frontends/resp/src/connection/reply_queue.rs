@@ -14,9 +14,8 @@ use super::pipeline::Footprint;
 use super::reply::Shape;
 use super::reply::long::LongReply;
 use super::reply::muting::Muting;
-use super::scatter_gather::Group;
+use super::sending::Running;
 use crate::command_stats::CommandCounters;
-use crate::commands::scripts::text_cache::Fetch;
 use crate::latency::{Answered, Call};
 use crate::wire::Protocol;
 
@@ -46,23 +45,21 @@ pub(crate) enum Entry {
     Encoded(Bytes),
     /// A command whose reply is streamed in parts.
     Long(Box<LongReply>),
+    /// The answers of a multi-step command that replies with an array, while they wait for earlier replies.
+    Array(Protocol, Vec<Answer>),
     /// A command with several requests. This is also the entry of the first request.
-    Group(Box<Group>),
-    /// A later request of a group.
-    Member {
-        /// The id of the group's entry.
-        group: u32,
-        /// The request's position in the group.
-        part: u32,
+    MultiStep(Box<Running>),
+    /// A later request of a multi-step command.
+    Part {
+        /// The id of the command's entry.
+        command_id: u32,
+        /// The index by which the command knows the request.
+        index: u32,
     },
     /// A command that the driver (the server's event loop) answers.
     Node(Protocol),
     /// A command that blocks the connection.
     Blocked(Protocol),
-    /// A request for a script's text, on behalf of the postponed command. It has no reply.
-    Fetch(Box<Fetch>),
-    /// A read of the code of functions. It has no reply.
-    FunctionCodes,
     /// Finished, without a reply of its own.
     Vacant,
 }
@@ -75,8 +72,10 @@ pub(crate) struct ReplyQueue {
     entries: VecDeque<Item>,
     /// A counter for the ids of requests that have no entry.
     detached: u32,
-    /// The sum of the entries' `bytes`.
+    /// The sums of the entries' fields of the same names.
     bytes: usize,
+    parsed: usize,
+    reserved: usize,
     /// How many entries had their reply from the start, such as QUEUED.
     immediate: usize,
     /// Commands whose replies are ready, until the driver takes them for the latency metrics.
@@ -87,8 +86,12 @@ pub(crate) struct ReplyQueue {
 #[derive(Debug)]
 struct Item {
     entry: Entry,
-    /// The approximate memory of the entry's command and answers.
+    /// The length of the entry's command and answers.
     bytes: usize,
+    /// The further memory of a command with many arguments, or of the transaction behind an EXEC.
+    parsed: u32,
+    /// The memory that is reserved for the answer, until that arrives.
+    reserved: u32,
     is_immediate: bool,
     /// Set in the first entry of a command that is timed.
     call: Option<Call>,
@@ -116,9 +119,33 @@ impl ReplyQueue {
         self.entries.is_empty()
     }
 
-    /// The memory of the commands in flight, and of the answers that wait for earlier replies.
+    /// The length of the commands in flight, and of the answers that wait for earlier replies.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// [`ReplyQueue::bytes`], and the memory of the parsed commands.
+    pub(crate) fn memory(&self) -> usize {
+        self.bytes + self.parsed
+    }
+
+    /// The memory of the queue itself.
+    pub(crate) fn overhead(&self) -> usize {
+        self.entries.capacity() * size_of::<Item>()
+    }
+
+    /// The memory that is reserved for answers.
+    pub(crate) fn reserved(&self) -> usize {
+        self.reserved
+    }
+
+    /// The length of the long answer that is being moved to the output, if there is one.
+    pub(crate) fn streamed_bytes(&self) -> usize {
+        let streamed = self
+            .entries
+            .front()
+            .filter(|item| matches!(item.entry, Entry::Long(_)));
+        streamed.map_or(0, |item| item.bytes)
     }
 
     /// The id that the next entry will get.
@@ -135,6 +162,8 @@ impl ReplyQueue {
             entry,
             is_immediate,
             bytes: 0,
+            parsed: 0,
+            reserved: 0,
             call: None,
             counters: None,
             footprint: None,
@@ -142,11 +171,50 @@ impl ReplyQueue {
         entry_id
     }
 
+    /// Appends the entry for a later request of a multi-step command, and returns its id.
+    pub(crate) fn push_part(&mut self, command_id: u32, index: usize) -> u32 {
+        self.push(Entry::Part {
+            command_id,
+            index: index as u32,
+        })
+    }
+
+    /// Replaces an entry's state. Does nothing if the entry is gone.
+    pub(crate) fn replace(&mut self, entry_id: u32, new: Entry) {
+        if let Some(entry) = self.get_mut(entry_id) {
+            *entry = new;
+        }
+    }
+
+    /// Whether one of the commands blocks the connection.
+    pub(crate) fn has_blocked(&self) -> bool {
+        self.entries
+            .iter()
+            .any(|item| matches!(item.entry, Entry::Blocked(_)))
+    }
+
     /// Accounts for memory that is used as long as the entry exists. Does nothing if the entry is gone.
     pub(crate) fn add_bytes(&mut self, entry_id: u32, bytes: usize) {
         if let Some(item) = self.entries.get_mut(entry_id.wrapping_sub(self.head) as usize) {
             item.bytes += bytes;
             self.bytes += bytes;
+        }
+    }
+
+    /// Like [`ReplyQueue::add_bytes`], for the memory of parsed commands.
+    pub(crate) fn add_parsed(&mut self, entry_id: u32, bytes: usize) {
+        if let Some(item) = self.entries.get_mut(entry_id.wrapping_sub(self.head) as usize) {
+            let bytes = bytes.min((u32::MAX - item.parsed) as usize);
+            item.parsed += bytes as u32;
+            self.parsed += bytes;
+        }
+    }
+
+    /// Replaces the reservation for an entry's answer. Does nothing if the entry is gone.
+    pub(crate) fn set_reserved(&mut self, entry_id: u32, bytes: u32) {
+        if let Some(item) = self.entries.get_mut(entry_id.wrapping_sub(self.head) as usize) {
+            self.reserved -= std::mem::replace(&mut item.reserved, bytes) as usize;
+            self.reserved += bytes as usize;
         }
     }
 
@@ -250,6 +318,8 @@ impl ReplyQueue {
         let item = self.entries.pop_front()?;
         self.head = self.head.wrapping_add(1);
         self.bytes -= item.bytes;
+        self.parsed -= item.parsed as usize;
+        self.reserved -= item.reserved as usize;
         self.immediate -= usize::from(item.is_immediate);
         if let Some(call) = item.call {
             self.answered.push(call);

@@ -1,8 +1,10 @@
 //! A connection's routing settings: the selected database, which replicas may serve reads, and whether the node
 //! forwards commands for other leaders (proxy mode) or answers MOVED (cluster mode).
 
+use quorate_proto::Feature;
 use quorate_store::{ReadFrom, RouteMode};
 
+use super::NodeView;
 use super::numbering::Numbering;
 
 #[derive(Debug)]
@@ -51,5 +53,11 @@ impl Routing {
     /// Whether the client has learned the leaders at this time or later.
     pub(crate) fn knows_leaders_of(&self, wall_ms: u64) -> bool {
         self.knows_leaders_ms >= wall_ms
+    }
+
+    /// Whether commands may use keys of several slots.
+    #[inline]
+    pub(crate) fn allows_cross_shard(&self, node: &NodeView) -> bool {
+        node.knows(Feature::CrossShard) && (self.mode == RouteMode::Proxy || self.is_direct)
     }
 }

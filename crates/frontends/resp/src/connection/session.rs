@@ -4,32 +4,32 @@
 //! ([`ClientSession::receive`]), calls [`ClientSession::process`], hands the resulting requests to the store, returns
 //! every outcome through [`ClientSession::complete`], and sends what collects in [`ClientSession::output`].
 //!
-//! The session's methods are in the modules that own the fields they work on.
+//! The session's fields are private to `connection`, whose modules each have the methods for one step of a command's way.
+//! Handlers never see the session, but only a `CommandContext`.
 
-use bytes::BytesMut;
-use quorate_model_redis::commands::functions::Code;
+use bytes::{Bytes, BytesMut};
 use quorate_proto::Session;
-use quorate_store::{RequestId, RouteMode};
+use quorate_store::{Audience, RequestId, RouteMode};
 
 use super::flow_control::FlowControl;
-use super::identity::Identity;
+use super::identity::{Identity, Label};
 use super::input::{Input, Stage};
 use super::numbering::Numbering;
 use super::order::Order;
 use super::output::Output;
 use super::pushes::Pushes;
 use super::reply_queue::{Entry, ReplyQueue};
-use super::routing::Routing;
-use super::{PendingAction, audit, auth, pipeline, statistics};
-use crate::commands::data::validated_read;
-use crate::commands::scripts::function_code;
-use crate::commands::transactions::Transaction;
+use super::slots_to_validate::SlotsToValidate;
+use super::statistics::{self, ReplyStart};
+use super::{Client, ClientContext, PendingAction, audit, pipeline};
+use crate::commands::blocking::Blocking;
+use crate::commands::client::description::{ConnectionReport, describe};
+use crate::commands::pubsub;
+use crate::commands::table::CommandSpec;
 use crate::commands::transactions::remainder::Remainder;
-use crate::commands::transactions::watch::Watched;
-use crate::commands::{blocking, diagnosis, pubsub, tracking};
-use crate::failure::{Handled, Text};
+use crate::failure::Failure;
 use crate::latency::Answered;
-use crate::wire::{Protocol, Writer, encoded};
+use crate::wire::{Args, Protocol, Writer, encoded};
 
 /// One client connection, without its socket.
 ///
@@ -41,52 +41,35 @@ use crate::wire::{Protocol, Writer, encoded};
 /// replies.
 #[derive(Debug)]
 pub struct ClientSession {
-    pub(crate) identity: Identity,
-    pub(crate) protocol: Protocol,
-    /// Whether the client has connected to the Sentinel port.
-    pub(crate) is_sentinel: bool,
-    pub(crate) routing: Routing,
-    pub(crate) input: Input,
-    pub(crate) order: Order,
-    pub(crate) pipeline: pipeline::Pipeline,
-    pub(crate) slots_to_validate: validated_read::SlotsToValidate,
-    pub(crate) flow: FlowControl,
-    pub(crate) replies: ReplyQueue,
-    pub(crate) pushes: Pushes,
-    pub(crate) output: Output,
-    pub(crate) executing: Executing,
-    /// Set between MULTI and EXEC.
-    pub(crate) transaction: Option<Transaction>,
+    pub(super) client: Client,
+    pub(super) input: Input,
+    pub(super) order: Order,
+    pub(super) pipeline: pipeline::Pipeline,
+    pub(super) slots_to_validate: SlotsToValidate,
+    pub(super) flow: FlowControl,
+    pub(super) replies: ReplyQueue,
+    pub(super) pushes: Pushes,
+    pub(super) output: Output,
+    pub(super) executing: Executing,
     /// Set from an EXEC with commands for the node until its reply is complete.
-    pub(crate) remainder: Option<Box<Remainder>>,
-    pub(crate) watched: Watched,
-    pub(crate) function_codes: Option<Box<function_code::FunctionCodes>>,
-    pub(crate) blocking: Option<Box<blocking::Blocking>>,
-    pub(crate) subscriptions: pubsub::Subscriptions,
-    /// Set from CLIENT TRACKING ON until tracking ends.
-    pub(crate) tracking: Option<Box<tracking::Tracking>>,
-    pub(crate) login_state: auth::LoginState,
+    pub(super) remainder: Option<Box<Remainder>>,
+    /// The command that blocks the connection, with the id of its entry in the reply queue.
+    pub(super) blocking: Option<(u32, Box<dyn Blocking>)>,
     /// Work for the driver, which empties this after every call.
-    pub(crate) pending_actions: Vec<PendingAction>,
-    pub(crate) audits: audit::Audits,
-    pub(crate) statistics: statistics::Statistics,
-    pub(crate) diagnosis: diagnosis::DiagnosisState,
+    pub(super) pending_actions: Vec<PendingAction>,
+    pub(super) audits: audit::Audits,
+    pub(super) statistics: statistics::Statistics,
 }
 
 /// The context of the command that is being executed.
 #[derive(Debug, Default)]
 pub(crate) struct Executing {
     /// The driver's monotonic clock.
-    pub(crate) now_us: u64,
+    pub(super) now_us: u64,
     /// The command's session and sequence number, if it came with ONCE (the exactly-once wrapper).
-    pub(crate) once: Option<Session>,
-    /// The database of the keys that an EXEC watches, if it is not the selected one.
-    pub(crate) watched_in: Option<u8>,
+    pub(super) once: Option<Session>,
     /// Whether the command is part of a transaction or a script, and so must not block.
-    pub(crate) is_nested: bool,
-    /// The result of fetching the command's script or functions from another shard: the script's text if it exists, or
-    /// the error to reply with.
-    pub(crate) found_script: Option<Result<Option<Code>, Text>>,
+    pub(super) is_nested: bool,
 }
 
 impl ClientSession {
@@ -96,46 +79,36 @@ impl ClientSession {
     #[must_use]
     pub fn new(id: u32, peer_addr: String, mode: RouteMode, created_ms: u64) -> Self {
         ClientSession {
-            identity: Identity::new(id, peer_addr, created_ms),
-            protocol: Protocol::Resp2,
-            is_sentinel: false,
-            routing: Routing::new(mode, created_ms),
+            client: Client::new(Identity::new(id, peer_addr, created_ms), mode),
             input: Input::default(),
             order: Order::default(),
             pipeline: pipeline::Pipeline::default(),
-            slots_to_validate: validated_read::SlotsToValidate::default(),
+            slots_to_validate: SlotsToValidate::default(),
             flow: FlowControl::default(),
             replies: ReplyQueue::default(),
             pushes: Pushes::default(),
             output: Output::default(),
             executing: Executing::default(),
-            transaction: None,
             remainder: None,
-            watched: Watched::default(),
-            function_codes: None,
             blocking: None,
-            subscriptions: pubsub::Subscriptions::default(),
-            tracking: None,
-            login_state: auth::LoginState::default(),
             pending_actions: Vec::new(),
             audits: audit::Audits::default(),
             statistics: statistics::Statistics::default(),
-            diagnosis: diagnosis::DiagnosisState::default(),
         }
     }
 
     /// Sets the answer to CLIENT ID. It must be greater than those of all earlier connections.
     #[must_use]
     pub fn with_number(mut self, number: u64) -> Self {
-        self.identity.number = number;
-        self.diagnosis.seed(number);
+        self.client.identity.number = number;
+        self.client.diagnosis.seed(number);
         self
     }
 
     /// Sets how the connection numbers databases, and selects the one that its client calls 0.
     #[must_use]
     pub fn with_numbering(mut self, numbering: Numbering) -> Self {
-        self.routing.reset(self.routing.mode, numbering);
+        self.client.routing.reset(self.client.routing.mode, numbering);
         self
     }
 
@@ -154,13 +127,13 @@ impl ClientSession {
     /// The address of the client.
     #[must_use]
     pub fn peer(&self) -> &str {
-        &self.identity.peer
+        &self.client.identity.peer
     }
 
     /// How the connection numbers databases.
     #[must_use]
     pub fn numbering(&self) -> Numbering {
-        self.routing.numbering
+        self.client.routing.numbering
     }
 
     /// The id of the connection that made a request.
@@ -214,27 +187,98 @@ impl ClientSession {
         &mut self.replies.answered
     }
 
+    /// Makes this a connection of the Sentinel port.
+    pub fn serve_as_sentinel(&mut self) {
+        self.client.is_sentinel = true;
+    }
+
+    /// Whether this is a connection of the Sentinel port.
+    #[must_use]
+    pub fn is_sentinel(&self) -> bool {
+        self.client.is_sentinel
+    }
+
+    /// Whether a command blocks the connection.
+    #[must_use]
+    pub fn is_blocked(&self) -> bool {
+        self.blocking.is_some()
+    }
+
+    /// Tells the session (a connection's state) that nobody would read what a blocked command takes: the client has
+    /// closed the connection, or the node is stopping. A command that blocks then ends the session. The driver (the
+    /// server's event loop) calls [`ClientSession::process`] afterwards.
+    pub fn hang_up(&mut self) {
+        self.input.reach(Stage::HungUp);
+    }
+
+    #[inline]
+    pub(crate) fn reply_start(&self) -> ReplyStart {
+        ReplyStart {
+            entry_id: self.replies.next(),
+            output: self.output.len(),
+        }
+    }
+
+    /// How many commands were executed since the last call, for the node's counters.
+    #[inline]
+    pub fn take_commands(&mut self) -> u64 {
+        self.statistics.take_commands()
+    }
+
+    /// The name that the client has given itself.
+    pub(crate) fn name(&self) -> &[u8] {
+        self.client.identity.label(Label::Name)
+    }
+
+    /// The connection's line in CLIENT LIST. `args` is the command that it is executing.
+    pub(super) fn describe(&self, args: Option<&Args>, ctx: &ClientContext<'_>) -> String {
+        let (input_capacity, output_capacity) = (self.input().capacity(), self.output.capacity());
+        let report = ConnectionReport {
+            last_command: self.statistics.last(),
+            is_monitor: self.is_monitor(),
+            // `blocking` is empty while the blocked command itself runs, which may make an entry in the ACL log.
+            is_blocked: self.is_blocked() || args.is_some() && self.replies.has_blocked(),
+            input_bytes: self.input().len(),
+            input_capacity,
+            output_bytes: self.output.len(),
+            output_capacity,
+            queued_replies: self.replies.len(),
+            queued_bytes: self.replies.bytes(),
+            transaction_bytes: self.transaction_memory(),
+            total_bytes: size_of::<Self>() + self.held().max(input_capacity + output_capacity),
+        };
+        describe(&self.client, &report, args, ctx.node, ctx.wall_ms)
+    }
+
+    /// Runs a script's call of a command on a temporary session, and returns the reply in RESP3. `None` if the command would
+    /// have to wait for a shard or for the driver.
+    pub(crate) fn run_detached(
+        spec: &'static CommandSpec,
+        args: &Args,
+        audience: &Audience,
+        ctx: &mut ClientContext<'_>,
+    ) -> Result<Option<Bytes>, Failure> {
+        let mut session = Self::new(0, String::new(), ctx.node.mode_default, ctx.wall_ms);
+        (session.client.protocol, session.executing.is_nested) = (Protocol::Resp3, true);
+        session.run_handler(spec, args, ctx)?;
+        if let Some(PendingAction::Audience { id, args }) = session.pending_actions.pop() {
+            session.complete_pending_action(id, |writer| pubsub::describe_audience(audience, &args, writer));
+        }
+        Ok(session
+            .replies
+            .is_empty()
+            .then(|| session.output.split().freeze()))
+    }
+
     /// Replies at once, or as soon as all earlier replies are in the output.
     pub(crate) fn reply(&mut self, write: impl FnOnce(&mut Writer<'_>)) {
         if self.replies.is_empty() {
-            write(&mut Writer::new(self.output.tail(), self.protocol));
+            write(&mut Writer::new(self.output.tail(), self.client.protocol));
         } else {
-            let reply = encoded(self.protocol, write);
+            let reply = encoded(self.client.protocol, write);
             let bytes = reply.len();
             let number = self.replies.push(Entry::Encoded(reply));
             self.replies.add_bytes(number, bytes);
         }
-    }
-
-    /// Replies OK. Returns what a handler returns after it has replied.
-    pub(crate) fn reply_ok(&mut self) -> Handled {
-        self.reply(|writer| writer.ok());
-        Ok(())
-    }
-
-    /// Replies with an error whose text is not fixed. Returns what a handler returns after it has replied.
-    pub(crate) fn reply_error(&mut self, text: &[u8]) -> Handled {
-        self.reply(|writer| writer.error(text));
-        Ok(())
     }
 }

@@ -69,6 +69,11 @@ pub enum ProtocolError {
     /// More arguments than a request may have.
     #[error("ERR a command of {0} arguments has more than the 1048576 that are allowed; nothing was run")]
     ManyArguments(u32),
+    /// A large request for which the node has no memory at the moment.
+    #[error(
+        "NOTAPPLIED the node has too little memory left for clients (clients_bytes_max); this command was not run"
+    )]
+    NoMemory,
     /// An inline request that is too long.
     #[error("ERR Protocol error: too big inline request")]
     InlineLength,
@@ -107,6 +112,7 @@ impl ProtocolError {
             ProtocolError::LongArgument { .. }
                 | ProtocolError::LongRequest { .. }
                 | ProtocolError::ManyArguments(_)
+                | ProtocolError::NoMemory
                 | ProtocolError::InlineLength
         )
     }
@@ -341,6 +347,33 @@ impl Parser {
         self.skipping.is_some() || self.missing.is_some()
     }
 
+    /// The memory of the table of arguments.
+    pub(crate) fn table_bytes(&self) -> usize {
+        self.ranges.capacity() * size_of::<(u32, u32)>()
+    }
+
+    /// Where in the input the argument will be that has been announced, but has not fully arrived.
+    pub(crate) fn arriving(&self) -> Option<std::ops::Range<usize>> {
+        Some(self.at..self.at + self.bulk?)
+    }
+
+    /// The name of the request whose arguments are arriving, if it has arrived.
+    pub(crate) fn name<'i>(&self, input: &'i [u8]) -> Option<&'i [u8]> {
+        let &(start, length) = self.ranges.first()?;
+        input.get(start as usize..(start + length) as usize)
+    }
+
+    /// Skips the request whose arguments are arriving, and then fails with `why`. Returns false if there is none.
+    pub(crate) fn refuse(&mut self, input: &mut BytesMut, why: ProtocolError) -> bool {
+        let skip = match (self.missing, self.bulk) {
+            (None, _) => return false,
+            (Some(missing), None) => Skip::arguments(why, missing, 0),
+            (Some(missing), Some(bulk)) => Skip::arguments(why, missing - 1, bulk + 2),
+        };
+        self.skip(input, skip);
+        true
+    }
+
     /// Begins to skip the current request.
     fn skip(&mut self, input: &mut BytesMut, skip: Skip) {
         input.advance(self.at);
@@ -366,6 +399,7 @@ impl Parser {
     }
 
     /// Reads arguments until the last one or the end of the input.
+    #[inline(always)]
     fn arguments(&mut self, input: &[u8], limits: &Limits) -> Result<Progress, ProtocolError> {
         self.short_arguments(input, limits);
         while let Some(missing) = self.missing.filter(|missing| *missing > 0) {

@@ -1,10 +1,11 @@
 //! Commands on all keys: SCAN, KEYS, DBSIZE and the like.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use quorate_proto::Answer;
-use quorate_storage::{ShardId, StoreId};
-use quorate_store::{ClientOutcome, Target};
+use quorate_storage::StoreId;
+use quorate_store::{ClientOutcome, Refusal, Target};
 
 use super::{SHARDS, harness};
 use crate::client_support::{FakeStore, Harness, Random};
@@ -92,7 +93,8 @@ fn in_cluster_mode_walks_cover_the_shards_led_here() {
     assert_eq!(total, 500);
     node.line("FLUSHALL");
     let targets: Vec<Target> = node.requests.iter().map(|request| request.target).collect();
-    assert_eq!(targets, [Target::Shard(ShardId(3))]);
+    let Range { start, end } = node.view.routes[2].span.slots();
+    assert_eq!(targets, [Target::Slots { start, end }]);
 }
 
 fn in_cluster_mode(keys: usize) -> (Harness, FakeStore) {
@@ -217,24 +219,36 @@ fn wait_asks_also_the_shards_that_are_no_longer_led_here() {
 }
 
 #[test]
+fn walks_cover_slots_whose_shard_is_not_known_yet() {
+    for unknown in 0..SHARDS.len() {
+        let (mut node, mut store) = harness();
+        fill(&mut node, &mut store, 50);
+        node.view.routes.remove(unknown);
+        assert_eq!(node.ask(&mut store, "DBSIZE"), ":50\r\n");
+        assert!(node.ask(&mut store, "INFO keyspace").contains("keys=50,"));
+        assert_eq!(scan_all(&mut node, &mut store, "COUNT 7").0.len(), 50);
+        assert_eq!(node.ask(&mut store, "FLUSHALL"), "+OK\r\n");
+        assert_eq!(node.ask(&mut store, "DBSIZE"), ":0\r\n");
+    }
+}
+
+#[test]
+fn a_flush_is_not_repeated_on_slots_that_were_merged_after_it() {
+    let (mut node, _) = harness();
+    node.line("FLUSHDB");
+    let merged = Refusal::ShardEndsAt(node.view.routes[1].span.slots().end);
+    let requests = node.take();
+    node.complete(&requests[0], ClientOutcome::NotApplied(merged));
+    for request in &requests[1..] {
+        node.complete(request, ClientOutcome::Done(Answer::Ok));
+    }
+    assert!(node.take().is_empty());
+    assert!(node.output().starts_with("-UNKNOWN"));
+}
+
+#[test]
 fn walks_fail_without_shards_and_without_progress() {
     let (mut node, _) = harness();
-    node.view.routes.remove(2);
-    node.line("FLUSHALL");
-    assert!(node.output().starts_with("-NOTAPPLIED no shard"));
-    node.line("DBSIZE");
-    for request in node.take() {
-        node.complete(
-            &request,
-            ClientOutcome::Done(Answer::Page {
-                next: None,
-                keys: vec![],
-                count: 1,
-            }),
-        );
-    }
-    assert_eq!(node.output(), "-CLUSTERDOWN no shard holds the slot\r\n");
-
     node.view.routes.clear();
     node.line("SCAN 0");
     assert_eq!(node.output(), "-CLUSTERDOWN no shard holds the slot\r\n");

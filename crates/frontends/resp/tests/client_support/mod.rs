@@ -116,10 +116,10 @@ impl FakeStore {
                 }
             }
             ForwardBody::Write(Op::Flush) => {
-                let Target::Shard(shard) = request.target else {
-                    panic!("flushes go to shards")
+                let Target::Slots { start, end } = request.target else {
+                    panic!("flushes name their slots")
                 };
-                let route = self.routes.iter().find(|route| route.shard == shard).unwrap();
+                let slots = start..end;
                 let (start, end) = kv::data_range(SPACE);
                 let keys: Vec<Bytes> = self
                     .engine
@@ -127,9 +127,7 @@ impl FakeStore {
                     .map(|pair| pair.unwrap().0)
                     .collect();
                 let slot_of = |key: &Bytes| u16::from_be_bytes([key[5], key[6]]);
-                let held = keys
-                    .into_iter()
-                    .filter(|key| route.span.slots().contains(&slot_of(key)));
+                let held = keys.into_iter().filter(|key| slots.contains(&slot_of(key)));
                 let changes = held.map(|key| (key, None)).collect();
                 self.write(WriteBatch { changes });
                 Answer::Ok

@@ -110,6 +110,10 @@ impl Generator {
             2 | 3 if at > 1 && !words[at].starts_with('{') => words[at] = "x".to_owned(),
             _ => {}
         }
+        // Redis needs the end of the range. The form without it is Valkey's, and another test compares it with Valkey.
+        if words[0] == "bitcount" && words.len() == 3 && words[2].parse::<i64>().is_ok() {
+            words.push("-1".to_owned());
+        }
         words.iter().map(|word| self.placed(word)).collect()
     }
 }

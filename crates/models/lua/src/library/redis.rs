@@ -1,7 +1,7 @@
 //! The `redis` library: `redis.call`, and the script's other access to the server.
 
 use bytes::Bytes;
-use quorate_proto::{RedisVersion, Resp, Token, double};
+use quorate_proto::{RedisVersion, Resp, double};
 
 use crate::budget::MemoryCharge;
 use crate::convert::{push_reply, push_tagged};
@@ -121,9 +121,7 @@ fn command(stack: &mut Stack<'_>, first: Option<&'static str>) -> Done<bool> {
     budget.spend(STEPS_PER_COMMAND)?;
     let reply = stack.command(words).ok_or_else(|| budget.cut(CutOff::ByHost))?;
     drop(held);
-    push_reply(stack, &reply, stack.session().version.get())?;
-    let is_error =
-        stack.kind(stack.top()) == Kind::Table && matches!(reply.tokens().next(), Some(Token::Error(_)));
+    let is_error = push_reply(stack, &reply, stack.session().version.get())?;
     Ok(!is_error)
 }
 

@@ -109,3 +109,46 @@ fn the_level_of_a_long_bracket_is_bounded() {
     let error = run(c"assert(loadstring('return [=' .. ('='):rep(2^12):rep(2^12) .. '['))");
     assert!(error.ends_with("long bracket has too many levels"), "{error}");
 }
+
+fn assert_values(cases: &[(&str, &str)]) {
+    for (expression, expected) in cases {
+        let source = CString::new(format!("return tostring({expression})")).unwrap();
+        assert_eq!(run(&source), *expected, "{expression}");
+    }
+}
+
+/// The values are those of unpatched Lua on x86-64.
+#[test]
+fn remainders_and_casts_are_the_same_on_every_processor() {
+    assert_values(&[
+        // The compiler folds the first expression, and the interpreter computes the second.
+        ("(1103515245 * 1798668000123) % 2147483647", "835452928"),
+        ("(1103515245 * 1798668000123) % tonumber(2147483647)", "835452928"),
+        ("string.format('%x', -1)", "ffffffffffffffff"),
+        ("string.format('%x', 2^63 + 2^62)", "c000000000000000"),
+        ("string.format('%x', 2^64)", "0"),
+        ("string.format('%x', -2^64)", "8000000000000000"),
+        ("string.format('%x', 0/0)", "8000000000000000"),
+        ("string.format('%d', -7.9)", "-7"),
+        ("string.format('%d', 2^63)", "-9223372036854775808"),
+        ("string.format('%d', 0/0)", "-9223372036854775808"),
+        ("string.format('%c', 65)", "A"),
+        ("#string.format('%c', 2^32 + 65)", "0"),
+        ("string.sub('abc', 1, math.huge)", ""),
+        ("math.ldexp(1, 2^63)", "1"),
+    ]);
+}
+
+/// The C library of macOS prints no sign for a NaN.
+#[cfg(target_os = "linux")]
+#[test]
+fn invalid_arithmetic_gives_the_same_nan_on_every_processor() {
+    assert_values(&[
+        ("0/0", "-nan"),
+        ("-(0/0) + 1", "nan"),
+        ("1 % 0", "-nan"),
+        ("0 * math.huge", "-nan"),
+        ("math.huge - math.huge", "-nan"),
+        ("-math.huge + math.huge", "-nan"),
+    ]);
+}

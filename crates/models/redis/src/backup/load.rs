@@ -9,8 +9,10 @@ use quorate_proto::{
 use quorate_storage::engine::EngineError;
 
 use super::records::{decode, slot_of_record};
+use crate::bloom::Filter;
 use crate::collections::stream::{Piece, Stream};
 use crate::collections::{Bulk, Collection, End, Hash, List, Set, SortedSet};
+use crate::commands::dump::put_document;
 use crate::error::{Failure, Stop};
 use crate::keys::Keys;
 use crate::layout::slot_of;
@@ -84,6 +86,13 @@ fn put(keys: &mut Keys<'_, '_>, record: Record) -> Result<(), Stop> {
         Content::Hash(fields) => extend_hash(keys, place, fields.into_iter().map(Field::from))?,
         Content::TimedHash(fields) => extend_hash(keys, place, fields)?,
         Content::Stream(pieces) => extend_stream(keys, place, &pieces)?,
+        Content::Json(text) => put_document(keys, &key, &text)?,
+        Content::Bloom(chunks) => {
+            if record.is_first {
+                keys.delete(&key)?;
+            }
+            Filter::load(keys, &key, &chunks)?;
+        }
     }
     // Set only with the last record. Otherwise the first elements could expire while the later ones stay.
     if let Some(expiry) = expiry.filter(|_| record.is_last) {

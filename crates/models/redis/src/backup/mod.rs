@@ -7,9 +7,11 @@
 mod load;
 mod read;
 mod records;
+mod values;
 
 pub use load::load;
 pub use read::{Cursor, Page, page};
 pub use records::{decode, slot_of_record};
+pub use values::{ElementRows, KeyPrefix, KeyValue, MemberTable, StreamHead};
 
 pub use crate::collections::stream::Piece;

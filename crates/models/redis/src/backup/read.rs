@@ -10,8 +10,10 @@ use quorate_proto::{Content, Field, PAGE_ROWS_MAX, Record, ScanPosition};
 use quorate_request::SLOTS;
 use quorate_storage::engine::{EngineError, View};
 
+use crate::bloom::Filter;
 use crate::collections::stream::Stream;
 use crate::collections::{Collection, Hash, List, Members, SortedSet, score_of};
+use crate::json::Document;
 use crate::keys::Keys;
 use crate::layout::{
     DATABASES, DATABASES_SLOT, Generations, Kind, Location, ReadTime, Spaces, Stored, malformed, slot_of,
@@ -34,8 +36,8 @@ pub struct Cursor {
 
 /// Where an element is in its collection.
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Element {
-    /// An index in a list, or a scan position.
+pub(super) enum Element {
+    /// An index in a list, a scan position, or the cursor in a Bloom filter.
     At(u64),
     /// The row name of a piece of a stream.
     Piece(Bytes),
@@ -68,7 +70,7 @@ pub struct Page {
 
 /// The size of a page so far.
 #[derive(Default)]
-struct Taken {
+pub(super) struct Taken {
     rows: usize,
     bytes: usize,
 }
@@ -175,7 +177,7 @@ fn read_database(
 
 /// Reads as much of a value as fits into the page, starting at `element`. Also returns the next element.
 /// `None` if nothing fits.
-fn content_of(
+pub(super) fn content_of(
     keys: &Keys<'_, '_>,
     key: &[u8],
     stored: &Stored,
@@ -198,6 +200,14 @@ fn content_of(
             }
             return Ok(Some((Content::String(keys.whole(key, stored)?), None)));
         }
+        Kind::Json => {
+            let document = Document::decode(key, stored)?;
+            if !admit(1, document.bytes()) {
+                return Ok(None);
+            }
+            (Content::Json(document.text(keys)?), None)
+        }
+        Kind::Bloom => chunks_of(keys, &Filter::decode(key, stored)?, from, admit)?,
         Kind::List => {
             let list = List::decode(payload, slot_of(key))?;
             let (mut elements, mut next) = (Vec::new(), None);
@@ -257,6 +267,24 @@ fn content_of(
         (0, Some(_)) => Ok(None),
         _ => Ok(Some((content, next))),
     }
+}
+
+fn chunks_of(
+    keys: &Keys<'_, '_>,
+    filter: &Filter,
+    mut cursor: u64,
+    mut admit: impl FnMut(usize, usize) -> bool,
+) -> Result<(Content, Option<Element>), EngineError> {
+    let mut chunks = Vec::new();
+    for chunk in filter.chunks(keys, cursor) {
+        let chunk = chunk?;
+        if !admit(1, chunk.1.len()) {
+            return Ok((Content::Bloom(chunks), Some(Element::At(cursor))));
+        }
+        cursor = chunk.0;
+        chunks.push(chunk);
+    }
+    Ok((Content::Bloom(chunks), None))
 }
 
 /// Adds the deadlines to these fields, and drops the expired ones.

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use quorate_proto::{Content, PAGE_ROWS_MAX, Record};
 
+use crate::bloom::Header;
 use crate::collections::FIELD_DEADLINE_MS_MAX;
 use crate::collections::stream::Piece;
 use crate::layout::{DATABASES, DATABASES_SLOT, KEY_BYTES_MAX, VALUE_BYTES_MAX, slot_of};
@@ -55,6 +56,13 @@ fn flaw_of(record: &Record) -> Option<&'static str> {
         content if content.rows() == 0 => "no elements",
         Content::String(_) if !(record.is_first && record.is_last) => "a part of a string",
         Content::String(value) if value.len() as u64 > VALUE_BYTES_MAX => "a string that is too long",
+        Content::Json(_) if !(record.is_first && record.is_last) => "a part of a document",
+        Content::Bloom(chunks)
+            if record.is_first
+                && (chunks[0].0 != Header::CURSOR || Header::decode(&chunks[0].1).is_none()) =>
+        {
+            "a Bloom filter without a valid header"
+        }
         Content::SortedSet(members) if members.iter().any(|(_, score)| score.is_nan()) => {
             "a score that is not a number"
         }

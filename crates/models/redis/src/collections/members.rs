@@ -19,7 +19,7 @@ use quorate_storage::engine::EngineError;
 use siphasher::sip::SipHasher13;
 
 use super::common::{SMALL_BYTES_MAX, SMALL_ELEMENTS_MAX, begin_small, flattened, to_copy};
-use super::rehash::{POSITIONS, Rehash, width_of};
+use super::rehash::{POSITIONS, Rehash, after_position, width_of};
 use super::{Rows, split_encoding};
 use crate::keys::Keys;
 use crate::layout::malformed;
@@ -127,6 +127,15 @@ impl Members {
             Self::Small(_) => None,
             Self::Large { rows, .. } => Some(rows),
         }
+    }
+
+    /// The members that one row of a large collection holds.
+    pub(crate) fn in_row(name: &Bytes, row: Bytes) -> Result<Vec<Bytes>, EngineError> {
+        Ok(match after_position(name) {
+            None => Vec::new(),
+            Some([IN_KEY, member @ ..]) => vec![name.slice_ref(member)],
+            Some(_) => members_of(row)?.into_iter().map(|(member, _)| member).collect(),
+        })
     }
 
     /// The value of a member.

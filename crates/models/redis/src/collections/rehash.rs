@@ -215,6 +215,15 @@ fn has_many_tombstones(rows: &Rows, count: u64) -> bool {
     rows.removed() >= TOMBSTONES_MIN.max(TOMBSTONES_PER_MEMBER * count)
 }
 
+/// The part of a member's row name after its prefix and position. `None` for the rows of a sorted set's order.
+pub(super) fn after_position(name: &[u8]) -> Option<&[u8]> {
+    match *name.first()? {
+        ..REHASHED => name.get(POSITION_BYTES..),
+        REHASHED => name.get(PREFIX_BYTES + POSITION_BYTES..),
+        _ => None,
+    }
+}
+
 fn name_in(round: u32, position: u64, rest: [&[u8]; 2]) -> Vec<u8> {
     let mut name = Vec::with_capacity(PREFIX_BYTES + POSITION_BYTES + rest[0].len() + rest[1].len());
     if round > 0 {

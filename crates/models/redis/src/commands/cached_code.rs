@@ -7,9 +7,9 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use quorate_proto::{ForwardBody, Query, Reply, ReplyWriter, Run, Token};
+use quorate_proto::{Query, Reply, ReplyWriter, Token};
 
-use super::{Args, Done, Failure, Function, Stop, commands, functions, scripts};
+use super::{Args, Done, Failure, Function, Internal, Stop, commands, functions, scripts};
 use crate::keys::Keys;
 use crate::text::integer;
 
@@ -17,18 +17,15 @@ commands! {
     for Function { feature: ReadOnlyScripts, is_common_to_databases: true }
 
     /// Confirm cached scripts
-    CONFIRM_SCRIPTS => confirm_scripts {
+    ConfirmScripts => confirm_scripts {
         arity: -2,
     }
 
     /// Get a lease on cached functions
-    LEASE_FUNCTIONS => confirm_functions {
+    LeaseFunctions => confirm_functions {
         arity: -2,
     }
 }
-
-const CONFIRM_SCRIPTS: &str = "confirm scripts";
-const LEASE_FUNCTIONS: &str = "lease functions";
 
 /// No script or function has a longer name.
 pub const NAME_BYTES_MAX: usize = 256;
@@ -45,37 +42,17 @@ pub enum CodeKind {
     Function,
 }
 
-impl CodeKind {
-    /// The read that confirms these names. `known` are the digests of the texts that need not be sent.
-    pub fn request<'a>(self, names: &'a [Bytes], known: impl Iterator<Item = &'a Bytes>) -> ForwardBody {
-        let name = match self {
-            Self::Script => CONFIRM_SCRIPTS,
-            Self::Function => LEASE_FUNCTIONS,
-        };
-        let head = [name.into(), names.len().to_string().into()];
-        let run = Run {
-            keys: Vec::new(),
-            commands: vec![
-                head.into_iter()
-                    .chain(names.iter().chain(known).cloned())
-                    .collect(),
-            ],
-            is_transaction: false,
-            watched: Vec::new(),
-            seed: 0,
-        };
-        let (database, writes) = (1, false);
-        run.into_body(database, writes)
-    }
-}
-
 /// Whether a read asks for a lease on functions.
 #[must_use]
 #[inline]
 pub fn asks_for_lease(query: &Query) -> bool {
     let Query::RunIn(run_in) = query else { return false };
-    let name = run_in.run.commands.first().and_then(|command| command.first());
-    name.is_some_and(|name| name == LEASE_FUNCTIONS)
+    run_in
+        .run
+        .commands
+        .first()
+        .and_then(|command| Internal::of(command))
+        == Some(Internal::LeaseFunctions)
 }
 
 /// The current code of a script or function.

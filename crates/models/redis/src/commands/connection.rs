@@ -14,7 +14,7 @@ commands! {
     }
 
     /// INFO in a transaction
-    NODE_TEXT => node_text {
+    NodeText => node_text {
         arity: 2, feature: CrossShard,
     }
 
@@ -33,10 +33,6 @@ commands! {
         arity: 1, feature: Databases,
     }
 }
-
-/// An internal command that replies with a text that the client's node has prepared. The text may differ in a
-/// retry.
-pub const NODE_TEXT: &str = "text of the node";
 
 fn node_text(_keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     reply.token(&Token::Verbatim([&b"txt:"[..], args.get(1)?].concat().into()));

@@ -26,7 +26,7 @@ commands! {
     }
 
     /// FLUSHALL of a node that sees to the databases with shards of their own
-    FLUSH_THE_REST => flush_the_rest {
+    FlushTheRest => flush_the_rest {
         arity: 2, flags: "write", frees: Always, feature: CrossShard, order: Plain, replaces_databases: true,
         is_common_to_databases: true,
     }
@@ -52,11 +52,6 @@ commands! {
         feature: Databases, since: "1.0.0", complexity: "O(1)",
     }
 }
-
-/// An internal command that empties the databases in the shard of slot 0, and at the coordinator database 0
-/// too. Its argument has a bit for each database on a dedicated shard, which the sender empties itself. It
-/// fails if the sender has missed one.
-pub const FLUSH_THE_REST: &str = "flush the rest";
 
 const DEDICATED: Failure = Failure::new(crate::layout::databases::REFUSAL);
 const NOT_ALL: Failure = Failure::new(

@@ -7,7 +7,7 @@ use quorate_proto::{ExpireCondition, Op, Query, ReplyWriter};
 
 use super::database::copy_target;
 use super::time::Unit;
-use super::{Args, Done, Failure, Function, Parsed, Request, Stop, Words, commands};
+use super::{Args, Compact, Done, Failure, Function, Parsed, Stop, Words, commands};
 use crate::collections::stream::Stream;
 use crate::collections::{Collection, Hash, List, Members, Set, SortedSet};
 use crate::keys::{Class, Keys};
@@ -140,13 +140,10 @@ commands! {
     }
 
     /// Get a number that stands for what a key holds
-    FINGERPRINT => fingerprint {
+    Fingerprint => fingerprint {
         arity: 2, feature: DataTypes,
     }
 }
-
-/// The internal command by which WATCH gets the fingerprint of a key's value. Clients cannot send it.
-pub const FINGERPRINT: &str = "fingerprint of";
 
 fn delete(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let mut removed = 0;
@@ -176,7 +173,7 @@ fn fingerprint(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter
 }
 
 fn ask_exists(args: &dyn Words, _now_ms: u64) -> Parsed {
-    Ok(Request::Read(Query::Exists { key: args.shared(1) }))
+    Ok(Compact::Read(Query::Exists { key: args.shared(1) }))
 }
 
 fn type_of(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
@@ -189,7 +186,7 @@ fn type_of(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) ->
 
 fn expire(args: &dyn Words, unit: Unit, now_ms: u64) -> Parsed {
     let condition = condition(args)?;
-    Ok(Request::Write(Op::Expire {
+    Ok(Compact::Write(Op::Expire {
         key: args.shared(1),
         expiry: unit.expiry(args, 2, now_ms)?,
         condition,
@@ -234,11 +231,11 @@ fn condition(args: &dyn Words) -> Result<ExpireCondition, Failure> {
 }
 
 fn persist(args: &dyn Words, _now_ms: u64) -> Parsed {
-    Ok(Request::Write(Op::Persist { key: args.shared(1) }))
+    Ok(Compact::Write(Op::Persist { key: args.shared(1) }))
 }
 
 fn ask_deadline(args: &dyn Words, _now_ms: u64) -> Parsed {
-    Ok(Request::Read(Query::Deadline { key: args.shared(1) }))
+    Ok(Compact::Read(Query::Deadline { key: args.shared(1) }))
 }
 
 /// Replies with `of(deadline, now)`; -1 without a deadline, -2 without the key.
@@ -342,7 +339,7 @@ fn copy(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
     }
     let is_free = replace || keys.find(to)?.is_none();
     if is_free {
-        if keys.spans_shards || stored.is_chunked {
+        if keys.spans_shards || stored.is_chunked || matches!(stored.kind, Kind::Json | Kind::Bloom) {
             let copy = keys.copy_elements((location, from), to, &stored)?;
             keys.put_stored(to, &copy)?;
         } else {
@@ -363,7 +360,7 @@ fn put_copy(keys: &mut Keys<'_, '_>, to: &[u8], slot: u16, stored: &Stored) -> D
         return keys.put_stored(to, stored);
     }
     match stored.kind {
-        Kind::String => Ok(()),
+        Kind::String | Kind::Json | Kind::Bloom => unreachable!("their rows are copied as they are"),
         Kind::List => {
             let (list, mut copy) = (List::decode(&stored.payload, slot)?, List::default());
             let elements: Vec<_> = list

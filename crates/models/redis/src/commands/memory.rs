@@ -4,8 +4,10 @@ use quorate_proto::ReplyWriter;
 use quorate_storage::engine::EngineError;
 
 use super::{Args, Done, Failure, Function, Stop, commands};
+use crate::bloom::Filter;
 use crate::collections::stream::{Id, Stream};
 use crate::collections::{Hash, List, Members, Set, SortedSet};
+use crate::json::Document;
 use crate::keys::Keys;
 use crate::layout::{Kind, generations_of};
 use crate::txn::Order;
@@ -89,6 +91,8 @@ fn element_bytes(keys: &mut Keys<'_, '_>, key: &[u8], kind: Kind, samples: usize
     };
     match kind {
         Kind::String => Ok(0),
+        Kind::Json => Ok(Document::open(keys, key)?.map_or(0, |document| document.bytes() as u64)),
+        Kind::Bloom => Ok(Filter::open(keys, key)?.map_or(0, |filter| filter.stored_bytes())),
         Kind::Hash => of_members(keys.read::<Hash>(key)?.stored(), keys),
         Kind::Set => of_members(&keys.read::<Set>(key)?.0, keys),
         // Each member has a second row, by its score.

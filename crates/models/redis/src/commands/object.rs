@@ -95,7 +95,7 @@ fn encoding(keys: &mut Keys<'_, '_>, key: &[u8], stored: &Stored) -> Result<&'st
     Ok(match stored.kind {
         Kind::String if stored.string_len() <= 20 && integer::parse(&stored.payload).is_some() => "int",
         Kind::String if stored.string_len() <= 44 => "embstr",
-        Kind::String => "raw",
+        Kind::String | Kind::Json | Kind::Bloom => "raw",
         Kind::List
             if keys.follows_redis_8()
                 && fits_a_node(keys, &List::decode(&stored.payload, slot_of(key))?)? =>

@@ -47,7 +47,9 @@ pub(super) fn page<T: Collection>(
     let (mut pattern, mut count, mut has_values) = (None, COUNT, true);
     let mut at = 3;
     while at < args.len() {
-        if args.is(at, "novalues") && keys.is_corrected() && args.is(0, "hscan") {
+        if args.is(at, "novalues") && keys.is_corrected() && args.is(0, "hscan")
+            || args.is(at, "noscores") && keys.is_extended()
+        {
             (has_values, at) = (false, at + 1);
             continue;
         }

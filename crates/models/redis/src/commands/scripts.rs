@@ -15,50 +15,42 @@ commands! {
     for Function { is_inner: true }
 
     /// Run a script
-    RUN_SCRIPT => refuse {
+    RunScript => refuse {
         arity: -6, writes: true, frees: Always, feature: Queues, order: Announces,
     }
 
     /// Begin a step of a gathered pipeline
-    BEGIN_STEP => refuse {
+    BeginStep => refuse {
         // Only the coordinator stores the answers of steps under ONCE, whose markers have more than their flags.
         arity: 2, feature: GatheredPipelines,
         reach: Some(|words| if words.get(1).is_some_and(|step| step.len() > 1) { Reach::Everything } else { Reach::NamedKeys }),
     }
 
     /// Get a script's text
-    FIND_SCRIPT => find_script {
+    FindScript => find_script {
         arity: 2, feature: Queues, is_common_to_databases: true,
     }
 
     /// Tell which scripts are kept
-    SCRIPTS_EXIST => exist {
+    ScriptsExist => exist {
         arity: -2, feature: Queues, is_common_to_databases: true,
     }
 
+    /// Get a script's text for a client
+    ShowScript => show {
+        arity: 2, feature: ValkeyOptions, is_common_to_databases: true,
+    }
+
     /// Forget all scripts
-    FORGET_SCRIPTS => forget {
+    ForgetScripts => forget {
         arity: 1, writes: true, frees: Always, feature: Queues, order: Plain, is_common_to_databases: true,
     }
 
     /// Reply with an error
-    FAIL => fail {
+    Fail => fail {
         arity: 2, feature: Queues,
     }
 }
-
-/// The internal command that carries a [`ScriptCall`](crate::scripts::ScriptCall). Clients cannot send it.
-pub const RUN_SCRIPT: &str = "run script";
-/// The internal command that marks a [`Step`](crate::scripts::gathered::Step).
-pub const BEGIN_STEP: &str = "begin step";
-/// An internal command that replies with the source for a digest, or with nil.
-pub const FIND_SCRIPT: &str = "find script";
-/// The internal name of SCRIPT EXISTS.
-pub const SCRIPTS_EXIST: &str = "scripts exist";
-/// The internal name of SCRIPT FLUSH.
-pub const FORGET_SCRIPTS: &str = "forget scripts";
-/// Replies with its argument as an error. It takes the place of a malformed EVAL in a transaction, whose other commands run.
-pub const FAIL: &str = "fail with";
 
 const LOADED: &[u8] = b"loaded";
 const SEEN: &[u8] = b"seen";
@@ -153,6 +145,12 @@ pub(super) fn refuse(_: &mut Keys<'_, '_>, _: &Args<'_>, _: &mut ReplyWriter) ->
 
 fn find_script(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     reply.bulk_or_nil(stored_script(keys, args.get(1)?)?.as_deref());
+    Ok(())
+}
+
+fn show(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    let source = stored_script(keys, &args.get(1)?.to_ascii_lowercase())?;
+    reply.bulk(&source.ok_or(Failure::new("NOSCRIPT No matching script."))?);
     Ok(())
 }
 

@@ -6,15 +6,15 @@
 
 use quorate_proto::{Answer, Query, ReplyWriter};
 
-use super::{Done, Failure, Request};
+use super::{Compact, Done, Failure};
 use crate::keys::Keys;
 use crate::keys::strings::{sub_range, value};
 use crate::ops::{self, resolve};
 
 /// Runs a short form and replies with its answer.
-pub(super) fn run(keys: &mut Keys<'_, '_>, request: Request, reply: &mut ReplyWriter) -> Done {
+pub(super) fn run(keys: &mut Keys<'_, '_>, request: Compact, reply: &mut ReplyWriter) -> Done {
     match request {
-        Request::Write(op) => {
+        Compact::Write(op) => {
             let op = resolve(op, keys.now_ms());
             match ops::apply(keys, &op)? {
                 Answer::Ok => reply.ok(),
@@ -25,18 +25,18 @@ pub(super) fn run(keys: &mut Keys<'_, '_>, request: Request, reply: &mut ReplyWr
                 answer => unreachable!("{op:?} answers {answer:?}"),
             }
         }
-        Request::Read(Query::Get { key }) => reply.bulk_or_nil(value(keys, &key)?.as_deref()),
-        Request::Read(Query::StrLen { key }) => {
+        Compact::Read(Query::Get { key }) => reply.bulk_or_nil(value(keys, &key)?.as_deref()),
+        Compact::Read(Query::StrLen { key }) => {
             reply.length(keys.string(&key)?.map_or(0, |stored| stored.string_len() as u64));
         }
-        Request::Read(Query::GetRange { key, start, end }) => match keys.string(&key)? {
+        Compact::Read(Query::GetRange { key, start, end }) => match keys.string(&key)? {
             Some(stored) => {
                 reply.bulk(&keys.part(&key, &stored, sub_range(stored.string_len(), start, end))?)
             }
             None => reply.bulk(b""),
         },
-        Request::Read(query) => unreachable!("the command that asks {query:?} has a function"),
-        Request::Whole(failure) => return Err(failure.into()),
+        Compact::Read(query) => unreachable!("the command that asks {query:?} has a function"),
+        Compact::NoCompactForm { otherwise: failure } => return Err(failure.into()),
     }
     Ok(())
 }

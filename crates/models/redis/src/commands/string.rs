@@ -11,7 +11,7 @@ use quorate_proto::{Answer, Op, Query, ReplyWriter, SetCondition, SetExpiry};
 use super::compare::Comparison;
 use super::limits::check_reply;
 use super::time::Unit;
-use super::{Args, Done, Failure, Function, Parsed, Request, Stop, Words, commands, short};
+use super::{Args, Compact, Done, Failure, Function, Parsed, Stop, Words, commands, short};
 use crate::keys::Keys;
 use crate::keys::strings::value;
 use crate::layout::VALUE_BYTES_MAX;
@@ -275,7 +275,7 @@ impl SetOptions {
     /// The write, without the comparison.
     #[inline]
     fn request(&self, args: &dyn Words, now_ms: u64) -> Parsed {
-        Ok(Request::Write(Op::Set {
+        Ok(Compact::Write(Op::Set {
             expiry: set_expiry(args, self.time, now_ms)?,
             key: args.shared(1),
             value: args.shared(2),
@@ -292,7 +292,9 @@ fn parse_set(args: &dyn Words, now_ms: u64) -> Parsed {
     let options = SetOptions::parse(args, 3)?;
     match options.comparison {
         None => options.request(args, now_ms),
-        Some(_) => Ok(Request::Whole(Failure::SYNTAX)),
+        Some(_) => Ok(Compact::NoCompactForm {
+            otherwise: Failure::SYNTAX,
+        }),
     }
 }
 
@@ -332,7 +334,7 @@ fn flags_of_set(args: &dyn Words) -> &'static str {
 
 fn compare_and_set(args: &dyn Words, now_ms: u64) -> Parsed {
     let time = Time::parse_rest(args, 4, Time::Persist)?;
-    Ok(Request::Write(Op::CompareAndSet {
+    Ok(Compact::Write(Op::CompareAndSet {
         key: args.shared(1),
         expected: args.shared(2),
         value: args.shared(3),
@@ -361,7 +363,7 @@ fn plain_set(args: &dyn Words, at: usize, condition: SetCondition, get: bool) ->
 }
 
 fn parse_set_if_absent(args: &dyn Words, _now_ms: u64) -> Parsed {
-    Ok(Request::Write(plain_set(args, 1, SetCondition::IfAbsent, false)))
+    Ok(Compact::Write(plain_set(args, 1, SetCondition::IfAbsent, false)))
 }
 
 fn set_if_absent(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
@@ -369,7 +371,7 @@ fn set_if_absent(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWrit
 }
 
 fn set_until(args: &dyn Words, unit: Unit, now_ms: u64) -> Parsed {
-    Ok(Request::Write(Op::Set {
+    Ok(Compact::Write(Op::Set {
         key: args.shared(1),
         value: args.shared(3),
         expiry: SetExpiry::Set(unit.positive(args, 2, now_ms)?),
@@ -379,11 +381,11 @@ fn set_until(args: &dyn Words, unit: Unit, now_ms: u64) -> Parsed {
 }
 
 fn get_set(args: &dyn Words, _now_ms: u64) -> Parsed {
-    Ok(Request::Write(plain_set(args, 1, SetCondition::Always, true)))
+    Ok(Compact::Write(plain_set(args, 1, SetCondition::Always, true)))
 }
 
 fn get_delete(args: &dyn Words, _now_ms: u64) -> Parsed {
-    Ok(Request::Write(Op::GetDelete { key: args.shared(1) }))
+    Ok(Compact::Write(Op::GetDelete { key: args.shared(1) }))
 }
 
 fn parse_get_expire(args: &dyn Words, now_ms: u64) -> Parsed {
@@ -391,11 +393,11 @@ fn parse_get_expire(args: &dyn Words, now_ms: u64) -> Parsed {
         None => return get(args, now_ms),
         Some(Time::Unit(unit, at)) => match unit.positive(args, at, now_ms) {
             Ok(expiry) => Some(expiry),
-            Err(failure) => return Ok(Request::Whole(failure)),
+            Err(failure) => return Ok(Compact::NoCompactForm { otherwise: failure }),
         },
         Some(Time::Persist | Time::Keep) => None,
     };
-    Ok(Request::Write(Op::GetExpire {
+    Ok(Compact::Write(Op::GetExpire {
         key: args.shared(1),
         expiry,
     }))
@@ -409,13 +411,13 @@ fn get_expire(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter)
         reply.nil();
         return Ok(());
     }
-    keys.counts_lookups = matches!(request, Request::Read(_));
+    keys.counts_lookups = matches!(request, Compact::Read(_));
     short::run(keys, request, reply)
 }
 
 fn append(args: &dyn Words, _now_ms: u64) -> Parsed {
     let (key, value) = (args.shared(1), args.shared(2));
-    Ok(Request::Write(Op::Append { key, value }))
+    Ok(Compact::Write(Op::Append { key, value }))
 }
 
 fn parse_set_range(args: &dyn Words, now_ms: u64) -> Parsed {
@@ -425,12 +427,12 @@ fn parse_set_range(args: &dyn Words, now_ms: u64) -> Parsed {
         // Nothing changes, so this is only a read.
         return length(args, now_ms);
     }
-    Ok(Request::Write(Op::SetRange { key, offset, value }))
+    Ok(Compact::Write(Op::SetRange { key, offset, value }))
 }
 
 fn set_range(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let request = parse_set_range(args, keys.now_ms())?;
-    if let Request::Write(Op::SetRange { key, offset, value }) = &request
+    if let Compact::Write(Op::SetRange { key, offset, value }) = &request
         && offset.saturating_add(value.len() as u64) > VALUE_BYTES_MAX
     {
         keys.string(key)?;
@@ -441,7 +443,7 @@ fn set_range(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) 
 
 fn add(args: &dyn Words, delta: i64) -> Parsed {
     let key = args.shared(1);
-    Ok(Request::Write(Op::Increment { key, delta }))
+    Ok(Compact::Write(Op::Increment { key, delta }))
 }
 
 fn decrement_by(args: &dyn Words, _now_ms: u64) -> Parsed {
@@ -452,8 +454,10 @@ fn decrement_by(args: &dyn Words, _now_ms: u64) -> Parsed {
 fn parse_increment_float(args: &dyn Words, _now_ms: u64) -> Parsed {
     let key = args.shared(1);
     Ok(match decimal::argument(args.word(2)) {
-        Some(delta) => Request::Write(Op::IncrementFloat { key, delta }),
-        None => Request::Whole(Failure::NOT_A_FLOAT),
+        Some(delta) => Compact::Write(Op::IncrementFloat { key, delta }),
+        None => Compact::NoCompactForm {
+            otherwise: Failure::NOT_A_FLOAT,
+        },
     })
 }
 
@@ -484,11 +488,11 @@ fn set_many_if_absent(args: &dyn Words, _now_ms: u64) -> Parsed {
     }
     let places = (1..args.count()).step_by(2);
     let pairs = places.map(|at| (args.shared(at), args.shared(at + 1))).collect();
-    Ok(Request::Write(Op::SetAllIfAbsent { pairs }))
+    Ok(Compact::Write(Op::SetAllIfAbsent { pairs }))
 }
 
 fn get(args: &dyn Words, _now_ms: u64) -> Parsed {
-    Ok(Request::Read(Query::Get { key: args.shared(1) }))
+    Ok(Compact::Read(Query::Get { key: args.shared(1) }))
 }
 
 /// MGET. A key of another type counts as absent.
@@ -505,10 +509,10 @@ fn get_many(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -
 }
 
 fn length(args: &dyn Words, _now_ms: u64) -> Parsed {
-    Ok(Request::Read(Query::StrLen { key: args.shared(1) }))
+    Ok(Compact::Read(Query::StrLen { key: args.shared(1) }))
 }
 
 fn range(args: &dyn Words, _now_ms: u64) -> Parsed {
     let (key, start, end) = (args.shared(1), args.int(2)?, args.int(3)?);
-    Ok(Request::Read(Query::GetRange { key, start, end }))
+    Ok(Compact::Read(Query::GetRange { key, start, end }))
 }

@@ -5,9 +5,9 @@ use std::sync::LazyLock;
 use super::corrected::{self, MARKS};
 use super::spec::{Command, Index, PipelineRole, Spec};
 use super::{
-    Function, bits, blocking, cached_code, compare, connection, database, dump, functions, geo, hash,
-    hyperloglog, key, lcs, list, listing, memory, object, publish, scripts, set, sort, sorted_set, stream,
-    string, unmarked,
+    Function, bits, blocking, bloom, cached_code, compare, connection, database, dump, functions, geo, hash,
+    hyperloglog, json, key, lcs, list, listing, memory, object, publish, scripts, set, sort, sorted_set,
+    stream, string, unmarked,
 };
 
 static FILES: &[&[Command<Function>]] = &[
@@ -15,6 +15,8 @@ static FILES: &[&[Command<Function>]] = &[
     bits::field::COMMANDS,
     bits::scan::COMMANDS,
     blocking::COMMANDS,
+    bloom::COMMANDS,
+    bloom::inspect::COMMANDS,
     compare::COMMANDS,
     connection::COMMANDS,
     database::COMMANDS,
@@ -25,6 +27,9 @@ static FILES: &[&[Command<Function>]] = &[
     hash::COMMANDS,
     hash::deadlines::COMMANDS,
     hyperloglog::COMMANDS,
+    json::read::COMMANDS,
+    json::update::COMMANDS,
+    json::write::COMMANDS,
     key::COMMANDS,
     lcs::COMMANDS,
     list::COMMANDS,
@@ -114,7 +119,7 @@ pub fn announcer_number(name: &[u8]) -> Option<u8> {
 /// The command of this name, with its function.
 pub(super) fn command(name: &[u8]) -> Option<&'static Command<Function>> {
     static INDEXES: LazyLock<[Index<&Command<Function>>; 1 + MARKS.len()]> = LazyLock::new(|| {
-        [&*COMMANDS, &MARKED[0], &MARKED[1]].map(|commands| {
+        [&*COMMANDS, &MARKED[0], &MARKED[1], &MARKED[2]].map(|commands| {
             let named = commands.iter().map(|command| (command.name, command));
             Index::new(named.filter(|(name, _)| !name.contains('|')))
         })

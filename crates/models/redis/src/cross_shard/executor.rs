@@ -22,6 +22,7 @@ use quorate_storage::engine::EngineError;
 use super::chain::Trail;
 use super::fetched::Fetched;
 use super::need::Need;
+use super::precedence::Precedence;
 use super::recent::RecentKeys;
 use super::rows::{slot_of, slot_of_engine_key, space_of, with_space};
 use super::speculation::Speculation;
@@ -31,6 +32,7 @@ use crate::counts::KeyCounts;
 use crate::keys::clocks::LocalTime;
 use crate::keys::coordinator::flushed_to;
 use crate::layout::{self, EntryTime, FETCHED, FLUSHED, unsharded, without_space};
+use crate::scripts::awaited::Awaited;
 use crate::scripts::effects::{fit_an_entry, pack};
 use crate::scripts::{Runner, Setting};
 use crate::txn::Txn;
@@ -67,13 +69,16 @@ pub struct Signals {
 pub struct BatchExecutor {
     /// The rows that the transactions run on.
     pub fetched: Fetched,
+    /// The clients that are blocked on these rows.
+    pub precedence: Precedence,
     /// If set, the next transaction fails with this error instead of running.
     pub refusal: Option<&'static str>,
     /// If set, the next pass is a reconnaissance pass on these keys. Nothing may be fetched before it.
     pub recent: Option<Arc<RecentKeys>>,
     /// Whether the batch accepts no further transaction.
     pub is_full: bool,
-    /// The panics that passes have [contained](panics::contain). The caller takes and reports them.
+    /// The panics that passes have [contained](panics::contain), and their errors in fetched rows. The caller takes and
+    /// reports them.
     pub panics: Vec<EngineError>,
     written: Written,
     stalls: u32,
@@ -113,6 +118,8 @@ struct Attempt {
     /// The size of its writes, with whole pages, and of its messages and reply.
     bytes: usize,
     counts: KeyCounts,
+    /// The error in the fetched rows for which the transaction was refused.
+    damage: Option<EngineError>,
 }
 
 impl BatchExecutor {
@@ -137,11 +144,22 @@ impl BatchExecutor {
     pub fn pass(
         &mut self,
         transactions: &[Arc<Transaction>],
-        mut setting: Setting<'_>,
+        setting: Setting<'_>,
         signals: &Signals,
         runner: &mut dyn Runner,
     ) -> Vec<Vec<Need>> {
-        setting.spaces = FETCHED.into();
+        self.precedence.begin_pass(transactions);
+        let awaited_keys = self.precedence.awaited_keys();
+        let are_only_pushed = Cell::new(true);
+        let awaited = Awaited {
+            contains: &|key| awaited_keys.contains(key),
+            are_only_pushed: &are_only_pushed,
+        };
+        let mut setting = Setting {
+            spaces: FETCHED.into(),
+            awaited: (!awaited_keys.is_empty()).then_some(awaited),
+            ..setting
+        };
         if let Some(LocalTime { wall_ms, .. }) = self.fetched.clocks.moment {
             setting.time = EntryTime {
                 shard_ms: wall_ms,
@@ -159,12 +177,13 @@ impl BatchExecutor {
         }
         let (mut missed, mut bytes) = (Vec::new(), self.written.bytes);
         self.stalls += u32::from(recent.is_none());
-        for transaction in transactions {
+        for (at, transaction) in transactions.iter().enumerate() {
             let refusal = self.refusal.filter(|_| missed.is_empty());
             let is_stalled = missed.is_empty() && self.stalls > STALLS_MAX;
             view.speculation
                 .replace((is_stalled && self.stalls.is_multiple_of(2)).then(Speculation::default));
             view.trail.replace(is_stalled.then(Trail::default));
+            are_only_pushed.set(true);
             let mut run = |refusal| Attempt::run(transaction, refusal, (&txn, &view), setting, runner);
             let attempt = panics::contain(|| Ok(run(refusal))).unwrap_or_else(|panic| {
                 self.panics.push(panic);
@@ -196,7 +215,16 @@ impl BatchExecutor {
                 missed.push(needs);
             }
             let mut is_last = false;
-            if let Some(attempt) = attempt {
+            if let Some(mut attempt) = attempt {
+                self.panics.extend(attempt.damage.take().filter(|_| counts));
+                if counts
+                    && !self
+                        .precedence
+                        .admits(transactions, at, (&attempt.changes, are_only_pushed.get()))
+                {
+                    (self.awaits_new_time, self.stalls, self.refusal) = (false, 0, None);
+                    break;
+                }
                 bytes += attempt.bytes;
                 // The watches of later transactions could not be checked after a flush or a swap.
                 is_last = bytes > FULL_BYTES || attempt.writes(FLUSHED) || attempt.writes(unsharded::TABLE);
@@ -374,13 +402,17 @@ impl Attempt {
             txn = Txn::new(earlier);
             counts.take();
         };
+        let mut damage = None;
         let (mut effects, mut changes) = match result {
             Ok(Ok(effects)) => (effects, txn.into_batch().changes),
             Ok(Err(error)) => (transaction.refuse(view, error).ok()?, Vec::new()),
             Err(_) if view.has_missed() => return None,
             // The corrupt data came from another store, so this store keeps running.
-            Err(damage) => {
-                let error = format!("ERR {damage}; the transaction has changed nothing");
+            Err(error) => {
+                let error = format!(
+                    "ERR {}; the transaction has changed nothing",
+                    damage.insert(error)
+                );
                 (transaction.refuse(view, &error).ok()?, Vec::new())
             }
         };
@@ -421,6 +453,7 @@ impl Attempt {
             changes,
             bytes,
             counts: counts.take(),
+            damage,
         };
         attempt.note_missing_locks(view);
         Some(attempt)

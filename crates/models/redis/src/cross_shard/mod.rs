@@ -14,6 +14,8 @@
 //! | `chain` | prefetching of keys of which each names the next |
 //! | `recent` | old values of keys, from which the reads of scripts are predicted |
 //! | `matching` | the patterns of KEYS and SCAN, which the shards apply |
+//! | `unrecorded` | which exactly-once writes may share a batch |
+//! | `precedence` | which transactions yield to blocked clients |
 //! | `locks` | which lock protects which rows |
 //! | `participant` | the shard's side of a fetch |
 //!
@@ -29,31 +31,20 @@ pub mod locks;
 mod matching;
 mod need;
 pub mod participant;
+mod precedence;
 mod recent;
 mod rows;
 mod speculation;
 mod transaction;
+mod unrecorded;
 mod view;
 
-use quorate_proto::Run;
-
-use crate::layout::slot_of;
-
-pub use crate::commands::reaches_further;
 pub use crate::keys::clocks::{ClockReading, LocalTime};
 pub use chain::Chain;
 pub use executor::{BatchExecutor, Signals};
 pub use fetched::Fetched;
 pub use need::Need;
+pub use precedence::Precedence;
 pub use recent::RecentKeys;
 pub use transaction::{Transaction, answer_slot, only_write, question_about, selected_by};
-
-/// Whether commands that start in this database need the coordinator. A script may still find out later that
-/// it does.
-#[must_use]
-pub fn is_needed(database: u8, run: &Run) -> bool {
-    let watched = run.watched.iter().map(|(key, _)| key);
-    let mut slots = run.keys.iter().chain(watched).map(|key| slot_of(key));
-    let has_several = database == 0 && slots.next().is_some_and(|first| slots.any(|slot| slot != first));
-    has_several || run.commands.iter().any(|args| reaches_further(database, args))
-}
+pub use unrecorded::UnrecordedWrites;

@@ -8,7 +8,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use quorate_proto::{BatchId, FetchedRange, RowRange};
+use quorate_proto::{BatchId, FetchedRange, Ran, RowRange};
 use quorate_request::SLOTS;
 use quorate_storage::engine::{EngineError, Pairs, View};
 
@@ -18,6 +18,7 @@ use crate::layout::{
     COUNT, DATA, ELEMENT, EXPIRY, GARBAGE, HEADER_BYTES, Kind, PREPARED, Space, Spaces, Stored, prefix_of,
     range_of, slot_of, tags, unsharded,
 };
+use crate::scripts::effects::SHARDED_KINDS;
 use crate::text::glob::match_rows;
 
 pub use crate::layout::tags::untagged;
@@ -36,6 +37,14 @@ pub fn slot_of_row(row: &[u8]) -> Option<u16> {
             .contains(&kind)
             .then(|| tags::slot(tags::of_row(row))),
     }
+}
+
+/// Whether all rows of database 0 among these effects belong to these slots.
+#[must_use]
+pub fn is_within(effects: &Ran, slots: &Range<u16>) -> bool {
+    let rows = effects.changes.iter().map(|(row, _)| row);
+    rows.filter(|row| SHARDED_KINDS.contains(&row[0]))
+        .all(|row| slot_of_row(row).is_some_and(|slot| slots.contains(&slot)))
 }
 
 /// The slots that rows in a range may belong to; `None` if rows of this kind are not sorted by slot.

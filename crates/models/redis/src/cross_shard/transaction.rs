@@ -2,8 +2,6 @@
 //!
 //! Codes such as C10 name rules in `docs/internals/rules.md`.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use quorate_proto::{
     Answer, CrossShard, Feature, Op, Outcome, PreparedAnswer, Publication, Reply, ReplyWriter, Run, Session,
@@ -14,6 +12,7 @@ use quorate_storage::engine::EngineError;
 
 use super::locks::slots_of_long_strings;
 use super::need::Need;
+use super::unrecorded::UnrecordedWrites;
 use super::view::PartialView;
 use crate::apply::apply_to;
 use crate::commands;
@@ -23,7 +22,7 @@ use crate::layout::{
 };
 use crate::scripts::gathered::{self, Replies};
 use crate::scripts::{self, Place, Runner, ScriptCall, Setting};
-use crate::sessions::{fingerprint, fingerprint_of_run};
+use crate::sessions::{AnswersPerKey, fingerprint, fingerprint_of_run};
 use crate::text::integer;
 use crate::txn::Txn;
 
@@ -110,11 +109,9 @@ impl Transaction {
         &self.work
     }
 
-    /// The client id and sequence number of each of its sessions.
-    #[must_use]
-    pub fn identities(&self) -> BTreeSet<(u128, u64)> {
-        let sessions = self.writes.iter().map(|(_, write)| write.session);
-        sessions.map(|session| (session.client, session.seq)).collect()
+    /// The session and sequence number of each of its writes.
+    pub fn sessions(&self) -> impl Iterator<Item = Session> {
+        self.writes.iter().map(|(_, write)| write.session)
     }
 
     /// Whether the transaction runs a script, so that SCRIPT KILL applies to it.
@@ -241,10 +238,12 @@ impl Transaction {
                 if let Some(outcome) = earlier_outcome(view, self.write_at(home))? {
                     return Ok(Ok(outcome.into()));
                 }
-                for nth in 1..self.writes.len() {
-                    if self.settled(view, nth)?.is_some() {
+                let mut earlier_steps = UnrecordedWrites::default();
+                for (nth, step) in self.sessions().enumerate().skip(1) {
+                    if earlier_steps.affect(step) || self.settled(view, nth)?.is_some() {
                         return Ok(Err(STEP_IS_SETTLED));
                     }
+                    earlier_steps.add(step);
                 }
                 let verdicts = watch_verdicts(earlier, view, setting, *watched_in, run)?;
                 let mut place = Place::cross_shard(*database, &view.clock);
@@ -320,34 +319,21 @@ impl Transaction {
         setting: Setting<'_>,
         pairs: &[(Bytes, Option<Bytes>)],
     ) -> Result<Effects, EngineError> {
-        let mut known = Vec::new();
-        for nth in 0..pairs.len() {
-            known.push(match self.settled(view, nth)? {
-                None => None,
-                Some(Outcome::Done(answer @ (Answer::Ok | Answer::Int(_)))) => Some(answer),
-                Some(refusal) => return Ok(refusal.into()),
-            });
-        }
+        let known = AnswersPerKey::look_up((0..pairs.len()).map(|nth| self.settled(view, nth)))?;
         let mut generations = Generations::new(FETCHED)
             .with_new_encodings(setting.cluster_version >= Feature::LargeKeys.since());
         let mut keys = Keys::for_write(txn, FETCHED, setting.time, &mut generations, 0);
         keys.key_events = setting.key_events;
         keys.clock = Some(&view.clock);
         keys.upkeep_left = scripts::effects::UPKEEP_BYTES_MAX;
-        let (mut answers, mut deleted) = (Vec::new(), None);
-        for (nth, (pair, known)) in pairs.iter().zip(known).enumerate() {
-            let answer = match known {
-                Some(answer) => answer,
-                None => apply_to(&mut keys, &Op::of_each(pair))
-                    .inspect(|answer| answers.extend(self.record(nth, answer)))?,
-            };
-            if let Answer::Int(count) = answer {
-                *deleted.get_or_insert(0) += count;
-            }
-        }
+        let mut answers = Vec::new();
+        let outcome = known.complete(|nth| {
+            apply_to(&mut keys, &Op::of_each(&pairs[nth]))
+                .inspect(|answer| answers.extend(self.record(nth, answer)))
+        })?;
         *setting.counts.borrow_mut() += keys.counts;
         Ok(Effects {
-            outcome: Outcome::Done(deleted.map_or(Answer::Ok, Answer::Int)),
+            outcome,
             publications: keys.publications,
             answers,
             home: DATABASES_SLOT,
@@ -488,8 +474,5 @@ pub fn only_write(work: &Work) -> Option<(u16, u64)> {
 #[must_use]
 pub fn question_about(request: &CrossShard) -> Option<Op> {
     let (slot, fingerprint) = only_write(&request.work)?;
-    Some(Op::CrossShard(Box::new(CrossShard {
-        work: Work::Settle { slot, fingerprint },
-        ..*request
-    })))
+    Some(crate::request::wire::status_query(request, slot, fingerprint))
 }

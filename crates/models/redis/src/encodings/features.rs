@@ -19,6 +19,9 @@ use crate::layout::{
 #[must_use]
 pub fn feature_of_pair(key: &[u8], value: &Bytes) -> Option<Feature> {
     let kind = *key.first()?;
+    if has_module_type(kind, value) {
+        return Some(Feature::ModuleTypes);
+    }
     if kind == PREPARED && key.len() > HEADER_BYTES {
         return Some(Feature::Coordinators);
     }
@@ -61,15 +64,29 @@ pub fn feature_of_pair(key: &[u8], value: &Bytes) -> Option<Feature> {
     }
 }
 
-/// Whether changed rows, whose keys have no space (key prefix), need [`Feature::Redis8Behavior`].
+/// The newest feature that changed rows need beyond that of their log entry. Their keys have no space (key prefix).
 #[must_use]
-pub fn changes_need_redis_8(changes: &[(Bytes, Option<Bytes>)]) -> bool {
-    changes
-        .iter()
-        .any(|(row, value)| match (row.split_first(), value) {
-            (Some((kind, body)), Some(value)) => needs_redis_8(*kind, body, value),
-            _ => false,
-        })
+pub fn feature_of_changes(changes: &[(Bytes, Option<Bytes>)]) -> Option<Feature> {
+    let features = changes.iter().filter_map(|(row, value)| {
+        let ((kind, body), value) = row.split_first().zip(value.as_ref())?;
+        if has_module_type(*kind, value) {
+            return Some(Feature::ModuleTypes);
+        }
+        needs_redis_8(*kind, body, value).then_some(Feature::Redis8Behavior)
+    });
+    features.max_by_key(|feature| feature.since())
+}
+
+/// Whether a row is the key of a document or a Bloom filter, or a prepared write of one.
+fn has_module_type(kind: u8, value: &Bytes) -> bool {
+    match kind {
+        DATA | unsharded::KEY => {
+            matches!(type_and_payload(value), Some([of, ..]) if [Kind::Json as u8, Kind::Bloom as u8].contains(of))
+        }
+        PREPARED => Prepare::decode(value)
+            .is_ok_and(|prepare| feature_of_changes(&prepare.changes) == Some(Feature::ModuleTypes)),
+        _ => false,
+    }
 }
 
 /// `body` is the row's key after its kind and space.

@@ -11,7 +11,7 @@ use crate::layout::{Kind, Stored, generation_offsets, slot_of};
 
 pub(super) fn is_old(stored: &Stored) -> bool {
     heads_of(stored).any(|head| match stored.kind {
-        Kind::String | Kind::List => false,
+        Kind::String | Kind::List | Kind::Json | Kind::Bloom => false,
         Kind::Stream => Stream::decode(&head, 0).is_ok_and(|stream| stream.is_old()),
         Kind::Set | Kind::Hash | Kind::SortedSet => {
             Members::decode_front(&head, 0).is_ok_and(|(members, _)| members.is_old())
@@ -25,7 +25,7 @@ pub(super) fn is_new(stored: &Stored) -> bool {
 
 pub(super) fn convert(keys: &mut Keys<'_, '_>, key: &[u8], stored: &Stored) -> Result<(), EngineError> {
     match stored.kind {
-        Kind::String | Kind::List => Ok(()),
+        Kind::String | Kind::List | Kind::Json | Kind::Bloom => Ok(()),
         Kind::Stream => change(keys, key, stored, Stream::convert),
         Kind::Set => change(keys, key, stored, |set: &mut Set, keys| set.0.convert(keys)),
         Kind::Hash => change(keys, key, stored, Hash::convert_members),

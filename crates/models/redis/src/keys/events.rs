@@ -17,6 +17,7 @@ pub(crate) enum Class {
     SortedSet,
     Expired,
     Stream = 8,
+    Module = 9,
     New = 10,
 }
 

@@ -48,6 +48,7 @@ pub(crate) enum Revision {
     First,
     Corrected,
     Redis8,
+    Extended,
 }
 
 /// The keys of a shard, as one log entry or one read sees them.
@@ -73,6 +74,8 @@ pub struct Keys<'t, 'v> {
     pub counts: KeyCounts,
     /// Whether the current command's lookups count as hits and misses.
     pub(crate) counts_lookups: bool,
+    /// Whether a script has called the current command.
+    pub(crate) is_in_script: bool,
     /// Whether the rows of all shards are accessible. True only at the cross-shard coordinator.
     pub(crate) spans_shards: bool,
     /// Whether those of dedicated shards are too. True only at the coordinator, from `Feature::MovableDatabases` on.
@@ -108,6 +111,7 @@ impl<'t, 'v> Keys<'t, 'v> {
             publications: Vec::new(),
             counts: KeyCounts::default(),
             counts_lookups: false,
+            is_in_script: false,
             spans_shards: false,
             reaches_dedicated: false,
             clock: None,
@@ -174,6 +178,11 @@ impl<'t, 'v> Keys<'t, 'v> {
         self.revision >= Revision::Redis8
     }
 
+    /// Whether the current command takes Valkey's options, or for RESTORE the values of modules.
+    pub(crate) fn is_extended(&self) -> bool {
+        self.revision >= Revision::Extended
+    }
+
     // ---- any key ----
 
     /// The value of a key, if it exists. A write removes an expired key, so that a key once reported as gone
@@ -238,8 +247,14 @@ impl<'t, 'v> Keys<'t, 'v> {
 
     /// Looks up a string. Fails with WRONGTYPE if the key holds something else.
     pub(crate) fn string(&mut self, key: &[u8]) -> Result<Option<Stored>, Stop> {
+        self.find_of_kind(key, Kind::String)
+    }
+
+    /// Looks up a value of this type. Fails with WRONGTYPE if the key holds something else.
+    #[inline]
+    pub(crate) fn find_of_kind(&mut self, key: &[u8], kind: Kind) -> Result<Option<Stored>, Stop> {
         match self.find(key)? {
-            Some(stored) if stored.kind != Kind::String => Err(Failure::WRONG_TYPE.into()),
+            Some(stored) if stored.kind != kind => Err(Failure::WRONG_TYPE.into()),
             found => Ok(found),
         }
     }
@@ -318,6 +333,18 @@ impl<'t, 'v> Keys<'t, 'v> {
         if old.is_none() {
             self.notify_new(key);
         }
+    }
+
+    /// Creates a key, or changes the payload of the value `old` and keeps its deadline and its elements.
+    pub(crate) fn write_payload(&mut self, key: &[u8], kind: Kind, payload: Vec<u8>, old: Option<&Stored>) {
+        let stored = Stored {
+            deadline_ms: old.and_then(|old| old.deadline_ms),
+            clock: old.map_or(Clock::default(), |old| old.clock),
+            kind,
+            is_chunked: false,
+            payload: payload.into(),
+        };
+        self.rewrite(key, self.at(key), old, stored.deadline_ms, stored.encode());
     }
 
     /// Sets or clears the deadline of a value that was read.

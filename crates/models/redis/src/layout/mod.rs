@@ -131,6 +131,7 @@ pub(crate) fn data_start(space: Space, position: ScanPosition) -> Vec<u8> {
 }
 
 /// Allocates exactly the capacity needed, because `Bytes::from` is cheapest for a full vector.
+#[inline(always)]
 fn data_bound(space: Space, position: ScanPosition, key_bytes: usize) -> Vec<u8> {
     let mut encoded = Vec::with_capacity(HEADER_BYTES + POSITION_BYTES + key_bytes);
     encoded.push(DATA);

@@ -35,17 +35,23 @@ pub enum Kind {
     Hash = 4,
     /// Entries in the order of their ids, and groups that read them.
     Stream = 5,
+    /// A JSON document.
+    Json = 6,
+    /// A Bloom filter.
+    Bloom = 7,
 }
 
 impl Kind {
     /// All types.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 8] = [
         Self::String,
         Self::List,
         Self::Set,
         Self::SortedSet,
         Self::Hash,
         Self::Stream,
+        Self::Json,
+        Self::Bloom,
     ];
 
     /// What TYPE answers.
@@ -58,6 +64,8 @@ impl Kind {
             Kind::SortedSet => "zset",
             Kind::Hash => "hash",
             Kind::Stream => "stream",
+            Kind::Json => "ReJSON-RL",
+            Kind::Bloom => "MBbloom--",
         }
     }
 }
@@ -196,6 +204,7 @@ pub(crate) fn encode(clock: Clock, deadline_ms: Option<u64>, payload: &[u8]) -> 
 }
 
 /// Encodes everything before the payload, and reserves capacity for exactly `payload_bytes` more.
+#[inline(always)]
 pub(crate) fn encode_header(clock: Clock, deadline_ms: Option<u64>, payload_bytes: usize) -> Vec<u8> {
     match deadline_ms {
         None => {
@@ -317,7 +326,7 @@ mod tests {
             b"\x05deadline",
             b"\x04",
             b"\x04\x00",
-            b"\x04\x06",
+            b"\x04\x08",
             b"\x08v",
             b"\xff",
         ] {

@@ -16,7 +16,7 @@ impl Keys<'_, '_> {
     /// its elements.
     ///
     /// `value` is a slice of `within`, so that a long value can share that buffer.
-    #[inline]
+    #[inline(always)]
     pub(super) fn set_unread(
         &mut self,
         key: &[u8],

@@ -33,6 +33,9 @@ pub(crate) const UPKEEP_BYTES_MAX: usize = 4 << 20;
 /// Fewer pages than this are logged whole, which saves the replicas from reading the old ones.
 const PATCHED_PAGES_MIN: usize = 32;
 
+/// The kinds of the rows of database 0.
+pub(crate) const SHARDED_KINDS: [u8; 4] = [layout::DATA, layout::EXPIRY, layout::ELEMENT, layout::GARBAGE];
+
 type Change = (Bytes, Option<Bytes>);
 
 /// Checks the changes of a transaction against the size limits.
@@ -132,8 +135,11 @@ pub(crate) fn pack<E>(
 pub fn apply(txn: &mut Txn<'_>, spaces: Spaces, ran: &Ran) -> Result<Answer, EngineError> {
     for (row, value) in &ran.changes {
         let (kind, body) = row.split_first().ok_or_else(|| malformed("row of a script"))?;
-        let is_data = [layout::DATA, layout::EXPIRY, layout::ELEMENT, layout::GARBAGE].contains(kind);
-        let space = if is_data { spaces.data } else { spaces.sessions };
+        let space = if SHARDED_KINDS.contains(kind) {
+            spaces.data
+        } else {
+            spaces.sessions
+        };
         let row = [&[*kind][..], &space.0.to_be_bytes(), body].concat();
         if let (Some((prefix, patch::NAME)), Some(patch)) = (element_of(&row), value) {
             for (name, page) in patch::apply(patch, |name| txn.get(&[prefix, name].concat()))? {

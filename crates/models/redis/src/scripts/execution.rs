@@ -1,11 +1,13 @@
 //! Runs the commands of a request that has scripts, each on a scratch transaction, and collects their effects.
+//!
+//! Codes such as W5 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_proto::{Answer, Feature, Publication, Ran, Reply, ReplyWriter, Run};
 use quorate_random::{mix, scatter};
 use quorate_storage::engine::{EngineError, View};
 
-use super::call::{ScriptCall, ScriptMode};
+use super::awaited::{self, BURST_PUSHES};
 use super::effects::{self, SizeLimit};
 use super::gathered;
 use super::misses::MissedCommands;
@@ -16,6 +18,7 @@ use crate::error::Stop;
 use crate::keys::{Keys, Time};
 use crate::layout::{Databases, Generations, without_space};
 use crate::query::Read;
+use crate::request::{Internal, ScriptCall, ScriptMode, StepView};
 use crate::txn::Txn;
 
 const TOO_MUCH: &[u8] =
@@ -141,19 +144,14 @@ pub(crate) fn run_on(
             setting,
             place,
             seed,
-            |shard| match ScriptCall::of(command) {
-                Some(call) => {
+            |shard| match StepView::of(command) {
+                StepView::Script(call) => {
                     // A script's SELECT ends with it.
                     let selected = shard.keys.database;
                     script(shard, &call, has_texts, runner).inspect(|_| shard.keys.database = selected)
                 }
-                None if command
-                    .first()
-                    .is_some_and(|name| name == functions::ADD_LIBRARIES) =>
-                {
-                    add_libraries(shard, command, runner)
-                }
-                None => Ok(shard.run(command.clone()).ok_or_else(|| TOO_MUCH.to_vec())),
+                StepView::Internal(Internal::AddLibraries, _) => add_libraries(shard, command, runner),
+                _ => Ok(shard.run(command.clone()).ok_or_else(|| TOO_MUCH.to_vec())),
             },
         )?;
         match done {
@@ -171,8 +169,8 @@ pub(crate) fn run_on(
         .then(|| (reply.finish(), publications)))
 }
 
-/// Runs the first step of a [`gathered`] pipeline, and further ones as long as they are small, stay in `place` and there
-/// is time. Returns like [`run_on`].
+/// Runs the first step of a [`gathered`] pipeline, and further ones as long as they are small, stay in `place`, overtake
+/// no blocked client and there is time. Returns like [`run_on`].
 fn run_steps(
     txn: &mut Txn<'_>,
     setting: Setting<'_>,
@@ -181,7 +179,19 @@ fn run_steps(
     runner: &mut dyn Runner,
 ) -> Result<Option<(Reply, Vec<Publication>)>, EngineError> {
     let (mut replies, mut publications, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let is_awaited = setting.awaited.map(|awaited| awaited.contains);
+    let pushes = |words| awaited::pushes(words, is_awaited?);
+    let is_burst = is_awaited.is_some()
+        && gathered::steps(pipeline)
+            .filter_map(|(_, words)| pushes(words))
+            .sum::<usize>()
+            >= BURST_PUSHES;
+    let mut may_have_woken = false;
     for (at, (marker, words)) in gathered::steps(pipeline).enumerate() {
+        // W5: blocked clients are served between two steps.
+        if may_have_woken && !(is_burst && pushes(words).is_some()) {
+            break;
+        }
         let alone = Run {
             keys: Vec::new(),
             commands: words.to_vec(),
@@ -211,6 +221,9 @@ fn run_steps(
             break;
         };
         bytes += size(&ran);
+        may_have_woken |= is_awaited.is_some_and(|is_awaited| {
+            awaited::is_changed_by(scratch.as_layer().1, is_awaited) && awaited::may_wake(words)
+        });
         for (row, value) in scratch.into_batch().changes {
             txn.change(row, value);
         }

@@ -7,91 +7,18 @@
 //!
 //! Codes such as Q6 name rules in `docs/internals/rules.md`.
 
-use bytes::{Buf, BufMut, Bytes};
-use quorate_proto::{Elements, Reply, Run, Session, SessionWrite, Token};
+use bytes::Bytes;
+use quorate_proto::{Elements, Reply, Run, Token};
 use quorate_storage::engine::EngineError;
 
-use crate::commands::BEGIN_STEP;
 use crate::layout::{FLUSHED, Space};
 use crate::txn::Txn;
+
+pub use crate::request::wire::gathered_steps as steps;
 
 /// A pipeline ends with the step that takes its writes, messages and replies beyond this size, and before a step that
 /// is larger by itself. So the replies that its session stores stay small, and a long reply can be sent in parts.
 pub const BYTES_MAX: usize = 1 << 20;
-
-const IS_TRANSACTION: u8 = 1;
-const LISTS_CHANGES: u8 = 2;
-
-/// What the marker of a step says.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Step {
-    /// Whether its commands come from MULTI and EXEC.
-    pub is_transaction: bool,
-    /// Whether the answer is to list the keys that the pipeline has changed. Only the first step's counts.
-    pub lists_changes: bool,
-    /// Under ONCE: the slot that stores the step's answer, and its identity in the client's session.
-    pub once: Option<(u16, SessionWrite)>,
-}
-
-impl Step {
-    /// The marker that precedes the step's commands.
-    #[must_use]
-    pub fn marker(self) -> Vec<Bytes> {
-        let flags =
-            u8::from(self.is_transaction) * IS_TRANSACTION + u8::from(self.lists_changes) * LISTS_CHANGES;
-        let mut bytes = vec![flags];
-        if let Some((slot, SessionWrite { session, fingerprint })) = self.once {
-            bytes.put_u16_le(slot);
-            bytes.put_u128_le(session.client);
-            bytes.put_u64_le(session.seq);
-            bytes.put_u64_le(session.lowest);
-            bytes.put_u32_le(session.position);
-            bytes.put_u64_le(fingerprint);
-        }
-        vec![BEGIN_STEP.into(), bytes.into()]
-    }
-
-    /// Decodes a marker; `None` for any other command.
-    #[must_use]
-    pub fn of(command: &[Bytes]) -> Option<Self> {
-        let (flags, mut once) = match command {
-            [name, bytes] if name == BEGIN_STEP => bytes.split_first()?,
-            _ => return None,
-        };
-        let mut identity = || {
-            let slot = once.try_get_u16_le().ok()?;
-            let session = Session {
-                client: once.try_get_u128_le().ok()?,
-                seq: once.try_get_u64_le().ok()?,
-                lowest: once.try_get_u64_le().ok()?,
-                position: once.try_get_u32_le().ok()?,
-            };
-            let fingerprint = once.try_get_u64_le().ok()?;
-            Some((slot, SessionWrite { session, fingerprint }))
-        };
-        Some(Self {
-            is_transaction: flags & IS_TRANSACTION != 0,
-            lists_changes: flags & LISTS_CHANGES != 0,
-            once: identity(),
-        })
-    }
-}
-
-/// The steps of a gathered pipeline with their commands. Any other run has none.
-pub fn steps(run: &Run) -> impl Iterator<Item = (Step, &[Vec<Bytes>])> {
-    let mut rest = &run.commands[..];
-    std::iter::from_fn(move || {
-        let (marker, after) = rest.split_first()?;
-        let step = Step::of(marker)?;
-        let count = after
-            .iter()
-            .take_while(|command| Step::of(command).is_none())
-            .count();
-        let commands;
-        (commands, rest) = after.split_at(count);
-        Some((step, commands))
-    })
-}
 
 /// The answer to a gathered pipeline.
 #[derive(Debug)]

@@ -6,13 +6,14 @@
 //!
 //! | file | what it has |
 //! | --- | --- |
-//! | `call`, `gathered` | how a script, and a gathered pipeline, travel as commands |
+//! | `gathered` | the answer to a gathered pipeline |
 //! | `execution` | runs the commands of a request |
 //! | `shard`, `scope` | what a running script sees, and which keys it may use |
 //! | `misses` | a script's commands at the coordinator, while rows are missing |
+//! | `awaited` | where commands must stop, so that blocked clients are served |
 //! | `effects` | the rows that go into the log |
 
-mod call;
+pub mod awaited;
 pub(crate) mod effects;
 mod execution;
 pub mod gathered;
@@ -20,8 +21,8 @@ mod misses;
 mod scope;
 mod shard;
 
-pub(crate) use call::strip;
-pub use call::{ScriptCall, ScriptMode, scripted, scripted_read};
+pub use crate::request::wire::{scripted, scripted_read};
+pub use crate::request::{ScriptCall, ScriptMode};
 pub use effects::{ENTRY_BYTES_MAX, apply};
 pub(crate) use execution::run_on;
 pub use execution::{nothing, read, run};

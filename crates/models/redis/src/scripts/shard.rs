@@ -3,10 +3,10 @@
 use std::cell::{Cell, OnceCell, RefCell};
 
 use bytes::Bytes;
-use quorate_proto::{KeyEvents, Library, Publication, Reply, ReplyWriter};
+use quorate_proto::{Feature, KeyEvents, Library, Publication, Reply, ReplyWriter};
 use quorate_storage::engine::EngineError;
 
-use super::call::ScriptCall;
+use super::awaited::Awaited;
 use super::effects::{self, SizeLimit, UPKEEP_BYTES_MAX};
 use super::misses::MissedCommands;
 use super::scope::Scope;
@@ -15,7 +15,8 @@ use crate::counts::KeyCounts;
 use crate::error::Stop;
 use crate::keys::Keys;
 use crate::keys::clocks::TransactionClock;
-use crate::layout::{EntryTime, Spaces, malformed};
+use crate::layout::{EntryTime, Spaces};
+use crate::request::ScriptCall;
 
 /// The error for a write in a script that may only read.
 pub const READ_ONLY: &str = "ERR Write commands are not allowed from read-only scripts.";
@@ -73,6 +74,8 @@ pub struct Setting<'a> {
     pub counts: &'a RefCell<KeyCounts>,
     /// Is set when a command runs that a full disk refuses, unless its script is aborted or has the flag `allow-oom`.
     pub adds_data: &'a Cell<bool>,
+    /// The keys on which clients are blocked; `None` if there are none.
+    pub awaited: Option<Awaited<'a>>,
 }
 
 /// The shard as one script sees it.
@@ -143,9 +146,17 @@ impl<'c> Place<'c> {
 impl Shard<'_, '_> {
     /// Runs a command for the script. `None` means that the script must be aborted.
     pub fn call(&mut self, args: Vec<Bytes>) -> Option<Reply> {
+        self.keys.is_in_script = true;
         // Old replicas could apply its effects, but the script would work only while this node leads.
         match commands::too_new(&args, self.setting.cluster_version) {
             Some(failure) => Some(Reply::of(|reply| reply.error(failure.text()))),
+            // The database may have moved after the script was sent, so this does not depend on what its node expects.
+            None if self.setting.cluster_version >= Feature::MovableDatabases.since()
+                && self.lacks_database_of(&args) =>
+            {
+                self.leave();
+                None
+            }
             None => self.run(args),
         }
     }
@@ -157,6 +168,9 @@ impl Shard<'_, '_> {
             return Some(Reply::of(|reply| reply.error(READ_ONLY.as_bytes())));
         }
         self.adds_data = self.adds_data || !commands::frees_space(std::slice::from_ref(&args));
+        if let Some(awaited) = self.setting.awaited {
+            awaited.note(std::slice::from_ref(&args));
+        }
         commands::count_receivers(&mut args, self.setting.receivers);
         let (mut reply, before) = (ReplyWriter::default(), self.keys.publications.len());
         let done = self.missed.run(&mut self.keys, &args, &mut reply);
@@ -189,18 +203,19 @@ impl Shard<'_, '_> {
     /// Whether a command needs more than this shard for another reason than the keys that it names.
     #[must_use]
     pub fn is_too_narrow_for(&self, args: &[Bytes]) -> bool {
-        !self.keys.spans_shards
-            && (commands::reaches_further(self.keys.database, args) || self.lacks_database_of(args))
+        !self.keys.spans_shards && commands::reaches_further(self.keys.database, args)
     }
 
-    /// If the table of databases cannot be read, the command reports that.
+    /// Whether a MOVE, COPY or SWAPDB needs another shard. If the table of databases cannot be read, the command reports that.
     fn lacks_database_of(&self, args: &[Bytes]) -> bool {
         let lacks = |pair| {
             self.keys
                 .databases()
                 .is_ok_and(|databases| !databases.has_all(pair))
         };
-        self.keys.database > 0 && commands::pair_of_databases(self.keys.database, args).is_some_and(lacks)
+        self.keys.database > 0
+            && !self.keys.spans_shards
+            && commands::pair_of_databases(self.keys.database, args).is_some_and(lacks)
     }
 
     /// Hands the whole request over to the cross-shard coordinator. The script must be aborted, and its
@@ -247,10 +262,11 @@ pub(super) fn published_bytes(publications: &[Publication]) -> usize {
     publications.iter().map(Publication::bytes).sum()
 }
 
-/// Converts the error of a write, which can only be an engine error.
+/// Converts the error of a write, which can only be an engine error. Anything else is a bug, and no sign of damaged data,
+/// so it fails the request and not the node.
 pub(super) fn engine_error(stop: Stop) -> EngineError {
     match stop {
         Stop::Engine(error) => error,
-        Stop::Refused(_) | Stop::Expired(_) => malformed("table of scripts"),
+        Stop::Refused(_) | Stop::Expired(_) => unreachable!("a command of a script ends with {stop:?}"),
     }
 }

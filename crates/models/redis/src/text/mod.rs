@@ -3,3 +3,4 @@
 pub(crate) mod decimal;
 pub(crate) mod glob;
 pub(crate) mod integer;
+pub(crate) mod murmur;

@@ -20,7 +20,7 @@ use quorate_storage::engine::EngineError;
 use siphasher::sip128::SipHasher13;
 
 use self::lookups::has;
-use crate::commands::{self, FINGERPRINT};
+use crate::commands::{self, Internal};
 use crate::layout::{self, DATABASES, Databases, HEADER_BYTES, Location, Space, Spaces, unsharded};
 use crate::text::integer;
 use crate::txn::Txn;
@@ -480,7 +480,7 @@ pub fn asked(query: &Query) -> Option<(u8, &Run)> {
         Query::RunIn(run_in) => (run_in.database, &run_in.run),
         _ => return None,
     };
-    (run.commands.first()?.first()? == FINGERPRINT).then_some((database, run))
+    (Internal::of(run.commands.first()?)? == Internal::Fingerprint).then_some((database, run))
 }
 
 /// The mark or fingerprint of each key in the answer to a WATCH.

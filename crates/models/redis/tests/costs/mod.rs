@@ -8,6 +8,7 @@ mod engine;
 mod fields;
 mod limits;
 mod listings;
+mod module_types;
 mod routes;
 mod shard;
 mod streams;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_model_redis::commands::listing::{PAGE_KEYS, position, scan_options};
 use quorate_model_redis::commands::spec::Route;
-use quorate_model_redis::commands::{self, Request, Words};
+use quorate_model_redis::commands::{self, Compact, Words};
 use quorate_proto::{Answer, CLUSTER_VERSION_MAX, Op, Query, RunIn, Token};
 use quorate_random::Rng;
 
@@ -46,9 +46,9 @@ impl Shard {
             Route::Whole
         } {
             Route::Short(parse) => vec![parse(&Line(args.clone()), self.now_ms).unwrap()],
-            Route::GetEach => keys.map(|key| Request::Read(Query::Get { key })).collect(),
-            Route::CountEach => keys.map(|key| Request::Read(Query::Exists { key })).collect(),
-            Route::DeleteEach => keys.map(|key| Request::Write(Op::Delete { key })).collect(),
+            Route::GetEach => keys.map(|key| Compact::Read(Query::Get { key })).collect(),
+            Route::CountEach => keys.map(|key| Compact::Read(Query::Exists { key })).collect(),
+            Route::DeleteEach => keys.map(|key| Compact::Write(Op::Delete { key })).collect(),
             Route::SetEach => {
                 let sets = args[1..].chunks(2).map(|pair| [&["set".into()], pair].concat());
                 return sets.flat_map(|set| self.probe(set)).collect();
@@ -58,9 +58,9 @@ impl Shard {
             }
         };
         let answers = requests.into_iter().map(|request| match request {
-            Request::Read(query) => self.read(&query),
-            Request::Write(op) => self.try_out(&op),
-            Request::Whole(_) => self.whole(args.clone()),
+            Compact::Read(query) => self.read(&query),
+            Compact::Write(op) => self.try_out(&op),
+            Compact::NoCompactForm { .. } => self.whole(args.clone()),
         });
         answers.flat_map(tokens_of).collect()
     }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_model_common::Budgeted;
-use quorate_model_redis::commands::FINGERPRINT;
+use quorate_model_redis::commands::Internal;
 use quorate_model_redis::{
     Generations, Read, ReadTime, Space, SweepCursor, SweepQuota, Txn, apply, database_sweeps, element_sweeps,
     encodings, key_stats, part, query,
@@ -109,7 +109,7 @@ impl Shard {
 
     /// What WATCH compares.
     pub(crate) fn fingerprint(&mut self, key: &'static str) -> Vec<Token> {
-        self.send(vec![vec![FINGERPRINT.into(), key.into()]])
+        self.send(vec![vec![Internal::Fingerprint.name().into(), key.into()]])
     }
 
     pub(super) fn run_of(&mut self, commands: Vec<Vec<Bytes>>) -> Run {

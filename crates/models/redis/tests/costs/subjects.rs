@@ -69,7 +69,7 @@ const PLAIN: Subject = Subject {
     histories: &History::ALL,
 };
 
-pub(super) const SUBJECTS: [Subject; 11] = [
+pub(super) const SUBJECTS: [Subject; 13] = [
     Subject {
         name: "string",
         add: "append k [$1000]",
@@ -141,6 +141,20 @@ pub(super) const SUBJECTS: [Subject; 11] = [
         add: "geoadd k[ 9.# 9 #]",
         rewrite: "geoadd k[ 9.# 9.0000% #]",
         histories: &[History::Fresh, History::Rewritten],
+        ..PLAIN
+    },
+    Subject {
+        name: "json",
+        begin: r#"json.set k . {"n":1,"b":true,"s":"x","a":[]}"#,
+        add: r##"json.arrappend k a[ "#-#-#-#-#-#-#"]"##,
+        histories: &[History::Fresh],
+        ..PLAIN
+    },
+    Subject {
+        name: "bloom",
+        begin: "bf.reserve k 0.01 100000",
+        add: "bf.madd k[ #]",
+        histories: &[History::Fresh],
         ..PLAIN
     },
     // All its entries are pending with the consumer `c` of the group `g`.

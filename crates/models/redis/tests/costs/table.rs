@@ -129,6 +129,8 @@ fn text_of(token: &Token) -> Option<Bytes> {
     match token {
         Token::Status(text) | Token::Bulk(text) | Token::Number(text) => Some(text.clone()),
         Token::Int(number) => Some(number.to_string().into()),
+        Token::Bool(is_true) => Some(u8::from(*is_true).to_string().into()),
+        Token::Versioned(tokens) => Some(tokens.clone()),
         Token::Double(number) => Some(number.to_string().into()),
         _ => None,
     }
@@ -222,7 +224,7 @@ macro_rules! a_test_for_each {
     };
 }
 
-a_test_for_each!(string counter keys list set hash timed zset lex geo stream);
+a_test_for_each!(string counter keys list set hash timed zset lex geo json bloom stream);
 
 #[test]
 fn every_command_on_keys_has_a_case() {
@@ -240,7 +242,11 @@ fn every_command_on_keys_has_a_case() {
 #[ignore = "needs Redis 8 in QUORATE_REDIS_8"]
 fn the_cases_quote_what_redis_documents() {
     let mut redis = Redis::of(RedisServer::start(), Resp::Two);
-    for case in cases() {
+    // This Redis may lack the modules.
+    for case in cases()
+        .into_iter()
+        .filter(|case| !["json", "bloom"].contains(&case.spec().group))
+    {
         let docs =
             String::from_utf8(redis.run(&line(&format!("command docs {}", case.spec().name)))).unwrap();
         let documented = docs

@@ -96,7 +96,7 @@ fn large_values_get_the_same_replies_from_a_shard_with_all_their_slots() {
         for _ in 0..Large::COMMANDS / 2 {
             let to_bytes = |words: Vec<String>| Vec::from_iter(words.into_iter().map(Bytes::from));
             let mut commands: Commands = large.transaction().into_iter().map(to_bytes).collect();
-            commands.retain(|words| !quorate_model_redis::cross_shard::reaches_further(0, words));
+            commands.retain(|words| !quorate_model_redis::commands::reaches_further(0, words));
             let run = run_of(commands.clone(), 1);
             let [ours, theirs] = [0, 1].map(|at| bytes_of(&parts[usize::from(at)].run_in(at, &run, now_ms)));
             let mut rests = [&ours[..], &theirs[..]];

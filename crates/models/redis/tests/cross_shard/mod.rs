@@ -7,7 +7,7 @@ mod passes;
 mod shards;
 
 use bytes::Bytes;
-use quorate_model_redis::{commands, cross_shard};
+use quorate_model_redis::commands;
 use quorate_proto::{CLUSTER_VERSION_MAX, Reply, Resp, Run};
 use quorate_random::Rng;
 
@@ -349,28 +349,6 @@ fn strings_that_are_only_replaced_or_removed_are_not_fetched() {
     let replies = shards.run(&["msetnx a 1 d 1; del a b; exists c", "get c"].map(parse));
     assert_eq!(Vec::from_iter(replies.iter().map(text_of)), [":0 :2 :1", "kept"]);
     assert!(shards.fetched_bytes < 1000, "{}", shards.fetched_bytes);
-}
-
-#[test]
-fn only_commands_that_reach_beyond_their_shard_need_the_coordinator() {
-    for (command, in_0, in_1) in [
-        ("time", false, false),
-        ("sort {a} by {a}* get #", false, false),
-        ("sort a get w*", true, false),
-        ("KEYS *", true, false),
-        ("flushdb", true, false),
-        ("move a 2", true, false),
-        ("copy a a db 0", false, true),
-        ("move a 16", false, false),
-        ("select 1", true, true),
-        ("flushall", true, true),
-    ] {
-        assert_eq!(
-            [0, 1].map(|database| cross_shard::is_needed(database, &parse(command))),
-            [in_0, in_1],
-            "{command}"
-        );
-    }
 }
 
 #[test]

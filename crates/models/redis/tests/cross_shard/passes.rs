@@ -39,6 +39,18 @@ const CASES: &[(&str, &[&str])] = &[
             "renamenx k# to#",
         ],
     ),
+    (
+        r#"json.set k# . {"a":"&&&","n":1}"#,
+        &[
+            "json.mget [k#] .n",
+            "json.mset [k# .n 2]",
+            "json.numincrby k# .n 1",
+        ],
+    ),
+    (
+        "bf.insert k# capacity 9000 items $",
+        &["bf.madd k# a b c", "bf.mexists k# 1 2 x"],
+    ),
     ("pfadd k# $", &["pfcount [k#]", "pfmerge to [k#]"]),
     ("hset k# %", &["hgetall k#", "hincrby k# new 1", "copy k# to#"]),
     (

@@ -100,6 +100,7 @@ fn with_setting<T>(spaces: Spaces, now_ms: u64, work: impl FnOnce(Setting<'_>) -
     work(Setting {
         counts: &Default::default(),
         adds_data: &Default::default(),
+        awaited: None,
         spaces,
         time: EntryTime {
             shard_ms: now_ms,

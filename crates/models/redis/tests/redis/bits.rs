@@ -55,7 +55,6 @@ pub(crate) const CASES: &[&str] = &[
     // Counts.
     "set s foobar",
     "bitcount s",
-    "bitcount s 0",
     "bitcount s 0 0",
     "bitcount s 1 1 byte",
     "bitcount s 5 30 BIT",

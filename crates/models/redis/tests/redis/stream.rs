@@ -351,7 +351,12 @@ fn the_server_is_told_what_a_read_waits_for() {
     for case in ["xadd s 5-1 f v", "xdel s 5-1", "set text v"] {
         ours.run(&line(case), Resp::Two);
     }
-    let mut ask = |keys| ours.run(&[vec![commands::LAST_IDS.into()], line(keys)].concat(), Resp::Two);
+    let mut ask = |keys| {
+        ours.run(
+            &[vec![commands::Internal::LastIds.name().into()], line(keys)].concat(),
+            Resp::Two,
+        )
+    };
     assert_eq!(ask("s none"), b"*2\r\n$3\r\n5-1\r\n$3\r\n0-0\r\n");
     assert!(ask("s text").starts_with(b"-WRONGTYPE"));
 }

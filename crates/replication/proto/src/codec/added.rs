@@ -49,3 +49,4 @@ added!(bool, u64, Assertion, LockOptions);
 added!(Option<crate::ShardUsage>, Option<crate::StoreUsage>);
 added!(crate::MergeState);
 added!(u8, Vec<crate::Lock>);
+added!(crate::BlockedClients);

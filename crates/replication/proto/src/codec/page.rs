@@ -88,6 +88,7 @@ fn the_page_has_what_is_declared() {
     crate::ArchiveState::draw(&mut page);
     crate::OracleAnswer::draw(&mut page);
     crate::SafePoint::draw(&mut page);
+    crate::TrackedArchives::draw(&mut page);
     crate::ordered::OrderedPiece::draw(&mut page);
     let text = concat!(
         include_str!("../../../../../docs/internals/formats-wire.md"),

@@ -158,6 +158,7 @@ impl Gen {
     }
     pub(crate) fn timed_held(&mut self) -> TimedLockedSlots {
         TimedLockedSlots {
+            blocked: Default::default(),
             held: self.held(),
             wall_ms: self.u64(),
             refused: Vec::new(),

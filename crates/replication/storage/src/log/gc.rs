@@ -127,10 +127,15 @@ impl<D: Disk> RaftLog<D> {
         }
         // The records that made this segment obsolete, and the moved copies, must be durable before it is freed.
         self.sync_current()?;
+        // A large batch may not have begun the current segment yet, and a log without a begun one counts as lost.
+        if self.durable_segments() < 2 {
+            return Ok(false);
+        }
         if let Some(Segment {
             sequence, file, len, ..
         }) = self.segments.pop_front()
         {
+            self.update_manifest()?;
             self.pool.retire(sequence, file, len)?;
         }
         Ok(true)

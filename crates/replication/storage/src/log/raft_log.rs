@@ -10,6 +10,7 @@ use super::encoder::Encoder;
 use super::gc::Pass;
 use super::index::{LogIndex, Place};
 use super::large_batch::LargeBatch;
+use super::manifest::{Bounds, Manifest};
 use super::pool::{Pool, Prepared};
 use super::segment::{self, BEGIN_AT, BEGIN_LEN, Begin, FRAMES_AT, Link, Segment};
 use super::{LogBatch, LogError, LogOp, LogOptions, OpenError, Recovered, recover};
@@ -26,8 +27,10 @@ const BLOCK_BYTES: u64 = 4096;
 /// - After an error nothing more is written, synced or freed (P2).
 /// - Segments are freed oldest first, so a record never outlives the one that made it obsolete, and only when all
 ///   writes are synced.
+/// - The manifest covers every segment with records that were reported as synced, until it is freed (P10).
 pub struct RaftLog<D: Disk> {
     pub(super) pool: Pool<D>,
+    pub(super) manifest: Manifest<D::File>,
     pub(super) index: LogIndex,
     /// In order; the last one is written to. Never empty.
     pub(super) segments: VecDeque<Segment<D::File>>,
@@ -52,8 +55,9 @@ pub struct RaftLog<D: Disk> {
 impl<D: Disk> RaftLog<D> {
     /// Opens or creates the log; the recovered tail is durable when this returns (P1).
     ///
-    /// Fails when the device does, when a file belongs to another store, is of a newer format, or is not what
-    /// its name says; damage to records is not a failure, but quarantines shards (P3).
+    /// Fails when the device does, when some of the segments are missing (P10), or when a file belongs to another store,
+    /// is of a newer format, or is not what its name says. Damage to records is not a failure, but quarantines shards
+    /// (P3).
     pub fn open(disk: D, identity: Identity, options: LogOptions) -> Result<(Self, Recovered), OpenError> {
         recover::open(disk, identity, options)
     }
@@ -76,7 +80,7 @@ impl<D: Disk> RaftLog<D> {
     /// Makes all that was written durable. After an error every further call fails (P2).
     pub fn sync(&mut self) -> Result<(), LogError> {
         self.check_usable()?;
-        let result = self.sync_current();
+        let result = self.sync_current().and_then(|()| self.update_manifest());
         self.poison_on_error(result)
     }
 
@@ -284,6 +288,20 @@ impl<D: Disk> RaftLog<D> {
             .map_err(failing(current.sequence, "syncing"))?;
         self.synced = self.current().end;
         Ok(())
+    }
+
+    /// The segments whose begin records are durable: all, or all but the current one.
+    pub(super) fn durable_segments(&self) -> usize {
+        self.segments.len() - usize::from(self.synced == 0)
+    }
+
+    /// Records the ends of the chain, if they have changed (P10).
+    pub(super) fn update_manifest(&mut self) -> Result<(), LogError> {
+        let bounds = Bounds {
+            oldest: self.segments[0].sequence,
+            newest: self.segments[self.durable_segments() - 1].sequence,
+        };
+        self.manifest.record(&self.pool.disk, bounds)
     }
 
     pub(super) fn check_usable(&self) -> Result<(), LogError> {

@@ -1,8 +1,7 @@
 //! Crash recovery: opens the log, replays its segments, and tells a torn tail from corruption.
 //!
-//! Each segment's begin record links it to the previous one, forming a chain. Each frame records how much of its
-//! segment was synced when it was written. Invalid bytes below such an offset are corruption, and quarantine the
-//! affected shards (P3). Above it they are a torn tail, which was never acknowledged.
+//! Each frame records how much of its segment was synced when it was written. Invalid bytes below such an offset are
+//! corruption, and quarantine the affected shards (P3). Above it they are a torn tail, which was never acknowledged.
 //!
 //! Every open begins a new segment. The newest segment's frames above the last offset known to be synced are copied
 //! there, and synced before the new segment joins the chain (P1, P2). Reading them back only proves that they are in
@@ -12,31 +11,25 @@
 //!
 //! Codes such as P3 name rules in `docs/internals/rules.md`.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::io;
 
+use super::chain::{Chain, Found};
 use super::encoder::Encoder;
-use super::frame::{self, FIXED_LEN, Frame};
+use super::frame::{self, Frame};
 use super::index::{LogIndex, ShardState};
+use super::manifest::{Bounds, MANIFEST, Manifest};
 use super::pool::{Pool, SEGMENT_BYTES_MIN, Spare};
 use super::raft_log::RaftLog;
 use super::replay::Replay;
 use super::scan::{self, Piece};
-use super::segment::{self, BEGIN_AT, BEGIN_LEN, Begin, FRAMES_AT, HEADER_LEN, Kind, Link, Segment};
+use super::segment::{self, BEGIN_AT, Begin, FRAMES_AT, HEADER_LEN, Kind, Link, Segment};
 use super::{LogError, LogOptions, OpenError, Recovered};
 use crate::disk::Disk;
 use crate::{Identity, ShardId};
 
 /// The newest segment is copied whole if at most this fraction (1/n) of it is used.
 const COPIED_WHOLE_PART: u64 = 4;
-
-/// A segment file as it was found.
-struct Found<F> {
-    sequence: u64,
-    file: F,
-    len: u64,
-    begin: Option<Begin>,
-}
 
 /// See [`RaftLog::open`].
 pub(super) fn open<D: Disk>(
@@ -48,21 +41,23 @@ pub(super) fn open<D: Disk>(
         .segment_bytes
         .max(SEGMENT_BYTES_MIN)
         .next_multiple_of(HEADER_LEN as u64);
+    let Chain {
+        segments: chain,
+        unused,
+        last_sequence,
+    } = Chain::find(&disk, &identity)?;
     let mut pool = Pool {
         disk,
         identity,
         options,
         spares: Vec::new(),
         filling: None,
-        next_sequence: 1,
+        next_sequence: last_sequence.saturating_add(1),
     };
-    let found = survey(&mut pool)?;
+    collect_spares(&mut pool)?;
+    let mut manifest = Manifest::open(&pool.disk, &identity).map_err(io_at(MANIFEST))?;
     // Spares are overwritten, so the renames that made them spares have to be durable first.
     pool.disk.sync_dir().map_err(io_at("the directory"))?;
-    let Chain {
-        segments: chain,
-        unused,
-    } = chain(&pool.disk, found)?;
 
     let mut replay = Replay::default();
     let mut segments = VecDeque::new();
@@ -105,6 +100,12 @@ pub(super) fn open<D: Disk>(
 
     // The new segment is durable and has everything needed from the dropped segments, so they can be retired.
     segments.extend(newest.kept);
+    segments.push_back(segment);
+    let bounds = Bounds {
+        oldest: segments[0].sequence,
+        newest: sequence,
+    };
+    manifest.record(&pool.disk, bounds).map_err(open_error)?;
     let unused = unused
         .into_iter()
         .map(|found| (found.sequence, found.file, found.len));
@@ -113,10 +114,10 @@ pub(super) fn open<D: Disk>(
     }
     pool.trim(pool.options.recycled_segments_max)
         .map_err(open_error)?;
-    segments.push_back(segment);
     let (index, recovered) = replay.finish();
     let log = RaftLog {
         pool,
+        manifest,
         index,
         segments,
         next: None,
@@ -133,132 +134,30 @@ pub(super) fn open<D: Disk>(
     Ok((log, recovered))
 }
 
-/// Checks every file in the directory; keeps the usable spares.
-fn survey<D: Disk>(pool: &mut Pool<D>) -> Result<BTreeMap<u64, Found<D::File>>, OpenError> {
-    let mut found = BTreeMap::new();
-    for name in pool.disk.list().map_err(io_at("the directory"))? {
-        let expected = match segment::kind(&name) {
-            Kind::Segment(sequence) => Some(sequence),
-            Kind::Spare => None,
-            Kind::Other => continue,
-        };
-        let file = pool.disk.open(&name).map_err(io_at(&name))?;
-        let len = pool.disk.len(&file).map_err(io_at(&name))?;
-        let mut head = [0; HEADER_LEN + BEGIN_LEN];
-        let header = if len < FRAMES_AT {
-            Err(damaged(&name, "is shorter than a segment's header"))
-        } else {
-            pool.disk.read_at(&file, 0, &mut head).map_err(io_at(&name))?;
-            // In range: the array is longer than a header.
-            let header = head
-                .first_chunk()
-                .ok_or_else(|| damaged(&name, "is shorter than a header"))?;
-            segment::decode_header(header, &pool.identity, &name)
-        };
-        match (expected, header) {
-            (Some(expected), Ok(sequence)) if expected == sequence => {
-                pool.next_sequence = pool.next_sequence.max(sequence.saturating_add(1));
-                let begin = segment::decode_begin(&head[HEADER_LEN..], sequence);
-                found.insert(
-                    sequence,
-                    Found {
-                        sequence,
-                        file,
-                        len,
-                        begin,
-                    },
-                );
-            }
-            (Some(_), Ok(sequence)) => {
-                let reason = format!("the header says that this is segment {sequence:016x}");
-                return Err(damaged(&name, &reason));
-            }
-            (None, Ok(sequence)) if len == pool.options.segment_bytes => {
+/// Keeps the usable spares, and removes the others.
+fn collect_spares<D: Disk>(pool: &mut Pool<D>) -> Result<(), OpenError> {
+    let names = pool.disk.list().map_err(io_at("the directory"))?;
+    for name in names
+        .into_iter()
+        .filter(|name| segment::kind(name) == Kind::Spare)
+    {
+        match Found::open(&pool.disk, &pool.identity, &name) {
+            Ok(Found {
+                sequence, file, len, ..
+            }) if len == pool.options.segment_bytes => {
                 pool.next_sequence = pool.next_sequence.max(sequence.saturating_add(1));
                 pool.spares.push(Spare { name, file });
             }
             // A spare without a valid header was never finished, or was torn while it got a new header. Its contents
             // are unknown, so it is not reused.
-            (None, Ok(_) | Err(OpenError::Damaged { .. })) => {
-                drop(file);
+            unusable @ (Ok(_) | Err(OpenError::Damaged { .. })) => {
+                drop(unusable);
                 pool.disk.remove(&name).map_err(io_at(&name))?;
             }
-            (_, Err(error)) => return Err(error),
+            Err(error) => return Err(error),
         }
     }
-    Ok(found)
-}
-
-/// The log's segments in order, and the other segment files in the directory.
-struct Chain<F> {
-    segments: VecDeque<(Found<F>, Begin)>,
-    /// Never begun, or copied whole into another.
-    unused: Vec<Found<F>>,
-}
-
-/// Follows the begin records from the newest begun segment backwards; the rest is unused.
-fn chain<D: Disk>(disk: &D, mut found: BTreeMap<u64, Found<D::File>>) -> Result<Chain<D::File>, OpenError> {
-    let mut segments = VecDeque::new();
-    let mut unused = Vec::new();
-    while let Some((_, segment)) = found.pop_last() {
-        if let Some(begin) = segment.begin {
-            segments.push_front((segment, begin));
-            break;
-        }
-        if frames_know_begin(disk, &segment)? {
-            let name = segment::name(segment.sequence);
-            return Err(damaged(&name, "the segment's begin record is damaged"));
-        }
-        unused.push(segment);
-    }
-    while let Some((front, begin)) = segments.front() {
-        let before = begin.link.sequence;
-        let Some(segment) = found.remove(&before) else {
-            // Segments are freed oldest first, so if an older one exists, the missing one was lost rather than freed.
-            if let Some(older) = found.range(..before).map(|(sequence, _)| sequence).next_back() {
-                let reason = format!("is missing, although {} is there", segment::name(*older));
-                return Err(damaged(&segment::name(before), &reason));
-            }
-            break;
-        };
-        debug_assert!(before < front.sequence);
-        let Some(begin) = segment.begin else {
-            let name = segment::name(before);
-            return Err(damaged(&name, "the segment's begin record is damaged"));
-        };
-        segments.push_front((segment, begin));
-    }
-    unused.extend(found.into_values());
-    Ok(Chain { segments, unused })
-}
-
-/// Whether a segment without a valid begin record has frames which prove that one was synced.
-fn frames_know_begin<D: Disk>(disk: &D, segment: &Found<D::File>) -> Result<bool, OpenError> {
-    let name = segment::name(segment.sequence);
-    let mut offset = FRAMES_AT;
-    let mut buf = vec![0; FIXED_LEN];
-    while offset + FIXED_LEN as u64 <= segment.len {
-        buf.resize(FIXED_LEN, 0);
-        disk.read_at(&segment.file, offset, &mut buf)
-            .map_err(io_at(&name))?;
-        let Some(len) = frame::claimed_header_len(&buf) else {
-            break;
-        };
-        let Some(end) = offset.checked_add(len).filter(|end| *end <= segment.len) else {
-            break;
-        };
-        buf.resize((end - offset) as usize, 0);
-        disk.read_at(&segment.file, offset, &mut buf)
-            .map_err(io_at(&name))?;
-        let Some(header) = frame::parse_header(&buf, segment.sequence, offset) else {
-            break;
-        };
-        if header.synced > 0 {
-            return Ok(true);
-        }
-        offset += header.len();
-    }
-    Ok(false)
+    Ok(())
 }
 
 /// Replays a segment that was synced whole before the next was begun: any hole is damage (P3).

@@ -89,7 +89,7 @@ impl Replay {
             }
             Op::Tombstone { shard, replica } => {
                 self.index.tombstone(*shard, *replica, place.segment);
-                if self.index.last(*shard) == Index(0) {
+                if self.index.state(*shard).replica.is_none() {
                     self.entries.remove(shard);
                 }
             }

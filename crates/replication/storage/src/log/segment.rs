@@ -8,6 +8,7 @@
 
 use super::OpenError;
 use super::frame::{self, seed};
+use super::manifest::MANIFEST;
 use crate::{ClusterId, Identity, Incarnation, StoreId};
 
 const MAGIC: &[u8; 8] = b"QUORLOG\n";
@@ -89,6 +90,7 @@ pub(super) fn spare_name(sequence: u64) -> String {
 pub(super) enum Kind {
     Segment(u64),
     Spare,
+    Manifest,
     Other,
 }
 
@@ -101,6 +103,7 @@ pub(super) fn kind(file: &str) -> Kind {
     };
     match (sequence("raft-"), sequence("spare-")) {
         (Some(sequence), _) => Kind::Segment(sequence),
+        _ if file == MANIFEST => Kind::Manifest,
         (None, Some(_)) => Kind::Spare,
         (None, None) => Kind::Other,
     }

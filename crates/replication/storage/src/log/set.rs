@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use super::recover::{io_at, open_error};
 use super::segment::{self, Kind};
-use super::{LogOptions, OpenError, RaftLog, Recovered};
+use super::{LogOptions, OpenError, RaftLog, Recovered, chain};
 use crate::disk::{Disk, PrefixedDisk, is_full};
 use crate::ids::{Identity, ShardId};
 
@@ -33,7 +33,6 @@ pub struct LogSet<D> {
     options: LogOptions,
     number: u64,
     count: usize,
-    is_missing: bool,
 }
 
 /// What a file is, by its name.
@@ -74,22 +73,50 @@ impl<D: Disk> LogSet<D> {
             Name::Log { set, count } if !names.contains(&Name::Unfinished { set }) => Some((set, count)),
             _ => None,
         });
-        let newest = finished.max();
-        let (number, count) = newest.unwrap_or((0, 1));
+        let (number, count) = finished.max().unwrap_or((0, 1));
         Ok(Self {
             disk: Arc::new(disk),
             identity,
             options,
             number,
             count,
-            is_missing: newest.is_none(),
         })
     }
 
-    /// Whether no log was found. Opening creates one, which cannot be told from a log that was always empty.
+    /// For each worker, whether its log has no segment left (P10). A set is committed only with all its logs, so unless
+    /// the store is new, they were lost. Opening replaces such a log by one that looks as if it had always been empty.
+    ///
+    /// # Errors
+    /// As [`RaftLog::open`], in particular if a log has lost only some of its segments.
+    pub fn lost(&self) -> Result<Vec<bool>, OpenError> {
+        let is_lost = |worker| self.with_disk_of(worker, |disk| Ok(!chain::exists(&disk, &self.identity)?));
+        (0..self.count).map(is_lost).collect()
+    }
+
+    /// What the names of a worker's files begin with.
     #[must_use]
-    pub fn is_missing(&self) -> bool {
-        self.is_missing
+    pub fn prefix(&self, worker: usize) -> String {
+        match self.number {
+            0 => String::new(),
+            number => format!("set{number}.{worker}of{}.", self.count),
+        }
+    }
+
+    /// Runs `task` on a worker's files, and completes the file's name in an error.
+    fn with_disk_of<T>(
+        &self,
+        worker: usize,
+        task: impl FnOnce(PrefixedDisk<D>) -> Result<T, OpenError>,
+    ) -> Result<T, OpenError> {
+        let prefix = self.prefix(worker);
+        task(PrefixedDisk::new(Arc::clone(&self.disk), &prefix)).map_err(|mut error| {
+            let (OpenError::Io { file, .. }
+            | OpenError::WrongStore { file, .. }
+            | OpenError::NewerFormat { file, .. }
+            | OpenError::Damaged { file, .. }) = &mut error;
+            *file = segment::with_prefix(&prefix, file);
+            error
+        })
     }
 
     /// The number of its logs.
@@ -103,25 +130,14 @@ impl<D: Disk> LogSet<D> {
     /// # Errors
     /// As [`RaftLog::open`].
     pub fn open(&self, worker: usize) -> Result<OpenLog<D>, OpenError> {
-        let prefix = match self.number {
-            0 => String::new(),
-            number => format!("set{number}.{worker}of{}.", self.count),
-        };
         let options = LogOptions {
             segment_bytes: self.options.segment_bytes / self.count as u64,
             ..self.options
         };
-        let disk = PrefixedDisk::new(Arc::clone(&self.disk), &prefix);
-        let (log, mut recovered) = RaftLog::open(disk, self.identity, options).map_err(|mut error| {
-            let (OpenError::Io { file, .. }
-            | OpenError::WrongStore { file, .. }
-            | OpenError::NewerFormat { file, .. }
-            | OpenError::Damaged { file, .. }) = &mut error;
-            *file = segment::with_prefix(&prefix, file);
-            error
-        })?;
+        let (log, mut recovered) =
+            self.with_disk_of(worker, |disk| RaftLog::open(disk, self.identity, options))?;
         for note in &mut recovered.notes {
-            *note = segment::with_prefix(&prefix, note);
+            *note = segment::with_prefix(&self.prefix(worker), note);
         }
         Ok((log, recovered))
     }
@@ -160,7 +176,6 @@ impl<D: Disk> LogSet<D> {
             options: self.options.clone(),
             number: self.number + 1,
             count,
-            is_missing: true,
         };
         let mark = format!("set{}.unfinished", next.number);
         let mut logs = match next.write(&mark, held, worker_of) {
@@ -225,7 +240,8 @@ impl<D: Disk> LogSet<D> {
                 self.disk.remove(name).map_err(io_at(name))?;
             }
         }
-        Ok(())
+        // An older set that came back after a power failure would hide the loss of this one.
+        self.sync_dir()
     }
 
     fn sync_dir(&self) -> Result<(), OpenError> {

@@ -1,6 +1,6 @@
 // Draws the verdict, the cluster and this node.
 
-const ROLES = { leader: "leads", follower: "follows", warn: "catches up", bad: "out of reach" };
+const ROLES = { leader: "leads", follower: "follows", warn: "catches up", bad: "down" };
 const MOVES_SHOWN = 8;
 const SURVEYED_SHOWN = 8;
 
@@ -9,7 +9,7 @@ function drawVerdict({ level, headline, summary, found = [] }) {
   fill($("headline"), headline);
   fill($("summary"), summary);
   fill($("findings"), found.map(({ level, fact, advice, about }) =>
-    el(`li.${level}`, null, el("b", null, `${fact}. `), el("span", null, `${advice} `),
+    el(`li.${level}`, null, el("b", null, withCode(`${fact}. `)), el("span", null, withCode(`${advice} `)),
       about && el("a", { href: `#about-${about}`, "aria-label": `Explain: ${fact}` }, "Explain"))));
   document.title = `${headline} · Quorate`;
   const colour = { good: "1a7a48", warn: "e09b1a", bad: "d0342a" }[level];
@@ -65,7 +65,7 @@ function drawNodes(cluster) {
   const labels = (node) => el("span", { title: node.labels?.join(" ") ?? "" }, node.labels?.join(" "));
   const columns = [
     [term("node", "Node"), "", name],
-    ["State", "", (node) => [stateOf(node), node.state === "down" && el("small", null, ` ${span(node["silent-ms"] / 1000)}`)]],
+    ["State", "", (node) => [stateOf(node), node.state === "down" && node["silent-ms"] != null && el("small", null, ` ${span(node["silent-ms"] / 1000)}`)]],
     ["Address", "wide", (node) => node.client ?? NONE],
     ["Release", "wide", (node) => node.version ?? NONE],
     nodes.some((node) => node.labels?.length) && ["Labels", "wide.labels", labels],
@@ -81,6 +81,24 @@ function drawNodes(cluster) {
     return told && (group ? [term("group", `Group ${id}`), ` · ${some(group.shards, "shard")}`] : term("group", "In no group"));
   };
   drawTable($("nodes"), columns, grouped(cluster).map(([id, members]) => [heading(id), members]));
+}
+
+function drawCopies({ archives, holds, "backup-age-seconds": backupAge }) {
+  const moment = (ms) => new Date(ms).toLocaleString("sv", { timeZone: "UTC" });
+  const range = (times) => el("div", null, `${moment(times["from-ms"])} to ${moment(times["to-ms"])}`);
+  fill($("backup"), backupAge == null ? "no backup was made" : `the last backup is ${span(backupAge)} old`);
+  drawTable($("archives"), [
+    [term("archive", "Archive"), "sent", (archive) => archive.destination || NONE],
+    ["Restorable times, in UTC", "phrase", (archive) => (!archive.restorable ? "none" : archive.times.length ? archive.times.map(range) : NONE)],
+    ["Holes", "number.wide", (archive) => count(archive.holes)],
+    ["Behind", "number", (archive) => span(archive["age-seconds"])],
+  ], [[archives.length ? null : "The cluster has no archive.", archives]]);
+  $("holding").hidden = !holds.length;
+  drawTable($("holds"), [
+    [term("hold", "Service"), "sent", (hold) => hold.service],
+    ["Keeps the last", "number", (hold) => span(hold["age-seconds"])],
+    ["Expires in", "number", (hold) => (hold["expires-in-seconds"] > 1e9 ? "never" : span(hold["expires-in-seconds"]))],
+  ], [[null, holds]]);
 }
 
 const shardLink = (id) => el("a", { href: `v1/shards?shard=${id}`, "aria-label": `Shard ${id} as JSON` }, String(id));
@@ -132,7 +150,7 @@ function drawMap(cluster) {
   };
   const holders = grouped(cluster).flatMap(([, members]) => members).filter((node) => node.holds.length);
   fill($("map"), holders.map((node) => [el("span", null, `Node ${node.id}`), strip(node)]),
-    el("div.axis", null, el("span", null, "slot 0"), el("span", null, shards.some((shard) => shard.keys) ? "16383, then the other shards" : "16383")));
+    el("div.axis", null, el("span", null, "slot 0"), el("span", null, shards.some((shard) => shard.space) ? "16383, then the other shards" : "16383")));
 }
 
 function drawShards({ nodes, shards: withKeys, coordinators }, shown) {
@@ -151,7 +169,7 @@ function drawShards({ nodes, shards: withKeys, coordinators }, shown) {
   drawTable($("shards"), [
     [term("shard", "Shard"), "", (shard) => shardLink(shard.id)],
     ["State", "", stateOf],
-    [term("shard", shards.some((shard) => shard.keys) ? "Slots or keys" : "Slots"), "wide", (shard) => shard.keys?.replace(/^(.{48}).+/, "$1…") ?? `${shard.first}–${shard.last}`],
+    [term("shard", shards.some((shard) => shard.space) ? "Slots or keys" : "Slots"), "wide", (shard) => shard.range.replace(/^(.{48}).+/, "$1…")],
     [term("replica", "On nodes"), "", holders],
     [term("data", "Load /s"), "number.wide", (shard) => count(shard.isLed ? shard.load : null)],
     [term("data", "Data"), "number", (shard) => bytes(shard.bytes)],
@@ -214,7 +232,7 @@ function drawHere({ status, history }, busy) {
     chart(lately, 4, term("sync", "Log sync"), ["median", "p99"], micros));
   const { commands, commands_across_shards: across } = node.counters;
   fill($("usage"),
-    pair(term("ready", "Ready"), el(`span.${status.ready ? "" : "bad"}`, null, status.ready ? "yes" : "no")),
+    pair(term("ready", "Ready"), el(`span.${status.ready ? "" : "bad"}`, null, status.ready ? "yes" : "no"), !status.ready && el("small", null, ` ${status.not_ready_because}`)),
     pair("Clients", count(node.counters.connections_open)),
     pair(term("across", "Across shards"), commands ? [`${+Math.min(100, 100 * across / commands).toFixed(1)} %`, el("small", null, " of commands")] : NONE),
     pair(term("across", "Slots held"), count(node.counters.held_slots)),

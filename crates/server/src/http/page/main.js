@@ -3,14 +3,14 @@
 const EVERY_MS = 2000;
 /** The controller's list of shards costs more the longer it is, so it is asked for less often. */
 const EVERY_MS_PER_SHARD = 10;
-/** The node gives up on the controller after five seconds, by default, and says why. */
-const PATIENCE_MS = 8000;
+/** The node gives up on other nodes and the controller after about six seconds, by default. */
+const PATIENCE_MS = 10_000;
 /** Every node answers a survey. */
 const SURVEY_EVERY_MS = 5000;
 const SHARDS_SHOWN = 10;
 
 let overview, overviewError, heardAt, busy;
-let told = null, registry = [], controllerError, cluster;
+let health, healthError, told = null, registry = [], cluster;
 const surveys = { hotkeys: null, slowlog: null };
 let isPaused = false, shown = SHARDS_SHOWN;
 
@@ -36,17 +36,18 @@ async function askNode() {
   }
 }
 
-async function askController() {
+async function askCluster() {
   try {
-    // One after the other: without a majority each would wait, and the node takes only a few at a time.
-    const lists = { stores: await get("v1/stores"), config: await get("v1/config"), shards: await get("v1/shards"), moves: await get("v1/moves") };
-    // A cluster that is being upgraded has no such list yet.
-    told = { ...lists, operations: await get("v1/operations").catch(() => []) };
-    [registry, controllerError] = [told.stores, null];
+    [health, healthError] = [await get("v1/health?rows"), null];
   } catch (error) {
-    [told, controllerError] = [null, error];
+    healthError = error;
   }
+  told = !healthError && health["controller-answers"] ? await askController().catch(() => null) : null;
+  if (told) registry = health["store-rows"];
 }
+
+// A cluster that is being upgraded has no list of operations yet.
+const askController = async () => ({ config: await get("v1/config"), moves: await get("v1/moves"), operations: await get("v1/operations").catch(() => []) });
 
 async function askSurveys() {
   for (const [name, last] of Object.entries(surveys)) {
@@ -58,9 +59,10 @@ async function askSurveys() {
 function draw() {
   const time = heardAt?.toLocaleTimeString("en-GB");
   fill($("updated"), time && `${isPaused ? "Paused at" : overviewError ? "Last heard at" : "Live,"} ${time}`);
-  $("figures").classList.toggle("stale", Boolean(overviewError));
-  if (overviewError) {
-    const { status, message } = overviewError;
+  const error = overviewError ?? (overview?.status.node && healthError);
+  $("figures").classList.toggle("stale", Boolean(error));
+  if (error) {
+    const { status, message } = error;
     const headline = [401, 403].includes(status) ? "This login is refused" : status ? "This node serves nobody" : "This node does not answer";
     const summary = status ? sentence(message) : "The cluster may be well: try another node’s page.";
     const found = [{ level: "warn", fact: `The figures below are from ${time}`, advice: "The page keeps asking.", about: "ready" }];
@@ -68,13 +70,13 @@ function draw() {
   }
   if (!overview) return;
   if (!overview.status.node) return drawVerdict({ level: "warn", headline: "This node is starting" });
-  cluster = survey(overview, told, registry);
-  const judged = verdict(cluster, overview.status, controllerError);
-  // The page cannot report that all is well before the controller has answered.
-  if (told || judged.level !== "good") drawVerdict(judged);
+  if (!health) return;
+  cluster = arrange(overview.status.node, health, told, registry);
+  drawVerdict(verdictOf(health, cluster));
   $("figures").hidden = false;
   drawTotals(cluster);
   drawNodes(cluster);
+  drawCopies(health);
   drawMoves(cluster);
   drawOperations(cluster);
   drawMap(cluster);
@@ -113,5 +115,5 @@ document.onvisibilitychange = () => {
 };
 
 repeat(askNode, () => EVERY_MS);
-repeat(askController, () => Math.max(EVERY_MS, EVERY_MS_PER_SHARD * (told?.shards.length ?? 0)));
+repeat(askCluster, () => Math.max(EVERY_MS, EVERY_MS_PER_SHARD * (health?.shards ?? 0)));
 repeat(askSurveys, () => SURVEY_EVERY_MS);

@@ -6,6 +6,8 @@ const short = (n) => String(n >= 100 ? Math.round(n) : Number(n.toPrecision(2)))
 const rate = (n) => (n != null && n < 10 ? short(n) : count(n));
 const some = (n, one, many = one + "s") => `${count(n)} ${n === 1 ? one : many}`;
 const sum = (rows, of) => rows.reduce((total, row) => total + (of(row) ?? 0), 0);
+const capital = (text) => text.replace(/^[a-z]/, (first) => first.toUpperCase());
+const sentence = (text) => capital(text).replace(/\.?\s*$/, ".");
 
 function bytes(n) {
   if (n == null) return NONE;
@@ -44,6 +46,8 @@ function el(what, attributes, ...children) {
   return made;
 }
 
+/** Text in which backticks enclose commands. */
+const withCode = (text) => text.split("`").map((part, at) => (at % 2 ? el("code", null, part) : part));
 const term = (about, text) => el("a.term", { href: `#about-${about}` }, text);
 
 /** Gives `parent` these children by changing only what differs, so that focus, selection and a screen reader stay in place. */

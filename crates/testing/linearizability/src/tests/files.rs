@@ -105,7 +105,10 @@ fn what_is_written_is_read_back() {
 /// The documented example of version 1 must stay readable.
 #[test]
 fn the_documented_example_is_read() {
-    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/formats-history.md");
+    let page = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../../docs/reference/formats-history.md"
+    );
     let page = std::fs::read_to_string(page).unwrap();
     let example = page
         .split("```jsonl\n")

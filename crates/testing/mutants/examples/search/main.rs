@@ -27,10 +27,15 @@ macro_rules! rows {
 // The suites of the components, as they are; they expect their modules at the root.
 #[path = "../../../../archive/tests/archiver.rs"]
 mod archiver;
+#[path = "../../../sim/tests/lab/archives.rs"]
+#[allow(dead_code, unused_imports, reason = "its tests are not compiled here")]
+mod archives;
 #[path = "../../../sim/tests/bad_disks.rs"]
 mod bad_disks;
 #[path = "../../../sim/tests/batches/mod.rs"]
 mod batches;
+#[path = "../../../../frontends/resp/tests/client_memory.rs"]
+mod client_memory;
 #[path = "../../../../frontends/resp/tests/client_support/mod.rs"]
 #[allow(dead_code, reason = "other tests use the rest")]
 mod client_support;
@@ -65,6 +70,9 @@ mod locks;
 #[path = "../../../../replication/storage/tests/log_common/mod.rs"]
 #[allow(dead_code, reason = "other tests use the rest")]
 mod log_common;
+#[path = "../../../../replication/storage/tests/log_losses.rs"]
+#[allow(dead_code, unused_imports, reason = "its tests are not compiled here")]
+mod log_losses;
 #[path = "../../../../replication/storage/tests/log_power_loss.rs"]
 #[allow(dead_code, reason = "its tests are not compiled here")]
 mod log_power_loss;
@@ -99,6 +107,9 @@ mod restores {
 #[path = "../../../../raft/tests/rng.rs"]
 #[allow(dead_code, reason = "other tests use the rest")]
 mod rng;
+#[path = "../../../sim/tests/routes/mod.rs"]
+#[allow(dead_code, reason = "its tests are not compiled here")]
+mod routes;
 #[path = "../../../sim/tests/queues/mod.rs"]
 #[allow(dead_code, unused_imports, reason = "its tests are not compiled here")]
 mod scenes;
@@ -221,23 +232,32 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
             if seed.is_multiple_of(16) {
                 unblocking::unblock_in_each_phase();
             }
+            if seed % 256 == 1 {
+                client_memory::answers_are_reserved_before_they_are_built_and_all_arrive_once_clients_read();
+                client_memory::a_transaction_that_does_not_fit_is_aborted_and_frees_its_memory();
+                client_memory::nothing_runs_that_depends_on_a_refused_command();
+            }
         }),
-        "workers" => component(&mut || match seed % 5 {
+        "workers" => component(&mut || match seed % 6 {
             0 => workers::send_late(),
             1 => log_set::damage_one_log(),
             2 => workers::hear_of_a_child_early(),
             3 => workers::use_an_old_worker_link(),
+            4 => log_losses::lose_each_file_at_each_step(),
             _ => log_set::crash_at_each_step(),
         }),
-        "bad-disks" | "batches" | "databases" | "key-spaces" | "locks" | "merges" | "one-phase"
-        | "recovery" | "repairs" | "scenes" | "schedulers" | "sizes" | "timing" | "zones" => {
+        "archives" | "bad-disks" | "batches" | "databases" | "key-spaces" | "locks" | "merges"
+        | "one-phase" | "recovery" | "repairs" | "routes" | "scenes" | "schedulers" | "sizes" | "timing"
+        | "zones" => {
             let mut result = Ok(());
             component(&mut || {
                 result = match seed % 4 {
                     _ if suite == "bad-disks" => {
                         bad_disks::SCENES[seed as usize % bad_disks::SCENES.len()](seed)
                     }
+                    _ if suite == "archives" => archives::run(seed),
                     _ if suite == "batches" => batches::run(seed),
+                    _ if suite == "routes" => routes::run(seed),
                     _ if suite == "scenes" => scenes::run(seed),
                     _ if suite == "schedulers" => schedulers::half_look_down(seed),
                     _ if suite == "sizes" => {
@@ -309,7 +329,7 @@ fn seeds(options: &Options, suite: &str) -> u64 {
         "timing" => 3,
         "bad-disks" => bad_disks::SCENES.len() as u64,
         "workers" => 5,
-        "databases" | "zones" => 20,
+        "archives" | "databases" | "routes" | "zones" => 20,
         "batches" => 2 * batches::all().len() as u64,
         "holds" => store_scenes().len() as u64,
         "key-spaces" => 64,

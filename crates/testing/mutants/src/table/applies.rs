@@ -30,8 +30,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "scenes",
         check: "a long entry is left to a job",
         file: "crates/cluster/store/src/replica/execute.rs",
-        original: "self.state.txn.work(); `ended?;`",
-        replacement: "if ended.is_err() { (self.applied.index, self.applied.term) = position; self.end_unchanged(position, Outcome::Done(Answer::Ok), None); self.state.txn.allow(u64::MAX); return Ok(()); }",
+        original: "self.execution.txn().work(); `ended?;`",
+        replacement: "if ended.is_err() { (self.shard.applied.index, self.shard.applied.term) = position; self.end_unchanged(position, Outcome::Done(Answer::Ok), None); self.execution.allow(u64::MAX); return Ok(()); }",
     },
     Mutant {
         area: "applying",
@@ -50,7 +50,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "scenes",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/store/src/store/apply.rs",
-        original: "`model.forget_cached(shard.descriptor);` model.note_changes(",
+        original: "`model.forget_cached(shard.descriptor);` let written",
         replacement: "",
     },
     Mutant {
@@ -90,7 +90,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "a large entry of a round is proposed only for its own script",
         file: "crates/cluster/store/src/model/redis/rounds.rs",
-        original: "last: rounded.last.filter(|_| `is_whole`)",
+        original: "last: result.last.filter(|_| `is_whole`)",
         replacement: "true",
     },
     Mutant {
@@ -110,7 +110,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "scenes",
         check: "what has changed is invalidated",
         file: "crates/cluster/store/src/replica/apply_job.rs",
-        original: "is_tracked: `true`,",
+        original: "tracks_keys: `true`,",
         replacement: "false",
     },
 ];

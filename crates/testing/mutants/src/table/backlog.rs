@@ -72,7 +72,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "a full disk judges scripts",
         file: "crates/cluster/store/src/store/rounds.rs",
-        original: "`self.shards[at].lacks_space(&self.host)`",
+        original: "`self.shards[replica_index].lacks_space(&self.host)`",
         replacement: "false",
     },
 ];

@@ -10,7 +10,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/store/src/model/coordinator/batch.rs",
-        original: "(ClientOutcome::Done(_), _) => `self.fail(End::Refused)`,",
+        original: "Vote::No => `self.fail(End::Refused)`,",
         replacement: "self.participants.succeeded(slot)",
     },
     Mutant {
@@ -30,7 +30,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/store/src/model/coordinator/leader.rs",
-        original: "&& `!is_under_way`)",
+        original: "&& `!is_under_way` {",
         replacement: "true",
     },
     Mutant {
@@ -90,8 +90,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/store/src/model/coordinator/admission.rs",
-        original: "|identity| `identities.insert(identity)`",
-        replacement: "true",
+        original: "|write| `unrecorded.affect(write)`",
+        replacement: "false",
     },
     Mutant {
         area: "coordinator",
@@ -161,7 +161,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         check: "a command has the reply that the scene expects",
         file: "crates/models/redis/src/cross_shard/executor.rs",
         original: "(effects, `txn.into_batch().changes`)",
-        replacement: "transaction.identities().first().map_or(Vec::new(), |_| txn.into_batch().changes)",
+        replacement: "transaction.sessions().next().map_or(Vec::new(), |_| txn.into_batch().changes)",
     },
     Mutant {
         area: "coordinator",

@@ -224,8 +224,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         original: "``self.handle_role_change(times, at);",
         replacement: "if self.shards[at].raft.role() != Role::Leader {
                 for read in self.shards[at].raft.reads_mut().take_all() {
-                    let (mut parts, queue, _) = self.parts();
-                    queue.serve(&mut parts, times, at, read)?;
+                    let (mut context, queue, _) = self.read_context();
+                    queue.serve(&mut context, times, at, read)?;
                 }
             }",
     },

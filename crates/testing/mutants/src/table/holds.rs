@@ -100,7 +100,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "a hold waits for earlier writes",
         file: "crates/cluster/store/src/store/rounds.rs",
-        original: "self.lead_read(times, at, `!read.is_wait_optional`, read)",
+        original: "self.lead_read(times, replica_index, `!read.is_wait_optional`, read)",
         replacement: "!read.is_wait_optional && !matches!(read.query, quorate_proto::Query::LockSlots(_))",
     },
     Mutant {
@@ -240,7 +240,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "status waits for the finish",
         file: "crates/cluster/store/src/model/redis/participant/prepared.rs",
-        original: "answer } in `&prepare.answers`",
+        original: "for committed in `&prepare.answers`",
         replacement: "&prepare.answers[..0]",
     },
     Mutant {
@@ -260,7 +260,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "the count of generations",
         file: "crates/cluster/store/src/model/redis/participant/prepared.rs",
-        original: "raise(txn, `prepare.generation`)",
+        original: "raise(&mut batch.txn, `prepare.generation`)",
         replacement: "0",
     },
     Mutant {

@@ -60,7 +60,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "key-spaces",
         check: "equal positions have equal digests",
         file: "crates/cluster/store/src/model/dispatch.rs",
-        original: "if `of.span.key_space().is_none()` =>",
+        original: "if `descriptor.span.key_space().is_none()` =>",
         replacement: "true",
     },
     Mutant {

@@ -133,4 +133,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         original: "if replica.leads || `self.is_opening()` {",
         replacement: "false",
     },
+    Mutant {
+        area: "messages",
+        name: "reads-are-tracked-for-one-client",
+        breaks: "E7: the reads of all scripts in an entry are tracked for the first one's client",
+        suite: "routes",
+        check: "a cached key is invalidated when it changes",
+        file: "crates/cluster/store/src/model/redis/pubsub/listening.rs",
+        original: "reads.entry(`*client`)",
+        replacement: "reads.keys().next().copied().unwrap_or(*client)",
+    },
 ];

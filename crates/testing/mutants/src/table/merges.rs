@@ -10,7 +10,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "merges",
         check: "equal positions have equal digests",
         file: "crates/cluster/store/src/replica/execute.rs",
-        original: "if `self.descriptor.frozen().is_some()` && !matches!(command.op, Op::Merge(_))",
+        original: "if `self.shard.descriptor.frozen().is_some()` && !matches!(command.op, Op::Merge(_))",
         replacement: "false",
     },
     Mutant {

@@ -9,7 +9,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "E9: a write is answered before the subscribers have its messages",
         suite: "queues",
         check: "a subscriber gets messages in the order of their commands",
-        file: "crates/cluster/store/src/store/parts.rs",
+        file: "crates/cluster/store/src/store/read_context.rs",
         original: "if `receipts.is_idle()` {",
         replacement: "true",
     },
@@ -30,7 +30,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "batches",
         check: "a subscriber gets messages in the order of their commands",
         file: "crates/cluster/store/src/store/leader_requests.rs",
-        original: "`self.parts().0.answer_after_delivery(shard, write.waiter, outcome, write.deadline_us);`",
+        original: "`self.read_context().0.answer_after_delivery(shard, write.waiter, outcome, write.deadline_us);`",
         replacement: "self.host.answer(write.waiter, outcome);",
     },
     Mutant {
@@ -110,8 +110,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "batches",
         check: "a subscriber gets messages in the order of their commands",
         file: "crates/cluster/store/src/model/coordinator/leader.rs",
-        original: "return `(!is_under_way).then_some(true)`;",
-        replacement: "Some(true)",
+        original: "return if `is_under_way` {",
+        replacement: "false",
     },
     Mutant {
         area: "messages",

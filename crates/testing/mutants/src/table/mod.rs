@@ -7,6 +7,7 @@ mod arrival_order;
 mod backlog;
 mod bad_disks;
 mod batches;
+mod blocked;
 mod clients;
 mod consensus;
 mod coordinators;
@@ -23,6 +24,7 @@ mod links;
 mod listeners;
 mod merges;
 mod message_order;
+mod module_types;
 mod one_phase;
 mod one_shard;
 mod ordered;
@@ -52,6 +54,7 @@ mod zones;
 ///
 /// - `bad-disks`: disks that are slow or hang, `crates/testing/sim/tests/bad_disks.rs`
 /// - `archiver`: what an archiver makes of the shards' answers, `crates/archive/tests/archiver.rs`
+/// - `archives`: an archiver returns after writes, merges, moves and restarts, `crates/testing/sim/tests/lab/archives.rs`
 /// - `batches`: races of transactions over shards, `crates/testing/sim/tests/batches`
 /// - `controller`: its state machine records splits and recoveries, `crates/cluster/controller/tests/orders.rs` and `recoveries.rs`
 /// - `core`: groups of bare Raft cores that also change members, `crates/raft/tests/safety`
@@ -69,14 +72,16 @@ mod zones;
 /// - `schedulers`: most stores are down for long, `crates/testing/sim/tests/lab/schedulers.rs`
 /// - `sentinel`: the election of the Sentinels' master, `crates/frontends/resp/tests/sentinel_election.rs`
 /// - `sessions`: clients' sessions without sockets, `crates/frontends/resp/tests/session_streams.rs`, `cross_shard.rs`, `own_answers.rs` and `unblocking.rs`
+/// - `routes`: one random program by every route, `crates/testing/sim/tests/routes`
 /// - `sizes`: sizes, loads and the pace of snapshots, `crates/testing/sim/tests/sizes.rs`
 /// - `timing`: a node with other timing than the rest, `crates/testing/sim/tests/timing.rs`
 /// - `usage`: loads, sizes and disks on a model of a cluster, `crates/cluster/controller/tests/usage`
 /// - `workers`: a store's workers and their logs, `crates/testing/sim/tests/workers.rs` and `crates/replication/storage/tests/log_set.rs`
 /// - `zones`: stores in zones join, drain and die, `crates/testing/sim/tests/lab/zones.rs`
-pub const COMPONENT_SUITES: [&str; 26] = [
+pub const COMPONENT_SUITES: [&str; 28] = [
     "bad-disks",
     "archiver",
+    "archives",
     "batches",
     "controller",
     "core",
@@ -92,6 +97,7 @@ pub const COMPONENT_SUITES: [&str; 26] = [
     "recovery",
     "repairs",
     "restores",
+    "routes",
     "scenes",
     "schedulers",
     "sentinel",
@@ -150,6 +156,7 @@ pub fn mutants() -> Vec<Mutant> {
         one_phase::MUTANTS,
         directed::MUTANTS,
         queues::MUTANTS,
+        blocked::MUTANTS,
         listeners::MUTANTS,
         merges::MUTANTS,
         message_order::MUTANTS,
@@ -157,6 +164,7 @@ pub fn mutants() -> Vec<Mutant> {
         counts::MUTANTS,
         fields::MUTANTS,
         trees::MUTANTS,
+        module_types::MUTANTS,
         followers::MUTANTS,
         read_jobs::MUTANTS,
         arrival_order::MUTANTS,

@@ -170,8 +170,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "ordered",
         check: "a transaction ends as its client is told",
         file: "crates/cluster/store/src/control/collector.rs",
-        original: "`rest.map_or(Step::FindOld(all), Step::FindLocks)`",
-        replacement: "Step::FindOld(all)",
+        original: "`rest.map_or(GcStep::FindOld(all), GcStep::FindLocks)`",
+        replacement: "GcStep::FindOld(all)",
     },
     Mutant {
         area: "ordered keys",

@@ -43,4 +43,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         original: "let is_alone = `self.admitted.members.len() == 1`;",
         replacement: "true",
     },
+    Mutant {
+        area: "scripts",
+        name: "error-in-an-overlay-ends-the-node",
+        breaks: "O4: an error in rows that were executed in advance counts as damage",
+        suite: "batches",
+        check: "a process stops only for what its disks do",
+        file: "crates/cluster/store/src/model/redis/round.rs",
+        original: "Err(error) if `is_speculative` =>",
+        replacement: "false",
+    },
 ];

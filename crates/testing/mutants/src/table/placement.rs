@@ -279,7 +279,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "a store keeps the data of a shard that moved away",
         suite: "placement",
         check: "what has moved leaves nothing behind",
-        file: "crates/cluster/store/src/membership/lifecycle.rs",
+        file: "crates/cluster/store/src/store/mod.rs",
         original: "`host.spaces.drop_data(garbage);`",
         replacement: "",
     },

@@ -47,7 +47,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "overlay-ignores-a-flush",
         breaks: "X1: a round runs on the keys that an uncommitted flush removes",
         file: "crates/cluster/store/src/replica/execute_ahead.rs",
-        original: "`!run.dropped.is_empty()`",
+        original: "`run.execution.has_flushed()`",
         replacement: "false",
         ..BASE
     },

@@ -72,7 +72,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "moves",
         check: "who leaves a joint configuration stays",
         file: "crates/cluster/store/src/replica/steps.rs",
-        original: "if `!conf.voters.contains(&own)` { return Step::HandOver",
+        original: "if `!conf.voters.contains(&own)` { return MembershipStep::HandOver",
         replacement: "false",
     },
     Mutant {
@@ -82,7 +82,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "moves",
         check: "who becomes a voter has the state",
         file: "crates/cluster/store/src/replica/steps.rs",
-        original: "if `!late.is_empty()` { return Step::Wait(late)",
+        original: "if `!late.is_empty()` { return MembershipStep::Wait(late)",
         replacement: "false",
     },
     Mutant {
@@ -172,7 +172,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "splits",
         check: "clients see a linearizable history",
         file: "crates/cluster/store/src/replica/execute.rs",
-        original: "= `model::moved_address_of_op(&self.descriptor, &command.op)` {",
+        original: "= `model::moved_address_of_op(&self.shard.descriptor, &command.op)` {",
         replacement: "None",
     },
     Mutant {
@@ -201,8 +201,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "everything",
         check: "equal positions have equal digests",
         file: "crates/cluster/store/src/replica/execute.rs",
-        original: "let outcome = `self.once(&command)?`;",
-        replacement: "let behind_ms = command.behind_ms.filter(|_| self.descriptor.replica.0 % 2 == 0);
-            self.once(&Command { behind_ms, ..command.clone() })?",
+        original: "`self.shard.apply(state, command)`",
+        replacement: "let behind_ms = command.behind_ms.filter(|_| self.shard.descriptor.replica.0 % 2 == 0);
+            self.shard.apply(state, &Command { behind_ms, ..command.clone() })",
     },
 ];

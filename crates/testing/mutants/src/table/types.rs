@@ -70,7 +70,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "everything",
         check: "equal positions have equal digests",
         file: "crates/cluster/store/src/model/redis/mod.rs",
-        original: "`self.generations = Generations::new(of.space);`",
+        original: "`self.generations = Generations::new(descriptor.space);`",
         replacement: "",
     },
     Mutant {

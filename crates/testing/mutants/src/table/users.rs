@@ -149,7 +149,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "S7: ONCE STATUS gives an answer whatever has become of the user's rules",
         suite: "sessions",
         check: "an answer needs the right to its key",
-        file: "crates/frontends/resp/src/commands/once/mod.rs",
+        file: "crates/frontends/resp/src/commands/once/statuses.rs",
         original: "Some(answer) if `self.shows_answers` =>",
         replacement: "true",
     },
@@ -161,7 +161,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         check: "a repeat gets the first answer",
         file: "crates/frontends/resp/src/commands/once/mod.rs",
         original: "session_ids::identity(`client`, seq, lowest,",
-        replacement: "if ctx.node.knows(Feature::SessionOwners) { session_ids::owned_by(client, owner(session)?) } else { client }",
+        replacement: "if ctx.node.knows(Feature::SessionOwners) { session_ids::owned_by(client, owner(ctx)?) } else { client }",
     },
     Mutant {
         area: "users",
@@ -169,8 +169,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "W4: a woken client pops by the rights with which it began to wait",
         suite: "sessions",
         check: "a waiter takes only what it may",
-        file: "crates/frontends/resp/src/commands/blocking/mod.rs",
-        original: ".filter(|_| `takes`)",
+        file: "crates/frontends/resp/src/commands/blocking/keys.rs",
+        original: "if `self.takes_element(&step)` && !ctx.has_hung_up()",
         replacement: "false",
     },
 ];

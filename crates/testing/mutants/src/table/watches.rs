@@ -70,7 +70,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "scenes",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/store/src/model/redis/round.rs",
-        original: "`kv::watches::may_break(txn, self.spaces, op)?`",
+        original: "`kv::watches::may_break(txn, setting.spaces, op)?`",
         replacement: "false",
     },
     Mutant {

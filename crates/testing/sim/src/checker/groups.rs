@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_proto::{Answer, ForwardBody, Op, Run};
 
-use quorate_store::kv::commands::FINGERPRINT;
+use quorate_store::kv::commands::Internal;
 use quorate_store::kv::{dedicated, watches};
 use quorate_store::{ClientOutcome, RequestId};
 
@@ -115,7 +115,7 @@ impl Groups {
         let group = (operation.key.clone(), *database);
         if let (ClientOutcome::Done(told), Some([name, key])) =
             (outcome, run.commands.first().map(Vec::as_slice))
-            && name == FINGERPRINT
+            && name == Internal::Fingerprint.name()
         {
             let watch = Watch {
                 database: *database,
@@ -207,6 +207,7 @@ impl Groups {
                 return Err(request.violates("a write runs as it was sent", "is another one in the log"));
             }
             let mut write = request.ran(entry.applied_ns, entry.answer)?;
+            counts.gathered += u64::from(entry.is_gathered);
             // A shard also aborts when it cannot tell whether a watched key changed, so an abort is always accepted.
             // Scripted tests check that there are no needless aborts.
             if !run.watched.is_empty() && write.answer() == Some(&model::Answer::Refused) {
@@ -430,6 +431,7 @@ mod tests {
                 applied_ns,
                 op,
                 seed: Some(1),
+                is_gathered: false,
                 answer,
             })
             .collect();

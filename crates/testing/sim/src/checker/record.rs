@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quorate_proto::ForwardBody;
+use quorate_proto::{ForwardBody, Op};
 use quorate_raft::{Entry, Index};
 use quorate_storage::ShardId;
 use quorate_store::{ClientOutcome, RequestId, Target};
@@ -116,6 +116,11 @@ impl Recorder {
     /// Records that a session replaced the seed which identifies a client's write.
     pub(crate) fn seed_replaced(&mut self, sent: u64, drawn: u64) {
         self.witness.seed_replaced(sent, drawn);
+    }
+
+    /// Records the writes of the gathered pipeline with this tag.
+    pub(crate) fn gathered(&mut self, tag: Bytes, steps: Vec<Option<Op>>) {
+        self.witness.gathered(tag, steps);
     }
 
     pub(crate) fn witness(&self) -> &Witness {

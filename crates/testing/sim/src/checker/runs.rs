@@ -74,7 +74,8 @@ fn next_reply(tokens: &mut impl Iterator<Item = Token>) -> Option<Reply> {
         | Token::Bulk(text)
         | Token::Number(text)
         | Token::BigNumber(text)
-        | Token::Verbatim(text) => {
+        | Token::Verbatim(text)
+        | Token::Versioned(text) => {
             return Some(Reply::Text(brief(&text)));
         }
         Token::Error(text) => {

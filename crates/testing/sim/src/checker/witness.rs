@@ -13,13 +13,14 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use bytes::Bytes;
-use quorate_proto::{self as proto, Command as LogCommand, Commands, ForwardBody, MergeStep, Op};
+use quorate_proto::{self as proto, Command as LogCommand, Commands, ForwardBody, MergeStep, Op, Token};
 use quorate_raft::{Entry, Index, Payload};
 use quorate_storage::ShardId;
 use quorate_storage::engine::EngineError;
 
 use super::meaning::{Meaning, meaning, told};
 use super::replay::State;
+use crate::cluster::tag_and_replies;
 use crate::linearizability::{Answer, Budget, Command, History, Operation, Outcome, Unit, Verdict, check_kv};
 
 /// The search steps per key for the narrowed history. If it has a valid order, that order is found almost at once.
@@ -34,8 +35,21 @@ pub(crate) struct Witness {
     unled: BTreeMap<ShardId, VecDeque<(Index, usize)>>,
     /// Maps the seed that a session drew for a write to the seed that the client sent.
     sent_seeds: BTreeMap<u64, u64>,
-    /// The cached result of [`Witness::answers`]. Cleared when another write is applied.
-    answers: OnceCell<Vec<Option<proto::Answer>>>,
+    /// The steps of each gathered pipeline, by its tag: a client's write, or `None` for a read.
+    pipelines: BTreeMap<Bytes, Vec<Option<Op>>>,
+    /// The cached result of [`Witness::replayed`]. Cleared when another write is applied.
+    replayed: OnceCell<Vec<Replayed>>,
+}
+
+/// An item of the log, or a write in a gathered pipeline.
+#[derive(Debug)]
+struct Replayed {
+    /// The position in `writes`.
+    at: usize,
+    /// In a gathered pipeline, the write as its client has sent it.
+    step: Option<LogCommand>,
+    /// `None` if it does not run.
+    answer: Option<proto::Answer>,
 }
 
 /// A write that ran.
@@ -47,6 +61,7 @@ pub(super) struct Ran<'a> {
     /// The seed by which its client knows it, if it has commands.
     pub(super) seed: Option<u64>,
     pub(super) answer: &'a proto::Answer,
+    pub(super) is_gathered: bool,
 }
 
 /// A write that ran, with its entry.
@@ -58,6 +73,7 @@ pub(crate) struct Logged<'a> {
     /// The seed by which its client knows it, if it has commands.
     pub(crate) seed: Option<u64>,
     pub(crate) answer: &'a proto::Answer,
+    pub(crate) is_gathered: bool,
 }
 
 #[derive(Debug)]
@@ -99,7 +115,7 @@ impl Witness {
                 single_writes.collect()
             }
         };
-        self.answers.take();
+        self.replayed.take();
         for command in commands {
             let place = (entry.index, self.writes.len());
             self.unled.entry(shard).or_default().push_back(place);
@@ -117,8 +133,12 @@ impl Witness {
         self.sent_seeds.insert(drawn, sent);
     }
 
-    fn sent_seed(&self, write: &Write) -> Option<u64> {
-        let (_, run) = write.command.as_ref()?.op.commands()?;
+    pub(super) fn gathered(&mut self, tag: Bytes, steps: Vec<Option<Op>>) {
+        self.pipelines.insert(tag, steps);
+    }
+
+    fn sent_seed(&self, command: &LogCommand) -> Option<u64> {
+        let (_, run) = command.op.commands()?;
         Some(self.sent_seeds.get(&run.seed).copied().unwrap_or(run.seed))
     }
 
@@ -133,51 +153,92 @@ impl Witness {
         }
     }
 
-    /// Replays the logs from the start, and returns each write's answer, or `None` if it does not run.
-    fn answers(&self) -> Result<&[Option<proto::Answer>], EngineError> {
-        if let Some(answers) = self.answers.get() {
-            return Ok(answers);
+    /// Replays the logs from the start. A gathered pipeline is replaced by its writes.
+    fn replayed(&self) -> Result<&[Replayed], EngineError> {
+        if let Some(replayed) = self.replayed.get() {
+            return Ok(replayed);
         }
-        let mut state = State::new()?;
-        let answers = self.writes.iter().map(|write| match &write.command {
-            Some(command) => state.apply(write.shard, command),
-            None => {
-                state.members_changed(write.shard);
-                Ok(None)
+        let (mut state, mut replayed) = (State::new()?, Vec::new());
+        for (at, write) in self.writes.iter().enumerate() {
+            let answer = match &write.command {
+                Some(command) => state.apply(write.shard, command)?,
+                None => {
+                    state.members_changed(write.shard);
+                    None
+                }
+            };
+            match answer.as_ref().and_then(|answer| self.steps_of(at, answer)) {
+                Some(steps) => replayed.extend(steps),
+                None => replayed.push(Replayed {
+                    at,
+                    step: None,
+                    answer,
+                }),
             }
-        });
-        let answers = answers.collect::<Result<_, _>>()?;
-        Ok(self.answers.get_or_init(|| answers))
+        }
+        Ok(self.replayed.get_or_init(|| replayed))
+    }
+
+    /// The writes that have run in a gathered pipeline. `None` if the item of the log is something else.
+    fn steps_of(&self, at: usize, answer: &proto::Answer) -> Option<Vec<Replayed>> {
+        let command = self.writes[at]
+            .command
+            .as_ref()
+            .filter(|command| matches!(command.op, Op::Ran(_)))?;
+        let (tag, replies) = tag_and_replies(answer)?;
+        let steps = self
+            .pipelines
+            .get(&tag)?
+            .iter()
+            .zip(replies)
+            .filter_map(|(op, reply)| {
+                let op = op.clone()?;
+                Some(Replayed {
+                    at,
+                    answer: Some(answer_of_step(&op, reply)),
+                    step: Some(LogCommand { op, ..*command }),
+                })
+            });
+        Some(steps.collect())
+    }
+
+    /// The entry, the command and the answer of a write, if it ran.
+    fn result_of<'a>(
+        &'a self,
+        replayed: &'a Replayed,
+    ) -> Option<(&'a Write, &'a LogCommand, &'a proto::Answer)> {
+        let write = &self.writes[replayed.at];
+        let command = replayed.step.as_ref().or(write.command.as_ref())?;
+        Some((write, command, replayed.answer.as_ref()?))
     }
 
     /// The writes that ran, in their order.
     pub(super) fn ran(&self) -> Result<Vec<Ran<'_>>, EngineError> {
-        let ran = self
-            .writes
-            .iter()
-            .zip(self.answers()?)
-            .filter_map(|(write, answer)| {
-                Some(Ran {
-                    shard: write.shard,
-                    applied_ns: write.applied_ns,
-                    op: &write.command.as_ref()?.op,
-                    seed: self.sent_seed(write),
-                    answer: answer.as_ref()?,
-                })
-            });
+        let ran = self.replayed()?.iter().filter_map(|replayed| {
+            let (write, command, answer) = self.result_of(replayed)?;
+            Some(Ran {
+                shard: write.shard,
+                applied_ns: write.applied_ns,
+                op: &command.op,
+                seed: self.sent_seed(command),
+                answer,
+                is_gathered: replayed.step.is_some(),
+            })
+        });
         Ok(ran.collect())
     }
 
     /// The writes that ran, with their log positions.
     pub(crate) fn logged(&self) -> Result<Vec<Logged<'_>>, EngineError> {
-        let writes = self.writes.iter().zip(self.answers()?);
-        let logged = writes.filter_map(|(write, answer)| {
+        let logged = self.replayed()?.iter().filter_map(|replayed| {
+            let (write, command, answer) = self.result_of(replayed)?;
             Some(Logged {
                 at: (write.shard, write.index),
                 applied_us: write.applied_ns / 1000,
-                command: write.command.as_ref()?,
-                seed: self.sent_seed(write),
-                answer: answer.as_ref()?,
+                command,
+                seed: self.sent_seed(command),
+                answer,
+                is_gathered: replayed.step.is_some(),
             })
         });
         Ok(logged.collect())
@@ -221,14 +282,14 @@ impl Witness {
             Unit::Microseconds | Unit::Events => at_ns / 1000,
         };
         let mut by_write = Vec::with_capacity(self.writes.len());
-        for (write, answer) in self.writes.iter().zip(self.answers()?) {
-            let Some(command) = &write.command else {
+        for replayed in self.replayed()? {
+            let Some((write, command, answer)) = self.result_of(replayed) else {
                 by_write.push(None);
                 continue;
             };
             let body = ForwardBody::Write(command.op.clone());
-            let found = match (answer, meaning(&body)) {
-                (Some(answer), Meaning::Command(key, command)) => {
+            let found = match meaning(&body) {
+                Meaning::Command(key, command) => {
                     let (answer, from) = (told(&body, answer), in_unit(write.applied_ns));
                     let candidates = open.get_mut(&(key, command));
                     let operation = candidates.and_then(|among| take(among, operations, from, &answer));
@@ -245,7 +306,8 @@ impl Witness {
         }
         // For each shard, the time by which its next entry had to be visible.
         let mut seen: BTreeMap<ShardId, u64> = BTreeMap::new();
-        for (write, found) in self.writes.iter().zip(&mut by_write).rev() {
+        for (replayed, found) in self.replayed()?.iter().zip(&mut by_write).rev() {
+            let write = &self.writes[replayed.at];
             let led = write.led_ns.map_or(u64::MAX, in_unit);
             let answered = found
                 .as_ref()
@@ -276,6 +338,21 @@ impl Witness {
             return Verdict::Linearizable;
         }
         check_kv(history, budget)
+    }
+}
+
+/// The answer that a step of a gathered pipeline would have had as a request of its own.
+fn answer_of_step(op: &Op, reply: proto::Reply) -> proto::Answer {
+    let compact = reply.tokens().next().filter(|_| op.commands().is_none());
+    match compact {
+        Some(Token::Status(_)) => proto::Answer::Ok,
+        Some(Token::Nil) => proto::Answer::Nil,
+        Some(Token::Int(number)) => proto::Answer::Int(number),
+        Some(Token::Bulk(bytes)) => proto::Answer::Bulk(bytes),
+        Some(Token::Error(text)) if text == proto::CommandError::NotAnInteger.to_string() => {
+            proto::Answer::Error(proto::CommandError::NotAnInteger)
+        }
+        _ => proto::Answer::Reply(reply),
     }
 }
 

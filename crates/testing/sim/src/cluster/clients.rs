@@ -8,7 +8,7 @@ use quorate_store::{ClientOutcome, ClientRequest, Input, Refusal, RequestId, Rou
 
 use super::connections::record_reply;
 use super::requests::Route;
-use super::sessions::Arrival;
+use super::sessions::{Arrival, ClientKind};
 use super::turn::{Connection, Turn};
 use super::{Cluster, translation};
 use crate::plan::Fault;
@@ -18,9 +18,21 @@ use crate::violation::Violation;
 impl Cluster {
     /// Opens a connection. Returns `None` unless the node is up and has switched to atomic commands.
     pub(crate) fn open_connection(&mut self, node: usize) -> Option<Connection> {
+        self.open_for(node, ClientKind::Replies)
+    }
+
+    /// Like [`Cluster::open_connection`], for a client that decodes the server's bytes itself.
+    pub(crate) fn open_byte_connection(&mut self, node: usize) -> Option<Connection> {
+        self.open_for(node, ClientKind::Bytes)
+    }
+
+    fn open_for(&mut self, node: usize, kind: ClientKind) -> Option<Connection> {
         let process = self.nodes[node].process.as_ref()?;
         let is_atomic = process.stores().all(|store| store.is_atomic());
-        is_atomic.then(|| self.connections.open(&mut self.nodes, node, RouteMode::Proxy))
+        is_atomic.then(|| {
+            self.connections
+                .open(&mut self.nodes, node, RouteMode::Proxy, kind)
+        })
     }
 
     /// Sends commands as one pipeline.
@@ -63,12 +75,13 @@ impl Cluster {
             redirects: request.mode == RouteMode::Redirect && database == 0,
         };
         let connection = self.requests.connection_for(route, &request.body);
-        let connection =
-            connection.unwrap_or_else(|| self.connections.open(&mut self.nodes, node, route.mode()));
+        let connection = connection.unwrap_or_else(|| {
+            self.connections
+                .open(&mut self.nodes, node, route.mode(), ClientKind::Requests)
+        });
         let lines = self.requests.begin((route, connection), &request, commands);
         let limits = ClientLimits {
             request_timeout_ms: request.timeout_ms,
-            gathers_pipelines: false,
             ..ClientLimits::default()
         };
         self.connections
@@ -111,6 +124,16 @@ impl Cluster {
     pub(crate) fn reach_clients(&mut self, turn: &mut Turn) -> Result<bool, Violation> {
         for (connection, run) in &turn.runs {
             self.requests.made(*connection, run);
+        }
+        for (connection, tag, run) in turn.pipelines.drain(..) {
+            self.requests.gathered(connection, tag, &run);
+        }
+        for (connection, bytes) in turn.output.drain(..) {
+            self.connections
+                .output
+                .entry(connection)
+                .or_default()
+                .extend(bytes);
         }
         let mut has_news = !turn.closed.is_empty();
         for (connection, reply) in turn.received.drain(..) {

@@ -8,7 +8,7 @@ use quorate_resp::ClientLimits;
 use quorate_store::RouteMode;
 
 use super::node::Node;
-use super::sessions::Arrival;
+use super::sessions::{Arrival, ClientKind};
 use super::sim::Sim;
 use super::turn::Connection;
 use crate::rng::hash_bytes;
@@ -23,17 +23,25 @@ pub(crate) struct Connections {
     /// Replies that their clients have not taken yet, with their arrival times. They are kept after the connection
     /// closes.
     replies: BTreeMap<Connection, Vec<(u64, Reply)>>,
+    /// The same for clients that decode the bytes themselves.
+    pub(crate) output: BTreeMap<Connection, Vec<u8>>,
     made: u32,
 }
 
 impl Connections {
     /// Connects to a node that is up.
-    pub(super) fn open(&mut self, nodes: &mut [Node], node: usize, mode: RouteMode) -> Connection {
+    pub(super) fn open(
+        &mut self,
+        nodes: &mut [Node],
+        node: usize,
+        mode: RouteMode,
+        kind: ClientKind,
+    ) -> Connection {
         self.made += 1;
         let connection = Connection::nth(self.made);
         self.open.insert(connection, node);
         if let Some(process) = &mut nodes[node].process {
-            process.arrive(connection, Arrival::Open(mode));
+            process.arrive(connection, Arrival::Open(mode, kind));
         }
         connection
     }

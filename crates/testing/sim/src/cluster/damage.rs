@@ -20,6 +20,8 @@ pub(crate) enum Loss {
     Log,
     /// The state engine is gone.
     Engine,
+    /// All log files of the worker that has this shard are gone. With `None`, one or all of a random worker.
+    LogFiles(Option<ShardId>),
 }
 
 type Id = (ShardId, ReplicaId);
@@ -34,10 +36,13 @@ pub(crate) struct Damage {
     /// Replicas that were hit and have not been seen healthy since, each with the `conf_ver` at which it was first seen
     /// in quarantine.
     unsound: BTreeMap<Id, Option<u64>>,
+    /// Replicas that have lost their term and vote with their log. A start removes those that it quarantines or no
+    /// longer has, so none must be left then (P10).
+    pub(crate) erased: Vec<Id>,
     /// The latest damage.
     pub(crate) latest: Option<Loss>,
     /// No process has started since the latest damage.
-    is_pending: bool,
+    pub(crate) is_pending: bool,
 }
 
 impl Damage {
@@ -63,6 +68,12 @@ impl Damage {
         counts: &mut DamageCounts,
     ) -> Result<(), String> {
         let is_first_start = std::mem::take(&mut self.is_pending);
+        let may_vote = |id: &Id| {
+            replicas
+                .iter()
+                .any(|of| (of.shard, of.replica) == *id && of.rebuild.is_none())
+        };
+        self.erased.retain(may_vote);
         let mut quarantined = replicas.iter().filter(|of| of.rebuild.is_some()).peekable();
         counts.restarts += u64::from(!is_first_start && quarantined.peek().is_some());
         if is_first_start || is_unlisted {

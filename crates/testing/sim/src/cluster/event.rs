@@ -67,6 +67,8 @@ pub(crate) enum Event {
     Ordered(OrderedStep),
     /// A timer of the cross-shard `transactions` workload fires.
     Transactions,
+    /// A timer of the archiver fires.
+    Archiver,
     /// A node asks the controller for ids.
     TakeIds,
     /// An operator changes the users.
@@ -150,6 +152,9 @@ pub(crate) enum Step {
     Restart { node: usize, left: u64 },
     /// A node loses its log or its engine, or bits of its log flip.
     Damage { node: usize },
+    /// A node loses the log of a replica that is empty, or whose shard has an id above `newest`. Tried `left` more times
+    /// while there is none.
+    LoseNewLog { newest: u64, left: u64 },
     /// A node is partitioned from all others.
     CutOff { node: usize },
     /// A node's outgoing links are blocked.

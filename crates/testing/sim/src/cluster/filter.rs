@@ -45,6 +45,7 @@ impl Passing<'_> {
             | PeerMessage::HeartbeatAnswer(_)
             | PeerMessage::Clients(_)
             | PeerMessage::Sentinel(_)
+            | PeerMessage::SentinelReport(_)
             | PeerMessage::Users(_)
             | PeerMessage::Atomic(_)
             | PeerMessage::Copies(_)
@@ -172,6 +173,7 @@ impl MessageKind {
             PeerMessage::Request(_)
             | PeerMessage::Clients(_)
             | PeerMessage::Sentinel(_)
+            | PeerMessage::SentinelReport(_)
             | PeerMessage::LimitedRead { .. } => MessageKind::Request,
             PeerMessage::Response(_) => MessageKind::Response,
             PeerMessage::SnapshotChunk(_) => MessageKind::SnapshotChunk,

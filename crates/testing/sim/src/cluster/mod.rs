@@ -7,7 +7,8 @@
 //! | `meter` | the processor time of a worker, if work has prices |
 //! | `network`, `relaying`, `message`, `filter`, `batch_step` | connections and messages between nodes |
 //! | `clients`, `connections`, `sessions` | connections of Redis clients, and the server's sessions at their other end |
-//! | `requests`, `translation` | requests as Redis commands, and replies as outcomes |
+//! | `listeners` | which connections subscribe, and which track keys |
+//! | `requests`, `translation`, `gathered` | requests as Redis commands, replies as outcomes, and how their writes are found in the logs |
 //! | `deadlines` | the check that every request is answered in time |
 //! | `views`, `controller` | accessors for leaders, members and the controller's state |
 //!
@@ -23,7 +24,9 @@ mod deadlines;
 mod disks;
 mod event;
 mod filter;
+mod gathered;
 mod jobs;
+mod listeners;
 mod message;
 mod meter;
 mod network;
@@ -58,6 +61,7 @@ pub(crate) use event::{
     Asker, CallStep, Due, Event, FaultStep, FinalTask, OrderedStep, PlacementStep, QueueStep, Step,
 };
 pub use filter::{FilterId, MessageKind, Passing, Verdict};
+pub(crate) use gathered::tag_and_replies;
 pub(crate) use network::Network;
 pub use network::{LinkFailure, Traffic};
 pub(crate) use node::{Node, node_of};

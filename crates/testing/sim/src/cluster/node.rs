@@ -332,6 +332,7 @@ impl Node {
         sim.counts.follower_reads += turn.follower_reads;
         super::batch_step::count(&mut sim.counts.transactions, &turn);
         sim.counts.coverage += turn.coverage;
+        sim.counts.coverage.shared_entries += turn.shared_entries();
         self.disks.wrote(&sim.plan, &turn.log);
         Some(turn)
     }

@@ -103,8 +103,9 @@ impl Process {
             let failed = |error| open_failed(startup.disk, &error);
             let options = startup.log_options.clone();
             let set = LogSet::find(startup.disk.clone(), startup.identity, options).map_err(failed)?;
-            if set.is_missing() {
-                Store::mark_log_lost(&mut ModelEngine::open(startup.engine)?)?;
+            let lost = set.lost().map_err(failed)?;
+            if lost.contains(&true) {
+                Store::mark_logs_lost(&mut ModelEngine::open(startup.engine)?, &lost)?;
             }
             let count = count.unwrap_or(set.count());
             set.open_for(count, |shard| worker_of(shard, count), LogSet::open_each)

@@ -2,12 +2,14 @@
 //! simulated connection, and turns the reply into an outcome (see `translation`).
 //!
 //! Checkers find a write in the log by its seed, but a session draws a new seed for each attempt. This module therefore
-//! also records which seed a session gave to which write.
+//! also records which seed a session gave to which write, and which writes it has gathered (see `gathered`).
 
 use std::collections::{BTreeMap, VecDeque};
 
+use bytes::Bytes;
 use quorate_client_core::resp::Reply;
-use quorate_proto::{ForwardBody, Run, UnknownReason};
+use quorate_proto::{ForwardBody, Op, Run, UnknownReason};
+use quorate_store::kv::scripts::gathered;
 use quorate_store::{ClientOutcome, ClientRequest, ReadFrom, RequestId, RouteMode};
 
 use super::translation::{self, Expected, Words};
@@ -45,8 +47,7 @@ enum Awaited {
     Outcome {
         id: RequestId,
         expected: Expected,
-        /// The commands, if it is a write that is found in the log by its seed.
-        run: Option<Run>,
+        write: Option<Op>,
     },
 }
 
@@ -69,6 +70,8 @@ pub(crate) struct Requests {
     pub(crate) ended: VecDeque<(usize, RequestId, ClientOutcome)>,
     /// Seeds that sessions have drawn, each with the seed that the client had given its write.
     pub(crate) seeds: Vec<(u64, u64)>,
+    /// The tags of gathered pipelines. For each step they have the write that its client has sent, or `None` for a read.
+    pub(crate) tagged: Vec<(Bytes, Vec<Option<Op>>)>,
 }
 
 impl Requests {
@@ -111,7 +114,10 @@ impl Requests {
         pipeline.awaited.push_back(Awaited::Outcome {
             id: request.id,
             expected: Expected::of(&request.body),
-            run: written_run(&request.body).cloned(),
+            write: match &request.body {
+                ForwardBody::Write(op) => Some(op.clone()),
+                ForwardBody::Read(_) | ForwardBody::Manage(_) => None,
+            },
         });
         self.pending.insert(request.id, connection);
         lines.extend(commands);
@@ -130,6 +136,22 @@ impl Requests {
             .and_then(|pipeline| pipeline.find(made))
         {
             self.seeds.push((made.seed, sent.seed));
+        }
+    }
+
+    /// Records which writes a session has put into a gathered pipeline.
+    pub(super) fn gathered(&mut self, connection: Connection, tag: Bytes, run: &Run) {
+        if let Some(pipeline) = self.pipelines.get(&connection) {
+            let sent = |commands| {
+                pipeline
+                    .writes()
+                    .find(|op| translation::is_step_of(commands, op))
+                    .cloned()
+            };
+            self.tagged.push((
+                tag,
+                gathered::steps(run).map(|(_, commands)| sent(commands)).collect(),
+            ));
         }
     }
 
@@ -201,11 +223,15 @@ impl Pipeline {
 
     /// The unanswered write that has the same commands.
     fn find(&self, run: &Run) -> Option<&Run> {
-        self.awaited.iter().find_map(|awaited| match awaited {
-            Awaited::Outcome { run: Some(sent), .. } if translation::has_same_commands(sent, run) => {
-                Some(sent)
-            }
-            _ => None,
+        let mut runs = self.writes().filter_map(|op| Some(op.commands()?.1));
+        runs.find(|sent| translation::has_same_commands(sent, run))
+    }
+
+    /// The unanswered writes.
+    fn writes(&self) -> impl Iterator<Item = &Op> {
+        self.awaited.iter().filter_map(|awaited| match awaited {
+            Awaited::Outcome { write, .. } => write.as_ref(),
+            Awaited::Setting | Awaited::Queued => None,
         })
     }
 }

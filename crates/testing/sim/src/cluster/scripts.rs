@@ -9,7 +9,7 @@ use quorate_lua::{Interpreter, Script};
 use quorate_proto::Reply;
 use quorate_resp::{Access, Caller};
 use quorate_store::kv::scripts::{Runner, ScriptCall, ScriptMode, Shard};
-use quorate_store::{Round, Rounded};
+use quorate_store::{Round, RoundResult};
 
 /// The prefix of the error for a script that exceeded its limits.
 pub(crate) const CUT_OFF: &str = "CUTOFF";
@@ -26,7 +26,7 @@ pub(super) struct Rounds {
     pub(super) running: BTreeMap<u64, Round>,
     begun: u64,
     /// Results for the worker's next event-loop turn.
-    pub(super) ended: Vec<Rounded>,
+    pub(super) ended: Vec<RoundResult>,
 }
 
 impl Rounds {

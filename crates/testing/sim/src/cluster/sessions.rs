@@ -4,12 +4,19 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use quorate_client_core::resp::decode;
-use quorate_proto::{ClientsQuery, ForwardBody, Op, Query};
+use quorate_proto::{ClientsQuery, ForwardBody, KeySpace, Op, Published, Query};
 use quorate_resp::system::{CpuTimes, System};
-use quorate_resp::{ClientContext, ClientLimits, ClientSession, NodeView, Numbering, Sentinel, StoreInfo};
+use quorate_resp::{
+    ClientContext, ClientLimits, ClientSession, Message, NodeView, Numbering, Sentinel, StoreInfo,
+};
 use quorate_storage::{Identity, StoreId};
-use quorate_store::{ClientOutcome, ClientRequest, Deferred, FastPath, RequestId, RouteMode, Store, Times};
+use quorate_store::{
+    ClientOutcome, ClientRequest, Deferred, FastPath, Input, Notice, RequestId, RouteMode, ShardRoute, Store,
+    Times,
+};
 
+use super::gathered::{self, Tags};
+use super::listeners::{Listeners, Push};
 use super::turn::{Connection, Stop, Turn};
 
 /// Calls of [`ClientSession::process`] in a row after which a session counts as stuck in a loop.
@@ -20,12 +27,25 @@ pub(super) trait Driver: FastPath + 'static {
     fn store(&mut self) -> &mut Store;
     /// Hands a request to the store. A read whose answer exceeds `room` bytes is deferred (backpressure).
     fn submit(&mut self, times: Times, request: ClientRequest, room: Option<u32>) -> Result<(), Stop>;
+    /// Announces that a session waits for an outcome with this id, although it has submitted no such request.
+    fn expect_outcome(&mut self, times: Times, id: RequestId, timeout_ms: u32);
+}
+
+/// What the client of a connection works with.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum ClientKind {
+    /// Requests and their outcomes, whose writes the checkers look for in the logs.
+    Requests,
+    /// Commands, and decoded replies of RESP2.
+    Replies,
+    /// Commands, and the bytes that the server sends.
+    Bytes,
 }
 
 /// What a client does to its connection.
 #[derive(Debug)]
 pub(super) enum Arrival {
-    Open(RouteMode),
+    Open(RouteMode, ClientKind),
     /// Whole commands, and the settings under which they run.
     Bytes(Vec<u8>, ClientLimits),
     HangUp,
@@ -35,6 +55,8 @@ pub(super) enum Arrival {
 
 struct Open {
     session: ClientSession,
+    kind: ClientKind,
+    tags: Tags,
     limits: ClientLimits,
     /// The beginning of a reply that the session writes in slices.
     partial: Vec<u8>,
@@ -46,6 +68,7 @@ struct Open {
 pub(super) struct Sessions {
     pub(super) arrivals: VecDeque<(Connection, Arrival)>,
     open: BTreeMap<Connection, Open>,
+    listeners: Listeners,
     /// `None` only in the placeholder that a worker holds while its sessions run.
     view: Option<Box<NodeView>>,
     routes_version: Option<u64>,
@@ -69,8 +92,8 @@ impl Sessions {
         turn: &mut Turn,
     ) -> Result<(), Stop> {
         while let Some((connection, arrival)) = self.arrivals.pop_front() {
-            if let Arrival::Open(mode) = arrival {
-                self.accept(connection, mode, times);
+            if let Arrival::Open(mode, kind) = arrival {
+                self.accept(connection, mode, kind, times);
             }
             let Some(open) = self.open.get_mut(&connection) else {
                 continue;
@@ -89,7 +112,7 @@ impl Sessions {
                     open.is_hung_up = true;
                     open.session.hang_up();
                 }
-                Arrival::Open(_) | Arrival::Unblock => {}
+                Arrival::Open(..) | Arrival::Unblock => {}
             }
             self.run(driver, connection, times, turn, |session, context| {
                 if matches!(arrival, Arrival::Unblock) {
@@ -105,7 +128,7 @@ impl Sessions {
         Ok(())
     }
 
-    fn accept(&mut self, connection: Connection, mode: RouteMode, times: Times) {
+    fn accept(&mut self, connection: Connection, mode: RouteMode, kind: ClientKind, times: Times) {
         let mut session = ClientSession::new(connection.0, String::new(), mode, times.wall_ms)
             .with_number(connection.0.into());
         if self.is_stopping {
@@ -113,6 +136,8 @@ impl Sessions {
         }
         let open = Open {
             session,
+            kind,
+            tags: Tags::default(),
             limits: ClientLimits::default(),
             partial: Vec::new(),
             is_hung_up: false,
@@ -146,9 +171,60 @@ impl Sessions {
         (connection, id): (Connection, RequestId),
         outcome: ClientOutcome,
     ) -> Result<(), Stop> {
+        let Some(open) = self.open.get_mut(&connection) else {
+            return Ok(());
+        };
+        let outcome = open.tags.remove(id, outcome);
         self.run(driver, connection, times, turn, |session, context| {
             session.complete(id, outcome, context)
         })
+    }
+
+    /// Pushes invalidations and messages to their clients. Notices go first, so that no subscriber gets a message that
+    /// follows a gap.
+    pub(super) fn deliver(
+        &mut self,
+        driver: &mut impl Driver,
+        times: Times,
+        turn: &mut Turn,
+        (notices, published): (&[Notice], &[Published]),
+    ) -> Result<(), Stop> {
+        if self.listeners.is_empty() {
+            return Ok(());
+        }
+        let (events, mut pushes) = (driver.store().key_events(), Vec::new());
+        for notice in notices {
+            self.listeners.notify(notice, &mut pushes);
+        }
+        for entry in published {
+            self.listeners.publish(entry, events, &mut pushes);
+        }
+        for (connection, push) in pushes {
+            let mut stays_open = true;
+            self.run(driver, connection, times, turn, |session, context| {
+                stays_open = match &push {
+                    Push::Message {
+                        topic,
+                        channel,
+                        payload,
+                        until_ms,
+                    } => session.deliver(Message {
+                        topic,
+                        channel,
+                        payload,
+                        until_ms: *until_ms,
+                    }),
+                    Push::Invalidation(key) => {
+                        session.invalidate(key.as_ref().map(std::slice::from_ref), &context.node.access)
+                    }
+                    Push::Disconnection => false,
+                };
+            })?;
+            if !stays_open && self.open.remove(&connection).is_some() {
+                turn.closed.push(connection);
+            }
+        }
+        Ok(())
     }
 
     /// Hands a deferred read to its session, which decides when to resume it. A read without a session is resumed at
@@ -183,9 +259,19 @@ impl Sessions {
         let store = driver.store();
         if self.routes_version.replace(store.routes_version()) != Some(store.routes_version()) {
             (view.routes, view.regions) = (store.routes(), store.unsplittable_routes());
+            let regions = KeySpace::ALL.map(|space| store.regions(space));
+            view.regions
+                .extend(regions.iter().flatten().map(ShardRoute::from));
             view.scripts = store.code_cache().clone();
         }
+        // Only an archiver's commands need to know which stores are connected.
+        if store.copies().archive.is_some() {
+            for info in &mut view.stores {
+                info.up = info.id == store.id() || store.link(info.id).is_some();
+            }
+        }
         (view.cluster_version, view.is_atomic) = (store.version(), store.is_atomic());
+        view.key_events = store.key_events();
         view.config = open.limits;
         open.session.set_time(times.mono_us);
         let mut work = Some(work);
@@ -203,15 +289,19 @@ impl Sessions {
                 None => open.session.process(&mut context),
             }
             open.send_replies(connection, turn);
-            let session = &mut open.session;
-            while let Some((read, bytes_max)) = session.resume() {
+            while let Some((read, bytes_max)) = open.session.resume() {
                 driver.store().resume(read, bytes_max);
             }
             for request in requests {
-                let is_read = matches!(request.body, ForwardBody::Read(_));
-                let room = is_read.then(|| session.answer_limit_for(request.id)).flatten();
-                note_request(connection, &request, turn);
-                driver.submit(times, request, room)?;
+                open.submit(driver, connection, times, turn, request)?;
+            }
+            let session = &mut open.session;
+            let actions = session.pending_actions().drain(..);
+            for input in actions.flat_map(|action| self.listeners.act(connection, action)) {
+                if let Input::Confirm(id) = input {
+                    driver.expect_outcome(times, id, open.limits.request_timeout_ms);
+                }
+                driver.store().handle(times, input)?;
             }
             if session.paused()
                 || session.release_ahead(usize::MAX)
@@ -232,9 +322,42 @@ impl Sessions {
 }
 
 impl Open {
+    fn submit(
+        &mut self,
+        driver: &mut impl Driver,
+        connection: Connection,
+        times: Times,
+        turn: &mut Turn,
+        mut request: ClientRequest,
+    ) -> Result<(), Stop> {
+        if self.kind == ClientKind::Requests {
+            if gathered::is_across_slots(&request.body) {
+                driver.expect_outcome(times, request.id, request.timeout_ms);
+                driver
+                    .store()
+                    .effects()
+                    .replies
+                    .push((request.id, gathered::REFUSED));
+                return Ok(());
+            }
+            let tagged = self.tags.add(&mut request);
+            turn.pipelines
+                .extend(tagged.map(|(tag, run)| (connection, tag, run)));
+        }
+        let is_read = matches!(request.body, ForwardBody::Read(_));
+        let room = is_read
+            .then(|| self.session.answer_limit_for(request.id))
+            .flatten();
+        note_request(connection, &request, turn);
+        driver.submit(times, request, room)
+    }
+
     /// Decodes the session's output. The simulated client reads it at once.
     fn send_replies(&mut self, connection: Connection, turn: &mut Turn) {
         self.partial.extend_from_slice(&self.session.output().split());
+        if self.kind == ClientKind::Bytes {
+            return turn.output.push((connection, std::mem::take(&mut self.partial)));
+        }
         let mut at = 0;
         while let Some((reply, length)) =
             decode(&self.partial[at..]).unwrap_or_else(|error| panic!("{error}"))
@@ -251,6 +374,10 @@ impl Open {
 fn note_request(connection: Connection, request: &ClientRequest, turn: &mut Turn) {
     turn.coverage.session_requests += 1;
     match &request.body {
+        body if gathered::is_across_slots(body) => turn.coverage.gathered_across_slots += 1,
+        ForwardBody::Write(op) if op.commands().is_some_and(|(_, run)| gathered::is_gathered(run)) => {
+            turn.coverage.gathered_in_slot += 1;
+        }
         ForwardBody::Write(Op::Run(run)) => turn.runs.push((connection, (**run).clone())),
         ForwardBody::Write(Op::RunIn(run_in)) => {
             turn.coverage.writes_in_databases += 1;

@@ -9,7 +9,7 @@ use quorate_proto::{
 };
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::kv::commands::spec::Route;
-use quorate_store::kv::commands::{self, FINGERPRINT};
+use quorate_store::kv::commands::{self, Internal};
 use quorate_store::kv::scripts::ScriptCall;
 use quorate_store::{ClientOutcome, ClientRequest, Refusal, Target, error_replies};
 
@@ -18,12 +18,9 @@ pub(super) type Words = Vec<Bytes>;
 
 /// Prefixes of the errors that a node gives during a rolling upgrade for a command that needs a newer cluster version.
 /// Such a command has not run.
-const TOO_NEW: [&str; 4] = [
-    "ERR unknown command",
-    "ERR WATCHMARK needs",
-    "EXECABORT",
-    "LOADING",
-];
+const TOO_NEW: [&str; 3] = ["ERR unknown command", "EXECABORT", "LOADING"];
+/// How the other such errors end, which begin with their command's name.
+const TOO_NEW_END: &str = "of the cluster; upgrade all nodes";
 
 /// The database and Redis commands for a request. The last command's reply is the outcome. `None` if Redis has no
 /// command for the request.
@@ -73,9 +70,24 @@ pub(crate) fn is_logged_whole(command: &[Bytes]) -> bool {
 /// Whether two runs have the same commands, ignoring the version suffix that a node appends to the name of a command
 /// whose behaviour has changed between releases.
 pub(crate) fn has_same_commands(one: &Run, other: &Run) -> bool {
-    let is_same =
-        |(a, b): (&Words, &Words)| commands::unmarked(&a[0]) == commands::unmarked(&b[0]) && a[1..] == b[1..];
-    one.commands.len() == other.commands.len() && one.commands.iter().zip(&other.commands).all(is_same)
+    are_same(&one.commands, &other.commands)
+}
+
+/// Whether a step of a gathered pipeline has the commands of a write.
+pub(super) fn is_step_of(step: &[Words], write: &Op) -> bool {
+    match write.commands() {
+        Some((_, run)) => are_same(step, &run.commands),
+        None => are_same(step, string_command(write).as_slice()),
+    }
+}
+
+fn are_same(one: &[Words], other: &[Words]) -> bool {
+    let is_same = |(a, b): (&Words, &Words)| match (ScriptCall::of(a), ScriptCall::of(b)) {
+        // A session adds the caller, and may leave out the source.
+        (Some(a), Some(b)) => a.args == b.args,
+        _ => commands::unmarked(&a[0]) == commands::unmarked(&b[0]) && a[1..] == b[1..],
+    };
+    one.len() == other.len() && one.iter().zip(other).all(is_same)
 }
 
 fn words<const N: usize>(name: &'static str, arguments: [&Bytes; N]) -> Words {
@@ -100,7 +112,7 @@ fn lines_of(run: &Run) -> Vec<Words> {
             ]
             .concat()
         }
-        (None, [name, key]) if name == FINGERPRINT => words("watchmark", [key]),
+        (None, [name, key]) if name == Internal::Fingerprint.name() => words("watchmark", [key]),
         (None, _) => args.clone(),
     };
     let commands = run.commands.iter().map(command);
@@ -183,7 +195,7 @@ impl Expected {
     pub(super) fn of(body: &ForwardBody) -> Self {
         match run_of(body) {
             None => Self::Plain,
-            Some((_, run)) if run.commands[0][0] == FINGERPRINT => Self::Marks,
+            Some((_, run)) if run.commands[0][0] == Internal::Fingerprint.name() => Self::Marks,
             Some(_) => Self::Whole,
         }
     }
@@ -265,7 +277,7 @@ fn failure_of(text: &str) -> Option<ClientOutcome> {
             Some(ClientOutcome::Unknown(reason.unwrap_or(UnknownReason::Timeout)))
         }
         "NOTAPPLIED" | "CLUSTERDOWN" => Some(ClientOutcome::NotApplied(refusal.unwrap_or(Refusal::Busy))),
-        _ if TOO_NEW.iter().any(|start| text.starts_with(start)) => {
+        _ if TOO_NEW.iter().any(|start| text.starts_with(start)) || text.ends_with(TOO_NEW_END) => {
             Some(ClientOutcome::NotApplied(Refusal::Busy))
         }
         _ => refusal.map(ClientOutcome::NotApplied),
@@ -275,6 +287,13 @@ fn failure_of(text: &str) -> Option<ClientOutcome> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Taken as a write's answer, this error would make the write's retry look like a second execution.
+    #[test]
+    fn a_command_that_is_too_new_for_its_node_has_not_run() {
+        let outcome = failure_of("ERR BF.MADD needs version 17 of the cluster; upgrade all nodes");
+        assert_eq!(outcome, Some(ClientOutcome::NotApplied(Refusal::Busy)));
+    }
 
     #[test]
     fn the_errors_that_checkers_tell_apart_are_read_back() {

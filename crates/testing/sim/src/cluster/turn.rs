@@ -3,9 +3,10 @@
 //!
 //! Codes such as P2 name rules in `docs/internals/rules.md`.
 
+use bytes::Bytes;
 use quorate_client_core::resp::Reply;
-use quorate_proto::{CommandError, PeerMessage, Published, Run};
-use quorate_raft::Entry;
+use quorate_proto::{CommandError, Commands, PeerMessage, Published, Run};
+use quorate_raft::{Entry, Payload};
 use quorate_resp::ClientSession;
 use quorate_storage::disk::is_down;
 use quorate_storage::engine::{BatchSeq, EngineError};
@@ -105,11 +106,15 @@ pub(crate) struct Turn {
     pub(crate) replies: Vec<(RequestId, ClientOutcome)>,
     /// The sessions' replies.
     pub(crate) received: Vec<(Connection, Reply)>,
-    /// The length of those replies.
+    /// The output for clients that decode it themselves.
+    pub(crate) output: Vec<(Connection, Vec<u8>)>,
+    /// The length of the replies in `received`.
     pub(crate) reply_bytes: u64,
     pub(crate) closed: Vec<Connection>,
     /// The commands of the writes that sessions submitted.
     pub(crate) runs: Vec<(Connection, Run)>,
+    /// The gathered pipelines that sessions submitted, with their tags.
+    pub(crate) pipelines: Vec<(Connection, Bytes, Run)>,
     /// The peers that connected (`true`) or disconnected (`false`).
     pub(crate) peers: Vec<(StoreId, bool)>,
     /// The rounds of scripts that were started, as worker and round number.
@@ -138,6 +143,14 @@ pub(crate) struct Turn {
     pub(crate) busy: Option<(usize, u64)>,
     /// Why the process stopped, if it did.
     pub(crate) stop: Option<Stop>,
+}
+
+impl Turn {
+    /// How many of the applied entries have several writes.
+    pub(super) fn shared_entries(&self) -> u64 {
+        let is_shared = |entry: &Entry| matches!(&entry.payload, Payload::Normal(data) if Commands::decode(data).nth(1).is_some());
+        self.applied.iter().filter(|(_, entry)| is_shared(entry)).count() as u64
+    }
 }
 
 /// A channel on which nothing is published. Its subscriber makes a node listen while it wants none of the messages.

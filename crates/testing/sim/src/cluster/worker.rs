@@ -233,8 +233,8 @@ impl Worker {
             self.store.log_overtaken(token, &shards)?;
         }
         sessions.take_arrivals(self, times, turn)?;
-        for rounded in self.rounds.ended.drain(..) {
-            self.store.round_ended(times, rounded)?;
+        for result in self.rounds.ended.drain(..) {
+            self.store.round_ended(times, result)?;
         }
         for done in self.jobs.ended.drain(..) {
             self.store.job_ended(times, done)?;
@@ -269,6 +269,7 @@ impl Worker {
     /// Delivers the store's answers. Sessions then continue, and may get further answers at once.
     fn reply(&mut self, sessions: &mut Sessions, times: Times, turn: &mut Turn) -> Result<(), Stop> {
         for _ in 0..ROUNDS_MAX {
+            self.deliver(sessions, times, turn)?;
             let effects = self.store.effects();
             if effects.deferred.is_empty() && effects.replies.is_empty() {
                 return Ok(());
@@ -297,6 +298,24 @@ impl Worker {
         Err(Stop::Broken(format!("replies do not end: {ROUNDS_MAX} rounds")))
     }
 
+    /// Delivers the store's notices and messages. As in the server, they go before the answers.
+    fn deliver(&mut self, sessions: &mut Sessions, times: Times, turn: &mut Turn) -> Result<(), Stop> {
+        let worker = self.store.worker();
+        loop {
+            let notices = std::mem::take(&mut self.store.effects().notices);
+            let published = std::mem::take(&mut self.store.effects().published);
+            if notices.is_empty() && published.is_empty() {
+                return Ok(());
+            }
+            sessions.deliver(self, times, turn, (&notices, &published))?;
+            turn.notices.extend(notices);
+            // Other workers may get the messages too. The subscribers without a connection are clients of the last.
+            if worker.number + 1 == worker.count {
+                turn.published.extend(published);
+            }
+        }
+    }
+
     fn take_effects(&mut self, turn: &mut Turn) -> Result<(), Stop> {
         let worker = self.store.worker();
         let effects = self.store.effects();
@@ -308,11 +327,6 @@ impl Worker {
             return Err(Stop::Broken(format!("a request has panicked (O4): {message}")));
         }
         turn.sends.append(&mut effects.sends);
-        turn.notices.append(&mut effects.notices);
-        // Other workers may get the messages too. The node's subscribers are clients of the last.
-        let published = effects.published.drain(..);
-        turn.published
-            .extend(published.filter(|_| worker.number + 1 == worker.count));
         let rounds = effects.rounds.drain(..);
         turn.rounds
             .extend(rounds.map(|round| (worker.number, self.rounds.begin(round))));
@@ -401,6 +415,12 @@ impl FastPath for Worker {
         Some(answer)
     }
 
+    fn read_together(&mut self, times: Times, stream: u64, reads: &[(u16, Query)]) -> Option<Vec<Answer>> {
+        let answers = self.store.read_together(times, stream, reads)?;
+        self.coverage.fast_reads += 1;
+        Some(answers)
+    }
+
     fn write(
         &mut self,
         times: Times,
@@ -423,6 +443,11 @@ impl FastPath for Worker {
 impl Driver for Worker {
     fn store(&mut self) -> &mut Store {
         &mut self.store
+    }
+
+    fn expect_outcome(&mut self, times: Times, id: RequestId, timeout_ms: u32) {
+        self.deadlines
+            .taken(id, (id.0, Target::Slot(0)), times, timeout_ms);
     }
 
     fn submit(&mut self, times: Times, request: ClientRequest, room: Option<u32>) -> Result<(), Stop> {

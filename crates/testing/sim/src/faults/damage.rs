@@ -1,31 +1,68 @@
-//! Injects damage at rest: while a machine is down, bits of synced log records flip, or its log or its engine is lost
-//! (P3, X-10).
+//! Injects damage at rest: while a machine is down, bits of synced log records flip, or its engine, its log or
+//! single files of that are lost (P3, P10, X-10).
 //!
 //! Codes such as P3 name rules in `docs/internals/rules.md`.
 
 use quorate_raft::Index;
-use quorate_storage::disk::SimDisk;
+use quorate_storage::ShardId;
+use quorate_storage::disk::{Disk, SimDisk};
 use quorate_storage::engine::ModelDisk;
-use quorate_storage::log;
-use quorate_store::ReplicaStatus;
+use quorate_storage::log::{self, LogSet};
+use quorate_store::{FIRST, ReplicaStatus, worker_of};
 
 use super::Faults;
 use crate::cluster::{Cluster, Death, Event, Loss, Step};
+use crate::plan::Fault;
 
 /// Bits flipped at most, in one log.
 const FLIPS_MAX: u64 = 4;
 /// Restarts that follow a damage, at most.
 const RESTARTS_MAX: u64 = 3;
 
+/// How often, and how many times, the cluster is searched for a new replica.
+const SEARCH_US: u64 = 2_000;
+const SEARCHES_MAX: u64 = 500;
+
+const AT_REST: &str = "the disk of a stopped node has no faults";
+
 impl Faults {
     /// Injects a random kind of damage, and then restarts the node a few times during its repair.
     pub(super) fn damage_and_restart(&mut self, cluster: &mut Cluster, node: usize) {
-        let loss = *self
-            .rng
-            .pick(&[Loss::Bits, Loss::Log, Loss::Engine, Loss::Engine]);
+        let loss = *self.rng.pick(&[
+            Loss::Bits,
+            Loss::Log,
+            Loss::LogFiles(None),
+            Loss::LogFiles(None),
+            Loss::Engine,
+            Loss::Engine,
+        ]);
         if self.damage(cluster, node, loss) {
             let left = self.rng.range(0, RESTARTS_MAX);
             self.start_and_restart(cluster, node, left);
+        }
+    }
+
+    /// May make a node lose the log of a replica that a split or a move is about to create, just after it has stored a
+    /// term. The engine may not know yet that the replica has log records, so that only the missing files show the loss.
+    /// Random damage rarely hits that moment.
+    pub(super) fn lose_log_of_next_replica(&mut self, cluster: &mut Cluster) {
+        if cluster.sim.plan.uses(Fault::Damage) && self.rng.one_in(2) {
+            let newest = cluster.shards().iter().copied().max().unwrap_or(0);
+            self.lose_new_log(cluster, newest, SEARCHES_MAX);
+        }
+    }
+
+    /// Takes [`Step::LoseNewLog`].
+    pub(super) fn lose_new_log(&mut self, cluster: &mut Cluster, newest: u64, left: u64) {
+        let node = self.any_node(cluster);
+        let is_new =
+            |of: &&ReplicaStatus| (of.shard.0 > newest || of.applied == Index(0)) && has_stored_a_term(of);
+        let shard = cluster.nodes[node].status.iter().find(is_new).map(|of| of.shard);
+        if shard.is_some() && self.damage(cluster, node, Loss::LogFiles(shard)) {
+            self.start_and_restart(cluster, node, 0);
+        } else if let Some(left) = left.checked_sub(1) {
+            let step = Step::LoseNewLog { newest, left };
+            super::steps::plan(cluster, SEARCH_US, step, self.rng.fork());
         }
     }
 
@@ -50,7 +87,7 @@ impl Faults {
             let how = Death::any(&mut self.rng);
             cluster.die(node, how, "is damaged");
         }
-        cluster.sim.record(&[14, node as u64, loss as u64], || {
+        cluster.sim.record(&[14, node as u64], || {
             format!("n{} has a loss: {loss:?}", node + 1)
         });
         match loss {
@@ -62,10 +99,71 @@ impl Faults {
                 }
             }
             Loss::Log => cluster.nodes[node].disks.log = SimDisk::new(self.rng.next_u64()),
+            Loss::LogFiles(shard) => {
+                if !self.lose_log_files(cluster, node, shard) {
+                    return false;
+                }
+            }
             Loss::Engine => cluster.nodes[node].disks.engine = ModelDisk::new(),
         }
         count(cluster, node, loss);
         cluster.nodes[node].damage.strike(loss);
+        true
+    }
+
+    /// Removes one file of a worker's log, or all of them. Returns whether there was one.
+    ///
+    /// A node refuses to start with only some segments of a log. Its operator then removes the others, as the manual
+    /// says. So if the loss goes unnoticed, the node starts with what is left.
+    fn lose_log_files(&mut self, cluster: &mut Cluster, node: usize, shard: Option<ShardId>) -> bool {
+        let (disk, identity) = (
+            cluster.nodes[node].disks.log.clone(),
+            cluster.nodes[node].identity,
+        );
+        // Clears the faults that were planned for the next process.
+        disk.process_kill();
+        let set = LogSet::find(disk.clone(), identity, cluster.sim.plan.log.clone()).expect(AT_REST);
+        let any = self.rng.below(set.count() as u64) as usize;
+        let worker = shard.map_or(any, |shard| worker_of(shard, set.count()));
+        let prefix = set.prefix(worker);
+        let files = |kinds: &[&str]| {
+            let mut names = disk.list().expect(AT_REST);
+            names.retain(|name| {
+                kinds
+                    .iter()
+                    .any(|kind| name.starts_with(&format!("{prefix}{kind}")))
+            });
+            names
+        };
+        let (segments, all) = (files(&["raft-"]), files(&["raft-", "spare-"]));
+        // An earlier loss may have taken the manifest, which only the next start writes again.
+        if segments.is_empty() || cluster.nodes[node].damage.is_pending {
+            return false;
+        }
+        let lost = match self.rng.below(5) {
+            _ if shard.is_some() => all,
+            0 | 1 => all,
+            2 => vec![self.rng.pick(&all).clone()],
+            _ => vec![self.rng.pick(&segments).clone()],
+        };
+        cluster.sim.record(&[14, node as u64, lost.len() as u64], || {
+            format!("n{} loses {lost:?}", node + 1)
+        });
+        remove(&disk, &lost);
+        let counts = &mut cluster.sim.counts.damage;
+        match set.lost() {
+            Ok(lost) => counts.lost_worker_logs += u64::from(lost.contains(&true) && lost.contains(&false)),
+            Err(_) => {
+                counts.lost_segments += 1;
+                remove(&disk, &files(&["raft-"]));
+            }
+        }
+        if files(&["raft-"]).is_empty() {
+            let is_erased =
+                |of: &&ReplicaStatus| worker_of(of.shard, set.count()) == worker && has_stored_a_term(of);
+            let erased = cluster.nodes[node].latest_status().iter().filter(is_erased);
+            cluster.nodes[node].damage.erased = erased.map(|of| (of.shard, of.replica)).collect();
+        }
         true
     }
 
@@ -93,6 +191,16 @@ impl Faults {
         disks.log.flip_bit(name, bit);
         true
     }
+}
+
+/// Whether a replica has gone beyond the term of its creation, and so may have voted.
+fn has_stored_a_term(replica: &ReplicaStatus) -> bool {
+    replica.term > FIRST.1 && replica.rebuild.is_none()
+}
+
+fn remove(disk: &SimDisk, names: &[String]) {
+    names.iter().for_each(|name| disk.remove(name).expect(AT_REST));
+    disk.sync_dir().expect(AT_REST);
 }
 
 /// Whether this damage leaves every shard a healthy majority, and the node either its log or its engine.
@@ -135,11 +243,9 @@ fn is_survivable(cluster: &Cluster, node: usize, loss: Loss) -> bool {
 fn count(cluster: &mut Cluster, node: usize, loss: Loss) {
     let (state, first_shards) = (&cluster.nodes[node], u64::from(cluster.sim.plan.shards));
     let counts = &mut cluster.sim.counts.damage;
-    *match loss {
-        Loss::Bits => &mut counts.flipped_logs,
-        Loss::Log => &mut counts.lost_logs,
-        Loss::Engine => &mut counts.lost_engines,
-    } += 1;
+    counts.flipped_logs += u64::from(loss == Loss::Bits);
+    counts.lost_logs += u64::from(loss == Loss::Log);
+    counts.lost_engines += u64::from(loss == Loss::Engine);
     counts.flipped_with_workers += u64::from(loss == Loss::Bits && state.workers > 1);
     for replica in state.latest_status() {
         counts.after_splits += u64::from(replica.shard.0 > first_shards && replica.version > 1);

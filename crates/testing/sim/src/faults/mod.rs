@@ -331,6 +331,7 @@ impl Faults {
             | Fault::DieAtStart
             | Fault::LargeValues
             | Fault::LastingCut
+            | Fault::Archiver
             | Fault::SmallDisk
             | Fault::Upgrade => {}
         }

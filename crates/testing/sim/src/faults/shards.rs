@@ -58,6 +58,7 @@ impl Faults {
             _ => Manage::Change { add, remove },
         };
         operators.shards.ask(cluster, node, shard, change);
+        self.lose_log_of_next_replica(cluster);
     }
 
     /// Sends a burst of requests to the slots that a split gives away, so that writes follow the split in the log.
@@ -171,6 +172,7 @@ impl Faults {
         if cluster.sim.plan.uses(Fault::PowerLoss) && self.rng.one_in(2) {
             self.triggers.await_new_log(&mut self.rng);
         }
+        self.lose_log_of_next_replica(cluster);
         // A leader with a stalled disk applies the split last, when the new shard may be far ahead elsewhere (L3, R2).
         if let Some(leader) = cluster.leader_of(shard).filter(|_| self.rng.one_in(2)) {
             let timeout_us = cluster.sim.plan.store.election_timeout_us();

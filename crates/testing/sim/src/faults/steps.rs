@@ -40,6 +40,7 @@ impl Faults {
                 self.start_and_restart(cluster, node, left);
             }
             Step::Damage { node } => self.damage_and_restart(cluster, node),
+            Step::LoseNewLog { newest, left } => self.lose_new_log(cluster, newest, left),
             Step::CutOff { node } => self.cut_off(cluster, node),
             Step::StrikeMidChange { node } => {
                 let leads = cluster.controller_leader() == Some(node);

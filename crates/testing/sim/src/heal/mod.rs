@@ -16,12 +16,14 @@
 //! | the controller's view matches the cluster | `shard_map` |
 //! | moved and deleted data is garbage collected | `leftovers` |
 //! | the controller knows the size of each shard | `sizes` |
+//! | the archive reaches the present, and a restore has the replicas' data | `restores` |
 
 mod batches;
 mod convergence;
 mod cut_link;
 mod leftovers;
 mod placement;
+mod restores;
 mod shard_map;
 mod sizes;
 
@@ -162,6 +164,7 @@ impl World {
             leftovers::unswept(&world.cluster)
         })?;
         self.await_true_sizes(SIZES_HEARTBEATS * HEARTBEAT_EVERY_TICKS * tick_us)?;
+        self.check_restores()?;
         shard_map::check_configs(&mut self.cluster, &mut self.oracles)?;
         if !self.is_over() {
             self.cluster.sim.counts.groups = self.load.workload.end()?;

@@ -80,6 +80,15 @@ impl LogBounds {
     }
 }
 
+/// The bounds while the cluster has an archive: one log may take the store's whole budget and a quarter more.
+pub(super) fn with_archive(options: &StoreOptions) -> StoreOptions {
+    StoreOptions {
+        log_retention_bytes: options.log_retention_store_bytes * 5 / 4,
+        log_retention_entries: u64::MAX,
+        ..options.clone()
+    }
+}
+
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;

@@ -96,7 +96,7 @@ pub(crate) struct Oracles {
     append_only: AppendOnly,
     log_matching: LogMatching,
     leader_completeness: LeaderCompleteness,
-    state_machine: StateMachine,
+    pub(crate) state_machine: StateMachine,
     shard_time: ShardTime,
     leases: Leases,
     durability: Durable,

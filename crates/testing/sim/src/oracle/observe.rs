@@ -13,7 +13,7 @@ use quorate_store::{ClientOutcome, ReplicaStatus, replicas_wanted};
 use super::configs::decides;
 use super::leases::{Leases, Standing};
 use super::mirror::hash_of;
-use super::{Oracles, coverage, key_counts, releases, structure};
+use super::{Oracles, coverage, key_counts, log_bounds, releases, structure};
 use crate::cluster::{Cluster, Process, Turn, node_of};
 use crate::plan::{Fault, Plan};
 use crate::violation::Violation;
@@ -31,6 +31,13 @@ impl Oracles {
         let Some(process) = state.process.as_ref().filter(|_| !state.is_impostor()) else {
             return Ok(());
         };
+        if let Some((shard, replica)) = state.damage.erased.first() {
+            let detail = format!(
+                "shard {shard}: replica {replica} on node {} may vote although its log was lost",
+                node + 1
+            );
+            return Violation::err("a damaged replica is quarantined", detail);
+        }
         releases::check_rows(cluster, node)?;
         let (times, options) = (
             state.clock.times(cluster.sim.now_us),
@@ -140,8 +147,6 @@ impl Oracles {
                 && let Payload::Normal(data) = &entry.payload
                 && let Some(Ok(command)) = Commands::decode(data).next()
             {
-                cluster.sim.counts.coverage.shared_entries +=
-                    u64::from(Commands::decode(data).nth(1).is_some());
                 match &command.op {
                     Op::MoveDatabase { .. } => cluster.sim.counts.coverage.steps_of_moves += 1,
                     Op::Split(split) if Unsplittable::at(split.border.slot()).is_some() => {
@@ -357,8 +362,12 @@ impl Oracles {
         let plan = &cluster.sim.plan;
         if state.disks.are_good(cluster.sim.now_us) {
             let ticks_max = GC_TICKS_MAX + 4 * plan.disk.durable_us_max / plan.store.tick_us;
+            let held = plan
+                .uses(Fault::Archiver)
+                .then(|| log_bounds::with_archive(&plan.store));
             for replica in &state.status {
-                self.log_bounds.ticked(node, replica, &plan.store, ticks_max)?;
+                self.log_bounds
+                    .ticked(node, replica, held.as_ref().unwrap_or(&plan.store), ticks_max)?;
             }
         } else {
             self.log_bounds.excused(node);

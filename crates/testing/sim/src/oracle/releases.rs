@@ -7,8 +7,8 @@
 
 use bytes::Bytes;
 use quorate_proto::{
-    CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Feature, ForwardBody, Op, Outcome, PeerMessage, PubSubMessage,
-    Query, feature_of,
+    BlockedClients, CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Feature, ForwardBody, Op, Outcome, PeerMessage,
+    PubSubMessage, Query, TimedLockedSlots, feature_of,
 };
 use quorate_raft::{MessageBody, Payload};
 use quorate_store::inspect::feature_of_pair;
@@ -100,6 +100,12 @@ pub(super) fn check_rows(cluster: &Cluster, node: usize) -> Result<(), Violation
 /// The oldest release that can read a row; see docs/internals/formats-engine.md. A kind, length of key or format that is
 /// not listed here counts as new in the newest release.
 fn version_of_row(key: &[u8], value: &Bytes) -> u16 {
+    match (key, key.len()) {
+        (b"vc" | [b'c', _, _, _, _, b'p'], _) => return Feature::Archives.since(),
+        ([b'l', ..], 9) => return Feature::ArchiveTracking.since(),
+        ([b'p', ..], 14) => return Feature::Coordinators.since(),
+        _ => {}
+    }
     let is_listed = match (key, key.len()) {
         // A store's own rows.
         ([b'm', ..], 9) => value.first() <= Some(&4),
@@ -147,7 +153,11 @@ fn version_of(message: &PeerMessage) -> u16 {
         },
         PeerMessage::Response(response) => match response.outcome {
             Outcome::TooLong(_) => Some(Feature::LimitedReads),
-            Outcome::LeavesSlot | Outcome::Late { .. } => Some(Feature::CrossShard),
+            Outcome::NeedsCoordinator(_) => Some(Feature::RefusalReasons),
+            Outcome::LegacyNeedsCoordinator | Outcome::Late { .. } => Some(Feature::CrossShard),
+            Outcome::Done(ref answer) => TimedLockedSlots::of(answer)
+                .filter(|locked| locked.blocked != BlockedClients::default())
+                .map(|_| Feature::BlockedClientReports),
             Outcome::Working(_) => Some(Feature::LargeKeys),
             _ => None,
         },
@@ -166,6 +176,8 @@ fn version_of(message: &PeerMessage) -> u16 {
         PeerMessage::Atomic(_) => Some(Feature::CrossShard),
         PeerMessage::CoalescedHeartbeat(_) => Some(Feature::Sleep),
         PeerMessage::RecoverWithout { .. } => Some(Feature::RepairAfterChanges),
+        PeerMessage::Sentinel(_) => Some(Feature::SentinelMaster),
+        PeerMessage::SentinelReport(_) => Some(Feature::SentinelProbes),
         PeerMessage::Circuit(_) => Some(Feature::Relays),
         PeerMessage::DiskReport(_) => Some(Feature::DiskHealth),
         other if is_of_first_release(other) => None,
@@ -208,6 +220,11 @@ fn version_of_pubsub(message: &PubSubMessage) -> u16 {
         M::Ordered { .. } | M::ReceiptRequest(_) | M::Receipt(_) | M::EchoWithLease(_)
     ) {
         Feature::MessageOrder.since()
+    } else if matches!(
+        message,
+        M::SubscribersListed | M::Skipped { .. } | M::ProbeWithPrefixes { .. }
+    ) {
+        Feature::DirectedMessages.since()
     } else {
         CLUSTER_VERSION_MAX
     }

@@ -53,6 +53,11 @@ impl StateMachine {
         self.digests.contains_key(&(shard, applied))
     }
 
+    /// The digest that replicas had at this position, if one was read there.
+    pub(crate) fn digest_at(&self, shard: ShardId, applied: Index) -> Option<u64> {
+        self.digests.get(&(shard, applied)).map(|(digest, _)| *digest)
+    }
+
     /// Checks the digest of a replica's content at an applied index.
     pub(crate) fn digest(&mut self, at: At, applied: Index, digest: u64) -> Result<(), Violation> {
         let (first, node) = *self.digests.entry((at.1, applied)).or_insert((digest, at.0));

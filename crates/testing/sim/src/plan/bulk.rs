@@ -50,7 +50,7 @@ impl BulkPlan {
         }
         if uses(Fault::SmallDisk) {
             store.low_space_bytes = LOW_SPACE_BYTES;
-            // The log's directory takes at most twice its bounds and some segments (docs/operations.md).
+            // The log's directory takes at most twice its bounds and some segments (docs/reference/node.md).
             let log_bytes = 2 * store.log_retention_store_bytes + SEGMENTS * log.segment_bytes;
             plan.disk_bytes = LOW_SPACE_BYTES + log_bytes + spare_bytes;
         }

@@ -18,6 +18,8 @@ use crate::rng::Rng;
 const OPERATIONS_MIN: u64 = 2_000;
 /// The minimum number of faults in a full run, except in the profile `calm`.
 const FAULTS_MIN: u64 = 5;
+/// More log than any run writes.
+const AMPLE_LOG_BYTES: u64 = 1 << 32;
 
 impl Plan {
     /// Derives the plan of a seed. Fixing a value in `options` does not change the other random draws.
@@ -166,6 +168,42 @@ impl Plan {
         plan
     }
 
+    /// Gives a quarter of the seeds an archiver, and most of those a log budget that never runs out. Scenarios that
+    /// derive a plan do not call this.
+    pub(crate) fn add_archiver(&mut self, seed: u64) {
+        let mut rng = Rng::new(seed ^ 0xA2C4_17E0);
+        // An archiver relies on linearizable reads.
+        if rng.one_in(4) && !self.lease_reads_may_be_stale() {
+            self.faults.push((Fault::Archiver, 0));
+        }
+        if self.uses(Fault::Archiver) && !self.uses(Fault::SmallDisk) && !rng.one_in(3) {
+            self.store.log_retention_store_bytes = AMPLE_LOG_BYTES;
+        }
+    }
+
+    /// Whether the stores must keep every entry until the archiver has it. They need not if the budget or a disk runs
+    /// out, logs are lost, wall clocks are wrong, or stores come and go.
+    pub(crate) fn promises_whole_archive(&self) -> bool {
+        use Fault::{
+            BadClock, Birth, Damage, Drain, FullDisk, PausedMachine, Rot, Upgrade, WallJump, WallVisit,
+        };
+        let excuses = [
+            FullDisk,
+            Rot,
+            Damage,
+            WallJump,
+            WallVisit,
+            BadClock,
+            PausedMachine,
+            Birth,
+            Drain,
+            Upgrade,
+        ];
+        self.store.log_retention_store_bytes == AMPLE_LOG_BYTES
+            && !self.grows()
+            && !excuses.into_iter().any(|fault| self.uses(fault))
+    }
+
     /// In two thirds of the seeds that split shards, a quarter of the faults are merges.
     fn add_merges(&mut self, seed: u64) {
         let has_splits = self.faults.iter().any(|(fault, _)| *fault == Fault::Split);
@@ -304,6 +342,7 @@ fn store_options(seed: u64, profile: Profile, rng: &mut Rng) -> StoreOptions {
         txn_retention_ms: 0,
         requests_max: if rng.one_in(8) { 2 } else { 1_000 },
         answers_bytes_max: StoreOptions::default().answers_bytes_max,
+        fetched_bytes_max: StoreOptions::default().fetched_bytes_max,
         work_rows_max: *Rng::new(seed ^ 0x10B5).pick(&[0, 2, 8, 32, 1024, 1024]),
         coordinators_min: *Rng::new(seed ^ 0xC00D).pick(&[1, 2, 3, 4]),
         low_space_bytes: 64 << 10,

@@ -126,6 +126,8 @@ faults! {
     Merge = "merge",
     /// Not a fault: an operator moves a database to a dedicated shard (rules I).
     MoveDatabase = "move-database",
+    /// Not a fault: an archiver follows the cluster, and now and then restarts after a pause (rules Y).
+    Archiver = "archiver",
 }
 
 impl Fault {
@@ -158,6 +160,7 @@ impl Fault {
                 | Fault::SmallDisk
                 | Fault::Upgrade
                 | Fault::LastingCut
+                | Fault::Archiver
         )
     }
 }

@@ -33,6 +33,7 @@ struct Effect {
     version: usize,
     applied_us: u64,
     reply: Vec<String>,
+    is_gathered: bool,
 }
 
 struct Replay<'a> {
@@ -144,6 +145,10 @@ impl Replay<'_> {
             reply: &reply,
         };
         if job.parts.iter().all(is_cut_off) {
+            // The other steps of its pipeline are logged. Whatever it has left shows in later replies and messages.
+            if logged.is_gathered && reply == [CUT_OFF] {
+                return Ok(());
+            }
             return wrong(NOTHING, job, "has published");
         }
         let effects = self.models[job.group].run(&job.parts, &entry);
@@ -182,6 +187,7 @@ impl Replay<'_> {
             version: self.changed(job.group, logged.applied_us),
             applied_us: logged.applied_us,
             reply,
+            is_gathered: logged.is_gathered,
         };
         match self.effects.insert(at, effect) {
             Some(first) => wrong(
@@ -227,6 +233,7 @@ impl Replay<'_> {
             let (has_run, is_told) = (effect.is_some(), told.is_some());
             let has_script = job.parts.iter().any(|part| matches!(part, Part::Script(..)));
             counts.scripts += u64::from(has_run && has_script);
+            counts.gathered += u64::from(effect.is_some_and(|effect| effect.is_gathered));
             counts.cut_off += u64::from(is_told && job.parts.iter().any(is_cut_off));
             counts.pops += u64::from(has_run && job.blocks());
             counts.repeated += u64::from(has_run && is_told && job.is_in_doubt);

@@ -185,7 +185,12 @@ impl Clients {
             };
             vec![vec![Part::Plain(Step::Await(source, ms))]]
         } else {
-            let count = rng.range_log(1, 6);
+            // Only a pipeline without ONCE is gathered at its shard, and only one of several jobs.
+            let count = if state.has_session {
+                rng.range_log(1, 6)
+            } else {
+                rng.range(1, 7)
+            };
             let mut batch = Vec::new();
             for _ in 0..count {
                 if rng.one_in(4) {

@@ -25,7 +25,9 @@ pub(super) fn flatten_reply(answer: &Answer) -> Vec<String> {
         Token::Status(text) | Token::Bulk(text) | Token::Number(text) => Some(before(&text, PADDING)),
         Token::Error(text) => Some(before(&text, b' ')),
         Token::Int(number) => Some(number.to_string()),
-        Token::Bool(_) | Token::BigNumber(_) | Token::Verbatim(_) => Some(format!("{token:?}")),
+        Token::Bool(_) | Token::BigNumber(_) | Token::Verbatim(_) | Token::Versioned(_) => {
+            Some(format!("{token:?}"))
+        }
         Token::Double(number) => Some(double(number).to_string()),
         Token::Nil | Token::NilArray => Some(NIL.into()),
         Token::Array(_) | Token::Set(_) | Token::Map(_) | Token::Pairs(_) | Token::Keyed(_) => None,

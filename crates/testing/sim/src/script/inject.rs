@@ -161,6 +161,12 @@ impl World {
         self.faults.damage(&mut self.cluster, node, Loss::Log)
     }
 
+    /// Stops a node and erases the log of the worker that has a shard. Returns whether it did, like [`World::rot`].
+    pub fn lose_log_of(&mut self, node: usize, shard: u64) -> bool {
+        self.faults
+            .damage(&mut self.cluster, node, Loss::LogFiles(Some(ShardId(shard))))
+    }
+
     /// Replaces the disks of a stopped node with empty ones. The node then starts under its old id with a new
     /// incarnation.
     pub fn mount_empty_disks(&mut self, node: usize) {

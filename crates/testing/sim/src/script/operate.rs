@@ -96,6 +96,16 @@ impl World {
         id
     }
 
+    /// Starts an archiver, which continues the archive of any earlier one.
+    pub fn start_archiver(&mut self) {
+        self.archiver.start(&mut self.cluster);
+    }
+
+    /// Kills the archiver.
+    pub fn kill_archiver(&mut self) {
+        self.archiver.kill();
+    }
+
     /// Asks the controller, once, to drain a node's store.
     pub fn drain(&mut self, node: usize) {
         let store = self.cluster.nodes[node].identity.store;

@@ -10,8 +10,20 @@ impl World {
         self.cluster.open_connection(node)
     }
 
+    /// Like [`World::connect`], for a test that reads with [`World::receive`]. Such a connection may use RESP3.
+    pub fn connect_for_bytes(&mut self, node: usize) -> Option<Connection> {
+        self.cluster.open_byte_connection(node)
+    }
+
+    /// Takes the bytes that have arrived on a connection of [`World::connect_for_bytes`]. `None` once it is closed.
+    pub fn receive(&mut self, connection: Connection) -> Option<Vec<u8>> {
+        let connections = &mut self.cluster.connections;
+        let bytes = connections.output.remove(&connection);
+        bytes.or_else(|| connections.is_open(connection).then(Vec::new))
+    }
+
     /// Sends commands as one pipeline.
-    pub fn say(&mut self, connection: Connection, commands: &[Vec<String>]) {
+    pub fn say(&mut self, connection: Connection, commands: &[Vec<impl AsRef<[u8]>>]) {
         self.cluster.send_commands(connection, commands);
     }
 

@@ -1,7 +1,8 @@
 //! Handles the answers to the key-value workload: checks that each request is answered once, and passes the answer to
 //! its key's checker.
 
-use quorate_proto::Answer;
+use bytes::Bytes;
+use quorate_proto::{Answer, Op};
 use quorate_raft::{Entry, Index};
 use quorate_storage::ShardId;
 use quorate_store::{ClientOutcome, RequestId};
@@ -214,6 +215,11 @@ impl Workload {
     /// Records that a session replaced the seed which identifies a client's write.
     pub(crate) fn seed_replaced(&mut self, sent: u64, drawn: u64) {
         self.recorder.seed_replaced(sent, drawn);
+    }
+
+    /// Records the writes of the gathered pipeline with this tag.
+    pub(crate) fn gathered(&mut self, tag: Bytes, steps: Vec<Option<Op>>) {
+        self.recorder.gathered(tag, steps);
     }
 
     pub(crate) fn witness(&self) -> &Witness {

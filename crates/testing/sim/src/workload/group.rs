@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use quorate_proto::{Answer, Op, Query, Run, RunIn};
-use quorate_store::kv::commands::FINGERPRINT;
+use quorate_store::kv::commands::Internal;
 use quorate_store::kv::watches;
 
 use crate::checker::PADDING;
@@ -68,7 +68,7 @@ impl Group {
         let mut draft = Draft::new(self, rng);
         let watches = draft.rng.one_in(3);
         if watches {
-            draft.push(FINGERPRINT, role, []);
+            draft.push(Internal::Fingerprint.name(), role, []);
         } else if let Some((role, _)) = self.watched.filter(|_| draft.rng.one_in(2)) {
             draft.read_whole(role, role);
         } else {

@@ -126,7 +126,7 @@ impl Key {
     pub(super) fn slot(&self) -> Option<u16> {
         match self.target {
             Target::Slot(slot) => Some(slot),
-            Target::Shard(_) | Target::Key { .. } => None,
+            Target::Slots { .. } | Target::Shard(_) | Target::Key { .. } => None,
         }
     }
 

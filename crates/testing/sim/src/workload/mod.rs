@@ -63,6 +63,8 @@ struct Client {
     key: usize,
     /// Requests of the pipeline that are not sent yet.
     left: u64,
+    /// Whether the pipeline is sent at once, and alternates writes and reads of its key. A session gathers such a pipeline.
+    is_dense: bool,
     /// The number of unanswered requests, not counting bursts.
     under_way: u32,
     /// Whether the client uses the client library. Every second client does.
@@ -178,6 +180,7 @@ impl Workload {
                 mode,
                 key: 0,
                 left: 0,
+                is_dense: false,
                 under_way: 0,
                 uses_library: number % 2 == 1,
                 probes: VecDeque::new(),
@@ -279,6 +282,7 @@ impl Workload {
         if begins {
             state.key = any;
             state.left = if rng.one_in(3) { rng.range(2, 10) } else { 1 };
+            state.is_dense = state.left >= 5 && !state.uses_library && rng.one_in(2);
         }
         if pipelines {
             state.left -= 1;
@@ -286,14 +290,18 @@ impl Workload {
         }
         let key = match asker {
             Asker::Burst { hot, .. } if rng.one_in(2) => hot,
-            Asker::Client(_) if !rng.one_in(5) => state.key,
+            Asker::Client(_) if state.is_dense || !rng.one_in(5) => state.key,
             _ => any,
         };
         let ask = Ask {
             asker,
             node: state.node,
             key,
-            reads: rng.below(100) < self.plan.read_percent,
+            reads: if pipelines && state.is_dense {
+                state.left % 2 == 1
+            } else {
+                rng.below(100) < self.plan.read_percent
+            },
             mode: state.mode,
             timeout_ms: 0,
         };
@@ -321,7 +329,7 @@ impl Workload {
         if state.left == 0 {
             return None;
         }
-        Some(if state.rng.one_in(2) {
+        Some(if state.is_dense || state.rng.one_in(2) {
             0
         } else {
             state.rng.below(self.plan.think_us_max)

@@ -60,7 +60,7 @@ fn command(rng: &mut Rng, key: &Bytes, neighbour: &Bytes) -> Vec<Bytes> {
             .flat_map(|element| [element.clone(), element])
             .collect()
     };
-    match rng.below(20) {
+    match rng.below(23) {
         0..=1 => with("hset", scored(elements(rng))),
         2 => with("hdel", elements(rng)),
         3..=4 => with("rpush", elements(rng)),
@@ -76,6 +76,16 @@ fn command(rng: &mut Rng, key: &Bytes, neighbour: &Bytes) -> Vec<Bytes> {
         16 => with("rename", vec![other]),
         17 => with("copy", vec![other, word("replace")]),
         18 => with("pexpire", vec![element(rng)]),
+        19 => with("bf.madd", elements(rng)),
+        20 => with("json.set", vec![word("$"), json_array(rng)]),
+        21 if rng.one_in(2) => with("json.arrinsert", vec![word("$"), word("-1"), json_array(rng)]),
+        21 => with("json.arrpop", vec![word("$"), element(rng)]),
         _ => with("del", Vec::new()),
     }
+}
+
+/// An array that sometimes needs several chunks.
+fn json_array(rng: &mut Rng) -> Bytes {
+    let texts = [(); 3].map(|()| "j".repeat(rng.range_log(1, 12_000) as usize));
+    format!("{texts:?}").into()
 }

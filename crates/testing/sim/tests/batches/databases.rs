@@ -4,7 +4,7 @@
 //! The rules are listed in `docs/internals/rules.md`.
 
 use quorate_proto::Manage;
-use quorate_sim::script::{BatchStep, MILLISECOND, Verdict};
+use quorate_sim::script::{BatchStep, MILLISECOND, MessageKind, Verdict};
 use quorate_sim::{SECOND, Setup, Violation, World};
 use quorate_storage::ShardId;
 
@@ -13,9 +13,12 @@ use super::stage::{A, B, COORDINATOR, SHARD_B, Stage, asks, expect, is_raft_of};
 
 scenes! {
     commands_between_databases_work_across_shards
+    once_status_finds_a_write_in_either_shard
     writes_during_the_copy_reach_the_new_shard
+    scripts_rename_large_values_during_the_copy
     a_pipeline_keeps_its_order_across_shards
     clients_of_a_moving_database_see_no_error
+    pipelines_keep_their_order_while_a_database_leaves
     a_move_survives_a_fault_at_each_step
     a_snapshot_and_a_restart_keep_the_copy
     stored_code_stays_known_while_its_database_moves
@@ -215,6 +218,30 @@ fn commands_between_databases_work_across_shards(seed: u64) -> Played {
     stage.end()
 }
 
+fn once_status_finds_a_write_in_either_shard(seed: u64) -> Played {
+    let mut stage = stage(Setup::new(3), seed)?;
+    stage.dedicate(3)?;
+    let id = stage.ask(A, "once open")?;
+    for (seq, command, reply) in [(1, "swapdb 1 2", "[OK]"), (3, "incr n", "[1]")] {
+        let write = |seq| format!("select 3; multi; {command}; once {id} {seq} exec");
+        let status = |seq| format!("select 3; once status {id} {seq} n");
+        stage.check(A, &write(seq), reply)?;
+        stage.check(B, &status(seq), &format!("[ran {reply}]"))?;
+        stage.check(B, &write(seq), reply)?;
+        stage.check(B, &status(seq + 1), "[never nil]")?;
+        stage.check(A, &write(seq + 1), "NOTAPPLIED…")?;
+    }
+    // A blocking command that times out asks that shard too. Otherwise it could miss what an earlier attempt has taken,
+    // as in seed 1798688851623571 of `everything`, and a later attempt could still take something.
+    let pop = format!("select 3; once {id} 5 blpop jobs 0.01");
+    stage.check(A, &pop, "nil")?;
+    stage.check(B, "select 3; rpush jobs a", "1")?;
+    stage.check(A, &pop, "nil")?;
+    stage.check(B, "select 3; llen jobs", "1")?;
+    stage.check(A, "select 2; dbsize", "13")?;
+    stage.end()
+}
+
 /// Each of these writes meets a copy that has got a little further, by the seed's pause.
 fn writes_during_the_copy_reach_the_new_shard(seed: u64) -> Played {
     let mut stage = stage(Setup::new(3), seed)?;
@@ -260,6 +287,40 @@ fn writes_during_the_copy_reach_the_new_shard(seed: u64) -> Played {
         "select 2; multi; dbsize; hlen h; llen swapped; exec",
         "[2 10 2]",
     )?;
+    stage.end()
+}
+
+/// Commits are slow, so scripts run on steps of the move that are executed in advance. A rename changes what those copy.
+fn scripts_rename_large_values_during_the_copy(seed: u64) -> Played {
+    const LISTS: usize = 24;
+    let mut stage = stage(Setup::new(3), seed)?;
+    for list in 0..LISTS {
+        let fill = format!("select 1; rpush a{list} {}{}", long(), " 0".repeat(14));
+        stage.check(A, &fill, "15")?;
+    }
+    let slow = stage.slow_commits(HOME, 12);
+    stage.begin_move(1)?;
+    let (mut sent, mut names) = (Vec::new(), [["a", "b"]; LISTS]);
+    while shard_of(&stage.world, 1).is_none() {
+        let list = sent.len() * 7 % LISTS;
+        let [from, to] = names[list];
+        let rename = "eval return~redis.call('rename',KEYS[1],KEYS[2]) 2";
+        if let Some(previous) = sent.len().checked_sub(LISTS) {
+            stage.reply(sent[previous])?;
+        }
+        sent.push(stage.send(B, &format!("select 1; {rename} {from}{list} {to}{list}")));
+        names[list].reverse();
+        stage.pass(3)?;
+        assert!(sent.len() < 5_000, "the move ends under scripts");
+    }
+    stage.world.unfilter(slow);
+    stage.end_move(1)?;
+    for sent in sent {
+        expect(&stage.reply(sent)?, "OK")?;
+    }
+    for (list, [name, _]) in names.iter().enumerate() {
+        stage.check(A, &format!("select 1; llen {name}{list}"), "15")?;
+    }
     stage.end()
 }
 
@@ -322,6 +383,58 @@ fn clients_of_a_moving_database_see_no_error(seed: u64) -> Played {
     stage.check(A, &format!("select 2; {once}"), "1")?;
     stage.check(A, "select 1; rpush jobs one", "1")?;
     expect(&stage.reply(blocked)?, "[jobs one]")?;
+    stage.end()
+}
+
+/// Each connection always has writes under way, for the database that moves and for one that stays. The requests of one
+/// node are slow, so that it learns of the split while some are still in the network.
+fn pipelines_keep_their_order_while_a_database_leaves(seed: u64) -> Played {
+    let mut stage = stage(Setup::new(3), seed)?;
+    let library = "#!lua~name=new\nredis.register_function('f',function()~end)";
+    let slow = stage.slow_commits(HOME, 8);
+    let late = stage
+        .world
+        .filter(|passing| match (passing.from, passing.kind()) {
+            (A, MessageKind::Request) => Verdict::Delay(20 * MILLISECOND),
+            _ => Verdict::Pass,
+        });
+    let moves = "eval redis.call('set',KEYS[1],1)~return~redis.call('move',KEYS[1],1) 1";
+    let mut clients = Vec::new();
+    for (commands, replies) in [
+        ("select 1; incr KEY; select 2; incr KEY".to_owned(), "1 1"),
+        (format!("select 2; {moves} KEY; select 1; incr KEY"), "1 2"),
+        (
+            "select 1; multi; script exists 0; incr KEY; exec; incr KEY".to_owned(),
+            "[[0] 1] 2",
+        ),
+        (
+            format!("select 1; multi; function load replace {library}; incr KEY; exec"),
+            "[new 1]",
+        ),
+    ] {
+        clients.extend([A, B].map(|node| (stage.send(node, "select 1"), commands.clone(), replies)));
+    }
+    // A change of libraries waits for the leases of the previous leader.
+    stage.check(A, &format!("function load {library}"), "new")?;
+    stage.begin_move(1)?;
+    let (mut rounds, mut rounds_left) = (0, 8);
+    while rounds_left > 0 {
+        for (nth, (sent, commands, _)) in clients.iter_mut().enumerate() {
+            *sent = stage.send_more(*sent, &commands.replace(" KEY", &format!(" k{nth}.{rounds}")));
+        }
+        stage.pass(6)?;
+        rounds += 1;
+        rounds_left -= u8::from(shard_of(&stage.world, 1).is_some());
+        assert!(rounds < 500, "the move ends under writes");
+    }
+    stage.world.unfilter(slow);
+    stage.world.unfilter(late);
+    stage.end_move(1)?;
+    for (sent, _, expected) in clients {
+        let mut replies = stage.replies(sent)?;
+        replies.retain(|reply| reply != "OK" && reply != "QUEUED");
+        expect(&replies.join(" "), &vec![expected; rounds].join(" "))?;
+    }
     stage.end()
 }
 
@@ -450,6 +563,8 @@ fn stored_code_stays_known_while_its_database_moves(seed: u64) -> Played {
 /// These commands are queued for the shard of slot 0, and EXEC sends them to the new one.
 fn a_transaction_may_begin_before_its_database_moves(seed: u64) -> Played {
     let mut stage = stage(Setup::new(3), seed)?;
+    let seven = stage.ask(A, "script load return~7")?;
+    stage.check(A, "script flush", "OK")?;
     let [bump, _] = stage.store_code()?;
     let mut open = Vec::new();
     for (commands, reply) in [
@@ -457,18 +572,27 @@ fn a_transaction_may_begin_before_its_database_moves(seed: u64) -> Played {
         (format!("evalsha {:040} 0", 0), "[NOSCRIPT…"),
         ("fcall missing 0".to_owned(), "[ERR Function not found…"),
         // The dedicated shard would acknowledge the script, and store it nowhere.
-        ("script load return~7; incr n".to_owned(), "NOTAPPLIED…"),
+        (
+            format!("script load return~7; evalsha {bump} 1 n"),
+            &format!("[{seven} 3]"),
+        ),
+        (format!("script exists {seven}; get n"), "[[1] 3]"),
+        (
+            "set m 1; eval return~redis.call('move','m',2) 0".to_owned(),
+            "[OK 1]",
+        ),
     ] {
         let sent = stage.send(open.len() % 3, &format!("select 1; multi; {commands}"));
         stage.reply(sent)?;
-        open.push((sent, reply));
+        open.push((sent, reply.to_owned()));
     }
     stage.dedicate(1)?;
     for (sent, reply) in open {
         let sent = stage.send_more(sent, "exec");
-        expect(&stage.reply(sent)?, reply)?;
+        expect(&stage.reply(sent)?, &reply)?;
     }
-    stage.check(A, "select 1; get n", "2")?;
+    stage.check(A, "select 1; get n", "3")?;
+    stage.check(B, &format!("select 2; evalsha {seven} 0"), "7")?;
     stage.end()
 }
 

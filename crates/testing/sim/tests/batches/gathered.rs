@@ -12,7 +12,10 @@ scenes! {
     long_replies_end_a_pipeline_and_the_rest_follows
     a_pipeline_whose_answer_is_lost_runs_once
     a_step_under_once_runs_once
+    a_step_under_once_sees_the_earlier_steps
     reads_see_no_later_write_of_their_pipeline
+    the_empty_key_is_used_in_its_own_shard
+    an_unsorted_set_is_sorted_only_for_a_script
 }
 
 fn incr(key: &str) -> String {
@@ -160,6 +163,29 @@ fn a_step_under_once_runs_once(seed: u64) -> Played {
     stage.end()
 }
 
+fn a_step_under_once_sees_the_earlier_steps(seed: u64) -> Played {
+    let mut stage = stage(seed)?;
+    let id = stage.ask(A, "once open")?;
+    for (steps, replies) in [
+        ([("1", "a"), ("2", "b"), ("1", "a"), ("2", "b")], "1 1 1 1"),
+        // Another command under a number that is taken.
+        ([("3", "a"), ("4", "b"), ("5", "a"), ("4", "{b}2")], "2 2 3 ERR"),
+        // A number that is acknowledged.
+        (
+            [("7", "a"), ("8 ack 7", "b"), ("9", "a"), ("6", "b")],
+            "4 3 5 UNKNOWN",
+        ),
+    ] {
+        let steps = steps.map(|(number, key)| format!("once {id} {number} {}", incr(key)));
+        expect(
+            &ask_all(&mut stage, A, &steps.each_ref().map(String::as_str))?,
+            replies,
+        )?;
+    }
+    stage.check(A, "mget a b {b}2", "[5 3 nil]")?;
+    stage.end()
+}
+
 fn reads_see_no_later_write_of_their_pipeline(seed: u64) -> Played {
     let mut stage = stage(seed)?;
     for node in 0..stage.world.node_count() {
@@ -168,5 +194,36 @@ fn reads_see_no_later_write_of_their_pipeline(seed: u64) -> Played {
         let expected = Vec::from_iter((0..200).map(|count| format!("{count} {}", count + 1)));
         expect(&stage.replies(sent)?[2..].join(" "), &expected.join(" "))?;
     }
+    stage.end()
+}
+
+/// The other keys are in two slots of another shard, which could run the pipeline by itself.
+fn the_empty_key_is_used_in_its_own_shard(seed: u64) -> Played {
+    let mut stage = stage(seed)?;
+    stage.check(A, "set  old", "OK")?;
+    let (first, last) = (incr("a"), incr("e"));
+    expect(
+        &ask_all(&mut stage, A, &[&first, "get ", &last, &first])?,
+        "1 old 1 2",
+    )?;
+    expect(
+        &ask_all(&mut stage, A, &[&first, "get ", "set  new", &last])?,
+        "3 old OK 2",
+    )?;
+    stage.check(B, "get ", "new")?;
+    stage.check(B, "dbsize", "4")?;
+    stage.end()
+}
+
+/// A step runs in the same place as a script, but is none.
+fn an_unsorted_set_is_sorted_only_for_a_script(seed: u64) -> Played {
+    let mut stage = stage(seed)?;
+    let script = "eval return~redis.call('sort',KEYS[1],'by','nosort') 1 s";
+    stage.check(A, &format!("sadd s pear apple fig; {script}"), "[apple fig pear]")?;
+    let sent = stage.send(A, &format!("{script}; sort s by nosort; {script}"));
+    expect(
+        &stage.replies(sent)?.join(" "),
+        "[apple fig pear] [pear apple fig] [apple fig pear]",
+    )?;
     stage.end()
 }

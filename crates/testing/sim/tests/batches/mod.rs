@@ -24,6 +24,7 @@ macro_rules! scenes {
 
 #[cfg(test)]
 mod all_shards;
+mod blocked;
 mod bystanders;
 mod clients;
 mod clocks;
@@ -37,6 +38,7 @@ mod messages;
 mod one_shard;
 mod panics;
 mod passes;
+mod placement;
 mod progress;
 mod quiet;
 mod script_reads;
@@ -60,12 +62,14 @@ pub(crate) fn all() -> Vec<fn(u64) -> Played> {
         shared_entries::SCENES,
         clocks::SCENES,
         passes::SCENES,
+        placement::SCENES,
         one_shard::SCENES,
         trips::SCENES,
         gathered::SCENES,
         bystanders::SCENES,
         coordinators::SCENES,
         databases::SCENES,
+        blocked::SCENES,
     ]
     .concat()
 }

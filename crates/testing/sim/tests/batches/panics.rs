@@ -4,10 +4,11 @@
 use quorate_sim::script::BatchStep::LockSlots;
 
 use super::Played;
-use super::stage::{A, B, COORDINATOR, INCREMENT, Stage, expect};
+use super::stage::{A, B, COORDINATOR, INCREMENT, SHARD_A, Stage, expect};
 
 scenes! {
     a_panic_fails_one_command_and_is_not_repeated
+    a_script_runs_again_after_a_panic_in_an_uncommitted_entry
     a_panic_in_a_hold_fails_one_transaction_of_its_batch
     a_member_whose_row_is_missed_stays_in_its_sorted_set_once
 }
@@ -44,6 +45,26 @@ fn a_panic_fails_one_command_and_is_not_repeated(seed: u64) -> Played {
     stage.check(A, INCREMENT, "[1 1]")?;
     stage.check(B, "eval return~redis.call('incr',KEYS[1]) 1 a", "2")?;
     stage.world.panic_at_reads_of(None);
+    stage.end()
+}
+
+/// The panic comes only while the entry is executed in advance, and not when it is applied.
+fn a_script_runs_again_after_a_panic_in_an_uncommitted_entry(seed: u64) -> Played {
+    let mut stage = Stage::punctual(seed)?;
+    let count = "eval return~redis.call('incr',KEYS[1]) 1 {a}poison";
+    stage.check(A, count, "1")?;
+    stage.pass(200)?;
+    let slow = stage.slow_commits(SHARD_A, 100);
+    let write = stage.send(A, "incr {a}poison");
+    stage.pass(5)?;
+    stage.world.panic_at_reads_of(Some(b"poison"));
+    let script = stage.send(A, count);
+    stage.pass(30)?;
+    stage.world.panic_at_reads_of(None);
+    stage.world.unfilter(slow);
+    expect(&stage.reply(write)?, "2")?;
+    expect(&stage.reply(script)?, "3")?;
+    expect(&panics(&stage).to_string(), "1")?;
     stage.end()
 }
 

@@ -20,6 +20,7 @@ macro_rules! rows {
     };
 }
 
+mod archives;
 mod bugs;
 mod controller;
 mod controllers;

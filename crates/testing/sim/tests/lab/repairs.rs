@@ -180,6 +180,12 @@ fn the_engine_is_lost_twice(seed: u64) -> Result<(), Violation> {
 /// The node's old replicas are still quarantined, so they look the same after the second loss. The new one has no state
 /// yet, but may have voted.
 pub(crate) fn the_log_is_lost_twice(seed: u64) -> Result<(), Violation> {
+    // With one worker, and with three.
+    lose_the_log_twice(2 * seed + 1)?;
+    lose_the_log_twice(2 * seed)
+}
+
+fn lose_the_log_twice(seed: u64) -> Result<(), Violation> {
     let mut world = Setup::new(3).seed(seed).start();
     fill(&mut world)?;
     let filter = world.filter(|passing| match passing.message {
@@ -199,7 +205,7 @@ pub(crate) fn the_log_is_lost_twice(seed: u64) -> Result<(), Violation> {
 /// The node's first replica has not applied anything, so an empty log would be plausible. Creating a new log therefore
 /// destroys the evidence, and the power fails at each step of that.
 pub(crate) fn only_the_files_show_the_loss(seed: u64) -> Result<(), Violation> {
-    let mut steps = [None].into_iter().chain((1..=16).map(Some));
+    let mut steps = [None].into_iter().chain((1..=24).map(Some));
     steps.try_for_each(|step| lose_the_log_of_a_spare_node(seed + step.unwrap_or(0), step))
 }
 
@@ -227,7 +233,8 @@ fn lose_the_log_of_a_spare_node(seed: u64, power_fails_in: Option<u64>) -> Resul
     close(world)
 }
 
-/// `power_fails_in` counts the operations on the log's disk in the next start.
+/// Only the replica's own worker loses its log. `power_fails_in` counts the operations on the log's disk in the next
+/// start.
 fn lose_the_log_of_an_empty_replica(
     world: &mut World,
     node: usize,
@@ -243,7 +250,7 @@ fn lose_the_log_of_an_empty_replica(
             .map(|of| (of.applied.0, of.rebuild.is_some()))
     };
     assert_eq!(state(world), Some((0, false)));
-    assert!(world.lose_log(node));
+    assert!(world.lose_log_of(node, shard));
     if let Some(operation) = power_fails_in {
         world.die_in_log(node, operation, true);
         world.start_all();

@@ -30,6 +30,7 @@ mod directed;
 mod fields;
 mod generated;
 mod messages;
+mod module_types;
 mod ranks;
 mod scene;
 mod scripts;
@@ -56,6 +57,7 @@ pub(crate) fn run(seed: u64) -> Result<(), quorate_sim::Violation> {
         applies::SCENES,
         upgrades::SCENES,
         directed::SCENES,
+        module_types::SCENES,
     ]
     .concat();
     let count = scenes.len() as u64;

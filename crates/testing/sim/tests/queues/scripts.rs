@@ -4,7 +4,7 @@
 use quorate_proto::Feature;
 use quorate_sim::script::{MILLISECOND, MessageKind, Verdict};
 use quorate_sim::{SECOND, Setup, Violation};
-use quorate_store::ClientOutcome;
+use quorate_store::{ClientOutcome, Refusal};
 
 use super::scene::{ELECTED_US, SOON_US, Scene};
 
@@ -22,6 +22,7 @@ scenes! {
     a_write_that_waits_too_long_behind_a_round_is_refused
     a_write_whose_round_takes_too_long_is_refused
     a_script_tells_its_leader_of_the_version
+    effects_outside_the_shard_are_refused
 }
 
 fn a_script_sees_the_writes_before_it_and_those_behind_it_wait(seed: u64) -> Result<(), Violation> {
@@ -264,5 +265,24 @@ fn a_script_tells_its_leader_of_the_version(seed: u64) -> Result<(), Violation> 
     );
     scene.expect(ticket, SECOND, "1")?;
     scene.world.unfilter(deaf);
+    scene.end()
+}
+
+/// The request does not declare the key `f`, which the split leaves in the other shard.
+fn effects_outside_the_shard_are_refused(seed: u64) -> Result<(), Violation> {
+    let mut scene = Scene::new(seed)?;
+    scene.database = 0;
+    scene.split()?;
+    let commands = scene.commands(&[COUNT, "set f 1"]);
+    let ticket = scene.world.send(scene.nodes[1], commands);
+    scene.world.run_for(ELECTED_US)?;
+    assert!(
+        matches!(
+            scene.world.outcome(ticket),
+            Some(ClientOutcome::NotApplied(Refusal::NeedsCoordinator(_)))
+        ),
+        "a shard stores no row of another"
+    );
+    scene.ask(scene.nodes[1], COUNT, "1")?;
     scene.end()
 }

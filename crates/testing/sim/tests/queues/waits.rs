@@ -167,12 +167,12 @@ fn a_repeat_gets_the_element_whose_reply_was_lost(seed: u64) -> Result<(), Viola
     let once = scene.once(POP);
     let ticket = scene.repeat(first, &once);
     scene.world.run_for(SOON_US)?;
-    // Its first attempt finds nothing, because a plain pop is faster.
-    let slow = hinder_answers(&mut scene, first, Verdict::Delay(SOON_US));
+    // Its first attempt finds nothing, because its reservation expires, and a plain pop takes the element.
+    let slow = hinder_answers(&mut scene, first, Verdict::Delay(7 * SOON_US));
     scene.ask(leader, "rpush {t}q a", "1")?;
     scene.ask(leader, "lpop {t}q", "a")?;
     scene.world.unfilter(slow);
-    scene.world.run_for(2 * SOON_US)?;
+    scene.world.run_for(4 * SOON_US)?;
     scene.world.vanish(ticket);
     scene.ask(leader, "rpush {t}q b", "1")?;
     scene.world.run_for(SOON_US)?;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_proto::{Content, ForwardBody, Op, Record};
 use quorate_sim::script::{Call, Commands, MILLISECOND};
 use quorate_sim::{SECOND, Violation};
-use quorate_store::kv::{self, commands::FINGERPRINT, watches};
+use quorate_store::kv::{self, commands::Internal, watches};
 
 use super::scene::{ELECTED_US, SOON_US, Scene};
 
@@ -31,7 +31,7 @@ impl Scene {
         let mut run = self.commands(&[]).run;
         run.commands = keys
             .iter()
-            .map(|key| vec![FINGERPRINT.into(), key.clone()])
+            .map(|key| vec![Internal::Fingerprint.name().into(), key.clone()])
             .collect();
         let answer = self.call(run.into_body(self.database, false))?;
         Ok(keys.into_iter().zip(watches::numbers(&answer)).collect())

@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use quorate_model_redis::cross_shard::UnrecordedWrites;
 use quorate_model_redis::cross_shard::locks::LockSet;
 use quorate_proto::Lock;
 use quorate_storage::ShardId;
@@ -112,8 +113,10 @@ impl Queue {
         out: &mut Outbox,
     ) -> Vec<(usize, Kind)> {
         let (now_us, members) = (env.times.mono_us, &batch.members);
-        let mut identities =
-            BTreeSet::from_iter(members.iter().flat_map(|member| member.transaction.identities()));
+        let mut unrecorded = UnrecordedWrites::default();
+        for write in members.iter().flat_map(|member| member.transaction.sessions()) {
+            unrecorded.add(write);
+        }
         let mut blocked =
             BTreeSet::from_iter(others.iter().flat_map(Batch::members).map(|member| member.origin));
         // C17: one batch in the cluster may wait for locks.
@@ -146,18 +149,15 @@ impl Queue {
             }
             let shards = self.shards_of(env, next);
             // C10: a retry of a write in this batch waits for a later batch, which finds the recorded answer.
-            if next.waits_for.is_some()
-                || !next
-                    .transaction
-                    .identities()
-                    .into_iter()
-                    .all(|identity| identities.insert(identity))
-            {
+            if next.waits_for.is_some() || next.transaction.sessions().any(|write| unrecorded.affect(write)) {
                 blocked.insert(next.origin);
             } else if env.timeouts.expires_soon(next.since_us, next.deadline_us) {
                 // Admission control: if it timed out in the batch, all transactions of the batch would have to run again.
                 next.time_out(out);
             } else {
+                next.transaction
+                    .sessions()
+                    .for_each(|write| unrecorded.add(write));
                 let kind = Kind {
                     has_script: next.has_script,
                     slow_shard: shards.into_iter().rfind(|shard| pace.slow_shards.contains(shard)),

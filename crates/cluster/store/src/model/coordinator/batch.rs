@@ -13,9 +13,7 @@ use std::collections::VecDeque;
 
 use quorate_model_redis::cross_shard::locks::LockSet;
 use quorate_model_redis::cross_shard::{BatchExecutor, ClockReading, Need, Signals};
-use quorate_proto::{
-    Answer, BatchId, CommandError, Lock, LockSlots, LockedSlots, Outcome, TimedLockedSlots, Work,
-};
+use quorate_proto::{BatchId, Lock, Outcome, Work};
 use quorate_raft::Index;
 
 use super::admitted::Admitted;
@@ -27,6 +25,7 @@ use super::participants::Participants;
 use super::queue::Queue;
 use super::read_ahead::ReadAhead;
 use crate::api::{ClientOutcome, Refusal};
+use crate::model::two_phase::{LockResult, Vote};
 use crate::time::Times;
 
 /// After this many passes, or fetches that follow the first pass, the transactions that have completed commit
@@ -35,10 +34,9 @@ const SHARED_PASSES_MAX: u32 = 8;
 /// So they do after two passes and this time.
 const SHARED_US_MAX: u64 = 500_000;
 
-const FETCHED_BYTES_MAX: usize = 256 << 20;
-/// Tree pages have a separate limit, because each member of a sorted set is fetched with its whole leaf.
+/// Tree pages have a limit apart from that of other rows, because each member of a sorted set is fetched with its whole leaf.
 const FETCHED_PAGE_BYTES_MAX: usize = 1 << 30;
-const READS_TOO_MUCH: &str = "ERR the transaction over slots reads more than 256 MiB; it has changed nothing";
+const READS_TOO_MUCH: &str = "ERR the transaction over slots reads more than 256 MiB, or than clients_bytes_max; it has changed nothing";
 
 /// The lock timeout doubles for each failed batch of a transaction, at most this many times.
 const DOUBLINGS_MAX: u32 = 3;
@@ -279,6 +277,7 @@ impl Batch {
 
     /// Once all lock requests are answered: asks for votes, fetches more rows, or begins a pass.
     fn go_on(&mut self, env: &Environment<'_>, shared: &mut Shared<'_>, out: &mut Outbox) {
+        self.remove_yielding(env, shared);
         self.remove_refused(env, shared, out);
         if self.has_lost_members() {
             return;
@@ -296,7 +295,7 @@ impl Batch {
             return;
         }
         let (all, pages) = (self.executor.fetched.bytes(), self.executor.fetched.page_bytes());
-        let is_too_large = all - pages > FETCHED_BYTES_MAX || pages > FETCHED_PAGE_BYTES_MAX;
+        let is_too_large = all - pages > env.fetched_bytes_max || pages > FETCHED_PAGE_BYTES_MAX;
         if self.executor.refusal.is_none() && (self.is_long(env.times.mono_us) || is_too_large) {
             let next = &mut self.admitted.members[ran];
             if ran > 0 || is_too_large && !std::mem::replace(&mut next.is_alone, true) {
@@ -328,6 +327,9 @@ impl Batch {
             self.locks
                 .extend(new.iter().flat_map(|member| member.locks.iter()));
         } else {
+            if self.executor.precedence.has_clients() {
+                self.executor.precedence.paused = queue.yielding();
+            }
             self.begin_pass(env, out);
         }
     }
@@ -393,32 +395,35 @@ impl Batch {
         let ClientOutcome::Done(answer) = outcome else {
             return self.fail(End::Unresponsive(slot));
         };
-        if *answer == Answer::Error(CommandError::Internal) {
-            // O4: the shard cannot tell which transaction's rows made it panic, so each is retried in a batch of its
-            // own.
-            let is_alone = self.admitted.members.len() == 1;
-            for member in &mut self.admitted.members {
-                (member.is_alone, member.has_panicked) = (true, is_alone);
+        let (mut held, wall_ms, asked_us) = match LockResult::from(answer) {
+            LockResult::Granted(timed) => {
+                self.refused.locks.extend(timed.refused.iter().copied());
+                if let Some(slots) = &mut slots {
+                    slots.retain(|slot| !timed.refused.contains(&Lock::Slot(*slot)));
+                }
+                self.executor.precedence.add(timed.blocked, self.asked_us);
+                (timed.held, timed.wall_ms, self.asked_us)
             }
-            return self.fail(End::Refused);
-        }
-        if *answer == LockSlots::BUSY {
-            self.refused.requests.push(slot);
-            return self.participants.succeeded(slot);
-        }
-        let timed = TimedLockedSlots::of(answer).map(|timed| {
-            self.refused.locks.extend(timed.refused.iter().copied());
-            if let Some(slots) = &mut slots {
-                slots.retain(|slot| !timed.refused.contains(&Lock::Slot(*slot)));
+            // This node's clock stands in for the leader's.
+            LockResult::GrantedWithoutClock(held) => (held, times.wall_ms, times.mono_us),
+            LockResult::Busy => {
+                self.refused.requests.push(slot);
+                return self.participants.succeeded(slot);
             }
-            (timed.held, timed.wall_ms, self.asked_us)
-        });
-        // In earlier cluster versions a leader does not report its clock, so this node's clock is used instead.
-        let timed = timed.or_else(|| Some((LockedSlots::of(answer)?, times.wall_ms, times.mono_us)));
-        let Some((mut held, wall_ms, asked_us)) = timed.filter(|(held, ..)| self.participants.join(held))
-        else {
-            return self.fail(End::Refused);
+            LockResult::Lost => return self.fail(End::Refused),
+            LockResult::Panicked => {
+                // O4: the shard cannot tell which transaction's rows made it panic, so each is retried in a batch of its
+                // own.
+                let is_alone = self.admitted.members.len() == 1;
+                for member in &mut self.admitted.members {
+                    (member.is_alone, member.has_panicked) = (true, is_alone);
+                }
+                return self.fail(End::Refused);
+            }
         };
+        if !self.participants.join(&held) {
+            return self.fail(End::Refused);
+        }
         self.participants.drop_repeated_view(&mut held);
         self.participants.succeeded(slot);
         if !self.waits_for_locks() {
@@ -435,8 +440,10 @@ impl Batch {
     /// Handles a vote: the response to a Prepare or a Release.
     pub(super) fn voted(&mut self, slot: u16, outcome: &ClientOutcome, out: &mut Outbox) {
         match (outcome, self.participants.of(slot)) {
-            (ClientOutcome::Done(Answer::Ok), _) => self.participants.succeeded(slot),
-            (ClientOutcome::Done(_), _) => self.fail(End::Refused),
+            (ClientOutcome::Done(answer), _) => match Vote::from(answer) {
+                Vote::Yes => self.participants.succeeded(slot),
+                Vote::No => self.fail(End::Refused),
+            },
             (ClientOutcome::NotApplied(Refusal::DiskFull), Some((slots, _))) => {
                 for (member, _) in self
                     .admitted

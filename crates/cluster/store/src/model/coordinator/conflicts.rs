@@ -52,6 +52,28 @@ impl Batch {
         shared.queue.take_refused(left, env, shared.pace, out);
     }
 
+    /// W5: takes out the transactions that must let a blocked client go first, and the later ones of their connections.
+    /// They pause, so that the client's command gets the locks.
+    pub(super) fn remove_yielding(&mut self, env: &Environment<'_>, shared: &mut Shared<'_>) {
+        let mut origins = BTreeSet::new();
+        let must_leave = |member: &mut Member| {
+            if std::mem::take(&mut member.must_yield) {
+                member.yields += 1;
+                member.paused_until_us =
+                    env.times.mono_us + shared.pace.pause_us(member.yields, env.timeouts.tick_us);
+                origins.insert(member.origin);
+            }
+            origins.contains(&member.origin)
+        };
+        let ran = self.executor.count();
+        if self.members().get(ran).is_some_and(|next| next.must_yield) {
+            // The error was meant for that transaction.
+            self.executor.refusal = None;
+        }
+        let left = Vec::from_iter(self.admitted.members.extract_if(ran.., must_leave));
+        shared.queue.put_back(left);
+    }
+
     /// When the present step turns out slow, if the batch has transactions that need not wait for it.
     pub(super) fn slow_from_us(&self, pace: &Pace) -> Option<u64> {
         match self.phase {

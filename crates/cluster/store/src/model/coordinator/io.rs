@@ -32,6 +32,8 @@ pub(crate) struct Environment<'a> {
     pub(crate) times: Times,
     pub(crate) timeouts: Timeouts,
     pub(crate) election_us: u64,
+    /// See [`StoreOptions::fetched_bytes_max`](crate::StoreOptions::fetched_bytes_max).
+    pub(crate) fetched_bytes_max: usize,
     pub(crate) cluster_version: u16,
     pub(crate) pubsub: &'a PubSub,
     /// Whether the replica has applied its whole log, which ends with an entry of its own, and the messages in it have their

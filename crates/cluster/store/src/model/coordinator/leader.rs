@@ -20,6 +20,7 @@ use super::pass::PassResult;
 use super::queue::Queue;
 use super::read_ahead::ReadAhead;
 use crate::api::ClientOutcome;
+use crate::model::two_phase::Decision;
 use crate::pending::waiting::{Interruption, Progress, Timeouts};
 use crate::time::Times;
 
@@ -112,17 +113,25 @@ impl Coordinator {
         in_batches.chain(waiting.map(|member| (member, Progress::NotProposed)))
     }
 
-    /// Whether a batch is committed; `None` if that cannot be said yet (C8).
+    /// What a participant that has prepared a batch is to do with it (C8).
     ///
     /// No quorum need confirm this leader: a later one decides no batch of this term or an earlier one.
-    pub(super) fn decision(&self, batch: BatchId) -> Option<bool> {
+    pub(super) fn decision(&self, batch: BatchId) -> Decision {
         let is_under_way = self.batches.iter().any(|own| own.id == batch);
         if self.decisions.is_kept(batch) {
             // E12: the batch's keys stay locked while its messages wait for receipts.
-            return (!is_under_way).then_some(true);
+            return if is_under_way {
+                Decision::Pending
+            } else {
+                Decision::Commit
+            };
         }
         let knows_term = batch.coordinator == self.shard && self.term >= batch.term;
-        (knows_term && self.decisions.are_loaded && !is_under_way).then_some(false)
+        if knows_term && self.decisions.are_loaded && !is_under_way {
+            Decision::Abort
+        } else {
+            Decision::Pending
+        }
     }
 
     pub(super) fn kill_script(&mut self, now_us: u64) -> bool {

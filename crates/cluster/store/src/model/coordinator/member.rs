@@ -53,6 +53,9 @@ pub(crate) struct Member {
     pub(super) failures: u32,
     /// How often it has left a batch because a shard refused one of its locks.
     pub(super) refusals: u32,
+    /// Whether it must leave its batch to let a blocked client go first (W5), and how often it has done so.
+    pub(super) must_yield: bool,
+    pub(super) yields: u32,
     /// It joins no batch before this time, because that would probably fail like the last.
     pub(super) paused_until_us: u64,
     /// Whether it shares a batch only with transactions that it has a lock or a connection in common with.
@@ -98,6 +101,8 @@ impl Member {
             failures: 0,
             // It would hardly ever find all shards free.
             refusals: if needs_all_shards { REFUSALS_MAX } else { 0 },
+            must_yield: false,
+            yields: 0,
             paused_until_us: 0,
             is_apart: false,
             waits_for: None,

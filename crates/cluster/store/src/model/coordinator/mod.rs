@@ -61,6 +61,7 @@ use self::leader::Coordinator;
 use self::member::Member;
 use self::pass::PassResult;
 use crate::api::{ClientOutcome, RequestId};
+use crate::model::two_phase::Decision;
 use crate::pending::search::Searcher;
 use crate::pending::waiting::{Interruption, Timeouts};
 use crate::time::Times;
@@ -155,9 +156,10 @@ impl Coordinators {
         self.is_due = true;
     }
 
-    /// Whether a batch is committed; `None` if that cannot be said yet (C8).
-    pub(crate) fn decision(&self, batch: BatchId) -> Option<bool> {
-        self.led.get(&batch.coordinator)?.decision(batch)
+    /// What a participant that has prepared a batch is to do with it (C8).
+    pub(crate) fn decision(&self, batch: BatchId) -> Decision {
+        let coordinator = self.led.get(&batch.coordinator);
+        coordinator.map_or(Decision::Pending, |coordinator| coordinator.decision(batch))
     }
 
     pub(crate) fn kill_script(&mut self, shard: ShardId, now_us: u64) -> bool {

@@ -50,6 +50,7 @@ impl Pass {
             receivers: &|channel, is_sharded| self.audience.receivers(channel, is_sharded),
             counts: &RefCell::default(),
             adds_data: &Default::default(),
+            awaited: None,
         };
         let missed = executor.pass(&self.transactions, setting, &self.signals, runner);
         let panics = std::mem::take(&mut executor.panics);

@@ -8,8 +8,10 @@
 //! Codes such as C20 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
-use quorate_proto::{ForwardBody, Outcome, Query};
+use quorate_model_redis::cross_shard::Transaction;
+use quorate_proto::{CoordinatorReason, ForwardBody, Outcome, Query};
 use quorate_storage::ShardId;
 
 use super::io::{BACKGROUND_MS, Environment, Outbox, Purpose};
@@ -41,7 +43,7 @@ impl Queue {
             self.sent_back.remove(&member.origin);
         } else if self.sent_back.contains_key(&member.origin) {
             // C20: it must not overtake the one that was sent back.
-            return member.answer(Outcome::LeavesSlot, out);
+            return member.answer(Outcome::NeedsCoordinator(CoordinatorReason::Conflict), out);
         }
         self.waiting.push_back(member);
         self.arrived += 1;
@@ -49,6 +51,12 @@ impl Queue {
 
     pub(super) fn is_unresponsive(&self, env: &Environment<'_>, shard: ShardId) -> bool {
         self.unresponsive.contains_key(&shard) || (env.outage)(shard, 0).is_some()
+    }
+
+    /// The waiting transactions that have left a batch to let a blocked client go first (W5).
+    pub(super) fn yielding(&self) -> Vec<Arc<Transaction>> {
+        let members = self.waiting.iter().filter(|member| member.yields > 0);
+        members.map(|member| Arc::clone(&member.transaction)).collect()
     }
 
     pub(super) fn put_back(&mut self, members: Vec<Member>) {
@@ -78,7 +86,7 @@ impl Queue {
         let origins = BTreeSet::from_iter(members.iter().map(|member| member.origin));
         for member in members.iter_mut().chain(&mut self.waiting) {
             if origins.contains(&member.origin) {
-                member.answer(Outcome::LeavesSlot, out);
+                member.answer(Outcome::NeedsCoordinator(CoordinatorReason::Conflict), out);
             }
         }
         self.waiting.retain(|member| !member.is_answered());

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use quorate_model_redis::watches::{Hidden, Lookups};
 use quorate_model_redis::{self as kv, EntryTime, FutureGarbage, Generations, Keys};
-use quorate_proto::{Answer, Feature, Op, Ran};
+use quorate_proto::{Answer, Op, Ran};
 use quorate_raft::Role;
 use quorate_storage::engine::EngineError;
 
@@ -14,7 +14,8 @@ use super::Redis;
 use super::pace::Swept;
 use super::pubsub::Outbox;
 use super::summary::Summary;
-use crate::model::context::{Applying, Changes, ShardState};
+use crate::model::context::{Changes, ShardState};
+use crate::model::execution::Applying;
 use crate::model::notes::Note;
 use crate::records::descriptor::Descriptor;
 
@@ -94,9 +95,9 @@ impl Redis {
     ) -> Result<Answer, EngineError> {
         self.generations = Generations::new(descriptor.sessions);
         batch.notes.extend(Hidden::of_effects(ran).map(Note::Hidden));
-        if kv::changes_need_redis_8(&ran.changes) {
-            batch.notes.push(Note::Needs(Feature::Redis8Behavior));
-        }
+        batch
+            .notes
+            .extend(kv::feature_of_changes(&ran.changes).map(Note::Needs));
         if !ran.publications.is_empty() {
             batch.publish(ran.publications.clone());
         }

@@ -8,10 +8,10 @@
 //! Codes such as W3 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
-use quorate_model_redis::commands::{self, LAST_IDS, StreamRead};
+use quorate_model_redis::commands::{self, StreamRead};
+use quorate_model_redis::request::wire;
 use quorate_proto::{
-    Answer, CommandError, ForwardBody, Op, Query, Reply, ReplyWriter, Run, Session, Token, UnknownReason,
-    Wait,
+    Answer, CommandError, ForwardBody, Op, Query, Reply, ReplyWriter, Session, Token, UnknownReason, Wait,
 };
 
 use crate::api::{ClientOutcome, Refusal};
@@ -196,14 +196,7 @@ impl Blocked {
         self.stage = stage;
         let Wait { database, run, .. } = &self.wait;
         let body = match stage {
-            Stage::Resolving => {
-                let command = [&[Bytes::from_static(LAST_IDS)], &run.keys[..]].concat();
-                Run {
-                    commands: vec![command],
-                    ..run.clone()
-                }
-                .into_body(*database, false)
-            }
+            Stage::Resolving => wire::last_ids(run).into_body(*database, false),
             Stage::Waiting => ForwardBody::Read(Query::Wait(Box::new(self.wait.clone()))),
             Stage::Taking => run.clone().into_body(*database, self.writes()),
             Stage::Settling => {

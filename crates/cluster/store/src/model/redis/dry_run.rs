@@ -14,7 +14,7 @@ use quorate_model_redis::{self as kv, EntryTime};
 use quorate_proto::{Op, SessionTotals, SessionWrite, Wait};
 use quorate_storage::engine::{EngineError, View};
 
-use super::reservations::{Line, lines_of};
+use super::reservations::{Line, lines_of, reads_stream};
 
 /// The most reservations in a shard. Every dry run replays all of them.
 const RESERVATIONS_MAX: usize = 256;
@@ -45,24 +45,18 @@ pub(super) struct DryRunResult {
     pub(super) woken: Vec<(WaitId, bool)>,
     /// The candidates that are postponed until there are fewer reservations.
     pub(super) left: Candidates,
-    /// The commands that panicked, each with its wait unless it already has a reservation.
+    /// The commands that have met a bug, each with its wait unless it already has a reservation.
     pub(super) failed: Vec<(Option<WaitId>, EngineError)>,
 }
 
 /// Whether the command of a wait takes what it finds.
-fn takes(wait: &Wait) -> bool {
+pub(super) fn takes(wait: &Wait) -> bool {
     let mut specs = wait
         .run
         .commands
         .iter()
         .filter_map(|args| kv::commands::find(args.first()?));
     specs.any(|spec| spec.writes)
-}
-
-/// Whether the command reads a stream. If so, a later client may find something even though this one does not.
-fn reads_stream(wait: &Wait) -> bool {
-    let name = wait.run.commands.iter().flatten().next();
-    name.is_some_and(|name| matches!(name.first(), Some(b'x' | b'X')))
 }
 
 impl DryRun {
@@ -78,8 +72,10 @@ impl DryRun {
         let (mut txn, mut reservations) = (Txn::new(view), reserved.len());
         let mut failed = Vec::new();
         let mut try_wait = |txn: &mut Txn<'v>, wait_id: Option<WaitId>, wait: &Wait| {
+            // An error proves damage only if no earlier pop has changed the rows.
+            let is_speculative = !txn.is_empty();
             match panics::contain(|| try_out(txn, self.spaces, self.time, wait)) {
-                Err(error) if panics::is_panic(&error) => {
+                Err(error) if panics::is_panic(&error) || is_speculative && !error.is_would_block() => {
                     // O4: this also discards the earlier pops. At worst a client is woken in vain, and waits again.
                     *txn = Txn::new(view);
                     failed.push((wait_id, error));
@@ -112,7 +108,8 @@ impl DryRun {
                 reservations += usize::from(is_reserved);
                 woken.push((wait_id, is_reserved));
             } else if prospect == Prospect::Nothing && !reads_stream(wait) {
-                // The keys are empty, so later clients in these lines would find nothing either.
+                // The keys are empty, so later clients in these lines would find nothing either. In a stream they
+                // may read from another id, or in another group.
                 for line in lines_of(wait) {
                     left.changed.remove(&line);
                 }

@@ -16,7 +16,7 @@ use quorate_raft::Term;
 use quorate_storage::ShardId;
 use quorate_storage::engine::Engine;
 
-use crate::model::reading::{Found, Reading, Step};
+use crate::model::reading::{Found, PartialRead, Reading};
 use crate::model::verdicts::Served;
 use quorate_storage::engine::Snapshot;
 
@@ -159,7 +159,7 @@ impl Kept {
         Served::Reading(Reading::of(Arc::clone(&self.view), move |view| match kv::query(
             view, spaces, time, &query,
         )? {
-            Read::Answer(answer) => Ok(Found::Step(Step::Next(answer))),
+            Read::Answer(answer) => Ok(Found::Partial(PartialRead::Next(answer))),
             Read::ExpiredByWall { .. } => unreachable!("a page leaves expired keys out"),
         }))
     }

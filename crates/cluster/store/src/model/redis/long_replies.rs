@@ -1,7 +1,8 @@
 //! Streams replies that are too long for one message.
 //!
 //! The leader keeps a snapshot, and reads the next part each time it is asked. So the reply shows the collection at one
-//! moment, and neither side has all of it in memory.
+//! moment, and neither side has all of it in memory. The snapshot needs no replica: it stays readable if the shard
+//! splits, changes its leader or leaves this store.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,25 +10,31 @@ use std::sync::Arc;
 use quorate_model_common::Spaces;
 use quorate_model_redis::{self as kv, KeyCounts, Part, ReadTime};
 use quorate_proto::{Answer, Outcome, Query, Rest};
-
-use crate::model::reading::{Found, Reading, Step};
-use crate::model::verdicts::Served;
-use crate::pending::waiters::PendingRead;
-use crate::records::descriptor::Descriptor;
+use quorate_storage::StoreId;
 use quorate_storage::engine::Snapshot;
 
-/// The most long replies in progress at a time. Further ones must wait.
+use crate::model::reading::{Found, Reading};
+use crate::model::verdicts::Served;
+use crate::pending::jobs::JobKind;
+use crate::pending::waiters::PendingRead;
+use crate::records::descriptor::Descriptor;
+use crate::shared::Shared;
+
+/// The most long replies in progress at a time, for each worker. Further ones must wait.
 const KEPT_MAX: usize = 64;
 /// A reply whose next part is not requested for this long is dropped.
-const IDLE_US_MAX: u64 = 60_000_000;
+pub(crate) const REPLY_IDLE_US_MAX: u64 = 60_000_000;
 
-/// The replies under way.
+/// A worker's handle of its store's replies in progress.
 pub(crate) struct LongReplies {
+    worker: usize,
     next: u64,
-    kept: BTreeMap<u64, Kept>,
+    /// Shared by all workers, because the request for a part may reach any of them.
+    kept: Shared<BTreeMap<u64, Kept>>,
 }
 
 struct Kept {
+    worker: usize,
     view: Snapshot,
     spaces: Spaces,
     time: ReadTime,
@@ -36,12 +43,15 @@ struct Kept {
 }
 
 impl LongReplies {
-    /// `first` is the first reply's number. It must differ between processes, so that none mistakes another's reply for
-    /// its own.
-    pub(crate) fn new(first: u64) -> Self {
+    /// `seed` must differ between processes, so that none mistakes the number of another's reply for its own. `first` is
+    /// the first worker's handle.
+    pub(crate) fn new(store: StoreId, worker: usize, seed: u64, first: Option<&Self>) -> Self {
         Self {
-            next: first,
-            kept: BTreeMap::new(),
+            worker,
+            next: seed
+                .wrapping_add(store.0 << 40)
+                .wrapping_add((worker as u64) << 58),
+            kept: first.map(|first| first.kept.clone()).unwrap_or_default(),
         }
     }
 
@@ -62,20 +72,22 @@ impl LongReplies {
             *counts += part.counts;
             return Served::answer(Answer::Reply(part.tokens));
         };
-        if self.kept.len() >= KEPT_MAX {
+        let mut all = self.kept.lock();
+        if all.values().filter(|kept| kept.worker == self.worker).count() >= KEPT_MAX {
             return Served::Done(Outcome::Busy);
         }
         *counts += part.counts;
         let number = self.next;
         self.next = number.wrapping_add(1);
         let kept = Kept {
+            worker: self.worker,
             view: view(),
             spaces,
             time,
             query: read.query.clone(),
             asked_us: now_us,
         };
-        self.kept.insert(number, kept);
+        all.insert(number, kept);
         let slot = match shard.span.database() {
             // A request for the next part names no database, so it must be routed by this shard's own slot.
             Some(_) => shard.span.first_slot(),
@@ -87,34 +99,30 @@ impl LongReplies {
         })
     }
 
-    /// Serves the next part, or nil if the snapshot is gone. A repeated question gets the same part.
-    pub(crate) fn go_on(&mut self, rest: Rest, now_us: u64) -> Served {
-        let Some(kept) = self.kept.get_mut(&rest.number) else {
-            return Served::answer(Answer::Nil);
-        };
+    /// Serves the next part; `None` unless the snapshot is here. The last part drops the snapshot.
+    pub(crate) fn go_on(&self, rest: Rest, now_us: u64) -> Option<Served> {
+        let (shared, mut all) = (self.kept.clone(), self.kept.lock());
+        let kept = all.get_mut(&rest.number)?;
         kept.asked_us = now_us;
         let (spaces, time, query) = (kept.spaces, kept.time, kept.query.clone());
-        Served::Reading(Reading::of(Arc::clone(&kept.view), move |view| {
+        let reading = Reading::of(Arc::clone(&kept.view), move |view| {
             let part = kv::part(view, spaces, time, &query, Some(rest.at))?;
-            Ok(Found::Step(Step::Next(part.map_or(Answer::Nil, |part| {
-                Answer::Part {
-                    tokens: part.tokens,
-                    rest: part.next.map(|at| Rest { at, ..rest }),
-                }
-            }))))
-        }))
-    }
-
-    /// Drops the snapshot once the last part has been read.
-    pub(crate) fn part_read(&mut self, asked: Rest, answer: &Answer) {
-        if matches!(answer, Answer::Part { rest: None, .. }) {
-            self.kept.remove(&asked.number);
-        }
+            let answer = part.map_or(Answer::Nil, |part| Answer::Part {
+                tokens: part.tokens,
+                rest: part.next.map(|at| Rest { at, ..rest }),
+            });
+            if matches!(answer, Answer::Part { rest: None, .. }) {
+                shared.lock().remove(&rest.number);
+            }
+            Ok(Found::Answer(answer, KeyCounts::default()))
+        });
+        Some(Served::Job(reading, JobKind::Medium))
     }
 
     /// Drops the replies that have been idle for too long.
-    pub(crate) fn tick(&mut self, now_us: u64) {
+    pub(crate) fn tick(&self, now_us: u64) {
         self.kept
-            .retain(|_, kept| now_us.saturating_sub(kept.asked_us) < IDLE_US_MAX);
+            .lock()
+            .retain(|_, kept| now_us.saturating_sub(kept.asked_us) < REPLY_IDLE_US_MAX);
     }
 }

@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_model_redis::commands::cached_code::CodeKind;
-use quorate_model_redis::commands::functions::{Code, FIND_FUNCTIONS, is_on_libraries};
-use quorate_model_redis::commands::{FIND_SCRIPT, FORGET_SCRIPTS, SCRIPTS_EXIST};
-use quorate_model_redis::scripts::{ScriptCall, ScriptMode};
-use quorate_proto::{ForwardBody, Op, Query, Reply, Run, RunIn, Token};
+use quorate_model_redis::commands::functions::Code;
+use quorate_model_redis::request::wire::BodyView;
+use quorate_model_redis::request::{ScriptCall, View};
+use quorate_proto::{ForwardBody, Op, Query, Reply, RunIn, Token};
 
 /// The most code that is added to one request. A message between nodes has this much room beside the largest request.
 const ADDED_BYTES_MAX: usize = 32 << 20;
@@ -29,18 +29,13 @@ pub(crate) enum CodeObstacle {
 impl CodeObstacle {
     /// Examines a request for a dedicated shard.
     pub(crate) fn of(body: &ForwardBody) -> Option<Self> {
-        let commands = match body {
-            ForwardBody::Write(op) => &op.commands()?.1.commands,
-            ForwardBody::Read(Query::RunIn(run_in)) => &run_in.run.commands,
-            _ => return None,
-        };
-        let calls = (commands.iter().filter_map(|command| ScriptCall::of(command)))
-            .filter(ScriptCall::expects_stored_code);
-        let added_bytes: usize = calls.clone().filter_map(|call| call.source).map(Bytes::len).sum();
-        if added_bytes > ADDED_BYTES_MAX || commands.iter().any(|command| is_on_stored_code(command)) {
+        let request = BodyView::of(body)?;
+        let calls = || request.scripts().filter(ScriptCall::expects_stored_code);
+        let added_bytes: usize = calls().filter_map(|call| call.source).map(Bytes::len).sum();
+        if added_bytes > ADDED_BYTES_MAX || request.steps().any(|step| step.is_on_stored_code()) {
             return Some(Self::NeedsSlotZero);
         }
-        let mut lacking = calls
+        let mut lacking = calls()
             .filter(|call| call.source.is_none())
             .map(|call| name_of(&call));
         let (kind, first) = lacking.next()?;
@@ -64,17 +59,7 @@ pub(crate) struct CodeFetch {
 impl CodeFetch {
     /// The request for the shard of slot 0.
     pub(crate) fn request(&self) -> ForwardBody {
-        let name = match self.kind {
-            CodeKind::Script => FIND_SCRIPT,
-            CodeKind::Function => FIND_FUNCTIONS,
-        };
-        let command = std::iter::once(Bytes::from(name)).chain(self.names.iter().cloned());
-        let run = Run {
-            commands: vec![command.collect()],
-            ..Run::default()
-        };
-        let (database, writes) = (1, false);
-        run.into_body(database, writes)
+        self.kind.fetch(self.names.iter().cloned())
     }
 
     /// Decodes the reply; `None` if it is an error.
@@ -156,11 +141,4 @@ fn name_of(call: &ScriptCall<'_>) -> (CodeKind, Bytes) {
         Some(function) => (CodeKind::Function, function.clone()),
         None => (CodeKind::Script, call.digest.clone()),
     }
-}
-
-/// Whether a command is a subcommand of SCRIPT or FUNCTION.
-fn is_on_stored_code(command: &[Bytes]) -> bool {
-    is_on_libraries(command)
-        || (command.first()).is_some_and(|name| name == SCRIPTS_EXIST || name == FORGET_SCRIPTS)
-        || ScriptCall::of(command).is_some_and(|call| call.mode == ScriptMode::Load)
 }

@@ -16,6 +16,7 @@
 //! | `script_reads` | read-only scripts |
 //! | `code_cache`, `function_leases` | a node's cache of scripts and functions, and what keeps it current |
 //! | `waits`, `waking`, `dry_run`, `reservations` | blocked clients, at the leader (rules W) |
+//! | `ready_keys`, `readiness`, `yield_queue`, `yielding` | serving blocked clients before the next command on their keys (W5) |
 //! | `blocked` | a blocked client, at its own node |
 //! | `watching` | WATCH (rules V) |
 //! | `pubsub`, `audience` | publish/subscribe and key tracking (rules E) |
@@ -47,7 +48,9 @@ pub(super) mod pace;
 pub(super) mod participant;
 pub(super) mod pubsub;
 mod queue;
+mod readiness;
 mod reads;
+mod ready_keys;
 mod reservations;
 pub(super) mod round;
 mod rounds;
@@ -59,6 +62,8 @@ mod waits;
 mod waking;
 pub(super) mod watching;
 mod written_keys;
+mod yield_queue;
+mod yielding;
 
 use std::collections::BTreeMap;
 
@@ -111,13 +116,13 @@ impl Redis {
         }
     }
 
-    pub(super) fn snapshot_installed(&mut self, of: &Descriptor, applied: Applied) {
-        self.last_published = unknown_through(of, applied);
-        self.generations = Generations::new(of.space);
+    pub(super) fn snapshot_installed(&mut self, descriptor: &Descriptor, applied: Applied) {
+        self.last_published = unknown_through(descriptor, applied);
+        self.generations = Generations::new(descriptor.space);
     }
 
-    pub(super) fn forget_cached(&mut self, of: &Descriptor) {
-        self.generations = Generations::new(of.sessions);
+    pub(super) fn forget_cached(&mut self, descriptor: &Descriptor) {
+        self.generations = Generations::new(descriptor.sessions);
     }
 
     /// Whether the leader has yet to confirm that no key has an old encoding.

@@ -1,16 +1,16 @@
 //! A replica's part in moving a database to a dedicated shard (rules I). Every replica of the shard of slot 0 applies the
-//! steps that copy the database, and mirrors the writes in between. The leader proposes one step at each tick.
+//! steps that copy the database, and `execution` mirrors the writes in between. The leader proposes one step at each tick.
 //!
 //! The rules are listed in `docs/internals/rules.md`.
 
 use quorate_model_redis::DATABASES_SLOT;
-use quorate_model_redis::dedicated::staging::{self, Mirror};
-use quorate_model_redis::dedicated::{self, MoveState};
+use quorate_model_redis::dedicated::{MoveState, staging};
 use quorate_proto::Op;
 use quorate_raft::{Index, Term};
 use quorate_storage::engine::EngineError;
 
-use crate::model::context::{Applying, ShardState, Tick};
+use crate::model::context::{ShardState, Tick};
+use crate::model::execution::Applying;
 use crate::model::notes::Note;
 use crate::pending::search::{Search, Searcher};
 use crate::records::descriptor::Descriptor;
@@ -104,56 +104,7 @@ fn has_databases(shard: &Descriptor) -> bool {
     shard.span.key_space().is_none() && shard.span.slots().contains(&DATABASES_SLOT)
 }
 
-/// Whether an operation can write rows of the databases 1 to 15.
-#[inline]
-fn may_write_databases(op: &Op) -> bool {
-    matches!(
-        op,
-        Op::RunIn(_)
-            | Op::Ran(_)
-            | Op::Finish(_)
-            | Op::Load { .. }
-            | Op::Convert { .. }
-            | Op::FlushDatabases
-            | Op::SweepDatabases { .. }
-    )
-}
-
-/// What applying a command has to do because of dedicated shards.
-pub(crate) enum Duty {
-    None,
-    /// Repeat its writes in the copy of a moving database (I2).
-    Mirror(Mirror),
-    /// Do not run it, because it needs databases of two shards (I4).
-    Return,
-}
-
 impl Applying<'_> {
-    #[inline]
-    pub(crate) fn duty_for(&mut self, shard: &Descriptor, op: &Op) -> Result<Duty, EngineError> {
-        if may_write_databases(op) && shard.has_slot(DATABASES_SLOT) {
-            return self.duty_in_databases(shard, op);
-        }
-        Ok(Duty::None)
-    }
-
-    fn duty_in_databases(&mut self, shard: &Descriptor, op: &Op) -> Result<Duty, EngineError> {
-        let state = match self.move_state {
-            Some(state) => state,
-            None => *self
-                .move_state
-                .insert(MoveState::load(&self.txn, shard.sessions)?),
-        };
-        Ok(match state {
-            MoveState::Never => Duty::None,
-            _ if dedicated::needs_coordinator(&self.txn, shard.sessions, op)? => Duty::Return,
-            MoveState::Staging(database) => {
-                Duty::Mirror(Mirror::before_command(&self.txn, shard.sessions, database)?)
-            }
-            MoveState::Ended => Duty::None,
-        })
-    }
-
     /// Applies [`Op::MoveDatabase`].
     #[cold]
     pub(super) fn move_database(

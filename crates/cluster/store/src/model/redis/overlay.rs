@@ -17,7 +17,7 @@ use quorate_proto::SessionTotals;
 use quorate_raft::{Entry, Index};
 use quorate_storage::engine::{Counted, EngineError, Layer, Pairs, View};
 
-use crate::records::descriptor::Applied;
+use crate::records::descriptor::{Applied, Descriptor};
 
 /// A row's key, and its new value. `None` deletes the row.
 pub(crate) type Change = (Bytes, Option<Bytes>);
@@ -25,7 +25,13 @@ pub(crate) type Change = (Bytes, Option<Bytes>);
 /// Executes entries as the replica will apply them, and advances the [`LogState`]. Returns `None` if they cannot be
 /// executed in advance.
 pub(crate) type Executor = Box<
-    dyn Fn(Overlaid<'_>, LogState, &[Entry]) -> Result<Option<(LogState, Vec<Change>)>, EngineError> + Send,
+    dyn Fn(
+            &Descriptor,
+            Overlaid<'_>,
+            LogState,
+            &[Entry],
+        ) -> Result<Option<(LogState, Vec<Change>)>, EngineError>
+        + Send,
 >;
 
 /// What a shard has besides its rows, after some entry of its log.

@@ -42,6 +42,8 @@ pub(crate) struct Queue {
     pub(super) reads: VecDeque<(u64, PendingRead)>,
     /// The number of writes that have ever entered the queue.
     pub(super) came: u64,
+    /// The index of an unapplied split that gives a database away. All writes wait for it (I8).
+    pub(super) awaited_split: Option<Index>,
     /// The keys of the queued writes. A write's position is the value of `came` after it has entered.
     written: WrittenKeys,
 }
@@ -50,7 +52,7 @@ impl Queue {
     /// Whether a new write must queue after others.
     #[inline]
     pub(crate) fn is_busy(&self) -> bool {
-        !self.writes.is_empty() || self.running.is_some()
+        !self.writes.is_empty() || self.running.is_some() || self.awaited_split.is_some()
     }
 
     /// Whether no request waits and no round runs.
@@ -66,6 +68,28 @@ impl Queue {
                 self.written.add_write(&write.op, self.came + 1, self.left());
                 self.writes.push_back(write);
                 self.came += 1;
+            }
+        }
+    }
+
+    /// Puts requests that have left the queue back at its head, behind the running round.
+    pub(super) fn put_back(&mut self, requests: Vec<Waiting>) {
+        let mut position = self.came - self.writes.len() as u64;
+        if requests
+            .iter()
+            .any(|request| matches!(request, Waiting::Write(_)))
+        {
+            self.reads
+                .iter_mut()
+                .for_each(|(after, _)| *after = position.max(*after));
+        }
+        for request in requests.into_iter().rev() {
+            match request {
+                Waiting::Read(read) => self.reads.push_front((position, read)),
+                Waiting::Write(write) => {
+                    self.writes.push_front(write);
+                    position -= 1;
+                }
             }
         }
     }

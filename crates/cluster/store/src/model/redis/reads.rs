@@ -18,9 +18,10 @@ use quorate_storage::engine::{EngineError, View};
 use super::Redis;
 use super::script_reads::ScriptRead;
 use super::watching::origin_of;
+use super::yielding::run_of;
 use crate::model::backup_views::Place;
 use crate::model::context::{Context, ShardState};
-use crate::model::reading::{Found, Reading, Step};
+use crate::model::reading::{Found, PartialRead, Reading};
 use crate::model::verdicts::Served;
 use crate::pending::waiters::PendingRead;
 use crate::records::descriptor::Descriptor;
@@ -53,7 +54,8 @@ impl Redis {
             | Query::Release(_) => {
                 return Ok(Served::ForSequencer);
             }
-            Query::Rest(rest) => return Ok(context.services.long_replies.go_on(rest, now_us)),
+            // The snapshot is gone, or the request would have been served without a replica.
+            Query::Rest(_) => return Ok(Served::answer(Answer::Nil)),
             Query::Listing { number, ref page } => {
                 let (listings, part) = (
                     &mut context.services.listings,
@@ -82,6 +84,9 @@ impl Redis {
                 });
             }
             Query::Run(_) | Query::RunIn(_) => {
+                if let Some(run) = run_of(&read.query) {
+                    self.sequencer.waits.read_served(run.seed);
+                }
                 if let Some(commands) = kv::scripts::scripted_read(&read.query) {
                     return Ok(self.serve_script(context, time, &read.query, commands));
                 }
@@ -134,7 +139,7 @@ impl Redis {
             if let Some(part) = kv::part(view, spaces, time, &query, None)? {
                 return Ok(match part.next {
                     None => Found::Answer(Answer::Reply(part.tokens), part.counts),
-                    Some(_) => Found::Step(Step::FirstPart(part, (spaces, time))),
+                    Some(_) => Found::Partial(PartialRead::FirstPart(part, (spaces, time))),
                 });
             }
             let mut counts = KeyCounts::default();
@@ -143,7 +148,9 @@ impl Redis {
                     kv::query_counting(view, spaces, time, &query, &mut counts)?,
                     &marks,
                 ) {
-                    (Read::Answer(answer), Some(marks)) => Found::Step(Step::Watched(answer, marks.clone())),
+                    (Read::Answer(answer), Some(marks)) => {
+                        Found::Partial(PartialRead::Watched(answer, marks.clone()))
+                    }
                     (Read::Answer(mut answer), None) => {
                         if let Some(slot) = end_slot {
                             go_on_at(slot, &mut answer);
@@ -164,31 +171,31 @@ impl Redis {
         found: Found,
     ) -> Served {
         let (shard, now_us) = (&context.shard, context.times.mono_us);
-        let step = match found {
-            Found::Step(step) => step,
+        let partial = match found {
+            Found::Partial(partial) => partial,
             Found::Expired(database, key) => return self.remove_expired(shard, (database, key)),
-            Found::Answer(..) | Found::ForLeader => unreachable!("the store needs no model for these"),
+            Found::Answer(..) | Found::TooLong(_) | Found::ForLeader => {
+                unreachable!("the store needs no model for these")
+            }
         };
-        Served::answer(match (step, &read.query, watches::asked(&read.query)) {
-            (Step::FirstPart(part, state), ..) => {
+        Served::answer(match (partial, &read.query, watches::asked(&read.query)) {
+            (PartialRead::FirstPart(part, state), ..) => {
                 let first = (part, || Arc::clone(&reading.view));
                 let replies = &mut context.services.long_replies;
                 let counts = &mut context.services.key_counts;
                 return replies.begin(first, state, (read, shard.descriptor), now_us, counts);
             }
-            (Step::Watched(answer, marks), _, Some(asked)) => {
+            (PartialRead::Watched(answer, marks), _, Some(asked)) => {
                 self.sequencer.own_watches(shard).complete(asked, &answer, &marks)
             }
-            (Step::Next(answer), Query::Rest(rest), _) => {
-                context.services.long_replies.part_read(*rest, &answer);
-                answer
-            }
-            (Step::Next(answer), Query::Listing { number, page }, _) => {
+            (PartialRead::Next(answer), Query::Listing { number, page }, _) => {
                 let part = (*number, shard.descriptor.shard, shard.raft.term());
                 context.services.listings.page_read(part, page, answer)
             }
-            (Step::Next(answer), Query::LockSlots(lock), _) => self.sequencer.fetched(context, lock, answer),
-            (_, query, _) => unreachable!("{query:?} has no such step"),
+            (PartialRead::Next(answer), Query::LockSlots(lock), _) => {
+                self.sequencer.fetched(context, lock, answer)
+            }
+            (_, query, _) => unreachable!("{query:?} has no such partial result"),
         })
     }
 

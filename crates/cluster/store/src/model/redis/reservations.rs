@@ -7,6 +7,7 @@
 //! The rules are listed in `docs/internals/rules.md`.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,23 +15,70 @@ use quorate_model_redis::waits::sources;
 use quorate_proto::Wait;
 use quorate_storage::StoreId;
 
-use crate::pending::waiters::QueuedWrite;
+use crate::pending::waiters::{PendingRead, QueuedWrite, Waiter};
 use crate::pending::waiting::Timeouts;
 
-/// A key and its database, which identify a line of blocked clients.
-pub(super) type Line = (Bytes, u8);
+/// A reservation ends after this time, because its client may have gone without notice.
+const RESERVATION_US: u64 = 500_000;
+
+/// Identifies a line of blocked clients: a key, its database, and whether they read a stream. Those have their own line,
+/// because a missing key ends the wait of an XREADGROUP, while it tells that no pop would find anything.
+pub(super) type Line = (Bytes, u8, bool);
+
+/// All lines for keys of this name.
+pub(super) fn lines_named(key: &Bytes) -> RangeInclusive<Line> {
+    (key.clone(), 0, false)..=(key.clone(), u8::MAX, true)
+}
+
+pub(super) fn reads_stream(wait: &Wait) -> bool {
+    let name = wait.run.commands.iter().flatten().next();
+    name.is_some_and(|name| matches!(name.first(), Some(b'x' | b'X')))
+}
 
 pub(super) fn lines_of(wait: &Wait) -> impl Iterator<Item = Line> {
-    sources(wait).iter().map(|key| (key.clone(), wait.database))
+    sources(wait)
+        .iter()
+        .map(|key| (key.clone(), wait.database, reads_stream(wait)))
+}
+
+/// When a client's first wait reached this leader.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Arrival {
+    /// The number of waits that had arrived, including this one.
+    pub(super) number: u64,
+    pub(super) at_us: u64,
+}
+
+#[derive(Debug)]
+pub(super) struct BlockedClient {
+    pub(super) arrival: Arrival,
+    pub(super) wait: Arc<Wait>,
+    pub(super) read: PendingRead,
 }
 
 #[derive(Debug)]
 pub(super) struct Reservation {
     pub(super) wait: Arc<Wait>,
+    pub(super) arrival: Arrival,
     pub(super) until_us: u64,
     /// The client's node, unless it is this one.
     pub(super) store: Option<StoreId>,
     pop: Pop,
+}
+
+impl Reservation {
+    pub(super) fn new(client: &BlockedClient, now_us: u64) -> Self {
+        Self {
+            wait: Arc::clone(&client.wait),
+            arrival: client.arrival,
+            until_us: now_us + RESERVATION_US,
+            store: match client.read.waiter {
+                Waiter::Peer { store, .. } => Some(store),
+                _ => None,
+            },
+            pop: Pop::Awaited,
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -38,6 +86,7 @@ enum Pop {
     Awaited,
     Waiting(Box<QueuedWrite>),
     Passed,
+    Proposed,
 }
 
 #[derive(Debug, Default)]
@@ -58,13 +107,27 @@ impl Reservations {
         &self.given
     }
 
-    pub(super) fn give(&mut self, wait: Arc<Wait>, until_us: u64, store: Option<StoreId>) {
-        self.given.push(Reservation {
-            wait,
-            until_us,
-            store,
-            pop: Pop::Awaited,
-        });
+    pub(super) fn give(&mut self, reservation: Reservation) {
+        self.given.push(reservation);
+    }
+
+    /// The reservations whose pop is not in the log yet.
+    pub(super) fn unserved(&self) -> impl Iterator<Item = &Reservation> {
+        self.given
+            .iter()
+            .filter(|reservation| !matches!(reservation.pop, Pop::Proposed))
+    }
+
+    /// Records that the write with this seed goes into the log. Returns whether it is the pop for a reservation.
+    pub(super) fn proposed(&mut self, seed: u64) -> bool {
+        let is_its = |reservation: &&mut Reservation| {
+            reservation.wait.run.seed == seed && matches!(reservation.pop, Pop::Passed)
+        };
+        self.given
+            .iter_mut()
+            .find(is_its)
+            .map(|reservation| reservation.pop = Pop::Proposed)
+            .is_some()
     }
 
     /// Ends the chosen reservations. Returns their lines.
@@ -103,7 +166,7 @@ impl Reservations {
         for reservation in self.given.iter_mut().take(last.map_or(0, |last| last + 1)) {
             let is_first = |wait| lines_of(wait).all(|line| !taken_lines.contains(&line));
             match std::mem::replace(&mut reservation.pop, Pop::Passed) {
-                Pop::Passed => {}
+                pop @ (Pop::Passed | Pop::Proposed) => reservation.pop = pop,
                 Pop::Waiting(pop) if is_first(&reservation.wait) => due.push(*pop),
                 pop => {
                     reservation.pop = pop;

@@ -6,27 +6,33 @@
 //!
 //! Codes such as O4 name rules in `docs/internals/rules.md`.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry::{Occupied, Vacant};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use quorate_model_common::sessions::OpenSession;
-use quorate_model_common::{Spaces, Txn, panics};
+use bytes::Bytes;
+use quorate_model_common::panics;
+use quorate_model_redis::cross_shard::participant::is_within;
 use quorate_model_redis::scripts::{self, FreeSlots, Runner, Setting};
 use quorate_model_redis::{self as kv, EntryTime, Generations, KeyCounts};
-use quorate_proto::{Answer, Command, KeyEvents, Op, Outcome, Ran, SessionTotals, SessionWrite};
+use quorate_proto::{Command, CoordinatorReason, KeyEvents, Op, Outcome, Ran, SessionTotals};
 use quorate_raft::{Entry, Index};
 use quorate_storage::ShardId;
 use quorate_storage::engine::{EngineError, Snapshot};
 
 use super::audience::Audience;
 use super::overlay::{Change, Executor, Overlay};
+use super::waits::AwaitedKeys;
+use crate::model::execution::{Execution, Notifications};
 use crate::model::verdicts::Encoded;
+use crate::records::descriptor::Descriptor;
 
 /// A round ends after the write that brings its changes, messages and replies above this size.
 const CHANGED_BYTES_MAX: usize = 1 << 20;
+
+/// How many exactly-once sessions a round keeps decoded. The scripts of different nodes alternate in the queue.
+const CACHED_SESSIONS: usize = 64;
 
 /// The input of a round: writes, and the state after all entries before them.
 pub(crate) struct Round {
@@ -39,14 +45,18 @@ pub(crate) struct Round {
     /// The entries after those of the overlay, up to the end of the log.
     pub(super) entries: Vec<Entry>,
     pub(super) executor: Executor,
-    pub(super) spaces: Spaces,
+    pub(super) descriptor: Descriptor,
     pub(super) time: EntryTime,
     pub(super) key_events: KeyEvents,
     pub(crate) cluster_version: u16,
     pub(super) audience: Arc<Audience>,
     pub(super) free_slots: FreeSlots,
+    /// The keys of blocked clients, and those of clients that are being served (W5).
+    pub(super) awaited: AwaitedKeys,
+    pub(super) ready: BTreeSet<Bytes>,
+    pub(super) has_only_pushed: Cell<bool>,
     /// The writes, with absolute deadlines and checked watches. The first one has a script.
-    pub(super) writes: Vec<(Op, Option<SessionWrite>)>,
+    pub(super) writes: Vec<Command>,
     /// Smaller effects are left to the reactor to encode.
     pub(crate) large_bytes: usize,
     /// Whether the shard refuses scripts that add data (H1).
@@ -56,57 +66,83 @@ pub(crate) struct Round {
 
 /// The result of a [`Round`].
 #[derive(Debug)]
-pub(crate) struct Rounded {
+pub(crate) struct ShardRoundResult {
     pub(crate) shard: ShardId,
     pub(super) number: u64,
-    /// The overlay for the log before the round's writes. It ends earlier if those entries could not be executed in
-    /// advance, and then no write has run.
-    pub(super) overlay: Overlay,
-    /// One item for each write that ran: its effects if it has a script.
-    pub(super) effects: Result<Vec<Option<Ran>>, EngineError>,
-    /// What these writes change, and the totals of the session table after them. `None` if that is too large to keep.
+    /// The overlay for the log before the round's writes. `None` if it could not be made or is not to be trusted: the next
+    /// round must then wait until that log is applied.
+    pub(super) overlay: Option<Overlay>,
+    /// One item for each write that ran: its effects if it has a script. An error was met in the applied state.
+    pub(super) effects: Result<Vec<Option<Box<Ran>>>, EngineError>,
+    /// What these writes change, and the totals of the session table after them. `None` if the next round
+    /// must find that out by executing their entries.
     pub(super) written: Option<(Vec<Change>, SessionTotals)>,
     /// The encoded entry for the last of these writes, if it is large.
     pub(super) last: Option<Encoded>,
     /// The outcome of the next write, if it has a script that needs the coordinator, or adds data to a full disk.
     pub(super) refusal: Option<Outcome>,
+    /// Whether the scripts have done nothing to the keys of blocked clients but push to them.
+    pub(super) has_only_pushed: bool,
     pub(crate) counts: KeyCounts,
-    /// Set if the last of the writes has panicked. Its effects are an error reply.
+    /// The bug that has ended the round, for the log (O4).
     pub(crate) panic: Option<EngineError>,
+}
+
+/// What has become of one write of a round.
+enum WriteResult {
+    /// The write has run. Holds its effects if it has a script.
+    Executed(Option<Box<Ran>>),
+    /// The write has changed nothing, and ends the round.
+    Refused(Outcome),
 }
 
 impl Round {
     /// Runs at least the first write, and others as long as there is time. Runs none if `overlay` cannot be advanced to the
-    /// end of the log.
-    pub(crate) fn run(self, mut overlay: Overlay, runner: &mut dyn Runner) -> Rounded {
+    /// end of the log, or leads to an error.
+    pub(crate) fn run(self, mut overlay: Overlay, runner: &mut dyn Runner) -> ShardRoundResult {
         let (counts, mut refusal, mut panic, mut written) = (RefCell::default(), None, None, None);
-        let mut effects = self.advance(&mut overlay).and_then(|has_all| {
-            if !has_all {
+        let is_speculative = overlay.state.last.index > self.applied || !self.entries.is_empty();
+        let mut has_whole_log = false;
+        let effects = panics::contain(|| {
+            has_whole_log = self.advance(&mut overlay)?;
+            if !has_whole_log {
                 return Ok(Vec::new());
             }
-            let mut totals = overlay.state.sessions;
+            let sessions = overlay.state.sessions;
             let view = overlay.over(&*self.view, self.applied);
-            let mut txn = Txn::new(&view);
+            // Clients are notified when the entries are applied.
+            let mut execution =
+                Execution::new(&view, &self.descriptor, sessions, Notifications::default(), None);
+            execution.cache_sessions(CACHED_SESSIONS);
             runner.start_clock();
-            let state = (&mut txn, &mut totals);
-            let effects = self.effects(state, runner, &counts, &mut refusal, &mut panic)?;
-            if panic.is_none() && txn.bytes() <= 2 * CHANGED_BYTES_MAX {
-                written = Some((txn.into_batch().changes, totals));
+            let effects = self.effects(&mut execution, runner, &counts, &mut refusal, &mut panic)?;
+            if panic.is_none() && execution.txn().bytes() <= 2 * CHANGED_BYTES_MAX {
+                let output = execution.finish();
+                written = Some((output.rows.changes, output.sessions));
             }
             Ok(effects)
         });
+        let mut effects = match effects {
+            // O4: the overlay may be at fault, so all writes run again without it.
+            Err(error) if is_speculative => {
+                (refusal, panic) = (None, Some(error));
+                Ok(Vec::new())
+            }
+            effects => effects,
+        };
         let last = effects
             .as_mut()
             .ok()
             .and_then(|effects| self.encode_last(effects));
-        Rounded {
+        ShardRoundResult {
             shard: self.shard,
             number: self.number,
-            overlay,
+            overlay: (has_whole_log && panic.is_none()).then_some(overlay),
             effects,
             written,
             last,
             refusal,
+            has_only_pushed: self.has_only_pushed.get(),
             counts: counts.take(),
             panic,
         }
@@ -118,99 +154,90 @@ impl Round {
             return Ok(true);
         }
         let state = overlay.state;
-        let executed = (self.executor)(overlay.over(&*self.view, self.applied), state, &self.entries)?;
+        let view = overlay.over(&*self.view, self.applied);
+        let executed = (self.executor)(&self.descriptor, view, state, &self.entries)?;
         Ok(executed
             .map(|(state, changes)| overlay.advance(state, changes))
             .is_some())
     }
 
     /// Encodes large effects here, to spare the reactor. Only the last ones can be far above [`CHANGED_BYTES_MAX`].
-    fn encode_last(&self, effects: &mut [Option<Ran>]) -> Option<Encoded> {
-        let (effects, (_, session)) = effects.iter_mut().zip(&self.writes).next_back()?;
-        let stamp_ms = self.time.shard_ms;
-        let command = Command {
-            stamp_ms,
-            behind_ms: Some(stamp_ms - self.time.wall_ms?),
-            session: *session,
-            op: Op::Ran(Box::new(
-                effects.take_if(|ran| bytes_of(ran) >= self.large_bytes)?,
-            )),
-        };
-        let data = command.encode_to_bytes();
-        if let Op::Ran(ran) = command.op {
-            *effects = Some(*ran);
-        }
-        Some(Encoded { stamp_ms, data })
+    fn encode_last(&self, effects: &mut [Option<Box<Ran>>]) -> Option<Encoded> {
+        let (effects, write) = effects.iter_mut().zip(&self.writes).next_back()?;
+        let large = effects.take_if(|ran| bytes_of(ran) >= self.large_bytes)?;
+        let (large, data) = as_command(write, large, Command::encode_to_bytes);
+        *effects = Some(large);
+        Some(Encoded {
+            stamp_ms: write.stamp_ms,
+            data,
+        })
     }
 
-    /// Each write is applied to a transaction as its entry will be, so that the next one sees it.
+    /// Each write is executed as its entry will be, so that the next one sees it.
     fn effects(
         &self,
-        (txn, totals): (&mut Txn<'_>, &mut SessionTotals),
+        execution: &mut Execution<'_>,
         runner: &mut dyn Runner,
         counts: &RefCell<KeyCounts>,
         refusal: &mut Option<Outcome>,
         panic: &mut Option<EngineError>,
-    ) -> Result<Vec<Option<Ran>>, EngineError> {
+    ) -> Result<Vec<Option<Box<Ran>>>, EngineError> {
+        let is_awaited = |key: &[u8]| self.awaited.contains_key(key) || self.ready.contains(key);
+        let awaited = scripts::awaited::Awaited {
+            contains: &is_awaited,
+            are_only_pushed: &self.has_only_pushed,
+        };
         let setting = Setting {
-            spaces: self.spaces,
+            spaces: self.descriptor.spaces(),
             time: self.time,
             key_events: self.key_events,
             cluster_version: self.cluster_version,
             receivers: &|channel, is_sharded| self.audience.receivers(channel, is_sharded),
             counts,
             adds_data: &Default::default(),
+            awaited: (!self.awaited.is_empty() || !self.ready.is_empty()).then_some(awaited),
         };
-        let (space, mut sessions) = (self.spaces.sessions, BTreeMap::new());
         let (mut effects, mut sent_bytes) = (Vec::new(), 0);
-        for (op, identity) in &self.writes {
+        let mut checked = 0;
+        for write in &self.writes {
+            let (txn, op) = (execution.txn(), &write.op);
+            // W5: the sequencer decides whether this write yields to a client that the last one may have woken.
+            let changes = &txn.as_layer().1[checked..];
+            if setting.awaited.is_some() && scripts::awaited::is_changed_by(changes, &is_awaited) {
+                break;
+            }
+            checked += changes.len();
             // V2: the write's watches were checked when the round began. If the round may have broken one, the write
             // waits for the next.
-            if kv::watches::may_break(txn, self.spaces, op)? {
+            if kv::watches::may_break(txn, setting.spaces, op)? {
                 break;
             }
             let slot = kv::slot_of_op(op).unwrap_or_default();
-            let get = |key: &[u8]| txn.get(key);
-            let session = match identity.map(|write| (write, sessions.entry(write.session.client))) {
-                Some((write, Occupied(open))) => Some((write, open.into_mut())),
-                Some((write, Vacant(new))) => Some((
-                    write,
-                    new.insert(OpenSession::load(get, space, write.session.client)?),
-                )),
-                None => None,
-            };
-            if let Some((write, session)) = &session
-                && session
-                    .outcome(get, space, totals, self.time.shard_ms, write, op)?
-                    .is_some()
-            {
+            if execution.recorded_outcome(write.stamp_ms, write)?.is_some() {
                 // A duplicate. When its entry is applied, the exactly-once session table supplies the original outcome.
-                let repeat = |_| scripts::nothing(slot, b"ERR the script has run before");
+                let repeat = |_| Box::new(scripts::nothing(slot, b"ERR the script has run before"));
                 effects.push(scripts::scripted(op).map(repeat));
                 continue;
             }
-            let (ran, answer) = match panics::contain(|| self.run_write(txn, setting, (op, slot), runner)) {
-                Ok(Some(done)) => done,
-                Ok(None) => {
-                    let is_full = self.is_out_of_space && setting.adds_data.get();
-                    *refusal = Some(if is_full {
-                        Outcome::DiskFull
-                    } else {
-                        Outcome::LeavesSlot
-                    });
+            let ran = match panics::contain(|| self.run_write(execution, setting, (write, slot), runner)) {
+                Ok(WriteResult::Executed(ran)) => ran,
+                Ok(WriteResult::Refused(outcome)) => {
+                    *refusal = Some(outcome);
                     break;
                 }
-                // O4: `txn` may contain part of the failed write, so the later writes wait for the next round.
+                // O4: the transaction may contain part of the failed write, so the later writes wait for the next round.
                 Err(error) if panics::is_panic(&error) => {
-                    effects.push(Some(scripts::nothing(slot, panics::REPLY.as_bytes())));
+                    effects.push(Some(Box::new(scripts::nothing(slot, panics::REPLY.as_bytes()))));
+                    *panic = Some(error);
+                    break;
+                }
+                // The write has read the changes of earlier ones. Only as the first of a round can it prove damage.
+                Err(error) if !effects.is_empty() => {
                     *panic = Some(error);
                     break;
                 }
                 Err(error) => return Err(error),
             };
-            if let Some((write, session)) = session {
-                session.add(txn, space, totals, &write, kv::address_of_op(op), &answer);
-            }
             sent_bytes += ran
                 .iter()
                 .flat_map(|ran| &ran.publications)
@@ -218,42 +245,69 @@ impl Round {
                 .sum::<usize>();
             sent_bytes += ran.as_ref().map_or(0, |ran| ran.reply.as_bytes().len());
             effects.push(ran);
-            let is_full = txn.bytes() + sent_bytes > CHANGED_BYTES_MAX;
+            let is_full = execution.txn().bytes() + sent_bytes > CHANGED_BYTES_MAX;
             if is_full || !runner.has_time() || self.is_killed.load(Ordering::Relaxed) {
                 break;
             }
         }
-        for session in sessions.into_values() {
-            session.close(txn, space, totals);
-        }
         Ok(effects)
     }
 
-    /// Applies a write to `txn`. Returns its effects if it has a script, and its answer; `None` if it is refused.
+    /// Executes a write that is no duplicate.
     fn run_write(
         &self,
-        txn: &mut Txn<'_>,
+        execution: &mut Execution<'_>,
         setting: Setting<'_>,
-        (op, slot): (&Op, u16),
+        (write, slot): (&Command, u16),
         runner: &mut dyn Runner,
-    ) -> Result<Option<(Option<Ran>, Answer)>, EngineError> {
-        if kv::dedicated::needs_coordinator(txn, self.spaces.sessions, op)? {
-            return Ok(None);
+    ) -> Result<WriteResult, EngineError> {
+        let needs_coordinator = |reason| Ok(WriteResult::Refused(Outcome::NeedsCoordinator(reason)));
+        let (txn, op) = (execution.txn(), &write.op);
+        if kv::dedicated::needs_coordinator(txn, setting.spaces.sessions, op)? {
+            return needs_coordinator(CoordinatorReason::DatabaseMoved);
         }
         let Some((database, run)) = scripts::scripted(op) else {
-            let mut generations = Generations::new(self.spaces.sessions);
-            let answer = kv::apply(txn, self.spaces.data, self.time, &mut generations, op)?;
-            return Ok(Some((None, answer)));
+            self.execute(execution, write)?;
+            return Ok(WriteResult::Executed(None));
         };
-        let Some(ran) = scripts::run(txn, setting, (database, slot, &self.free_slots), run, runner)? else {
-            return Ok(None);
-        };
+        let ran = scripts::run(txn, setting, (database, slot, &self.free_slots), run, runner)?;
         if self.is_out_of_space && setting.adds_data.get() {
-            return Ok(None);
+            return Ok(WriteResult::Refused(Outcome::DiskFull));
         }
-        let answer = scripts::apply(txn, self.spaces, &ran)?;
-        Ok(Some((Some(ran), answer)))
+        let Some(ran) = ran else {
+            return needs_coordinator(CoordinatorReason::UndeclaredData);
+        };
+        // X7: a row outside the shard's slots would be acknowledged, and never be found again.
+        if !is_within(&ran, &self.descriptor.span.slots()) {
+            return needs_coordinator(CoordinatorReason::UndeclaredData);
+        }
+        let (ran, executed) = as_command(write, Box::new(ran), |command| self.execute(execution, command));
+        executed.map(|()| WriteResult::Executed(Some(ran)))
     }
+
+    /// Changes the rows as the command's entry will.
+    fn execute(&self, execution: &mut Execution<'_>, command: &Command) -> Result<(), EngineError> {
+        let spaces = self.descriptor.spaces();
+        let mut generations = Generations::new(spaces.sessions);
+        execution.execute(command.stamp_ms, command, |state, command| match &command.op {
+            Op::Ran(ran) => scripts::apply(&mut state.txn, spaces, ran),
+            op => kv::apply(&mut state.txn, spaces.data, self.time, &mut generations, op),
+        })?;
+        Ok(())
+    }
+}
+
+/// Calls `visit` with the command that the log gets in place of a script, and hands the effects back without copying them.
+fn as_command<T>(script: &Command, effects: Box<Ran>, visit: impl FnOnce(&Command) -> T) -> (Box<Ran>, T) {
+    let command = Command {
+        op: Op::Ran(effects),
+        ..*script
+    };
+    let result = visit(&command);
+    let Op::Ran(effects) = command.op else {
+        unreachable!("the command was built from effects")
+    };
+    (effects, result)
 }
 
 fn bytes_of(ran: &Ran) -> usize {

@@ -17,18 +17,19 @@ use std::sync::atomic::Ordering;
 
 use quorate_model_redis as kv;
 use quorate_model_redis::scripts::scripted;
-use quorate_proto::{Answer, Op, SessionTotals};
+use quorate_proto::{Answer, Command, Op, Ran, SessionTotals, UnsplittableSet};
 use quorate_raft::Index;
 use quorate_storage::engine::EngineError;
 
 use super::overlay::{Change, Executor, LogState, Overlay};
 use super::queue::Running;
-use super::round::{Round, Rounded};
+use super::round::{Round, ShardRoundResult};
 use super::sequencer::Sequencer;
 use crate::model::context::{Context, ShardState};
 use crate::model::verdicts::{Proposals, Released};
 use crate::pending::search::Searcher;
-use crate::pending::waiters::QueuedWrite;
+use crate::pending::waiters::{QueuedWrite, Waiter};
+use crate::pending::waiting::Waiting;
 use crate::records::descriptor::Applied;
 use crate::time::Times;
 
@@ -45,7 +46,7 @@ const KILLED_FROM_US: u64 = 100_000;
 pub(crate) struct RoundChanges {
     /// The writes with scripts, as their clients have sent them.
     scripts: Vec<Op>,
-    /// See [`Rounded::written`].
+    /// See [`ShardRoundResult::written`].
     written: Option<(Vec<Change>, SessionTotals)>,
 }
 
@@ -55,8 +56,17 @@ fn fits_round(op: &Op) -> bool {
 }
 
 /// Whether a write's keys are still in this shard, and have not been split off.
-fn belongs_to(shard: &ShardState<'_>, op: &Op) -> bool {
-    crate::model::moved_address_of_op(shard.descriptor, op).is_none()
+fn belongs_to(shard: &ShardState<'_>, queued: &QueuedWrite) -> bool {
+    crate::model::moved_address_of_op(shard.descriptor, &queued.op).is_none() && !may_overtake(shard, queued)
+}
+
+/// I8: whether a write may follow one of its connection for a database that has just left. Writes for all databases from 1
+/// on name slot 0, and keep their order only if they all go back to their nodes.
+fn may_overtake(shard: &ShardState<'_>, queued: &QueuedWrite) -> bool {
+    queued.version != shard.descriptor.epoch.version
+        && shard.descriptor.given_away != UnsplittableSet::NONE
+        && kv::slot_of_op(&queued.op) == Some(kv::DATABASES_SLOT)
+        && !matches!(queued.write.waiter, Waiter::None)
 }
 
 impl Sequencer {
@@ -76,18 +86,37 @@ impl Sequencer {
     /// `may_split` is set.
     pub(crate) fn release(&mut self, shard: &ShardState<'_>, may_split: bool) -> Option<Released> {
         self.follow_finish(shard);
-        if let Some(read) = self.queue.next_read() {
-            return Some(Released::Read(read));
+        loop {
+            if let Some(read) = self.queue.next_read() {
+                if !self.read_yields(&read) {
+                    return Some(Released::Read(read));
+                }
+                self.set_aside(Waiting::Read(read));
+            } else if self.queue.running.is_none()
+                && self
+                    .queue
+                    .writes
+                    .front()
+                    .is_some_and(|first| self.write_yields(first))
+            {
+                let first = self.queue.writes.pop_front()?;
+                self.set_aside(Waiting::Write(first));
+            } else if !self.refill_queue(shard) {
+                break;
+            }
         }
+        // Raft may have refused the split, which is then beyond the end of the log.
+        (self.queue.awaited_split)
+            .take_if(|split| *split <= shard.applied.index || *split > shard.last_taken());
         let first = self
             .queue
             .writes
             .front()
-            .filter(|_| self.queue.running.is_none())?;
+            .filter(|_| self.queue.running.is_none() && self.queue.awaited_split.is_none())?;
         if matches!(first.op, Op::Merge(_) | Op::Split(_)) && !may_split {
             return None;
         }
-        let is_here = belongs_to(shard, &first.op);
+        let is_here = belongs_to(shard, first);
         let has_script = scripted(&first.op).is_some();
         if !self.can_check_watches(shard, &first.op) {
             return None;
@@ -96,7 +125,7 @@ impl Sequencer {
             return self.may_begin_round(shard).then_some(Released::Round);
         }
         let mut queued = self.queue.writes.pop_front()?;
-        if has_script {
+        if has_script || may_overtake(shard, &queued) {
             return Some(Released::Moved(queued));
         }
         self.own_watches(shard).judge(&mut queued.op);
@@ -146,8 +175,9 @@ impl Sequencer {
         );
         let fits = |queued: &&QueuedWrite| {
             fits_round(&queued.op)
-                && belongs_to(shard, &queued.op)
+                && belongs_to(shard, queued)
                 && self.can_check_watches(shard, &queued.op)
+                && !self.write_yields(queued)
         };
         let fitting = self.queue.writes.iter().take(WRITES_MAX).take_while(fits);
         // What follows the last script need not be applied in advance.
@@ -156,10 +186,16 @@ impl Sequencer {
             .filter(|(_, queued)| scripted(&queued.op).is_some());
         let count = scripts.last().map_or(0, |(last, _)| last + 1);
         let writes: Vec<QueuedWrite> = self.queue.writes.drain(..count).collect();
+        let time = shard.next_time(times);
         let resolved = |queued: &QueuedWrite| {
             let mut op = kv::resolve(queued.op.clone(), times.wall_ms);
             self.own_watches(shard).judge(&mut op);
-            (op, queued.session)
+            Command {
+                stamp_ms: time.shard_ms,
+                behind_ms: Some(time.shard_ms - times.wall_ms),
+                session: queued.session,
+                op,
+            }
         };
         let resolved = writes.iter().map(resolved).collect();
         let round = Round {
@@ -169,12 +205,15 @@ impl Sequencer {
             applied: shard.applied.index,
             entries,
             executor,
-            spaces: shard.descriptor.spaces(),
-            time: shard.next_time(times),
+            descriptor: shard.descriptor.clone(),
+            time,
             key_events: pubsub.key_events(),
             cluster_version: context.cluster_version,
             audience: Arc::clone(pubsub.audience()),
             free_slots: self.locks.free_slots(shard, context.cluster_version),
+            awaited: Arc::clone(&self.waits.awaited),
+            ready: self.waits.ready.since_us.keys().cloned().collect(),
+            has_only_pushed: true.into(),
             writes: resolved,
             is_killed: Arc::default(),
             large_bytes: usize::MAX,
@@ -186,7 +225,11 @@ impl Sequencer {
             began: times,
             is_killed: Arc::clone(&round.is_killed),
             writes,
-            verdicts: round.writes.iter().map(|(op, _)| op.watched().to_vec()).collect(),
+            verdicts: round
+                .writes
+                .iter()
+                .map(|write| write.op.watched().to_vec())
+                .collect(),
         });
         (round, overlay)
     }
@@ -196,44 +239,51 @@ impl Sequencer {
     pub(crate) fn round_ended(
         &mut self,
         shard: &ShardState<'_>,
-        rounded: Rounded,
+        result: ShardRoundResult,
     ) -> Result<Option<(Proposals, RoundChanges)>, EngineError> {
-        let Some(round) = self.queue.running.take_if(|round| round.number == rounded.number) else {
+        let Some(round) = self.queue.running.take_if(|round| round.number == result.number) else {
             return Ok(None);
         };
         // X2: if the term or the log has changed, the scripts have seen a stale state, and must run again.
         let is_valid = shard.serves() && round.log_end == (shard.raft.term(), shard.last_taken());
-        let effects = if is_valid { rounded.effects? } else { Vec::new() };
+        let mut effects = if is_valid { result.effects? } else { Vec::new() };
+        let yields = |(ran, queued): (&Option<Box<Ran>>, _)| {
+            ran.as_ref()
+                .is_some_and(|ran| self.script_yields(queued, ran, result.has_only_pushed))
+        };
+        let yielding = effects.iter().zip(&round.writes).position(yields);
+        effects.truncate(yielding.unwrap_or(usize::MAX));
         // A write that has run may have timed out meanwhile. Then it is not proposed, and neither are the later ones.
-        let is_whole = is_valid && effects.len() <= round.writes.len();
-        let written = rounded.written.filter(|_| is_whole);
+        let is_whole = is_valid && effects.len() <= round.writes.len() && yielding.is_none();
+        let written = result.written.filter(|_| is_whole);
         let mut changes = RoundChanges {
             scripts: Vec::new(),
             written,
         };
-        if is_valid && rounded.overlay.state.last.index < shard.last_taken() {
+        self.overlay = result.overlay.filter(|_| is_valid);
+        if is_valid && self.overlay.is_none() {
             self.rounds_await = shard.last_taken();
-        } else if is_valid {
-            self.overlay = Some(rounded.overlay);
         }
         // X3: the entries have the time that the scripts have seen.
         let mut proposals = Proposals {
             wall_ms: round.began.wall_ms,
             scripts: effects.iter().flatten().count() as u64,
             writes: Vec::with_capacity(effects.len()),
-            last: rounded.last.filter(|_| is_whole),
+            last: result.last.filter(|_| is_whole),
         };
         let mut writes = round.writes.into_iter();
         for ((ran, verdicts), mut queued) in effects.into_iter().zip(round.verdicts).zip(&mut writes) {
             queued.op.watched_mut().clone_from_slice(&verdicts);
             if let Some(ran) = ran {
-                let script = std::mem::replace(&mut queued.op, Op::Ran(Box::new(ran)));
+                let script = std::mem::replace(&mut queued.op, Op::Ran(ran));
                 changes.scripts.push(script);
             }
             proposals.writes.push(queued);
         }
-        if is_valid
-            && let Some(refusal) = rounded.refusal
+        if let Some(script) = yielding.and_then(|_| writes.next()) {
+            self.set_aside(Waiting::Write(script));
+        } else if is_valid
+            && let Some(refusal) = result.refusal
             && let Some(left) = writes.next()
         {
             self.output.answers.push((left.write.waiter, refusal));

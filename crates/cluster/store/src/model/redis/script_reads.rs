@@ -103,6 +103,7 @@ impl ScriptRead {
             receivers: &|channel, is_sharded| self.audience.receivers(channel, is_sharded),
             counts: &counts,
             adds_data: &Default::default(),
+            awaited: None,
         };
         let scope = (self.database, self.slot, &self.free_slots);
         let read = panics::contain(|| scripts::read(&*self.view, setting, scope, &self.run, runner));

@@ -10,7 +10,10 @@
 //!          (rules C)              (rules W)                 (rules X, V)
 //! ```
 //!
-//! A request skips the stages that do not concern it. The sequencer also keeps the clients that are blocked on keys
+//! A request skips the stages that do not concern it. At the head of the main queue it may still have to let blocked
+//! clients go first (see `yielding`).
+//!
+//! The sequencer also keeps the clients that are blocked on keys
 //! (BLPOP and others), and the tables by which WATCH and optimistic reads are validated. All of this is in memory and
 //! valid for one term. Nothing that waits here is in the log, so it can always be sent elsewhere: see `pending::waiting`.
 //!
@@ -23,7 +26,7 @@ use quorate_model_redis::cross_shard::locks::may_use_undeclared_keys;
 use quorate_model_redis::scripts::scripted;
 use quorate_model_redis::watches::Watches;
 use quorate_model_redis::{key_of_query, slots_of_query};
-use quorate_proto::{Answer, LockSlots, Op, Outcome, Query};
+use quorate_proto::{Answer, LockSlots, Op, Outcome, Query, Unsplittable};
 use quorate_raft::{Index, Term};
 use quorate_storage::engine::EngineError;
 
@@ -36,6 +39,7 @@ use super::queue::Queue;
 use super::script_reads::ScriptReads;
 use super::waits::Waits;
 use super::written_keys::WrittenKeys;
+use super::yield_queue::YieldQueue;
 use crate::model::context::ShardState;
 use crate::pending::waiters::{PendingRead, Waiter};
 use crate::pending::waiting::{Interruption, Timeouts, Waiting};
@@ -53,6 +57,7 @@ pub(crate) struct Sequencer {
     pub(super) script_reads: ScriptReads,
     pub(in crate::model) function_leases: FunctionLeases,
     pub(super) waits: Waits,
+    pub(super) yielding: YieldQueue,
     pub(super) optimistic_reads: OptimisticReads,
     pub(super) watches: Watches,
     /// The term in which this replica led when `watches` was created.
@@ -93,6 +98,7 @@ impl Sequencer {
             || self.queue.is_busy()
             || scripted(op).is_some()
             || !op.watched().is_empty()
+            || self.may_yield() && self.write_may_yield(op)
     }
 
     /// A quick test that spares most reads the call of [`Sequencer::intercepts_read`].
@@ -101,6 +107,7 @@ impl Sequencer {
         in_order && !self.queue.is_empty()
             || !self.locks.is_open(term)
             || matches!(query, Query::LockSlots(_) | Query::ReadIndex)
+            || self.may_yield()
     }
 
     /// Whether a read must go to [`Sequencer::push`]. `in_order` says that it must not overtake earlier requests.
@@ -109,7 +116,9 @@ impl Sequencer {
         if matches!(query, Query::LockSlots(_)) {
             self.logged_slots.begin(shard.last_taken());
         }
-        self.locks_intercept_read(shard, query, in_order) || in_order && !self.queue.is_empty()
+        self.locks_intercept_read(shard, query, in_order)
+            || in_order && !self.queue.is_empty()
+            || self.may_yield() && self.read_may_yield(query, in_order)
     }
 
     /// A write goes into the log at the next index. Until it is applied, reads of its keys wait for it (R8), and their
@@ -122,9 +131,15 @@ impl Sequencer {
         // These write what an overlay cannot hold: key statistics, or the shard's descriptor.
         if matches!(op, Op::CountKeys | Op::Flush | Op::Merge(_) | Op::Split(_)) {
             self.rounds_await = index;
+            if matches!(op, Op::Split(split) if Unsplittable::database_at(split.border.slot()).is_some()) {
+                self.queue.awaited_split = Some(index);
+            }
         }
         if !self.watches.is_empty() {
             self.watches.proposed(op, index.0);
+        }
+        if !self.waits.is_empty() {
+            self.waits.proposed(op, index);
         }
     }
 
@@ -135,6 +150,9 @@ impl Sequencer {
         self.logged_slots.add_slot(slot, index);
         if !self.watches.is_empty() {
             self.watches.doubt(key, index.0);
+        }
+        if !self.waits.awaited.is_empty() {
+            self.waits.key_proposed(key, index);
         }
     }
 
@@ -178,7 +196,7 @@ impl Sequencer {
     /// Whether [`Sequencer::release`] may have something.
     #[inline]
     pub(crate) fn may_release(&self) -> bool {
-        !self.queue.is_empty() || !self.waits.reservations.is_empty()
+        !self.queue.is_empty() || !self.waits.reservations.is_empty() || !self.yielding.is_empty()
     }
 
     /// Whether it has nothing that needs ticks, so that the shard may hibernate (Z1).
@@ -194,6 +212,7 @@ impl Sequencer {
         self.script_reads.forget_ended();
         self.function_leases.follow_term(shard, times.mono_us);
         let mut expired = Vec::from_iter(self.waits.reservations.take_expired(timeouts).map(Waiting::Write));
+        expired.extend(self.tick_yielding(timeouts));
         expired.extend(self.queue.take_expired(timeouts));
         for waiter in self.waits.tick(times) {
             self.output.answer(waiter, Answer::Nil);
@@ -206,6 +225,7 @@ impl Sequencer {
     pub(crate) fn interrupt(&mut self, cause: Interruption) {
         let output = &mut self.output;
         if cause != Interruption::Split {
+            output.interrupt(self.yielding.take_all(), cause);
             output.interrupt(self.queue.take_all(), cause);
             output.interrupt(self.waits.reservations.take_all().map(Waiting::Write), cause);
             output.interrupt(self.locks.take_all(), cause);
@@ -215,6 +235,7 @@ impl Sequencer {
             (self.overlay, self.rounds_await) = (None, Index(0));
         }
         output.interrupt(self.waits.take_all().map(Waiting::Read), cause);
+        self.retry_yielding();
     }
 
     pub(crate) fn free_buffers(&mut self, applied: Index) {

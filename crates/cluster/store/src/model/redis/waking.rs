@@ -9,18 +9,15 @@ use quorate_proto::{Answer, CommandError, Query, Wait};
 use quorate_storage::StoreId;
 use quorate_storage::engine::EngineError;
 
-use super::dry_run::{Candidates, DryRun, DryRunResult};
-use super::reservations::lines_of;
+use super::dry_run::{Candidates, DryRun, DryRunResult, WaitId, takes};
+use super::reservations::{Reservation, lines_of};
 use super::sequencer::Sequencer;
-use super::waits::{BlockedClient, is_over};
+use super::waits::is_over;
 use crate::model::context::ShardState;
 use crate::pending::jobs::{JobKind, Wake};
 use crate::pending::search::Searcher;
-use crate::pending::waiters::{PendingRead, Waiter};
+use crate::pending::waiters::PendingRead;
 use crate::time::Times;
-
-/// A reservation ends after this time, because its client may have gone without notice.
-const RESERVATION_US: u64 = 500_000;
 
 impl Sequencer {
     /// Takes a confirmed read for which the model has said `Served::ForSequencer`. It blocks a client, or concerns a blocked
@@ -29,13 +26,13 @@ impl Sequencer {
         let answer = match &read.query {
             Query::Wait(wait) => return self.waits.block(Arc::new(Wait::clone(wait)), read),
             Query::Replicas { wanted } => return self.waits.count(*wanted, shard.raft.commit(), read),
-            Query::Leave { seed, .. } => {
-                for waiter in self.waits.leave(*seed) {
+            Query::Leave { seed, slot } => {
+                for waiter in self.waits.leave(*seed, *slot) {
                     self.output.answer(waiter, Answer::Nil);
                 }
                 Answer::Ok
             }
-            Query::Release(release) => self.take_release(shard, release),
+            Query::Release(release) => self.take_release(shard, release).into(),
             Query::KillScript => self.kill_script(times),
             query => unreachable!("{query:?} is answered from the rows"),
         };
@@ -46,7 +43,7 @@ impl Sequencer {
     /// end with [`Sequencer::wake`].
     #[inline]
     pub(crate) fn has_blocked(&self) -> bool {
-        !self.waits.is_empty()
+        !self.waits.is_empty() || !self.yielding.is_empty()
     }
 
     /// Forgets the blocked clients of a store whose connection broke. That store sends their requests again.
@@ -65,6 +62,29 @@ impl Sequencer {
         if let Some(result) = self.waits.dry_run.take()? {
             self.finish_dry_run(times, result);
         }
+        // A cross-shard transaction is acknowledged before its shards apply it. A new client that was woken for what such
+        // a transaction has removed would find nothing, and miss the writes until it waits again (W5).
+        let (locks, clients) = (&self.locks, &self.waits.clients);
+        let is_early =
+            |wait_id: &WaitId| locks.may_have_committed(&clients[wait_id].wait, shard.applied.index);
+        let (early, due) = std::mem::take(&mut self.waits.candidates.new)
+            .into_iter()
+            .partition(is_early);
+        self.waits.candidates.new = due;
+        let result = self.dry_run_candidates(searcher, shard, times);
+        self.waits.try_later(Candidates {
+            new: early,
+            ..Candidates::default()
+        });
+        result
+    }
+
+    fn dry_run_candidates(
+        &mut self,
+        searcher: &mut impl Searcher,
+        shard: &ShardState<'_>,
+        times: Times,
+    ) -> Result<(), EngineError> {
         let waits = &mut self.waits;
         // While a job dry-runs earlier waits, the elements that they will find must not be reserved for others.
         if waits.dry_run.is_under_way()
@@ -100,7 +120,7 @@ impl Sequencer {
         let given = waits.reservations.given().iter();
         let reserved: Vec<_> = given.map(|reservation| Arc::clone(&reservation.wait)).collect();
         let (copies, candidates) = (waits.copy_candidates(), std::mem::take(&mut waits.candidates));
-        waits.new_in_dry_run.clone_from(&candidates.new);
+        waits.in_dry_run.clone_from(&candidates);
         let wake = Wake::Replica(shard.descriptor.shard);
         waits.dry_run = searcher.begin_search(JobKind::Short, wake, move |rows| {
             let mut rest = copies.iter().map(|(wait_id, wait)| (*wait_id, &**wait));
@@ -114,7 +134,7 @@ impl Sequencer {
     }
 
     fn finish_dry_run(&mut self, times: Times, result: DryRunResult) {
-        self.waits.new_in_dry_run.clear();
+        self.waits.in_dry_run = Candidates::default();
         self.waits.try_later(result.left);
         for (wait_id, panic) in result.failed {
             self.output.panics.push(panic);
@@ -124,21 +144,25 @@ impl Sequencer {
             }
         }
         for (wait_id, is_reserved) in result.woken {
-            let Some(BlockedClient { wait, read }) = self.waits.remove(wait_id) else {
+            let Some(client) = self.waits.remove(wait_id) else {
                 // The client left while the job ran, so its element is free for another.
                 self.waits.note(&[], true);
                 continue;
             };
+            let reservation = Reservation::new(&client, times.mono_us);
             if is_reserved {
-                let store = match read.waiter {
-                    Waiter::Peer { store, .. } => Some(store),
-                    _ => None,
-                };
-                self.waits
-                    .reservations
-                    .give(wait, times.mono_us + RESERVATION_US, store);
+                self.waits.reservations.give(reservation);
+            } else if !takes(&client.wait)
+                && self
+                    .waits
+                    .ready
+                    .written_for(&client.wait, client.arrival)
+                    .next()
+                    .is_some()
+            {
+                self.waits.expect(reservation);
             }
-            self.output.answer(read.waiter, Answer::Ok);
+            self.output.answer(client.read.waiter, Answer::Ok);
         }
     }
 

@@ -25,7 +25,7 @@ pub(super) struct WrittenKeys {
 }
 
 impl WrittenKeys {
-    #[inline]
+    #[inline(always)]
     pub(super) fn add(&mut self, key: &[u8], position: u64, passed: u64) {
         if self.positions.len() == self.positions.capacity() {
             self.make_room(passed);

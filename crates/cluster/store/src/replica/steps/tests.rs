@@ -61,10 +61,10 @@ fn walk(conf: &mut ConfState, membership: &mut Membership) -> Vec<ConfState> {
     let (mut leader, mut way) = (conf.voters[0], Vec::new());
     for _ in 0..30 {
         match next_step(conf, membership, leader, |_| true) {
-            Step::Nothing => return way,
-            Step::Wait(late) => panic!("waits for {late:?}"),
-            Step::HandOver(voters) => leader = voters[0],
-            Step::Propose(change) => {
+            MembershipStep::Nothing => return way,
+            MembershipStep::Wait(late) => panic!("waits for {late:?}"),
+            MembershipStep::HandOver(voters) => leader = voters[0],
+            MembershipStep::Propose(change) => {
                 apply(conf, membership, &change);
                 way.push(conf.clone());
             }
@@ -101,16 +101,16 @@ fn m1_a_leader_that_goes_hands_over_before_it_leaves() {
     let (mut conf, mut membership) = three();
     set_wanted(&conf, &mut membership, places(&[(2, 2), (3, 3)])).unwrap();
     let own = ReplicaId(1);
-    let Step::Propose(change) = next_step(&conf, &membership, own, |_| true) else {
+    let MembershipStep::Propose(change) = next_step(&conf, &membership, own, |_| true) else {
         panic!("enters joint")
     };
     apply(&mut conf, &mut membership, &change);
     assert_eq!(
         next_step(&conf, &membership, own, |_| true),
-        Step::HandOver(ids(&[2, 3]))
+        MembershipStep::HandOver(ids(&[2, 3]))
     );
     let by_another = next_step(&conf, &membership, ReplicaId(2), |_| true);
-    assert!(matches!(by_another, Step::Propose(change) if change.leaves_joint()));
+    assert!(matches!(by_another, MembershipStep::Propose(change) if change.leaves_joint()));
 }
 
 #[test]
@@ -119,15 +119,21 @@ fn m1_nobody_votes_before_it_has_caught_up_nor_without_a_quorum_of_the_wanted() 
     set_wanted(&conf, &mut membership, places(&[(1, 1), (2, 2), (4, 4)])).unwrap();
     let own = ReplicaId(1);
     let late = |id: ReplicaId| id != ReplicaId(4);
-    let Step::Propose(change) = next_step(&conf, &membership, own, late) else {
+    let MembershipStep::Propose(change) = next_step(&conf, &membership, own, late) else {
         panic!("adds a learner")
     };
     apply(&mut conf, &mut membership, &change);
-    assert_eq!(next_step(&conf, &membership, own, late), Step::Wait(ids(&[4])));
+    assert_eq!(
+        next_step(&conf, &membership, own, late),
+        MembershipStep::Wait(ids(&[4]))
+    );
     let (conf, mut membership) = three();
     set_wanted(&conf, &mut membership, places(&[(1, 1), (2, 2)])).unwrap();
     let alone = |id: ReplicaId| id == own;
-    assert_eq!(next_step(&conf, &membership, own, alone), Step::Wait(ids(&[2])));
+    assert_eq!(
+        next_step(&conf, &membership, own, alone),
+        MembershipStep::Wait(ids(&[2]))
+    );
 }
 
 #[test]
@@ -137,7 +143,7 @@ fn m2_a_change_is_rolled_back_by_the_same_steps() {
     let own = ReplicaId(1);
     for _ in 0..3 {
         match next_step(&conf, &membership, own, |_| true) {
-            Step::Propose(change) => apply(&mut conf, &mut membership, &change),
+            MembershipStep::Propose(change) => apply(&mut conf, &mut membership, &change),
             other => panic!("{other:?}"),
         }
     }
@@ -145,7 +151,7 @@ fn m2_a_change_is_rolled_back_by_the_same_steps() {
     let dead = |id: ReplicaId| id != ReplicaId(4);
     assert_eq!(
         next_step(&conf, &membership, own, dead),
-        Step::Wait(ids(&[4])),
+        MembershipStep::Wait(ids(&[4])),
         "the old one stays as long as the new one may not serve"
     );
     let back = wanted_by(&conf, &membership, &Manage::Abort).unwrap();

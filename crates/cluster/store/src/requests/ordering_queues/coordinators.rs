@@ -1,16 +1,11 @@
-//! Chooses the coordinator of a cross-shard transaction (C20).
+//! Tracks which coordinators of cross-shard transactions can be reached, and whether they compete for keys (C20).
 //!
 //! A transaction goes to a coordinator by its keys, so those with the same keys meet in one batch. If another
 //! coordinator's batch has locked one of them, the transaction comes back and goes to the first coordinator. Batches that
 //! compete for a key take turns, each with a few transactions, where one batch could have run all. So while many
 //! transactions come back, a worker sends all of them to the first coordinator.
 //!
-//! Only a coordinator keeps the order of a connection's transactions. So all that are in flight are at the same one.
-//!
 //! Codes such as C20 name rules in `docs/internals/rules.md`.
-
-use quorate_proto::Work;
-use quorate_request::slot_of;
 
 use crate::host::Host;
 use crate::shards::Shards;
@@ -21,9 +16,6 @@ const CONFLICT_WEIGHT: u32 = 8;
 const CONFLICTS_MIN: u32 = 8;
 /// For so long all transactions then go to the first coordinator.
 const CONTENDED_US: u64 = 5_000_000;
-
-/// The number of a transaction's keys that the choice looks at.
-const KEYS_MAX: usize = 8;
 
 /// What a worker knows about the coordinators.
 #[derive(Debug, Default)]
@@ -67,16 +59,7 @@ impl Coordinators {
         host.ticks() < self.contended_until_tick && self.reachable.first() == Some(&0)
     }
 
-    pub(super) fn for_keys(&self, work: &Work) -> u8 {
-        // The databases 1 to 15 share one lock.
-        let is_by_key = !matches!(work, Work::Run { database: 1.., .. });
-        let slot = work
-            .keys()
-            .take(KEYS_MAX)
-            .map(|key| slot_of(key))
-            .min()
-            .filter(|_| is_by_key);
-        let at = slot.and_then(|slot| usize::from(slot).checked_rem(self.reachable.len()));
-        at.map_or(0, |at| self.reachable[at])
+    pub(super) fn reachable(&self) -> &[u8] {
+        &self.reachable
     }
 }

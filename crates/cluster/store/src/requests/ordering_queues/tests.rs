@@ -19,13 +19,13 @@ fn routed(order: u64, body: ForwardBody) -> Routed {
             ..ClientRequest::own(RequestId(order), Target::Slot(3), body, 1000)
         },
         order,
-        version: None,
         deadline_us: 1,
         since_us: 0,
         unsure: None,
         own_session: None,
         in_question: None,
         needs_coordinator: false,
+        shard_version: Some(1),
         room: super::AnswerLimit::Any,
     }
 }

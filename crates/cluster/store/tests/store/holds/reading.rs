@@ -124,7 +124,8 @@ fn what_a_split_has_taken_is_left_out(scene: &mut Scene) {
 }
 
 fn watch(scene: &mut Scene, key: &'static str) -> WatchedKey {
-    let answers = scene.ask([command(&[kv::commands::FINGERPRINT, key]).into_body(0, false)]);
+    let answers =
+        scene.ask([command(&[kv::commands::Internal::Fingerprint.name(), key]).into_body(0, false)]);
     WatchedKey {
         database: 0,
         key: key.into(),

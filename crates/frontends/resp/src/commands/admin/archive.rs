@@ -8,22 +8,22 @@ use std::collections::BTreeMap;
 use quorate_api::arguments;
 use quorate_proto::{
     ArchiveAnswer, ArchiveQuery, BackupStep, ControlCommand, ControlQuery, CopyReport, Feature, ForwardBody,
-    Op, Query, encode_archive_answer,
+    Op, Query, decode_archive_report, encode_archive_answer,
 };
 use quorate_raft::{Index, Term};
-use quorate_storage::ShardId;
+use quorate_storage::{ShardId, StoreId};
 use quorate_store::rsm::CONTROLLER;
 
 use crate::commands::integer;
 use crate::connection::reply::Shape;
-use crate::connection::{ClientContext, ClientSession, Part};
+use crate::connection::{CommandContext, Part};
 use crate::failure::{Failure, Handled};
 use crate::wire::Args;
 
 const USAGE: Failure = Failure::Fixed(
-    "ERR usage: QUORATE ARCHIVE SHARDS, CONTROLLER, LOG <shard> <index> <term> [<replica>], ENDED <shard> <index> \
+    "ERR usage: QUORATE ARCHIVE SHARDS, CONTROLLER, LOG <shard> <index> <term> [<store>], ENDED <shard> <index> \
      <term> <store>, OPEN <shard>, PAGE <shard> <view> <page>, CLOSE <shard> <view>, BEGIN, REACHED <milliseconds> \
-     or FORGET",
+     or REPORT <report>, FORGET [<destination>]",
 );
 const NO_ARCHIVES: Failure = Failure::Fixed(
     "LOADING the cluster has no archives yet; retry in a moment if the cluster is new, and otherwise upgrade all \
@@ -33,7 +33,7 @@ const NO_ARCHIVES: Failure = Failure::Fixed(
 /// The replies of a connection keep their order, so a shard without a leader holds up all others for this long.
 const TIMEOUT_MS: u32 = 2_000;
 
-pub(super) fn archive(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+pub(super) fn archive(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     if !ctx.node.knows(Feature::Archives) {
         return Err(NO_ARCHIVES);
     }
@@ -42,70 +42,84 @@ pub(super) fn archive(session: &mut ClientSession, args: &Args, ctx: &mut Client
     let mut carrier = None;
     let word = args.iter().nth(2).unwrap_or_default().to_ascii_lowercase();
     let query = match (word.as_slice(), args.len()) {
-        (b"shards", 3) => return shards(session, ctx),
+        (b"shards", 3) => return shards(ctx),
         (b"controller", 3) => {
-            return read(
-                session,
-                ctx,
-                CONTROLLER,
-                Query::Control(ControlQuery::ForArchiver),
-            );
+            return read(ctx, CONTROLLER, Query::Control(ControlQuery::ForArchiver));
         }
         (b"begin", 3) => {
-            session.audit(args);
-            return report(session, ctx, CopyReport::ArchiveBegun);
+            ctx.audit(args);
+            return report(ctx, CopyReport::ArchiveBegun);
         }
-        (b"reached", 4) => return report(session, ctx, CopyReport::Archived(number(3)?)),
+        (b"reached", 4) => return report(ctx, CopyReport::Archived(number(3)?)),
         (b"forget", 3) => {
-            session.audit(args);
-            return report(session, ctx, CopyReport::ArchiveEnded);
+            ctx.audit(args);
+            return report(ctx, CopyReport::ArchiveEnded);
+        }
+        (b"report", 4) if ctx.node.knows(Feature::ArchiveTracking) => {
+            let report = decode_archive_report(&args.get(3).to_vec().into()).map_err(|_| Failure::Syntax)?;
+            return propose(ctx, ControlCommand::TrackArchive(report));
+        }
+        (b"forget", 4) if ctx.node.knows(Feature::ArchiveTracking) => {
+            ctx.audit(args);
+            return propose(ctx, ControlCommand::ForgetArchive(args.get(3).to_vec().into()));
+        }
+        (b"report" | b"forget", 4) => {
+            return Err(Failure::Fixed(
+                "ERR archives are not told apart until all nodes are upgraded",
+            ));
         }
         (b"log", 6) => ArchiveQuery::Log {
             index: Index(number(4)?),
             term: Term(number(5)?),
         },
-        (b"log", 7) => {
-            let (shard, nth) = (arguments::shard(args.get(3))?, number(6)?);
-            let mut routes = ctx.node.routes.iter().chain(&ctx.node.regions);
-            let stores = routes
-                .find(|route| route.shard == shard)
-                .map(|route| &route.stores);
-            let Some(&store) = stores.and_then(|stores| stores.get(usize::try_from(nth).ok()?)) else {
-                return session.reply_ok();
+        (b"log" | b"ended", 7) => {
+            let (shard, index, term) = (
+                arguments::shard(args.get(3))?,
+                Index(number(4)?),
+                Term(number(5)?),
+            );
+            let (is_ended, nth) = (
+                word == b"ended",
+                usize::try_from(number(6)?).unwrap_or(usize::MAX),
+            );
+            let asks_all = ctx.node.knows(Feature::ArchiveTracking);
+            let may_ask = |(_, by): &(StoreId, ShardId)| {
+                asks_all
+                    || if is_ended {
+                        ctx.node.knows(Feature::Merges)
+                    } else {
+                        *by == shard
+                    }
             };
-            if !ctx.node.store_info(store).is_some_and(|info| info.up) && store != ctx.node.store {
-                return Err(Failure::Fixed("CLUSTERDOWN the replica's store is not connected"));
-            }
-            ArchiveQuery::LogAt {
-                store,
-                index: Index(number(4)?),
-                term: Term(number(5)?),
-            }
-        }
-        (b"ended", 7) => {
-            // The request goes to the nth connected store, by way of any shard that it holds.
-            let routes = ctx.node.routes.iter().chain(&ctx.node.regions);
-            let mut stores: BTreeMap<_, _> = routes
-                .flat_map(|route| route.stores.iter().map(|store| (*store, route.shard)))
-                .collect();
-            stores.retain(|store, _| {
-                *store == ctx.node.store || ctx.node.store_info(*store).is_some_and(|info| info.up)
-            });
-            let nth = usize::try_from(number(6)?).unwrap_or(usize::MAX);
-            let Some((&store, &shard)) = stores.iter().nth(nth).filter(|_| ctx.node.knows(Feature::Merges))
-            else {
-                return session.reply_ok();
+            let Some((store, by)) = stores_to_ask(ctx, shard).into_iter().nth(nth).filter(may_ask) else {
+                return ctx.reply_ok();
             };
-            carrier = Some(shard);
-            ArchiveQuery::EndedLog {
-                store,
-                shard: arguments::shard(args.get(3))?,
-                index: Index(number(4)?),
-                term: Term(number(5)?),
+            if store != ctx.node.store && !ctx.node.store_info(store).is_some_and(|info| info.up) {
+                // Not an error, which the archiver's client would retry before it asks the next store.
+                ctx.reply(|writer| if is_ended { writer.null() } else { writer.int(0) });
+                return Ok(());
+            }
+            carrier = (shard != CONTROLLER).then_some(by);
+            if is_ended {
+                ArchiveQuery::EndedLog {
+                    store,
+                    shard,
+                    index,
+                    term,
+                }
+            } else if asks_all {
+                ArchiveQuery::KeptLog {
+                    store,
+                    shard,
+                    index,
+                    term,
+                }
+            } else {
+                ArchiveQuery::LogAt { store, index, term }
             }
         }
         (b"open", 4) => {
-            session.audit(args);
+            ctx.audit(args);
             ArchiveQuery::Base(BackupStep::Open)
         }
         (b"page", 6) => ArchiveQuery::Base(BackupStep::Page {
@@ -121,38 +135,51 @@ pub(super) fn archive(session: &mut ClientSession, args: &Args, ctx: &mut Client
     }
     if matches!(query, ArchiveQuery::Base(_)) {
         // A job reads each page, and only then is it known where the next begins.
-        session.order.run_alone();
-        send(
-            session,
-            ctx,
-            shard,
-            ForwardBody::Read(Query::Archive(query)),
-            None,
-        );
+        ctx.run_alone();
+        let request = Part::to_shard(shard, ForwardBody::Read(Query::Archive(query)));
+        ctx.send(request.forwarded(), Shape::Plain);
         return Ok(());
     }
     // The log has every value that is written, so the audit log names who reads it, once for each connection.
-    if !std::mem::replace(&mut session.audits.has_read_logs, true) {
-        session.audit(args);
-    }
-    read(session, ctx, shard, Query::Archive(query))
+    ctx.audit_log_read(args);
+    read(ctx, shard, Query::Archive(query))
 }
 
 /// Records in the controller's log how recent a copy of the data is.
-pub(super) fn report(
-    session: &mut ClientSession,
-    ctx: &mut ClientContext<'_>,
-    report: CopyReport,
-) -> Handled {
+pub(super) fn report(ctx: &mut CommandContext<'_>, report: CopyReport) -> Handled {
     if !ctx.node.knows(Feature::Archives) {
         return Err(NO_ARCHIVES);
     }
-    let op = Op::Control(Box::new(ControlCommand::Copied(report)));
-    send(session, ctx, CONTROLLER, ForwardBody::Write(op), Some(TIMEOUT_MS));
+    propose(ctx, ControlCommand::Copied(report))
+}
+
+fn propose(ctx: &mut CommandContext<'_>, command: ControlCommand) -> Handled {
+    let op = Op::Control(Box::new(command));
+    send(ctx, CONTROLLER, ForwardBody::Write(op));
     Ok(())
 }
 
-fn shards(session: &mut ClientSession, ctx: &ClientContext<'_>) -> Handled {
+/// The stores that may have old entries of a shard, those of its replicas first. Each comes with the shard to which the
+/// request is addressed: a store of an older release answers only for a shard that it holds.
+fn stores_to_ask(ctx: &CommandContext<'_>, shard: ShardId) -> Vec<(StoreId, ShardId)> {
+    let routes = || ctx.node.routes.iter().chain(&ctx.node.regions);
+    let own = routes().find(|route| route.shard == shard);
+    let holders = routes()
+        .chain(own)
+        .flat_map(|route| route.stores.iter().map(|store| (*store, route.shard)));
+    let mut stores = BTreeMap::from_iter(holders);
+    if let Some(route) = own
+        .or(routes().next())
+        .filter(|_| ctx.node.knows(Feature::ArchiveTracking))
+    {
+        stores.extend(ctx.node.stores.iter().map(|store| (store.id, route.shard)));
+    }
+    let mut stores = Vec::from_iter(stores);
+    stores.sort_by_key(|(store, _)| !own.is_some_and(|route| route.stores.contains(store)));
+    stores
+}
+
+fn shards(ctx: &mut CommandContext<'_>) -> Handled {
     let routes = ctx.node.routes.iter().chain(&ctx.node.regions);
     let answer = ArchiveAnswer::Shards {
         cluster: ctx.node.cluster,
@@ -160,24 +187,16 @@ fn shards(session: &mut ClientSession, ctx: &ClientContext<'_>) -> Handled {
     };
     let mut bytes = Vec::new();
     encode_archive_answer(&mut bytes, &answer);
-    session.reply(|writer| writer.bulk(&bytes));
+    ctx.reply(|writer| writer.bulk(&bytes));
     Ok(())
 }
 
-fn read(session: &mut ClientSession, ctx: &mut ClientContext<'_>, shard: ShardId, query: Query) -> Handled {
-    send(session, ctx, shard, ForwardBody::Read(query), Some(TIMEOUT_MS));
+fn read(ctx: &mut CommandContext<'_>, shard: ShardId, query: Query) -> Handled {
+    send(ctx, shard, ForwardBody::Read(query));
     Ok(())
 }
 
-fn send(
-    session: &mut ClientSession,
-    ctx: &mut ClientContext<'_>,
-    shard: ShardId,
-    body: ForwardBody,
-    timeout_ms: Option<u32>,
-) {
-    session.send_one(ctx, 0, Part::to_shard(shard, body), Shape::Plain, None);
-    if let (Some(request), Some(timeout_ms)) = (ctx.forward_last(), timeout_ms) {
-        request.timeout_ms = request.timeout_ms.min(timeout_ms);
-    }
+fn send(ctx: &mut CommandContext<'_>, shard: ShardId, body: ForwardBody) {
+    let request = Part::to_shard(shard, body).forwarded().within(TIMEOUT_MS);
+    ctx.send(request, Shape::Plain);
 }

@@ -5,18 +5,17 @@
 
 use quorate_acl::{Change, Existing, Restored};
 use quorate_api::arguments;
-use quorate_model_redis::commands::functions::{ADD_LIBRARIES, SHOW_LIBRARIES};
-use quorate_proto::{
-    BackupQuery, BackupStep, CopyReport, Feature, ForwardBody, Op, Query, Unsplittable, Work,
-};
+use quorate_model_redis::request::{Internal, Work};
+use quorate_proto::{BackupQuery, BackupStep, CopyReport, Feature, ForwardBody, Op, Query, Unsplittable};
 use quorate_request::SLOTS;
 use quorate_store::RouteMode;
 
 use super::{archive, shards};
 use crate::commands::integer;
+use crate::commands::scripts::functions;
 use crate::connection::auth::Success;
 use crate::connection::reply::Shape;
-use crate::connection::{ClientContext, ClientSession};
+use crate::connection::{CommandContext, Part};
 use crate::failure::{Failure, Handled};
 use crate::wire::Args;
 
@@ -31,7 +30,7 @@ const RESTORE_USAGE: Failure =
 ///
 /// `DATABASE n` may follow, to address that database's dedicated shard, and then `STORE id`, the store that has the
 /// view.
-pub(crate) fn backup(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+pub(crate) fn backup(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let (word, slot) = step_and_slot(args, ctx, BACKUP_USAGE)?;
     let view = || integer(args.get(4));
     let mut count = args.len();
@@ -43,23 +42,23 @@ pub(crate) fn backup(session: &mut ClientSession, args: &Args, ctx: &mut ClientC
         .transpose()?;
     let step = match (word.as_slice(), count) {
         (b"moment", 4) if ctx.node.knows(Feature::CrossShard) => {
-            session.audit(args);
+            ctx.audit(args);
             let dedicated = ctx.node.dedicated_databases();
             let databases = dedicated.map(|(database, _)| database).collect();
-            return session.send_cross_shard(ctx, Work::Moment { view: 0, databases }, false);
+            return ctx.submit(Work::Snapshot { view: 0, databases }, Shape::Plain);
         }
         (b"done", 4) => {
-            session.audit(args);
-            return archive::report(session, ctx, CopyReport::BackedUp);
+            ctx.audit(args);
+            return archive::report(ctx, CopyReport::BackedUp);
         }
         (b"coordinator", 4) => {
             let span = Unsplittable::Coordinator.span();
             let is_known = ctx.node.regions.iter().any(|route| route.span == span);
-            session.reply(|writer| writer.int(is_known.into()));
+            ctx.reply(|writer| writer.int(is_known.into()));
             return Ok(());
         }
         (b"open", 4) => {
-            session.audit(args);
+            ctx.audit(args);
             BackupStep::Open
         }
         (b"page", 6) => BackupStep::Page {
@@ -69,8 +68,8 @@ pub(crate) fn backup(session: &mut ClientSession, args: &Args, ctx: &mut ClientC
         (b"keep", 5) => BackupStep::Keep { view: view()? },
         (b"close", 5) => BackupStep::Close { view: view()? },
         (b"functions", 4) if ctx.node.knows(Feature::Functions) => {
-            let command = session.prepare_for_libraries(SHOW_LIBRARIES, ["dump".into()]);
-            return session.run_with_libraries(ctx, vec![command], None);
+            let command = functions::prepare_for_libraries(ctx, Internal::ShowLibraries, ["dump".into()]);
+            return functions::run_with_libraries(ctx, Work::Single(command), Shape::Plain);
         }
         _ => return Err(BACKUP_USAGE),
     };
@@ -78,16 +77,17 @@ pub(crate) fn backup(session: &mut ClientSession, args: &Args, ctx: &mut ClientC
     let is_up = |store: &_| ctx.node.store_info(*store).is_some_and(|info| info.up);
     if let Some(view_store) = view_store.filter(is_up)
         && view_store != ctx.node.store
-        && session.routing.mode == RouteMode::Redirect
+        && ctx.routing().mode == RouteMode::Redirect
     {
-        return session.reply_error(&ctx.node.moved_error(slot, view_store, false));
+        return ctx.reply_error(&ctx.node.moved_error(slot, view_store, false));
     }
     let slot = dedicated_slot.unwrap_or(slot);
     let query = Query::Backup(BackupQuery { slot, step });
-    session.send_single(ctx, slot, ForwardBody::Read(query), Shape::Plain)?;
+    let mut request = Part::to_slot(slot, ForwardBody::Read(query));
     if view_store.is_some() || dedicated_slot.is_some() {
-        ctx.forward_last();
+        request = request.forwarded();
     }
+    ctx.send(request, Shape::Plain);
     Ok(())
 }
 
@@ -105,19 +105,18 @@ fn slot_of_database(text: &[u8]) -> Result<u16, Failure> {
 }
 
 /// `QUORATE RESTORE FORGET slot [DATABASE n]`, `LOAD slot records [records ...]`, `FUNCTIONS slot dump [REPLACE]`
-pub(crate) fn restore(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+pub(crate) fn restore(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let (word, slot) = step_and_slot(args, ctx, RESTORE_USAGE)?;
     let op = match (word.as_slice(), args.len()) {
         (b"forget", 4) => {
-            session.audit(args);
+            ctx.audit(args);
             Op::ForgetSessions { slot }
         }
         (b"forget", 6) if args.is(4, "database") => {
-            session.audit(args);
+            ctx.audit(args);
             let slot = slot_of_database(args.get(5))?;
             let body = ForwardBody::Write(Op::ForgetSessions { slot });
-            session.send_single(ctx, slot, body, Shape::Plain)?;
-            ctx.forward_last();
+            ctx.send(Part::to_slot(slot, body).forwarded(), Shape::Plain);
             return Ok(());
         }
         (b"load", 5) => Op::Load {
@@ -136,19 +135,20 @@ pub(crate) fn restore(session: &mut ClientSession, args: &Args, ctx: &mut Client
             ));
         }
         (b"functions", 5 | 6) => {
-            session.audit(&Args::of(&[0, 1, 2].map(|at| args.bytes(at))));
+            ctx.audit(&Args::of(&[0, 1, 2].map(|at| args.bytes(at))));
             let subcommand = if args.len() == 5 { "add" } else { "restore" };
             let words = [subcommand.into()].into_iter().chain(args.bytes_from(4));
-            let command = session.prepare_for_libraries(ADD_LIBRARIES, words);
-            return session.run_with_libraries(ctx, vec![command], None);
+            let command = functions::prepare_for_libraries(ctx, Internal::AddLibraries, words);
+            return functions::run_with_libraries(ctx, Work::Single(command), Shape::Plain);
         }
         _ => return Err(RESTORE_USAGE),
     };
-    session.send_single(ctx, slot, ForwardBody::Write(op), Shape::Plain)
+    ctx.send(Part::to_slot(slot, ForwardBody::Write(op)), Shape::Plain);
+    Ok(())
 }
 
 /// `QUORATE USERS DUMP`, `ADD dump`, `REPLACE dump`
-pub(crate) fn users(session: &mut ClientSession, args: &Args, ctx: &ClientContext<'_>) -> Handled {
+pub(crate) fn users(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     if !ctx.node.knows(Feature::RestoredUsers) {
         return Err(Failure::Fixed(
             "LOADING backups cannot hold users yet; retry in a moment if the cluster is new, and \
@@ -159,8 +159,8 @@ pub(crate) fn users(session: &mut ClientSession, args: &Args, ctx: &ClientContex
     let word = args.iter().nth(2).unwrap_or_default().to_ascii_lowercase();
     let existing = match (word.as_slice(), args.len()) {
         (b"dump", 3) => {
-            session.audit(args);
-            session.reply(|writer| writer.bulk(&table.dump(cluster)));
+            ctx.audit(args);
+            ctx.reply(|writer| writer.bulk(&table.dump(cluster)));
             return Ok(());
         }
         (b"add", 4) => Existing::Keep,
@@ -174,6 +174,7 @@ pub(crate) fn users(session: &mut ClientSession, args: &Args, ctx: &ClientContex
     // The audit log gets a line for each user instead of the command, which contains password hashes.
     match Restored::read(args.get(3), table, cluster, existing) {
         Ok(restored) if !ctx.node.knows(restored.feature()) => {
+            ctx.node.refuse_if_loading()?;
             return Err(Failure::Fixed(
                 "ERR a rule names a command that needs a newer version of the cluster; upgrade all nodes",
             ));
@@ -184,9 +185,9 @@ pub(crate) fn users(session: &mut ClientSession, args: &Args, ctx: &ClientContex
                 .iter()
                 .map(|name| format!("{}\n", name.escape_ascii()))
                 .collect();
-            session.send_change(Change::Restore(restored), Success::Text(names));
+            ctx.send_change(Change::Restore(restored), Success::Text(names));
         }
-        Err(error) => session.reply(|writer| writer.error(error.to_string().as_bytes())),
+        Err(error) => ctx.reply(|writer| writer.error(error.to_string().as_bytes())),
     }
     Ok(())
 }
@@ -199,7 +200,7 @@ pub(crate) fn is_load(args: &Args) -> bool {
     begins_with(&["quorate", "restore", "load"]) || begins_with(&["quorate", "restore", "ordered", "write"])
 }
 
-fn step_and_slot(args: &Args, ctx: &ClientContext<'_>, usage: Failure) -> Result<(Vec<u8>, u16), Failure> {
+fn step_and_slot(args: &Args, ctx: &CommandContext<'_>, usage: Failure) -> Result<(Vec<u8>, u16), Failure> {
     if args.len() < 4 {
         return Err(usage);
     }

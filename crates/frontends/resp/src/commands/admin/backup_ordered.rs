@@ -7,9 +7,9 @@ use quorate_proto::{BackupStep, ControlCommand, ControlQuery, ForwardBody, Op, Q
 use quorate_request::{Address, KeySpace};
 
 use super::listings;
-use crate::commands::integer;
+use crate::commands::{integer, ordered};
+use crate::connection::CommandContext;
 use crate::connection::reply::Shape;
-use crate::connection::{ClientContext, ClientSession};
 use crate::failure::{Failure, Handled};
 use crate::wire::Args;
 
@@ -25,7 +25,7 @@ pub(crate) fn is_ordered_step(args: &Args) -> bool {
     args.len() > 3 && args.is(2, "ordered")
 }
 
-pub(crate) fn backup(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+pub(crate) fn backup(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let view = || integer(args.get(5));
     let of_raw = |step| raw_key(args).map(|start| ForwardBody::Read(Query::RawBackup { start, step }));
     let body = match (args.get(3).to_ascii_lowercase().as_slice(), args.len()) {
@@ -33,7 +33,7 @@ pub(crate) fn backup(session: &mut ClientSession, args: &Args, ctx: &mut ClientC
         // yet, or of the cluster version that introduced it.
         (b"config", 4) => {
             let body = ForwardBody::Read(Query::Control(ControlQuery::Config { num: -1 }));
-            listings::send(session, Shape::Plain, body, ctx);
+            listings::send(ctx, Shape::Plain, body);
             return Ok(());
         }
         (b"known", 4) => {
@@ -43,11 +43,11 @@ pub(crate) fn backup(session: &mut ClientSession, args: &Args, ctx: &mut ClientC
                 .iter()
                 .filter_map(|route| route.span.key_space())
                 .count();
-            session.reply(|writer| writer.int(ordered as i64));
+            ctx.reply(|writer| writer.int(ordered as i64));
             return Ok(());
         }
         (b"open", 5) => {
-            audit(session, args);
+            audit(ctx, args);
             of_raw(BackupStep::Open)?
         }
         (b"page", 7) => of_raw(BackupStep::Page {
@@ -58,7 +58,7 @@ pub(crate) fn backup(session: &mut ClientSession, args: &Args, ctx: &mut ClientC
         (b"close", 6) => of_raw(BackupStep::Close { view: view()? })?,
         (b"timestamp", 4) => ForwardBody::Read(Query::TxnTimestamps { count: 1 }),
         (b"hold", 6) => {
-            session.audit(args);
+            ctx.audit(args);
             let (at, ttl_ms) = (number(args, 4)?, number(args, 5)?);
             SafePointCommand::Hold {
                 service: format!("backup-{at}").into(),
@@ -80,10 +80,10 @@ pub(crate) fn backup(session: &mut ClientSession, args: &Args, ctx: &mut ClientC
             .into(),
         _ => return Err(BACKUP_USAGE),
     };
-    session.send_ordered(ctx, body, Shape::Encoded)
+    ordered::send(ctx, body, Shape::Encoded)
 }
 
-pub(crate) fn restore(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+pub(crate) fn restore(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let op = match (args.get(3).to_ascii_lowercase().as_slice(), args.len()) {
         (b"forget", 5) => Op::ForgetSessionsAt(raw_key(args)?),
         (b"raise", 5) => Op::Control(Box::new(ControlCommand::RaiseTimestamps {
@@ -94,14 +94,14 @@ pub(crate) fn restore(session: &mut ClientSession, args: &Args, ctx: &mut Client
     };
     // A restore makes many writes. Only the first, which clears a whole key space, is audited.
     if !matches!(&op, Op::Ordered(write) if write.range().is_none_or(|range| !range.start.is_empty())) {
-        audit(session, args);
+        audit(ctx, args);
     }
-    session.send_ordered(ctx, ForwardBody::Write(op), Shape::Encoded)
+    ordered::send(ctx, ForwardBody::Write(op), Shape::Encoded)
 }
 
 /// Audits a step without its arguments, which contain keys.
-fn audit(session: &mut ClientSession, args: &Args) {
-    session.audit(&Args::of(&[0, 1, 2, 3].map(|at| args.bytes(at))));
+fn audit(ctx: &mut CommandContext<'_>, args: &Args) {
+    ctx.audit(&Args::of(&[0, 1, 2, 3].map(|at| args.bytes(at))));
 }
 
 fn raw_key(args: &Args) -> Result<Address, Failure> {

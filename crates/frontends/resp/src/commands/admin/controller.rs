@@ -13,19 +13,19 @@ use quorate_storage::{Incarnation, StoreId};
 
 use super::listings;
 use super::shards::NOT_UPGRADED;
+use crate::connection::CommandContext;
 use crate::connection::reply::Shape;
-use crate::connection::{ClientContext, ClientSession};
 use crate::failure::{Failure, Handled};
 use crate::wire::Args;
 
-fn send_command(session: &mut ClientSession, command: ControlCommand, ctx: &mut ClientContext<'_>) {
+fn send_command(ctx: &mut CommandContext<'_>, command: ControlCommand) {
     let body = ForwardBody::Write(Op::Control(Box::new(command)));
-    listings::send(session, Shape::Plain, body, ctx);
+    listings::send(ctx, Shape::Plain, body);
 }
 
 /// `QUORATE STORE DRAIN|UNDRAIN|REMOVE store`: replies OK once the controller has recorded it. QUORATE REGISTRY shows
 /// the progress.
-pub(crate) fn store(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+pub(crate) fn store(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     if args.len() != 4 {
         return Err(Failure::Arity("quorate|store"));
     }
@@ -40,21 +40,21 @@ pub(crate) fn store(session: &mut ClientSession, args: &Args, ctx: &mut ClientCo
         }
     };
     let store = arguments::store(args.get(3))?;
-    send_command(session, ControlCommand::SetStore { store, service }, ctx);
+    send_command(ctx, ControlCommand::SetStore { store, service });
     Ok(())
 }
 
 /// `QUORATE PLACE …`: replies with the number of the placement config that contains the change.
-pub(crate) fn place(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+pub(crate) fn place(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let command = placement(args)?;
-    send_command(session, ControlCommand::Place(command), ctx);
+    send_command(ctx, ControlCommand::Place(command));
     Ok(())
 }
 
 /// `QUORATE PLAN …`: lists the shards that would change their group if PLACE had the same arguments.
-pub(crate) fn plan(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+pub(crate) fn plan(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let command = placement(args)?;
-    listings::query(session, ControlQuery::Plan(command), ctx);
+    listings::query(ctx, ControlQuery::Plan(command));
     Ok(())
 }
 
@@ -105,15 +105,15 @@ fn placement(args: &Args) -> Result<PlacementCommand, Failure> {
 }
 
 /// `QUORATE CONFIG [num]`: shows the placement config with that number, or the newest.
-pub(crate) fn config(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+pub(crate) fn config(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let num = arguments::config(&Vec::from_iter(args.iter().skip(2)))?;
-    listings::query(session, ControlQuery::Config { num }, ctx);
+    listings::query(ctx, ControlQuery::Config { num });
     Ok(())
 }
 
 /// `QUORATE MOVES [RECENT]`: lists the shards that are misplaced or changing their members, with their destinations.
 /// With `RECENT`, lists the scheduling operations that are impossible, running, or have ended lately.
-pub(crate) fn moves(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+pub(crate) fn moves(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let query = match args.len() {
         2 => ControlQuery::Moves,
         3 if args.is(2, "recent") => {
@@ -122,28 +122,45 @@ pub(crate) fn moves(session: &mut ClientSession, args: &Args, ctx: &mut ClientCo
         }
         _ => return Err(Failure::Arity("quorate|moves")),
     };
-    listings::query(session, query, ctx);
+    listings::query(ctx, query);
+    Ok(())
+}
+
+/// `QUORATE ARCHIVES` and `QUORATE HOLDS`
+pub(crate) fn archives_or_holds(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
+    let (name, feature, query) = if args.is(1, "archives") {
+        (
+            "quorate|archives",
+            Feature::ArchiveTracking,
+            ControlQuery::Archives,
+        )
+    } else {
+        ("quorate|holds", Feature::HealthReports, ControlQuery::Holds)
+    };
+    if args.len() != 2 {
+        return Err(Failure::Arity(name));
+    }
+    // A new cluster does not say LOADING here, which would make `ctl status` wait for an absent founder.
+    if !ctx.node.knows(feature) {
+        return Err(NOT_UPGRADED);
+    }
+    listings::query(ctx, query);
     Ok(())
 }
 
 /// `QUORATE MERGE SLOT slot` and `QUORATE MERGE raw|txn key`: has the controller merge the shard that begins there with
 /// the one before it. Replies with nil until that is done, and then with the id of the shard that has the slot or key.
-pub(crate) fn merge(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+pub(crate) fn merge(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     if args.len() != 4 {
         return Err(Failure::Arity("quorate|merge"));
     }
     let query = ControlQuery::Merge(arguments::border(args.get(2), args.get(3))?);
     require(Feature::Merges, ctx)?;
-    listings::send(
-        session,
-        Shape::Plain,
-        ForwardBody::Read(Query::Control(query)),
-        ctx,
-    );
+    listings::send(ctx, Shape::Plain, ForwardBody::Read(Query::Control(query)));
     Ok(())
 }
 
-fn require(feature: Feature, ctx: &ClientContext<'_>) -> Handled {
+fn require(feature: Feature, ctx: &CommandContext<'_>) -> Handled {
     if ctx.node.knows(feature) {
         return Ok(());
     }
@@ -153,7 +170,7 @@ fn require(feature: Feature, ctx: &ClientContext<'_>) -> Handled {
 
 /// `QUORATE TSO [count]`: allocates `count` timestamps, by default one, and replies with the first. No timestamp is
 /// ever given out twice.
-pub(crate) fn timestamps(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+pub(crate) fn timestamps(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let count = match args.len() {
         2 => Some(1),
         3 => std::str::from_utf8(args.get(2))
@@ -165,14 +182,14 @@ pub(crate) fn timestamps(session: &mut ClientSession, args: &Args, ctx: &mut Cli
         .filter(|count| (1..=TIMESTAMPS_MAX).contains(count))
         .ok_or(Failure::Fixed("ERR the count is not a number from 1 to 262144"))?;
     let body = ForwardBody::Read(Query::Timestamps { count });
-    listings::send(session, Shape::Plain, body, ctx);
+    listings::send(ctx, Shape::Plain, body);
     Ok(())
 }
 
 /// `QUORATE JOIN incarnation client peer http roles [name=value ...]`: a new store asks for an id. The reply is an
 /// [`Admission`](quorate_proto::Admission) as a bulk string.
-pub(crate) fn join(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    let login = session.login_state.login.as_ref();
+pub(crate) fn join(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
+    let login = ctx.client().auth.login();
     if ctx.node.access.needs_token && !login.is_some_and(|login| login.user().is_token(ctx.wall_ms)) {
         return Err(Failure::Fixed("NOPERM a node needs a token to join this cluster"));
     }
@@ -209,6 +226,6 @@ pub(crate) fn join(session: &mut ClientSession, args: &Args, ctx: &mut ClientCon
         labels,
         roles,
     };
-    send_command(session, ControlCommand::Admit(record), ctx);
+    send_command(ctx, ControlCommand::Admit(record));
     Ok(())
 }

@@ -7,15 +7,15 @@ use quorate_proto::{ControlQuery, ForwardBody, Query, ShardLookup};
 use quorate_store::rsm::CONTROLLER;
 
 use crate::connection::reply::Shape;
-use crate::connection::{ClientContext, ClientSession, Part};
+use crate::connection::{CommandContext, Part};
 use crate::failure::{Failure, Handled};
 use crate::wire::Args;
 
 /// `QUORATE MAP …`: lists where each shard is and its state, as its leader has reported them, including the
 /// controller's own shard. With arguments, lists only the shards that match.
-pub(crate) fn map(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+pub(crate) fn map(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     if args.len() == 2 {
-        query(session, ControlQuery::Shards, ctx);
+        query(ctx, ControlQuery::Shards);
         return Ok(());
     }
     let slot = |at| arguments::slot(args.get(at));
@@ -30,33 +30,28 @@ pub(crate) fn map(session: &mut ClientSession, args: &Args, ctx: &mut ClientCont
         (b"from", 5) => arguments::shards_from(args.get(3), args.get(4))?,
         _ => return Err(arguments::MAP_USAGE.into()),
     };
-    query(session, ControlQuery::FindShards(lookup), ctx);
+    query(ctx, ControlQuery::FindShards(lookup));
     Ok(())
 }
 
 /// `QUORATE REGISTRY [store]`: lists the stores that have registered, or one of them, with their addresses and whether
 /// they are up.
-pub(crate) fn registry(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+pub(crate) fn registry(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let stores = match args.len() {
         2 => ControlQuery::Stores,
         3 => ControlQuery::FindStore(arguments::store(args.get(2))?),
         _ => return Err(Failure::Arity("quorate|registry")),
     };
-    query(session, stores, ctx);
+    query(ctx, stores);
     Ok(())
 }
 
-pub(crate) fn query(session: &mut ClientSession, query: ControlQuery, ctx: &mut ClientContext<'_>) {
+pub(crate) fn query(ctx: &mut CommandContext<'_>, query: ControlQuery) {
     let shape = Shape::Controller(Listing::of(&query, ctx.node.stats.replicas_wanted));
-    send(session, shape, ForwardBody::Read(Query::Control(query)), ctx);
+    send(ctx, shape, ForwardBody::Read(Query::Control(query)));
 }
 
 /// Sends a request to the controller. `shape` says how its answer is written.
-pub(crate) fn send(
-    session: &mut ClientSession,
-    shape: Shape,
-    body: ForwardBody,
-    ctx: &mut ClientContext<'_>,
-) {
-    session.send_one(ctx, 0, Part::to_shard(CONTROLLER, body), shape, None);
+pub(crate) fn send(ctx: &mut CommandContext<'_>, shape: Shape, body: ForwardBody) {
+    ctx.send(Part::to_shard(CONTROLLER, body), shape);
 }

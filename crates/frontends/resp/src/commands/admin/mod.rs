@@ -18,9 +18,9 @@ use quorate_store::{ReadFrom, RouteMode};
 
 use super::server::acl;
 use super::{Handler, commands, diagnosis};
+use crate::connection::CommandContext;
 use crate::connection::numbering::Numbering;
 use crate::connection::reply::listing::write_field;
-use crate::connection::{ClientContext, ClientSession};
 use crate::failure::{Failure, Handled};
 use crate::wire::Args;
 
@@ -38,6 +38,10 @@ pub const SUBCOMMANDS: &[(&str, &str)] = &[
     (
         "ARCHIVE SHARDS|LOG|OPEN|PAGE|CLOSE|FORGET [arg...]",
         "Read the shards' logs and states. `quorate archive` sends it.",
+    ),
+    (
+        "ARCHIVES",
+        "List the archives, with the times that each can restore.",
     ),
     (
         "ATOMIC [ON|OFF]",
@@ -60,6 +64,7 @@ pub const SUBCOMMANDS: &[(&str, &str)] = &[
         "FINISHUPGRADE",
         "On the controller's leader, raise a cluster version that is held. `quorate ctl finish-upgrade` sends it.",
     ),
+    ("HOLDS", "List the holds on the safe point of garbage collection."),
     (
         "HOTKEYS",
         "List the keys that the clients of all nodes used most in the last minute.",
@@ -155,7 +160,7 @@ pub const SUBCOMMANDS: &[(&str, &str)] = &[
 
 /// Runs the subcommands that a session (a connection's state) can handle, and leaves all others to the driver (the
 /// server's event loop).
-fn quorate(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn quorate(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let subcommand = args.get(1).to_ascii_lowercase();
     if matches!(
         &subcommand[..],
@@ -170,68 +175,69 @@ fn quorate(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>
             | b"store"
             | b"transfer"
     ) {
-        session.audit(args);
+        ctx.audit(args);
     }
     // Backup steps must not overlap: a background job reads each page, and only then is it known where the next begins.
     if subcommand[..] == *b"backup" {
-        session.order.run_alone();
+        ctx.run_alone();
     }
     match &subcommand[..] {
-        b"backup" if backup_ordered::is_ordered_step(args) => backup_ordered::backup(session, args, ctx),
-        b"restore" if backup_ordered::is_ordered_step(args) => backup_ordered::restore(session, args, ctx),
-        b"backup" => backup::backup(session, args, ctx),
-        b"restore" => backup::restore(session, args, ctx),
-        b"archive" => archive::archive(session, args, ctx),
-        b"atomic" => shards::atomic(session, args, ctx),
-        b"users" => backup::users(session, args, ctx),
+        b"backup" if backup_ordered::is_ordered_step(args) => backup_ordered::backup(ctx, args),
+        b"restore" if backup_ordered::is_ordered_step(args) => backup_ordered::restore(ctx, args),
+        b"backup" => backup::backup(ctx, args),
+        b"restore" => backup::restore(ctx, args),
+        b"archive" => archive::archive(ctx, args),
+        b"archives" | b"holds" => controller::archives_or_holds(ctx, args),
+        b"atomic" => shards::atomic(ctx, args),
+        b"users" => backup::users(ctx, args),
         b"help" => {
-            session.reply_help("QUORATE", SUBCOMMANDS);
+            ctx.reply_help("QUORATE", SUBCOMMANDS);
             Ok(())
         }
-        b"token" => acl::token(session, args, ctx),
-        b"warnings" => acl::warnings(session, ctx),
-        b"hotkeys" => diagnosis::survey(session, args, Subject::HotKeys),
-        b"slowlog" => diagnosis::survey(session, args, Subject::SlowCommands),
+        b"token" => acl::token(ctx, args),
+        b"warnings" => acl::warnings(ctx),
+        b"hotkeys" => diagnosis::survey(ctx, args, Subject::HotKeys),
+        b"slowlog" => diagnosis::survey(ctx, args, Subject::SlowCommands),
         b"maystop" => {
             let reserves = args.is(2, "reserve");
-            diagnosis::survey(session, args, Subject::Stop { reserves })
+            diagnosis::survey(ctx, args, Subject::Stop { reserves })
         }
-        b"mode" => mode(session, args),
-        b"reads" => reads(session, args),
-        b"shards" => shards(session, args, ctx),
-        b"stores" => shards::stores(session, args, ctx),
-        b"map" => listings::map(session, args, ctx),
-        b"registry" => listings::registry(session, args, ctx),
-        b"join" => controller::join(session, args, ctx),
-        b"store" => controller::store(session, args, ctx),
-        b"config" => controller::config(session, args, ctx),
-        b"merge" => controller::merge(session, args, ctx),
-        b"moves" => controller::moves(session, args, ctx),
-        b"place" => controller::place(session, args, ctx),
-        b"recover" => recover::recover(session, args, ctx),
-        b"plan" => controller::plan(session, args, ctx),
-        b"tso" => controller::timestamps(session, args, ctx),
-        b"replica" => shards::replica(session, args, ctx),
-        b"transfer" => shards::transfer(session, args, ctx),
-        b"split" => shards::split(session, args, ctx),
+        b"mode" => mode(ctx, args),
+        b"reads" => reads(ctx, args),
+        b"shards" => shards(ctx, args),
+        b"stores" => shards::stores(ctx, args),
+        b"map" => listings::map(ctx, args),
+        b"registry" => listings::registry(ctx, args),
+        b"join" => controller::join(ctx, args),
+        b"store" => controller::store(ctx, args),
+        b"config" => controller::config(ctx, args),
+        b"merge" => controller::merge(ctx, args),
+        b"moves" => controller::moves(ctx, args),
+        b"place" => controller::place(ctx, args),
+        b"recover" => recover::recover(ctx, args),
+        b"plan" => controller::plan(ctx, args),
+        b"tso" => controller::timestamps(ctx, args),
+        b"replica" => shards::replica(ctx, args),
+        b"transfer" => shards::transfer(ctx, args),
+        b"split" => shards::split(ctx, args),
         _ => {
-            session.send_to_node(ctx, args);
+            ctx.send_to_node(args);
             Ok(())
         }
     }
 }
 
 /// `QUORATE MODE [proxy | cluster | direct | single]`: sets how the connection's next commands are served.
-fn mode(session: &mut ClientSession, args: &Args) -> Handled {
+fn mode(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     match args.len() {
         2 => {
-            let mode: &[u8] = match (session.routing.mode, session.routing.numbering) {
-                _ if session.routing.is_direct => b"direct",
+            let mode: &[u8] = match (ctx.routing().mode, ctx.routing().numbering) {
+                _ if ctx.routing().is_direct => b"direct",
                 (RouteMode::Redirect, _) => b"cluster",
                 (RouteMode::Proxy, Numbering::SINGLE) => b"single",
                 (RouteMode::Proxy, _) => b"proxy",
             };
-            session.reply(|writer| writer.bulk(mode));
+            ctx.reply(|writer| writer.bulk(mode));
             return Ok(());
         }
         3 => {}
@@ -243,23 +249,23 @@ fn mode(session: &mut ClientSession, args: &Args) -> Handled {
         b"cluster" | b"direct" => (RouteMode::Redirect, Numbering::CLUSTER),
         _ => return Err(Failure::Syntax),
     };
-    session.routing.choose(mode, numbering);
+    ctx.client_mut().routing.choose(mode, numbering);
     if args.is(2, "direct") {
-        session.routing.is_direct = true;
+        ctx.client_mut().routing.is_direct = true;
     }
-    session.reply_ok()
+    ctx.reply_ok()
 }
 
 /// `QUORATE READS [leader | follower | stale]`
-fn reads(session: &mut ClientSession, args: &Args) -> Handled {
+fn reads(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     match args.len() {
         2 => {
-            let name: &[u8] = match session.routing.read_from {
+            let name: &[u8] = match ctx.routing().read_from {
                 ReadFrom::Leader => b"leader",
                 ReadFrom::Follower => b"follower",
                 ReadFrom::Stale => b"stale",
             };
-            session.reply(|writer| writer.bulk(name));
+            ctx.reply(|writer| writer.bulk(name));
         }
         3 => {
             let read_from = match args.get(2).to_ascii_lowercase().as_slice() {
@@ -268,8 +274,8 @@ fn reads(session: &mut ClientSession, args: &Args) -> Handled {
                 b"stale" => ReadFrom::Stale,
                 _ => return Err(Failure::Syntax),
             };
-            session.routing.read_from = read_from;
-            session.reply(|writer| writer.ok());
+            ctx.client_mut().routing.read_from = read_from;
+            ctx.reply(|writer| writer.ok());
         }
         _ => return Err(Failure::Arity("quorate|reads")),
     }
@@ -277,14 +283,14 @@ fn reads(session: &mut ClientSession, args: &Args) -> Handled {
 }
 
 /// QUORATE SHARDS: per shard its id, first and last slot, leader (or null) and stores.
-fn shards(session: &mut ClientSession, args: &Args, ctx: &ClientContext<'_>) -> Handled {
+fn shards(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let regions: &[_] = match args.len() {
         2 => &[],
         3 if args.is(2, "all") => &ctx.node.regions,
         _ => return Err(Failure::Arity("quorate|shards")),
     };
     let rows = ctx.node.routes.iter().chain(regions).map(route_row).collect();
-    session.reply(|writer| write_field(Field::Rows(rows), writer));
+    ctx.reply(|writer| write_field(Field::Rows(rows), writer));
     Ok(())
 }
 

@@ -7,8 +7,8 @@ use quorate_proto::{ControlCommand, ControlQuery, ForwardBody, Op};
 use quorate_storage::StoreId;
 
 use super::listings;
+use crate::connection::CommandContext;
 use crate::connection::reply::Shape;
-use crate::connection::{ClientContext, ClientSession};
 use crate::failure::{Failure, Handled};
 use crate::wire::Args;
 
@@ -21,20 +21,20 @@ const USAGE: Failure = Failure::Fixed(
 ///
 /// `QUORATE RECOVER RUN stores token…`: removes the stores, and recovers the shards whose tokens from the plan are
 /// given.
-pub(crate) fn recover(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+pub(crate) fn recover(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     if args.len() < 4 {
         return Err(USAGE);
     }
     let stores = args.get(3).split(|byte| *byte == b',').map(arguments::store);
     let lost: BTreeSet<StoreId> = stores.collect::<Result<_, _>>()?;
     match (args.get(2).to_ascii_lowercase().as_slice(), args.len()) {
-        (b"plan", 4) => listings::query(session, ControlQuery::Losses { lost }, ctx),
+        (b"plan", 4) => listings::query(ctx, ControlQuery::Losses { lost }),
         (b"run", _) => {
             let shards = (4..args.len()).map(|at| arguments::recovery(args.get(at)));
             let shards = shards.collect::<Result<_, _>>()?;
             let command = ControlCommand::Recover { lost, shards };
             let body = ForwardBody::Write(Op::Control(Box::new(command)));
-            listings::send(session, Shape::Plain, body, ctx);
+            listings::send(ctx, Shape::Plain, body);
         }
         _ => return Err(USAGE),
     }

@@ -10,7 +10,7 @@ use quorate_store::rsm::CONTROLLER;
 
 use super::add_replicas::AddReplicas;
 use crate::connection::reply::Shape;
-use crate::connection::{ClientContext, ClientSession, Part};
+use crate::connection::{CommandContext, Part};
 use crate::failure::{Failure, Handled};
 use crate::wire::Args;
 
@@ -34,7 +34,7 @@ pub(crate) fn database(text: &[u8]) -> Result<Unsplittable, Failure> {
 
 /// `QUORATE REPLICA ADD|REMOVE shard store...`, `MOVE shard from to`, `ABORT shard`. Replies OK once the shard's leader
 /// has accepted the change. QUORATE SHARDS shows its progress.
-pub(crate) fn replica(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+pub(crate) fn replica(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     if args.len() < 4 {
         return Err(REPLICA_USAGE);
     }
@@ -56,22 +56,22 @@ pub(crate) fn replica(session: &mut ClientSession, args: &Args, ctx: &mut Client
         (b"abort", []) => Manage::Abort,
         _ => return Err(REPLICA_USAGE),
     };
-    send(session, args.get(3), change, ctx)
+    send(ctx, args.get(3), change)
 }
 
 /// `QUORATE TRANSFER shard store`: replies OK once the shard's leader has begun to transfer leadership.
-pub(crate) fn transfer(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+pub(crate) fn transfer(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     if args.len() != 4 {
         return Err(Failure::Arity("quorate|transfer"));
     }
     let to = arguments::store(args.get(3))?;
-    send(session, args.get(2), Manage::Transfer { to }, ctx)
+    send(ctx, args.get(2), Manage::Transfer { to })
 }
 
 /// `QUORATE SPLIT shard [slot]`: replies OK once the slots from `slot` on are a shard of their own. Without a slot, the
 /// new shard gets about half of the data. `QUORATE SPLIT raw|txn key` splits the shard that has the key, and `QUORATE
 /// SPLIT DATABASE n` moves a database to a dedicated shard.
-pub(crate) fn split(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+pub(crate) fn split(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     if args.len() == 4
         && let Some(space) = arguments::key_space(args.get(2))
     {
@@ -83,8 +83,7 @@ pub(crate) fn split(session: &mut ClientSession, args: &Args, ctx: &mut ClientCo
         }
         let body = ForwardBody::Manage(Manage::SplitAt(arguments::split_key(space, args.get(3))?));
         let target = Target::of_ordered(&body);
-        session.send_one(ctx, 0, Part { target, body }, Shape::Plain, None);
-        ctx.forward_last();
+        ctx.send(Part::new(target, body), Shape::Plain);
         return Ok(());
     }
     if args.len() == 4 && args.is(2, "database") {
@@ -94,7 +93,7 @@ pub(crate) fn split(session: &mut ClientSession, args: &Args, ctx: &mut ClientCo
             return Err(NOT_UPGRADED);
         }
         let request = Part::to_slot(DATABASES_SLOT, body);
-        session.send_one(ctx, DATABASES_SLOT, request, Shape::Plain, None);
+        ctx.send(request, Shape::Plain);
         return Ok(());
     }
     let slot = match args.len() {
@@ -102,14 +101,14 @@ pub(crate) fn split(session: &mut ClientSession, args: &Args, ctx: &mut ClientCo
         4 => Some(arguments::split_slot(arguments::number(args.get(3)))?),
         _ => return Err(Failure::Arity("quorate|split")),
     };
-    send(session, args.get(2), Manage::Split { slot, ids: None }, ctx)
+    send(ctx, args.get(2), Manage::Split { slot, ids: None })
 }
 
 /// `QUORATE ATOMIC [ON|OFF]`: shows this node's copy of the setting, or changes it for the cluster.
-pub(crate) fn atomic(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+pub(crate) fn atomic(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let is_on = match args.len() {
         2 => {
-            session.reply(|writer| writer.bulk(if ctx.node.is_atomic { "on" } else { "off" }.as_bytes()));
+            ctx.reply(|writer| writer.bulk(if ctx.node.is_atomic { "on" } else { "off" }.as_bytes()));
             return Ok(());
         }
         3 if args.is(2, "on") => true,
@@ -120,39 +119,41 @@ pub(crate) fn atomic(session: &mut ClientSession, args: &Args, ctx: &mut ClientC
         ctx.node.refuse_if_loading()?;
         return Err(NOT_UPGRADED);
     }
-    session.audit(args);
+    ctx.audit(args);
     let command = ControlCommand::SetAtomic {
         is_on,
         is_default: false,
     };
     let request = Part::to_shard(CONTROLLER, ForwardBody::Write(Op::Control(Box::new(command))));
-    session.send_one(ctx, 0, request, Shape::Plain, None);
-    ctx.forward_last();
+    ctx.send(request, Shape::Plain);
     Ok(())
 }
 
-fn send(session: &mut ClientSession, shard: &[u8], change: Manage, ctx: &mut ClientContext<'_>) -> Handled {
+fn send(ctx: &mut CommandContext<'_>, shard: &[u8], change: Manage) -> Handled {
     let shard = arguments::shard(shard)?;
-    let route = arguments::route(shard, &ctx.node.routes)
+    // The shard must be known, with or without slots.
+    arguments::route(shard, &ctx.node.routes)
         .or_else(|_| arguments::route(shard, &ctx.node.regions).map(|_| None))?;
-    let slot = route.map_or(0, |route| route.span.first_slot());
     if matches!(&change, Manage::Change { add, .. } if !add.is_empty()) {
-        session.send_add_replicas(ctx, slot, AddReplicas { shard, change });
+        ctx.start(
+            AddReplicas::new(shard, change),
+            vec![AddReplicas::controller_query()],
+        );
         return Ok(());
     }
     let request = Part::to_shard(shard, ForwardBody::Manage(change));
-    session.send_one(ctx, slot, request, Shape::Plain, None);
+    ctx.send(request, Shape::Plain);
     Ok(())
 }
 
 /// QUORATE STORES: for each store its id and addresses, whether this node is connected to it, and how many shards it
 /// holds and leads as far as this node knows. Shard 0 is not counted. A store with a slow disk has its figures too.
-pub(crate) fn stores(session: &mut ClientSession, args: &Args, ctx: &ClientContext<'_>) -> Handled {
+pub(crate) fn stores(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     if args.len() != 2 {
         return Err(Failure::Arity("quorate|stores"));
     }
     let (stores, routes) = (&ctx.node.stores, ctx.node.routes.iter().chain(&ctx.node.regions));
-    session.reply(|writer| {
+    ctx.reply(|writer| {
         writer.array(stores.len());
         for info in stores {
             let holds = routes.clone().filter(|route| route.stores.contains(&info.id));

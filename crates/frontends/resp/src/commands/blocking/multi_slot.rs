@@ -6,11 +6,13 @@
 
 use std::collections::BTreeMap;
 
+use quorate_model_redis::request::router::{self, Allowed, Conditions};
+use quorate_model_redis::request::wire::{self, BodyView};
 use quorate_model_redis::waits;
-use quorate_proto::{Answer, COORDINATOR_SLOT, CrossShard, ForwardBody, Op, Query};
-use quorate_store::ClientOutcome;
+use quorate_proto::{Answer, ForwardBody, Query};
+use quorate_store::{ClientOutcome, Target};
 
-use crate::connection::Part;
+use crate::connection::{NodeView, Part};
 
 /// The most slots on which one command may wait. Each wait is a request, and a node limits its open requests.
 pub(super) const SLOTS_MAX: usize = 1024;
@@ -28,12 +30,11 @@ impl MultiSlotWait {
     /// requests with their ids. `detached_id` supplies ids that have no entry in the reply queue.
     pub(super) fn divide(
         &mut self,
-        (entry_id, request): (u32, Part),
+        (entry_id, mut request): (u32, Part),
+        node: &NodeView,
         stream: u64,
         mut detached_id: impl FnMut() -> u32,
     ) -> Vec<(u32, Part)> {
-        let to_coordinator =
-            |run, writes| Part::to_slot(COORDINATOR_SLOT, CrossShard::of(stream, 0, run).into_body(writes));
         match request.body {
             ForwardBody::Read(Query::Wait(wait)) => {
                 let ask = |(slot, wait)| {
@@ -46,9 +47,16 @@ impl MultiSlotWait {
                 };
                 waits::by_slot(&wait).into_iter().map(ask).collect()
             }
-            ForwardBody::Read(Query::Run(run)) => vec![(entry_id, to_coordinator(run, false))],
-            ForwardBody::Write(Op::Run(run)) => vec![(entry_id, to_coordinator(*run, true))],
-            _ => vec![(entry_id, request)],
+            _ => {
+                let conditions = Conditions::new(node.cluster_version, Allowed::Any);
+                let routed =
+                    BodyView::of(&request.body).map(|command| router::route(&command, node, conditions));
+                if let Some(Ok(destination)) = routed {
+                    wire::readdress(&mut request.body, destination, stream);
+                    request.target = Target::Slot(destination.slot());
+                }
+                vec![(entry_id, request)]
+            }
         }
     }
 

@@ -4,9 +4,9 @@ use quorate_model_redis::DATABASES;
 use quorate_proto::{Feature, RedisVersion};
 use quorate_store::{ReadFrom, RouteMode};
 
-use crate::commands::{Handler, commands, integer};
+use crate::commands::{Handler, commands, integer, pubsub, tracking};
+use crate::connection::CommandContext;
 use crate::connection::identity::Label;
-use crate::connection::{ClientContext, ClientSession};
 use crate::failure::{self, Failure, Handled};
 use crate::wire::{Args, Protocol, parse_i64};
 
@@ -55,28 +55,28 @@ commands! {
 }
 
 /// `PING [message]`
-fn ping(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
+fn ping(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     match args.len() {
-        1 | 2 if session.is_in_subscriber_mode() => session.reply(|writer| {
+        1 | 2 if ctx.client().is_in_subscriber_mode() => ctx.reply(|writer| {
             writer.array(2);
             writer.bulk(b"pong");
             writer.bulk(args.iter().nth(1).unwrap_or_default());
         }),
-        1 => session.reply(|writer| writer.simple("PONG")),
-        2 => session.reply(|writer| writer.bulk(args.get(1))),
+        1 => ctx.reply(|writer| writer.simple("PONG")),
+        2 => ctx.reply(|writer| writer.bulk(args.get(1))),
         _ => return Err(Failure::Arity("ping")),
     }
     Ok(())
 }
 
 /// ECHO message
-fn echo(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
-    session.reply(|writer| writer.bulk(args.get(1)));
+fn echo(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
+    ctx.reply(|writer| writer.bulk(args.get(1)));
     Ok(())
 }
 
 /// `AUTH [username] password`
-fn auth(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn auth(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let user = match args.len() {
         2 if ctx.node.access.users.default_user().passwords().is_none() => {
             return Err(Failure::Fixed(
@@ -88,15 +88,15 @@ fn auth(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -
         3 => args.get(1),
         _ => return Err(Failure::Syntax),
     };
-    if session.log_in(user, args.get(args.len() - 1), args, ctx) {
-        session.reply(|writer| writer.ok());
+    if ctx.log_in(user, args.get(args.len() - 1), args) {
+        ctx.reply(|writer| writer.ok());
     }
     Ok(())
 }
 
 /// `HELLO [protover [AUTH username password] [SETNAME clientname]]`
-fn hello(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    let mut protocol = session.protocol;
+fn hello(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
+    let mut protocol = ctx.client().protocol;
     if args.len() > 1 {
         protocol = match parse_i64(args.get(1)) {
             Some(2) => Protocol::Resp2,
@@ -122,25 +122,25 @@ fn hello(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) 
             at += 2;
         } else {
             let text = failure::quoting("ERR Syntax error in HELLO option '", args.get(at), "'");
-            return session.reply_error(&text);
+            return ctx.reply_error(&text);
         }
     }
-    if login.is_some_and(|(user, password)| !session.log_in(user, password, args, ctx)) {
+    if login.is_some_and(|(user, password)| !ctx.log_in(user, password, args)) {
         return Ok(());
     }
-    if !session.is_logged_in() {
+    if ctx.client().auth.login().is_none() {
         return Err(Failure::Fixed(
             "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH \
              <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time",
         ));
     }
-    session.protocol = protocol;
+    ctx.client_mut().protocol = protocol;
     if let Some(name) = name {
-        session.identity.set_label(Label::Name, &name);
+        ctx.client_mut().identity.set_label(Label::Name, &name);
     }
-    let (number, mode) = (session.identity.number, session.routing.mode);
-    let is_sentinel = session.is_sentinel;
-    session.reply(|writer| {
+    let (number, mode) = (ctx.client().identity.number, ctx.routing().mode);
+    let is_sentinel = ctx.client().is_sentinel;
+    ctx.reply(|writer| {
         writer.map(if is_sentinel { 6 } else { 7 });
         writer.bulk(b"server");
         writer.bulk(b"redis");
@@ -183,14 +183,14 @@ pub(crate) fn is_plain(text: &[u8]) -> bool {
 }
 
 /// SELECT index
-fn select(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn select(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let index = integer(args.get(1))?;
     if i32::try_from(index).is_err() {
         return Err(Failure::Fixed(
             "ERR value is out of range, value must between -2147483648 and 2147483647",
         ));
     }
-    if index != 0 && session.routing.mode == RouteMode::Redirect {
+    if index != 0 && ctx.routing().mode == RouteMode::Redirect {
         return Err(Failure::Fixed("ERR SELECT is not allowed in cluster mode"));
     }
     let databases = if ctx.node.knows(Feature::Databases) {
@@ -203,29 +203,30 @@ fn select(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>)
     };
     let shown = u8::try_from(index).ok().filter(|shown| *shown < databases);
     let shown = shown.ok_or(Failure::Fixed("ERR DB index is out of range"))?;
-    session.routing.database = session.routing.numbering.real(shown);
-    session.reply_ok()
+    ctx.client_mut().routing.database = ctx.routing().numbering.real(shown);
+    ctx.reply_ok()
 }
 
 /// QUIT
-fn quit(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
-    session.reply(|writer| writer.ok());
-    session.end();
+fn quit(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
+    ctx.reply(|writer| writer.ok());
+    ctx.close();
     Ok(())
 }
 
 /// RESET: puts the connection into its initial state.
-fn reset(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    session.protocol = Protocol::Resp2;
-    session.routing.reset(ctx.node.mode_default, ctx.node.numbering);
-    session.routing.read_from = ReadFrom::Leader;
-    session.end_transaction();
-    session.unsubscribe_all();
-    session.end_tracking();
-    session.diagnosis.is_monitor = false;
-    session.replies.muting.switch_on();
-    session.identity.set_label(Label::Name, b"");
-    session.login_state.login = None;
-    session.reply(|writer| writer.simple("RESET"));
+fn reset(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
+    pubsub::unsubscribe_all(ctx);
+    tracking::end(ctx);
+    ctx.muting().switch_on();
+    let (node, client) = (ctx.node, ctx.client_mut());
+    client.protocol = Protocol::Resp2;
+    client.routing.reset(node.mode_default, node.numbering);
+    client.routing.read_from = ReadFrom::Leader;
+    client.transaction.end();
+    client.diagnosis.stop_monitoring();
+    client.identity.set_label(Label::Name, b"");
+    client.auth.log_out();
+    ctx.reply(|writer| writer.simple("RESET"));
     Ok(())
 }

@@ -5,9 +5,10 @@ use bytes::Bytes;
 use quorate_proto::{ClientFilter, ClientsQuery};
 use quorate_store::RouteMode;
 
-use super::local_address;
+use super::description::local_address;
+use super::filters;
 use crate::commands::{Handler, commands};
-use crate::connection::{ClientContext, ClientSession};
+use crate::connection::{Client, CommandContext, NodeView};
 use crate::failure::{self, Failure, Handled, Text};
 use crate::wire::{Args, parse_i64};
 
@@ -25,43 +26,42 @@ commands! {
 /// Addresses are truncated to this, because the filter is sent to every node. No real address is as long.
 const ADDRESS_BYTES_MAX: usize = 1024;
 
-impl ClientSession {
-    /// Ends the session if it matches the filter. Returns whether it matches.
-    pub(crate) fn end_if(&mut self, filter: &ClientFilter, ctx: &mut ClientContext<'_>) -> bool {
-        let is = |wanted: &Option<Bytes>, own: &[u8]| wanted.as_ref().is_none_or(|wanted| wanted == own);
-        let number = self.identity.number;
-        let is_spared = filter.spares_asker && filter.asker == number;
-        // A session that has ended still counts while its replies take memory.
-        let is_gone = self.closing() && self.output.is_empty();
-        let fits = filter.id.is_none_or(|id| id == number)
-            && filter.subscribes != Some(self.subscriptions.is_empty())
-            && ctx.wall_ms.saturating_sub(self.identity.created_ms) / 1000 >= filter.age_s_min
-            && is(&filter.user, self.user_name())
-            && is(&filter.address, self.peer().as_bytes())
-            && is(&filter.local_address, local_address(ctx).as_bytes());
-        if is_spared || is_gone || !fits {
-            return false;
-        }
-        self.order.drop_waiting();
-        self.end();
-        self.notice_hang_up(ctx);
-        true
-    }
+/// Whether CLIENT KILL with this filter ends a client's connection.
+pub(crate) fn selects(filter: &ClientFilter, client: &Client, node: &NodeView, wall_ms: u64) -> bool {
+    let is = |wanted: &Option<Bytes>, own: &[u8]| wanted.as_ref().is_none_or(|wanted| wanted == own);
+    let number = client.identity.number;
+    let is_spared = filter.spares_asker && filter.asker == number;
+    !is_spared
+        && filter.id.is_none_or(|id| id == number)
+        && filter.subscribes != Some(client.subscriptions.is_empty())
+        && wall_ms.saturating_sub(client.identity.created_ms) / 1000 >= filter.age_s_min
+        && is(&filter.user, client.auth.user_name())
+        && is(&filter.address, client.identity.peer.as_bytes())
+        && is(&filter.local_address, local_address(node).as_bytes())
 }
 
 /// `CLIENT KILL address`, or with filters
-fn kill(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    let is_for_all_nodes = session.routing.mode == RouteMode::Proxy;
-    match query(args, session.identity.number, ctx) {
-        Ok(Some(query)) => session.ask_clients(query, is_for_all_nodes),
-        Ok(None) => session.reply(|writer| writer.int(0)),
-        Err(text) => session.reply(|writer| writer.error(&text)),
+fn kill(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
+    // Nodes of all versions know the query for Redis's filters.
+    let is_of_redis = |at| {
+        ["id", "maxage", "addr", "laddr", "skipme", "type", "user"]
+            .iter()
+            .any(|name| args.is(at, name))
+    };
+    if args.len() > 3 && !(2..args.len()).step_by(2).all(is_of_redis) {
+        return filters::ask(ctx, args);
+    }
+    let is_for_all_nodes = ctx.routing().mode == RouteMode::Proxy;
+    match query(args, ctx.client().identity.number, ctx) {
+        Ok(Some(query)) => ctx.ask_clients(query, is_for_all_nodes),
+        Ok(None) => ctx.reply(|writer| writer.int(0)),
+        Err(text) => ctx.reply(|writer| writer.error(&text)),
     }
     Ok(())
 }
 
 /// Parses CLIENT KILL. `None` if it names a type of client that Quorate does not have.
-fn query(args: &Args, asker: u64, ctx: &ClientContext<'_>) -> Result<Option<ClientsQuery>, Text> {
+fn query(args: &Args, asker: u64, ctx: &CommandContext<'_>) -> Result<Option<ClientsQuery>, Text> {
     let address = |at| Some(args.bytes(at).slice(..args.get(at).len().min(ADDRESS_BYTES_MAX)));
     let syntax = || Failure::Syntax.to_string().into_bytes();
     let counts = args.len() > 3;
@@ -91,7 +91,7 @@ fn query(args: &Args, asker: u64, ctx: &ClientContext<'_>) -> Result<Option<Clie
             (b"laddr", _) => filter.local_address = address(at),
             (b"skipme", answer @ (b"yes" | b"no")) => filter.spares_asker = answer == b"yes",
             (b"type", kind @ (b"normal" | b"pubsub")) => filter.subscribes = Some(kind == b"pubsub"),
-            (b"type", b"master" | b"replica" | b"slave") => can_exist = false,
+            (b"type", b"master" | b"primary" | b"replica" | b"slave") => can_exist = false,
             (b"type", _) => return Err(failure::quoting("ERR Unknown client type '", value, "'")),
             (b"user", _) if ctx.node.access.users.get(value).is_some() => filter.user = Some(args.bytes(at)),
             (b"user", _) => return Err(failure::quoting("ERR No such user '", value, "'")),

@@ -1,27 +1,24 @@
 //! CLIENT and most of its subcommands. `kill` has CLIENT KILL, `pause` has CLIENT PAUSE, and `basic` has PING, HELLO,
-//! AUTH, SELECT and the like.
+//! AUTH, SELECT and the like. `filters` has Valkey's filters of LIST and KILL.
 //!
 //! Outside cluster mode the cluster appears as one server, so CLIENT LIST, KILL and UNBLOCK reach the connections of
 //! all nodes. The driver (the server's event loop) puts the query to every session (a connection's state) through
-//! [`ClientSession::answer`].
+//! `ClientSession::answer`.
 
 pub(crate) mod basic;
+pub(crate) mod description;
+pub(crate) mod filters;
 pub(crate) mod kill;
 pub(crate) mod pause;
 
-use std::fmt::{Display, Write as _};
+use quorate_proto::ClientsQuery;
+use quorate_store::RouteMode;
 
-use bytes::Bytes;
-use quorate_proto::{ClientsQuery, TopicKind};
-use quorate_store::{RequestId, RouteMode};
-
-use super::transactions::Transaction;
 use super::{Handler, TO_ALL_NODES, commands};
+use crate::connection::CommandContext;
 use crate::connection::identity::Label;
-use crate::connection::reply::muting;
-use crate::connection::{ClientContext, ClientSession};
 use crate::failure::{self, Failure, Handled};
-use crate::wire::{Args, Protocol, Writer, parse_i64};
+use crate::wire::{Args, Writer, parse_i64};
 use basic::{check_name, is_plain};
 
 commands! {
@@ -30,6 +27,11 @@ commands! {
     /// A container for client connection commands
     "client" {
         arity: -2, acl: "", since: "2.4.0", complexity: "Depends on subcommand.",
+    }
+
+    /// Declare what the client can handle
+    "client|capa" "capability..." => capabilities {
+        arity: -3, flags: "noscript loading stale", since: "8.0.0", complexity: "O(1)",
     }
 
     /// Get the current connection name
@@ -45,6 +47,11 @@ commands! {
     /// Returns the client ID for the current connection
     "client|id" => id {
         arity: 2, flags: "noscript loading stale", since: "5.0.0", complexity: "O(1)",
+    }
+
+    /// Mark the connection as the source of an import, if the server is in import mode
+    "client|import-source" "enabled(ON | OFF)" => import_source {
+        arity: 3, flags: "noscript loading stale", since: "8.1.0", complexity: "O(1)",
     }
 
     /// Returns information about the current client connection.
@@ -70,7 +77,7 @@ commands! {
     }
 
     /// Instruct the server whether to reply to commands
-    "client|reply" "on_off_skip(ON | OFF | SKIP)" => muting::client_reply {
+    "client|reply" "on_off_skip(ON | OFF | SKIP)" => reply {
         arity: 3, flags: "noscript loading stale", since: "3.2.0", complexity: "O(1)",
     }
 
@@ -87,52 +94,13 @@ commands! {
     }
 }
 
-impl ClientSession {
-    /// Applies the query of a [`PendingAction::Clients`](crate::PendingAction::Clients) to this connection.
-    /// If the connection matches, returns its line for the reply.
-    pub fn answer(&mut self, query: &ClientsQuery, ctx: &mut ClientContext<'_>) -> Option<String> {
-        let is_found = match query {
-            ClientsQuery::List { ids, subscribes } => {
-                !self.ended()
-                    && (ids.is_empty() || ids.binary_search(&self.identity.number).is_ok())
-                    && *subscribes != Some(self.subscriptions.is_empty())
-            }
-            ClientsQuery::Unblock { client, with_error } => {
-                *client == self.identity.number && self.unblock(*with_error, ctx)
-            }
-            ClientsQuery::Kill { filter, .. } => return self.end_if(filter, ctx).then(|| "\n".into()),
-            ClientsQuery::Monitor
-            | ClientsQuery::Survey(_)
-            | ClientsQuery::Pause { .. }
-            | ClientsQuery::Unpause
-            | ClientsQuery::RunningFunction => false,
-        };
-        is_found.then(|| describe(self, None, ctx))
-    }
-
-    /// Finishes the command of a [`PendingAction::Clients`](crate::PendingAction::Clients), given the lines that the
-    /// nodes have answered with.
-    pub fn complete_clients(
-        &mut self,
-        id: RequestId,
-        query: &ClientsQuery,
-        lines: &str,
-        ctx: &mut ClientContext<'_>,
-    ) {
-        if *query == ClientsQuery::RunningFunction {
-            self.take_running_functions(lines);
-        }
-        self.complete_pending_action(id, |writer| reply_about_clients(query, lines, writer));
-        self.process(ctx);
-    }
-}
-
-fn reply_about_clients(query: &ClientsQuery, lines: &str, writer: &mut Writer<'_>) {
+/// Writes the reply to a query about clients, given the lines that the nodes have answered with.
+pub(crate) fn reply_about_clients(query: &ClientsQuery, lines: &str, writer: &mut Writer<'_>) {
     match query {
-        ClientsQuery::List { .. } => writer.verbatim(lines),
-        ClientsQuery::Unblock { .. } | ClientsQuery::Kill { counts: true, .. } => {
-            writer.int(lines.lines().count() as i64)
-        }
+        ClientsQuery::List { .. } | ClientsQuery::Matching { killer: None, .. } => writer.verbatim(lines),
+        ClientsQuery::Unblock { .. }
+        | ClientsQuery::Kill { counts: true, .. }
+        | ClientsQuery::Matching { .. } => writer.int(lines.lines().count() as i64),
         ClientsQuery::Kill { .. } if lines.is_empty() => writer.error(b"ERR No such client"),
         ClientsQuery::Kill { .. }
         | ClientsQuery::Monitor
@@ -144,17 +112,28 @@ fn reply_about_clients(query: &ClientsQuery, lines: &str, writer: &mut Writer<'_
     }
 }
 
+/// CLIENT REPLY ON | OFF | SKIP
+fn reply(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
+    match args.get(2).to_ascii_lowercase().as_slice() {
+        b"on" => ctx.muting().switch_on(),
+        b"off" => ctx.muting().switch_off(),
+        b"skip" => ctx.muting().skip_next(),
+        _ => return Err(Failure::Syntax),
+    }
+    ctx.reply_ok()
+}
+
 /// CLIENT ID
-fn id(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
-    let number = session.identity.number;
-    session.reply(|writer| writer.int(number as i64));
+fn id(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
+    let number = ctx.client().identity.number;
+    ctx.reply(|writer| writer.int(number as i64));
     Ok(())
 }
 
 /// CLIENT GETNAME
-fn getname(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
-    let name = session.identity.label(Label::Name).clone();
-    session.reply(|writer| {
+fn getname(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
+    let name = ctx.client().identity.label(Label::Name).clone();
+    ctx.reply(|writer| {
         if name.is_empty() {
             writer.null()
         } else {
@@ -165,50 +144,67 @@ fn getname(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'
 }
 
 /// CLIENT SETNAME name
-fn setname(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
+fn setname(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     check_name(args.get(2))?;
-    session.identity.set_label(Label::Name, args.get(2));
-    session.reply_ok()
+    ctx.client_mut().identity.set_label(Label::Name, args.get(2));
+    ctx.reply_ok()
 }
 
 /// CLIENT SETINFO LIB-NAME name | LIB-VER version
-fn setinfo(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
+fn setinfo(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let (label, name) = match &args.get(2).to_ascii_lowercase()[..] {
         b"lib-name" => (Label::Library, "lib-name"),
         b"lib-ver" => (Label::LibraryVersion, "lib-ver"),
-        _ => return session.reply_error(&failure::quoting("ERR Unrecognized option '", args.get(2), "'")),
+        _ => return ctx.reply_error(&failure::quoting("ERR Unrecognized option '", args.get(2), "'")),
     };
     if !is_plain(args.get(3)) {
         let text = format!("ERR {name} cannot contain spaces, newlines or special characters.");
-        return session.reply_error(text.as_bytes());
+        return ctx.reply_error(text.as_bytes());
     }
-    session.identity.set_label(label, args.get(3));
-    session.reply_ok()
+    ctx.client_mut().identity.set_label(label, args.get(3));
+    ctx.reply_ok()
+}
+
+/// CLIENT CAPA. As in Valkey, unknown capabilities are ignored. The only known one allows `-REDIRECT`, which no node
+/// needs to send, so it only serves as a filter.
+fn capabilities(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
+    if (2..args.len()).any(|at| args.is(at, "redirect")) {
+        ctx.client_mut().identity.set_label(Label::Capabilities, b"r");
+    }
+    ctx.reply_ok()
+}
+
+/// CLIENT IMPORT-SOURCE ON | OFF. There is no import mode, outside which Valkey refuses any argument but OFF.
+fn import_source(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
+    if !args.is(2, "off") {
+        return Err(Failure::Fixed("ERR Server is not in import mode"));
+    }
+    ctx.reply_ok()
 }
 
 /// CLIENT INFO
-fn info(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    let line = describe(session, Some(args), ctx);
-    session.reply(|writer| writer.verbatim(&line));
+fn info(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
+    let line = ctx.describe_client(args);
+    ctx.reply(|writer| writer.verbatim(&line));
     Ok(())
 }
 
 /// `CLIENT LIST [TYPE type] [ID id ...]`
-fn list(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
+fn list(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let (mut ids, mut subscribes) = (Vec::new(), None);
     if args.len() == 4 && args.is(2, "type") {
         match args.get(3).to_ascii_lowercase().as_slice() {
             b"normal" => subscribes = Some(false),
             b"pubsub" => subscribes = Some(true),
-            b"master" | b"replica" | b"slave" => {
-                session.reply(|writer| writer.verbatim(""));
+            b"master" | b"primary" | b"replica" | b"slave" => {
+                ctx.reply(|writer| writer.verbatim(""));
                 return Ok(());
             }
             _ => {
-                return session.reply_error(&failure::quoting("ERR Unknown client type '", args.get(3), "'"));
+                return ctx.reply_error(&failure::quoting("ERR Unknown client type '", args.get(3), "'"));
             }
         }
-    } else if args.len() > 3 && args.is(2, "id") {
+    } else if args.len() > 3 && args.is(2, "id") && !args.iter().skip(4).any(filters::is_name) {
         for id in args.iter().skip(3) {
             let id = parse_i64(id).filter(|id| *id >= 0);
             let id = id.ok_or(Failure::Fixed("ERR Invalid client ID"))?;
@@ -216,120 +212,46 @@ fn list(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) 
         }
         ids.sort_unstable();
     } else if args.len() != 2 {
-        return Err(Failure::Syntax);
+        return filters::ask(ctx, args);
     }
     // Cluster clients ask every node. To other clients the cluster is one server.
-    let is_for_all_nodes = session.routing.mode == RouteMode::Proxy;
-    session.ask_clients(ClientsQuery::List { ids, subscribes }, is_for_all_nodes);
+    let is_for_all_nodes = ctx.routing().mode == RouteMode::Proxy;
+    ctx.ask_clients(ClientsQuery::List { ids, subscribes }, is_for_all_nodes);
     Ok(())
 }
 
-/// Describes the connection for CLIENT LIST and INFO: the fields of Redis 7.4, in their order. `args` is the command that
-/// the connection is executing.
-pub(crate) fn describe(session: &ClientSession, args: Option<&Args>, ctx: &ClientContext<'_>) -> String {
-    let age_s = ctx.wall_ms.saturating_sub(session.identity.created_ms) / 1000;
-    let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
-    let argument_bytes: usize = args.map_or(0, |args| args.iter().map(<[u8]>::len).sum());
-    let (command, active_ms) = session
-        .statistics
-        .last()
-        .unwrap_or(("NULL", session.identity.created_ms));
-    let queued = session.transaction.as_ref().map(Transaction::len);
-    let flags = [
-        ('O', session.is_monitor()),
-        ('P', !session.subscriptions.is_empty()),
-        ('x', queued.is_some()),
-        ('b', session.is_blocked()),
-        ('t', session.tracks()),
-        ('R', session.has_broken_redirect()),
-        ('B', session.tracks_by_prefix()),
-    ];
-    let flags: String = flags
-        .into_iter()
-        .filter_map(|(flag, is_set)| is_set.then_some(flag))
-        .collect();
-    let (input, output) = (session.input().capacity(), session.output.capacity());
-    let fields: [(&str, &dyn Display); 31] = [
-        ("id", &session.identity.number),
-        ("addr", &session.peer()),
-        ("laddr", &local_address(ctx)),
-        // The session has no socket.
-        ("fd", &-1),
-        ("name", &text(session.identity.label(Label::Name))),
-        ("age", &age_s),
-        ("idle", &(ctx.wall_ms.saturating_sub(active_ms) / 1000)),
-        ("flags", &(if flags.is_empty() { "N" } else { flags.as_str() })),
-        ("db", &session.routing.numbering.shown(session.routing.database)),
-        ("sub", &session.subscriptions.count(TopicKind::Channel)),
-        ("psub", &session.subscriptions.count(TopicKind::Pattern)),
-        ("ssub", &session.subscriptions.count(TopicKind::Sharded)),
-        ("multi", &queued.map_or(-1, |count| count as i64)),
-        ("watch", &session.watched.len()),
-        ("qbuf", &session.input().len()),
-        ("qbuf-free", &(input - session.input().len())),
-        ("argv-mem", &argument_bytes),
-        ("multi-mem", &session.queued_bytes()),
-        ("rbs", &output),
-        ("rbp", &output),
-        ("obl", &session.output.len()),
-        ("oll", &session.replies.len()),
-        ("omem", &(session.output.len() + session.replies.bytes())),
-        (
-            "tot-mem",
-            &(size_of::<ClientSession>() + session.held().max(input + output) + argument_bytes),
-        ),
-        ("events", &(if session.output.is_empty() { "r" } else { "rw" })),
-        ("cmd", &command),
-        ("user", &String::from_utf8_lossy(session.user_name())),
-        ("redir", &session.redirect_number()),
-        ("resp", &(if session.protocol == Protocol::Resp2 { 2 } else { 3 })),
-        ("lib-name", &text(session.identity.label(Label::Library))),
-        ("lib-ver", &text(session.identity.label(Label::LibraryVersion))),
-    ];
-    let mut line = String::new();
-    for (name, value) in fields {
-        let blank = if line.is_empty() { "" } else { " " };
-        // Writing to a string cannot fail.
-        let _ = write!(line, "{blank}{name}={value}");
-    }
-    line.push('\n');
-    line
-}
-
-/// The address at which clients reach this node.
-pub(crate) fn local_address(ctx: &ClientContext<'_>) -> String {
-    let own = ctx.node.store_info(ctx.node.store);
-    let host = own.map_or("", |own| own.client_host.as_str());
-    format!("{host}:{}", ctx.node.tcp_port)
-}
-
 /// CLIENT NO-EVICT and NO-TOUCH ON | OFF: accepted, because there is no eviction.
-fn no_evict(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
+fn no_evict(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     if !args.is(2, "on") && !args.is(2, "off") {
         return Err(Failure::Syntax);
     }
-    session.reply_ok()
+    ctx.reply_ok()
 }
 
 /// CLIENT HELP
-fn help(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
-    session.reply_help(
+fn help(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
+    ctx.reply_help(
         "CLIENT",
         &[
             (
                 "CACHING (YES|NO)",
                 "Track the keys of the next command, or not, in the modes OPTIN and OPTOUT.",
             ),
+            ("CAPA <capability> ...", "Declare what the client can handle."),
             (
                 "GETREDIR",
                 "Return the ID of the connection that gets the invalidations.",
             ),
             ("GETNAME", "Return the name of the current connection."),
             ("ID", "Return the ID of the current connection."),
+            (
+                "IMPORT-SOURCE (ON|OFF)",
+                "Only OFF is accepted; there is no import mode.",
+            ),
             ("INFO", "Return information about the current client connection."),
             (
                 "KILL <option> <value> ...",
-                "Close the connections that fit ID, TYPE, USER, ADDR, LADDR, SKIPME and MAXAGE.",
+                "Close the connections that fit filters such as ID, TYPE, USER, ADDR, NAME, IDLE and MAXAGE.",
             ),
             (
                 "LIST [options ...]",
@@ -366,22 +288,4 @@ fn help(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>)
         ],
     );
     Ok(())
-}
-
-impl ClientSession {
-    /// Replies to a HELP subcommand in Redis's format.
-    pub(crate) fn reply_help(&mut self, container: &str, subcommands: &[(&str, &str)]) {
-        self.reply(|writer| {
-            writer.array(2 * subcommands.len() + 3);
-            writer.simple(&format!(
-                "{container} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"
-            ));
-            for (usage, meaning) in subcommands {
-                writer.simple(usage);
-                writer.simple(&format!("    {meaning}"));
-            }
-            writer.simple("HELP");
-            writer.simple("    Prints this help.");
-        });
-    }
 }

@@ -2,15 +2,15 @@
 //!
 //! Outside cluster mode the cluster appears as one server, so all connected nodes pause. Each keeps the pause in memory
 //! and times it by its own clock. A command that is paused stays with its session (a connection's state), which runs
-//! nothing further until the driver (the server's event loop) calls [`ClientSession::release`].
+//! nothing further until the driver (the server's event loop) calls `ClientSession::release`.
 
 use quorate_proto::{ClientsQuery, Feature};
 use quorate_store::RouteMode;
 
 use crate::commands::table::CommandSpec;
-use crate::commands::transactions::Transaction;
+use crate::commands::transactions::TransactionState;
 use crate::commands::{Handler, commands, once};
-use crate::connection::{ClientContext, ClientSession, NodeView};
+use crate::connection::CommandContext;
 use crate::failure::{self, Failure, Handled};
 use crate::wire::{Args, parse_i64};
 
@@ -48,41 +48,24 @@ impl Pause {
             stops_reads: self.stops_reads || earlier.stops_reads,
         })
     }
-}
 
-impl ClientSession {
-    /// Whether a command must wait for the end of a pause.
-    pub(crate) fn is_paused(&self, spec: &CommandSpec, args: &Args, node: &NodeView) -> bool {
-        let Some(pause) = node
-            .pause
-            .filter(|_| !self.executing.is_nested && !self.is_sentinel)
-        else {
-            return false;
-        };
+    /// Whether a command must wait for the end of the pause.
+    pub(crate) fn stops(self, spec: &CommandSpec, args: &Args, transaction: &TransactionState) -> bool {
         let is_exec = spec.name == "exec" || spec.name == "once" && once::is_of_exec(args);
         match spec.name {
             // An operator must be able to end a pause of the whole cluster, also from a new connection.
             "auth" | "hello" | "client|unpause" | "quorate" => false,
-            _ if pause.stops_reads => true,
-            _ if is_exec => self.transaction.as_ref().is_some_and(Transaction::writes),
+            _ if self.stops_reads => true,
+            _ if is_exec => transaction.writes(),
             _ => spec.may_write(),
-        }
-    }
-
-    /// Ends the session if a command is paused, because its client has gone. The client may have sent the command again
-    /// on a new connection.
-    pub(crate) fn abandon_paused(&mut self, node: &NodeView) {
-        if node.pause.is_some() && self.order.has_waiting() && self.release() {
-            self.order.drop_waiting();
-            self.end();
         }
     }
 }
 
 /// `CLIENT PAUSE timeout [WRITE | ALL]`
-fn pause(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn pause(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     if args.len() > 4 {
-        return session.reply_error(&failure::malformed_subcommand("client", args.get(1)));
+        return ctx.reply_error(&failure::malformed_subcommand("client", args.get(1)));
     }
     let stops_reads = !args.is(3, "write");
     if args.len() == 4 && stops_reads && !args.is(3, "all") {
@@ -93,21 +76,21 @@ fn pause(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) 
         return Err(Failure::Fixed("ERR timeout is out of range"));
     }
     let ms = u64::try_from(ms).map_err(|_| Failure::Fixed("ERR timeout is negative"))?;
-    tell_nodes(session, ClientsQuery::Pause { ms, stops_reads }, ctx.node)
+    tell_nodes(ctx, ClientsQuery::Pause { ms, stops_reads })
 }
 
 /// CLIENT UNPAUSE
-fn unpause(session: &mut ClientSession, _: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    tell_nodes(session, ClientsQuery::Unpause, ctx.node)
+fn unpause(ctx: &mut CommandContext<'_>, _: &Args) -> Handled {
+    tell_nodes(ctx, ClientsQuery::Unpause)
 }
 
-fn tell_nodes(session: &mut ClientSession, query: ClientsQuery, node: &NodeView) -> Handled {
-    if !node.knows(Feature::Redis8Behavior) {
-        node.refuse_if_loading()?;
+fn tell_nodes(ctx: &mut CommandContext<'_>, query: ClientsQuery) -> Handled {
+    if !ctx.node.knows(Feature::Redis8Behavior) {
+        ctx.node.refuse_if_loading()?;
         return Err(Failure::Fixed(
             "ERR CLIENT PAUSE needs version 13 of the cluster; upgrade all nodes",
         ));
     }
-    session.ask_clients(query, session.routing.mode == RouteMode::Proxy);
+    ctx.ask_clients(query, ctx.routing().mode == RouteMode::Proxy);
     Ok(())
 }

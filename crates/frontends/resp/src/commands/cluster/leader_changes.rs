@@ -13,8 +13,9 @@ use quorate_random::mix;
 use quorate_storage::StoreId;
 use quorate_store::{RouteMode, SLOTS, ShardRoute};
 
-use crate::connection::reply_queue::Entry;
-use crate::connection::{ClientContext, ClientSession, NodeView};
+use crate::commands::multi_step::outcomes::Outcomes;
+use crate::connection::routing::Routing;
+use crate::connection::{CommandContext, NodeView};
 use crate::failure::Failure;
 
 /// The time that a client may take between one node's answer and its request to the next.
@@ -91,31 +92,28 @@ impl NodeView {
             .sum::<u16>()
             == SLOTS
     }
-}
 
-impl ClientContext<'_> {
     /// Whether every slot has a reachable leader, and no leader has changed for `for_ms`.
-    pub(crate) fn leaders_are_stable(&self, for_ms: u64) -> bool {
-        let node = self.node;
+    pub(crate) fn leaders_are_stable(&self, wall_ms: u64, for_ms: u64) -> bool {
         let is_led = |route: &ShardRoute| {
             route
                 .leader
-                .and_then(|store| node.store_info(store))
+                .and_then(|store| self.store_info(store))
                 .is_some_and(|store| store.up)
         };
-        node.has_all_slots()
-            && node.routes.iter().all(is_led)
-            && (node.stores.len() == 1 || self.wall_ms.abs_diff(node.leaders.changed_ms) >= for_ms)
+        self.has_all_slots()
+            && self.routes.iter().all(is_led)
+            && (self.stores.len() == 1 || wall_ms.abs_diff(self.leaders.changed_ms) >= for_ms)
     }
 }
 
-impl ClientSession {
+impl Routing {
     /// Fails once if a store has become a leader since the client read the slot map, because the client would not ask
     /// that store.
-    pub(crate) fn check_known_leaders(&mut self, ctx: &ClientContext<'_>) -> Result<(), Failure> {
-        let joined_ms = ctx.node.leaders.joined_ms;
-        if self.routing.mode == RouteMode::Redirect && !self.routing.knows_leaders_of(joined_ms) {
-            self.routing.knows_leaders_ms = joined_ms.max(ctx.node.leaders.changed_ms);
+    pub(crate) fn check_known_leaders(&mut self, node: &NodeView) -> Result<(), Failure> {
+        let joined_ms = node.leaders.joined_ms;
+        if self.mode == RouteMode::Redirect && !self.knows_leaders_of(joined_ms) {
+            self.knows_leaders_ms = joined_ms.max(node.leaders.changed_ms);
             return Err(LEADERS_CHANGED);
         }
         Ok(())
@@ -123,37 +121,49 @@ impl ClientSession {
 
     /// Whether the slots that this node leads have changed since the client last learned of them. True once for each
     /// change.
-    pub(crate) fn take_leadership_change(&mut self, ctx: &ClientContext<'_>) -> bool {
-        let leaders = &ctx.node.leaders;
-        let changed_ms = leaders
-            .by_store
-            .get(&ctx.node.store)
-            .map_or(0, |led| led.changed_ms);
-        let is_unreported = ctx.node.stores.len() > 1 && !self.routing.knows_leaders_of(changed_ms);
+    pub(crate) fn take_leadership_change(&mut self, node: &NodeView) -> bool {
+        let leaders = &node.leaders;
+        let changed_ms = leaders.by_store.get(&node.store).map_or(0, |led| led.changed_ms);
+        let is_unreported = node.stores.len() > 1 && !self.knows_leaders_of(changed_ms);
         // If there is a new leader as well, the change stays unreported: only an error makes the client reload the map.
-        if is_unreported && self.routing.knows_leaders_of(leaders.joined_ms) {
-            self.routing.knows_leaders_ms = changed_ms;
+        if is_unreported && self.knows_leaders_of(leaders.joined_ms) {
+            self.knows_leaders_ms = changed_ms;
         }
         is_unreported
     }
+}
 
-    /// Sends a command that must cover each key exactly once. In cluster mode it fails if a leader changes before it
-    /// ends.
-    pub(crate) fn send_with_stable_leaders(
-        &mut self,
-        ctx: &mut ClientContext<'_>,
-        send: impl FnOnce(&mut Self, &mut ClientContext<'_>),
-    ) -> Result<(), Failure> {
-        let is_shared = self.routing.mode == RouteMode::Redirect;
-        self.check_known_leaders(ctx)?;
-        if is_shared && (self.take_leadership_change(ctx) || !ctx.leaders_are_stable(BETWEEN_NODES_MS)) {
+/// Notices a change of leaders during a command that must cover each key exactly once. The default notices none.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct LeaderGuard {
+    /// In cluster mode, the time of the last change before the command began.
+    changed_ms: Option<u64>,
+}
+
+impl LeaderGuard {
+    /// The guard of a command that begins now. In cluster mode this fails if the leaders have changed lately.
+    pub(crate) fn begin(ctx: &mut CommandContext<'_>) -> Result<Self, Failure> {
+        let (node, wall_ms) = (ctx.node, ctx.wall_ms);
+        let routing = &mut ctx.client_mut().routing;
+        if routing.mode == RouteMode::Proxy {
+            return Ok(Self::default());
+        }
+        routing.check_known_leaders(node)?;
+        if routing.take_leadership_change(node) || !node.leaders_are_stable(wall_ms, BETWEEN_NODES_MS) {
             return Err(LEADERS_CHANGED);
         }
-        let entry_id = self.replies.next();
-        send(self, ctx);
-        if let Some(Entry::Group(group)) = self.replies.get_mut(entry_id) {
-            group.leaders_changed_ms = is_shared.then_some(ctx.node.leaders.changed_ms);
+        Ok(Self {
+            changed_ms: Some(node.leaders.changed_ms),
+        })
+    }
+
+    /// Records a failure of the command if a leader has changed since it began.
+    pub(crate) fn check(self, node: &NodeView, outcomes: &mut Outcomes) {
+        if self.changed_ms.is_some_and(|ms| ms != node.leaders.changed_ms) {
+            outcomes.refuse(
+                "the leaders of shards have changed",
+                LEADERS_CHANGED.to_string().into_bytes(),
+            );
         }
-        Ok(())
     }
 }

@@ -10,12 +10,11 @@ mod slot_map;
 use std::fmt::Write as _;
 
 use quorate_model_redis::slot_of;
-use quorate_store::{ReadFrom, SLOTS};
+use quorate_store::{ReadFrom, RouteMode, SLOTS};
 
-use super::data::all_keys::PAGE_KEYS;
-use super::data::key_scan::{Goal, KeyScan};
+use super::data::key_scan::KeyScan;
 use super::{Handler, commands, integer};
-use crate::connection::{ClientContext, ClientSession, NodeView, StoreInfo};
+use crate::connection::{CommandContext, NodeView, StoreInfo};
 use crate::failure::{self, Failure, Handled};
 use crate::wire::{Args, Writer};
 use slot_map::{MapKind, Role, SlotMap, health};
@@ -101,30 +100,30 @@ commands! {
 }
 
 /// READONLY. Reads stay linearizable: some libraries send it on every connection, whatever the application wants.
-fn readonly(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    if session.routing.read_from == ReadFrom::Leader {
-        session.routing.read_from = ReadFrom::Follower;
+fn readonly(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
+    if ctx.routing().read_from == ReadFrom::Leader {
+        ctx.client_mut().routing.read_from = ReadFrom::Follower;
     }
-    accept(session, args, ctx)
+    accept(ctx, args)
 }
 
 /// READWRITE
-fn readwrite(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    session.routing.read_from = ReadFrom::Leader;
-    accept(session, args, ctx)
+fn readwrite(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
+    ctx.client_mut().routing.read_from = ReadFrom::Leader;
+    accept(ctx, args)
 }
 
 /// ASKING changes nothing, because a slot is never partly migrated.
-fn accept(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
-    session.reply_ok()
+fn accept(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
+    ctx.reply_ok()
 }
 
 /// CLUSTER SLOTS
-fn slots(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn slots(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
     let node = ctx.node;
-    let map = SlotMap::new(node, MapKind::of(session, ctx.node)?);
-    session.routing.knows_leaders_ms = ctx.wall_ms;
-    session.reply(|writer| {
+    let map = SlotMap::new(node, MapKind::of(ctx.client(), ctx.node)?);
+    ctx.client_mut().routing.knows_leaders_ms = ctx.wall_ms;
+    ctx.reply(|writer| {
         writer.array(map.ranges.len());
         for range in &map.ranges {
             writer.array(3 + range.replicas.len());
@@ -144,11 +143,11 @@ fn slots(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>)
 }
 
 /// CLUSTER SHARDS: one element for each owning node, as in Redis, not one for each Raft group.
-fn shards(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn shards(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
     let node = ctx.node;
-    let map = SlotMap::new(node, MapKind::of(session, ctx.node)?);
-    session.routing.knows_leaders_ms = ctx.wall_ms;
-    session.reply(|writer| {
+    let map = SlotMap::new(node, MapKind::of(ctx.client(), ctx.node)?);
+    ctx.client_mut().routing.knows_leaders_ms = ctx.wall_ms;
+    ctx.reply(|writer| {
         let masters = map.masters();
         writer.array(masters.len());
         for (owner, ranges) in masters {
@@ -197,10 +196,10 @@ fn write_shard_node(node: &NodeView, store: &StoreInfo, role: &str, writer: &mut
 }
 
 /// CLUSTER NODES
-fn nodes(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn nodes(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
     let node = ctx.node;
-    let map = SlotMap::new(node, MapKind::of(session, ctx.node)?);
-    session.routing.knows_leaders_ms = ctx.wall_ms;
+    let map = SlotMap::new(node, MapKind::of(ctx.client(), ctx.node)?);
+    ctx.client_mut().routing.knows_leaders_ms = ctx.wall_ms;
     let mut text = String::new();
     for store in map.nodes() {
         let myself = if store.id == node.store { "myself," } else { "" };
@@ -232,15 +231,15 @@ fn nodes(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>)
         }
         text.push('\n');
     }
-    session.reply(|writer| writer.verbatim(&text));
+    ctx.reply(|writer| writer.verbatim(&text));
     Ok(())
 }
 
 /// CLUSTER INFO
 ///
 /// Slots whose shard is electing a leader will soon be served again, so they count as `pfail`, not as failed.
-fn info(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    let map = SlotMap::new(ctx.node, MapKind::of(session, ctx.node)?);
+fn info(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
+    let map = SlotMap::new(ctx.node, MapKind::of(ctx.client(), ctx.node)?);
     let [served, waiting, failed] = health(ctx.node);
     let text = format!(
         "cluster_state:{}\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{served}\r\n\
@@ -250,20 +249,20 @@ fn info(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) 
         map.nodes().count(),
         map.masters().len(),
     );
-    session.reply(|writer| writer.verbatim(&text));
+    ctx.reply(|writer| writer.verbatim(&text));
     Ok(())
 }
 
 /// CLUSTER LINKS. Redis has a connection for each direction, so a connected peer is listed twice.
-fn links(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn links(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
     let node = ctx.node;
-    MapKind::of(session, node)?;
+    MapKind::of(ctx.client(), node)?;
     let peers = || {
         node.stores
             .iter()
             .filter(|store| store.up && store.id != node.store)
     };
-    session.reply(|writer| {
+    ctx.reply(|writer| {
         writer.array(2 * peers().count());
         for peer in peers() {
             for direction in ["to", "from"] {
@@ -278,39 +277,34 @@ fn links(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>)
 }
 
 /// CLUSTER KEYSLOT key
-fn keyslot(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
+fn keyslot(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let slot = slot_of(args.get(2));
-    session.reply(|writer| writer.int(i64::from(slot)));
+    ctx.reply(|writer| writer.int(i64::from(slot)));
     Ok(())
 }
 
 /// CLUSTER MYID and MYSHARDID
-fn myid(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn myid(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
     let id = ctx.node.cluster_node_id(ctx.node.store);
-    session.reply(|writer| writer.bulk(id.as_bytes()));
+    ctx.reply(|writer| writer.bulk(id.as_bytes()));
     Ok(())
 }
 
 /// CLUSTER COUNTKEYSINSLOT slot
-fn countkeysinslot(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn countkeysinslot(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let slot = u16::try_from(integer(args.get(2))?)
         .ok()
         .filter(|slot| *slot < SLOTS);
     let slot = slot.ok_or(Failure::Fixed("ERR Invalid slot"))?;
-    if ctx.node.route_of(slot).is_none() {
-        return session.reply_error(&failure::unavailable(quorate_store::Refusal::NoShard));
+    if ctx.routing().mode == RouteMode::Redirect && ctx.node.route_of(slot).is_none() {
+        return ctx.reply_error(&failure::unavailable(quorate_store::Refusal::NoShard));
     }
-    let mut key_scan = KeyScan::new(Goal::Count(0), session, PAGE_KEYS);
-    key_scan.database = 0;
-    key_scan.from.slot = slot;
-    key_scan.end_slot = slot + 1;
-    session.send_scan(ctx, key_scan);
-    Ok(())
+    KeyScan::count_in_slot(ctx.routing(), slot).start(ctx)
 }
 
 /// CLUSTER HELP
-fn help(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
-    session.reply_help(
+fn help(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
+    ctx.reply_help(
         "CLUSTER",
         &[
             ("COUNTKEYSINSLOT <slot>", "Return the number of keys in <slot>."),

@@ -12,7 +12,7 @@ use quorate_storage::StoreId;
 use quorate_store::{RouteMode, SLOTS, ShardRoute};
 
 use crate::connection::identity::Label;
-use crate::connection::{ClientSession, NodeView, StoreInfo};
+use crate::connection::{Client, NodeView, StoreInfo};
 use crate::failure::Failure;
 
 /// Which map a client gets.
@@ -36,16 +36,16 @@ impl MapKind {
     /// In proxy mode, the error of a Redis without cluster mode if the node is set to give it. StackExchange.Redis
     /// always gets it: it asks every server for CLUSTER NODES, and if one answers, it refuses commands on keys of
     /// several slots.
-    pub(super) fn of(session: &ClientSession, node: &NodeView) -> Result<Self, Failure> {
+    pub(super) fn of(client: &Client, node: &NodeView) -> Result<Self, Failure> {
         let names = (
-            session.identity.label(Label::Library),
-            session.identity.label(Label::Name),
+            client.identity.label(Label::Library),
+            client.identity.label(Label::Name),
         );
         let is_stack_exchange =
             names.0.starts_with(b"SE.Redis") || names.1.windows(11).any(|part| part == b"(SE.Redis-v");
-        match session.routing.mode {
+        match client.routing.mode {
             RouteMode::Redirect => Ok(Self::AllOwned),
-            RouteMode::Proxy if session.routing.has_chosen_mode => Ok(Self::KnownLeaders),
+            RouteMode::Proxy if client.routing.has_chosen_mode => Ok(Self::KnownLeaders),
             RouteMode::Proxy if is_stack_exchange || !node.answers_cluster_probes => {
                 Err(Failure::Fixed("ERR This instance has cluster support disabled"))
             }

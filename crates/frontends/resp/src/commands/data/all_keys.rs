@@ -3,24 +3,23 @@
 //! In cluster mode they cover only the shards that this node leads, because cluster clients ask every node and combine
 //! the answers. `cluster::leader_changes` makes sure that no shard is missed when its leader changes meanwhile.
 
-use std::collections::BTreeMap;
-
 use quorate_model_redis::DATABASES_SLOT;
-use quorate_model_redis::commands::listing::{SCAN_COUNT, parse_cursor, position, scan_options};
-use quorate_proto::{Feature, ForwardBody, Op, ScanPosition};
+use quorate_model_redis::commands::listing::parse_cursor;
+use quorate_model_redis::request::{Access, Step, Work};
+use quorate_proto::{Feature, ForwardBody, Op};
 use quorate_store::{Refusal, RouteMode};
 
-use super::Prepared;
-use super::key_scan::{Goal, KeyScan};
-use crate::commands::cluster::leader_changes::BETWEEN_SCANS_MS;
+use super::dedicated_shards;
+use super::key_scan::KeyScan;
+use super::shard_flush::ShardFlush;
+use crate::commands::cluster::leader_changes::{BETWEEN_SCANS_MS, LeaderGuard};
+use crate::commands::multi_step::fan_out::AllOk;
+use crate::commands::multi_step::outcomes::Outcomes;
 use crate::commands::{Handler, commands};
 use crate::connection::reply::Shape;
-use crate::connection::scatter_gather::Gather;
-use crate::connection::{ClientContext, ClientSession, Part};
+use crate::connection::{CommandContext, Part};
 use crate::failure::{self, Failure, Handled};
 use crate::wire::Args;
-
-pub(crate) use quorate_model_redis::commands::listing::PAGE_KEYS;
 
 commands! {
     for Handler { group: "generic", acl: "keyspace" }
@@ -65,107 +64,76 @@ commands! {
 /// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`
 ///
 /// The cursor is a position, so it is valid on every node and after restarts.
-fn scan(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    let mut key_scan = KeyScan::new(Goal::Page(Vec::new()), session, SCAN_COUNT);
-    let asked = scan_options(args).map_err(Failure::Fixed)?;
-    (key_scan.from, key_scan.limit, key_scan.pattern, key_scan.kind) =
-        (asked.from, asked.limit, asked.pattern, asked.kind);
-    if session.routing.mode == RouteMode::Redirect {
+fn scan(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
+    let (node, wall_ms) = (ctx.node, ctx.wall_ms);
+    let routing = &mut ctx.client_mut().routing;
+    let mut key_scan = KeyScan::page(routing, args)?;
+    if routing.mode == RouteMode::Redirect {
         let cursor = parse_cursor(args.get(1)).unwrap_or_default();
-        key_scan.resume(cursor, ctx);
-        if cursor == 0 && ctx.leaders_are_stable(BETWEEN_SCANS_MS) {
-            session.check_known_leaders(ctx)?;
+        key_scan.resume(cursor, node, wall_ms);
+        if cursor == 0 && node.leaders_are_stable(wall_ms, BETWEEN_SCANS_MS) {
+            routing.check_known_leaders(node)?;
         }
-        if session.take_leadership_change(ctx) {
+        if routing.take_leadership_change(node) {
             key_scan.cover_all_shards();
         }
     }
-    // Before this cluster version every key is a string, so a scan for another type starts at the end.
-    if let Some(kind) = key_scan.kind.take_if(|_| !ctx.node.knows(Feature::Databases))
-        && !kind.eq_ignore_ascii_case(b"string")
-    {
-        key_scan.from = position(u64::MAX);
-    }
-    session.send_scan(ctx, key_scan);
-    Ok(())
+    key_scan.start(ctx)
 }
 
 /// KEYS pattern
-fn keys(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    let mut key_scan =
-        KeyScan::new(Goal::Keys(0, BTreeMap::new()), session, PAGE_KEYS).with_snapshot(session, ctx);
-    key_scan.pattern = Some(args.bytes(1)).filter(|pattern| pattern != "*");
-    session.send_with_stable_leaders(ctx, |session, ctx| session.send_scan(ctx, key_scan))
+fn keys(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
+    KeyScan::keys(ctx.routing(), args.bytes(1)).start_exact(ctx)
 }
 
 /// RANDOMKEY: the first key after a random position in scan order.
-fn random_key(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    let mut key_scan = KeyScan::new(Goal::Any(None), session, SCAN_COUNT);
-    let random = session.random(ctx);
-    key_scan.from = ScanPosition {
-        slot: (random >> 32) as u16 % key_scan.end_slot,
-        hash: random as u32,
-    };
-    session.send_scan(ctx, key_scan);
-    Ok(())
+fn random_key(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
+    KeyScan::any_key(ctx.routing(), ctx.random()).start(ctx)
 }
 
 /// DBSIZE. A shard that maintains key statistics answers with a single page.
-fn dbsize(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    let key_scan = KeyScan::new(Goal::Count(0), session, PAGE_KEYS).with_snapshot(session, ctx);
-    session.send_with_stable_leaders(ctx, |session, ctx| session.send_scan(ctx, key_scan))
+fn dbsize(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
+    KeyScan::count(ctx.routing()).start_exact(ctx)
 }
 
 /// `FLUSHDB [ASYNC | SYNC]` in database 0, and FLUSHALL. The options change nothing.
-pub(crate) fn flush(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+pub(crate) fn flush(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let option_known =
         |option: &[u8]| option.eq_ignore_ascii_case(b"async") || option.eq_ignore_ascii_case(b"sync");
     if args.len() > 2 || (args.len() == 2 && !option_known(args.get(1))) {
         return Err(Failure::Syntax);
     }
     let is_all = args.is(0, "flushall");
-    if ctx.node.is_atomic && session.routing.mode == RouteMode::Proxy {
+    if ctx.node.is_atomic && ctx.routing().mode == RouteMode::Proxy {
         if is_all
-            && !session.reaches_dedicated_shards(ctx)
-            && let Some(parts) = session.flushes_with_dedicated_shards(ctx.node, true)
+            && !ctx.routing().reaches_dedicated_shards(ctx.node)
+            && let Some(parts) = dedicated_shards::flushes(ctx.node, ctx.stream(), true)
         {
-            session.send_parts(ctx, (DATABASES_SLOT, true, Gather::AllOk), parts);
+            ctx.start(AllOk::new(Outcomes::of_writes(DATABASES_SLOT)), parts);
             return Ok(());
         }
-        let command = Prepared::own(Vec::new(), vec![args.bytes(0)], true);
-        return session.run(ctx, vec![command], None, Shape::Plain);
+        let command = Step::command(Vec::new(), vec![args.bytes(0)], Access::Write);
+        return ctx.submit(Work::Single(command), Shape::Plain);
     }
-    let part = |shard| Part::to_shard(shard, ForwardBody::Write(Op::Flush));
-    let mut parts: Vec<Part> = ctx
-        .node
-        .covered(session.routing.mode)
-        .map(|route| part(route.shard))
-        .collect();
-    let has_databases = ctx.node.knows(Feature::Databases)
-        && ctx
-            .node
-            .covered(session.routing.mode)
-            .any(|route| route.span.first_slot() == DATABASES_SLOT);
+    let covered = ctx.node.covered_slots(ctx.routing().mode);
+    let slot = covered.first().map_or(0, |slots| slots.start);
+    let has_databases =
+        ctx.node.knows(Feature::Databases) && covered.iter().any(|slots| slots.start == DATABASES_SLOT);
+    let mut flush = ShardFlush::new(slot, LeaderGuard::begin(ctx)?);
+    let mut parts = flush.ask(covered);
     if has_databases && is_all {
         let together = Part::to_slot(DATABASES_SLOT, ForwardBody::Write(Op::FlushDatabases));
         parts.extend(
-            session
-                .flushes_with_dedicated_shards(ctx.node, false)
-                .unwrap_or_else(|| vec![together]),
+            dedicated_shards::flushes(ctx.node, ctx.stream(), false).unwrap_or_else(|| vec![together]),
         );
     }
-    let slot = ctx
-        .node
-        .covered(session.routing.mode)
-        .next()
-        .map_or(0, |route| route.span.first_slot());
-    session.send_with_stable_leaders(ctx, |session, ctx| {
-        if !ctx.node.has_all_slots() {
-            session.reply(|writer| writer.error(&failure::not_applied(Refusal::NoShard)));
-        } else if parts.is_empty() {
-            session.reply(|writer| writer.ok());
-        } else {
-            session.send_parts(ctx, (slot, true, Gather::AllOk), parts);
-        }
-    })
+
+    if ctx.node.routes.is_empty() {
+        ctx.reply(|writer| writer.error(&failure::not_applied(Refusal::NoShard)));
+    } else if parts.is_empty() {
+        ctx.reply(|writer| writer.ok());
+    } else {
+        ctx.start(flush, parts);
+    }
+    Ok(())
 }

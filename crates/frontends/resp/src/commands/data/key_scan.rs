@@ -13,18 +13,19 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use quorate_model_redis::DATABASES_SLOT;
-use quorate_model_redis::commands::listing::{cursor, position};
-use quorate_proto::{
-    Answer, COORDINATOR_SLOT, CrossShard, Feature, ForwardBody, Query, ScanIn, ScanPosition, Work,
-};
+use quorate_model_redis::commands::listing::{PAGE_KEYS, SCAN_COUNT, cursor, position, scan_options};
+use quorate_model_redis::request::{Request, Work};
+use quorate_proto::{Answer, Feature, ForwardBody, Query, ScanIn, ScanPosition};
 use quorate_store::{ClientOutcome, Refusal, RouteMode, SLOTS};
 
-use crate::commands::cluster::leader_changes::{BETWEEN_SCANS_MS, LEADERS_CHANGED};
-use crate::connection::reply::long::{Piece, SLICE_BYTES, Unwritten};
-use crate::connection::scatter_gather::Gather;
-use crate::connection::{ClientContext, ClientSession, Part};
-use crate::failure::{self, Text};
-use crate::wire::{Protocol, Writer, encoded};
+use crate::commands::cluster::leader_changes::{BETWEEN_SCANS_MS, LEADERS_CHANGED, LeaderGuard};
+use crate::commands::multi_step::outcomes::Outcomes;
+use crate::commands::multi_step::{FinalReply, MultiStep, Next};
+use crate::connection::reply::long::SLICE_BYTES;
+use crate::connection::routing::Routing;
+use crate::connection::{CommandContext, NodeView, Part};
+use crate::failure::{self, Failure, Handled};
+use crate::wire::{Args, Protocol, encoded};
 
 /// The bits of a cursor that hold the position. The stamp gets seven more, because JavaScript's integers have only 53
 /// bits.
@@ -36,7 +37,7 @@ const ATTEMPTS: u64 = 4;
 
 /// What a scan collects.
 #[derive(Debug)]
-pub(crate) enum Goal {
+enum Goal {
     /// One page, and the cursor after it (SCAN).
     Page(Vec<Bytes>),
     /// All keys (KEYS): their number, and the pages by their positions. Each page is encoded on arrival, so that
@@ -51,16 +52,16 @@ pub(crate) enum Goal {
 /// A scan over the slots `[from, end_slot)`.
 #[derive(Debug)]
 pub(crate) struct KeyScan {
-    pub(crate) goal: Goal,
+    goal: Goal,
     /// Where the next page begins. For KEYS and DBSIZE, where the shards begin that were not asked yet.
-    pub(crate) from: ScanPosition,
-    pub(crate) end_slot: u16,
+    from: ScanPosition,
+    end_slot: u16,
     /// The most keys that the next request looks at.
-    pub(crate) limit: u32,
-    pub(crate) pattern: Option<Bytes>,
+    limit: u32,
+    pattern: Option<Bytes>,
     /// Only keys of this type.
-    pub(crate) kind: Option<Bytes>,
-    pub(crate) database: u8,
+    kind: Option<Bytes>,
+    database: u8,
     /// RANDOMKEY has wrapped around to the first slot, because there was no key after its starting position.
     has_wrapped: bool,
     /// `Proxy` if the scan covers all shards, `Redirect` if only those that this node leads.
@@ -78,6 +79,9 @@ pub(crate) struct KeyScan {
     pages_max: usize,
     /// Whether a whole shard has had too few keys for a SCAN or a RANDOMKEY.
     is_sparse: bool,
+    leaders: LeaderGuard,
+    /// Has an error once `leaders` has noticed a change. The pages keep their own outcomes.
+    outcomes: Outcomes,
 }
 
 /// A request for keys of one shard.
@@ -91,59 +95,113 @@ struct Page {
     outcome: Option<ClientOutcome>,
 }
 
-/// The next step of a scan.
-pub(crate) enum Next {
-    /// Send these requests.
-    Requests(Vec<Part>),
-    /// The scan is finished.
-    Done,
-    /// The scan has failed with this error.
-    Failed(Text),
-}
-
 impl KeyScan {
     /// A scan over the whole selected database. An unsharded database has all its keys in one slot.
-    pub(crate) fn new(goal: Goal, session: &ClientSession, limit: u32) -> Self {
+    fn new(goal: Goal, routing: &Routing, limit: u32) -> Self {
         KeyScan {
             goal,
             from: ScanPosition::default(),
-            end_slot: match session.routing.database {
+            end_slot: match routing.database {
                 0 => SLOTS,
                 _ => DATABASES_SLOT + 1,
             },
             limit,
             pattern: None,
             kind: None,
-            database: session.routing.database,
+            database: routing.database,
             has_wrapped: false,
-            mode: session.routing.mode,
+            mode: routing.mode,
             stamp: None,
             listings: None,
             awaits_views: false,
             pages: Vec::new(),
-            pages_max: session.limits().pipeline_depth_max.max(1),
+            pages_max: 1,
             is_sparse: false,
+            leaders: LeaderGuard::default(),
+            outcomes: Outcomes::of_reads(0),
         }
     }
 
-    /// Makes the scan read one consistent snapshot, if the cluster supports that.
-    pub(crate) fn with_snapshot(mut self, session: &mut ClientSession, ctx: &ClientContext<'_>) -> Self {
+    /// The scan of a SCAN with these arguments.
+    pub(crate) fn page(routing: &Routing, args: &Args) -> Result<Self, Failure> {
+        let asked = scan_options(args).map_err(Failure::Fixed)?;
+        Ok(Self {
+            from: asked.from,
+            pattern: asked.pattern,
+            kind: asked.kind,
+            ..Self::new(Goal::Page(Vec::new()), routing, asked.limit)
+        })
+    }
+
+    /// The scan of KEYS.
+    pub(crate) fn keys(routing: &Routing, pattern: Bytes) -> Self {
+        Self {
+            pattern: Some(pattern).filter(|pattern| pattern != "*"),
+            ..Self::new(Goal::Keys(0, BTreeMap::new()), routing, PAGE_KEYS)
+        }
+    }
+
+    /// The scan of DBSIZE.
+    pub(crate) fn count(routing: &Routing) -> Self {
+        Self::new(Goal::Count(0), routing, PAGE_KEYS)
+    }
+
+    /// Counts the keys that database 0 has in one slot.
+    pub(crate) fn count_in_slot(routing: &Routing, slot: u16) -> Self {
+        Self {
+            database: 0,
+            from: start_of(slot),
+            end_slot: slot + 1,
+            ..Self::count(routing)
+        }
+    }
+
+    /// Finds the first key after a random position.
+    pub(crate) fn any_key(routing: &Routing, random: u64) -> Self {
+        let mut scan = Self::new(Goal::Any(None), routing, SCAN_COUNT);
+        scan.from = ScanPosition {
+            slot: (random >> 32) as u16 % scan.end_slot,
+            hash: random as u32,
+        };
+        scan
+    }
+
+    /// Starts the scan, whose result becomes the reply.
+    pub(crate) fn start(mut self, ctx: &mut CommandContext<'_>) -> Handled {
+        // Before this cluster version every key is a string, so a scan for another type starts at the end.
+        if let Some(kind) = self.kind.take_if(|_| !ctx.node.knows(Feature::Databases))
+            && !kind.eq_ignore_ascii_case(b"string")
+        {
+            self.from = position(u64::MAX);
+        }
+        self.pages_max = ctx.window();
+        match self.next(ctx.node) {
+            Next::Round(parts) => ctx.start(self, parts),
+            Next::Reply(reply) => ctx.reply(|writer| reply.write(writer)),
+            Next::Retry(_) | Next::Resume(_) => unreachable!("a scan goes in rounds until it replies"),
+        }
+        Ok(())
+    }
+
+    /// Starts a scan that must see each key exactly once. It reads one consistent snapshot, if the cluster supports that.
+    pub(crate) fn start_exact(mut self, ctx: &mut CommandContext<'_>) -> Handled {
         self.awaits_views = self.database == 0 && self.mode == RouteMode::Proxy && ctx.node.is_atomic;
         if self.awaits_views || self.database > 0 && ctx.node.knows(Feature::Corrections) {
-            let first = session.identity.next_random(ctx.node.secret) as u64 / 2 + 1;
+            let first = ctx.unguessable() as u64 / 2 + 1;
             self.listings = Some(first..first + ATTEMPTS);
         }
-        self
+        self.leaders = LeaderGuard::begin(ctx)?;
+        self.start(ctx)
     }
 
     /// Restarts with a new listing, because a leader does not have the snapshot.
-    fn restart(&mut self, ctx: &ClientContext<'_>) -> Next {
+    fn restart(&mut self, node: &NodeView) -> Next {
         let Some(numbers) = self
             .listings
             .as_mut()
             .filter(|numbers| numbers.start + 1 < numbers.end)
         else {
-            return Next::Failed(failure::unavailable(
+            return Next::error(failure::unavailable(
                 "shards keep splitting or changing their leaders",
             ));
         };
@@ -156,27 +214,27 @@ impl KeyScan {
             Goal::Count(total) => *total = 0,
             Goal::Page(_) | Goal::Any(_) => {}
         }
-        self.next(ctx)
+        self.next(node)
     }
 
     /// Continues a SCAN in cluster mode from its cursor.
-    pub(crate) fn resume(&mut self, cursor: u64, ctx: &ClientContext<'_>) {
+    pub(crate) fn resume(&mut self, cursor: u64, node: &NodeView, wall_ms: u64) {
         self.from = position(cursor % (1 << POSITION_BITS));
         self.stamp = Some(if cursor == 0 {
-            stamp(ctx)
+            stamp(node)
         } else {
             cursor >> POSITION_BITS
         });
         if self.stamp == Some(ALL_SHARDS) {
             self.mode = RouteMode::Proxy;
         }
-        self.widen(ctx);
+        self.widen(node, wall_ms);
     }
 
     /// SCAN may repeat keys, but must not miss any. So if leaders have changed, it restarts over all shards. Returns
     /// whether it has.
-    fn widen(&mut self, ctx: &ClientContext<'_>) -> bool {
-        let is_stale = |known| known != stamp(ctx) || !ctx.leaders_are_stable(BETWEEN_SCANS_MS);
+    fn widen(&mut self, node: &NodeView, wall_ms: u64) -> bool {
+        let is_stale = |known| known != stamp(node) || !node.leaders_are_stable(wall_ms, BETWEEN_SCANS_MS);
         let widens = self.mode == RouteMode::Redirect && self.stamp.is_some_and(is_stale);
         if widens {
             self.cover_all_shards();
@@ -198,53 +256,52 @@ impl KeyScan {
     }
 
     /// The requests for the next pages: the unfinished ones, and those of further shards.
-    fn next(&mut self, ctx: &ClientContext<'_>) -> Next {
+    fn next(&mut self, node: &NodeView) -> Next {
         if let Some(numbers) = self.listings.as_ref().filter(|_| self.awaits_views) {
-            let work = Work::Moment {
+            let work = Work::Snapshot {
                 view: numbers.start,
                 databases: Vec::new(),
             };
             // The command runs alone on its connection, so it needs no ordering and any stream will do.
-            let body = CrossShard::new(numbers.start, work).into_body(false);
+            let snapshot = Part::routed(Request::of_node(0, work), node, numbers.start);
             self.pages = vec![Page {
                 from: self.from,
                 end_slot: self.from.slot,
                 is_whole_shard: false,
                 outcome: None,
             }];
-            return Next::Requests(vec![Part::to_slot(COORDINATOR_SLOT, body)]);
+            return Next::Round(vec![snapshot]);
         }
-        self.add_pages(ctx);
+        self.add_pages(node);
         if !self.pages.is_empty() {
-            return Next::Requests(self.pages.iter().map(|page| self.request(page)).collect());
+            return Next::Round(self.pages.iter().map(|page| self.request(page)).collect());
         }
         if matches!(self.goal, Goal::Any(None)) && !self.has_wrapped {
             self.has_wrapped = true;
             self.from = ScanPosition::default();
-            return self.next(ctx);
+            return self.next(node);
         }
         // In proxy mode every slot has a shard, unless this node does not know the shards yet.
         if self.mode == RouteMode::Proxy && self.from.slot < self.end_slot {
-            return Next::Failed(failure::unavailable(Refusal::NoShard));
+            return Next::error(failure::unavailable(Refusal::NoShard));
         }
         self.from = start_of(self.end_slot);
-        Next::Done
+        self.reply()
     }
 
     /// Adds a page for each further shard that is to be asked now.
-    fn add_pages(&mut self, ctx: &ClientContext<'_>) {
+    fn add_pages(&mut self, node: &NodeView) {
         let pages_max = if self.needs_all() || self.is_sparse {
             self.pages_max
         } else {
             1
         };
         let mut from = self.from;
-        for slots in ctx.node.covered(self.mode).map(|route| route.span.slots()) {
+        for slots in node.covered_slots(self.mode) {
             if slots.end <= from.slot {
                 continue;
             }
-            let is_gap = slots.start > from.slot && self.mode == RouteMode::Proxy;
-            if is_gap || slots.start.max(from.slot) >= self.end_slot || self.pages.len() >= pages_max {
+            if slots.start.max(from.slot) >= self.end_slot || self.pages.len() >= pages_max {
                 break;
             }
             let end_slot = slots.end.min(self.end_slot);
@@ -294,9 +351,69 @@ impl KeyScan {
         Part::to_slot(from.slot, ForwardBody::Read(query))
     }
 
-    /// Takes the outcome of one of the requests.
-    pub(crate) fn take(&mut self, part: usize, outcome: ClientOutcome) {
-        let page = &mut self.pages[part];
+    /// Takes the keys of the next page of a SCAN or a RANDOMKEY. Returns whether the command ends with it.
+    fn has_enough(&mut self, keys: Vec<Bytes>, is_at_end: bool) -> bool {
+        match &mut self.goal {
+            // A page that is not full at the end of a shard continues in the next. So, as in Redis, a database with
+            // fewer keys than COUNT is scanned in one call.
+            Goal::Page(page) => {
+                self.limit = self.limit.saturating_sub(keys.len() as u32);
+                page.extend(keys);
+                !is_at_end || self.limit == 0 || page.iter().map(Bytes::len).sum::<usize>() >= SLICE_BYTES
+            }
+            Goal::Any(found) => {
+                *found = keys.into_iter().next();
+                found.is_some()
+            }
+            Goal::Keys(..) | Goal::Count(_) => unreachable!("their pages are used on arrival"),
+        }
+    }
+
+    /// Continues after an outcome that is no usable page.
+    fn take_other(&mut self, outcome: ClientOutcome, node: &NodeView) -> Next {
+        Next::error(match outcome {
+            ClientOutcome::Done(Answer::Page { .. }) => failure::unavailable("the scan made no progress"),
+            ClientOutcome::Done(Answer::Error(error)) => error.to_string().into_bytes(),
+            ClientOutcome::Done(_) if self.awaits_views => {
+                self.awaits_views = false;
+                return self.next(node);
+            }
+            ClientOutcome::Done(Answer::Nil) if self.listings.is_some() => return self.restart(node),
+            ClientOutcome::Done(_) => failure::unavailable("the shard did not return a page of keys"),
+            ClientOutcome::Redirect { .. } => LEADERS_CHANGED.to_string().into_bytes(),
+            ClientOutcome::NotApplied(refusal) => failure::unavailable(refusal),
+            ClientOutcome::Unknown(reason) => failure::unavailable(failure::unknown_reason(reason)),
+        })
+    }
+
+    /// Ends the scan with what it has collected.
+    fn reply(&mut self) -> Next {
+        Next::Reply(match &mut self.goal {
+            Goal::Count(total) => Answer::Int(i64::try_from(*total).unwrap_or(i64::MAX)).into(),
+            Goal::Any(key) => key.take().map_or(Answer::Nil, Answer::Bulk).into(),
+            Goal::Keys(total, pages) => {
+                FinalReply::EncodedArray(*total, std::mem::take(pages).into_values().collect())
+            }
+            Goal::Page(keys) => {
+                let elements = encoded(Protocol::Resp2, |writer| {
+                    writer.bulk_int(if self.from.slot >= self.end_slot {
+                        0
+                    } else {
+                        self.stamp.unwrap_or(0) << POSITION_BITS | cursor(self.from)
+                    });
+                    writer.array(keys.len());
+                    keys.iter().for_each(|key| writer.bulk(key));
+                });
+                FinalReply::EncodedArray(2, vec![elements])
+            }
+        })
+    }
+}
+
+impl MultiStep for KeyScan {
+    fn take(&mut self, index: usize, outcome: ClientOutcome, node: &NodeView) -> Option<(usize, Part)> {
+        self.leaders.check(node, &mut self.outcomes);
+        let page = &mut self.pages[index];
         match (&mut self.goal, &outcome) {
             (Goal::Keys(total, pages), ClientOutcome::Done(Answer::Page { next, keys, .. }))
                 if page.is_advanced_by(*next) =>
@@ -317,13 +434,16 @@ impl KeyScan {
             }
             _ => page.outcome = Some(outcome),
         }
+        None
     }
 
-    /// Continues when all requests have their outcomes.
-    pub(crate) fn go_on(&mut self, ctx: &ClientContext<'_>) -> Next {
+    fn advance(&mut self, node: &NodeView, wall_ms: u64) -> Next {
+        if let Some(text) = self.outcomes.error() {
+            return Next::error(text);
+        }
         let pages = std::mem::take(&mut self.pages);
-        if self.widen(ctx) {
-            return self.next(ctx);
+        if self.widen(node, wall_ms) {
+            return self.next(node);
         }
         for (nth, mut page) in pages.into_iter().enumerate() {
             let (next, keys) = match page.outcome.take() {
@@ -334,100 +454,29 @@ impl KeyScan {
                 Some(ClientOutcome::Done(Answer::Page { next, keys, .. })) if page.is_advanced_by(next) => {
                     (next.unwrap_or(page.end()), keys)
                 }
-                Some(outcome) => return self.take_other(outcome, ctx),
+                Some(outcome) => return self.take_other(outcome, node),
             };
             // The page was asked for before the earlier ones had used a part of the limit.
             if nth > 0 && keys.len() > self.limit as usize && matches!(self.goal, Goal::Page(_)) {
-                return Next::Done;
+                return self.reply();
             }
             self.from = next;
             let is_at_end = next == page.end();
             if self.has_enough(keys, is_at_end) {
                 // If this was the last shard, the cursor says so at once, which spares the client an empty page.
-                let mut routes = ctx.node.covered(self.mode);
+                let mut routes = node.covered(self.mode);
                 if self.mode == RouteMode::Redirect && routes.all(|route| route.span.slots().end <= next.slot)
                 {
                     self.from = start_of(self.end_slot);
                 }
-                return Next::Done;
+                return self.reply();
             }
             if !is_at_end {
                 break;
             }
             self.is_sparse |= page.is_whole_shard;
         }
-        self.next(ctx)
-    }
-
-    /// Takes the keys of the next page of a SCAN or a RANDOMKEY. Returns whether the command ends with it.
-    fn has_enough(&mut self, keys: Vec<Bytes>, is_at_end: bool) -> bool {
-        match &mut self.goal {
-            // A page that is not full at the end of a shard continues in the next. So, as in Redis, a database with
-            // fewer keys than COUNT is scanned in one call.
-            Goal::Page(page) => {
-                self.limit = self.limit.saturating_sub(keys.len() as u32);
-                page.extend(keys);
-                !is_at_end || self.limit == 0 || page.iter().map(Bytes::len).sum::<usize>() >= SLICE_BYTES
-            }
-            Goal::Any(found) => {
-                *found = keys.into_iter().next();
-                found.is_some()
-            }
-            Goal::Keys(..) | Goal::Count(_) => unreachable!("their pages are used on arrival"),
-        }
-    }
-
-    /// Continues after an outcome that is no usable page.
-    fn take_other(&mut self, outcome: ClientOutcome, ctx: &ClientContext<'_>) -> Next {
-        Next::Failed(match outcome {
-            ClientOutcome::Done(Answer::Page { .. }) => failure::unavailable("the scan made no progress"),
-            ClientOutcome::Done(Answer::Error(error)) => error.to_string().into_bytes(),
-            ClientOutcome::Done(_) if self.awaits_views => {
-                self.awaits_views = false;
-                return self.next(ctx);
-            }
-            ClientOutcome::Done(Answer::Nil) if self.listings.is_some() => return self.restart(ctx),
-            ClientOutcome::Done(_) => failure::unavailable("the shard did not return a page of keys"),
-            ClientOutcome::Redirect { .. } => LEADERS_CHANGED.to_string().into_bytes(),
-            ClientOutcome::NotApplied(refusal) => failure::unavailable(refusal),
-            ClientOutcome::Unknown(reason) => failure::unavailable(failure::unknown_reason(reason)),
-        })
-    }
-
-    /// Takes the reply out if it is so long that it must be encoded in slices.
-    pub(crate) fn take_long(&mut self) -> Option<Unwritten> {
-        match &mut self.goal {
-            Goal::Keys(total, pages) if pages.values().map(Bytes::len).sum::<usize>() > SLICE_BYTES => {
-                Some(Unwritten::of(
-                    Piece::Array(*total),
-                    std::mem::take(pages).into_values().map(Piece::Encoded),
-                ))
-            }
-            _ => None,
-        }
-    }
-
-    pub(crate) fn write(&self, writer: &mut Writer<'_>) {
-        let keys = match &self.goal {
-            Goal::Count(total) => return writer.int(i64::try_from(*total).unwrap_or(i64::MAX)),
-            Goal::Any(None) => return writer.null(),
-            Goal::Any(Some(key)) => return writer.bulk(key),
-            Goal::Keys(total, pages) => {
-                writer.array(*total);
-                return writer.encoded(&Vec::from_iter(pages.values().cloned()));
-            }
-            Goal::Page(keys) => {
-                writer.array(2);
-                writer.bulk_int(if self.from.slot >= self.end_slot {
-                    0
-                } else {
-                    self.stamp.unwrap_or(0) << POSITION_BITS | cursor(self.from)
-                });
-                keys
-            }
-        };
-        writer.array(keys.len());
-        keys.iter().for_each(|key| writer.bulk(key));
+        self.next(node)
     }
 }
 
@@ -443,24 +492,51 @@ impl Page {
 }
 
 /// A hash of the current leaders for a cursor. Never 0, which the cursors of older releases have.
-fn stamp(ctx: &ClientContext<'_>) -> u64 {
-    1 + ctx.node.leaders.digest % (ALL_SHARDS - 1)
+fn stamp(node: &NodeView) -> u64 {
+    1 + node.leaders.digest % (ALL_SHARDS - 1)
 }
 
 fn start_of(slot: u16) -> ScanPosition {
     ScanPosition { slot, hash: 0 }
 }
 
-impl ClientSession {
-    /// Starts a scan, whose result becomes the reply.
-    pub(crate) fn send_scan(&mut self, ctx: &mut ClientContext<'_>, mut key_scan: KeyScan) {
-        match key_scan.next(ctx) {
-            Next::Failed(text) => self.reply(|writer| writer.error(&text)),
-            Next::Done => self.reply(|writer| key_scan.write(writer)),
-            Next::Requests(parts) => {
-                let slot = key_scan.pages[0].from.slot;
-                self.send_parts(ctx, (slot, false, Gather::KeyScan(key_scan)), parts);
-            }
-        }
+#[cfg(test)]
+mod tests {
+    use quorate_store::ClientOutcome::Done;
+    use quorate_store::Target::Slot;
+
+    use super::*;
+    use crate::commands::multi_step::testing::{last_page, node, reply, round, targets};
+
+    fn proxy() -> Routing {
+        Routing::new(RouteMode::Proxy, 0)
+    }
+
+    #[test]
+    fn a_page_that_is_not_full_continues_in_the_next_shard() {
+        let mut scan = KeyScan::page(&proxy(), &Args::of(&["scan".into(), "0".into()])).unwrap();
+        assert_eq!(targets(scan.next(&node())), [Slot(0)]);
+        assert_eq!(targets(round(&mut scan, [last_page(&["b"], 1)])), [Slot(8192)]);
+        assert_eq!(
+            reply(round(&mut scan, [last_page(&["a"], 1)])),
+            "*2 $1 0 *2 $1 b $1 a"
+        );
+    }
+
+    #[test]
+    fn a_count_starts_over_if_a_shard_has_lost_its_snapshot() {
+        let mut scan = KeyScan {
+            pages_max: 2,
+            listings: Some(1..3),
+            ..KeyScan::count(&proxy())
+        };
+        assert_eq!(targets(scan.next(&node())), [Slot(0), Slot(8192)]);
+        let next = round(&mut scan, [last_page(&[], 5), Done(Answer::Nil)]);
+        assert_eq!(targets(next).len(), 1, "new snapshots are requested");
+        assert_eq!(targets(round(&mut scan, [Done(Answer::Ok)])).len(), 2);
+        assert_eq!(
+            reply(round(&mut scan, [last_page(&[], 5), last_page(&[], 2)])),
+            ":7"
+        );
     }
 }

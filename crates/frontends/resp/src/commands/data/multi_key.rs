@@ -7,38 +7,43 @@
 //! Codes such as S5 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
+use quorate_model_redis::request::Work;
 use quorate_model_redis::{slot_of, slot_of_op};
-use quorate_proto::{Answer, Feature, ForwardBody, Op, Query, SetCondition, SetExpiry, Work};
-use quorate_store::{ReadFrom, RouteMode};
+use quorate_proto::{Answer, Feature, ForwardBody, Op, Query, SetCondition, SetExpiry};
+use quorate_store::{ClientOutcome, ReadFrom, RouteMode, Target};
 
 use super::validated_read::{self, ValidatedRead};
 use crate::commands::data;
+use crate::commands::multi_step::fan_out::{AllOk, Sum, Values};
+use crate::commands::multi_step::outcomes::Outcomes;
+use crate::commands::multi_step::{MultiStep, Next};
 use crate::commands::table::CommandSpec;
 use crate::connection::part::MakePart;
 use crate::connection::reply::Shape;
-use crate::connection::reply_queue::Entry;
-use crate::connection::scatter_gather::Gather;
-use crate::connection::{ClientContext, ClientSession, Part};
+use crate::connection::{CommandContext, Part};
 use crate::failure::{Failure, Handled};
 use crate::wire::Args;
 
+/// A read of more keys is not offered to the fast path, whose budget it would probably exceed.
+const FAST_KEYS_MAX: usize = 32;
+
 /// The slot of the first key. In cluster mode all keys must be in it, as in Redis Cluster, unless the client has chosen
 /// direct mode, in which the node serves commands on several slots. Each key has `step` arguments.
-pub(crate) fn slot(session: &ClientSession, args: &Args, step: usize) -> Result<u16, Failure> {
-    match session.routing.mode {
-        RouteMode::Redirect if !session.routing.is_direct => one_slot(session, args, step),
+pub(crate) fn slot(ctx: &CommandContext<'_>, args: &Args, step: usize) -> Result<u16, Failure> {
+    match ctx.routing().mode {
+        RouteMode::Redirect if !ctx.routing().is_direct => one_slot(ctx, args, step),
         _ => Ok(slot_of(args.get(1))),
     }
 }
 
 /// The common slot of all keys, or CROSSSLOT.
-pub(crate) fn one_slot(session: &ClientSession, args: &Args, step: usize) -> Result<u16, Failure> {
+pub(crate) fn one_slot(ctx: &CommandContext<'_>, args: &Args, step: usize) -> Result<u16, Failure> {
     let slot = slot_of(args.get(1));
     let same = (1..args.len())
         .step_by(step)
         .all(|at| slot_of(args.get(at)) == slot);
     same.then_some(slot)
-        .ok_or(Failure::cross_slot(session.routing.mode))
+        .ok_or(Failure::cross_slot(ctx.routing().mode))
 }
 
 fn read_part(args: &Args, part: usize, query: fn(Bytes) -> Query) -> Part {
@@ -51,80 +56,79 @@ fn write_part(op: Op) -> Part {
 }
 
 /// `MGET key [key ...]`
-pub(crate) fn mget(
-    session: &mut ClientSession,
-    spec: &CommandSpec,
-    args: &Args,
-    ctx: &mut ClientContext<'_>,
-) -> Handled {
+pub(crate) fn mget(ctx: &mut CommandContext<'_>, spec: &CommandSpec, args: &Args) -> Handled {
     let get: MakePart = |args, part| read_part(args, part, |key| Query::Get { key });
-    let gather = Gather::Array(vec![Answer::Nil; args.len() - 1]);
-    read_each(session, spec, args, ctx, (gather, get))
+    let values = Values::new(Outcomes::of_reads(slot(ctx, args, 1)?), args.len() - 1);
+    read_each(ctx, spec, args, values, get)
 }
 
 /// `EXISTS key [key ...]`, and TOUCH
-pub(crate) fn exists(
-    session: &mut ClientSession,
-    spec: &CommandSpec,
-    args: &Args,
-    ctx: &mut ClientContext<'_>,
-) -> Handled {
+pub(crate) fn exists(ctx: &mut CommandContext<'_>, spec: &CommandSpec, args: &Args) -> Handled {
     if args.len() == 2 {
         let query = Query::Exists { key: args.bytes(1) };
-        return session.read(ctx, args.get(1), query, Shape::Plain);
+        return ctx.read(spec, args, query);
     }
     let exists: MakePart = |args, part| read_part(args, part, |key| Query::Exists { key });
-    read_each(session, spec, args, ctx, (Gather::Sum(0), exists))
+    let sum = Sum::new(Outcomes::of_reads(slot(ctx, args, 1)?));
+    read_each(ctx, spec, args, sum, exists)
+}
+
+/// The answer for each key, if this worker leads all their shards and has nothing to wait for.
+fn read_fast(ctx: &mut CommandContext<'_>, args: &Args, make: MakePart) -> Option<Vec<Answer>> {
+    let keys = Some(args.len() - 1).filter(|keys| *keys <= FAST_KEYS_MAX)?;
+    let read = |index| {
+        let part = make(args, index);
+        match (part.target, part.body) {
+            (Target::Slot(slot), ForwardBody::Read(query)) => (slot, query),
+            other => unreachable!("{other:?} is not the read of a key"),
+        }
+    };
+    ctx.try_fast_reads(&Vec::from_iter((0..keys).map(read)))
 }
 
 /// Sends a read with one request for each key or shard, validated if it has several keys.
 fn read_each(
-    session: &mut ClientSession,
+    ctx: &mut CommandContext<'_>,
     spec: &CommandSpec,
     args: &Args,
-    ctx: &mut ClientContext<'_>,
-    (gather, make): (Gather, MakePart),
+    mut command: impl MultiStep,
+    make: MakePart,
 ) -> Handled {
-    let (slot, keys, read_from) = (slot(session, args, 1)?, args.len() - 1, session.routing.read_from);
-    let is_write = false;
+    let (keys, read_from) = (args.len() - 1, ctx.routing().read_from);
+    if let Some(answers) = read_fast(ctx, args, make) {
+        for (index, answer) in answers.into_iter().enumerate() {
+            command.take(index, ClientOutcome::Done(answer), ctx.node);
+        }
+        let Next::Reply(reply) = command.advance(ctx.node, ctx.wall_ms) else {
+            unreachable!("{command:?} has one round")
+        };
+        ctx.reply(|writer| reply.write(writer));
+        return Ok(());
+    }
     // No validation: one key needs none, an old cluster does not support it, and a stale read promises no consistency.
     if keys == 1 || !ctx.node.knows(Feature::CrossShard) || read_from == ReadFrom::Stale {
-        session.send_group(ctx, args, (slot, is_write, gather), (keys, make));
+        ctx.start_per_key(command, args, keys, make);
         return Ok(());
     }
     // If all keys are in one slot, the command can be sent as one request. That is cheaper, and a follower can serve
     // it. But its reply has a size limit that older releases did not have, so an upgraded cluster does not use it
     // by default.
-    if (ctx.node.is_atomic || read_from == ReadFrom::Follower) && one_slot(session, args, 1).is_ok() {
-        return data::send_whole(session, spec, args, ctx);
+    if (ctx.node.is_atomic || read_from == ReadFrom::Follower) && one_slot(ctx, args, 1).is_ok() {
+        return data::send_whole(ctx, spec, args);
     }
-    let entry_id = session.replies.next();
-    let mut validated_read = ValidatedRead::new(args, session.stream(), ctx.node.is_atomic);
-    let by_shard = (session.slots_to_validate.are_all_in_flight(&session.replies))
-        .then(|| validated_read.read_by_shard(ctx.node, session.limits().pipeline_depth_max));
+    let mut read = ValidatedRead::new(command, args, ctx.stream(), ctx.node.is_atomic);
+    let by_shard = ctx
+        .follows_only_validated_reads()
+        .then(|| read.read_by_shard(ctx.node, ctx.window()));
     match by_shard.flatten() {
-        Some(parts) => session.send_parts(ctx, (slot, is_write, gather), parts),
-        None => session.send_group(
-            ctx,
-            args,
-            (slot, is_write, gather),
-            (keys, validated_read::read_key),
-        ),
-    }
-    (session.slots_to_validate).add(entry_id..session.replies.next(), &validated_read);
-    if let Some(Entry::Group(group)) = session.replies.get_mut(entry_id) {
-        group.validated_read = Some(Box::new(validated_read));
+        Some(parts) => ctx.start(read, parts),
+        None => ctx.start_per_key(read, args, keys, validated_read::read_key),
     }
     Ok(())
 }
 
 /// `MSET key value [key value ...]`
-pub(crate) fn mset(
-    session: &mut ClientSession,
-    spec: &CommandSpec,
-    args: &Args,
-    ctx: &mut ClientContext<'_>,
-) -> Handled {
+pub(crate) fn mset(ctx: &mut CommandContext<'_>, spec: &CommandSpec, args: &Args) -> Handled {
     if args.len().is_multiple_of(2) {
         return Err(Failure::Arity("mset"));
     }
@@ -137,48 +141,45 @@ pub(crate) fn mset(
             get: false,
         })
     };
-    write_each(session, spec, args, ctx, (2, Gather::AllOk, set))
+    let all_ok = AllOk::new(Outcomes::of_writes(slot(ctx, args, 2)?));
+    write_each(ctx, spec, args, 2, all_ok, set)
 }
 
 /// `DEL key [key ...]`, and UNLINK
-pub(crate) fn delete(
-    session: &mut ClientSession,
-    spec: &CommandSpec,
-    args: &Args,
-    ctx: &mut ClientContext<'_>,
-) -> Handled {
+pub(crate) fn delete(ctx: &mut CommandContext<'_>, spec: &CommandSpec, args: &Args) -> Handled {
     if args.len() == 2 {
-        return session.write(ctx, args.get(1), Op::Delete { key: args.bytes(1) }, Shape::Plain);
+        return ctx.write(spec, args, Op::Delete { key: args.bytes(1) });
     }
     let delete: MakePart = |args, part| {
         write_part(Op::Delete {
             key: args.bytes(part + 1),
         })
     };
-    write_each(session, spec, args, ctx, (1, Gather::Sum(0), delete))
+    let sum = Sum::new(Outcomes::of_writes(slot(ctx, args, 1)?));
+    write_each(ctx, spec, args, 1, sum, delete)
 }
 
 /// Sends a write that has `step` arguments for each key.
 fn write_each(
-    session: &mut ClientSession,
+    ctx: &mut CommandContext<'_>,
     spec: &CommandSpec,
     args: &Args,
-    ctx: &mut ClientContext<'_>,
-    (step, gather, make): (usize, Gather, MakePart),
+    step: usize,
+    command: impl MultiStep,
+    make: MakePart,
 ) -> Handled {
-    let (slot, keys) = (slot(session, args, step)?, (args.len() - 1) / step);
-    let is_write = true;
+    let keys = (args.len() - 1) / step;
     if keys == 1 || !ctx.node.is_atomic {
-        session.send_group(ctx, args, (slot, is_write, gather), (keys, make));
+        ctx.start_per_key(command, args, keys, make);
         return Ok(());
     }
-    if session.executing.once.is_none() {
-        return data::send_whole(session, spec, args, ctx);
+    if ctx.once().is_none() {
+        return data::send_whole(ctx, spec, args);
     }
     // Under ONCE (exactly-once writes), each key's write is recorded separately in the client's write session, as when
     // the keys are sent one by one (S5). So a retry is recognized even if the atomic setting has changed in between.
     let writes = (1..args.len())
         .step_by(step)
         .map(|at| (args.bytes(at), (step == 2).then(|| args.bytes(at + 1))));
-    session.send_cross_shard(ctx, Work::Each(writes.collect()), is_write)
+    ctx.submit(Work::Each(writes.collect()), Shape::Plain)
 }

@@ -13,28 +13,28 @@
 //!
 //! Codes such as Q4 name rules in `docs/internals/rules.md`.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use quorate_model_redis::request::{Access, Request, Step, Work};
 use quorate_model_redis::slot_of;
 use quorate_proto::{
-    Answer, COORDINATOR_SLOT, CommandError, CrossShard, ForwardBody, OptimisticAnswer, OptimisticRead, Query,
-    ReadVersion, Token, ValidateRead,
+    Answer, CommandError, ForwardBody, OptimisticAnswer, OptimisticRead, Query, ReadVersion, Token,
+    ValidateRead,
 };
 use quorate_storage::ShardId;
+use quorate_store::ClientOutcome;
 
-use super::Prepared;
-use crate::commands::table::CommandSpec;
-use crate::connection::pipeline::PipelineOrder;
-use crate::connection::reply_queue::ReplyQueue;
-use crate::connection::scatter_gather::Gather;
-use crate::connection::{ClientContext, ClientSession, NodeView, Part};
+use crate::commands::multi_step::outcomes::Outcomes;
+use crate::commands::multi_step::{MultiStep, Next};
+use crate::connection::{NodeView, Part};
 use crate::wire::Args;
 
-/// The state of one MGET or EXISTS.
+/// The state of one MGET or EXISTS. `R` is the command without validation, which makes a reply of the answers for the keys.
 #[derive(Debug)]
-pub(crate) struct ValidatedRead {
+pub(crate) struct ValidatedRead<R> {
+    unvalidated: R,
+    outcomes: Outcomes,
     args: Args,
     stream: u64,
     stage: Stage,
@@ -54,7 +54,7 @@ pub(crate) struct ValidatedRead {
     /// The total length of the values read.
     bytes: usize,
     /// The answer of the fallback transaction.
-    pub(crate) answer: Option<Answer>,
+    answer: Option<Answer>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -86,13 +86,16 @@ fn is_error(answer: &Answer) -> bool {
     matches!(answer, Answer::Reply(reply) if matches!(reply.tokens().next(), Some(Token::Error(_))))
 }
 
-impl ValidatedRead {
-    pub(crate) fn new(args: &Args, stream: u64, is_atomic: bool) -> Self {
+impl<R: MultiStep> ValidatedRead<R> {
+    pub(crate) fn new(unvalidated: R, args: &Args, stream: u64, is_atomic: bool) -> Self {
+        let slots = Vec::from_iter(args.iter().skip(1).map(slot_of));
         Self {
+            unvalidated,
+            outcomes: Outcomes::of_reads(slots[0]),
             args: args.clone(),
             stream,
             stage: Stage::Read,
-            slots: args.iter().skip(1).map(slot_of).collect(),
+            slots,
             shares: Vec::new(),
             unread: Vec::new(),
             seen: BTreeMap::new(),
@@ -102,10 +105,6 @@ impl ValidatedRead {
             bytes: 0,
             answer: None,
         }
-    }
-
-    pub(crate) fn is_reading(&self) -> bool {
-        self.stage == Stage::Read
     }
 
     /// One read for each shard that has some of the keys. `None` if these are more than `parts_max`.
@@ -133,12 +132,12 @@ impl ValidatedRead {
         self.shares.iter().map(read).collect()
     }
 
-    /// Takes an answer, and puts the values of an optimistic read into `reply`. Returns an error that fails the command.
-    pub(crate) fn take(&mut self, part: usize, answer: Answer, reply: &mut Gather) -> Option<Answer> {
+    /// Takes the answer to a request of the present stage. Returns an error that fails the command.
+    fn take_answer(&mut self, part: usize, answer: Answer, node: &NodeView) -> Option<Answer> {
         match self.stage {
             Stage::Read if matches!(answer, Answer::Error(_)) => return Some(answer),
             Stage::Read => match OptimisticAnswer::of(&answer) {
-                Some(found) => return self.take_read(part, found, reply),
+                Some(found) => return self.take_read(part, found, node),
                 None => (self.has_changed, self.has_fallback) = (true, false),
             },
             Stage::Validation => self.has_changed |= answer != Answer::Ok,
@@ -149,7 +148,7 @@ impl ValidatedRead {
         None
     }
 
-    fn take_read(&mut self, part: usize, found: OptimisticAnswer, reply: &mut Gather) -> Option<Answer> {
+    fn take_read(&mut self, part: usize, found: OptimisticAnswer, node: &NodeView) -> Option<Answer> {
         let OptimisticAnswer { mark, answers } = found;
         let seen = self.seen.entry((mark.shard, mark.term.0));
         let (earliest, slots) = seen.or_insert((mark, Vec::new()));
@@ -173,14 +172,18 @@ impl ValidatedRead {
                 // MGET replies null for a key of another type.
                 Answer::Error(CommandError::WrongType) => {}
                 Answer::Error(_) => return Some(answer),
-                answer => reply.put(*key as usize, answer),
+                answer => {
+                    _ = self
+                        .unvalidated
+                        .take(*key as usize, ClientOutcome::Done(answer), node)
+                }
             }
         }
         None
     }
 
     /// The requests of the next stage, once all earlier ones are answered. Empty if the reply is final.
-    pub(crate) fn next(&mut self, node: &NodeView) -> Vec<Part> {
+    fn next_round(&mut self, node: &NodeView) -> Vec<Part> {
         if !self.unread.is_empty() {
             return self.read_unread(node);
         }
@@ -189,10 +192,10 @@ impl ValidatedRead {
         }
         if std::mem::take(&mut self.has_changed) {
             self.stage = Stage::Transaction;
-            return vec![self.transaction()];
+            return vec![self.transaction(node)];
         }
         let is_one_state = self.seen.len() == 1 && !self.has_mixed_versions;
-        if !self.is_reading() || is_one_state {
+        if self.stage != Stage::Read || is_one_state {
             return Vec::new();
         }
         self.stage = Stage::Validation;
@@ -210,79 +213,94 @@ impl ValidatedRead {
             .collect()
     }
 
-    fn transaction(&self) -> Part {
+    fn transaction(&self, node: &NodeView) -> Part {
         let words: Vec<Bytes> = self.args.bytes_from(0).collect();
-        let run = Prepared::own(words[1..].to_vec(), words, false).into_run();
-        if !quorate_model_redis::cross_shard::is_needed(0, &run) {
-            return read(slot_of(self.args.get(1)), Query::Run(run));
-        }
-        Part::to_slot(
-            COORDINATOR_SLOT,
-            CrossShard::of(self.stream, 0, run).into_body(false),
-        )
+        let command = Step::command(words[1..].to_vec(), words, Access::Read);
+        Part::routed(Request::of_node(0, Work::Single(command)), node, self.stream)
     }
 }
 
-/// The slots that validated reads in flight may read again.
-#[derive(Debug, Default)]
-pub(crate) struct SlotsToValidate {
-    slots: BTreeSet<u16>,
-    /// The entry id of the newest of these reads.
-    last: u32,
-    /// The latest consecutive entries of the reply queue that all belong to validated reads.
-    entries: Range<u32>,
+impl<R: MultiStep> MultiStep for ValidatedRead<R> {
+    fn take(&mut self, index: usize, outcome: ClientOutcome, node: &NodeView) -> Option<(usize, Part)> {
+        let failed = match outcome {
+            ClientOutcome::Done(answer) => self.take_answer(index, answer, node).map(ClientOutcome::Done),
+            failed => Some(failed),
+        };
+        if let Some(failed) = failed {
+            self.outcomes.record(failed, node);
+        }
+        None
+    }
+
+    fn advance(&mut self, node: &NodeView, wall_ms: u64) -> Next {
+        if let Some(text) = self.outcomes.error() {
+            return Next::error(text);
+        }
+        if let Some(answer) = self.answer.take() {
+            return Next::Reply(answer.into());
+        }
+        let parts = self.next_round(node);
+        if parts.is_empty() {
+            self.unvalidated.advance(node, wall_ms)
+        } else {
+            Next::Round(parts)
+        }
+    }
+
+    fn deferrable_values(&self) -> Option<usize> {
+        self.unvalidated
+            .deferrable_values()
+            .filter(|_| self.stage == Stage::Read)
+    }
+
+    fn slots_to_reread(&self) -> &[u16] {
+        &self.slots
+    }
 }
 
-impl SlotsToValidate {
-    /// Adds a read that has just got these entries.
-    pub(crate) fn add(&mut self, entries: Range<u32>, read: &ValidatedRead) {
-        self.slots.extend(&read.slots);
-        self.last = entries.start;
-        self.add_entries(entries);
+#[cfg(test)]
+mod tests {
+    use quorate_raft::{Index, Term};
+    use quorate_store::ClientOutcome::Done;
+
+    use super::*;
+    use crate::commands::multi_step::fan_out::Sum;
+    use crate::commands::multi_step::testing::{BUSY, node, reply, round, targets};
+
+    /// An EXISTS that has found a key in each of two shards, and is validating that.
+    fn validating() -> ValidatedRead<Sum> {
+        let args = Args::of(&["exists", "b", "a"].map(Bytes::from));
+        let mut read = ValidatedRead::new(Sum::new(Outcomes::of_reads(0)), &args, 1, true);
+        assert_eq!(read.read_by_shard(&node(), 2).unwrap().len(), 2);
+        let found = |shard| {
+            let mark = ReadVersion {
+                shard: ShardId(shard),
+                term: Term(1),
+                index: Index(1),
+            };
+            let answers = vec![Some(Answer::Int(1))];
+            Done(OptimisticAnswer { mark, answers }.to_answer())
+        };
+        assert_eq!(targets(round(&mut read, [found(1), found(2)])).len(), 2);
+        read
     }
 
-    /// Adds the entries that a read has just got for further requests.
-    pub(crate) fn add_entries(&mut self, entries: Range<u32>) {
-        if self.entries.end != entries.start {
-            self.entries.start = entries.start;
-        }
-        self.entries.end = entries.end;
+    #[test]
+    fn values_count_only_if_every_shard_confirms_them() {
+        assert_eq!(
+            reply(round(&mut validating(), [Done(Answer::Ok), Done(Answer::Ok)])),
+            ":2"
+        );
+        assert!(reply(round(&mut validating(), [Done(Answer::Ok), BUSY])).starts_with('-'));
     }
 
-    /// Whether no other commands than validated reads are in flight. None of these shares a slot with a new read, which
-    /// would have been postponed.
-    pub(crate) fn are_all_in_flight(&self, replies: &ReplyQueue) -> bool {
-        let Range { start, end } = self.entries;
-        replies.is_empty() || end == replies.next() && replies.len() <= end.wrapping_sub(start) as usize
-    }
-
-    #[inline]
-    pub(crate) fn is_empty(&self) -> bool {
-        self.slots.is_empty()
-    }
-}
-
-impl ClientSession {
-    /// Postpones a command that may use a slot of an unfinished validated read. That read may still be repeated, and
-    /// must not see the later command's effects. Returns whether the command waits.
-    pub(crate) fn awaits_validation(
-        &mut self,
-        spec: &CommandSpec,
-        args: &Args,
-        ctx: &ClientContext<'_>,
-    ) -> bool {
-        if !self.replies.has(self.slots_to_validate.last) {
-            self.slots_to_validate.slots.clear();
-            return false;
-        }
-        let names_its_keys = spec.handler.is_none() && !spec.keys.is_empty() && spec.reach.is_none();
-        let mut waits = !names_its_keys || self.pipeline_order(ctx) == PipelineOrder::Full;
-        spec.each_key(args, |at, _| {
-            waits |= self.slots_to_validate.slots.contains(&slot_of(args.get(at)))
-        });
-        if waits {
-            self.order.postpone(args);
-        }
-        waits
+    #[test]
+    fn after_a_change_one_transaction_reads_all_keys() {
+        let mut read = validating();
+        assert_eq!(
+            targets(round(&mut read, [Done(Answer::Ok), Done(Answer::Nil)])).len(),
+            1
+        );
+        assert_eq!(reply(round(&mut read, [Done(Answer::Int(1))])), ":1");
     }
 }

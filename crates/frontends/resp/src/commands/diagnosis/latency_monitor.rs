@@ -6,7 +6,7 @@ use std::sync::Mutex;
 
 use super::{Diagnosis, Setting, lock};
 use crate::commands::{Handler, commands, table};
-use crate::connection::{ClientContext, ClientSession};
+use crate::connection::CommandContext;
 use crate::failure::{self, Handled};
 use crate::histogram::BOUNDS_US;
 use crate::wire::Args;
@@ -154,9 +154,9 @@ impl Diagnosis {
 }
 
 /// LATENCY LATEST
-fn latest(session: &mut ClientSession, _: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn latest(ctx: &mut CommandContext<'_>, _: &Args) -> Handled {
     let events = lock(&ctx.node.diagnosis.spikes.events);
-    session.reply(|writer| {
+    ctx.reply(|writer| {
         writer.array(events.len());
         for (event, history) in &*events {
             let (at_s, ms) = history.spikes.back().copied().unwrap_or_default();
@@ -171,9 +171,9 @@ fn latest(session: &mut ClientSession, _: &Args, ctx: &mut ClientContext<'_>) ->
 }
 
 /// LATENCY HISTORY event
-fn history(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn history(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let history = ctx.node.diagnosis.spikes.history(args.get(2)).unwrap_or_default();
-    session.reply(|writer| {
+    ctx.reply(|writer| {
         writer.array(history.spikes.len());
         for (at_s, ms) in history.spikes {
             writer.array(2);
@@ -185,9 +185,9 @@ fn history(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>
 }
 
 /// LATENCY GRAPH event
-fn graph(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn graph(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let Some(history) = ctx.node.diagnosis.spikes.history(args.get(2)) else {
-        return session.reply_error(&failure::quoting(
+        return ctx.reply_error(&failure::quoting(
             "ERR No samples available for event '",
             args.get(2),
             "'",
@@ -200,12 +200,13 @@ fn graph(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) 
             (ctx.wall_ms / 1000).saturating_sub(*at_s)
         )
     });
-    session.reply(|writer| writer.verbatim(&String::from_iter(lines)));
+    let graph = String::from_iter(lines);
+    ctx.reply(|writer| writer.verbatim(&graph));
     Ok(())
 }
 
 /// LATENCY DOCTOR
-fn doctor(session: &mut ClientSession, _: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn doctor(ctx: &mut CommandContext<'_>, _: &Args) -> Handled {
     let spikes = &ctx.node.diagnosis.spikes;
     let findings = String::from_iter(lock(&spikes.events).iter().map(|(event, history)| {
         let (name, count, worst) = (event.name(), history.spikes.len(), history.longest_ms);
@@ -221,12 +222,12 @@ fn doctor(session: &mut ClientSession, _: &Args, ctx: &mut ClientContext<'_>) ->
         ("", _) => "This node has seen no latency spike.\n",
         (findings, _) => findings,
     };
-    session.reply(|writer| writer.verbatim(text));
+    ctx.reply(|writer| writer.verbatim(text));
     Ok(())
 }
 
 /// `LATENCY RESET [event ...]`
-fn reset(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn reset(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let is_named = |name: &str| {
         args.len() == 2
             || args
@@ -237,12 +238,12 @@ fn reset(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) 
     let mut events = lock(&ctx.node.diagnosis.spikes.events);
     let before = events.len();
     events.retain(|event, _| !is_named(event.name()));
-    session.reply(|writer| writer.int((before - events.len()) as i64));
+    ctx.reply(|writer| writer.int((before - events.len()) as i64));
     Ok(())
 }
 
 /// `LATENCY HISTOGRAM [command ...]`
-fn histogram(session: &mut ClientSession, args: &Args, _: &mut ClientContext<'_>) -> Handled {
+fn histogram(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let named = BTreeSet::from_iter(args.iter().skip(2).filter_map(table::find).map(|spec| spec.name));
     let is_named = |name: &str| {
         args.len() == 2
@@ -254,7 +255,7 @@ fn histogram(session: &mut ClientSession, args: &Args, _: &mut ClientContext<'_>
     };
     let asked = table::with_subcommands().filter(|spec| is_named(spec.name));
     let found = Vec::from_iter(asked.filter_map(|spec| Some((spec.name, spec.counters().durations()?))));
-    session.reply(|writer| {
+    ctx.reply(|writer| {
         writer.map(found.len());
         for (name, durations) in found {
             writer.bulk(name.as_bytes());
@@ -279,8 +280,8 @@ fn histogram(session: &mut ClientSession, args: &Args, _: &mut ClientContext<'_>
 }
 
 /// LATENCY HELP
-fn help(session: &mut ClientSession, _: &Args, _: &mut ClientContext<'_>) -> Handled {
-    session.reply_help(
+fn help(ctx: &mut CommandContext<'_>, _: &Args) -> Handled {
+    ctx.reply_help(
         "LATENCY",
         &[
             ("DOCTOR", "Describe the spikes of this node."),

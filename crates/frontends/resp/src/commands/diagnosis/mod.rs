@@ -20,7 +20,7 @@ use quorate_proto::{ClientsQuery, HotKey, SAMPLED_ONE_IN, SlowCommand, Subject};
 use quorate_random::scatter;
 
 use super::table;
-use crate::connection::{ClientContext, ClientSession};
+use crate::connection::CommandContext;
 use crate::failure::{Failure, Handled};
 use crate::wire::{Args, parse_i64};
 
@@ -55,6 +55,22 @@ impl Diagnosis {
             &self.slow_log.threshold_us,
             &self.slow_log.length_max,
         ]
+    }
+
+    /// Counts the keys of a sampled command.
+    #[cold]
+    pub(crate) fn sample(&self, args: &Args, database: u8, wall_ms: u64) {
+        let Ok(spec) = table::resolve(args) else { return };
+        if let Some(inner) = redaction::write_of_once(spec, args) {
+            return self.sample(&inner, database, wall_ms);
+        }
+        let mut left = hot_keys::KEYS_PER_SAMPLE_MAX;
+        spec.each_key(args, |at, flags| {
+            if left > 0 && flags != "not_key" {
+                left -= 1;
+                lock(&self.hot_keys).add(database, args.get(at), wall_ms);
+            }
+        });
     }
 }
 
@@ -93,55 +109,43 @@ pub(crate) struct DiagnosisState {
     /// Picks the commands to sample. Taking every n-th would miss short connections, and could fall into step with a
     /// client's loop.
     rng_state: u64,
-    pub(crate) is_monitor: bool,
+    is_monitor: bool,
     /// The totals of all workers, for the postponed INFO or CONFIG RESETSTAT that is run again with them.
-    pub(crate) totals: Option<Box<totals::Totals>>,
-    pub(crate) running_function: running_functions::Reported,
+    totals: Option<Box<totals::Totals>>,
+    running_function: running_functions::Reported,
 }
 
 impl DiagnosisState {
     pub(crate) fn seed(&mut self, client: u64) {
         self.rng_state = scatter(client);
     }
-}
 
-impl ClientSession {
-    /// Shows a command to the hot key sampler and the monitors. Called when it has begun, or was queued for EXEC.
+    /// Decides whether the keys of the next command are sampled.
     #[inline]
-    pub(crate) fn observe(&mut self, args: &Args, ctx: &ClientContext<'_>) {
+    pub(crate) fn samples_next(&mut self) -> bool {
         // A linear congruential generator with Knuth's multiplier.
-        let rng_state = &mut self.diagnosis.rng_state;
-        *rng_state = rng_state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        if *rng_state <= u64::MAX / SAMPLED_ONE_IN {
-            self.sample(args, ctx);
-        }
-        if ctx.node.diagnosis.feed.is_on() {
-            self.feed_monitors(args, ctx);
-        }
+        self.rng_state = self
+            .rng_state
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1);
+        self.rng_state <= u64::MAX / SAMPLED_ONE_IN
     }
 
-    #[cold]
-    fn sample(&self, args: &Args, ctx: &ClientContext<'_>) {
-        let Ok(spec) = table::resolve(args) else { return };
-        if let Some(inner) = redaction::write_of_once(spec, args) {
-            return self.sample(&inner, ctx);
-        }
-        let mut left = hot_keys::KEYS_PER_SAMPLE_MAX;
-        spec.each_key(args, |at, flags| {
-            if left > 0 && flags != "not_key" {
-                left -= 1;
-                lock(&ctx.node.diagnosis.hot_keys).add(self.routing.database, args.get(at), ctx.wall_ms);
-            }
-        });
+    pub(crate) fn is_monitor(&self) -> bool {
+        self.is_monitor
+    }
+
+    pub(crate) fn stop_monitoring(&mut self) {
+        self.is_monitor = false;
     }
 }
 
 /// QUORATE HOTKEYS, SLOWLOG and MAYSTOP: asks all nodes, and combines their answers.
-pub(crate) fn survey(session: &mut ClientSession, args: &Args, subject: Subject) -> Handled {
+pub(crate) fn survey(ctx: &mut CommandContext<'_>, args: &Args, subject: Subject) -> Handled {
     if args.len() != 2 + usize::from(subject == Subject::Stop { reserves: true }) {
         return Err(Failure::Syntax);
     }
-    session.ask_clients(ClientsQuery::Survey(subject), true);
+    ctx.ask_clients(ClientsQuery::Survey(subject), true);
     Ok(())
 }
 

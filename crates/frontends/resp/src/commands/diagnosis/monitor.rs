@@ -6,13 +6,12 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use quorate_acl::Request;
 use quorate_proto::ClientsQuery;
 use quorate_store::RouteMode;
 
 use super::{Diagnosis, lock, redaction};
 use crate::commands::{Handler, commands, table};
-use crate::connection::{ClientContext, ClientSession};
+use crate::connection::CommandContext;
 use crate::failure::{Failure, Handled};
 use crate::wire::Args;
 
@@ -43,20 +42,13 @@ struct Lines {
     dropped: u64,
 }
 
-impl Feed {
-    #[inline]
-    pub(super) fn is_on(&self) -> bool {
-        self.is_on.load(Relaxed)
-    }
-}
-
 impl Diagnosis {
     /// Sets whether sessions write to the feed.
     pub fn switch_feed(&self, is_on: bool) {
         self.feed.is_on.store(is_on, Relaxed);
     }
 
-    /// Empties the feed and returns its lines, for [`ClientSession::show`].
+    /// Empties the feed and returns its lines, for `ClientSession::show`.
     #[must_use]
     pub fn take_feed(&self, wall_ms: u64) -> Bytes {
         let Lines { mut text, dropped } = std::mem::take(&mut *lock(&self.feed.lines));
@@ -66,6 +58,28 @@ impl Diagnosis {
             text += &line(wall_ms, 0, "0.0.0.0:0", &[note]);
         }
         text.into()
+    }
+
+    /// Whether sessions write to the feed.
+    #[inline]
+    pub(crate) fn is_monitored(&self) -> bool {
+        self.feed.is_on.load(Relaxed)
+    }
+
+    /// Appends a command to the feed, with its database's number as clients know it.
+    /// As in Redis, administrative commands are left out.
+    #[cold]
+    pub(crate) fn feed_monitors(&self, args: &Args, database: u8, peer: &str, wall_ms: u64) {
+        if table::look_up(args).is_ok_and(|spec| spec.has_flag("admin")) {
+            return;
+        }
+        let mut lines = lock(&self.feed.lines);
+        if lines.text.len() >= FEED_BYTES_MAX {
+            lines.dropped += 1;
+            return;
+        }
+        let words = redaction::words(args, WORDS_MAX, WORD_BYTES_MAX);
+        lines.text += &line(wall_ms, database, peer, &words);
     }
 }
 
@@ -82,60 +96,16 @@ fn line(wall_ms: u64, database: u8, client: &str, words: &[Vec<u8>]) -> String {
     line + "\n"
 }
 
-impl ClientSession {
-    /// Appends a command to the feed. As in Redis, administrative commands are left out.
-    #[cold]
-    pub(super) fn feed_monitors(&self, args: &Args, ctx: &ClientContext<'_>) {
-        if table::look_up(args).is_ok_and(|spec| spec.has_flag("admin")) {
-            return;
-        }
-        let mut lines = lock(&ctx.node.diagnosis.feed.lines);
-        if lines.text.len() >= FEED_BYTES_MAX {
-            lines.dropped += 1;
-            return;
-        }
-        // The database's number as clients know it, which may differ from the cluster's own.
-        let database = ctx.node.numbering.shown(self.routing.database);
-        let words = redaction::words(args, WORDS_MAX, WORD_BYTES_MAX);
-        lines.text += &line(ctx.wall_ms, database, self.peer(), &words);
-    }
-
-    /// Whether the client has sent MONITOR and is still connected.
-    #[must_use]
-    pub fn is_monitor(&self) -> bool {
-        self.diagnosis.is_monitor && !self.ended()
-    }
-
-    /// Adds feed lines to the output of a monitoring client. Returns false if that client has fallen too far behind, or
-    /// has lost the permission to monitor; the driver then closes the connection.
-    #[must_use]
-    pub fn show(&mut self, feed: &[u8]) -> bool {
-        // The user's ACL rules may have changed since MONITOR was sent.
-        let request = Request {
-            command: "monitor",
-            ..Request::default()
-        };
-        let login = self.login_state.login.as_ref();
-        let is_allowed = login.is_some_and(|login| login.user().authorize(&request).is_ok());
-        is_allowed
-            && self.push(|writer| {
-                String::from_utf8_lossy(feed)
-                    .lines()
-                    .for_each(|line| writer.simple(line))
-            })
-    }
-}
-
 /// MONITOR. The reply comes when the nodes have switched their feeds on. In proxy mode the cluster looks like one
 /// server, so the client sees the commands of all nodes; otherwise only those of this one.
-fn monitor(session: &mut ClientSession, _: &Args, _: &mut ClientContext<'_>) -> Handled {
-    if session.executing.is_nested {
+fn monitor(ctx: &mut CommandContext<'_>, _: &Args) -> Handled {
+    if ctx.is_nested() {
         return Err(Failure::Fixed(
             "ERR MONITOR isn't allowed for DENY BLOCKING client",
         ));
     }
-    session.diagnosis.is_monitor = true;
-    let is_for_all_nodes = session.routing.mode == RouteMode::Proxy;
-    session.ask_clients(ClientsQuery::Monitor, is_for_all_nodes);
+    ctx.client_mut().diagnosis.is_monitor = true;
+    let is_for_all_nodes = ctx.routing().mode == RouteMode::Proxy;
+    ctx.ask_clients(ClientsQuery::Monitor, is_for_all_nodes);
     Ok(())
 }

@@ -10,8 +10,7 @@ use bytes::Bytes;
 use quorate_model_redis::scripts::{ScriptCall, ScriptMode};
 use quorate_proto::{Answer, Reply, ReplyWriter, Token};
 
-use super::{Diagnosis, lock};
-use crate::connection::ClientSession;
+use super::{Diagnosis, DiagnosisState, lock};
 
 /// At most this many words of a call are kept, and this many bytes of each key and argument.
 const WORDS_MAX: usize = 32;
@@ -79,16 +78,21 @@ impl Diagnosis {
 #[derive(Debug, Default)]
 pub(crate) struct Reported {
     /// The command, which has waited for the nodes, can go on.
-    pub(crate) is_answered: bool,
+    is_answered: bool,
     /// The value of `running_script`, if a function runs.
     longest: Option<Reply>,
 }
 
-impl ClientSession {
+impl DiagnosisState {
+    /// Whether the nodes have reported, so that the postponed FUNCTION STATS can go on. True once for each report.
+    pub(crate) fn take_functions_reported(&mut self) -> bool {
+        std::mem::take(&mut self.running_function.is_answered)
+    }
+
     /// Takes the lines of the nodes.
     pub(crate) fn take_running_functions(&mut self, lines: &str) {
         let longest = lines.lines().filter_map(parse).max();
-        self.diagnosis.running_function = Reported {
+        self.running_function = Reported {
             is_answered: true,
             longest: longest.map(|(ms, words)| Reply::of(|reply| write(ms, &words, reply))),
         };
@@ -97,9 +101,7 @@ impl ClientSession {
     /// Puts the running function in place of the null in the shard's answer to FUNCTION STATS.
     #[cold]
     pub(crate) fn add_running_function(&mut self, answer: &mut Answer) {
-        if let (Some(longest), Answer::Reply(stats)) =
-            (self.diagnosis.running_function.longest.take(), answer)
-        {
+        if let (Some(longest), Answer::Reply(stats)) = (self.running_function.longest.take(), answer) {
             *stats = Reply::of(|reply| {
                 for token in stats.tokens() {
                     match token {

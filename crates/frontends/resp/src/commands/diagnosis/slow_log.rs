@@ -10,8 +10,7 @@ use quorate_proto::SlowCommand;
 
 use super::{Diagnosis, Setting, lock, redaction};
 use crate::commands::{Handler, commands};
-use crate::connection::identity::Label;
-use crate::connection::{ClientContext, ClientSession};
+use crate::connection::{ClientSession, CommandContext};
 use crate::failure::{self, Failure, Handled};
 use crate::latency::Slow;
 use crate::wire::{Args, parse_i64};
@@ -124,7 +123,7 @@ impl Diagnosis {
             wall_ms,
             took_us: slow.took_us,
             client: text(|session| session.peer().as_bytes()),
-            name: text(|session| session.identity.label(Label::Name)),
+            name: text(ClientSession::name),
             outline,
         };
         self.keep_slow(command, words);
@@ -169,9 +168,9 @@ impl Diagnosis {
 }
 
 /// `SLOWLOG GET [count]`
-fn get(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn get(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     if args.len() > 3 {
-        return session.reply_error(&failure::malformed_subcommand("slowlog", args.get(1)));
+        return ctx.reply_error(&failure::malformed_subcommand("slowlog", args.get(1)));
     }
     let count = args
         .iter()
@@ -184,7 +183,7 @@ fn get(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) ->
         .kept
         .iter()
         .take(usize::try_from(count).unwrap_or(usize::MAX));
-    session.reply(|writer| {
+    ctx.reply(|writer| {
         writer.array(newest.len());
         for (command, words) in newest {
             writer.array(6);
@@ -201,21 +200,21 @@ fn get(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) ->
 }
 
 /// SLOWLOG LEN
-fn length(session: &mut ClientSession, _: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn length(ctx: &mut CommandContext<'_>, _: &Args) -> Handled {
     let length = lock(&ctx.node.diagnosis.slow_log.entries).kept.len();
-    session.reply(|writer| writer.int(length as i64));
+    ctx.reply(|writer| writer.int(length as i64));
     Ok(())
 }
 
 /// SLOWLOG RESET
-fn reset(session: &mut ClientSession, _: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn reset(ctx: &mut CommandContext<'_>, _: &Args) -> Handled {
     lock(&ctx.node.diagnosis.slow_log.entries).kept.clear();
-    session.reply_ok()
+    ctx.reply_ok()
 }
 
 /// SLOWLOG HELP
-fn help(session: &mut ClientSession, _: &Args, _: &mut ClientContext<'_>) -> Handled {
-    session.reply_help(
+fn help(ctx: &mut CommandContext<'_>, _: &Args) -> Handled {
+    ctx.reply_help(
         "SLOWLOG",
         &[
             (

@@ -3,12 +3,10 @@
 //! The same counters are Prometheus metrics, which must never decrease. So CONFIG RESETSTAT only records their current
 //! values, and INFO reports the difference.
 
-use quorate_store::RequestId;
-
-use super::{Diagnosis, lock};
+use super::{Diagnosis, DiagnosisState, lock};
 use crate::command_stats;
 use crate::commands::table;
-use crate::connection::{ClientContext, ClientSession, PendingAction};
+use crate::connection::{CommandContext, PendingAction};
 use crate::failure::Handled;
 use crate::wire::Args;
 
@@ -49,39 +47,39 @@ totals!(
     held_slots
 );
 
-impl ClientSession {
-    /// Returns whether the command has been postponed until the totals arrive. Each worker is asked, so that every
-    /// command that was already answered is counted.
-    pub(crate) fn awaits_totals(&mut self, args: &Args) -> bool {
-        let waits = self.diagnosis.totals.is_none();
-        if waits {
-            self.send_pending_action(|id| PendingAction::Totals { id });
-            self.order.postpone(args);
-            self.statistics.leave_untimed();
-        }
-        waits
+/// Returns whether the command has been postponed until the totals arrive. Each worker is asked, so that every
+/// command that was already answered is counted.
+pub(crate) fn postpone(ctx: &mut CommandContext<'_>, args: &Args) -> bool {
+    let waits = ctx.client().diagnosis.totals.is_none();
+    if waits {
+        ctx.send_pending_action(|id| PendingAction::Totals { id });
+        ctx.run_again(args);
+    }
+    waits
+}
+
+impl DiagnosisState {
+    /// Keeps the totals for the command that has waited for them.
+    pub(crate) fn set_totals(&mut self, totals: Totals) {
+        self.totals = Some(Box::new(totals));
     }
 
-    /// Resumes the command of a [`PendingAction::Totals`].
-    pub fn complete_totals(&mut self, id: RequestId, totals: Totals, ctx: &mut ClientContext<'_>) {
-        self.diagnosis.totals = Some(Box::new(totals));
-        self.complete_pending_action(id, |_| ());
-        self.process(ctx);
+    pub(crate) fn forget_totals(&mut self) {
+        self.totals = None;
     }
 
     /// The totals that the command has waited for, by name, since the last CONFIG RESETSTAT.
     pub(crate) fn totals(&self, diagnosis: &Diagnosis) -> Vec<(&'static str, u64)> {
-        self.diagnosis
-            .totals
+        self.totals
             .as_ref()
             .map_or_else(Vec::new, |now| now.since(&lock(&diagnosis.reset_at)))
     }
 }
 
 /// CONFIG RESETSTAT
-pub(crate) fn reset(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    if !session.awaits_totals(args)
-        && let Some(now) = session.diagnosis.totals.take()
+pub(crate) fn reset(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
+    if !postpone(ctx, args)
+        && let Some(now) = ctx.client_mut().diagnosis.totals.take()
     {
         // `held_slots`, the number of locked slots, is a gauge and is not reset.
         *lock(&ctx.node.diagnosis.reset_at) = Totals {
@@ -90,7 +88,7 @@ pub(crate) fn reset(session: &mut ClientSession, args: &Args, ctx: &mut ClientCo
         };
         table::with_subcommands().for_each(|spec| spec.counters().reset());
         command_stats::errors().by_code.clear();
-        session.reply(|writer| writer.ok());
+        ctx.reply(|writer| writer.ok());
     }
     Ok(())
 }

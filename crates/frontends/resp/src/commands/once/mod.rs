@@ -7,25 +7,24 @@
 //! Codes such as W3 name rules in `docs/internals/rules.md`.
 
 mod session_ids;
+mod statuses;
 
 use bytes::Bytes;
 use quorate_acl::User;
 use quorate_model_redis::{DATABASES_SLOT, slot_of};
 use quorate_proto::ordered::Limit;
-use quorate_proto::{Answer, Feature, ForwardBody, Op};
+use quorate_proto::{Feature, ForwardBody, Op, Unsplittable};
 use quorate_request::{Address, HELD_MAX, KeySpace, opened_ms, raw_session, session_id, session_of_raw};
-use quorate_store::{ClientOutcome, Target};
+use quorate_store::Target;
 
 use super::admin::backup;
 use super::data::multi_key;
 use super::table::{self, CommandSpec};
 use super::{Handler, commands, ordered};
-use crate::connection::part::MakePart;
-use crate::connection::reply::Shape;
-use crate::connection::scatter_gather::Gather;
-use crate::connection::{ClientContext, ClientSession, Part};
+use crate::connection::{CommandContext, NodeView, Part};
 use crate::failure::{Failure, Handled};
-use crate::wire::{Args, Writer, parse_i64};
+use crate::wire::{Args, parse_i64};
+use statuses::Statuses;
 
 commands! {
     for Handler { group: "generic" }
@@ -60,24 +59,24 @@ const BAD_RAW_KEY: Failure =
 const TOO_MANY_KEYS: Failure = Failure::Fixed("ERR ONCE takes at most 1024 keys in one command");
 
 /// `ONCE OPEN [RAW]`, `ONCE STATUS session seq key [key ...]`, and `ONCE session seq [ACK lowest] command [arg ...]`
-fn once(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn once(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let first = args.get(1);
     if args.len() == 2 && first.eq_ignore_ascii_case(b"open") {
-        return open(session, ctx, |id| id);
+        return open(ctx, |id| id);
     }
     if args.len() == 3 && first.eq_ignore_ascii_case(b"open") && args.is(2, "raw") {
-        return open(session, ctx, raw_session);
+        return open(ctx, raw_session);
     }
     if args.len() == 2 && first.eq_ignore_ascii_case(b"help") {
-        return help(session);
+        return help(ctx);
     }
     if first.eq_ignore_ascii_case(b"status") {
-        return status(session, args, ctx);
+        return status(ctx, args);
     }
-    let handled = write(session, args, ctx);
+    let handled = write(ctx, args);
     // Like any EXEC, one that ONCE refuses ends its transaction.
-    if session.transaction.is_some() {
-        session.end_transaction();
+    if ctx.client().transaction.is_open() {
+        ctx.client_mut().transaction.end();
     }
     handled
 }
@@ -97,7 +96,7 @@ pub(crate) fn inner(args: &Args) -> Option<(&'static CommandSpec, Args)> {
 }
 
 /// `ONCE session seq [ACK lowest] command [arg ...]`
-fn write(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn write(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     if args.len() < 4 {
         return Err(Failure::Arity("once"));
     }
@@ -116,7 +115,7 @@ fn write(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) 
     let spec = match table::resolve(&inner) {
         Ok(spec) => spec,
         Err(text) => {
-            return session.reply_error(&text);
+            return ctx.reply_error(&text);
         }
     };
     let (_, last_key, step) = spec.key_range();
@@ -135,138 +134,90 @@ fn write(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) 
     if session_of_raw(client).is_some() != ordered::is_raw_write(spec) {
         return Err(OTHER_KEY_SPACE);
     }
-    session.executing.once = Some(session_ids::identity(client, seq, lowest, owner(session)?)?);
-    let handled = session.dispatch(spec, &inner, ctx);
-    session.executing.once = None;
-    handled
+    let identity = session_ids::identity(client, seq, lowest, owner(ctx)?)?;
+    ctx.under_once(identity, |ctx| ctx.dispatch(spec, &inner))
 }
 
 /// Replies for each key whether a write has run. If it has not, it never will, because the question goes through the
 /// shard's log and fences the write.
-fn status(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn status(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     if args.len() < 5 {
         return Err(Failure::Arity("once"));
     }
     let id = id_of(args.get(2)).ok_or(BAD_ID)?;
     let seq = positive(args.get(3)).ok_or(BAD_SEQ)?;
-    let identity = session_ids::identity(id, seq, 0, owner(session)?)?;
+    let identity = session_ids::identity(id, seq, 0, owner(ctx)?)?;
     // Keep the keys and one word before them, so that the keys start at index 1 as in other commands.
     let args = args.tail(3);
     let keys = args.len() - 1;
     if keys > KEYS_MAX {
         return Err(TOO_MANY_KEYS);
     }
-    let (slot, parts, make): (u16, usize, MakePart) = if session_of_raw(id).is_some() {
+    let (database, mut second_place) = (ctx.routing().database, None);
+    let (slot, parts, question) = if session_of_raw(id).is_some() {
         ordered::check_version(ctx)?;
         if keys > 1 || Limit::Key.check(args.get(1).len()).is_err() {
             return Err(BAD_RAW_KEY);
         }
-        (0, 1, |args, _| settle_raw(args.get(1)))
-    } else if session.routing.database > 0 {
+        (0, 1, settle_raw(args.get(1)))
+    } else if database > 0 {
         // In an unsharded database, a command on several keys is a single write.
-        (DATABASES_SLOT, 1, |_, _| settle(DATABASES_SLOT, Bytes::new()))
+        second_place = ctx.node.knows(Feature::CrossShard).then(|| settle(Bytes::new()));
+        (DATABASES_SLOT, 1, settle_in(database, ctx.node))
     } else {
-        let slot = multi_key::slot(session, &args, 1)?;
-        (slot, keys, |args, part| {
-            settle(slot_of(args.get(part + 1)), args.bytes(part + 1))
-        })
+        (multi_key::slot(ctx, &args, 1)?, keys, settle(args.bytes(1)))
     };
-    // Failures are reported like those of a read, because they say nothing about the write in question.
-    let gather = Gather::Statuses(Statuses {
-        answers: vec![None; parts],
-        question: (args.clone(), make),
-        shows_answers: owner(session)?.has_kept_its_keys(opened_ms(identity.client)),
+    let mut statuses = Statuses::new(slot, parts, question.clone(), second_place);
+    if owner(ctx)?.has_kept_its_keys(opened_ms(identity.client)) {
+        statuses.show_answers();
+    }
+    ctx.under_once(identity, |ctx| match parts {
+        1 => ctx.start(statuses, vec![question]),
+        _ => ctx.start_per_key(statuses, &args, parts, |args, index| {
+            settle(args.bytes(index + 1))
+        }),
     });
-    session.executing.once = Some(identity);
-    session.send_group(ctx, &args, (slot, false, gather), (parts, make));
-    session.executing.once = None;
     Ok(())
 }
 
 /// The request that asks a shard whether a write ran, and fences it if not.
-fn settle(slot: u16, key: Bytes) -> Part {
-    Part::to_slot(slot, ForwardBody::Write(Op::Settle { key }))
+fn settle(key: Bytes) -> Part {
+    Part::to_slot(slot_of(&key), ForwardBody::Write(Op::Settle { key }))
+}
+
+/// Like [`settle`], for an unsharded database, which may have a dedicated shard.
+pub(super) fn settle_in(database: u8, node: &NodeView) -> Part {
+    let mut question = settle(Bytes::new());
+    if node.knows(Feature::CrossShard) {
+        question.body = ForwardBody::Write(Op::SettleAt(Unsplittable::Database(database).address()));
+    }
+    question
 }
 
 fn settle_raw(key: &[u8]) -> Part {
     let body = ForwardBody::Write(Op::SettleAt(Address::from_key(KeySpace::Raw, key)));
-    Part {
-        target: Target::of_ordered(&body),
-        body,
-    }
+    Part::new(Target::of_ordered(&body), body)
 }
 
-/// The reply to ONCE STATUS.
-#[derive(Debug)]
-pub(crate) struct Statuses {
-    /// The stored answer for each key; `None` if the shard has forgotten the write.
-    answers: Vec<Option<Answer>>,
-    question: (Args, MakePart),
-    /// Whether the user may see the answers. Shards do not store the keys of an answer, so it may concern other keys
-    /// than those that were named and checked. It is hidden if the user may have lost keys since the session began.
-    shows_answers: bool,
-}
-
-impl Statuses {
-    /// Takes the status of one position of the write, and returns the next request if there is one.
-    ///
-    /// A blocking command that was woken and found nothing retries at the next position (W3). So a null reply is final
-    /// only once the next position is known never to run.
-    pub(crate) fn take(&mut self, position: usize, outcome: ClientOutcome) -> Option<(usize, Part)> {
-        let answer = match outcome {
-            ClientOutcome::Done(answer) => Some(answer),
-            _ => None,
-        };
-        let [only] = &mut self.answers[..] else {
-            self.answers[position] = answer;
-            return None;
-        };
-        let continues = matches!(&answer, Some(Answer::Reply(reply)) if reply.is_nil());
-        if position == 0 || answer != Some(Answer::NeverRuns) {
-            *only = answer;
-        }
-        let (args, make) = &self.question;
-        continues.then(|| (position + 1, make(args, 0)))
-    }
-
-    pub(crate) fn write(&self, writer: &mut Writer<'_>) {
-        writer.array(2 * self.answers.len());
-        for answer in &self.answers {
-            writer.bulk(match answer {
-                None => b"forgotten",
-                Some(Answer::NeverRuns) => b"never",
-                Some(_) => b"ran",
-            });
-            match answer {
-                None | Some(Answer::NeverRuns) => writer.null(),
-                Some(answer) if self.shows_answers => Shape::Plain.write(answer, writer),
-                Some(_) => {
-                    writer.error(b"NOPERM this user's rules have changed; repeat the write to get its answer")
-                }
-            }
-        }
-    }
-}
-
-fn owner(session: &ClientSession) -> Result<&User, Failure> {
-    let login = session.login_state.login.as_ref();
+fn owner<'c>(ctx: &'c CommandContext<'_>) -> Result<&'c User, Failure> {
+    let login = ctx.client().auth.login();
     Ok(login
         .ok_or(Failure::Fixed("NOAUTH Authentication required."))?
         .user())
 }
 
 /// ONCE OPEN. The id contains the time, and cannot be guessed (S1).
-fn open(session: &mut ClientSession, ctx: &ClientContext<'_>, name: fn(u128) -> u128) -> Handled {
-    let mut id = session_id(ctx.wall_ms, session.identity.next_random(ctx.node.secret));
+fn open(ctx: &mut CommandContext<'_>, name: fn(u128) -> u128) -> Handled {
+    let mut id = session_id(ctx.wall_ms, ctx.unguessable());
     if ctx.node.knows(Feature::SessionOwners) {
-        id = session_ids::owned_by(id, owner(session)?);
+        id = session_ids::owned_by(id, owner(ctx)?);
     }
-    session.reply(|writer| writer.bulk(format!("{:032x}", name(id)).as_bytes()));
+    ctx.reply(|writer| writer.bulk(format!("{:032x}", name(id)).as_bytes()));
     Ok(())
 }
 
-fn help(session: &mut ClientSession) -> Handled {
-    session.reply_help(
+fn help(ctx: &mut CommandContext<'_>) -> Handled {
+    ctx.reply_help(
         "ONCE",
         &[
             (

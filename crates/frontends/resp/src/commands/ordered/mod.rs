@@ -8,15 +8,15 @@ mod parse;
 use bytes::Bytes;
 use quorate_proto::ordered::OrderedWrite;
 use quorate_proto::{Answer, Feature, ForwardBody, Op, Query};
+use quorate_store::Target;
 use quorate_store::rsm::CONTROLLER;
-use quorate_store::{ReadFrom, RouteMode, Target};
 
 use super::server::command_info::manual::manual;
 use super::table::{self, CommandSpec};
 use super::{Handler, commands};
 use crate::connection::reply::Shape;
 use crate::connection::reply::ordered::write;
-use crate::connection::{ClientContext, ClientSession, Part};
+use crate::connection::{CommandContext, Part};
 use crate::failure::{Failure, Handled};
 use crate::wire::{Args, Protocol, encoded};
 
@@ -131,33 +131,34 @@ commands! {
     }
 }
 
-fn run(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn run(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let body = body(args)?;
     let checked = match &body {
         ForwardBody::Read(Query::Ordered(read)) => read.check(),
         ForwardBody::Write(Op::Ordered(write))
             if write.feature() == Feature::OnePhaseCommit && !ctx.node.knows(Feature::OnePhaseCommit) =>
         {
+            ctx.node.refuse_if_loading()?;
             return Err(Failure::Fixed(
                 "ERR TXN WRITE needs version 16 of the cluster; upgrade all nodes, or use TXN PREWRITE",
             ));
         }
         ForwardBody::Write(Op::Ordered(write)) => write.check(),
         ForwardBody::Write(_) => {
-            session.audit(args);
+            ctx.audit(args);
             Ok(())
         }
         _ => Ok(()),
     };
     if let Err(error) = checked {
-        session.reply(|writer| write(&error.into(), Shape::Plain, writer));
+        ctx.reply(|writer| write(&error.into(), Shape::Plain, writer));
         return Ok(());
     }
     let shape = shape_of(&body);
-    session.send_ordered(ctx, body, shape)
+    send(ctx, body, shape)
 }
 
-fn help(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
+fn help(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let container = String::from_utf8_lossy(args.get(0)).to_uppercase();
     let lines = Vec::from_iter(manual().into_iter().filter_map(|command| {
         let name = command
@@ -171,38 +172,28 @@ fn help(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) 
             .fold(name.to_owned(), |usage, argument| usage + " " + &argument.text);
         Some((usage, command.summary))
     }));
-    session.reply_help(
+    ctx.reply_help(
         &container,
         &Vec::from_iter(lines.iter().map(|(usage, summary)| (usage.as_str(), *summary))),
     );
     Ok(())
 }
 
-impl ClientSession {
-    /// Sends a request on ordered keys, or one for timestamps or the garbage collection safe point.
-    pub(crate) fn send_ordered(
-        &mut self,
-        ctx: &mut ClientContext<'_>,
-        body: ForwardBody,
-        shape: Shape,
-    ) -> Handled {
-        check_version(ctx)?;
-        let is_raw_read = matches!(&body, ForwardBody::Read(Query::Ordered(read)) if read.is_raw());
-        let target = target_of(&body);
-        self.send_one(ctx, 0, Part { target, body }, shape, self.executing.once);
-        if let Some(request) = ctx.requests.last_mut() {
-            // Always forward, because MOVED can only name a slot.
-            request.mode = RouteMode::Proxy;
-            // A stale read could show only a part of a transaction.
-            if request.read_from == ReadFrom::Stale && !is_raw_read {
-                request.read_from = ReadFrom::Follower;
-            }
-        }
-        Ok(())
+/// Sends a request on ordered keys, or one for timestamps or the garbage collection safe point.
+pub(crate) fn send(ctx: &mut CommandContext<'_>, body: ForwardBody, shape: Shape) -> Handled {
+    check_version(ctx)?;
+    let is_raw_read = matches!(&body, ForwardBody::Read(Query::Ordered(read)) if read.is_raw());
+    // The request is always forwarded, because MOVED can only name a slot.
+    let mut request = Part::new(target_of(&body), body).forwarded();
+    // A stale read could show only a part of a transaction.
+    if !is_raw_read {
+        request = request.never_stale();
     }
+    ctx.send(request, shape);
+    Ok(())
 }
 
-pub(crate) fn check_version(ctx: &ClientContext<'_>) -> Handled {
+pub(crate) fn check_version(ctx: &CommandContext<'_>) -> Handled {
     if !ctx.node.knows(Feature::OrderedKeys) {
         return Err(Failure::Fixed(
             "CLUSTERDOWN the cluster has no ordered keys yet; retry in a moment if the cluster is new, and \

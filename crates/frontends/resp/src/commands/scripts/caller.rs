@@ -24,11 +24,10 @@ use crate::wire::Args;
 
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 
-/// The flags in the first byte of an encoded caller, besides [`ScriptCall::EXPECTS_STORED_CODE`]. With `TRACKS`, the
+/// The flags in the first byte of an encoded caller, besides those that [`ScriptCall`] has. With `TRACKS`, the
 /// client's id precedes the user's name.
 const IS_SINGLE: u8 = 1;
 const TRACKS: u8 = 2;
-const MAY_CROSS: u8 = 4;
 
 /// Who has sent a script, and what it may do.
 #[derive(Debug)]
@@ -54,7 +53,7 @@ impl Caller {
         user: &[u8],
     ) -> Bytes {
         let flags = u8::from(numbering == Numbering::SINGLE) * IS_SINGLE
-            + u8::from(may_cross) * MAY_CROSS
+            + u8::from(may_cross) * ScriptCall::MAY_CROSS
             + u8::from(expects_stored_code) * ScriptCall::EXPECTS_STORED_CODE;
         match tracker {
             Some(client) => [&[flags | TRACKS][..], &client.to_le_bytes(), user]
@@ -67,11 +66,6 @@ impl Caller {
     /// Whether the client of a call tracks the keys that it reads.
     pub(crate) fn tracks(call: &ScriptCall<'_>) -> bool {
         call.caller.first().is_some_and(|flags| flags & TRACKS != 0)
-    }
-
-    /// Whether a call may be handed to the coordinator.
-    pub(crate) fn may_cross(call: &ScriptCall<'_>) -> bool {
-        call.caller.first().is_some_and(|flags| flags & MAY_CROSS != 0)
     }
 
     /// Decodes the caller of a script, and looks its user up.
@@ -89,7 +83,7 @@ impl Caller {
             },
             login: users.get(user).map(Login::new),
             is_read_only,
-            may_cross: flags & MAY_CROSS != 0,
+            may_cross: call.may_cross(),
             tracker: client.map(|client| (client, RefCell::new(call.keys.iter().cloned().collect()))),
             node: None,
         }

@@ -2,19 +2,16 @@
 //! 15.
 
 use bytes::Bytes;
-use quorate_model_redis::commands::functions::{
-    ADD_LIBRARIES, REMOVE_LIBRARIES, SHOW_LIBRARIES, TO_EACH_NODE, is_change_of_libraries, is_on_libraries,
-};
+use quorate_model_redis::request::{Internal, SHARED_DATABASE, Step, Work};
 use quorate_proto::{ClientsQuery, Feature};
 use quorate_store::RouteMode;
 
-use super::{eval, kill};
-use crate::commands::data::Prepared;
+use super::kill::kill;
+use super::{code, eval, run};
 use crate::commands::table::CommandSpec;
 use crate::commands::{Handler, commands};
+use crate::connection::CommandContext;
 use crate::connection::reply::Shape;
-use crate::connection::reply_queue::Entry;
-use crate::connection::{ClientContext, ClientSession};
 use crate::failure::{Failure, Handled};
 use crate::wire::Args;
 
@@ -103,95 +100,76 @@ commands! {
     }
 }
 
-/// The internal command that carries a FUNCTION subcommand to the libraries' shard. `None` for all other commands.
-pub(crate) fn inner_name(spec: &CommandSpec) -> Option<&'static str> {
+/// The internal operation that carries a FUNCTION subcommand to the libraries' shard. `None` for all other commands.
+pub(crate) fn operation_of(spec: &CommandSpec) -> Option<Internal> {
     match spec.name.strip_prefix("function|")? {
-        "load" | "restore" => Some(ADD_LIBRARIES),
-        "delete" | "flush" => Some(REMOVE_LIBRARIES),
-        "list" | "dump" | "stats" => Some(SHOW_LIBRARIES),
+        "load" | "restore" => Some(Internal::AddLibraries),
+        "delete" | "flush" => Some(Internal::RemoveLibraries),
+        "list" | "dump" | "stats" => Some(Internal::ShowLibraries),
         _ => None,
     }
 }
 
-impl ClientSession {
-    /// Builds the internal command `name`. `words` begin with the subcommand of FUNCTION.
-    pub(crate) fn prepare_for_libraries(
-        &self,
-        name: &'static str,
-        words: impl IntoIterator<Item = Bytes>,
-    ) -> Prepared {
-        // Cluster clients send the command to every node, so the shard must tolerate repeats. Quorate's own client,
-        // which sets its mode explicitly, sends it once.
-        let is_repeated = self.routing.mode == RouteMode::Redirect && !self.routing.has_chosen_mode;
-        let head = [name, if is_repeated { TO_EACH_NODE } else { "" }].map(Bytes::from);
-        Prepared::own(
-            Vec::new(),
-            head.into_iter().chain(words).collect(),
-            name != SHOW_LIBRARIES,
-        )
-    }
+/// Builds a step on the libraries. `words` begin with the subcommand of FUNCTION.
+pub(crate) fn prepare_for_libraries(
+    ctx: &CommandContext<'_>,
+    operation: Internal,
+    words: impl IntoIterator<Item = Bytes>,
+) -> Step {
+    // Cluster clients send the command to every node, so the shard must tolerate repeats. Quorate's own client,
+    // which sets its mode explicitly, sends it once.
+    let is_repeated = ctx.routing().mode == RouteMode::Redirect && !ctx.routing().has_chosen_mode;
+    Step::on_libraries(operation, is_repeated, words)
+}
 
-    /// Like [`ClientSession::run`], for commands that may include FCALL and FUNCTION.
-    pub(crate) fn run_with_libraries(
-        &mut self,
-        ctx: &mut ClientContext<'_>,
-        mut all: Vec<Prepared>,
-        watched: Option<Vec<(Bytes, u128)>>,
-    ) -> Handled {
-        // The shard sends a change back until the leases on the old code have run out. Later commands must neither overtake
-        // it nor use such a lease.
-        if all.iter().any(|command| is_change_of_libraries(command.words())) {
-            self.order.run_alone();
-        }
-        if self.is_in_script_shard(ctx.node) {
-            if let [command] = &mut all[..] {
-                self.use_read_only_code(command, ctx);
-            }
-            return self.run(ctx, all, watched, Shape::Plain);
-        }
-        let on_libraries = all
-            .iter()
-            .filter(|command| is_on_libraries(command.words()))
-            .count();
-        if on_libraries == 0 {
-            return self.run_with_fetched(ctx, all, watched);
-        }
-        if on_libraries < all.len() || watched.as_ref().is_some_and(|watched| !watched.is_empty()) {
-            return Err(Failure::Fixed(
-                "EXECABORT in a database that is sharded or has a dedicated shard, a transaction cannot have FCALL after a \
-                 change of libraries, nor under ONCE both FUNCTION and keys; nothing was run",
-            ));
-        }
-        let selected = self.routing.database;
-        self.routing.database = 1;
-        let handled = self.run(ctx, all, watched, Shape::Plain);
-        self.routing.database = selected;
-        handled
+/// Like [`CommandContext::submit`], for commands that may include FCALL and FUNCTION.
+pub(crate) fn run_with_libraries(ctx: &mut CommandContext<'_>, mut work: Work, shape: Shape) -> Handled {
+    // The shard sends a change back until the leases on the old code have run out. Later commands must neither overtake
+    // it nor use such a lease.
+    if work.steps().iter().any(|step| step.view().changes_libraries()) {
+        ctx.run_alone();
     }
+    if ctx.routing().is_in_script_shard(ctx.node) {
+        if let [command] = work.steps_mut() {
+            code::use_read_only_code(ctx, command);
+        }
+        return ctx.submit(work, shape);
+    }
+    let on_libraries = work
+        .steps()
+        .iter()
+        .filter(|step| step.view().is_on_libraries())
+        .count();
+    if on_libraries == 0 {
+        return code::run_with_fetched(ctx, work, shape);
+    }
+    if on_libraries < work.steps().len() || !work.watched().is_empty() {
+        return Err(Failure::Fixed(
+            "EXECABORT in a database that is sharded or has a dedicated shard, a transaction cannot have FCALL after a \
+             change of libraries, nor under ONCE both FUNCTION and keys; nothing was run",
+        ));
+    }
+    ctx.submit_in(SHARED_DATABASE, work, shape)
 }
 
 /// FUNCTION STATS. A function runs wherever its keys are, so the nodes are asked first, and then the libraries' shard.
-fn stats(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    let running = &mut session.diagnosis.running_function;
-    if !std::mem::take(&mut running.is_answered) {
-        let asks_all = session.routing.mode == RouteMode::Proxy && ctx.node.knows(Feature::Redis8Behavior);
-        session.ask_clients(ClientsQuery::RunningFunction, asks_all);
-        session.order.postpone(args);
-        session.statistics.leave_untimed();
+fn stats(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
+    if !ctx.client_mut().diagnosis.take_functions_reported() {
+        let asks_all = ctx.routing().mode == RouteMode::Proxy && ctx.node.knows(Feature::Redis8Behavior);
+        ctx.ask_clients(ClientsQuery::RunningFunction, asks_all);
+        ctx.run_again(args);
         return Ok(());
     }
-    let entry_id = session.replies.next();
-    eval(session, args, ctx)?;
-    if let Some(Entry::Single { shape, .. }) = session.replies.get_mut(entry_id) {
-        *shape = Shape::FunctionStats;
-        session.order.run_alone();
+    run(ctx, args, Shape::FunctionStats)?;
+    if ctx.awaits_answer() {
+        ctx.run_alone();
     }
     Ok(())
 }
 
 /// FUNCTION HELP
-fn help(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
-    session.reply_help(
+fn help(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
+    ctx.reply_help(
         "FUNCTION",
         &[
             ("DELETE <library>", "Delete a library."),

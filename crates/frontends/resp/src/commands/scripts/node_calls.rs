@@ -9,10 +9,9 @@ use bytes::Bytes;
 use quorate_proto::{Reply, Token};
 use quorate_store::Audience;
 
-use crate::commands::pubsub::describe_audience;
 use crate::commands::table::CommandSpec;
-use crate::connection::{ClientContext, ClientSession, NodeView, PendingAction};
-use crate::wire::{Args, Protocol, parse_i64};
+use crate::connection::{ClientContext, ClientSession, NodeView};
+use crate::wire::{Args, parse_i64};
 
 /// The node on which a script runs, as it was when the script began.
 #[derive(Clone, Debug)]
@@ -28,8 +27,6 @@ pub struct ScriptNode {
 impl ScriptNode {
     /// The reply to a command. `None` if the command would have to wait for a shard or for the node's event loop.
     pub(super) fn call(&self, spec: &'static CommandSpec, args: &Args) -> Option<Reply> {
-        let mut session = ClientSession::new(0, String::new(), self.view.mode_default, self.wall_ms);
-        (session.protocol, session.executing.is_nested) = (Protocol::Resp3, true);
         let mut ctx = ClientContext {
             node: &self.view,
             wall_ms: self.wall_ms,
@@ -37,16 +34,12 @@ impl ScriptNode {
             node_commands: &mut Vec::new(),
             fast_path: None,
         };
-        if let Err(failure) = session.run_handler(spec, args, &mut ctx) {
-            return Some(Reply::of(|reply| reply.error(failure.to_string().as_bytes())));
-        }
-        if let Some(PendingAction::Audience { id, args }) = session.pending_actions.pop() {
-            session.complete_pending_action(id, |writer| describe_audience(&self.audience, &args, writer));
-        }
-        let mut encoded = Bytes::from(session.output.split());
+        let mut encoded = match ClientSession::run_detached(spec, args, &self.audience, &mut ctx) {
+            Ok(encoded) => encoded?,
+            Err(failure) => return Some(Reply::of(|reply| reply.error(failure.to_string().as_bytes()))),
+        };
         let tokens = std::iter::from_fn(|| take_token(&mut encoded));
-        let reply = Reply::of(|reply| tokens.for_each(|token| reply.token(&token)));
-        session.replies.is_empty().then_some(reply)
+        Some(Reply::of(|reply| tokens.for_each(|token| reply.token(&token))))
     }
 }
 

@@ -2,13 +2,15 @@
 //!
 //! Users belong to the cluster, not to a node: a change is replicated, and there is no ACL file.
 
-use quorate_acl::{CATEGORIES, Change, DEFAULT, PLACEHOLDER, Rules, Selector, commands_in};
+use quorate_acl::{
+    CATEGORIES, Change, DEFAULT, MODULE_CATEGORIES, PLACEHOLDER, Rules, Selector, commands_in,
+};
 use quorate_proto::Feature;
 
 use crate::commands::permissions::{self, Refused};
 use crate::commands::{Handler, TO_ALL_NODES, commands, integer, table};
 use crate::connection::auth::Success;
-use crate::connection::{ClientContext, ClientSession, PendingAction};
+use crate::connection::{CommandContext, PendingAction};
 use crate::failure::{self, Failure, Handled};
 use crate::wire::{Args, Writer};
 
@@ -94,8 +96,8 @@ commands! {
 
 const TOKEN_S_MAX: i64 = 7 * 86_400;
 
-fn too_many_arguments(session: &mut ClientSession, args: &Args) -> Handled {
-    session.reply_error(&failure::malformed_subcommand("acl", args.get(1)))
+fn too_many_arguments(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
+    ctx.reply_error(&failure::malformed_subcommand("acl", args.get(1)))
 }
 
 fn write_texts<T: AsRef<[u8]>>(texts: impl ExactSizeIterator<Item = T>, writer: &mut Writer<'_>) {
@@ -104,10 +106,9 @@ fn write_texts<T: AsRef<[u8]>>(texts: impl ExactSizeIterator<Item = T>, writer: 
 }
 
 fn change(
-    session: &mut ClientSession,
+    ctx: &mut CommandContext<'_>,
     change: Result<Change, quorate_acl::ChangeError>,
     success: Success,
-    ctx: &ClientContext<'_>,
 ) -> Handled {
     if !ctx.node.knows(Feature::Users) {
         ctx.node.refuse_if_loading()?;
@@ -118,11 +119,12 @@ fn change(
     }
     match change {
         Ok(Change::Set(rules)) if !ctx.node.knows(rules.feature()) => {
+            ctx.node.refuse_if_loading()?;
             let version = rules.feature().since();
             let text = format!(
                 "ERR a rule names a command that needs version {version} of the cluster; upgrade all nodes"
             );
-            return session.reply_error(text.as_bytes());
+            return ctx.reply_error(text.as_bytes());
         }
         Ok(mut change) => {
             let salt = change
@@ -132,42 +134,38 @@ fn change(
             if let Some(rules) = change.rules_mut() {
                 rules.salt = salt;
             }
-            session.send_change(change, success);
+            ctx.send_change(change, success);
         }
-        Err(error) => return session.reply_error(error.to_string().as_bytes()),
+        Err(error) => return ctx.reply_error(error.to_string().as_bytes()),
     }
     Ok(())
 }
 
 /// `ACL SETUSER username [rule ...]`
-fn setuser(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn setuser(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let rules = Rules::new(args.get(2), args.iter().skip(3));
-    change(session, rules.map(Change::Set), Success::Ok, ctx)
+    change(ctx, rules.map(Change::Set), Success::Ok)
 }
 
 /// `ACL DELUSER username [username ...]`
-fn deluser(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn deluser(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let names = args.iter().skip(2).map(<[u8]>::to_vec).collect();
-    change(session, Ok(Change::Delete(names)), Success::Count, ctx)
+    change(ctx, Ok(Change::Delete(names)), Success::Count)
 }
 
 /// `CONFIG SET requirepass password`
-pub(crate) fn require_password(
-    session: &mut ClientSession,
-    password: &[u8],
-    ctx: &ClientContext<'_>,
-) -> Handled {
+pub(crate) fn require_password(ctx: &mut CommandContext<'_>, password: &[u8]) -> Handled {
     let rule = if password.is_empty() {
         b"nopass".to_vec()
     } else {
         [b">", password].concat()
     };
     let rules = Rules::new(DEFAULT, [b"resetpass", &rule[..]]);
-    change(session, rules.map(Change::Set), Success::Ok, ctx)
+    change(ctx, rules.map(Change::Set), Success::Ok)
 }
 
 /// `QUORATE TOKEN seconds`: creates a user that may only join nodes to the cluster, and expires after that time.
-pub(crate) fn token(session: &mut ClientSession, args: &Args, ctx: &ClientContext<'_>) -> Handled {
+pub(crate) fn token(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     if args.len() != 3 {
         return Err(Failure::Arity("quorate|token"));
     }
@@ -189,21 +187,21 @@ pub(crate) fn token(session: &mut ClientSession, args: &Args, ctx: &ClientContex
     let words = format!("on +quorate|join >{password}");
     let rules = Rules::new(name.as_bytes(), words.split(' ').map(str::as_bytes));
     let token = rules.map(|rules| Change::Token(rules, ctx.wall_ms + seconds as u64 * 1000));
-    change(session, token, Success::Text(format!("{name}.{password}")), ctx)
+    change(ctx, token, Success::Text(format!("{name}.{password}")))
 }
 
-fn random_digits(count: usize, ctx: &ClientContext<'_>) -> Result<String, Failure> {
+fn random_digits(count: usize, ctx: &CommandContext<'_>) -> Result<String, Failure> {
     ctx.node.system.random_digits(count).ok_or(Failure::Fixed(
         "ERR the operating system provides no random numbers",
     ))
 }
 
 /// `ACL GENPASS [bits]`
-fn genpass(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn genpass(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let bits = match args.len() {
         2 => 256,
         3 => integer(args.get(2))?,
-        _ => return too_many_arguments(session, args),
+        _ => return too_many_arguments(ctx, args),
     };
     if !(1..=4096).contains(&bits) {
         return Err(Failure::Fixed(
@@ -211,19 +209,19 @@ fn genpass(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>
         ));
     }
     let password = random_digits((bits as usize).div_ceil(4), ctx)?;
-    session.reply(|writer| writer.bulk(password.as_bytes()));
+    ctx.reply(|writer| writer.bulk(password.as_bytes()));
     Ok(())
 }
 
 /// `ACL GETUSER username`
-fn getuser(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn getuser(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     fn write_fields(selector: &Selector, writer: &mut Writer<'_>) {
         for (field, rules) in selector.fields() {
             writer.bulk(field.as_bytes());
             writer.bulk(&rules);
         }
     }
-    session.reply(|writer| {
+    ctx.reply(|writer| {
         let Some(user) = ctx.node.access.users.get(args.get(2)) else {
             return writer.null();
         };
@@ -247,24 +245,24 @@ fn getuser(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>
     Ok(())
 }
 
-fn list(session: &mut ClientSession, _: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    session.reply(|writer| write_texts(ctx.node.access.users.users().map(|user| user.describe()), writer));
+fn list(ctx: &mut CommandContext<'_>, _: &Args) -> Handled {
+    ctx.reply(|writer| write_texts(ctx.node.access.users.users().map(|user| user.describe()), writer));
     Ok(())
 }
 
-fn users(session: &mut ClientSession, _: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    session.reply(|writer| write_texts(ctx.node.access.users.users().map(|user| user.name()), writer));
+fn users(ctx: &mut CommandContext<'_>, _: &Args) -> Handled {
+    ctx.reply(|writer| write_texts(ctx.node.access.users.users().map(|user| user.name()), writer));
     Ok(())
 }
 
-fn whoami(session: &mut ClientSession, _: &Args, _: &mut ClientContext<'_>) -> Handled {
-    let name = session.user_name().to_vec();
-    session.reply(|writer| writer.bulk(&name));
+fn whoami(ctx: &mut CommandContext<'_>, _: &Args) -> Handled {
+    let name = ctx.client().auth.user_name().to_vec();
+    ctx.reply(|writer| writer.bulk(&name));
     Ok(())
 }
 
 /// `QUORATE WARNINGS`: lists this node's configuration problems and security warnings.
-pub(crate) fn warnings(session: &mut ClientSession, ctx: &ClientContext<'_>) -> Handled {
+pub(crate) fn warnings(ctx: &mut CommandContext<'_>) -> Handled {
     let settings = &ctx.node.settings;
     let all = [
         &settings.faults[..],
@@ -272,18 +270,19 @@ pub(crate) fn warnings(session: &mut ClientSession, ctx: &ClientContext<'_>) -> 
         &ctx.node.access.warnings,
     ]
     .concat();
-    session.reply(|writer| write_texts(all.iter(), writer));
+    ctx.reply(|writer| write_texts(all.iter(), writer));
     Ok(())
 }
 
 /// `ACL CAT [category]`
-fn cat(session: &mut ClientSession, args: &Args, _: &mut ClientContext<'_>) -> Handled {
+fn cat(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let names = match args.len() {
+        2 if ctx.node.knows(Feature::ModuleTypes) => Some([&CATEGORIES[..], &MODULE_CATEGORIES].concat()),
         2 => Some(CATEGORIES.to_vec()),
         3 => std::str::from_utf8(args.get(2)).ok().and_then(commands_in),
-        _ => return too_many_arguments(session, args),
+        _ => return too_many_arguments(ctx, args),
     };
-    session.reply(|writer| match names {
+    ctx.reply(|writer| match names {
         Some(names) => write_texts(names.iter(), writer),
         None => writer.error(&failure::quoting(
             "ERR Unknown category '",
@@ -295,25 +294,25 @@ fn cat(session: &mut ClientSession, args: &Args, _: &mut ClientContext<'_>) -> H
 }
 
 /// `ACL LOG [count | RESET]`
-fn log(session: &mut ClientSession, args: &Args, _: &mut ClientContext<'_>) -> Handled {
+fn log(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let most = match args.len() {
         2 => 10,
         3 if args.is(2, "reset") => {
-            session.audit(args);
-            session.pending_actions.push(PendingAction::ResetLog);
-            return session.reply_ok();
+            ctx.audit(args);
+            ctx.notify(PendingAction::ResetLog);
+            return ctx.reply_ok();
         }
         3 => usize::try_from(integer(args.get(2))?).unwrap_or(0),
-        _ => return too_many_arguments(session, args),
+        _ => return too_many_arguments(ctx, args),
     };
-    session.send_pending_action(|id| PendingAction::Log { id, most });
+    ctx.send_pending_action(|id| PendingAction::Log { id, most });
     Ok(())
 }
 
 /// `ACL DRYRUN username command [arg ...]`
-fn dryrun(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn dryrun(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let Some(user) = ctx.node.access.users.get(args.get(2)) else {
-        return session.reply_error(&failure::quoting("ERR User '", args.get(2), "' not found"));
+        return ctx.reply_error(&failure::quoting("ERR User '", args.get(2), "' not found"));
     };
     let args = args.tail(3);
     let checked = match table::look_up(&args) {
@@ -321,7 +320,7 @@ fn dryrun(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>)
         Ok(spec) => Some(permissions::check(user, spec, &args)),
         Err(_) => None,
     };
-    session.reply(|writer| match checked {
+    ctx.reply(|writer| match checked {
         None => writer.error(&failure::quoting("ERR Command '", args.get(0), "' not found")),
         Some(Ok(()) | Err(Refused::SortOption(_))) => writer.ok(),
         Some(Err(Refused::Denied(denial, name))) => {
@@ -332,14 +331,14 @@ fn dryrun(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>)
 }
 
 /// ACL LOAD and ACL SAVE. The first sentence of the error is Redis's, which tools match on.
-fn no_file(_: &mut ClientSession, _: &Args, _: &mut ClientContext<'_>) -> Handled {
+fn no_file(_: &mut CommandContext<'_>, _: &Args) -> Handled {
     Err(Failure::Fixed(
         "ERR This Redis instance is not configured to use an ACL file. The cluster stores each change of users by itself.",
     ))
 }
 
-fn help(session: &mut ClientSession, _: &Args, _: &mut ClientContext<'_>) -> Handled {
-    session.reply_help(
+fn help(ctx: &mut CommandContext<'_>, _: &Args) -> Handled {
+    ctx.reply_help(
         "ACL",
         &[
             ("CAT [<category>]", "List the categories, or the commands in one."),

@@ -5,8 +5,8 @@ use quorate_proto::Feature;
 
 use super::acl;
 use crate::commands::diagnosis::totals;
-use crate::commands::{Handler, TO_ALL_NODES, commands};
-use crate::connection::{ClientContext, ClientSession};
+use crate::commands::{Handler, TO_ALL_NODES, commands, pubsub};
+use crate::connection::CommandContext;
 use crate::failure::{self, Failure, Handled, Text};
 use crate::wire::Args;
 
@@ -54,7 +54,7 @@ const HIDDEN: [&str; 3] = ["bind", "dir", "requirepass"];
 
 /// The settings that clients ask for. Redis's durability settings get the values that come closest to the truth, which
 /// is that every write is on the disks of a majority before it is acknowledged.
-fn settings(ctx: &ClientContext<'_>) -> Vec<(&'static str, String)> {
+fn settings(ctx: &CommandContext<'_>) -> Vec<(&'static str, String)> {
     let config = &ctx.node.config;
     let mut all = vec![
         ("appendfsync", "always".into()),
@@ -118,7 +118,7 @@ fn settings(ctx: &ClientContext<'_>) -> Vec<(&'static str, String)> {
 }
 
 /// `CONFIG GET parameter [parameter ...]`
-fn get(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn get(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let settings = settings(ctx);
     // The names are in lower case, and patterns match in any case.
     let patterns: Vec<Vec<u8>> = args.iter().skip(2).map(<[u8]>::to_ascii_lowercase).collect();
@@ -128,7 +128,7 @@ fn get(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) ->
             .any(|pattern| glob_match(pattern, name.as_bytes()))
     };
     let found: Vec<_> = settings.iter().filter(|(name, _)| asked(name)).collect();
-    session.reply(|writer| {
+    ctx.reply(|writer| {
         writer.map(found.len());
         for (name, value) in &found {
             writer.bulk(name.as_bytes());
@@ -140,12 +140,12 @@ fn get(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) ->
 
 /// `CONFIG SET parameter value [parameter value ...]`. The settings of the slow log and the latency monitor can be set
 /// together; `requirepass` and `notify-keyspace-events` only alone.
-fn set(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn set(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     if !args.len().is_multiple_of(2) {
         return Err(Failure::Syntax);
     }
     if args.len() == 4 && args.is(2, "requirepass") {
-        return acl::require_password(session, args.get(3), ctx);
+        return acl::require_password(ctx, args.get(3));
     }
     if args.len() == 4 && args.is(2, "notify-keyspace-events") && ctx.node.has_queues() {
         let events = KeyEvents::parse(args.get(3)).ok_or(Failure::Fixed(
@@ -153,22 +153,23 @@ fn set(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) ->
              Use 'Ag$lshzxeKEtdnaST'.",
         ))?;
         if !ctx.node.knows(events.feature()) {
+            ctx.node.refuse_if_loading()?;
             return Err(Failure::Fixed(
                 "ERR the event classes S and T need version 13 of the cluster; upgrade all nodes",
             ));
         }
-        session.set_key_events(events);
+        pubsub::set_key_events(ctx, events);
         return Ok(());
     }
     match set_all(args, ctx) {
-        Ok(()) => session.reply_ok(),
-        Err(text) => session.reply_error(&text),
+        Ok(()) => ctx.reply_ok(),
+        Err(text) => ctx.reply_error(&text),
     }
 }
 
 /// Changes all of the given settings, or none. A fixed setting may be given the value that it has: applications set
 /// what they rely on when they start.
-fn set_all(args: &Args, ctx: &ClientContext<'_>) -> Result<(), Text> {
+fn set_all(args: &Args, ctx: &CommandContext<'_>) -> Result<(), Text> {
     let current = settings(ctx);
     let (mut named, mut changes) = (Vec::new(), Vec::new());
     for at in (2..args.len()).step_by(2) {
@@ -210,13 +211,13 @@ fn set_all(args: &Args, ctx: &ClientContext<'_>) -> Result<(), Text> {
 }
 
 /// CONFIG REWRITE
-fn rewrite(_: &mut ClientSession, _: &Args, _: &mut ClientContext<'_>) -> Handled {
+fn rewrite(_: &mut CommandContext<'_>, _: &Args) -> Handled {
     Err(Failure::Fixed("ERR The server is running without a config file"))
 }
 
 /// CONFIG HELP
-fn help(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
-    session.reply_help(
+fn help(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
+    ctx.reply_help(
         "CONFIG",
         &[
             (

@@ -5,7 +5,7 @@
 use quorate_proto::Reply;
 
 use crate::commands::{Handler, commands};
-use crate::connection::{ClientContext, ClientSession, NodeView};
+use crate::connection::{CommandContext, NodeView};
 use crate::failure::Handled;
 use crate::wire::Args;
 
@@ -61,7 +61,7 @@ impl Usage {
 }
 
 /// MEMORY STATS
-fn stats(session: &mut ClientSession, _: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn stats(ctx: &mut CommandContext<'_>, _: &Args) -> Handled {
     let usage = Usage::of(ctx.node);
     let stats = Reply::of(|reply| {
         reply.map(3);
@@ -72,12 +72,12 @@ fn stats(session: &mut ClientSession, _: &Args, ctx: &mut ClientContext<'_>) -> 
         reply.bulk(b"peak.percentage");
         reply.double(usage.percent_of_peak());
     });
-    session.reply(|writer| writer.reply(&stats));
+    ctx.reply(|writer| writer.reply(&stats));
     Ok(())
 }
 
 /// MEMORY DOCTOR
-fn doctor(session: &mut ClientSession, _: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn doctor(ctx: &mut CommandContext<'_>, _: &Args) -> Handled {
     let usage = Usage::of(ctx.node);
     let [now, peak, total] = [
         usage.bytes,
@@ -89,24 +89,24 @@ fn doctor(session: &mut ClientSession, _: &Args, ctx: &mut ClientContext<'_>) ->
         "This node has {now} MiB resident, and had at most {peak} MiB, of the machine's {total} MiB. Its data is on \
          disk; memory holds caches, recent writes and the buffers of clients.\n"
     );
-    session.reply(|writer| writer.verbatim(&text));
+    ctx.reply(|writer| writer.verbatim(&text));
     Ok(())
 }
 
 /// MEMORY MALLOC-STATS, with the reply of a Redis without jemalloc.
-fn allocator_stats(session: &mut ClientSession, _: &Args, _: &mut ClientContext<'_>) -> Handled {
-    session.reply(|writer| writer.bulk(b"Stats not supported for the current allocator"));
+fn allocator_stats(ctx: &mut CommandContext<'_>, _: &Args) -> Handled {
+    ctx.reply(|writer| writer.bulk(b"Stats not supported for the current allocator"));
     Ok(())
 }
 
 /// MEMORY PURGE
-fn purge(session: &mut ClientSession, _: &Args, _: &mut ClientContext<'_>) -> Handled {
-    session.reply_ok()
+fn purge(ctx: &mut CommandContext<'_>, _: &Args) -> Handled {
+    ctx.reply_ok()
 }
 
 /// MEMORY HELP
-fn help(session: &mut ClientSession, _: &Args, _: &mut ClientContext<'_>) -> Handled {
-    session.reply_help(
+fn help(ctx: &mut CommandContext<'_>, _: &Args) -> Handled {
+    ctx.reply_help(
         "MEMORY",
         &[
             ("DOCTOR", "Report on this node's memory in words."),

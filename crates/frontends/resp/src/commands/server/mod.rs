@@ -5,3 +5,4 @@ pub(crate) mod command_info;
 pub(crate) mod config;
 pub(crate) mod info;
 pub(crate) mod memory;
+pub(crate) mod modules;

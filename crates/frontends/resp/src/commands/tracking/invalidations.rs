@@ -13,10 +13,10 @@ use quorate_acl::Login;
 use quorate_api::Access;
 use quorate_store::Standing;
 
-use super::{Redirect, TrackingPendingAction};
-use crate::connection::ClientSession;
-use crate::connection::reply_queue::Entry;
-use crate::wire::{Protocol, Writer};
+use super::Tracking;
+use crate::commands::blocking::Blocking;
+use crate::commands::table::CommandSpec;
+use crate::wire::{Args, Protocol, Writer};
 
 /// If the waiting invalidations exceed this size, one invalidation of all keys replaces them.
 const HELD_BYTES_MAX: usize = 1 << 20;
@@ -47,7 +47,7 @@ impl Invalidation {
             }
     }
 
-    fn write(&self, writer: &mut Writer<'_>, protocol: Protocol) {
+    pub(crate) fn write(&self, writer: &mut Writer<'_>, protocol: Protocol) {
         let mut write = |keys: Option<&[Bytes]>| {
             let head: &[&[u8]] = match protocol {
                 Protocol::Resp2 => &[b"message", b"__redis__:invalidate"],
@@ -77,7 +77,7 @@ impl Invalidation {
 pub(super) struct Held {
     queue: VecDeque<(u32, Invalidation)>,
     bytes: usize,
-    /// See [`ClientSession::invalidate_after_block`].
+    /// See [`Tracking::invalidate_after_block`].
     after_block: Option<(u32, Invalidation)>,
 }
 
@@ -102,57 +102,26 @@ impl Held {
     }
 }
 
-impl ClientSession {
-    /// Whether the client has set NOLOOP, and so is not told of its own writes.
-    #[must_use]
-    pub fn skips_own_writes(&self) -> bool {
-        self.tracking_options().is_some_and(|options| options.noloop)
-    }
-
-    /// Tells the client that these keys have changed, or with `None` that any key may have. Returns false if the client
-    /// has fallen too far behind; the driver (the server's event loop) then closes the connection.
-    #[must_use]
-    pub fn invalidate(&mut self, keys: Option<&[Bytes]>, access: &Access) -> bool {
-        let Some(invalidation) = self.choose_invalidation(keys, access) else {
-            return true;
-        };
-        if self.is_backlogged() {
-            return false;
-        }
-        self.hold_invalidation(invalidation);
-        self.release_invalidations();
-        self.output.end_reply();
-        true
-    }
-
-    /// Queues an invalidation until all commands that have begun have their replies.
-    pub(super) fn hold_invalidation(&mut self, invalidation: Invalidation) {
-        if let Some(tracking) = &mut self.tracking {
-            tracking
-                .held
-                .push(self.replies.next().wrapping_sub(1), invalidation);
-        }
-    }
-
+impl Tracking {
     /// The invalidation that a change causes for this client, given its options and permissions.
-    pub(super) fn choose_invalidation(
+    pub(crate) fn choose_invalidation(
         &mut self,
         keys: Option<&[Bytes]>,
+        login: Option<&Login>,
         access: &Access,
+        now_us: u64,
     ) -> Option<Invalidation> {
-        let tracking = self.tracking.as_mut()?;
-        let options = tracking.options.as_ref()?;
+        let options = self.options.as_ref()?;
         // A slice would keep the key's whole source buffer in memory.
         let copy = |key: &Bytes| Bytes::copy_from_slice(key);
         let Some(keys) = keys else {
-            let now_us = self.executing.now_us;
-            if tracking
+            if self
                 .dropped_us
                 .is_some_and(|at_us| now_us < at_us + SAME_CAUSE_US)
             {
                 return None;
             }
-            tracking.dropped_us = (!options.bcast).then_some(now_us);
+            self.dropped_us = (!options.bcast).then_some(now_us);
             return Some(Invalidation::All);
         };
         if !options.bcast {
@@ -163,8 +132,8 @@ impl ClientSession {
             .filter(|key| options.prefixes_of(key).next().is_some())
             .peekable();
         keys.peek()?;
-        let login = self.login_state.login.as_ref()?;
-        let before = tracking.login.replace(login.clone());
+        let login = login?;
+        let before = self.login.replace(login.clone());
         // If permissions have changed or are in doubt, the cache may hold keys that the user may no longer be told
         // about.
         if before.as_ref().map(Login::user) != Some(login.user()) || access.standing != Standing::Current {
@@ -184,83 +153,43 @@ impl ClientSession {
         (!groups.is_empty()).then_some(Invalidation::Groups(groups))
     }
 
+    /// Queues an invalidation until the reply with this entry id has been written.
+    pub(crate) fn hold(&mut self, entry_id: u32, invalidation: Invalidation) {
+        self.held.push(entry_id, invalidation);
+    }
+
     /// A command may block forever, so invalidations do not wait for it. Instead, the keys that it reads are
     /// invalidated right after its reply.
-    pub(super) fn invalidate_after_block(&mut self, entry_id: u32, keys: Vec<Bytes>) {
-        if let Some(tracking) = self.tracking.as_mut().filter(|_| !keys.is_empty()) {
-            tracking.held.after_block = Some((entry_id, Invalidation::Keys(keys)));
+    pub(crate) fn invalidate_after_block(
+        &mut self,
+        entry_id: u32,
+        command: &dyn Blocking,
+        spec: &CommandSpec,
+        args: &Args,
+    ) {
+        let mut keys = self.cached_keys(spec, args);
+        // The pop will be a cross-shard write, whose keys are invalidated with its reply; see `own_writes`.
+        if command.spans_slots() && spec.has_flag("write") && !self.skips_own_writes() {
+            spec.each_key(args, |at, _| keys.push(args.bytes(at)));
+        }
+        if !keys.is_empty() {
+            self.held.after_block = Some((entry_id, Invalidation::Keys(keys)));
         }
     }
 
-    /// Sends the invalidations that are due. Called after each reply, before any part of the next is written.
-    #[cold]
-    pub(crate) fn release_invalidations(&mut self) {
-        // The output of a session (a connection's state) that has ended may stop within a reply.
-        while !self.ended()
-            && !self.is_replying_to_exec()
-            && let Some(tracking) = &mut self.tracking
+    /// Takes the next invalidation that may be sent. `is_blocked` says that the next reply is that of a blocked command.
+    pub(crate) fn next_due(
+        &mut self,
+        has_replied: impl Fn(u32) -> bool,
+        is_blocked: bool,
+    ) -> Option<Invalidation> {
+        match self
+            .held
+            .after_block
+            .take_if(|(entry_id, _)| has_replied(*entry_id))
         {
-            let is_blocked = matches!(self.replies.head(), Some(Entry::Blocked(_)));
-            let invalidation = match tracking
-                .held
-                .after_block
-                .take_if(|(entry_id, _)| !self.replies.has(*entry_id))
-            {
-                Some((_, invalidation)) => Some(invalidation),
-                None => tracking
-                    .held
-                    .pop(|entry_id| is_blocked || !self.replies.has(entry_id)),
-            };
-            let Some(invalidation) = invalidation else { return };
-            if let Some(to) = tracking.redirect {
-                let connection = self.identity.id;
-                self.push_tracking_action(TrackingPendingAction::Pass {
-                    connection,
-                    to,
-                    invalidation,
-                });
-            } else if self.protocol == Protocol::Resp3 {
-                invalidation.write(&mut Writer::new(self.output.tail(), self.protocol), self.protocol);
-            }
+            Some((_, invalidation)) => Some(invalidation),
+            None => self.held.pop(|entry_id| is_blocked || has_replied(entry_id)),
         }
-    }
-
-    /// This client as the target of another's REDIRECT. `None` unless it is logged in and connected.
-    #[must_use]
-    pub fn as_target(&self) -> Option<Redirect> {
-        (self.is_logged_in() && !self.ended()).then_some(Redirect {
-            client: self.identity.number,
-            connection: self.identity.id,
-        })
-    }
-
-    /// Delivers an invalidation that another client has redirected here. Returns false if this client has fallen too
-    /// far behind.
-    #[must_use]
-    pub fn take_redirected(&mut self, invalidation: &Invalidation) -> bool {
-        let protocol = self.protocol;
-        let can_take = protocol == Protocol::Resp3 || self.is_in_subscriber_mode();
-        !can_take || self.push(|writer| invalidation.write(writer, protocol))
-    }
-
-    /// Reports that the target of this client's REDIRECT is gone. Returns false if this client has fallen too far
-    /// behind.
-    #[must_use]
-    pub fn break_redirect(&mut self, to: Redirect) -> bool {
-        let Some(tracking) = self
-            .tracking
-            .as_mut()
-            .filter(|tracking| tracking.redirect == Some(to))
-        else {
-            return true;
-        };
-        tracking.is_redirect_broken = true;
-        self.protocol == Protocol::Resp2
-            || self.ended()
-            || self.push(|writer| {
-                writer.push(2);
-                writer.bulk(b"tracking-redir-broken");
-                writer.int(to.client.cast_signed());
-            })
     }
 }

@@ -8,7 +8,7 @@
 
 mod invalidations;
 mod options;
-mod own_writes;
+pub(crate) mod own_writes;
 
 use bytes::Bytes;
 use quorate_acl::Login;
@@ -17,7 +17,7 @@ use quorate_store::RequestId;
 
 use super::table::CommandSpec;
 use super::{Handler, commands};
-use crate::connection::{ClientContext, ClientSession, PendingAction};
+use crate::connection::{Client, CommandContext, PendingAction};
 use crate::failure::{Failure, Handled};
 use crate::wire::Args;
 use invalidations::Held;
@@ -55,15 +55,15 @@ commands! {
 #[derive(Debug)]
 #[allow(missing_docs, reason = "the variants explain their fields")]
 pub enum TrackingPendingAction {
-    /// Find the client with this CLIENT ID on this node, and call [`ClientSession::complete_redirect`].
+    /// Find the client with this CLIENT ID on this node, and call `ClientSession::complete_redirect`.
     Find { id: RequestId, client: u64 },
-    /// From now on call [`ClientSession::invalidate`] for changed keys: for those with one of the `prefixes` of BCAST,
+    /// From now on call `ClientSession::invalidate` for changed keys: for those with one of the `prefixes` of BCAST,
     /// or, if there are none, for those that the connection has read. Then proceed as for [`PendingAction::Confirm`].
     Begin { id: RequestId, prefixes: Vec<Bytes> },
     /// Record that a connection is about to read these keys.
     Read { connection: u32, keys: Vec<Bytes> },
-    /// Call [`ClientSession::take_redirected`] on the session `to`. If that is gone, call
-    /// [`ClientSession::break_redirect`] on `connection`.
+    /// Call `ClientSession::take_redirected` on the session `to`. If that is gone, call
+    /// `ClientSession::break_redirect` on `connection`.
     Pass {
         connection: u32,
         to: Redirect,
@@ -103,174 +103,151 @@ impl Tracking {
     pub(crate) fn bytes(&self) -> usize {
         self.held.bytes() + self.options.as_ref().map_or(0, Options::bytes)
     }
-}
 
-impl ClientSession {
-    fn push_tracking_action(&mut self, action: TrackingPendingAction) {
-        self.pending_actions.push(PendingAction::Tracking(action));
+    /// Whether a CLIENT TRACKING ON has been confirmed.
+    pub(crate) fn is_on(&self) -> bool {
+        self.options.is_some()
     }
 
-    fn tracking_options(&self) -> Option<&Options> {
-        self.tracking.as_ref()?.options.as_ref()
+    /// Whether the client has set BCAST.
+    pub(crate) fn is_by_prefix(&self) -> bool {
+        self.options.as_ref().is_some_and(|options| options.bcast)
     }
 
-    pub(crate) fn tracks(&self) -> bool {
-        self.tracking_options().is_some()
+    /// Whether the client has set NOLOOP.
+    pub(crate) fn skips_own_writes(&self) -> bool {
+        self.options.as_ref().is_some_and(|options| options.noloop)
     }
 
-    pub(crate) fn tracks_by_prefix(&self) -> bool {
-        self.tracking_options().is_some_and(|options| options.bcast)
+    /// Whether the client may cache what it reads next.
+    fn caches(&self) -> bool {
+        self.options
+            .as_ref()
+            .is_some_and(|options| options.caches(self.is_caching_reversed))
+    }
+
+    /// Whether the worker must know the keys that the client reads next.
+    pub(crate) fn records_reads(&self) -> bool {
+        self.caches() && !self.is_by_prefix()
+    }
+
+    pub(crate) fn redirect(&self) -> Option<Redirect> {
+        self.redirect
     }
 
     pub(crate) fn has_broken_redirect(&self) -> bool {
-        self.tracking
-            .as_ref()
-            .is_some_and(|tracking| tracking.is_redirect_broken)
+        self.is_redirect_broken
     }
 
     /// The reply to CLIENT GETREDIR.
     pub(crate) fn redirect_number(&self) -> i64 {
-        self.tracking_options()
+        self.options
+            .as_ref()
             .map_or(-1, |options| options.redirect.unwrap_or(0))
     }
 
-    /// Resumes a CLIENT TRACKING ON with REDIRECT, given the target if it was found. The driver calls
-    /// [`ClientSession::process`] afterwards.
-    pub fn complete_redirect(&mut self, id: RequestId, found: Option<Redirect>) {
-        let Some(tracking) = &mut self.tracking else {
-            return;
-        };
-        if found.is_some() {
-            tracking.redirect = found;
-            let prefixes = (tracking.asked.as_ref()).map_or_else(Vec::new, |asked| asked.prefixes().to_vec());
-            return self.push_tracking_action(TrackingPendingAction::Begin { id, prefixes });
-        }
-        tracking.asked = None;
-        self.tracking.take_if(|tracking| tracking.options.is_none());
-        self.complete_pending_action(id, |writer| {
-            writer.error(b"ERR The client ID you want redirect to does not exist on this node");
-        });
+    /// Notes that a client is gone. Returns whether it is the target of this one's REDIRECT.
+    pub(crate) fn break_redirect(&mut self, gone: Redirect) -> bool {
+        let is_target = self.redirect == Some(gone);
+        self.is_redirect_broken |= is_target;
+        is_target
     }
 
-    /// Puts a confirmed CLIENT TRACKING ON into effect, if one was pending.
-    pub(crate) fn begin_tracking(&mut self) {
-        let Some(tracking) = self.tracking.as_mut().filter(|tracking| tracking.asked.is_some()) else {
-            return;
-        };
-        if tracking.options.is_none() {
-            tracking.login.clone_from(&self.login_state.login);
-        }
-        tracking.options = tracking.asked.take();
-        tracking.is_redirect_broken = false;
+    /// Takes the target of the pending CLIENT TRACKING ON, and returns the next action of that command.
+    pub(crate) fn redirect_to(&mut self, target: Redirect, id: RequestId) -> TrackingPendingAction {
+        self.redirect = Some(target);
+        let prefixes = self
+            .asked
+            .as_ref()
+            .map_or_else(Vec::new, |asked| asked.prefixes().to_vec());
+        TrackingPendingAction::Begin { id, prefixes }
     }
 
-    pub(crate) fn end_tracking(&mut self) {
-        if self.tracking.take().is_some() {
-            let connection = self.identity.id;
-            self.push_tracking_action(TrackingPendingAction::End { connection });
-        }
+    /// Forgets the pending CLIENT TRACKING ON, which has failed.
+    pub(crate) fn withdraw(&mut self) {
+        self.asked = None;
     }
 
-    /// Runs a command on a connection that has tracking enabled.
-    #[cold]
-    pub(crate) fn run_tracked(
-        &mut self,
-        spec: &'static CommandSpec,
-        args: &Args,
-        ctx: &mut ClientContext<'_>,
-    ) -> Handled {
-        let entry_id = self.replies.next();
-        let handled = self.run_handler(spec, args, ctx);
-        if self.is_blocked() {
-            let mut keys = self.cached_keys(spec, args);
-            // The pop will be a cross-shard write, whose keys are invalidated with its reply; see `own_writes`.
-            if self.blocks_on_slots() && spec.has_flag("write") && !self.skips_own_writes() {
-                spec.each_key(args, |at, _| keys.push(args.bytes(at)));
-            }
-            self.invalidate_after_block(entry_id, keys);
-        } else {
-            // ONCE (the exactly-once wrapper) has already passed through here with its inner command.
-            if spec.name != "once" {
-                self.invalidate_own_write(self.request_id(entry_id), ctx);
-            }
-            self.track_keys(spec, args);
+    /// Puts the pending CLIENT TRACKING ON into effect, if there is one.
+    pub(crate) fn confirm(&mut self, login: Option<&Login>) {
+        let Some(asked) = self.asked.take() else { return };
+        if self.options.replace(asked).is_none() {
+            self.login = login.cloned();
         }
-        if let Some(tracking) = &mut self.tracking {
-            // As in Redis, CLIENT CACHING applies to a whole transaction.
-            tracking.is_caching_reversed &= self.transaction.is_some() || spec.name.starts_with("client|");
-        }
-        handled
+        self.is_redirect_broken = false;
     }
 
     /// Lets a queued CLIENT CACHING YES take effect at once, because the transaction's reads run before it. NO is left
     /// without effect: tracking too many keys is harmless.
     pub(crate) fn anticipate_caching(&mut self, args: &Args) {
-        let is_optin = self.tracking_options().is_some_and(|options| options.optin);
-        if let Some(tracking) = &mut self.tracking {
-            tracking.is_caching_reversed |= is_optin && args.is(2, "yes");
-        }
+        self.is_caching_reversed |=
+            self.options.as_ref().is_some_and(|options| options.optin) && args.is(2, "yes");
     }
 
-    /// Ends the effect of a transaction's CLIENT CACHING, and sends the invalidations that waited for the reply to EXEC.
-    pub(crate) fn track_after_exec(&mut self, has_untracked_reads: bool) {
-        let Some(tracking) = &mut self.tracking else {
-            return;
+    /// Ends the effect of CLIENT CACHING.
+    pub(crate) fn reset_caching(&mut self) {
+        self.is_caching_reversed = false;
+    }
+
+    /// The keys that the worker must record for a command. `None` if the command reads nothing that the client may cache.
+    fn begin_read(&mut self, spec: &CommandSpec, args: &Args) -> Option<Vec<Bytes>> {
+        let keys = if self.is_by_prefix() {
+            Vec::new()
+        } else {
+            self.cached_keys(spec, args)
         };
-        tracking.is_caching_reversed = false;
-        if has_untracked_reads {
-            self.hold_invalidation(Invalidation::All);
+        if keys.is_empty() && spec.group != "scripting" {
+            return None;
         }
-        self.release_invalidations();
-    }
-
-    /// Tells the worker which keys a command reads. This happens before the read, so that no later change is missed.
-    pub(crate) fn track_keys(&mut self, spec: &CommandSpec, args: &Args) {
-        let keys = self.cached_keys(spec, args);
-        let may_read = !keys.is_empty() || spec.group == "scripting";
-        if let Some(tracking) = self.tracking.as_mut().filter(|_| may_read) {
-            tracking.dropped_us = None;
-            let connection = self.identity.id;
-            self.push_tracking_action(TrackingPendingAction::Read { connection, keys });
-        }
-    }
-
-    /// The CLIENT ID, if a script must report the keys that it reads in addition to the declared ones.
-    pub(crate) fn script_tracker(&self, ctx: &ClientContext<'_>) -> Option<u64> {
-        let tracking = self.tracking.as_ref()?;
-        let options = tracking.options.as_ref()?;
-        let is_cached = !options.bcast && options.caches(tracking.is_caching_reversed);
-        (is_cached && ctx.node.knows(Feature::ScriptReads)).then_some(self.identity.number)
+        self.dropped_us = None;
+        Some(keys)
     }
 
     /// The keys of a command whose reply the client may cache. A script is assumed to read the keys that it declares.
     fn cached_keys(&self, spec: &CommandSpec, args: &Args) -> Vec<Bytes> {
-        let is_caching_reversed = self
-            .tracking
-            .as_ref()
-            .is_some_and(|tracking| tracking.is_caching_reversed);
-        // BCAST does not record reads, but a blocked command needs its keys for `invalidate_after_block`.
-        let is_cached =
-            |options: &Options| (!options.bcast || self.is_blocked()) && options.caches(is_caching_reversed);
         let mut keys = Vec::new();
-        if self.tracking_options().is_some_and(is_cached)
-            && (spec.has_flag("readonly") || spec.group == "scripting")
-        {
+        if self.caches() && (spec.has_flag("readonly") || spec.group == "scripting") {
             spec.each_key(args, |at, _| keys.push(args.bytes(at)));
         }
         keys
     }
 }
 
+/// Tells the worker which keys a command reads. This happens before the read, so that no later change is missed.
+pub(crate) fn track_keys(ctx: &mut CommandContext<'_>, spec: &CommandSpec, args: &Args) {
+    let connection = ctx.client().identity.id;
+    if let Some(tracking) = &mut ctx.client_mut().tracking
+        && let Some(keys) = tracking.begin_read(spec, args)
+    {
+        ctx.notify(PendingAction::Tracking(TrackingPendingAction::Read {
+            connection,
+            keys,
+        }));
+    }
+}
+
+/// Switches tracking off.
+pub(crate) fn end(ctx: &mut CommandContext<'_>) {
+    if ctx.client_mut().tracking.take().is_some() {
+        let connection = ctx.client().identity.id;
+        ctx.notify(PendingAction::Tracking(TrackingPendingAction::End { connection }));
+    }
+}
+
+fn options_of(client: &Client) -> Option<&Options> {
+    client.tracking.as_ref()?.options.as_ref()
+}
+
 /// `CLIENT TRACKING ON | OFF [option ...]`
-fn tracking(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    let asked = match Options::parse(args, session.tracking_options()) {
+fn tracking(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
+    let asked = match Options::parse(args, options_of(ctx.client())) {
         Ok(Some(asked)) => asked,
         Ok(None) => {
-            session.end_tracking();
-            return session.reply_ok();
+            end(ctx);
+            return ctx.reply_ok();
         }
         Err(text) => {
-            return session.reply_error(&text);
+            return ctx.reply_error(&text);
         }
     };
     if !ctx.node.knows(Feature::Probes) {
@@ -280,10 +257,10 @@ fn tracking(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_
         ));
     }
     let (redirect, prefixes) = (asked.redirect.map(i64::cast_unsigned), asked.prefixes().to_vec());
-    let tracking = session.tracking.get_or_insert_default();
+    let tracking = ctx.client_mut().tracking.get_or_insert_default();
     tracking.asked = Some(asked);
     tracking.redirect.take_if(|_| redirect.is_none());
-    session.send_pending_action(|id| {
+    ctx.send_pending_action(|id| {
         PendingAction::Tracking(match redirect {
             Some(client) => TrackingPendingAction::Find { id, client },
             None => TrackingPendingAction::Begin { id, prefixes },
@@ -293,12 +270,12 @@ fn tracking(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_
 }
 
 /// `CLIENT CACHING YES | NO`
-fn caching(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
+fn caching(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let Some(Tracking {
         options: Some(options),
         is_caching_reversed,
         ..
-    }) = session.tracking.as_deref_mut()
+    }) = ctx.client_mut().tracking.as_deref_mut()
     else {
         return Err(Failure::Fixed(
             "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled",
@@ -319,37 +296,44 @@ fn caching(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_
         return Err(Failure::Fixed(otherwise));
     }
     *is_caching_reversed = true;
-    session.reply_ok()
+    ctx.reply_ok()
 }
 
 /// CLIENT GETREDIR
-fn getredir(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
-    let number = session.redirect_number();
-    session.reply(|writer| writer.int(number));
+fn getredir(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
+    let number = ctx.client().redirect_number();
+    ctx.reply(|writer| writer.int(number));
     Ok(())
 }
 
 /// CLIENT TRACKINGINFO
-fn info(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
-    let options = session.tracking_options().cloned().unwrap_or_default();
-    let is_caching_reversed = session
+fn info(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
+    let options = options_of(ctx.client()).cloned().unwrap_or_default();
+    let is_caching_reversed = ctx
+        .client()
         .tracking
         .as_ref()
         .is_some_and(|tracking| tracking.is_caching_reversed);
     let mut flags = vec![
-        ("on", session.tracks()),
-        ("off", !session.tracks()),
+        ("on", ctx.client().tracks()),
+        ("off", !ctx.client().tracks()),
         ("bcast", options.bcast),
         ("optin", options.optin),
         ("caching-yes", options.optin && is_caching_reversed),
         ("optout", options.optout),
         ("caching-no", options.optout && is_caching_reversed),
         ("noloop", options.noloop),
-        ("broken_redirect", session.has_broken_redirect()),
+        (
+            "broken_redirect",
+            ctx.client()
+                .tracking
+                .as_deref()
+                .is_some_and(Tracking::has_broken_redirect),
+        ),
     ];
     flags.retain(|(_, is_set)| *is_set);
-    let redirect = session.redirect_number();
-    session.reply(|writer| {
+    let redirect = ctx.client().redirect_number();
+    ctx.reply(|writer| {
         writer.map(3);
         writer.bulk(b"flags");
         writer.set(flags.len());

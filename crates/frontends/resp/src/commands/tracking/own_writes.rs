@@ -6,71 +6,35 @@
 //!
 //! Codes such as E8 name rules in `docs/internals/rules.md`.
 
-use bytes::Bytes;
-use quorate_model_redis::commands;
-use quorate_model_redis::scripts::{ScriptCall, ScriptMode};
-use quorate_proto::{ForwardBody, Op, Run, Work};
-use quorate_store::RequestId;
+use quorate_model_redis::request::wire::{self, BodyView};
+use quorate_model_redis::request::{Scope, ScriptMode, View};
+use quorate_proto::ForwardBody;
 
 use super::Invalidation;
-use crate::connection::{ClientContext, ClientSession};
 
 /// A write of more keys drops the whole cache.
-const KEYS_MAX: usize = 1024;
+pub(crate) const KEYS_MAX: usize = 1024;
 
-impl ClientSession {
-    /// Queues the invalidation for a request that was just made, or that its shard has returned for the coordinator, if
-    /// it is a cross-shard write.
-    #[cold]
-    pub(crate) fn invalidate_own_write(&mut self, id: RequestId, ctx: &ClientContext<'_>) {
-        if !self.tracks() || self.skips_own_writes() {
-            return;
-        }
-        let sent = ctx.requests.iter().rfind(|request| request.id == id);
-        let Some(request) = sent.or_else(|| self.pipeline.held_request(id)) else {
-            return;
-        };
-        let changed = match &request.body {
-            ForwardBody::Write(Op::CrossShard(cross_shard)) => match &cross_shard.work {
-                Work::Run { run, .. } => changed_by(run),
-                work => Some(Invalidation::Keys(work.keys().cloned().collect())),
-            },
-            ForwardBody::Write(Op::Run(run)) if self.pipeline.is_known_to_leave(request) => changed_by(run),
-            _ => None,
-        };
-        match changed {
-            None => {}
-            Some(Invalidation::Keys(keys)) => self.invalidate_own_keys(Some(&keys), ctx),
-            Some(_) => self.invalidate_own_keys(None, ctx),
-        }
-    }
-
-    /// Queues the invalidation for keys that the connection may have written through the coordinator; `None` for all.
-    pub(crate) fn invalidate_own_keys(&mut self, keys: Option<&[Bytes]>, ctx: &ClientContext<'_>) {
-        if !self.tracks() || self.skips_own_writes() || keys.is_some_and(<[Bytes]>::is_empty) {
-            return;
-        }
-        let keys = keys.filter(|keys| keys.len() <= KEYS_MAX);
-        if let Some(invalidation) = self.choose_invalidation(keys, &ctx.node.access) {
-            self.hold_invalidation(invalidation);
-        }
-    }
+/// Like [`changed_by`], for an encoded request. `None` if it goes to a shard.
+pub(crate) fn changed_by_body(body: &ForwardBody) -> Option<Invalidation> {
+    wire::cross_shard(body)?;
+    changed_by(&BodyView::of(body)?)
 }
 
 /// What a cross-shard request may change. `None` if it writes nothing.
-fn changed_by(run: &Run) -> Option<Invalidation> {
-    let mut writes = false;
-    for command in &run.commands {
-        match (
-            ScriptCall::of(command),
-            command.first().and_then(|name| commands::find(name)),
-        ) {
+pub(crate) fn changed_by(request: &impl View) -> Option<Invalidation> {
+    if !request.access().writes() {
+        return None;
+    }
+    let mut writes = request.scope() == Scope::EachKey;
+    for step in request.steps() {
+        match (step.script(), step.spec()) {
             // A script need not declare the keys that it writes.
             (Some(call), _) if call.mode == ScriptMode::Run => return Some(Invalidation::All),
-            (None, Some(spec)) if spec.replaces_databases => return Some(Invalidation::All),
-            (None, Some(spec)) => writes |= spec.writes,
+            (_, Some(spec)) if spec.replaces_databases => return Some(Invalidation::All),
+            (_, Some(spec)) => writes |= spec.writes,
             _ => {}
         }
     }
-    writes.then(|| Invalidation::Keys(run.keys.clone()))
+    writes.then(|| Invalidation::Keys(request.keys().cloned().collect()))
 }

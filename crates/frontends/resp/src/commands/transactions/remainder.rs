@@ -9,14 +9,12 @@
 
 use std::collections::VecDeque;
 
-use quorate_proto::{Answer, Elements, Reply};
-use quorate_store::ClientOutcome;
+use quorate_proto::{Elements, Reply};
 
 use super::Queued;
 use crate::command_stats::CommandCounters;
-use crate::connection::reply::Shape;
-use crate::connection::reply_queue::Entry;
-use crate::connection::{ClientContext, ClientSession};
+use crate::commands::tracking::{Invalidation, Tracking};
+use crate::connection::reply::muting::Muting;
 use crate::wire::Args;
 
 /// What is left to do for an EXEC. No later command of the connection runs before that.
@@ -25,6 +23,8 @@ pub(crate) struct Remainder {
     steps: VecDeque<Step>,
     /// The shards' replies that are not written yet. `None` until they arrive, and if the transaction has not run.
     replies: Option<Elements>,
+    /// The memory of the transaction's commands, and of `replies`.
+    memory: usize,
     has_header: bool,
     /// A CLIENT REPLY SKIP has run, which applies to the command after EXEC.
     skips_next: bool,
@@ -41,6 +41,16 @@ enum Step {
     Execute(Args),
 }
 
+/// What the connection does next for the reply to EXEC.
+pub(crate) enum Element {
+    /// Begin an array of this length.
+    Header(usize),
+    /// Write a reply of the shards, and count it as a call of its command.
+    Replied(CommandCounters, Reply),
+    /// Execute a command on this node.
+    Command(Args),
+}
+
 impl Remainder {
     pub(super) fn new(all: &[Queued]) -> Self {
         let step = |queued: &Queued| match queued.prepared {
@@ -53,6 +63,7 @@ impl Remainder {
         Self {
             steps: all.iter().map(step).collect(),
             replies: None,
+            memory: 0,
             has_header: false,
             skips_next: false,
             has_untracked_reads: after_tracking.any(|queued| queued.prepared.is_some()),
@@ -64,91 +75,53 @@ impl Remainder {
         self.replies = Some(Elements::default());
         self
     }
-}
 
-impl ClientSession {
-    /// Takes the answer to an EXEC with [`Shape::Transaction`]. Returns false if that answer is the whole reply.
-    #[cold]
-    pub(crate) fn take_transaction(&mut self, entry_id: u32, database: u8, answer: &Answer) -> bool {
-        let Answer::Reply(reply) = answer else {
-            return false;
-        };
-        let Some(elements) = reply.elements() else {
-            return false;
-        };
-        self.routing.database = database;
-        let (Some(remainder), Some(entry)) = (&mut self.remainder, self.replies.get_mut(entry_id)) else {
-            return false;
-        };
-        (remainder.replies, *entry) = (Some(elements), Entry::Vacant);
-        true
+    /// Takes the shards' replies.
+    pub(crate) fn take_replies(&mut self, replies: Elements) {
+        self.replies = Some(replies);
     }
 
-    /// Whether the reply to EXEC is being written, so that messages must wait for its end.
-    pub(crate) fn is_replying_to_exec(&self) -> bool {
-        self.remainder
-            .as_ref()
-            .is_some_and(|remainder| remainder.replies.is_some())
+    /// Whether the shards have run their commands, so that the reply is being written.
+    pub(crate) fn has_run(&self) -> bool {
+        self.replies.is_some()
     }
 
-    /// Does the next step of the remainder. Called in place of parsing a command, once the shards have answered.
-    #[cold]
-    pub(crate) fn continue_transaction(&mut self, ctx: &mut ClientContext<'_>) {
-        let Some(remainder) = &mut self.remainder else {
-            return;
-        };
-        let Some(replies) = &mut remainder.replies else {
-            // EXEC has its reply already: null, or an error.
-            self.remainder = None;
-            return;
-        };
-        remainder.skips_next |= self.replies.muting.take_skip();
-        if !std::mem::replace(&mut remainder.has_header, true) {
-            let (elements, start) = (remainder.steps.len(), self.reply_start());
-            self.executing.is_nested = true;
-            self.reply(|writer| writer.array(elements));
-            return self.mute(start);
+    /// The next part of the reply. `None` at its end.
+    pub(crate) fn next_element(&mut self) -> Option<Element> {
+        let replies = self.replies.as_mut()?;
+        if !std::mem::replace(&mut self.has_header, true) {
+            return Some(Element::Header(self.steps.len()));
         }
-        match remainder.steps.pop_front() {
-            Some(Step::Write(counters)) => {
-                let missing = || Reply::of(|reply| reply.error(b"ERR internal error: a reply is missing"));
-                let reply = replies.next().unwrap_or_else(missing);
-                self.write_element(counters, reply, ctx);
+        let missing = || Reply::of(|reply| reply.error(b"ERR internal error: a reply is missing"));
+        Some(match self.steps.pop_front()? {
+            Step::Write(counters) => Element::Replied(counters, replies.next().unwrap_or_else(missing)),
+            Step::Execute(args) => Element::Command(args),
+        })
+    }
+
+    /// Withholds a CLIENT REPLY SKIP that has just run, because it applies to the command after EXEC.
+    pub(crate) fn withhold_skip(&mut self, muting: &mut Muting) {
+        self.skips_next |= muting.take_skip();
+    }
+
+    /// Applies what the transaction's CLIENT commands mean for the time after its reply, which has this entry id.
+    pub(crate) fn finish(&self, entry_id: u32, muting: &mut Muting, tracking: Option<&mut Tracking>) {
+        if self.skips_next {
+            muting.skip_next();
+        }
+        if let Some(tracking) = tracking {
+            tracking.reset_caching();
+            if self.has_untracked_reads {
+                tracking.hold(entry_id, Invalidation::All);
             }
-            Some(Step::Execute(args)) => self.execute_nested(args, ctx),
-            None if self.replies.is_empty() => self.finish_transaction(),
-            None => self.order.run_alone(),
         }
     }
 
-    /// Passes a shard's reply through the reply queue, like the answer to a command of its own.
-    fn write_element(&mut self, counters: CommandCounters, reply: Reply, ctx: &ClientContext<'_>) {
-        let (start, shape, protocol, slot, write) =
-            (self.reply_start(), Shape::Plain, self.protocol, 0, false);
-        let entry_id = self.replies.push(Entry::Single {
-            shape,
-            protocol,
-            slot,
-            write,
-        });
-        self.replies.add_bytes(entry_id, reply.as_bytes().len());
-        self.count_call(counters, start);
-        self.mute(start);
-        let outcome = ClientOutcome::Done(Answer::Reply(reply));
-        self.complete_single(entry_id, (shape, protocol, slot, write), outcome, ctx);
-        self.drain();
+    pub(crate) fn memory(&self) -> usize {
+        self.memory
     }
 
-    fn finish_transaction(&mut self) {
-        let Some(remainder) = self.remainder.take() else {
-            return;
-        };
-        self.executing.is_nested = false;
-        if remainder.skips_next {
-            self.replies.muting.skip_next();
-        }
-        self.release_pushes();
-        self.track_after_exec(remainder.has_untracked_reads);
-        self.output.end_reply();
+    pub(crate) fn add_memory(&mut self, bytes: usize) {
+        self.memory += bytes;
     }
 }

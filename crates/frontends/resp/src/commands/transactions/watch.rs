@@ -9,10 +9,10 @@ use quorate_model_redis::watches;
 use quorate_proto::{Answer, Feature};
 use quorate_store::ReadFrom;
 
-use super::Size;
+use super::{Size, TransactionState, marks};
 use crate::commands::{Handler, commands, data};
 use crate::connection::reply::Shape;
-use crate::connection::{ClientContext, ClientSession};
+use crate::connection::{CommandContext, NodeView};
 use crate::failure::{Failure, Handled, Text};
 use crate::wire::Args;
 
@@ -54,7 +54,7 @@ const WATCHED_BYTES_MAX: usize = watches::BYTES_MAX / 2;
 
 /// The watched keys.
 #[derive(Debug, Default)]
-pub(crate) struct Watched {
+pub(super) struct Watched {
     /// Each key with its mark.
     pub(super) keys: Vec<(Bytes, u128)>,
     /// The keys of the last WATCH, until their marks arrive.
@@ -66,59 +66,54 @@ pub(crate) struct Watched {
     pub(super) database: u8,
 }
 
-impl Watched {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.keys.is_empty()
+impl TransactionState {
+    /// How many keys are watched.
+    pub(crate) fn watched_keys(&self) -> usize {
+        self.watched.keys.len()
     }
 
-    pub(crate) fn len(&self) -> usize {
-        self.keys.len()
+    /// Makes EXEC fail, because a WATCH was refused before its keys were looked at.
+    pub(crate) fn note_refused_watch(&mut self) {
+        self.watched.has_missed = true;
     }
 
-    /// Takes the marks of the keys in `asked`.
-    pub(crate) fn answered(&mut self, answer: &Answer) {
-        let marks = watches::numbers(answer);
-        if marks.len() == self.asked.len() {
-            self.keys.extend(self.asked.drain(..).zip(marks));
+    /// Notes the keys of a WATCH in this database, whose marks are requested next.
+    fn begin_watch(&mut self, args: &Args, database: u8, node: &NodeView) -> Result<(), Text> {
+        let watched = &mut self.watched;
+        let keys = args.iter().skip(1).map(Bytes::copy_from_slice).collect();
+        let failed = std::mem::replace(&mut watched.asked, keys);
+        watched.has_missed |= !failed.is_empty() && failed != watched.asked;
+        watched.size.add_watch(args, 1, node)?;
+        if watched.database != database && !watched.keys.is_empty() {
+            return Err(OTHER_DATABASE.into());
         }
-    }
-}
-
-impl Size {
-    /// Adds a command that watches keys, and has `step` arguments for each key.
-    fn add_watch(&mut self, args: &Args, step: usize, ctx: &ClientContext<'_>) -> Result<(), Text> {
-        let keys = args.iter().skip(1).step_by(step);
-        let watched_bytes =
-            self.watched_bytes + keys.map(|key| watches::WATCH_BYTES + key.len()).sum::<usize>();
-        if watched_bytes > WATCHED_BYTES_MAX {
-            let each = watches::WATCH_BYTES;
-            return Err(format!(
-                "ERR the watched keys take more than {WATCHED_BYTES_MAX} bytes; each counts {each} plus its length"
-            )
-            .into());
-        }
-        self.add(args, (args.len() - 1) / step * size_of::<u128>(), ctx)?;
-        self.watched_bytes = watched_bytes;
+        watched.database = database;
         Ok(())
     }
-}
 
-impl ClientSession {
+    /// Takes the marks of the keys of the last WATCH.
+    pub(crate) fn take_marks(&mut self, answer: &Answer) {
+        let (marks, Watched { keys, asked, .. }) = (watches::numbers(answer), &mut self.watched);
+        if marks.len() == asked.len() {
+            keys.extend(asked.drain(..).zip(marks));
+        }
+    }
+
     /// Adds the keys of IFUNCHANGED to the watched ones.
-    fn take_marks(&mut self, args: &Args, ctx: &ClientContext<'_>) -> Result<(), Text> {
-        let transaction = self.transaction.as_mut().ok_or("ERR IFUNCHANGED without MULTI")?;
+    fn add_marks(&mut self, args: &Args, database: u8, node: &NodeView) -> Result<(), Text> {
+        let transaction = self.open.as_mut().ok_or("ERR IFUNCHANGED without MULTI")?;
         if args.len().is_multiple_of(2) {
             return Err(Failure::Arity("ifunchanged").to_string().into());
         }
-        if self.watched.database != self.routing.database && !self.watched.keys.is_empty() {
+        if self.watched.database != database && !self.watched.keys.is_empty() {
             return Err(OTHER_DATABASE.into());
         }
         if transaction.is_aborted {
             return Ok(());
         }
-        transaction.size.add_watch(args, 2, ctx)?;
+        transaction.size.add_watch(args, 2, node)?;
         self.watched.size = transaction.size;
-        self.watched.database = self.routing.database;
+        self.watched.database = database;
         for at in (1..args.len()).step_by(2) {
             let digits = std::str::from_utf8(args.get(at + 1))
                 .ok()
@@ -134,32 +129,42 @@ impl ClientSession {
     }
 }
 
+impl Size {
+    /// Adds a command that watches keys, and has `step` arguments for each key.
+    fn add_watch(&mut self, args: &Args, step: usize, node: &NodeView) -> Result<(), Text> {
+        let keys = args.iter().skip(1).step_by(step);
+        let watched_bytes =
+            self.watched_bytes + keys.map(|key| watches::WATCH_BYTES + key.len()).sum::<usize>();
+        if watched_bytes > WATCHED_BYTES_MAX {
+            let each = watches::WATCH_BYTES;
+            return Err(format!(
+                "ERR the watched keys take more than {WATCHED_BYTES_MAX} bytes; each counts {each} plus its length"
+            )
+            .into());
+        }
+        self.add(args, (args.len() - 1) / step * size_of::<u128>(), node)?;
+        self.watched_bytes = watched_bytes;
+        Ok(())
+    }
+}
+
 /// `WATCH key [key ...]`
-fn watch(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    if session.transaction.is_some() {
+fn watch(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
+    if ctx.client().transaction.is_open() {
         return Err(Failure::Fixed("ERR WATCH inside MULTI is not allowed"));
     }
     if !ctx.node.knows(Feature::DataTypes) {
-        return data::unknown(session, args, ctx);
+        return data::unknown(ctx, args);
     }
-    let watched = &mut session.watched;
-    let failed = std::mem::replace(
-        &mut watched.asked,
-        args.iter().skip(1).map(Bytes::copy_from_slice).collect(),
-    );
-    watched.has_missed |= !failed.is_empty() && failed != watched.asked;
-    if let Err(text) = watched.size.add_watch(args, 1, ctx) {
-        return session.reply_error(&text);
+    let (node, database) = (ctx.node, ctx.routing().database);
+    if let Err(text) = ctx.client_mut().transaction.begin_watch(args, database, node) {
+        return ctx.reply_error(&text);
     }
-    if session.watched.database != session.routing.database && !session.watched.keys.is_empty() {
-        return Err(Failure::Fixed(OTHER_DATABASE));
-    }
-    session.watched.database = session.routing.database;
-    session.ask_marks(ctx, args, Shape::Watched)
+    marks::ask(ctx, args, Shape::Watched)
 }
 
 /// `WATCHMARK key [key ...]`
-fn watch_mark(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn watch_mark(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     if !ctx.node.knows(Feature::Watches) {
         ctx.node.refuse_if_loading()?;
         return Err(Failure::Fixed(
@@ -168,31 +173,32 @@ fn watch_mark(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<
     }
     // Stale reads could predate the marks, and the session cannot tell which of its later reads the marks are meant to
     // guard.
-    if session.routing.read_from == ReadFrom::Stale {
+    if ctx.routing().read_from == ReadFrom::Stale {
         return Err(Failure::Fixed(
             "ERR WATCHMARK cannot guard stale reads; send QUORATE READS follower first",
         ));
     }
-    if let Err(text) = Size::default().add_watch(args, 1, ctx) {
-        return session.reply_error(&text);
+    if let Err(text) = Size::default().add_watch(args, 1, ctx.node) {
+        return ctx.reply_error(&text);
     }
-    session.ask_marks(ctx, args, Shape::Marks)
+    marks::ask(ctx, args, Shape::Marks)
 }
 
 /// `IFUNCHANGED key mark [key mark ...]`. It comes after MULTI, so that the transaction is aborted if it is refused.
-fn if_unchanged(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    match session.take_marks(args, ctx) {
-        Ok(()) => session.reply(|writer| writer.ok()),
+fn if_unchanged(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
+    let (node, database) = (ctx.node, ctx.routing().database);
+    match ctx.client_mut().transaction.add_marks(args, database, node) {
+        Ok(()) => ctx.reply(|writer| writer.ok()),
         Err(text) => {
-            session.fail_transaction();
-            session.reply(|writer| writer.error(&text));
+            ctx.client_mut().transaction.fail();
+            ctx.reply(|writer| writer.error(&text));
         }
     }
     Ok(())
 }
 
 /// UNWATCH
-fn unwatch(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
-    session.watched = Watched::default();
-    session.reply_ok()
+fn unwatch(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
+    ctx.client_mut().transaction.watched = Watched::default();
+    ctx.reply_ok()
 }

@@ -4,7 +4,11 @@
 //! Most clients send a whole pipeline before they read a reply. If the session stopped reading while replies wait, both
 //! sides would deadlock. So it stops running commands while too many replies wait, but keeps reading the client's input
 //! ahead, up to a limit that the driver (the server's event loop) sets ([`ClientSession::wants_input`]).
+//!
+//! Many connections together could still exhaust the node, so their limits shrink as a shared `budget` fills.
 
+pub(crate) mod accounting;
+pub(crate) mod budget;
 mod deferred;
 
 use std::collections::VecDeque;
@@ -41,7 +45,17 @@ enum Stop {
 
 #[derive(Debug)]
 pub(crate) struct FlowControl {
+    /// The node's limits, lowered to the connection's allowance from the budget.
     limits: ClientLimits,
+    /// [`UNDER_WAY_BYTES_MAX`], lowered likewise.
+    under_way_bytes_max: usize,
+    account: Option<budget::Account>,
+    /// Whether the budget was nearly full at the last call of [`ClientSession::process`].
+    pub(crate) is_memory_scarce: bool,
+    /// Whether the last attempt to reserve memory for a deferred read has failed.
+    was_denied: bool,
+    /// The entry of the command for which memory was last asked of the queue.
+    queued_for: Option<u32>,
     stop: Option<Stop>,
     /// The expected size of a reply: that of the largest recent one, decaying with each smaller reply.
     reply_bytes: usize,
@@ -55,6 +69,11 @@ impl Default for FlowControl {
     fn default() -> Self {
         Self {
             limits: ClientLimits::default(),
+            under_way_bytes_max: UNDER_WAY_BYTES_MAX,
+            account: None,
+            is_memory_scarce: false,
+            was_denied: false,
+            queued_for: None,
             stop: None,
             reply_bytes: REPLY_BYTES_INITIAL,
             is_reply_size_known: false,
@@ -66,6 +85,16 @@ impl Default for FlowControl {
 impl FlowControl {
     pub(crate) fn follow(&mut self, limits: ClientLimits) {
         self.limits = limits;
+        let Some(account) = &self.account else { return };
+        let allowance = account.memory.allowance();
+        (self.under_way_bytes_max, self.is_memory_scarce) = (UNDER_WAY_BYTES_MAX, false);
+        if allowance < UNDER_WAY_BYTES_MAX {
+            (self.under_way_bytes_max, self.is_memory_scarce) = (allowance, account.memory.is_scarce());
+            self.limits.output_bytes_max = limits.output_bytes_max.min(allowance);
+            self.limits.pipeline_depth_max = limits
+                .pipeline_depth_max
+                .min(allowance / accounting::REQUEST_BYTES);
+        }
     }
 
     /// Adapts the expected size of a reply to this outcome, and returns the outcome's size. A new connection learns
@@ -95,14 +124,22 @@ impl FlowControl {
     pub(crate) fn forget_all_deferred(&mut self) {
         self.deferred.clear();
     }
+
+    /// The most requests that one command should have in flight.
+    pub(crate) fn window(&self) -> usize {
+        self.limits.pipeline_depth_max.max(1)
+    }
+
+    #[inline]
+    fn memory_ticket(&self) -> Option<u64> {
+        self.account.as_ref()?.ticket()
+    }
 }
 
 impl ClientSession {
     /// Takes input from the client. The driver calls [`ClientSession::process`] next.
     pub fn receive(&mut self, bytes: &[u8]) {
-        if let Some(codes) = &mut self.function_codes {
-            codes.is_outdated = true;
-        }
+        self.client.code.input_arrived();
         self.pipeline.input_arrived(&self.replies);
         self.input.push(bytes, self.stopped());
     }
@@ -124,7 +161,9 @@ impl ClientSession {
     #[must_use]
     #[inline]
     pub fn can_run(&self) -> bool {
-        !self.ended() && !self.full() || self.can_ask_rest() || self.resumable().is_some()
+        !self.ended() && !self.full()
+            || self.can_ask_rest()
+            || self.flow.resumable(&self.replies, &self.output).is_some()
     }
 
     /// Whether the driver should read more: if commands can run, or if the session holds less than `held_max` bytes.
@@ -137,19 +176,6 @@ impl ClientSession {
         !self.ended() && (runs || self.held() < held_max)
     }
 
-    /// Bytes in memory for this connection.
-    #[must_use]
-    #[inline]
-    pub fn held(&self) -> usize {
-        self.input.bytes()
-            + self.replies.bytes()
-            + self.output.len()
-            + self.queued_bytes()
-            + self.subscriptions.bytes()
-            + self.pushes.bytes()
-            + self.tracking.as_ref().map_or(0, |tracking| tracking.bytes())
-    }
-
     /// Whether [`ClientSession::process`] may find something to do.
     #[must_use]
     #[inline]
@@ -158,7 +184,7 @@ impl ClientSession {
             || self.stopped()
             || self.has_slice()
             || self.can_ask_rest()
-            || self.resumable().is_some()
+            || self.flow.resumable(&self.replies, &self.output).is_some()
     }
 
     /// Whether further input is ignored: after QUIT, a refusal, or bytes that are not a request.
@@ -237,7 +263,7 @@ impl ClientSession {
     fn full(&self) -> bool {
         self.replies.len() >= self.flow.limits.pipeline_depth_max
             || self.expected_bytes() >= REPLY_BYTES_EXPECTED_MAX
-            || self.replies.bytes() >= UNDER_WAY_BYTES_MAX
+            || self.replies.memory() >= self.flow.under_way_bytes_max
             || self.output.len() > self.flow.limits.output_bytes_max
             || self.order.is_sending()
             || !self.flow.deferred.is_empty()

@@ -1,15 +1,20 @@
 //! The ordering rules of a pipeline: which request of a connection must wait for which earlier one (rules Q).
 //!
+//! Requests to different shards run concurrently. So after `HSET job ...` and `LPUSH queue job`, a worker could pop the job
+//! before its hash exists. A command like this LPUSH *announces* work. [`Footprint::follows`] says whether a request must
+//! wait for an earlier one, and [`Footprint::builds_on`] whether it must be refused if that one fails.
+//!
+//! The store keeps the order within a slot. Requests for the coordinator of cross-shard transactions have the pseudo-slot
+//! `COORDINATOR_SLOT`. A shard *returns* a script that needs other slots: it applies nothing, and the coordinator runs it.
+//!
 //! Codes such as Q3 name rules in `docs/internals/rules.md`.
 
+use quorate_model_redis::DATABASES_SLOT;
 use quorate_model_redis::commands::announcer_number;
-use quorate_model_redis::cross_shard::answer_slot;
-use quorate_model_redis::scripts::ScriptCall;
-use quorate_model_redis::{DATABASES_SLOT, commands, dedicated};
-use quorate_proto::{COORDINATOR_SLOT, ForwardBody, Op, Query, Run, RunIn, Work};
+use quorate_model_redis::request::wire::BodyView;
+use quorate_model_redis::request::{Access, Request, StepView, View};
+use quorate_proto::{COORDINATOR_SLOT, Destination, ForwardBody, Query, Run};
 use quorate_store::{ClientRequest, Target};
-
-use crate::commands::scripts::caller::Caller;
 
 /// How strictly the commands of a pipeline keep their order across slots. A command that goes through the coordinator
 /// always keeps it, and so does a script that may use undeclared keys.
@@ -48,7 +53,7 @@ enum Role {
     /// The wait of a blocking pop, which writes when it is woken.
     Pop,
     /// A command that announces work to other clients, or its wait if it blocks. The number is its
-    /// [`announcer_number`].
+    /// [`announcer_number`], which identifies the command: under `Work`, one LPUSH need not wait for another.
     Announces(u8),
     /// PUBLISH or SPUBLISH. With every order it follows the commands before it, so that a subscriber finds what they wrote.
     Publishes,
@@ -66,54 +71,59 @@ impl Footprint {
         role: Role::Plain,
     };
 
+    /// The footprint of a request that announces nothing, and stays in its slot.
     #[inline]
-    pub(crate) fn of_plain_write(slot: u16) -> Self {
+    pub(crate) fn plain(slot: u16, access: Access) -> Self {
         Self {
             slot,
+            writes: access.writes(),
             ..Self::ANY_WRITE
         }
     }
 
-    #[inline(always)]
-    pub(super) fn of(request: &ClientRequest, allows_cross_shard: bool) -> Self {
-        let mut home = NO_SLOT;
-        let (role, may_leave_slot) = match &request.body {
-            ForwardBody::Read(Query::OptimisticRead(_)) => (Role::OptimisticRead, false),
+    /// The footprint of a command's only request.
+    #[inline]
+    pub(crate) fn of(request: &Request, destination: Destination, allows_cross_shard: bool) -> Self {
+        let mut footprint = Self::plain(destination.slot(), request.access());
+        if footprint.writes {
+            footprint.role = role_of(request);
+        }
+        if destination.is_coordinator() {
+            if footprint.role == Role::Program {
+                footprint.home = home_of(request);
+            }
+        } else if request
+            .scripts()
+            .any(|call| request.database() == 0 || call.may_cross())
+        {
+            (footprint.role, footprint.may_leave_slot) = (Role::Program, allows_cross_shard);
+        } else if request.database() > 0 && footprint.role != Role::Plain {
+            // One of two databases may have left the shard when the request gets there (I4).
+            footprint.may_leave_slot = allows_cross_shard && request.database_pairs().next().is_some();
+        }
+        footprint
+    }
+
+    /// The footprint of a request that its command has addressed and encoded. Such a request runs no script.
+    #[inline]
+    pub(super) fn of_part(request: &ClientRequest) -> Self {
+        let (role, access) = match &request.body {
+            ForwardBody::Read(Query::OptimisticRead(_)) => (Role::OptimisticRead, Access::Read),
             // The write of a blocking command follows its wait without passing the pipeline, so the wait stands for it.
-            ForwardBody::Read(Query::Wait(wait)) => (role_of_wait(&wait.run), false),
-            ForwardBody::Read(Query::Run(run)) if has_script(run) => (Role::Program, allows_cross_shard),
-            ForwardBody::Write(Op::Run(run)) => (role_of(run), allows_cross_shard && has_script(run)),
-            ForwardBody::Read(Query::RunIn(run_in)) if has_crossing_script(&run_in.run) => {
-                (Role::Program, allows_cross_shard)
-            }
-            ForwardBody::Write(Op::RunIn(run_in)) => {
-                let role = role_of(&run_in.run);
-                (
-                    role,
-                    allows_cross_shard && role != Role::Plain && may_need_two_shards(run_in),
-                )
-            }
-            ForwardBody::Write(Op::CrossShard(cross_shard)) => match &cross_shard.work {
-                Work::Run { run, .. } => {
-                    let role = role_of(run);
-                    if role == Role::Program && !run.keys.is_empty() {
-                        home = answer_slot(&cross_shard.work);
-                    }
-                    (role, false)
-                }
-                _ => (Role::Plain, false),
-            },
-            _ => (Role::Plain, false),
+            ForwardBody::Read(Query::Wait(wait)) => (role_of_wait(&wait.run), Access::Read),
+            ForwardBody::Read(_) | ForwardBody::Manage(_) => (Role::Plain, Access::Read),
+            body @ ForwardBody::Write(_) => (
+                BodyView::of(body).map_or(Role::Plain, |write| role_of(&write)),
+                Access::Write,
+            ),
+        };
+        let slot = match request.target {
+            Target::Slot(slot) => slot,
+            Target::Slots { .. } | Target::Shard(_) | Target::Key { .. } => NO_SLOT,
         };
         Self {
-            slot: match request.target {
-                Target::Slot(slot) => slot,
-                Target::Shard(_) | Target::Key { .. } => NO_SLOT,
-            },
-            writes: matches!(request.body, ForwardBody::Write(_)),
-            may_leave_slot,
-            home,
             role,
+            ..Self::plain(slot, access)
         }
     }
 
@@ -123,7 +133,8 @@ impl Footprint {
         self.slot == COORDINATOR_SLOT || self.may_leave_slot
     }
 
-    /// Whether it is a barrier, or a transaction that those on other slots follow. The databases 1 to 15 have one slot.
+    /// Whether the next commands are likely to wait for this one, so that it pays to send them together. That is so for a
+    /// barrier, and for a script or transaction unless it is in `DATABASES_SLOT`, which the databases 1 to 15 all share.
     pub(super) fn is_often_awaited(self, order: PipelineOrder) -> bool {
         self.is_barrier()
             || self.role == Role::Program && order != PipelineOrder::Slot && self.slot != DATABASES_SLOT
@@ -158,7 +169,8 @@ impl Footprint {
 
     /// Whether this request must be held while `earlier` is in flight.
     pub(super) fn follows(self, earlier: Self, order: PipelineOrder) -> bool {
-        // Any request would overtake a script that its shard returns (Q3).
+        // Any request would overtake a script that its shard returns (Q3). Otherwise, one in the same slot need not wait,
+        // because the store keeps their order.
         if earlier.may_leave_slot || self.shares_slot(earlier) {
             return earlier.may_leave_slot;
         }
@@ -193,61 +205,45 @@ impl Footprint {
     }
 }
 
-/// The database and the commands of a request that carries them, unless its commands may change the database.
-pub(super) fn run_of(body: &ForwardBody) -> Option<(u8, &Run)> {
-    match body {
-        ForwardBody::Write(Op::CrossShard(cross_shard))
-        | ForwardBody::Read(Query::CrossShard(cross_shard)) => match &cross_shard.work {
-            Work::Run { database: 0, run, .. } => Some((0, run)),
-            _ => None,
-        },
-        ForwardBody::Write(op) => op.commands(),
-        ForwardBody::Read(Query::Run(run)) => Some((0, run)),
-        ForwardBody::Read(Query::RunIn(run_in)) => Some((run_in.database, &run_in.run)),
-        ForwardBody::Read(_) | ForwardBody::Manage(_) => None,
+/// The slot of a request's first key. A script without keys that a shard has returned keeps that shard's slot.
+fn home_of(request: &Request) -> u16 {
+    match request.slots().next() {
+        Some(slot) if request.database() == 0 => slot,
+        None if request.last_refusal.is_none() || !request.has_script() => NO_SLOT,
+        _ => DATABASES_SLOT,
     }
 }
 
-fn has_script(run: &Run) -> bool {
-    run.commands
-        .iter()
-        .any(|command| ScriptCall::of(command).is_some())
-}
-
-fn has_crossing_script(run: &Run) -> bool {
-    let mut calls = run.commands.iter().filter_map(|command| ScriptCall::of(command));
-    calls.any(|call| Caller::may_cross(&call))
-}
-
-/// Whether commands use two databases, or may. One of these may have left the shard when they get there (I4).
-fn may_need_two_shards(RunIn { database, run }: &RunIn) -> bool {
-    dedicated::pairs_of(*database, run).next().is_some() || has_crossing_script(run)
-}
-
 fn role_of_wait(run: &Run) -> Role {
-    let name = run.commands.first().and_then(|command| command.first());
-    match role_of(run) {
-        Role::Plain
-            if name
-                .and_then(|name| commands::find(name))
-                .is_some_and(|spec| spec.writes) =>
-        {
-            Role::Pop
-        }
+    let Some(step) = run.commands.first().map(|command| StepView::of(command)) else {
+        return Role::Plain;
+    };
+    match role_of_step(step) {
+        Role::Plain if step.spec().is_some_and(|spec| spec.writes) => Role::Pop,
         role => role,
     }
 }
 
-fn role_of(run: &Run) -> Role {
-    if run.is_transaction || has_script(run) {
+#[inline]
+fn role_of(write: &impl View) -> Role {
+    if write.is_transaction() {
         return Role::Program;
     }
-    let name = run.commands.first().and_then(|command| command.first());
-    let publishes =
-        |name: &[u8]| name.eq_ignore_ascii_case(b"publish") || name.eq_ignore_ascii_case(b"spublish");
-    match name.and_then(|name| Some((name, announcer_number(name)?))) {
+    write.steps().next().map_or(Role::Plain, role_of_step)
+}
+
+#[inline]
+fn role_of_step(step: StepView<'_>) -> Role {
+    let name = match step {
+        StepView::Command([name, ..]) => name,
+        StepView::Script(_) => return Role::Program,
+        StepView::Command([]) | StepView::Internal(..) => return Role::Plain,
+    };
+    match announcer_number(name) {
         None => Role::Plain,
-        Some((name, _)) if publishes(name) => Role::Publishes,
-        Some((_, number)) => Role::Announces(number),
+        Some(_) if name.eq_ignore_ascii_case(b"publish") || name.eq_ignore_ascii_case(b"spublish") => {
+            Role::Publishes
+        }
+        Some(number) => Role::Announces(number),
     }
 }

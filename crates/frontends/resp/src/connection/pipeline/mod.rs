@@ -2,9 +2,9 @@
 //!
 //! Requests to different shards run concurrently, so a pipelined LPUSH could become visible before the HSET that it
 //! announces. To prevent that, each request leaves a [`Footprint`] in its entry of the reply queue until it has its
-//! outcome, and a request that must follow an earlier one is held here. Plain requests for other slots may pass it, so
-//! a pipeline of pairs of HSET and LPUSH takes two commits in all. Held requests that would also wait for each other are
-//! gathered, and travel as one.
+//! outcome, and a request that must follow an earlier one is held here. Plain requests (such as GET or HSET, which
+//! announce no work) for other slots may pass it, so a pipeline of pairs of HSET and LPUSH takes two commits in all. Held
+//! requests that would also wait for each other are gathered, and travel as the *steps* of one request.
 //!
 //! A script may turn out to need keys outside its slot. Its shard then returns it without running it, and it is sent to
 //! the coordinator of cross-shard transactions. So nothing is sent while such a script is in flight (Q3).
@@ -12,6 +12,7 @@
 //! | file | what it has |
 //! | --- | --- |
 //! | `footprint` | which request must follow which |
+//! | `held` | a request that waits |
 //! | `gather` | several requests as one |
 //! | `failures` | the requests that are refused after a failed write |
 //! | `known_scripts`, `declared_keys` | which scripts leave their slot, and which cannot |
@@ -22,13 +23,14 @@ mod declared_keys;
 mod failures;
 mod footprint;
 mod gather;
+mod held;
 mod known_scripts;
 
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use quorate_proto::{COORDINATOR_SLOT, CrossShard, ForwardBody, Run};
-use quorate_store::{ClientOutcome, ClientRequest, Refusal, RequestId, RouteMode, Target};
+use quorate_proto::{CoordinatorReason, Feature};
+use quorate_store::{ClientOutcome, ClientRequest, Refusal, RequestId};
 
 use super::reply_queue::ReplyQueue;
 use failures::Failures;
@@ -37,6 +39,7 @@ use known_scripts::KnownScripts;
 
 pub(crate) use footprint::Footprint;
 pub use footprint::PipelineOrder;
+pub(crate) use held::{Held, Payload};
 
 /// What the connection's settings and the cluster's version allow.
 #[derive(Clone, Copy, Debug, Default)]
@@ -44,16 +47,23 @@ pub(crate) struct Rules {
     pub(crate) order: PipelineOrder,
     /// Whether requests may go to the coordinator, and so whether scripts may leave their slot.
     pub(crate) allows_cross_shard: bool,
-    pub(crate) may_gather: bool,
+    pub(crate) cluster_version: u16,
     /// Whether the client caches values, and must hear of its own cross-shard writes.
     pub(crate) is_tracking: bool,
 }
 
-/// Invariants: `held` is sorted by entry id, and follows `in_flight`. `held_slots` and `waits` count its requests.
+impl Rules {
+    #[inline]
+    fn may_gather(self) -> bool {
+        self.cluster_version >= Feature::GatheredPipelines.since()
+    }
+}
+
+/// Invariants: `held` is sorted by entry id, and comes after `in_flight`. `held_slots` and `waits` count its requests.
 #[derive(Debug, Default)]
 pub(crate) struct Pipeline {
     rules: Rules,
-    /// How many unfinished requests are [barriers](Footprint::is_barrier).
+    /// How many unfinished requests are [barriers](Footprint::is_barrier), which may use any slot.
     barriers: usize,
     held: VecDeque<Held>,
     held_slots: BTreeMap<u16, usize>,
@@ -72,17 +82,6 @@ pub(crate) struct Pipeline {
     ended: VecDeque<(RequestId, ClientOutcome)>,
 }
 
-#[derive(Debug)]
-struct Held {
-    request: ClientRequest,
-    footprint: Footprint,
-    /// Whether it follows a request that was held before it.
-    waits: bool,
-    may_gather: bool,
-    /// The command of a compact operation, by which it can be a step.
-    words: Option<Box<Run>>,
-}
-
 /// What the outcome of a request means.
 pub(crate) enum Completed {
     /// It is the outcome of its command.
@@ -92,12 +91,6 @@ pub(crate) enum Completed {
     /// It was a gathered pipeline, whose outcomes [`Pipeline::next_ended`] has. With the keys that the client must drop
     /// from its cache, or `None` for all.
     Gathered(Option<Vec<Bytes>>),
-}
-
-impl Held {
-    fn entry_id(&self) -> u32 {
-        self.request.id.0 as u32
-    }
 }
 
 /// Compares entry ids, which wrap around.
@@ -117,10 +110,31 @@ impl Pipeline {
         self.failures.input_arrived(replies);
     }
 
-    /// Examines the new requests, from index `first` on, and takes out and holds those that must wait. If
-    /// `has_more_input`, the caller must call [`Pipeline::release`] when it has run that input.
+    /// Registers a plain request as sent if it has nothing to wait for. Otherwise it must go through [`Pipeline::admit`].
     #[inline(always)]
-    pub(crate) fn admit(
+    pub(crate) fn try_pass(&self, replies: &mut ReplyQueue, entry_id: u32, footprint: Footprint) -> bool {
+        let passes = if self.is_free(footprint) {
+            self.awaited_read(replies, entry_id, footprint).is_none()
+        } else {
+            footprint.is_plain()
+                && !self.has_failure()
+                && replies.has(entry_id)
+                && self.is_next(replies, entry_id, footprint)
+        };
+        if passes {
+            replies.swap_footprint(entry_id, Some(footprint));
+        }
+        passes
+    }
+
+    /// Whether nothing is held, and a request follows none of those in flight.
+    fn is_next(&self, replies: &ReplyQueue, entry_id: u32, footprint: Footprint) -> bool {
+        self.unsent() == 0 && self.blocker(replies, entry_id, footprint).is_none()
+    }
+
+    /// Like [`Pipeline::admit`], for the encoded requests from index `first` on. It takes out those that must wait.
+    #[inline]
+    pub(crate) fn admit_parts(
         &mut self,
         replies: &mut ReplyQueue,
         requests: &mut Vec<ClientRequest>,
@@ -128,15 +142,20 @@ impl Pipeline {
         has_more_input: bool,
     ) {
         for at in first..requests.len() {
-            let footprint = Footprint::of(&requests[at], self.rules.allows_cross_shard);
-            let entry_id = requests[at].id.0 as u32;
-            if !self.is_free(footprint) || self.awaited_read(replies, entry_id, footprint).is_some() {
+            if !self.try_pass(
+                replies,
+                requests[at].id.0 as u32,
+                Footprint::of_part(&requests[at]),
+            ) {
                 for request in requests.split_off(at) {
-                    self.admit_in_order(replies, request, has_more_input, requests);
+                    if replies.has(request.id.0 as u32) {
+                        self.admit(replies, Held::of_part(request), has_more_input, requests);
+                    } else {
+                        requests.push(request);
+                    }
                 }
                 return;
             }
-            replies.swap_footprint(entry_id, Some(footprint));
         }
     }
 
@@ -165,57 +184,46 @@ impl Pipeline {
     /// Whether the reads and writes of a slot are gathered. Not if several slots have such requests: in the store, they
     /// wait side by side.
     fn may_gather_slot(&self, slot: u16) -> bool {
-        self.rules.may_gather && self.held_slots.keys().all(|held| *held == slot)
+        self.rules.may_gather() && self.held_slots.keys().all(|held| *held == slot)
     }
 
+    /// Sends a new request to `out`, or holds it if it must wait. If `has_more_input`, the caller must call
+    /// [`Pipeline::release`] when it has run that input.
     #[inline(never)]
-    fn admit_in_order(
+    pub(crate) fn admit(
         &mut self,
         replies: &mut ReplyQueue,
-        mut request: ClientRequest,
+        mut held: Held,
         has_more_input: bool,
         out: &mut Vec<ClientRequest>,
     ) {
-        let entry_id = request.id.0 as u32;
-        if !replies.has(entry_id) {
-            return out.push(request);
+        if held.footprint.may_leave_slot
+            && let Some(request) = held.typed()
+        {
+            if self.scripts.leaves(request) {
+                held.reroute(CoordinatorReason::UndeclaredData, self.rules.cluster_version);
+            } else if self.rules.order == PipelineOrder::Slot {
+                // With the other orders, everything waits for a script anyway (Q5).
+                held.footprint.may_leave_slot = !self.scripts.stays(request);
+            }
         }
-        let mut footprint = Footprint::of(&request, self.rules.allows_cross_shard);
-        if footprint.may_leave_slot && self.scripts.leaves(&request) {
-            send_to_coordinator(&mut request);
-            footprint = Footprint::of(&request, true);
-        }
-        // With the other orders, everything waits for a script anyway (Q5).
-        if footprint.may_leave_slot && self.rules.order == PipelineOrder::Slot {
-            footprint.may_leave_slot = !self.scripts.stays(&request);
-        }
+        let (entry_id, footprint) = (held.entry_id(), held.footprint);
         // A request that the next commands are likely to wait for is held until they are parsed, to be gathered with them.
         let lingers = has_more_input
-            && self.rules.may_gather
+            && self.rules.may_gather()
             && self.rules.allows_cross_shard
             && footprint.is_often_awaited(self.rules.order);
         let goes = if self.is_free(footprint) {
             self.awaited_read(replies, entry_id, footprint).is_none()
         } else {
-            let is_next = self.held.is_empty() && self.in_flight.is_empty();
-            is_next && !lingers && self.blocker(replies, entry_id, footprint).is_none()
+            !lingers && self.is_next(replies, entry_id, footprint)
         };
         self.barriers += usize::from(footprint.is_barrier());
         replies.swap_footprint(entry_id, Some(footprint));
-        let mut held = Held {
-            request,
-            footprint,
-            waits: false,
-            may_gather: false,
-            words: None,
-        };
         if goes {
             return self.send(replies, held, out);
         }
-        (held.waits, held.may_gather) = (
-            self.follows_held(footprint),
-            gather::may_gather(&held.request, replies),
-        );
+        (held.waits, held.may_gather) = (self.follows_held(footprint), held.can_be_step(replies));
         self.count(&held, true);
         self.held.push_back(held);
     }
@@ -257,10 +265,6 @@ impl Pipeline {
         }
     }
 
-    pub(crate) fn is_known_to_leave(&self, request: &ClientRequest) -> bool {
-        self.scripts.leaves(request)
-    }
-
     /// Whether a write has failed, and the client may not know that yet.
     pub(crate) fn has_failure(&self) -> bool {
         self.failures.has_any()
@@ -271,11 +275,15 @@ impl Pipeline {
         self.failures.add(entry_id, footprint, outcome);
     }
 
-    pub(crate) fn held_request(&self, id: RequestId) -> Option<&ClientRequest> {
-        self.held
-            .iter()
-            .map(|held| &held.request)
-            .find(|request| request.id == id)
+    pub(crate) fn held_request(&self, id: RequestId) -> Option<&Payload> {
+        let held = self.held.iter().rfind(|held| held.envelope.id == id)?;
+        Some(&held.payload)
+    }
+
+    /// The timeout of the request that was just admitted under this entry id, if the pipeline has kept it.
+    pub(crate) fn timeout_of_newest(&mut self, entry_id: u32) -> Option<&mut u32> {
+        let newest = self.held.back_mut().or(self.in_flight.last_mut())?;
+        (newest.entry_id() == entry_id).then_some(&mut newest.envelope.timeout_ms)
     }
 
     /// The nearest earlier entry whose request must end before this one is sent. No earlier request may be held.
@@ -301,16 +309,18 @@ impl Pipeline {
         if self
             .failures
             .affect(held.entry_id(), held.footprint, self.rules.order)
+            // ONCE STATUS builds on no write, and its further questions are sent after the commands that follow it.
+            && !held.is_status_query()
         {
             self.failures.add_refused();
             self.forget(replies, held.entry_id());
             let outcome = ClientOutcome::NotApplied(Refusal::EarlierFailed);
-            self.ended.push_back((held.request.id, outcome));
+            self.ended.push_back((held.envelope.id, outcome));
         } else if held.footprint.may_leave_slot {
-            out.push(held.request.clone());
+            out.push(held.clone().encode(self.rules.cluster_version));
             self.in_flight.push(held);
         } else {
-            out.push(held.request);
+            out.push(held.encode(self.rules.cluster_version));
         }
     }
 
@@ -364,8 +374,8 @@ impl Pipeline {
             if std::mem::take(&mut self.is_gathering) {
                 return Completed::Gathered(self.gathered_ended(replies, sent, outcome));
             }
-            if *outcome == ClientOutcome::NotApplied(Refusal::LeavesSlot) {
-                self.reroute(replies, &mut sent[0]);
+            if let ClientOutcome::NotApplied(Refusal::NeedsCoordinator(reason)) = *outcome {
+                self.reroute(replies, &mut sent[0], reason);
                 self.hold_again(sent);
                 return Completed::Rerouted;
             }
@@ -375,11 +385,12 @@ impl Pipeline {
     }
 
     /// Addresses a script that has left its slot to the coordinator.
-    fn reroute(&mut self, replies: &mut ReplyQueue, held: &mut Held) {
-        self.scripts.has_left(&held.request);
+    fn reroute(&mut self, replies: &mut ReplyQueue, held: &mut Held, reason: CoordinatorReason) {
+        if let Some(request) = held.typed() {
+            self.scripts.has_left(request);
+        }
         self.forget(replies, held.entry_id());
-        send_to_coordinator(&mut held.request);
-        held.footprint = Footprint::of(&held.request, true);
+        held.reroute(reason, self.rules.cluster_version);
         self.barriers += 1;
         replies.swap_footprint(held.entry_id(), Some(held.footprint));
     }
@@ -424,14 +435,4 @@ impl Pipeline {
         self.held.shrink_to_fit();
         self.ended.shrink_to_fit();
     }
-}
-
-/// Readdresses a request that needs more than its shard.
-fn send_to_coordinator(request: &mut ClientRequest) {
-    let Some((database, run)) = footprint::run_of(&request.body) else {
-        unreachable!("{:?} has no commands, and cannot leave its slot", request.body)
-    };
-    let writes = matches!(request.body, ForwardBody::Write(_));
-    request.body = CrossShard::of(request.stream, database, run.clone()).into_body(writes);
-    (request.target, request.mode) = (Target::Slot(COORDINATOR_SLOT), RouteMode::Proxy);
 }

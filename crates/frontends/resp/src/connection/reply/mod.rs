@@ -149,6 +149,14 @@ fn rounded_s(ms: i64) -> i64 {
     ((ms.max(0) as u64 + 500) / 1000) as i64
 }
 
+/// Writes answers as the elements of an array.
+pub(crate) fn write_array(answers: &[Answer], writer: &mut Writer<'_>) {
+    writer.array(answers.len());
+    answers
+        .iter()
+        .for_each(|answer| Shape::Plain.write(answer, writer));
+}
+
 #[cfg(test)]
 mod tests {
     use quorate_proto::{Reply, ReplyCursor};

@@ -2,10 +2,9 @@
 
 use std::collections::VecDeque;
 
-use crate::connection::statistics::ReplyStart;
-use crate::connection::{ClientContext, ClientSession};
-use crate::failure::{Failure, Handled};
-use crate::wire::Args;
+use crate::connection::output::Output;
+use crate::connection::reply_queue::ReplyQueue;
+use crate::connection::statistics::{ReplyStart, Statistics};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum ReplyMode {
@@ -52,6 +51,16 @@ impl Muting {
         }
     }
 
+    /// Whether the present command gets no reply.
+    #[inline]
+    pub(crate) fn is_muted(&self) -> bool {
+        self.mode != ReplyMode::On
+    }
+
+    pub(crate) fn switch_off(&mut self) {
+        self.mode = ReplyMode::Off;
+    }
+
     pub(crate) fn switch_on(&mut self) {
         self.mode = ReplyMode::On;
     }
@@ -69,38 +78,21 @@ impl Muting {
     }
 }
 
-impl ClientSession {
-    /// If replies are off, drops the reply to the command that was just executed, now or when it arrives.
-    #[inline]
-    pub(crate) fn mute(&mut self, reply_start: ReplyStart) {
-        if self.replies.muting.mode != ReplyMode::On {
-            self.drop_reply(reply_start);
-        }
+/// Drops the reply to the command that was just executed, now or when it arrives.
+#[cold]
+pub(crate) fn drop_reply(
+    reply_start: ReplyStart,
+    replies: &mut ReplyQueue,
+    output: &mut Output,
+    statistics: &Statistics,
+) {
+    // Confirmations of subscriptions are pushed messages, not replies, so they are not muted.
+    let confirms = statistics
+        .last()
+        .is_some_and(|(name, _)| name.ends_with("subscribe"));
+    if replies.get_mut(reply_start.entry_id).is_some() {
+        replies.muting.muted.push_back(reply_start.entry_id);
+    } else if !confirms || output.has_error_at(reply_start.output) {
+        output.truncate(reply_start.output);
     }
-
-    #[cold]
-    fn drop_reply(&mut self, reply_start: ReplyStart) {
-        // Confirmations of subscriptions are pushed messages, not replies, so they are not muted.
-        let confirms = self
-            .statistics
-            .last()
-            .is_some_and(|(name, _)| name.ends_with("subscribe"));
-        if self.replies.get_mut(reply_start.entry_id).is_some() {
-            self.replies.muting.muted.push_back(reply_start.entry_id);
-        } else if !confirms || self.output.has_error_at(reply_start.output) {
-            self.output.truncate(reply_start.output);
-        }
-    }
-}
-
-/// CLIENT REPLY ON | OFF | SKIP
-pub(crate) fn client_reply(session: &mut ClientSession, args: &Args, _: &mut ClientContext<'_>) -> Handled {
-    let muting = &mut session.replies.muting;
-    match args.get(2).to_ascii_lowercase().as_slice() {
-        b"on" => muting.switch_on(),
-        b"off" => muting.mode = ReplyMode::Off,
-        b"skip" => muting.skip_next(),
-        _ => return Err(Failure::Syntax),
-    }
-    session.reply_ok()
 }

@@ -1,5 +1,6 @@
-//! Encodes the replies to RAW and TXN commands. Refusals that a client must act on, such as a lock that it has to
-//! resolve, contain keys, so they are arrays and not error replies.
+//! Encodes the replies to RAW and TXN commands: plain access and Percolator transactions on sorted keys. A transaction's
+//! primary key records its outcome. Refusals that a client must act on, such as a lock that it has to resolve, contain
+//! keys, so they are arrays and not error replies.
 
 use quorate_proto::ordered::{Found, LockInfo, LockKind, OrderedAnswer, OrderedError, ScanPage, TxnStatus};
 
@@ -15,6 +16,7 @@ pub(crate) fn write(answer: &OrderedAnswer, shape: Shape, writer: &mut Writer<'_
             answer.encode(&mut bytes);
             writer.bulk(&bytes);
         }
+        // TXN HEARTBEAT: 1 if the lock lives, 0 if it is gone.
         OrderedAnswer::Status(_) if shape == Shape::Flag => writer.int(1),
         OrderedAnswer::Refused(errors)
             if shape == Shape::Flag && errors[..] == [OrderedError::TxnNotFound] =>
@@ -39,6 +41,7 @@ pub(crate) fn write(answer: &OrderedAnswer, shape: Shape, writer: &mut Writer<'_
             | TxnStatus::RolledBackExpired
             | TxnStatus::RolledBackMissing
             | TxnStatus::Forgotten => writer.int(0),
+            // STALE lets the client remove only pessimistic locks.
             TxnStatus::PessimisticExpired | TxnStatus::PessimisticMissing => writer.simple("STALE"),
         },
         _ => writer.error(b"ERR internal error: unexpected answer"),
@@ -69,6 +72,7 @@ fn refusal(errors: &[OrderedError], writer: &mut Writer<'_>) {
                 writer.simple("OUTSIDE");
                 return writer.bulk(key);
             }
+            // TXN STATUS: the TTL has not passed, so the primary's lock may still arrive.
             OrderedError::TxnNotFound => return writer.simple("ALIVE"),
             OrderedError::PrimaryMismatch(_) => return writer.simple("STALE"),
             OrderedError::Conflict { .. } => "CONFLICT",

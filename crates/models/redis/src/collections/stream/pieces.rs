@@ -142,6 +142,17 @@ impl Piece {
         })
     }
 
+    /// The name of an entry's row.
+    pub(crate) fn entry_name(id: u128) -> Vec<u8> {
+        [&[ENTRY], &Id(id).bytes()[..]].concat()
+    }
+
+    /// The piece in a row of a large stream; `None` if the row only serves as an index. Fails if the row is corrupt.
+    pub fn in_row(name: &Bytes, row: Bytes) -> Result<Option<Self>, EngineError> {
+        let is_piece = matches!(name.first(), Some(&(ENTRY | GROUP | CONSUMER | BY_AGE | PENDING)));
+        is_piece.then(|| Self::of_row(name, row)).transpose()
+    }
+
     fn of_row(name: &Bytes, row: Bytes) -> Result<Self, EngineError> {
         let (mut rest, mut row) = (Decoder(name.slice(1..)), Decoder(row));
         if name[0] == GROUP {

@@ -13,6 +13,7 @@ commands! {
 
     /// Count set bits in a string
     "bitcount" "key [index(start:int end:int [index_unit(BYTE | BIT)@7.0.0])]" => count {
+        later_options: &[(ValkeyOptions, |args| args.count() == 3 && args.int(2).is_ok())],
         arity: -2, flags: "readonly", keys: &[key(1, "RO access")],
         corrections: &[Redis8Behavior],
         feature: Databases, since: "2.6.0", complexity: "O(N)",
@@ -115,6 +116,7 @@ fn count(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> D
     if keys.follows_redis_8() {
         match args.len() {
             2 => {}
+            3 if keys.is_extended() => {}
             4 | 5 => args
                 .int(2)
                 .and(args.int(3))
@@ -129,6 +131,7 @@ fn count(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> D
     };
     let range = match args.len() {
         2 => 0..stored.string_len() * 8,
+        3 if keys.is_extended() => Unit::Byte.range(stored.string_len(), args.int(2)?, -1),
         4 | 5 => {
             let (start, end) = (args.int(2)?, args.int(3)?);
             if start < 0 && end < 0 && start > end {

@@ -9,6 +9,7 @@ mod checksum;
 mod cursor;
 pub mod libraries;
 mod lzf;
+pub mod module;
 mod packed;
 mod payload;
 mod reader;
@@ -24,11 +25,13 @@ use quorate_proto::{Expiry, ReplyWriter};
 
 use self::cursor::Cursor;
 use self::payload::{BAD_FORMAT, VERSION, checked, is_newer};
-use super::{Args, Done, Failure, Function, Stop, commands};
+use super::{Args, Done, Failure, Function, Internal, Stop, commands};
+use crate::bloom::Filter;
 use crate::collections::stream::Stream;
 use crate::collections::{Bulk, End, Hash, List, Members, Set, SortedSet};
+use crate::json::{Allowance, Canonical, Document};
 use crate::keys::{Class, Keys};
-use crate::layout::{Clock, Kind, Stored, slot_of};
+use crate::layout::{Clock, Kind, Stored, VALUE_BYTES_MAX, slot_of};
 
 pub use checksum::extend as checksum;
 pub use cursor::Input;
@@ -57,6 +60,7 @@ commands! {
         later_options: &[
             (FieldDeadlines, |args| args.count() > 3 && timed_hash::is_one(args.word(3))),
             (Redis8Behavior, |args| args.count() > 3 && is_newer(args.word(3)) && !timed_hash::is_one(args.word(3))),
+            (ModuleTypes, |args| args.count() > 3 && module::is_one(args.word(3))),
         ],
         order: Announces,
         feature: Databases, since: "2.6.0",
@@ -70,19 +74,16 @@ commands! {
     /// RESTORE as the MIGRATE of a Redis Cluster sends it
     "restore-asking" "key ttl:int serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds:int] [FREQ frequency:int]" => restore {
         arity: -4, flags: "write denyoom asking", acl: "keyspace dangerous", keys: &[key(1, "OW update")],
+        later_options: &[(ModuleTypes, |args| args.count() > 3 && module::is_one(args.word(3)))],
         corrections: &[Redis8Behavior], order: Announces,
         feature: Redis8Behavior, since: "3.0.0", complexity: "O(N*M*log(N)) for N elements of M bytes",
     }
 
     /// RESTORE of a stream
-    RESTORE_STREAM => restore {
+    RestoreStream => restore {
         arity: -4, writes: true, feature: Queues, order: Announces,
     }
 }
-
-/// The internal name of a RESTORE that accepts streams. Plain RESTORE must keep refusing them, as it did in
-/// the entries that older releases have logged.
-const RESTORE_STREAM: &str = "restore stream";
 
 /// Renames a RESTORE of a stream of Redis 7.0 or earlier to its internal name, which clients cannot send. Leaves other commands
 /// unchanged.
@@ -92,7 +93,7 @@ pub fn name_restore(args: &mut [Bytes]) {
         && matches!(payload.first(), Some(&(stream::ENCODING | stream::OLD_ENCODING)))
         && !is_newer(payload)
     {
-        *name = Bytes::from_static(RESTORE_STREAM.as_bytes());
+        *name = Internal::RestoreStream.name().into();
     }
 }
 
@@ -174,8 +175,11 @@ fn restore(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) ->
     let is_stream = encoding.is_some_and(|encoding| StreamReader::ENCODINGS.contains(encoding));
     let version_max = if is_timed || is_newer { u16::MAX } else { VERSION };
     let payload = Cursor(checked(args.get(3)?, version_max)?);
-    let restored = if args.is(0, RESTORE_STREAM) || is_stream && keys.follows_redis_8() {
+    let restored = if args.is(0, Internal::RestoreStream.name()) || is_stream && keys.follows_redis_8() {
         Restored::Stream(Box::new(restored_stream::read(keys, payload)?))
+    } else if keys.is_extended() && module::is_one(&payload.0) {
+        let value = module::read(&mut Reader::new(Cursor(payload.0.slice(1..))), VALUE_BYTES_MAX);
+        Restored::Value(value.and_then(Result::ok).ok_or(BAD_FORMAT)?)
     } else if is_timed {
         Restored::Value(timed_hash::read_timed(payload)?.ok_or(BAD_FORMAT)?)
     } else {
@@ -221,6 +225,11 @@ fn put(keys: &mut Keys<'_, '_>, key: &Bytes, value: Value) -> Done {
                 payload,
             },
         ),
+        Value::Json(text) => put_document(keys, key, &text),
+        Value::Bloom(chunks) => {
+            keys.delete(key)?;
+            Filter::load(keys, key, &chunks)
+        }
         Value::List(elements) => {
             let mut list = List::default();
             for element in elements {
@@ -256,6 +265,13 @@ fn put(keys: &mut Keys<'_, '_>, key: &Bytes, value: Value) -> Done {
             keys.put(key, set)
         }
     }
+}
+
+/// Replaces a key's value by a document whose text is not validated yet.
+pub(crate) fn put_document(keys: &mut Keys<'_, '_>, key: &[u8], text: &[u8]) -> Done {
+    let document = Canonical::parse(text, &mut Allowance::default().on(keys.txn))?;
+    keys.delete(key)?;
+    Ok(Document::default().write(keys, key, None, &document.text)?)
 }
 
 fn members_of(

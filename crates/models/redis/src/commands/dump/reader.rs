@@ -6,6 +6,7 @@ use quorate_proto::Field;
 use super::cursor::{Cursor, Input};
 use super::lzf;
 use super::packed::{self, Count};
+use crate::bloom::Chunk;
 use crate::commands::{Failure, limits};
 use crate::layout::{Kind, VALUE_BYTES_MAX};
 use crate::text::decimal;
@@ -32,6 +33,10 @@ pub enum Value {
     Hash(Vec<(Bytes, Bytes)>),
     /// Fields with values and optional deadlines.
     TimedHash(Vec<Field>),
+    /// The text of a document.
+    Json(Bytes),
+    /// Chunks of a Bloom filter, in order.
+    Bloom(Vec<Chunk>),
 }
 
 impl Value {
@@ -45,6 +50,8 @@ impl Value {
             Kind::Set => Value::Set(Vec::new()),
             Kind::SortedSet => Value::SortedSet(Vec::new()),
             Kind::Hash => Value::Hash(Vec::new()),
+            Kind::Json => Value::Json(Bytes::new()),
+            Kind::Bloom => Value::Bloom(Vec::new()),
         }
     }
 
@@ -57,14 +64,17 @@ impl Value {
             Value::Set(_) => Kind::Set,
             Value::SortedSet(_) => Kind::SortedSet,
             Value::Hash(_) | Value::TimedHash(_) => Kind::Hash,
+            Value::Json(_) => Kind::Json,
+            Value::Bloom(_) => Kind::Bloom,
         }
     }
 
-    /// The number of elements. A string counts as one.
+    /// The number of elements. A string or a document counts as one.
     #[must_use]
     pub fn elements(&self) -> usize {
         match self {
-            Value::String(_) => 1,
+            Value::String(_) | Value::Json(_) => 1,
+            Value::Bloom(chunks) => chunks.len(),
             Value::List(elements) | Value::Set(elements) => elements.len(),
             Value::SortedSet(members) => members.len(),
             Value::Hash(fields) => fields.len(),
@@ -234,6 +244,30 @@ impl<I: Input> Reader<I> {
             Length::Special(_) => None,
         };
         self.count.add(string?)
+    }
+
+    /// Reads a string that may be longer than a value, and takes its length from `bytes_left`. One that is longer than
+    /// that is skipped, and gives `Some(None)`.
+    pub(super) fn string_within(&mut self, bytes_left: &mut u64) -> Option<Option<Bytes>> {
+        let (packed, length) = match self.length()? {
+            Length::Count(length) => (None, length),
+            Length::Special(width @ 0..3) => return self.from.integer(1 << width).map(Some),
+            Length::Special(3) => (Some(self.number()?), self.number()?),
+            Length::Special(_) => return None,
+        };
+        let stored = packed.unwrap_or(length);
+        if stored.max(length) > *bytes_left {
+            return self.from.pass(stored).map(|()| None);
+        }
+        *bytes_left -= length;
+        let mut bytes = Vec::new();
+        while let left @ 1.. = stored - bytes.len() as u64 {
+            bytes.extend_from_slice(&self.from.take_long(left.min(1 << 20))?);
+        }
+        match packed {
+            Some(_) => lzf::unpack(&bytes, length as usize).map(Some),
+            None => Some(Some(bytes.into())),
+        }
     }
 
     fn pass(&mut self, bytes: u64) -> Option<Bytes> {

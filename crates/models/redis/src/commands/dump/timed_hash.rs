@@ -20,6 +20,9 @@ const LISTPACK: u8 = 25;
 /// All encodings of hashes with deadlines.
 pub const ENCODINGS: [u8; 3] = [OF_VALKEY, TABLE, LISTPACK];
 
+/// The table and the listpack of Redis 7.4's release candidates, which do not begin with the earliest deadline.
+pub const PREVIEWS: [u8; 2] = [22, 23];
+
 /// The version of Redis's format that brought [`TABLE`]: that of Redis 7.4.
 pub const VERSION: u16 = 12;
 
@@ -66,6 +69,20 @@ impl TimedHash {
             },
             pieces,
         ))
+    }
+
+    /// Like [`TimedHash::begin`], for one of [`PREVIEWS`].
+    pub fn begin_preview(reader: &mut Reader<impl Input>, encoding: u8) -> Option<(Self, u64)> {
+        let (encoding, pieces) = if encoding == PREVIEWS[0] {
+            (TABLE, reader.number()?)
+        } else {
+            (LISTPACK, 1)
+        };
+        let hash = Self {
+            encoding,
+            earliest_ms: 1,
+        };
+        Some((hash, pieces))
     }
 
     /// Reads the next piece: one field, or all fields of a listpack.

@@ -3,16 +3,25 @@
 
 use super::payload::{Drain, put_length, put_string};
 use super::reader::Value;
-use super::{stream, timed_hash};
+use super::{module, stream, timed_hash};
+use crate::bloom::Filter;
 use crate::collections::stream::Stream;
 use crate::collections::{Collection as _, Hash, List, Members, Set, SortedSet};
+use crate::commands::limits::check_reply;
 use crate::commands::{Done, Stop};
+use crate::json::Document;
 use crate::keys::Keys;
-use crate::layout::{Kind, Stored, slot_of};
+use crate::layout::{Kind, Stored, malformed, slot_of};
 use crate::txn::Order;
 
 /// Encodes the type byte and the value.
 pub(super) fn write(keys: &Keys<'_, '_>, key: &[u8], stored: &Stored) -> Result<Vec<u8>, Stop> {
+    if stored.kind == Kind::Bloom {
+        // An empty filter has no rows, but its payload has all its zeros.
+        let bytes = Filter::decode(key, stored)?.header.bytes();
+        check_reply(bytes as usize)?;
+        keys.txn.charge(bytes / 256)?;
+    }
     let encoding = stored
         .field_times()
         .map_or(encoding_of(stored.kind), |_| timed_hash::TABLE);
@@ -76,6 +85,13 @@ pub(super) fn put_value(
                 drain(out)?;
             }
         }
+        Kind::Json => module::put_document(out, &Document::decode(key, stored)?.text(keys)?),
+        Kind::Bloom => {
+            let chunks: Vec<_> = Filter::decode(key, stored)?
+                .chunks(keys, 0)
+                .collect::<Result<_, _>>()?;
+            module::put_filter(out, &chunks).ok_or_else(|| malformed("Bloom filter"))?;
+        }
         Kind::Stream => stream::write(keys, &Stream::decode(payload, slot)?, out)?,
     }
     Ok(())
@@ -92,12 +108,19 @@ pub fn encoding_of(kind: Kind) -> u8 {
         Kind::Hash => 4,
         Kind::SortedSet => 5,
         Kind::Stream => stream::ENCODING,
+        Kind::Json | Kind::Bloom => module::ENCODING,
     }
 }
 
-/// Appends a string, or the elements of a collection without their number.
+/// Appends a string, a document, or the elements of a collection without their number.
+///
+/// # Panics
+///
+/// If it is a part of a Bloom filter, which only [`module::put_filter`] can write.
 pub fn put_elements(out: &mut Vec<u8>, value: &Value) {
     match value {
+        Value::Json(text) => module::put_document(out, text),
+        Value::Bloom(_) => panic!("a Bloom filter is not a sequence of elements"),
         Value::String(string) => put_string(out, string),
         Value::List(all) | Value::Set(all) => all.iter().for_each(|element| put_string(out, element)),
         Value::Hash(fields) => {

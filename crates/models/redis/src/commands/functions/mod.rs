@@ -11,7 +11,7 @@ use quorate_proto::{Library, LibraryFunction, Op, Reply, ReplyWriter};
 use super::dump::libraries;
 use super::limits::{MATCH_STEPS_MAX, MATCH_TOO_LONG, check_reply};
 use super::scripts::refuse;
-use super::{Args, Done, Failure, Function, Stop, commands};
+use super::{Args, Done, Failure, Function, Internal, Stop, commands};
 use crate::keys::Keys;
 use crate::text::glob::{glob_match_within, match_rows};
 
@@ -22,41 +22,30 @@ commands! {
     for Function { feature: Functions }
 
     /// Run a function
-    RUN_FUNCTION => refuse {
+    RunFunction => refuse {
         arity: -7, writes: true, frees: Always, order: Announces,
     }
 
     /// Get the libraries of functions
-    FIND_FUNCTIONS => find {
+    FindFunctions => find {
         arity: -2, is_common_to_databases: true,
     }
 
     /// Add libraries
-    ADD_LIBRARIES => refuse {
+    AddLibraries => refuse {
         arity: -4, writes: true, order: Plain,
     }
 
     /// Remove libraries
-    REMOVE_LIBRARIES => remove {
+    RemoveLibraries => remove {
         arity: -3, writes: true, frees: Always, order: Plain,
     }
 
     /// Tell of libraries
-    SHOW_LIBRARIES => show {
+    ShowLibraries => show {
         arity: -3,
     }
 }
-
-/// The command that the [`ScriptCall`](crate::scripts::ScriptCall) of a function travels as.
-pub const RUN_FUNCTION: &str = "run function";
-/// Replies with the digest and the text of a [`Code`] for each function. Both are empty if it does not exist.
-pub const FIND_FUNCTIONS: &str = "find functions";
-/// LOAD and RESTORE, and ADD, which restores the libraries that are missing. They run like a script.
-pub const ADD_LIBRARIES: &str = "add libraries";
-/// DELETE and FLUSH.
-pub const REMOVE_LIBRARIES: &str = "remove libraries";
-/// LIST, DUMP and STATS.
-pub const SHOW_LIBRARIES: &str = "show libraries";
 
 /// Says that the sender is a cluster client, which repeats the command on each node. So it is no error if the
 /// change was already made.
@@ -64,27 +53,13 @@ pub const TO_EACH_NODE: &str = "each";
 
 const CODE_BYTES_MAX: usize = 4 << 20;
 
-/// Whether a command is a FUNCTION.
-#[must_use]
-pub fn is_on_libraries(command: &[Bytes]) -> bool {
-    let names = [ADD_LIBRARIES, REMOVE_LIBRARIES, SHOW_LIBRARIES];
-    command
-        .first()
-        .is_some_and(|name| names.iter().any(|known| name == known))
-}
-
-/// Whether a command may add or remove libraries.
-#[must_use]
-pub fn is_change_of_libraries(command: &[Bytes]) -> bool {
-    (command.first()).is_some_and(|name| name == ADD_LIBRARIES || name == REMOVE_LIBRARIES)
-}
-
 /// Whether a write at a shard may add or remove libraries.
 #[must_use]
 #[inline]
 pub fn changes_libraries(op: &Op) -> bool {
     match op {
-        Op::RunIn(run_in) => (run_in.run.commands.iter()).any(|command| is_change_of_libraries(command)),
+        Op::RunIn(run_in) => (run_in.run.commands.iter())
+            .any(|command| Internal::of(command).is_some_and(Internal::changes_libraries)),
         Op::Prepare(prepare) => {
             let codes = stored::row_of_codes();
             prepare.changes.iter().any(|(row, _)| *row == codes)
@@ -157,7 +132,7 @@ fn parse_addition(args: &Args<'_>) -> Result<(Policy, Vec<Bytes>), Stop> {
     Ok((policy, libraries::read(args.get(3)?)?))
 }
 
-/// Runs [`ADD_LIBRARIES`]. On an error the caller must discard the changes.
+/// Runs [`Internal::AddLibraries`]. On an error the caller must discard the changes.
 pub(crate) fn add(
     keys: &mut Keys<'_, '_>,
     command: &[Bytes],

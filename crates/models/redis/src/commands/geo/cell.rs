@@ -62,6 +62,19 @@ impl Cell {
         Self::in_grid(place, size, LONGITUDES, LATITUDES)
     }
 
+    /// At most nine cells of one size that cover a box.
+    pub(super) fn covering(south_west: Place, north_east: Place) -> Vec<Self> {
+        let mut size = FINEST;
+        loop {
+            let (first, last) = (Self::around(south_west, size), Self::around(north_east, size));
+            if last.column - first.column < 3 && last.row - first.row < 3 {
+                let column = |column| (first.row..=last.row).map(move |row| Self { column, row, size });
+                return (first.column..=last.column).flat_map(column).collect();
+            }
+            size -= 1;
+        }
+    }
+
     fn in_grid(place: Place, size: u32, longitudes: Range, latitudes: Range) -> Self {
         let index = |at: f64, (min, max): Range| ((at - min) / (max - min) * count(size)) as u32;
         Self {

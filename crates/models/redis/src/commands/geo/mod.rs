@@ -5,6 +5,7 @@ mod area;
 mod cell;
 mod distance;
 mod params;
+mod polygon;
 pub(super) mod search;
 
 use bytes::Bytes;

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::area::Shape;
 use super::cell::Place;
+use super::polygon::Polygon;
 use super::{place, unit};
 use crate::collections::{Collection as _, SortedSet};
 use crate::commands::{Args, Failure, Stop};
@@ -25,6 +26,8 @@ pub(super) struct Params {
     pub(super) syntax: Syntax,
     pub(super) center: Option<Place>,
     pub(super) shape: Option<Shape>,
+    /// It takes the place of the center and the shape.
+    pub(super) polygon: Option<Polygon>,
     pub(super) unit: f64,
     from_member: bool,
     pub(super) with_distance: bool,
@@ -53,6 +56,7 @@ impl Params {
             syntax,
             center: None,
             shape: None,
+            polygon: None,
             unit: 1.0,
             from_member: false,
             with_distance: false,
@@ -141,7 +145,11 @@ impl Params {
     ) -> Result<usize, Stop> {
         let has = |word: &str, values: usize| args.is(at, word) && at + values < args.len();
         let has_place = self.center.is_some() && !self.from_member;
-        if has("frommember", 1) && !has_place {
+        if self.polygon.is_some() {
+            Err(Failure::SYNTAX.into())
+        } else if has("bypolygon", 1) && keys.is_extended() && self.center.is_none() && self.shape.is_none() {
+            Ok(1 + 2 * self.polygon.insert(Polygon::parse(args, at + 1)?).0.len())
+        } else if has("frommember", 1) && !has_place {
             self.from_member = true;
             self.center = Some(if set.is_empty() {
                 Place::default()
@@ -178,12 +186,12 @@ impl Params {
             )
             .into());
         }
-        if is_search && self.center.is_none() {
+        if is_search && self.center.is_none() && self.polygon.is_none() {
             return Err(
                 format!("ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for {name}").into(),
             );
         }
-        if is_search && self.shape.is_none() {
+        if is_search && self.shape.is_none() && self.polygon.is_none() {
             return Err(format!("ERR exactly one of BYRADIUS and BYBOX can be specified for {name}").into());
         }
         if self.any && self.count == 0 {

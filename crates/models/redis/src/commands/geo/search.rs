@@ -4,9 +4,10 @@ use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
 use super::area::Area;
-use super::cell::Place;
+use super::cell::{Cell, Place};
+use super::distance::metres;
 use super::params::{Params, Syntax, place_of};
-use super::{place, put_distance, put_place};
+use super::{place, polygon, put_distance, put_place};
 use crate::collections::{Bulk, Collection as _, SortedSet};
 use crate::commands::{Args, Done, Function, Stop, commands};
 use crate::keys::{Class, Keys};
@@ -50,6 +51,7 @@ commands! {
                       FROMLONLAT longitude_latitude(longitude:float latitude:float)) by(circle(BYRADIUS radius:float \
                       unit(M | KM | FT | MI)) | box(BYBOX width:float height:float unit(M | KM | FT | MI))) \
                       [order(ASC | DESC)] [count(COUNT count:int [ANY])] [STOREDIST]" => store {
+        later_options: &[(ValkeyOptions, |args| polygon::is_asked(args, 3))],
         arity: -8, flags: "write denyoom", keys: &[key(1, "OW update"), key(2, "RO access")], order: Announces,
         feature: Databases, since: "6.2.0",
         complexity: "O(N+log(M)) where N is the number of elements in the grid-aligned bounding box area around the \
@@ -81,6 +83,7 @@ commands! {
                  by(circle(BYRADIUS radius:float unit(M | KM | FT | MI)) | box(BYBOX width:float height:float \
                  unit(M | KM | FT | MI))) [order(ASC | DESC)] [count(COUNT count:int [ANY])] [WITHCOORD] [WITHDIST] \
                  [WITHHASH]" => search {
+        later_options: &[(ValkeyOptions, |args| polygon::is_asked(args, 2))],
         arity: -7, flags: "readonly", keys: &[key(1, "RO access")],
         corrections: &[Redis8Behavior],
         feature: Databases, since: "6.2.0",
@@ -154,16 +157,27 @@ fn run(
 
 impl Params {
     fn find(&self, keys: &Keys<'_, '_>, set: &SortedSet) -> Result<Vec<Found>, Stop> {
-        let (Some(center), Some(shape), false) = (self.center, self.shape, set.is_empty()) else {
-            return Ok(Vec::new());
-        };
-        let area = Area {
-            center,
-            shape,
-            unit: self.unit,
-        };
         let limit = if self.any { self.count } else { usize::MAX };
-        let mut found = collect(keys, set, &area, limit)?;
+        let mut found = match (&self.polygon, self.center.zip(self.shape), set.is_empty()) {
+            (Some(polygon), _, false) => {
+                let center = polygon.center();
+                collect(keys, set, polygon.cells(), limit, |place| {
+                    keys.txn.charge(polygon.0.len() as u64 / 256)?;
+                    Ok(polygon.contains(place).then(|| metres(center, place)))
+                })?
+            }
+            (None, Some((center, shape)), false) => {
+                let area = Area {
+                    center,
+                    shape,
+                    unit: self.unit,
+                };
+                collect(keys, set, area.cells(), limit, |place| {
+                    Ok(area.distance_inside(place))
+                })?
+            }
+            _ => Vec::new(),
+        };
         // COUNT without ANY means the nearest places.
         let by_default = (self.count > 0 && !self.any).then_some(Order::Ascending);
         match self.order.or(by_default) {
@@ -225,10 +239,16 @@ impl Params {
     }
 }
 
-/// The members inside an area, at most `limit`.
-fn collect(keys: &Keys<'_, '_>, set: &SortedSet, area: &Area, limit: usize) -> Result<Vec<Found>, Stop> {
+/// The members of these cells that are inside an area, at most `limit`.
+fn collect(
+    keys: &Keys<'_, '_>,
+    set: &SortedSet,
+    cells: Vec<Cell>,
+    limit: usize,
+    distance_inside: impl Fn(Place) -> Result<Option<f64>, Stop>,
+) -> Result<Vec<Found>, Stop> {
     let mut found = Vec::new();
-    for cell in area.cells() {
+    for cell in cells {
         let (first, end) = cell.scores();
         for member in set.by_score(keys, Order::Ascending, first as f64, f64::INFINITY)? {
             let (member, score) = member?;
@@ -239,7 +259,7 @@ fn collect(keys: &Keys<'_, '_>, set: &SortedSet, area: &Area, limit: usize) -> R
                 return Ok(found);
             }
             let place = Place::of_score(score);
-            if let Some(metres) = area.distance_inside(place) {
+            if let Some(metres) = distance_inside(place)? {
                 found.push(Found {
                     member,
                     score,

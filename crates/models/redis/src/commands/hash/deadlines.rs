@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 use quorate_storage::engine::EngineError;
 
-use super::options::{Change, Options, condition_and_fields, only_fields};
+use super::options::{Change, Options, condition_and_fields, has_key_condition, only_fields};
 use crate::collections::Hash;
 use crate::commands::limits::check_reply;
 use crate::commands::time::Unit;
@@ -83,6 +83,7 @@ commands! {
     "hsetex" "key [condition(FNX | FXX)] [expiration(EX seconds:int | PX milliseconds:int | \
               EXAT unix-time-seconds:time | PXAT unix-time-milliseconds:time | KEEPTTL)] \
               FIELDS fields(numfields:int data(field value)...)" => set {
+        later_options: &[(ValkeyOptions, has_key_condition)],
         arity: -6, flags: "write denyoom fast", keys: &[key(1, "RW update")], since: "8.0.0", order: Plain,
     }
 }
@@ -182,7 +183,7 @@ fn persist(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) ->
 }
 
 fn get(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    let (key, options) = (args.get(1)?, Options::parse(args, keys.now_ms()));
+    let (key, options) = (args.get(1)?, Options::parse(args, keys));
     let at_ms = options.as_ref().ok().and_then(|options| options.change.at_ms());
     let mut hash = keys.open_for_deadline(key, at_ms)?;
     let (Options { change, fields, .. }, mut event, mut changed) = (options?, None, Vec::new());
@@ -203,9 +204,13 @@ fn get(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
 }
 
 fn set(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    let (key, options) = (args.get(1)?, Options::parse(args, keys.now_ms())?);
+    let (key, options) = (args.get(1)?, Options::parse(args, keys)?);
     let (pairs, _) = options.fields.as_chunks::<2>();
     let mut hash = keys.open_for_deadline(key, options.change.at_ms())?;
+    if options.key_must_exist == Some(!hash.was_there()) {
+        reply.int(CONDITION_FAILED);
+        return Ok(());
+    }
     let fields = Vec::from_iter(pairs.iter().map(|[field, _]| field));
     hash.value.look_ahead(keys, fields.iter().copied())?;
     if let Some(must_exist) = options.must_exist {

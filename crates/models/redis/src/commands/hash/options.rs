@@ -4,7 +4,8 @@ use bytes::Bytes;
 use quorate_proto::ExpireCondition;
 
 use crate::commands::time::Unit;
-use crate::commands::{Args, Failure};
+use crate::commands::{Args, Failure, Words};
+use crate::keys::Keys;
 
 const FIELDS_TWICE: Failure = Failure::new("ERR FIELDS keyword specified multiple times");
 const NO_FIELDS: Failure = Failure::new("ERR missing FIELDS argument");
@@ -96,12 +97,15 @@ pub(super) struct Options<'a> {
     pub(super) change: Change,
     /// FXX or FNX: whether all fields must exist, or none.
     pub(super) must_exist: Option<bool>,
+    /// Valkey's XX or NX: whether the key must exist, or must not.
+    pub(super) key_must_exist: Option<bool>,
     /// The fields; for HSETEX, alternating with their values.
     pub(super) fields: &'a [Bytes],
 }
 
 impl<'a> Options<'a> {
-    pub(super) fn parse(args: &Args<'a>, now_ms: u64) -> Result<Self, Failure> {
+    pub(super) fn parse(args: &Args<'a>, keys: &Keys<'_, '_>) -> Result<Self, Failure> {
+        let (now_ms, mut key_must_exist) = (keys.now_ms(), None);
         let sets = args.is(0, "hsetex");
         let (usual, word, other) = if sets {
             (Change::Clear, "KEEPTTL", Change::Keep)
@@ -136,6 +140,10 @@ impl<'a> Options<'a> {
                     Some(_) if at == args.len() => return Err(Failure::new("ERR missing expire time")),
                     Some(unit) => Change::Set(unit.of_field(args, at, now_ms)?),
                 };
+            } else if keys.is_extended() && (args.is(at, "xx") || args.is(at, "nx")) {
+                if key_must_exist.replace(args.is(at, "xx")).is_some() {
+                    return Err(Failure::SYNTAX);
+                }
             } else if sets && (args.is(at, "fxx") || args.is(at, "fnx")) {
                 if must_exist.replace(args.is(at, "fxx")).is_some() {
                     return Err(Failure::new(
@@ -151,9 +159,17 @@ impl<'a> Options<'a> {
         Ok(Self {
             change,
             must_exist,
+            key_must_exist,
             fields,
         })
     }
+}
+
+/// Whether an HSETEX has NX or XX. Valkey takes options only before the fields.
+pub(super) fn has_key_condition(args: &dyn Words) -> bool {
+    (2..args.count())
+        .take_while(|at| !args.is(*at, "fields"))
+        .any(|at| args.is(at, "nx") || args.is(at, "xx"))
 }
 
 fn named<T: Copy>(args: &Args<'_>, at: usize, words: &[(&str, T)]) -> Option<T> {

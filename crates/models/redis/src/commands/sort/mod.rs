@@ -79,8 +79,8 @@ fn sort(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
     let slot = (keys.database == 0 && !keys.spans_shards).then(|| slot_of(key));
     let mut params = Params::parse(args, slot)?;
     let kind = keys.find_uncounted(key)?.map(|stored| stored.kind);
-    if kind == Some(Kind::Set) && !params.sorts && params.target.is_some() {
-        // A set has no order, but the stored result should be deterministic.
+    if kind == Some(Kind::Set) && !params.sorts && (params.target.is_some() || keys.is_in_script) {
+        // A set has no order, but Redis makes a stored result deterministic, and what a script sees.
         (params.sorts, params.by_text, params.by) = (true, true, None);
     }
     let mut elements = params.elements(keys, key, kind)?;
@@ -159,7 +159,7 @@ impl Params {
         } else if has("limit", 2) {
             (self.skip, self.count) = (args.int(at + 1)?, args.int(at + 2)?);
             return Ok(2);
-        } else if has("store", 1) && args.is(0, "sort") {
+        } else if has("store", 1) && super::unmarked(args.get(0)?).eq_ignore_ascii_case(b"sort") {
             self.target = Some(args.get(at + 1)?.clone());
             return Ok(1);
         } else if has("by", 1) {

@@ -110,6 +110,7 @@ commands! {
 
     /// Incrementally iterate sorted sets elements and associated scores
     "zscan" "key cursor:int [MATCH pattern] [COUNT count:int]" => scan_members {
+        later_options: &[(ValkeyOptions, |args| (3..args.count()).step_by(2).any(|at| args.is(at, "noscores")))],
         arity: -3, flags: "readonly", keys: &[key(1, "RO access")], tips: "nondeterministic_output",
         corrections: &[Redis8Behavior],
         feature: DataTypes, since: "2.8.0",

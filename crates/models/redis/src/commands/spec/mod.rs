@@ -7,6 +7,7 @@
 //! Codes such as Q1 name rules in `docs/internals/rules.md`.
 
 mod index;
+mod internal;
 mod keys;
 mod reach;
 mod short;
@@ -20,9 +21,10 @@ use quorate_proto::Feature;
 use super::Failure;
 
 pub use index::Index;
+pub use internal::Internal;
 pub use keys::{Find, KeySpec};
 pub use reach::Reach;
-pub use short::{Form, Parsed, Parser, Request};
+pub use short::{Compact, Form, Parsed, Parser};
 pub use words::Words;
 
 /// Declares the commands of a file, as its `COMMANDS`.
@@ -46,7 +48,7 @@ pub use words::Words;
 macro_rules! declare_commands {
     (for $type:ty { $($shared:tt)* } $(
         $(#[doc = $summary:literal])+
-        $($name:literal $($syntax:literal)?)? $($constant:ident)? $(=> $function:path)? { $($fields:tt)* }
+        $($name:literal $($syntax:literal)?)? $($internal:ident)? $(=> $function:path)? { $($fields:tt)* }
     )+) => {
         pub(crate) static COMMANDS: &[$crate::commands::spec::Command<$type>] = {
             use $crate::commands::spec::{Command, Spec};
@@ -54,7 +56,7 @@ macro_rules! declare_commands {
             &[$(Command {
                 spec: $crate::declare_commands!(@spec
                     $(name: $name, $(syntax: $syntax,)?)?
-                    $(name: $constant, is_inner: true,)?
+                    $(name: $crate::commands::spec::Internal::$internal.name(), is_inner: true,)?
                     summary: concat!($($summary),+).trim_ascii(),
                     $($fields)*
                     ..SHARED
@@ -161,7 +163,7 @@ pub struct Spec {
     pub has_parts: bool,
     /// Whether the leader appends arguments to those of the client.
     pub is_extended: bool,
-    /// Whether it is an internal command, which only nodes send. True if its name is given by a constant.
+    /// Whether it is an internal command, which only nodes send. True if it is declared as an [`Internal`].
     pub is_inner: bool,
 
     // How a connection sends it.

@@ -12,18 +12,21 @@ use crate::commands::{Failure, Words};
 pub type Parser = fn(&dyn Words, u64) -> Parsed;
 
 /// What a [`Parser`] returns.
-pub type Parsed = Result<Request, Failure>;
+pub type Parsed = Result<Compact, Failure>;
 
 /// What a command asks of the shard that has its first key.
 #[derive(Debug)]
-pub enum Request {
+pub enum Compact {
     /// A write.
     Write(Op),
     /// A read.
     Read(Query),
-    /// These arguments have no short form, so the command is sent whole. Only its function can tell whether
-    /// this error is the reply: WRONGTYPE, for example, may come first.
-    Whole(Failure),
+    /// These arguments have no short form, so the command is sent as its words. They may well be valid.
+    NoCompactForm {
+        /// The error where only the short form is available, as in an old cluster. Elsewhere the command's function
+        /// decides on the reply: WRONGTYPE, for example, may come first.
+        otherwise: Failure,
+    },
 }
 
 /// How the answer to a short form becomes the reply.

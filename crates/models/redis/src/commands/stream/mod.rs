@@ -25,7 +25,7 @@ use crate::keys::{Class, Keys};
 use crate::layout::malformed;
 
 pub(super) use entries::fields_of;
-pub use read::{LAST_IDS, StreamRead, stream_read};
+pub use read::{StreamRead, stream_read};
 
 fn put_id(reply: &mut ReplyWriter, id: Id) {
     reply.bulk(id.to_string().as_bytes());

@@ -40,14 +40,10 @@ commands! {
     }
 
     /// Get the last ids of streams
-    LAST_IDS_NAME => last_ids {
+    LastIds => last_ids {
         arity: -2, feature: Queues,
     }
 }
-
-pub(super) const LAST_IDS_NAME: &str = "last ids of";
-/// The internal command by which a node resolves `$` for some keys. Clients cannot send it.
-pub const LAST_IDS: &[u8] = LAST_IDS_NAME.as_bytes();
 
 const IN_GROUP: &str = " in XREADGROUP with GROUP option";
 
@@ -324,7 +320,7 @@ impl<'a> Params<'a> {
             let is_next = match keys.revision {
                 Revision::First => !stream.has_holes_from(id),
                 Revision::Corrected => stream.is_whole_after(group.last_id),
-                Revision::Redis8 => stream.is_unbroken_from(group.last_id),
+                Revision::Redis8 | Revision::Extended => stream.is_unbroken_from(group.last_id),
             };
             group.last_id = id;
             group.read = match group.read {

@@ -7,8 +7,10 @@ use quorate_model_redis::cross_shard::{LocalTime, RecentKeys, Signals};
 
 use super::{Batch, Phase};
 use crate::model::coordinator::io::{Environment, Outbox};
+use crate::model::coordinator::member::Member;
 use crate::model::coordinator::pass::{Pass, PassResult};
 use crate::model::coordinator::queue::Queue;
+use crate::pending::waiting::yields_until_us;
 use crate::time::Times;
 
 /// A pass is stopped this many ticks after its first miss, even if it keeps finding others.
@@ -53,6 +55,11 @@ impl Batch {
 
     fn run_pass(&mut self, signals: Signals, env: &Environment<'_>, out: &mut Outbox) {
         let left = &self.admitted.members[self.executor.count()..];
+        let arrival_us = |member: &Member| {
+            (env.times.mono_us < yields_until_us(member.since_us, member.deadline_us))
+                .then_some(member.since_us)
+        };
+        self.executor.precedence.arrivals_us = left.iter().map(arrival_us).collect();
         out.output.passes.push(Pass {
             batch: self.id,
             transactions: left
@@ -87,6 +94,9 @@ impl Batch {
         );
         (self.executor, self.phase) = (passed.executor, Phase::Locking);
         let ran = self.executor.count();
+        for at in std::mem::take(&mut self.executor.precedence.yielding) {
+            self.admitted.members[ran + at].must_yield = true;
+        }
         if self.executor.is_full || self.is_killed || self.has_run_for(RUNNING_US_MAX, now_us) {
             self.cut(ran + passed.missed.len(), queue);
         }

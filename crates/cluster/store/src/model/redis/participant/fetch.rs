@@ -1,19 +1,21 @@
 //! Grants a `LockSlots` and reads the rows that it asks for, once all earlier requests for those keys have completed.
 
 use quorate_model_common::Txn;
-use quorate_model_common::sessions::Standing;
+use quorate_model_common::sessions::{Standing, standing};
 use quorate_model_redis::backup::Cursor;
 use quorate_model_redis::cross_shard::participant::Fetcher;
 use quorate_model_redis::{Generations, ReadTime};
-use quorate_proto::{Answer, Feature, Lock, LockSlots, LockedSlots, Outcome, TimedLockedSlots};
+use quorate_proto::{
+    Answer, BlockedClients, Feature, Lock, LockSlots, LockedSlots, Op, Outcome, TimedLockedSlots,
+};
 
 use super::footprint::{self, slot_of_watch};
 use super::locks::{Phase, lock_token_of};
-use super::prepared::standing;
 use crate::model::backup_views::{Opener, Place};
 use crate::model::context::Context;
-use crate::model::reading::{Found, Reading, Step};
+use crate::model::reading::{Found, PartialRead, Reading};
 use crate::model::redis::sequencer::Sequencer;
+use crate::model::two_phase::LockResult;
 use crate::model::verdicts::Served;
 
 /// The longest that a lock lasts without renewal, whatever the coordinator asks for.
@@ -31,16 +33,16 @@ impl Sequencer {
     ) -> Served {
         let shard = &context.shard;
         let Some(batch) = self.locks.unbroken(shard, lock.batch, lock_token_of(shard)) else {
-            return Served::answer(Answer::Nil);
+            return Served::answer(LockResult::Lost.into());
         };
         let asked = footprint::asked_by(lock, shard.descriptor).into_iter();
         let (refused, asked): (Vec<_>, Vec<_>) =
             (asked.map(|(_, lock)| lock)).partition(|lock| batch.refused.contains(*lock));
         if !asked.iter().all(|lock| batch.marked.covers(*lock)) {
-            return Served::answer(Answer::Nil);
+            return Served::answer(LockResult::Lost.into());
         }
         if asked.is_empty() && !refused.is_empty() {
-            return Served::answer(LockSlots::BUSY);
+            return Served::answer(LockResult::Busy.into());
         }
         if batch.removals_until > shard.applied.index {
             return Served::After(batch.removals_until, None);
@@ -61,11 +63,11 @@ impl Sequencer {
         Served::Reading(self.fetch(context, time, (lock, refused), generations))
     }
 
-    /// Called when the rows for a `LockSlots` have been read. Returns them, or nil if the lock was lost meanwhile.
+    /// Called when the rows for a `LockSlots` have been read. Returns them, unless the lock was lost meanwhile.
     pub(crate) fn fetched(&mut self, context: &Context<'_>, lock: &LockSlots, held: Answer) -> Answer {
         let shard = &context.shard;
         let Some(batch) = self.locks.unbroken(shard, lock.batch, lock_token_of(shard)) else {
-            return Answer::Nil;
+            return LockResult::Lost.into();
         };
         batch.phase = Phase::Locked {
             until_us: context.times.mono_us + lock.silence_us_max.min(SILENCE_US_LIMIT),
@@ -86,6 +88,11 @@ impl Sequencer {
         // The coordinator may have learned of a new cluster version before this store.
         let knows_clocks = context.cluster_version >= Feature::ShardClocks.since() || lock.batch.lane > 0;
         let wall_ms = knows_clocks.then_some(context.times.wall_ms);
+        let blocked = if context.cluster_version >= Feature::BlockedClientReports.since() {
+            self.waits.report(&lock, context.times.mono_us)
+        } else {
+            BlockedClients::default()
+        };
         Reading::now(context.engine, move |view| {
             let mut held = without_rows.clone();
             let slots = descriptor.span.slots();
@@ -95,7 +102,8 @@ impl Sequencer {
                 .iter()
                 .filter(|(slot, _)| descriptor.has_slot(*slot))
             {
-                let outcome = match standing(view, &descriptor, &totals, stamp_ms, write)? {
+                let get = |key: &[u8]| view.get(key);
+                let outcome = match standing(get, descriptor.sessions, &totals, stamp_ms, write, &Op::Noop)? {
                     Standing::New(_) => None,
                     Standing::Settled(outcome) => Some(outcome),
                 };
@@ -108,15 +116,16 @@ impl Sequencer {
                 held.ranges.extend(fetcher.range(range)?);
             }
             held.generation = generations.clone().last(&Txn::new(view))?;
-            Ok(Found::Step(Step::Next(match wall_ms {
-                Some(wall_ms) => TimedLockedSlots {
+            let granted = match wall_ms {
+                Some(wall_ms) => LockResult::Granted(TimedLockedSlots {
+                    blocked: blocked.clone(),
                     held,
                     wall_ms,
                     refused: refused.clone(),
-                }
-                .to_answer(),
-                None => held.to_answer(),
-            })))
+                }),
+                None => LockResult::GrantedWithoutClock(held),
+            };
+            Ok(Found::Partial(PartialRead::Next(granted.into())))
         })
     }
 

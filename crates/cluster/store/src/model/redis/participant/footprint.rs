@@ -10,7 +10,7 @@ use quorate_model_redis::cross_shard::locks::{self, LockSet, may_use_undeclared_
 use quorate_model_redis::cross_shard::participant::{slot_of_row, slots_of_range};
 use quorate_model_redis::scripts::{scripted, scripted_read};
 use quorate_model_redis::{self as kv, DATABASES_SLOT};
-use quorate_proto::{BackupStep, Lock, LockSlots, Op, Prepare, Query, Run, SessionWrite, WatchedKey};
+use quorate_proto::{BackupStep, Lock, LockSlots, Op, Prepare, Query, Run, SessionWrite, Wait, WatchedKey};
 
 use crate::records::descriptor::Descriptor;
 
@@ -49,6 +49,14 @@ pub(super) fn of_read(query: &Query) -> Vec<Lock> {
             [] => of_slots(kv::slots_of_query(query)),
             keys => of_keys(keys.iter()),
         },
+    }
+}
+
+/// The locks that conflict with the command of a blocked client.
+pub(super) fn of_wait(wait: &Wait) -> Vec<Lock> {
+    match wait.database {
+        0 => of_run(&wait.run),
+        _ => vec![Lock::Slot(DATABASES_SLOT)],
     }
 }
 

@@ -14,7 +14,9 @@ use super::lock_queue::Parked;
 use super::locks::{Batch, Phase, SLOW_TICKS};
 use super::{footprint, prepared};
 use crate::model::context::ShardState;
+use crate::model::redis::ready_keys::UsedKeys;
 use crate::model::redis::sequencer::Sequencer;
+use crate::model::two_phase::{LockResult, Vote};
 use crate::model::verdicts::Released;
 use crate::pending::jobs::{JobKind, Wake};
 use crate::pending::search::{Rows, Searcher};
@@ -28,10 +30,6 @@ pub(super) enum Verdict {
     /// The request waits in the lock queue, until it can use what these locks protect.
     Wait(Vec<Lock>),
     Answer(Answer),
-}
-
-impl Verdict {
-    pub(super) const BROKEN: Self = Self::Answer(Answer::Nil);
 }
 
 /// Whether an entry may be a Prepare or a Finish.
@@ -143,7 +141,7 @@ impl Sequencer {
 
     fn take_prepare(&mut self, shard: &ShardState<'_>, prepare: &Prepare) -> Verdict {
         let Some(batch) = self.locks.unbroken(shard, prepare.batch, prepare.lock_token) else {
-            return Verdict::BROKEN;
+            return Verdict::Answer(Vote::No.into());
         };
         // Session rows and the generation counter (which numbers large collections) have no slot and no lock, so a
         // Prepare must not write them.
@@ -151,16 +149,23 @@ impl Sequencer {
         if !(footprint::slots_written_by(prepare).all(is_here)
             && batch.was_granted(footprint::written_by(prepare)))
         {
-            return Verdict::BROKEN;
+            return Verdict::Answer(Vote::No.into());
         }
         batch.note_prepare(prepare);
+        batch.written_keys = (!self.waits.is_empty()).then(|| {
+            if prepare.flushes {
+                UsedKeys::All
+            } else {
+                UsedKeys::of_rows(prepare.changes.iter().map(|(row, _)| row))
+            }
+        });
         Verdict::Pass
     }
 
     fn take_finish(&mut self, shard: &ShardState<'_>, finish: &Finish) -> Verdict {
-        let at = self.locks.position(finish.batch);
-        if let Some(batch) = at
-            .map(|at| &mut self.locks.batches[at])
+        let position = self.locks.position(finish.batch);
+        if let Some(batch) = position
+            .map(|position| &mut self.locks.batches[position])
             .filter(|batch| !batch.is_unprepared())
         {
             batch.is_decided = true;
@@ -172,24 +177,24 @@ impl Sequencer {
         }
         // The batch's LockSlots may still be in flight, and must then be refused.
         self.locks.note_ended(finish.batch);
-        if let Some(at) = at {
-            self.end_batch(shard, at);
+        if let Some(position) = position {
+            self.end_batch(shard, position);
         }
         Verdict::Answer(Answer::Ok)
     }
 
-    /// Handles a Release, after leadership was confirmed. Answers nil if the lock was lost.
+    /// Handles a Release, after leadership was confirmed. Votes no if the lock was lost.
     pub(in crate::model::redis) fn take_release(
         &mut self,
         shard: &ShardState<'_>,
         release: &Release,
-    ) -> Answer {
+    ) -> Vote {
         let is_unbroken = (self.locks.unbroken(shard, release.batch, release.lock_token)).is_some();
-        let Some(at) = self.locks.position(release.batch).filter(|_| is_unbroken) else {
-            return Answer::Nil;
+        let Some(position) = self.locks.position(release.batch).filter(|_| is_unbroken) else {
+            return Vote::No;
         };
-        self.end_batch(shard, at);
-        Answer::Ok
+        self.end_batch(shard, position);
+        Vote::Yes
     }
 }
 
@@ -252,10 +257,10 @@ impl Sequencer {
             shard.descriptor.shard
         );
         if let Op::Finish(finish) = &queued.op
-            && let Some(at) = self.locks.position(finish.batch)
-            && self.locks.batches[at].phase == Phase::Prepared
+            && let Some(position) = self.locks.position(finish.batch)
+            && self.locks.batches[position].phase == Phase::Prepared
         {
-            self.locks.batches[at].phase = Phase::Finishing(shard.last_taken().next());
+            self.locks.batches[position].phase = Phase::Finishing(shard.last_taken().next());
             return Released::Urgent(queued);
         }
         Released::Write(queued)
@@ -263,18 +268,21 @@ impl Sequencer {
 
     /// Unlocks the keys as soon as their Finish is in the log, so that the waiting writes share its fsync.
     pub(in crate::model::redis) fn follow_finish(&mut self, shard: &ShardState<'_>) {
-        let finishing = |(at, batch): (usize, &Batch)| match batch.phase {
-            Phase::Finishing(index) => Some((at, index)),
+        let finishing = |(position, batch): (usize, &Batch)| match batch.phase {
+            Phase::Finishing(index) => Some((position, index)),
             Phase::Locked { .. } | Phase::Prepared => None,
         };
-        while let Some((at, index)) = self.locks.batches.iter().enumerate().find_map(finishing) {
-            let batch = &mut self.locks.batches[at];
+        while let Some((position, index)) = self.locks.batches.iter().enumerate().find_map(finishing) {
+            let batch = &mut self.locks.batches[position];
             if shard.raft.last_index() >= index {
                 self.logged_slots.add_finish(batch.written_slots.as_ref(), index);
+                if let Some(keys) = batch.written_keys.take() {
+                    self.waits.keys_proposed(keys, index);
+                }
                 self.locks
                     .finishing
                     .push((std::mem::take(&mut batch.marked), index));
-                self.end_batch(shard, at);
+                self.end_batch(shard, position);
             } else {
                 batch.phase = Phase::Prepared;
             }
@@ -290,8 +298,8 @@ impl Sequencer {
         }
     }
 
-    pub(super) fn end_batch(&mut self, shard: &ShardState<'_>, at: usize) {
-        let batch = self.locks.batches.remove(at);
+    pub(super) fn end_batch(&mut self, shard: &ShardState<'_>, position: usize) {
+        let batch = self.locks.batches.remove(position);
         assert!(
             batch.phase != Phase::Prepared,
             "only Finish ends a prepared batch (C6): {}",
@@ -311,6 +319,7 @@ impl Sequencer {
     /// Resubmits the requests of the lock queue. Those of batches go last, so that a request for one key never waits for
     /// two batches.
     fn resubmit(&mut self, shard: &ShardState<'_>, parked: Vec<Parked>) {
+        self.retry_yielding();
         let (of_batches, others): (Vec<_>, _) =
             (parked.into_iter()).partition(|(request, _)| lock_request(request).is_some());
         for requests in [others, of_batches] {
@@ -326,9 +335,9 @@ impl Sequencer {
     pub(in crate::model::redis) fn tick_locks(&mut self, shard: &ShardState<'_>, timeouts: Timeouts) {
         self.locks.batches.iter_mut().for_each(|batch| batch.ticks += 1);
         let is_silent = |batch: &Batch| matches!(batch.phase, Phase::Locked { until_us } if timeouts.has_passed(until_us));
-        while let Some(at) = self.locks.batches.iter().position(is_silent) {
+        while let Some(position) = self.locks.batches.iter().position(is_silent) {
             self.locks.counts.timed_out += 1;
-            self.end_batch(shard, at);
+            self.end_batch(shard, position);
         }
         let locks = &mut self.locks;
         let has_slow_batch = locks.has_slow_batch();
@@ -347,7 +356,7 @@ impl Sequencer {
             let is_busy =
                 !locks.batches.is_empty() && lock_request(&request).is_some_and(|lock| lock.batch.lane > 0);
             match request {
-                Waiting::Read(read) if is_busy => self.output.answer(read.waiter, LockSlots::BUSY),
+                Waiting::Read(read) if is_busy => self.output.answer(read.waiter, LockResult::Busy.into()),
                 request if request.has_expired(timeouts) => {
                     self.output.interrupt([request], Interruption::Timeout(None))
                 }

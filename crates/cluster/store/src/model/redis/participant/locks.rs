@@ -6,13 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model_redis::cross_shard::locks::LockSet;
 use quorate_model_redis::scripts::FreeSlots;
-use quorate_proto::{BatchId, Feature, Lock, LockToken, Op, Prepare, Query, SessionWrite};
+use quorate_proto::{BatchId, Feature, Lock, LockToken, Op, Prepare, Query, SessionWrite, Wait};
 use quorate_raft::{Index, Term};
 use quorate_storage::ShardId;
 
 use super::footprint;
 use super::lock_queue::LockQueue;
 use crate::model::context::ShardState;
+use crate::model::redis::ready_keys::UsedKeys;
 use crate::pending::search::Search;
 use crate::pending::waiting::Waiting;
 use crate::records::descriptor::Descriptor;
@@ -67,6 +68,8 @@ pub(super) struct Batch {
     pub(super) granted_at: Option<Index>,
     /// The slots that its Prepare writes; `None` for all.
     pub(super) written_slots: Option<BTreeSet<u16>>,
+    /// The keys that its Prepare writes, if the shard had blocked clients then (W5).
+    pub(super) written_keys: Option<UsedKeys>,
     /// The index of the last entry by which such an earlier request removes an expired key.
     pub(super) removals_until: Index,
     pub(super) ticks: u64,
@@ -124,6 +127,7 @@ impl Batch {
             granted: LockSet::default(),
             granted_at: None,
             written_slots: None,
+            written_keys: None,
             removals_until: Index(0),
             ticks: 0,
         }
@@ -215,12 +219,26 @@ impl SlotLocks {
         (self.awaits_batch(&footprint, u64::MAX) || self.queue.precedes_write(op)).then_some(footprint)
     }
 
-    /// The same for a read, which came when `begun` batches had begun.
+    /// Whether a batch conflicts with a write that waits outside the lock queue. No new batch then overtakes it (C17).
+    pub(in crate::model::redis) fn delays_write(&mut self, op: &Op, session: Option<&SessionWrite>) -> bool {
+        if self.batches.is_empty() {
+            return false;
+        }
+        let footprint = footprint::of_write(op, session);
+        let is_delayed = self.awaits_batch(&footprint, u64::MAX);
+        if is_delayed {
+            self.queue.wanted.extend(footprint);
+        }
+        is_delayed
+    }
+
+    /// Like [`Self::blocks_write`], for a read that came when `begun` batches had begun.
     pub(super) fn blocks_read(&mut self, query: &Query, in_order: bool, begun: u64) -> Option<Vec<Lock>> {
         self.batches.first()?;
         let footprint = footprint::of_read(query);
         let is_blocked = match footprint[..] {
-            [] => false,
+            // A wait conflicts with no lock. But ahead of a push of its own pipeline, it could time out on an empty list.
+            [] => in_order && matches!(query, Query::Wait(_)) && self.queue.precedes_read(query),
             // It is no snapshot of several slots, so it may as well have come before later batches.
             [Lock::Shard] => self.awaits_batch(&footprint, begun),
             _ => {
@@ -290,6 +308,15 @@ impl SlotLocks {
     /// Whether [`SlotLocks::ahead_of`] finds a batch.
     pub(crate) fn is_ahead_of(&self, query: &Query, applied: Index) -> bool {
         self.ahead_of(query, applied).is_some()
+    }
+
+    /// Whether a batch on the keys of a blocked client is prepared, and its result not applied yet.
+    pub(in crate::model::redis) fn may_have_committed(&self, wait: &Wait, applied: Index) -> bool {
+        let prepared = self.batches.iter().filter(|batch| !batch.is_unprepared());
+        let finishing = self.finishing.iter().filter(|(_, index)| applied < *index);
+        (prepared.map(|batch| &batch.granted))
+            .chain(finishing.map(|(locks, _)| locks))
+            .any(|locks| conflict(locks, &footprint::of_wait(wait)))
     }
 
     /// Records that a read which came before the lock removes an expired key, with the entry at `index`.

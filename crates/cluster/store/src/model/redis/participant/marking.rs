@@ -14,6 +14,7 @@ use super::gate::Verdict;
 use super::locks::{Batch, Phase, SlotLocks, lane_of, lock_token_of};
 use crate::model::context::ShardState;
 use crate::model::redis::sequencer::Sequencer;
+use crate::model::two_phase::LockResult;
 
 /// What keeps a batch from getting a lock now.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -46,14 +47,14 @@ impl Sequencer {
         let lock_token = lock.lock_token.unwrap_or(lock_token_of(shard));
         if is_new && let Some(other) = locks.batches.iter_mut().find(|other| lane_of(other.id) == lane) {
             if other.id > id {
-                return Verdict::BROKEN;
+                return Verdict::Answer(LockResult::Lost.into());
             }
             // It has the prepared row that this batch may need.
             other.is_awaited = true;
             return Verdict::Wait(Vec::new());
         }
         if !is_new && locks.unbroken(shard, id, lock_token).is_none() || !shard.serves() {
-            return Verdict::BROKEN;
+            return Verdict::Answer(LockResult::Lost.into());
         }
 
         // C19: a follower reads several keys of a slot at any later index, so no part of a slot may then change alone.
@@ -83,7 +84,7 @@ impl Sequencer {
             return Verdict::Wait(asked.into_iter().map(widened).collect());
         }
         if free.is_empty() && !refused.is_empty() {
-            return Verdict::Answer(LockSlots::BUSY);
+            return Verdict::Answer(LockResult::Busy.into());
         }
 
         // The lock must not time out while the coordinator waits for this answer.

@@ -8,36 +8,37 @@
 use bytes::Bytes;
 use quorate_model_common::Txn;
 use quorate_model_common::layout::malformed;
-use quorate_model_common::sessions::{self, Standing};
 use quorate_model_redis::cross_shard::participant::{prepared_key, prepared_range, untagged};
 use quorate_model_redis::encodings;
 use quorate_model_redis::watches::Hidden;
-use quorate_proto::{
-    Answer, BatchId, Feature, Finish, Op, Prepare, PreparedAnswer, Ran, Reply, SessionTotals, SessionWrite,
-};
-use quorate_request::Address;
+use quorate_proto::{BatchId, Feature, Finish, Prepare, Ran, Reply};
 use quorate_storage::engine::{EngineError, View};
 
-use crate::model::context::Applying;
+use crate::model::execution::Applying;
 use crate::model::notes::Note;
 use crate::model::redis::Redis;
+use crate::model::two_phase::Vote;
 use crate::records::descriptor::{Applied, Descriptor};
 
 /// Reads the shard's prepared batches.
-pub(crate) fn load(view: &dyn View, of: &Descriptor) -> Result<Vec<Prepare>, EngineError> {
-    let (start, end) = prepared_range(of.sessions);
+pub(crate) fn load(view: &dyn View, descriptor: &Descriptor) -> Result<Vec<Prepare>, EngineError> {
+    let (start, end) = prepared_range(descriptor.sessions);
     view.scan(&start, &end).map(|pair| decode(&pair?.1)).collect()
 }
 
 /// Whether the shard has a prepared batch.
-pub(crate) fn is_any(view: &dyn View, of: &Descriptor) -> Result<bool, EngineError> {
-    let (start, end) = prepared_range(of.sessions);
+pub(crate) fn is_any(view: &dyn View, descriptor: &Descriptor) -> Result<bool, EngineError> {
+    let (start, end) = prepared_range(descriptor.sessions);
     Ok(view.scan(&start, &end).next().transpose()?.is_some())
 }
 
 /// Reads the batch that is prepared in the same lane as this one.
-fn in_lane_of(view: &dyn View, of: &Descriptor, batch: BatchId) -> Result<Option<Prepare>, EngineError> {
-    let row = view.get(&prepared_key(of.sessions, batch))?;
+fn in_lane_of(
+    view: &dyn View,
+    descriptor: &Descriptor,
+    batch: BatchId,
+) -> Result<Option<Prepare>, EngineError> {
+    let row = view.get(&prepared_key(descriptor.sessions, batch))?;
     row.as_ref().map(decode).transpose()
 }
 
@@ -45,53 +46,40 @@ fn decode(row: &Bytes) -> Result<Prepare, EngineError> {
     Prepare::decode(row).map_err(|_| malformed("prepared row"))
 }
 
-/// Looks up a batch's write in the exactly-once session table, to see whether it is new or already has an outcome.
-pub(super) fn standing(
-    view: &dyn View,
-    of: &Descriptor,
-    totals: &SessionTotals,
-    stamp_ms: u64,
-    write: &SessionWrite,
-) -> Result<Standing, EngineError> {
-    let space = of.sessions;
-    sessions::standing(|key| view.get(key), space, totals, stamp_ms, write, &Op::Noop)
-}
-
-/// Applies a Prepare that follows the entry `before`. The answer is the shard's vote: OK for yes, nil for no.
+/// Applies a Prepare that follows the entry `before`.
 pub(crate) fn put(
-    txn: &mut Txn<'_>,
-    of: &Descriptor,
-    totals: &SessionTotals,
+    state: &mut Applying<'_>,
+    descriptor: &Descriptor,
     before: Applied,
     prepare: &Prepare,
-) -> Result<Answer, EngineError> {
+) -> Result<Vote, EngineError> {
     // C7: the lock must be from this entry's term. Each term begins with an empty entry, so that is also the term of
     // `before`.
-    if prepare.lock_token.term != before.term || in_lane_of(txn, of, prepare.batch)?.is_some() {
-        return Ok(Answer::Nil);
+    if prepare.lock_token.term != before.term || in_lane_of(&state.txn, descriptor, prepare.batch)?.is_some()
+    {
+        return Ok(Vote::No);
     }
     // C10: the session is checked again, because it can be forgotten without a write under its lock.
     for answer in &prepare.answers {
-        if matches!(
-            standing(txn, of, totals, before.stamp_ms, &answer.write)?,
-            Standing::Settled(_)
-        ) {
-            return Ok(Answer::Nil);
+        if !state.is_new(before.stamp_ms, answer)? {
+            return Ok(Vote::No);
         }
     }
-    txn.put(prepared_key(of.sessions, prepare.batch), prepare.encode());
-    Ok(Answer::Ok)
+    state
+        .txn
+        .put(prepared_key(descriptor.sessions, prepare.batch), prepare.encode());
+    Ok(Vote::Yes)
 }
 
 /// Removes the prepared row of a batch (C6). Returns its content if the batch commits.
 pub(crate) fn take(
     txn: &mut Txn<'_>,
-    of: &Descriptor,
+    descriptor: &Descriptor,
     finish: &Finish,
 ) -> Result<Option<Prepare>, EngineError> {
-    let prepare = in_lane_of(txn, of, finish.batch)?.filter(|prepare| prepare.batch == finish.batch);
+    let prepare = in_lane_of(txn, descriptor, finish.batch)?.filter(|prepare| prepare.batch == finish.batch);
     if prepare.is_some() {
-        txn.delete(prepared_key(of.sessions, finish.batch));
+        txn.delete(prepared_key(descriptor.sessions, finish.batch));
     }
     Ok(prepare.filter(|_| finish.commits))
 }
@@ -102,8 +90,7 @@ impl Redis {
     pub(crate) fn commit(
         &mut self,
         batch: &mut Applying<'_>,
-        of: &Descriptor,
-        totals: &mut SessionTotals,
+        descriptor: &Descriptor,
         stamp_ms: u64,
         prepare: Prepare,
     ) -> Result<(), EngineError> {
@@ -119,19 +106,14 @@ impl Redis {
             publications: prepare.publications,
             reply: Reply::of(|_| {}),
         };
-        self.apply_effects(batch, of, &effects)?;
+        self.apply_effects(batch, descriptor, &effects)?;
         // The coordinator may have learned of a new cluster version before this store.
         if encodings::note_batch(&mut batch.txn, &mut self.generations, &effects.changes)? {
             batch.notes.push(Note::Needs(Feature::LargeKeys));
         }
-        let txn = &mut batch.txn;
-        self.generations.raise(txn, prepare.generation)?;
-        for PreparedAnswer { slot, write, answer } in &prepare.answers {
-            // C10: a row for a session that was forgotten meanwhile would let its other writes run again.
-            if let Standing::New(place) = standing(txn, of, totals, stamp_ms, write)? {
-                let address = Some(Address::from_slot(*slot));
-                sessions::record(txn, of.sessions, totals, place, write, address, answer);
-            }
+        self.generations.raise(&mut batch.txn, prepare.generation)?;
+        for committed in &prepare.answers {
+            batch.record_prepared(stamp_ms, committed)?;
         }
         Ok(())
     }

@@ -8,6 +8,8 @@
 //!
 //! Codes such as E5 name rules in `docs/internals/rules.md`.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use quorate_proto::{
     ChangedKeys, Echo, EntryMark, Feature, PeerMessage, Probe, PubSubMessage, Publication, Published,
@@ -331,20 +333,19 @@ impl Listening {
         }
     }
 
-    /// Tells the driver (the server or the simulator) which keys an entry's scripts have read, for tracking (E8). All
-    /// reads of an entry have the same client.
+    /// Tells the driver (the server or the simulator) which keys an entry's scripts have read, for tracking (E8). The
+    /// scripts of several clients may share an entry.
     fn take_reads(&self, io: &mut impl WorkerIo, publications: &[Publication]) {
-        let reads = publications.iter().filter_map(|publication| match publication {
-            Publication::Read { client, key } => Some((*client, key)),
-            Publication::Message { .. }
-            | Publication::KeyEvent { .. }
-            | Publication::FieldEvent { .. }
-            | Publication::Overdue(_) => None,
-        });
-        if self.sources.is_some()
-            && let Some((client, _)) = reads.clone().next()
-        {
-            let keys = reads.map(|(_, key)| key.clone()).collect();
+        if self.sources.is_none() {
+            return;
+        }
+        let mut reads = BTreeMap::<u64, Vec<Bytes>>::new();
+        for publication in publications {
+            if let Publication::Read { client, key } = publication {
+                reads.entry(*client).or_default().push(key.clone());
+            }
+        }
+        for (client, keys) in reads {
             io.notify(Notice::KeysRead { client, keys });
         }
     }

@@ -7,13 +7,19 @@
 //! - A Sentinel is down for another one when its hellos stop. The master is also down if it says that it cannot serve.
 //! - The candidate with the lowest id claims the next epoch if it hears a majority of the Sentinels, and the master is
 //!   down for all that it hears. So neither one cut link nor a node that is cut off can depose the master.
+//! - The Sentinels also probe each other's client addresses, and share the results in a [`SentinelReport`]. A master that
+//!   a majority cannot reach is replaced, but only by a node that is reachable. So the master stays where the advertised
+//!   addresses work only from the clients' network.
+//! - A claim names the best candidate: the most reachable, and then the one with the longest uptime. Only the Sentinel
+//!   that claims ranks them, so the Sentinels need not agree on the order.
 //!
 //! Silence is counted in ticks, so that a pause of this process does not count as silence of the others.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_proto::{MasterClaim, SentinelHello};
+use quorate_proto::{MasterClaim, SentinelHello, SentinelReport};
 use quorate_storage::StoreId;
 
 use super::topology::{Member, Topology};
@@ -41,6 +47,9 @@ pub struct Election {
     /// For how many ticks this node has been able to serve; `None` while it cannot.
     serving_ticks: Option<u64>,
     reaches_all_stores: bool,
+    uptime_ms: u64,
+    /// This node's [`SentinelReport::probes`].
+    probes: BTreeMap<StoreId, bool>,
     /// The last hello that was sent, and its age in ticks.
     sent: Option<(SentinelHello, u64)>,
     /// The monotonic time of the last tick.
@@ -54,6 +63,19 @@ pub struct Election {
 struct Peer {
     hello: SentinelHello,
     silent_ticks: u64,
+    /// `None` if its release sends no reports. It then ranks last by uptime, since an upgrade is about to restart it.
+    uptime_ms: Option<u64>,
+    probes: BTreeMap<StoreId, bool>,
+}
+
+/// What the Sentinels' probes say about a node's client address, from worst to best.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Reach {
+    /// A majority of all Sentinels cannot connect. No node probes itself, so that takes at least two.
+    Unreachable,
+    Uncertain,
+    /// Some Sentinels can connect, and at most as many cannot.
+    Reachable,
 }
 
 impl Election {
@@ -70,6 +92,8 @@ impl Election {
             peers: BTreeMap::new(),
             serving_ticks: None,
             reaches_all_stores: false,
+            uptime_ms: 0,
+            probes: BTreeMap::new(),
             sent: None,
             ticked_us: None,
             doubt_ticks: 0,
@@ -82,6 +106,7 @@ impl Election {
             .ticked_us
             .is_some_and(|ticked_us| now_us >= ticked_us + self.pause_us());
         self.ticked_us = Some(now_us);
+        self.uptime_ms += self.tick_ms;
         self.doubt_ticks = if was_paused {
             self.down_ticks() + self.hello_ticks()
         } else {
@@ -101,14 +126,52 @@ impl Election {
         self.claim_if_due();
     }
 
-    /// Takes another Sentinel's hello.
-    pub fn hear(&mut self, from: StoreId, mut hello: SentinelHello) {
+    /// Takes the hello of a Sentinel whose release sends no reports.
+    pub fn hear(&mut self, from: StoreId, hello: SentinelHello) {
+        self.update_peer(from, hello, None, BTreeMap::new());
+    }
+
+    /// Takes another Sentinel's report.
+    pub fn hear_report(&mut self, from: StoreId, report: SentinelReport) {
+        self.update_peer(from, report.hello, Some(report.uptime_ms), report.probes);
+    }
+
+    fn update_peer(
+        &mut self,
+        from: StoreId,
+        mut hello: SentinelHello,
+        uptime_ms: Option<u64>,
+        probes: BTreeMap<StoreId, bool>,
+    ) {
         // Copied, because a slice would keep the connection's input buffer in memory.
         hello.host = Bytes::copy_from_slice(&hello.host);
-        self.claim = self.claim.max(hello.claim);
-        let silent_ticks = 0;
-        self.peers.insert(from, Peer { hello, silent_ticks });
+        self.adopt(hello.claim);
+        let peer = Peer {
+            hello,
+            silent_ticks: 0,
+            uptime_ms,
+            probes,
+        };
+        self.peers.insert(from, peer);
         self.claim_if_due();
+    }
+
+    /// Adopts a claim, unless a higher one is known.
+    pub fn adopt(&mut self, claim: Option<MasterClaim>) {
+        self.claim = self.claim.max(claim);
+    }
+
+    /// The nodes whose client addresses are to be probed. Those that are down are left out, so that no failed probe
+    /// counts against a node that has just returned.
+    pub fn probe_targets(&self) -> impl Iterator<Item = StoreId> {
+        self.heard()
+            .filter(|(_, peer)| peer.hello.can_serve)
+            .map(|(store, _)| store)
+    }
+
+    /// Sets whether this node can connect to each of the [`Election::probe_targets`], as far as that is certain.
+    pub fn set_probes(&mut self, probes: BTreeMap<StoreId, bool>) {
+        self.probes = probes;
     }
 
     /// Makes a hello due, so that a new peer learns the master before it can serve.
@@ -141,9 +204,21 @@ impl Election {
         Some(hello)
     }
 
+    /// The report that replaces `hello` for the peers that can read it.
+    #[must_use]
+    pub fn report(&self, hello: SentinelHello) -> SentinelReport {
+        SentinelReport {
+            hello,
+            uptime_ms: self.uptime_ms,
+            probes: self.probes.clone(),
+        }
+    }
+
     /// What this Sentinel tells its clients.
     #[must_use]
     pub fn topology(&self) -> Topology {
+        let master = self.claim.map(|claim| claim.store);
+        let master_reach = master.map(|master| self.reach(master));
         let member = |store, host: &[u8], port, silent_ticks: u64, can_serve| Member {
             store,
             sentinel_host: String::from_utf8_lossy(host).into_owned(),
@@ -151,14 +226,25 @@ impl Election {
             silent_ms: silent_ticks * self.tick_ms,
             is_heard: silent_ticks < self.down_ticks(),
             can_serve,
+            is_unreachable: master_reach == Some(Reach::Reachable) && self.reach(store) == Reach::Unreachable,
         };
         let can_serve = self.serving_ticks.is_some();
-        let others = self.peers.iter().map(|(store, Peer { hello, silent_ticks })| {
-            member(*store, &hello.host, hello.port, *silent_ticks, hello.can_serve)
+        let others = self.peers.iter().map(|(store, peer)| {
+            let hello = &peer.hello;
+            member(
+                *store,
+                &hello.host,
+                hello.port,
+                peer.silent_ticks,
+                hello.can_serve,
+            )
         });
         let (heard, counted) = self.heard_and_counted();
         Topology {
             claim: self.claim,
+            successor: self
+                .successor()
+                .filter(|next| Some(self.reach(next.store)) >= master_reach),
             // With exactly half, the other half cannot have chosen another master.
             is_cut_off: !can_serve || 2 * heard < counted,
             quorum: counted / 2 + 1,
@@ -184,14 +270,60 @@ impl Election {
         let (heard, counted) = self.heard_and_counted();
         let has_majority = 2 * heard > counted;
         let is_down_for = |hello: &SentinelHello| hello.claim == self.claim && !hello.sees_master;
-        let is_down_for_all = self.heard().all(|(_, hello)| is_down_for(hello));
+        let is_down = !self.sees_master() && self.heard().all(|(_, peer)| is_down_for(&peer.hello));
+        // A Sentinel that gets no reports replaces only a master that is down.
+        let would_claim = |peer: &Peer| peer.hello.is_candidate && (is_down || peer.uptime_ms.is_some());
         let is_first = !self
             .heard()
-            .any(|(store, hello)| store < self.own && hello.is_candidate);
-        if !self.sees_master() && is_down_for_all && has_majority && self.is_candidate() && is_first {
-            let epoch = self.claim.map_or(0, |claim| claim.epoch).saturating_add(1);
-            let store = self.own;
-            self.claim = self.claim.max(Some(MasterClaim { epoch, store }));
+            .any(|(store, peer)| store < self.own && would_claim(peer));
+        if !(has_majority && self.is_candidate() && is_first) {
+            return;
+        }
+        if is_down {
+            self.adopt(self.successor());
+        } else if self
+            .claim
+            .is_some_and(|claim| self.reach(claim.store) == Reach::Unreachable)
+        {
+            let is_reachable = |next: &MasterClaim| self.reach(next.store) == Reach::Reachable;
+            self.adopt(self.successor().filter(is_reachable));
+        }
+    }
+
+    /// The claim that would replace the master by the best other candidate. Uptime counts because clients may still
+    /// resolve the name of a restarted node to its former address.
+    fn successor(&self) -> Option<MasterClaim> {
+        // A peer that has missed a hello may have been lost together with the master.
+        let others = self
+            .heard()
+            .filter(|(_, peer)| peer.hello.is_candidate && peer.silent_ticks <= 2 * self.hello_ticks());
+        let (store, _) = others
+            .map(|(store, peer)| (store, peer.uptime_ms))
+            .chain(self.is_candidate().then_some((self.own, Some(self.uptime_ms))))
+            .filter(|(store, _)| self.claim.is_none_or(|claim| claim.store != *store))
+            .max_by_key(|&(store, uptime_ms)| {
+                let failed = self.count_probes(store, false);
+                (self.reach(store), Reverse(failed), uptime_ms, Reverse(store))
+            })?;
+        let epoch = self.claim.map_or(0, |claim| claim.epoch).saturating_add(1);
+        Some(MasterClaim { epoch, store })
+    }
+
+    /// How many Sentinels have this result for a store's client address.
+    fn count_probes(&self, store: StoreId, result: bool) -> usize {
+        let all = self.heard().map(|(_, peer)| &peer.probes).chain([&self.probes]);
+        all.filter(|probes| probes.get(&store) == Some(&result)).count()
+    }
+
+    fn reach(&self, store: StoreId) -> Reach {
+        let [connected, failed] = [true, false].map(|result| self.count_probes(store, result));
+        let (_, counted) = self.heard_and_counted();
+        if 2 * failed > counted {
+            Reach::Unreachable
+        } else if connected >= failed.max(1) {
+            Reach::Reachable
+        } else {
+            Reach::Uncertain
         }
     }
 
@@ -208,16 +340,16 @@ impl Election {
             Some(master) if master == self.own => self.serving_ticks.is_some(),
             master => self
                 .heard()
-                .any(|(store, hello)| Some(store) == master && hello.can_serve),
+                .any(|(store, peer)| Some(store) == master && peer.hello.can_serve),
         }
     }
 
     /// The other Sentinels that are not down.
-    fn heard(&self) -> impl Iterator<Item = (StoreId, &SentinelHello)> {
+    fn heard(&self) -> impl Iterator<Item = (StoreId, &Peer)> {
         let peers = self.peers.iter();
         peers
             .filter(|(_, peer)| peer.silent_ticks < self.down_ticks())
-            .map(|(store, peer)| (*store, &peer.hello))
+            .map(|(store, peer)| (*store, peer))
     }
 
     /// How many Sentinels are not down, and how many count towards the majority. Both include this one.

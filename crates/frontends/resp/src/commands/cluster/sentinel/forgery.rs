@@ -4,7 +4,6 @@
 
 use crate::commands::once;
 use crate::commands::table::CommandSpec;
-use crate::connection::ClientSession;
 use crate::wire::Args;
 
 /// The channels whose messages libraries parse and act on.
@@ -30,17 +29,5 @@ pub(crate) fn is_forgery(spec: &CommandSpec, args: &Args) -> bool {
         "publish" | "spublish" => is_sentinel_channel(args.get(1)),
         "once" => once::inner(args).is_some_and(|(spec, inner)| is_forgery(spec, &inner)),
         _ => false,
-    }
-}
-
-impl ClientSession {
-    /// Refuses a command that would forge an event. Returns whether it was refused.
-    pub(crate) fn refuse_forgery(&mut self, spec: &CommandSpec, args: &Args) -> bool {
-        let is_refused = is_forgery(spec, args);
-        if is_refused {
-            self.fail_transaction();
-            self.reply(|writer| writer.error(FORGERY.as_bytes()));
-        }
-        is_refused
     }
 }

@@ -25,7 +25,7 @@ use quorate_store::RouteMode;
 use self::topology::{Event, Topology};
 use crate::commands::{Handler, commands};
 use crate::connection::identity::Label;
-use crate::connection::{ClientContext, ClientSession, NodeView, StoreInfo};
+use crate::connection::{CommandContext, NodeView, StoreInfo};
 use crate::failure::{Failure, Handled};
 use crate::wire::{Args, Writer};
 
@@ -37,7 +37,7 @@ commands! {
         arity: 1, flags: "noscript loading stale fast", acl: "admin dangerous", since: "2.8.12", complexity: "O(1)",
     }
 
-    /// A container for Sentinel's discovery commands
+    /// A container for Sentinel's commands
     "sentinel" {
         arity: -2, since: "2.8.4", complexity: "Depends on subcommand.",
     }
@@ -45,6 +45,12 @@ commands! {
     /// Check whether enough Sentinels are reachable for a failover
     "sentinel|ckquorum" "master-name" => check_quorum {
         arity: 3, flags: "noscript loading stale", since: "2.8.4", complexity: "O(N), N being the number of nodes",
+    }
+
+    /// Make another node the master
+    "sentinel|failover" "master-name" => failover {
+        arity: 3, flags: "admin noscript loading stale", is_audited: true, since: "2.8.4",
+        complexity: "O(N), N being the number of nodes",
     }
 
     /// Return the master's address
@@ -88,6 +94,8 @@ commands! {
     }
 }
 
+const NO_REPLICA: Failure = Failure::Fixed("NOGOODSLAVE No suitable replica to promote");
+
 /// A node's state as a Sentinel, shared by its workers.
 #[derive(Debug)]
 pub struct Sentinel {
@@ -98,6 +106,8 @@ pub struct Sentinel {
     topology: Mutex<Topology>,
     /// The monotonic time from which the topology may be out of date.
     expires_us: AtomicU64,
+    /// The claim of the last SENTINEL FAILOVER, which is in progress while the topology has a lower one.
+    requested: Mutex<Option<MasterClaim>>,
 }
 
 /// What follows from a new topology.
@@ -124,6 +134,7 @@ impl Sentinel {
             has_clients: AtomicBool::new(false),
             topology: Mutex::default(),
             expires_us: AtomicU64::new(0),
+            requested: Mutex::default(),
         }
     }
 
@@ -151,6 +162,21 @@ impl Sentinel {
     /// Makes the node count as cut off from this monotonic time on, unless it is called again before.
     pub fn expire_at(&self, expires_us: u64) {
         self.expires_us.store(expires_us, Ordering::Release);
+    }
+
+    /// The claim of the last SENTINEL FAILOVER, for the election to adopt.
+    #[must_use]
+    pub fn requested_claim(&self) -> Option<MasterClaim> {
+        *self.requested.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn request_failover(&self, topology: &Topology) -> Handled {
+        let mut requested = self.requested.lock().unwrap_or_else(PoisonError::into_inner);
+        if *requested > topology.claim {
+            return Err(Failure::Fixed("INPROG Failover already in progress"));
+        }
+        *requested = Some(topology.successor.ok_or(NO_REPLICA)?);
+        Ok(())
     }
 
     /// The topology for a command that runs at this monotonic time.
@@ -245,13 +271,13 @@ fn describe_master(writer: &mut Writer<'_>, node: &NodeView, own: &StoreInfo) {
 }
 
 /// SENTINEL GET-MASTER-ADDR-BY-NAME name
-fn address(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn address(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     if check_name(args, ctx.node).is_err() {
-        session.reply(|writer| writer.reply(&Reply::of(|reply| reply.nil_array())));
+        ctx.reply(|writer| writer.reply(&Reply::of(|reply| reply.nil_array())));
         return Ok(());
     }
     let own = offer(ctx.node)?;
-    session.reply(|writer| {
+    ctx.reply(|writer| {
         writer.array(2);
         writer.bulk(own.client_host.as_bytes());
         writer.bulk_int(own.client_port.into());
@@ -260,19 +286,19 @@ fn address(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>
 }
 
 /// SENTINEL MASTER name
-fn master(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn master(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     check_name(args, ctx.node)?;
     let own = offer(ctx.node)?;
-    session.reply(|writer| describe_master(writer, ctx.node, own));
+    ctx.reply(|writer| describe_master(writer, ctx.node, own));
     Ok(())
 }
 
 /// SENTINEL MASTERS
-fn masters(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn masters(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
     // An empty list instead of an error, after which older versions of redis-py would not try their next Sentinel.
     let is_down = !ctx.node.sentinel.can_serve();
     let own = if is_down { None } else { Some(offer(ctx.node)?) };
-    session.reply(|writer| {
+    ctx.reply(|writer| {
         writer.array(own.iter().len());
         own.iter().for_each(|own| describe_master(writer, ctx.node, own));
     });
@@ -280,17 +306,17 @@ fn masters(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_
 }
 
 /// SENTINEL REPLICAS name, and SLAVES
-fn replicas(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn replicas(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     check_name(args, ctx.node)?;
-    session.reply(|writer| writer.array(0));
+    ctx.reply(|writer| writer.array(0));
     Ok(())
 }
 
 /// SENTINEL SENTINELS name
-fn sentinels(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn sentinels(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let node = ctx.node;
     check_name(args, node)?;
-    session.reply(|writer| {
+    ctx.reply(|writer| {
         writer.array(others(node).count());
         for store in others(node) {
             let flags = if store.up {
@@ -306,38 +332,53 @@ fn sentinels(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'
 }
 
 /// SENTINEL CKQUORUM name
-fn check_quorum(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn check_quorum(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     check_name(args, ctx.node)?;
     let usable = others(ctx.node).filter(|store| store.up).count() + 1;
-    reply_quorum(session, usable, ctx.node.sentinel.can_serve())
+    reply_quorum(ctx, usable, ctx.node.sentinel.can_serve())
 }
 
-fn reply_quorum(session: &mut ClientSession, usable: usize, is_enough: bool) -> Handled {
+fn reply_quorum(ctx: &mut CommandContext<'_>, usable: usize, is_enough: bool) -> Handled {
     if is_enough {
         let text = format!("OK {usable} usable Sentinels. Quorum and failover authorization can be reached");
-        session.reply(|writer| writer.simple(&text));
+        ctx.reply(|writer| writer.simple(&text));
         return Ok(());
     }
     let text = format!(
         "NOQUORUM {usable} usable Sentinels. Not enough available Sentinels to reach the majority and authorize a failover"
     );
-    session.reply_error(text.as_bytes())
+    ctx.reply_error(text.as_bytes())
+}
+
+/// SENTINEL FAILOVER name, on either port. The client port lists no replicas, so it has none to promote.
+fn failover(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
+    check_name(args, ctx.node)?;
+    if !ctx.client().is_sentinel {
+        return Err(NO_REPLICA);
+    }
+    let topology = port::current(ctx)?;
+    ctx.node.sentinel.request_failover(&topology)?;
+    ctx.reply_ok()
 }
 
 /// SENTINEL MYID
-fn myid(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    session.reply(|writer| writer.bulk(ctx.node.cluster_node_id(ctx.node.store).as_bytes()));
+fn myid(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
+    ctx.reply(|writer| writer.bulk(ctx.node.cluster_node_id(ctx.node.store).as_bytes()));
     Ok(())
 }
 
 /// SENTINEL HELP
-fn help(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
-    session.reply_help(
+fn help(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
+    ctx.reply_help(
         "SENTINEL",
         &[
             (
                 "CKQUORUM <name>",
                 "Check whether enough Sentinels are reachable for a failover.",
+            ),
+            (
+                "FAILOVER <name>",
+                "Make another node the master. Only on the Sentinel port.",
             ),
             ("GET-MASTER-ADDR-BY-NAME <name>", "Return the master's address."),
             (
@@ -360,12 +401,16 @@ fn help(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>)
 ///
 /// The exception is rueidis on a node that the Sentinel port lists as a replica. That library reads only from a replica
 /// that calls itself one, and sends ROLE for no other purpose than to check what a Sentinel has told it.
-fn role(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn role(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
     let node = ctx.node;
     let master = node.sentinel.topology().master(node);
-    let is_rueidis = session.identity.label(Label::Library).starts_with(b"rueidis");
+    let is_rueidis = ctx
+        .client()
+        .identity
+        .label(Label::Library)
+        .starts_with(b"rueidis");
     let master = master.filter(|master| is_rueidis && master.store != node.store);
-    session.reply(|writer| {
+    ctx.reply(|writer| {
         if let Some(master) = master {
             writer.array(5);
             writer.bulk(b"slave");

@@ -3,15 +3,14 @@
 //! Its connections are ordinary sessions, so logins, permissions and limits apply as on the client port. This module
 //! hides the commands that a Sentinel lacks, and replaces the handlers of those that it answers differently.
 
-use quorate_model_redis::glob_match;
-use quorate_proto::{Reply, Topic, TopicKind};
+use quorate_proto::Reply;
 
-use super::topology::{Event, Instance, Member, Role, Topology};
+use super::topology::{Instance, Member, Role, Topology};
 use super::{check_name, reply_quorum};
-use crate::commands::pubsub::Message;
-use crate::commands::{Handler, table};
-use crate::connection::{ClientContext, ClientSession, NodeView};
-use crate::failure::{self, Failure, Handled};
+use crate::commands::Handler;
+use crate::commands::table::CommandSpec;
+use crate::connection::{Client, CommandContext, NodeView};
+use crate::failure::{Failure, Handled};
 use crate::wire::{Args, Writer};
 
 /// All other commands are unknown here.
@@ -34,100 +33,55 @@ const COMMANDS: [&str; 14] = [
 const INFO_SECTIONS: [&str; 5] = ["Server", "Clients", "Stats", "CPU", "Sentinel"];
 const CUT_OFF: Failure = Failure::Fixed("CLUSTERDOWN this node is starting or cut off: ask another Sentinel");
 
-impl ClientSession {
-    /// Makes this a connection of the Sentinel port.
-    pub fn serve_as_sentinel(&mut self) {
-        self.is_sentinel = true;
-    }
+/// Whether the Sentinel port has this command at all.
+pub(crate) fn knows(args: &Args) -> bool {
+    COMMANDS.iter().any(|name| args.is(0, name))
+}
 
-    /// Whether this is a connection of the Sentinel port.
-    #[must_use]
-    pub fn is_sentinel(&self) -> bool {
-        self.is_sentinel
-    }
+/// The handler of a command that the Sentinel port answers differently from the client port.
+pub(crate) fn handler(ctx: &CommandContext<'_>, spec: &CommandSpec) -> Option<Handler> {
+    let handler: Handler = match spec.name {
+        // Some libraries try their next Sentinel only if the handshake fails.
+        "hello" | "ping" if current(ctx).is_err() => |_, _| Err(CUT_OFF),
+        // There are no keys to track.
+        "client|tracking" => |ctx, _| ctx.reply_ok(),
+        "publish" => |_, _| {
+            Err(Failure::Fixed(
+                "ERR Only HELLO messages are accepted by Sentinel instances.",
+            ))
+        },
+        "role" => role,
+        "sentinel|ckquorum" => check_quorum,
+        "sentinel|get-master-addr-by-name" => address,
+        "sentinel|master" => master,
+        "sentinel|masters" => masters,
+        "sentinel|replicas" | "sentinel|slaves" | "sentinel|sentinels" => others,
+        _ => return None,
+    };
+    Some(handler)
+}
 
-    /// Sends an event to a connection of the Sentinel port, once for each of its subscriptions that matches. Returns
-    /// false if the client has fallen too far behind.
-    #[must_use]
-    pub fn deliver_event(&mut self, (channel, payload): &Event) -> bool {
-        let (channel, payload) = (channel.as_bytes(), payload.as_bytes());
-        let is_match = |topic: &&Topic| match topic.kind {
-            TopicKind::Pattern => glob_match(&topic.name, channel),
-            TopicKind::Channel | TopicKind::Sharded => topic.name == channel,
-        };
-        let topics: Vec<Topic> = self.topics().filter(is_match).cloned().collect();
-        topics.iter().all(|topic| {
-            self.deliver(Message {
-                topic,
-                channel,
-                payload,
-                until_ms: u64::MAX,
-            })
-        })
-    }
+/// The port to which the client has connected, for INFO.
+pub(crate) fn tcp_port(client: &Client, node: &NodeView) -> u16 {
+    let own = |member: &&Member| client.is_sentinel && member.store == node.store;
+    let topology = node.sentinel.topology();
+    let member = topology.members.iter().find(own);
+    member.map_or(node.tcp_port, |member| member.sentinel_port)
+}
 
-    /// Handles a command in which the Sentinel port differs from the client port. Returns false for any other.
-    #[cold]
-    pub(crate) fn attempt_as_sentinel(&mut self, args: &Args, ctx: &mut ClientContext<'_>) -> bool {
-        if !COMMANDS.iter().any(|name| args.is(0, name)) {
-            let text = failure::unknown_command(args.get(0), args.iter().skip(1));
-            self.reply(|writer| writer.error(&text));
-            return true;
-        }
-        let Ok(spec) = table::resolve(args) else {
-            return false;
-        };
-        let handler: Handler = match spec.name {
-            // Some libraries try their next Sentinel only if the handshake fails.
-            "hello" | "ping" if current(self, ctx.node).is_err() => |_, _, _| Err(CUT_OFF),
-            // There are no keys to track.
-            "client|tracking" => |session, _, _| session.reply_ok(),
-            "publish" => |_, _, _| {
-                Err(Failure::Fixed(
-                    "ERR Only HELLO messages are accepted by Sentinel instances.",
-                ))
-            },
-            "role" => role,
-            "sentinel|ckquorum" => check_quorum,
-            "sentinel|get-master-addr-by-name" => address,
-            "sentinel|master" => master,
-            "sentinel|masters" => masters,
-            "sentinel|replicas" | "sentinel|slaves" | "sentinel|sentinels" => others,
-            _ => return false,
-        };
-        self.statistics.note(spec.name, ctx.wall_ms);
-        if self.admit(spec, args, ctx)
-            && !(self.is_in_subscriber_mode() && self.refuse_in_subscriber_mode(spec))
-        {
-            self.statistics.begin(spec.counters(), spec.class());
-            if let Err(failure) = handler(self, args, ctx) {
-                self.reply(|writer| writer.error(&ctx.node.error_text(failure)));
-            }
-        }
-        true
-    }
-
-    /// The port to which the client has connected, for INFO.
-    pub(crate) fn tcp_port(&self, node: &NodeView) -> u16 {
-        let own = |member: &&Member| self.is_sentinel && member.store == node.store;
-        let topology = node.sentinel.topology();
-        let member = topology.members.iter().find(own);
-        member.map_or(node.tcp_port, |member| member.sentinel_port)
-    }
-
-    /// Whether INFO has this section on the connection's port.
-    pub(crate) fn has_info_section(&self, name: &str) -> bool {
-        if self.is_sentinel {
-            INFO_SECTIONS.contains(&name)
-        } else {
-            name != "Sentinel"
-        }
+/// Whether INFO has this section on the connection's port.
+pub(crate) fn has_info_section(client: &Client, name: &str) -> bool {
+    if client.is_sentinel {
+        INFO_SECTIONS.contains(&name)
+    } else {
+        name != "Sentinel"
     }
 }
 
 /// The topology, unless it may be out of date. After an error, libraries ask their next Sentinel.
-fn current(session: &ClientSession, node: &NodeView) -> Result<Topology, Failure> {
-    let topology = node.sentinel.topology_at(session.executing.now_us);
+pub(super) fn current(ctx: &CommandContext<'_>) -> Result<Topology, Failure> {
+    let node = ctx.node;
+    let topology = node.sentinel.topology_at(ctx.now_us());
     if topology.is_cut_off || topology.master(node).is_none() {
         return Err(CUT_OFF);
     }
@@ -135,8 +89,9 @@ fn current(session: &ClientSession, node: &NodeView) -> Result<Topology, Failure
 }
 
 /// The lines of INFO's Sentinel section.
-pub(crate) fn info(session: &ClientSession, node: &NodeView) -> Vec<(&'static str, String)> {
-    let topology = node.sentinel.topology_at(session.executing.now_us);
+pub(crate) fn info(ctx: &CommandContext<'_>) -> Vec<(&'static str, String)> {
+    let node = ctx.node;
+    let topology = node.sentinel.topology_at(ctx.now_us());
     let master = topology.master(node).map(|master| {
         let status = if master.is_down || topology.is_cut_off {
             "sdown"
@@ -226,23 +181,23 @@ fn describe(writer: &mut Writer<'_>, node: &NodeView, topology: &Topology, insta
     }
 }
 
-fn reply_list(session: &mut ClientSession, node: &NodeView, topology: &Topology, instances: &[Instance<'_>]) {
-    session.reply(|writer| {
+fn reply_list(ctx: &mut CommandContext<'_>, topology: &Topology, instances: &[Instance<'_>]) {
+    ctx.reply(|writer| {
         writer.array(instances.len());
         for instance in instances {
-            describe(writer, node, topology, instance);
+            describe(writer, ctx.node, topology, instance);
         }
     });
 }
 
 /// SENTINEL GET-MASTER-ADDR-BY-NAME name
-fn address(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn address(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     if check_name(args, ctx.node).is_err() {
-        session.reply(|writer| writer.reply(&Reply::of(|reply| reply.nil_array())));
+        ctx.reply(|writer| writer.reply(&Reply::of(|reply| reply.nil_array())));
         return Ok(());
     }
-    let master = current(session, ctx.node)?.master(ctx.node).ok_or(CUT_OFF)?;
-    session.reply(|writer| {
+    let master = current(ctx)?.master(ctx.node).ok_or(CUT_OFF)?;
+    ctx.reply(|writer| {
         writer.array(2);
         writer.bulk(master.host.as_bytes());
         writer.bulk_int(master.port.into());
@@ -251,46 +206,46 @@ fn address(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>
 }
 
 /// SENTINEL MASTER name
-fn master(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn master(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     check_name(args, ctx.node)?;
-    let topology = current(session, ctx.node)?;
+    let topology = current(ctx)?;
     let master = topology.master(ctx.node).ok_or(CUT_OFF)?;
-    session.reply(|writer| describe(writer, ctx.node, &topology, &master));
+    ctx.reply(|writer| describe(writer, ctx.node, &topology, &master));
     Ok(())
 }
 
 /// SENTINEL MASTERS
-fn masters(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn masters(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
     // An empty list instead of an error, after which older versions of redis-py would not try their next Sentinel.
-    let topology = current(session, ctx.node).unwrap_or_default();
-    reply_list(session, ctx.node, &topology, topology.master(ctx.node).as_slice());
+    let topology = current(ctx).unwrap_or_default();
+    reply_list(ctx, &topology, topology.master(ctx.node).as_slice());
     Ok(())
 }
 
 /// SENTINEL REPLICAS name, SLAVES and SENTINELS
-fn others(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn others(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     check_name(args, ctx.node)?;
-    let topology = current(session, ctx.node)?;
+    let topology = current(ctx)?;
     let instances = if args.is(1, "sentinels") {
         topology.sentinels(ctx.node)
     } else {
         topology.replicas(ctx.node)
     };
-    reply_list(session, ctx.node, &topology, &instances);
+    reply_list(ctx, &topology, &instances);
     Ok(())
 }
 
 /// SENTINEL CKQUORUM name
-fn check_quorum(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn check_quorum(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     check_name(args, ctx.node)?;
-    let topology = ctx.node.sentinel.topology_at(session.executing.now_us);
+    let topology = ctx.node.sentinel.topology_at(ctx.now_us());
     let usable = topology.members.iter().filter(|member| member.is_heard).count();
-    reply_quorum(session, usable, usable >= topology.quorum && !topology.is_cut_off)
+    reply_quorum(ctx, usable, usable >= topology.quorum && !topology.is_cut_off)
 }
 
 /// ROLE
-fn role(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    session.reply(|writer| {
+fn role(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
+    ctx.reply(|writer| {
         writer.array(2);
         writer.bulk(b"sentinel");
         writer.array(1);

@@ -13,6 +13,8 @@ use crate::connection::NodeView;
 pub struct Topology {
     /// The master, once one is known.
     pub claim: Option<MasterClaim>,
+    /// The claim that SENTINEL FAILOVER would make. `None` if no candidate is as reachable as the master.
+    pub successor: Option<MasterClaim>,
     /// Whether the others may have chosen a master of which this node knows nothing.
     pub is_cut_off: bool,
     /// How many Sentinels a failover needs.
@@ -32,6 +34,8 @@ pub(super) struct Member {
     pub(super) silent_ms: u64,
     pub(super) is_heard: bool,
     pub(super) can_serve: bool,
+    /// Whether most Sentinels cannot connect to its client address, although the master's is reachable.
+    pub(super) is_unreachable: bool,
 }
 
 /// The roles in which Redis Sentinel lists an instance.
@@ -94,7 +98,8 @@ impl Topology {
             host: &info.client_host,
             port: info.client_port,
             silent_ms: member.map_or(0, |member| member.silent_ms),
-            is_down: !member.is_some_and(|member| member.is_heard && member.can_serve),
+            is_down: !member
+                .is_some_and(|member| member.is_heard && member.can_serve && !member.is_unreachable),
         })
     }
 
@@ -108,7 +113,8 @@ impl Topology {
         match before.master(node) {
             Some(old) if old.store != master.store => {
                 let (name, epoch) = (&node.sentinel.name, self.claim.map_or(0, |claim| claim.epoch));
-                if !old.is_down {
+                // After SENTINEL FAILOVER, the old master is still up.
+                if !old.is_down && self.server(node, old.store).is_none_or(|now| now.is_down) {
                     events.push(("+sdown", old.label(node)));
                 }
                 events.push(("+new-epoch", epoch.to_string()));

@@ -5,13 +5,14 @@ pub(crate) mod manual;
 mod syntax;
 
 use bytes::Bytes;
-use quorate_acl::CATEGORIES;
+use quorate_acl::{CATEGORIES, MODULE_CATEGORIES};
 use quorate_model_redis::commands::spec::{Find, KeySpec};
 use quorate_model_redis::glob_match;
 
+use super::modules::MODULES;
 use crate::commands::table::{self, CommandSpec, find};
 use crate::commands::{Handler, commands};
-use crate::connection::{ClientContext, ClientSession};
+use crate::connection::CommandContext;
 use crate::failure::{Failure, Handled};
 use crate::wire::{Args, Writer};
 use syntax::write_arguments;
@@ -65,8 +66,8 @@ commands! {
 }
 
 /// COMMAND
-fn all(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
-    session.reply(write_all);
+fn all(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
+    ctx.reply(write_all);
     Ok(())
 }
 
@@ -76,14 +77,14 @@ fn write_all(writer: &mut Writer<'_>) {
 }
 
 /// COMMAND COUNT
-fn count(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
-    session.reply(|writer| writer.int(table::all().count() as i64));
+fn count(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
+    ctx.reply(|writer| writer.int(table::all().count() as i64));
     Ok(())
 }
 
 /// `COMMAND INFO [name ...]`
-fn info(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
-    session.reply(|writer| {
+fn info(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
+    ctx.reply(|writer| {
         if args.len() == 2 {
             return write_all(writer);
         }
@@ -127,7 +128,10 @@ fn write_info(spec: &CommandSpec, writer: &mut Writer<'_>) {
 }
 
 fn categories(spec: &CommandSpec) -> impl Iterator<Item = &'static str> {
-    CATEGORIES.into_iter().filter(|category| spec.is_in(category))
+    CATEGORIES
+        .into_iter()
+        .chain(MODULE_CATEGORIES)
+        .filter(|category| spec.is_in(category))
 }
 
 fn write_flags(flags: &str, writer: &mut Writer<'_>) {
@@ -203,13 +207,13 @@ fn write_search(kind: &str, fields: usize, writer: &mut Writer<'_>) {
 }
 
 /// `COMMAND DOCS [name ...]`
-fn docs(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
+fn docs(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let named: Vec<&CommandSpec> = if args.len() == 2 {
         table::all().collect()
     } else {
         args.iter().skip(2).filter_map(find).collect()
     };
-    session.reply(|writer| write_docs(&named, writer));
+    ctx.reply(|writer| write_docs(&named, writer));
     Ok(())
 }
 
@@ -240,14 +244,18 @@ fn write_docs(specs: &[&CommandSpec], writer: &mut Writer<'_>) {
 }
 
 /// `COMMAND LIST [FILTERBY (MODULE name | ACLCAT category | PATTERN pattern)]`
-fn list(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
+fn list(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let all = table::with_subcommands();
     let matching: Vec<&str> = match args.len() {
         2 => all.map(|spec| spec.name).collect(),
         5 if args.is(2, "filterby") => {
             let value = args.get(4);
             let matches: &dyn Fn(&CommandSpec) -> bool = match args.get(3).to_ascii_lowercase().as_slice() {
-                b"module" => &|_| false,
+                b"module" => &|spec| {
+                    MODULES
+                        .iter()
+                        .any(|module| module.group == spec.group && module.name.as_bytes() == value)
+                },
                 b"aclcat" => {
                     &|spec| categories(spec).any(|category| category.as_bytes().eq_ignore_ascii_case(value))
                 }
@@ -258,7 +266,7 @@ fn list(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) 
         }
         _ => return Err(Failure::Syntax),
     };
-    session.reply(|writer| {
+    ctx.reply(|writer| {
         writer.array(matching.len());
         matching.iter().for_each(|name| writer.bulk(name.as_bytes()));
     });
@@ -266,10 +274,10 @@ fn list(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) 
 }
 
 /// `COMMAND GETKEYS command [arg ...]` and GETKEYSANDFLAGS
-fn getkeys(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
+fn getkeys(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let keys = keys_of(&args.tail(2))?;
     let with_flags = args.is(1, "getkeysandflags");
-    session.reply(|writer| {
+    ctx.reply(|writer| {
         writer.array(keys.len());
         for (key, flags) in &keys {
             if with_flags {
@@ -316,8 +324,8 @@ fn keys_of(command: &Args) -> Result<Vec<(Bytes, &'static str)>, Failure> {
 }
 
 /// COMMAND HELP
-fn help(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
-    session.reply_help(
+fn help(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
+    ctx.reply_help(
         "COMMAND",
         &[
             ("(no subcommand)", "Return details about all commands."),

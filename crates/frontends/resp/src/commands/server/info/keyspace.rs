@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 
 use quorate_model_redis::{DATABASES, DATABASES_SLOT};
 use quorate_proto::{Answer, Feature, ForwardBody, Query, ScanIn, ScanPosition, Tally};
-use quorate_store::{ClientOutcome, RouteMode, ShardRoute};
+use quorate_store::{ClientOutcome, RouteMode};
 
+use crate::commands::multi_step::{FinalReply, MultiStep, Next};
 use crate::connection::numbering::Numbering;
-use crate::connection::scatter_gather::Gather;
-use crate::connection::{ClientContext, ClientSession, Part};
-use crate::wire::Writer;
+use crate::connection::routing::Routing;
+use crate::connection::{CommandContext, NodeView, Part};
 
 /// How many keys are sampled in all shards together, and the bounds for one shard.
 const KEYS: usize = 16_384;
@@ -32,7 +32,7 @@ pub(crate) struct Keyspace {
     /// The offset in `text` at which the key counts are inserted.
     at: usize,
     limit: u32,
-    /// What each request in flight has asked for, by its index in the group.
+    /// What each request in flight has asked for, by its index in the round.
     asked: Vec<Asked>,
     /// Slot ranges that are asked for only if the others are empty.
     left: Vec<(u16, u16)>,
@@ -65,27 +65,37 @@ struct Found {
 
 impl Keyspace {
     /// Asks the shards. The reply is `text`, with the number of keys at `at`.
-    pub(crate) fn ask(session: &mut ClientSession, text: String, at: usize, ctx: &mut ClientContext<'_>) {
-        let slots = |route: &ShardRoute| (route.span.slots().start, route.span.slots().end);
-        let mut asked: Vec<_> = ctx.node.covered(session.routing.mode).map(slots).collect();
-        if asked.is_empty() {
-            session.reply(|writer| writer.verbatim(&text));
-            return;
+    pub(crate) fn ask(ctx: &mut CommandContext<'_>, text: String, at: usize) {
+        let keyspace = Self::new(text, at, ctx.routing(), ctx.node);
+        if keyspace.slots == 0 {
+            return ctx.reply(|writer| writer.verbatim(&keyspace.text));
         }
+        let parts = Vec::from_iter(
+            keyspace
+                .asked
+                .iter()
+                .map(|asked| keyspace.part(*asked).within(TIMEOUT_MS)),
+        );
+        ctx.start(keyspace, parts);
+    }
+
+    fn new(text: String, at: usize, routing: &Routing, node: &NodeView) -> Self {
+        let covered = node.covered_slots(routing.mode);
+        let mut asked = Vec::from_iter(covered.iter().map(|slots| (slots.start, slots.end)));
         let slots = asked.iter().map(|(start, end)| u32::from(end - start)).sum();
-        let most = if ctx.node.knows(Feature::LargeKeys) {
+        let most = if node.knows(Feature::LargeKeys) {
             COUNTED_SHARDS
         } else {
             SHARDS
         };
         let left = asked.split_off(asked.len().min(most));
-        let databases = if session.routing.mode == RouteMode::Proxy && ctx.node.knows(Feature::Databases) {
+        let databases = if routing.mode == RouteMode::Proxy && node.knows(Feature::Databases) {
             1..DATABASES
         } else {
             0..0
         };
-        let limit = (KEYS / asked.len()).clamp(*KEYS_PER_SHARD.start(), *KEYS_PER_SHARD.end());
-        let keyspace = Keyspace {
+        let limit = (KEYS / asked.len().max(1)).clamp(*KEYS_PER_SHARD.start(), *KEYS_PER_SHARD.end());
+        Keyspace {
             text,
             at,
             limit: limit as u32,
@@ -99,13 +109,7 @@ impl Keyspace {
             answered: 0,
             found: Found::default(),
             others: BTreeMap::new(),
-            numbering: session.routing.numbering,
-        };
-        let parts: Vec<Part> = keyspace.asked.iter().map(|asked| keyspace.part(*asked)).collect();
-        let first = ctx.requests.len();
-        session.send_parts(ctx, (0, false, Gather::Info(Box::new(keyspace))), parts);
-        for request in &mut ctx.requests[first..] {
-            request.timeout_ms = request.timeout_ms.min(TIMEOUT_MS);
+            numbering: routing.numbering,
         }
     }
 
@@ -136,9 +140,10 @@ impl Keyspace {
         };
         Part::to_slot(start, ForwardBody::Read(query))
     }
+}
 
-    /// Takes a shard's answer. Returns the next request, if there is one.
-    pub(crate) fn take(&mut self, part: usize, outcome: ClientOutcome) -> Option<(usize, Part)> {
+impl MultiStep for Keyspace {
+    fn take(&mut self, part: usize, outcome: ClientOutcome, _: &NodeView) -> Option<(usize, Part)> {
         let (start, end) = match self.asked[part] {
             Asked::Slots(start, end) => (start, end),
             Asked::Database(_) => (DATABASES_SLOT, DATABASES_SLOT + 1),
@@ -170,8 +175,8 @@ impl Keyspace {
         Some((part, self.part(self.asked[part])))
     }
 
-    /// Writes the reply. As in Redis, there is no line about a database without keys.
-    pub(crate) fn write(&self, writer: &mut Writer<'_>) {
+    /// As in Redis, there is no line about a database without keys.
+    fn advance(&mut self, _: &NodeView, _wall_ms: u64) -> Next {
         let (before, after) = self.text.split_at(self.at);
         // Shards that were not asked or did not answer are taken to hold as many keys as the others.
         let times = f64::from(self.slots) / f64::from(self.answered.max(1));
@@ -188,7 +193,7 @@ impl Keyspace {
             })
             .collect();
         let lines: String = lines.into_values().collect();
-        writer.verbatim(&format!("{before}{lines}{after}"));
+        Next::Reply(FinalReply::Verbatim(format!("{before}{lines}{after}")))
     }
 }
 
@@ -208,5 +213,26 @@ impl Found {
             keys * times,
             expiring * times
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+    use crate::commands::multi_step::testing::{BUSY, last_page, node, reply, round};
+
+    #[test]
+    fn a_shard_that_does_not_answer_is_taken_to_be_like_the_others() {
+        let info = |outcomes: [_; 2]| {
+            let routing = Routing::new(RouteMode::Redirect, 0);
+            reply(round(
+                &mut Keyspace::new("<>".into(), 1, &routing, &node()),
+                outcomes,
+            ))
+        };
+        assert!(info([last_page(&[], 3), last_page(&[], 4)]).contains("<db0:keys=7,"));
+        assert!(info([last_page(&[], 3), BUSY]).contains("<db0:keys=6,"));
+        assert_eq!(info([BUSY, BUSY]), "$2 <>");
     }
 }

@@ -1,4 +1,4 @@
-//! INFO, and the small commands about the server: TIME, LASTSAVE, MODULE and DEBUG.
+//! INFO, and the small commands about the server: TIME, LASTSAVE and DEBUG.
 
 mod keyspace;
 
@@ -10,9 +10,12 @@ use quorate_proto::RedisVersion;
 use quorate_store::RouteMode;
 
 use super::memory::Usage;
+use super::modules;
 use crate::command_stats::{self, Counter};
+use crate::commands::cluster::sentinel::port;
+use crate::commands::diagnosis::totals;
 use crate::commands::{Handler, commands, table};
-use crate::connection::{ClientContext, ClientSession};
+use crate::connection::CommandContext;
 use crate::failure::{Failure, Handled};
 use crate::wire::Args;
 
@@ -39,21 +42,6 @@ commands! {
         since: "1.0.0", complexity: "O(1)",
     }
 
-    /// A container for module commands
-    "module" {
-        arity: -2, since: "4.0.0", complexity: "Depends on subcommand.",
-    }
-
-    /// Show helpful text about the different subcommands
-    "module|help" => module_help {
-        arity: 2, flags: "loading stale", since: "5.0.0", complexity: "O(1)",
-    }
-
-    /// List the loaded modules, of which there are none
-    "module|list" => modules {
-        arity: 2, flags: "admin noscript", tips: "nondeterministic_output_order", since: "4.0.0", complexity: "O(1)",
-    }
-
     /// Return the current server time
     "time" => time {
         arity: 1, flags: "loading stale fast", tips: "nondeterministic_output", since: "2.6.0", complexity: "O(1)",
@@ -61,7 +49,7 @@ commands! {
 }
 
 /// The sections of INFO, in order. The keyspace section has an empty function, because its lines come from the shards.
-const SECTIONS: [(&str, Section); 14] = [
+const SECTIONS: [(&str, Section); 15] = [
     ("Server", server),
     ("Clients", clients),
     ("Memory", memory),
@@ -69,11 +57,12 @@ const SECTIONS: [(&str, Section); 14] = [
     ("Stats", stats),
     ("Replication", replication),
     ("CPU", cpu),
+    ("Modules", modules),
     ("Commandstats", commandstats),
     ("Errorstats", errorstats),
     ("Latencystats", latencystats),
     ("Cluster", cluster),
-    (KEYSPACE, |_, _, _| ()),
+    (KEYSPACE, |_, _| ()),
     ("Quorate", quorate),
     ("Sentinel", sentinel),
 ];
@@ -88,7 +77,7 @@ static RUN_ID: LazyLock<String> = LazyLock::new(|| {
 });
 
 /// Writes a section's lines.
-type Section = fn(&mut Lines, &ClientSession, &ClientContext<'_>);
+type Section = fn(&mut Lines, &CommandContext<'_>);
 
 /// Lines of INFO.
 #[derive(Default)]
@@ -115,10 +104,10 @@ impl Lines {
 }
 
 /// `INFO [section ...]`
-fn info(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    match sections(session, args, ctx) {
-        Some((text, Some(at))) => Keyspace::ask(session, text, at, ctx),
-        Some((text, None)) => session.reply(|writer| writer.verbatim(&text)),
+fn info(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
+    match sections(ctx, args) {
+        Some((text, Some(at))) => Keyspace::ask(ctx, text, at),
+        Some((text, None)) => ctx.reply(|writer| writer.verbatim(&text)),
         None => {}
     }
     Ok(())
@@ -126,25 +115,21 @@ fn info(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -
 
 /// The text of INFO, and the offset at which the key counts are to be inserted. `None` if the command was postponed
 /// until the other workers' counters arrive.
-fn sections(
-    session: &mut ClientSession,
-    args: &Args,
-    ctx: &ClientContext<'_>,
-) -> Option<(String, Option<usize>)> {
+fn sections(ctx: &mut CommandContext<'_>, args: &Args) -> Option<(String, Option<usize>)> {
     let names = |name: &str| {
         let mut asked = args.iter().skip(1);
         asked.any(|asked| asked.eq_ignore_ascii_case(name.as_bytes()))
     };
     let all = names("all") || names("everything");
     let default = all || args.len() == 1 || names("default");
-    if (default || names("stats")) && session.awaits_totals(args) {
+    if (default || names("stats")) && totals::postpone(ctx, args) {
         return None;
     }
     let mut lines = Lines::default();
     let mut keyspace_at = None;
     for (name, section) in SECTIONS {
         let is_given = names(name) || all || default && !NOT_BY_DEFAULT.contains(&name);
-        if !is_given || !session.has_info_section(name) {
+        if !is_given || !port::has_info_section(ctx.client(), name) {
             continue;
         }
         if !lines.0.is_empty() {
@@ -152,7 +137,7 @@ fn sections(
         }
         // Writing to a string cannot fail.
         let _ = write!(lines.0, "# {name}\r\n");
-        section(&mut lines, session, ctx);
+        section(&mut lines, ctx);
         if name == KEYSPACE {
             keyspace_at = Some(lines.0.len());
         }
@@ -160,11 +145,11 @@ fn sections(
     Some((lines.0, keyspace_at))
 }
 
-fn server(lines: &mut Lines, session: &ClientSession, ctx: &ClientContext<'_>) {
+fn server(lines: &mut Lines, ctx: &CommandContext<'_>) {
     let node = ctx.node;
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-    let mode = match session.routing.mode {
-        _ if session.is_sentinel => "sentinel",
+    let mode = match ctx.routing().mode {
+        _ if ctx.client().is_sentinel => "sentinel",
         RouteMode::Proxy => "standalone",
         RouteMode::Redirect => "cluster",
     };
@@ -186,14 +171,14 @@ fn server(lines: &mut Lines, session: &ClientSession, ctx: &ClientContext<'_>) {
     lines.add("arch_bits", usize::BITS);
     lines.add("process_id", node.pid);
     lines.add("run_id", &*RUN_ID);
-    lines.add("tcp_port", session.tcp_port(node));
+    lines.add("tcp_port", port::tcp_port(ctx.client(), node));
     lines.add("server_time_usec", ctx.wall_ms * 1000);
     lines.add("uptime_in_seconds", node.stats.uptime_s);
     lines.add("uptime_in_days", node.stats.uptime_s / 86_400);
     lines.add("io_threads_active", 0);
 }
 
-fn clients(lines: &mut Lines, _session: &ClientSession, ctx: &ClientContext<'_>) {
+fn clients(lines: &mut Lines, ctx: &CommandContext<'_>) {
     // The client that asks is one of them.
     lines.add("connected_clients", ctx.node.stats.connections.max(1));
     lines.add("maxclients", ctx.node.config.connections_max);
@@ -201,7 +186,7 @@ fn clients(lines: &mut Lines, _session: &ClientSession, ctx: &ClientContext<'_>)
     lines.add("tracking_clients", ctx.node.stats.tracking_clients);
 }
 
-fn memory(lines: &mut Lines, _session: &ClientSession, ctx: &ClientContext<'_>) {
+fn memory(lines: &mut Lines, ctx: &CommandContext<'_>) {
     let usage = Usage::of(ctx.node);
     lines.add_bytes("used_memory", usage.bytes);
     lines.add_bytes("used_memory_rss", usage.bytes);
@@ -216,7 +201,7 @@ fn memory(lines: &mut Lines, _session: &ClientSession, ctx: &ClientContext<'_>) 
 }
 
 /// Every acknowledged write is in the log on disk, and nothing is saved in the background.
-fn persistence(lines: &mut Lines, _session: &ClientSession, ctx: &ClientContext<'_>) {
+fn persistence(lines: &mut Lines, ctx: &CommandContext<'_>) {
     lines.add("loading", 0);
     lines.add("async_loading", 0);
     lines.add("rdb_changes_since_last_save", 0);
@@ -239,10 +224,10 @@ fn persistence(lines: &mut Lines, _session: &ClientSession, ctx: &ClientContext<
     lines.add("aof_last_write_status", "ok");
 }
 
-fn stats(lines: &mut Lines, session: &ClientSession, ctx: &ClientContext<'_>) {
+fn stats(lines: &mut Lines, ctx: &CommandContext<'_>) {
     let stats = &ctx.node.stats;
     let kbps = |bytes_per_s: u64| format!("{:.2}", bytes_per_s as f64 / 1024.0);
-    for (name, count) in session.totals(&ctx.node.diagnosis) {
+    for (name, count) in ctx.client().diagnosis.totals(&ctx.node.diagnosis) {
         lines.add(name, count);
     }
     lines.add("instantaneous_ops_per_sec", stats.commands_per_s);
@@ -253,14 +238,14 @@ fn stats(lines: &mut Lines, session: &ClientSession, ctx: &ClientContext<'_>) {
 
 /// Every node accepts writes, which is what "master" tells clients. Replication is per shard, so no node is a replica
 /// in Redis's sense.
-fn replication(lines: &mut Lines, _session: &ClientSession, _ctx: &ClientContext<'_>) {
+fn replication(lines: &mut Lines, _: &CommandContext<'_>) {
     lines.add("role", "master");
     lines.add("connected_slaves", 0);
     lines.add("master_failover_state", "no-failover");
     lines.add("master_repl_offset", 0);
 }
 
-fn cpu(lines: &mut Lines, _session: &ClientSession, ctx: &ClientContext<'_>) {
+fn cpu(lines: &mut Lines, ctx: &CommandContext<'_>) {
     let (process, thread) = ctx.node.system.cpu_times();
     for (name, seconds) in [
         ("used_cpu_sys", process.system),
@@ -274,7 +259,17 @@ fn cpu(lines: &mut Lines, _session: &ClientSession, ctx: &ClientContext<'_>) {
     }
 }
 
-fn commandstats(lines: &mut Lines, _session: &ClientSession, _ctx: &ClientContext<'_>) {
+fn modules(lines: &mut Lines, ctx: &CommandContext<'_>) {
+    for module in modules::available(ctx.node) {
+        let (name, version) = (module.name, modules::VERSION);
+        lines.add(
+            "module",
+            format_args!("name={name},ver={version},api=1,filters=0,usedby=[],using=[],options=[]"),
+        );
+    }
+}
+
+fn commandstats(lines: &mut Lines, _: &CommandContext<'_>) {
     for spec in table::with_subcommands() {
         let counters = [
             Counter::Calls,
@@ -295,13 +290,13 @@ fn commandstats(lines: &mut Lines, _session: &ClientSession, _ctx: &ClientContex
     }
 }
 
-fn errorstats(lines: &mut Lines, _session: &ClientSession, _ctx: &ClientContext<'_>) {
+fn errorstats(lines: &mut Lines, _: &CommandContext<'_>) {
     for (code, count) in &command_stats::errors().by_code {
         lines.add(&format!("errorstat_{code}"), format_args!("count={count}"));
     }
 }
 
-fn latencystats(lines: &mut Lines, _session: &ClientSession, _ctx: &ClientContext<'_>) {
+fn latencystats(lines: &mut Lines, _: &CommandContext<'_>) {
     for spec in table::with_subcommands() {
         if let Some(durations) = spec.counters().durations() {
             let [p50, p99, p999] = [0.5, 0.99, 0.999].map(|share| durations.quantile_us(share).unwrap_or(0));
@@ -313,20 +308,20 @@ fn latencystats(lines: &mut Lines, _session: &ClientSession, _ctx: &ClientContex
     }
 }
 
-fn cluster(lines: &mut Lines, session: &ClientSession, _ctx: &ClientContext<'_>) {
+fn cluster(lines: &mut Lines, ctx: &CommandContext<'_>) {
     lines.add(
         "cluster_enabled",
-        u8::from(session.routing.mode == RouteMode::Redirect),
+        u8::from(ctx.routing().mode == RouteMode::Redirect),
     );
 }
 
-fn sentinel(lines: &mut Lines, session: &ClientSession, ctx: &ClientContext<'_>) {
-    for (name, value) in crate::commands::cluster::sentinel::port::info(session, ctx.node) {
+fn sentinel(lines: &mut Lines, ctx: &CommandContext<'_>) {
+    for (name, value) in port::info(ctx) {
         lines.add(name, value);
     }
 }
 
-fn quorate(lines: &mut Lines, _session: &ClientSession, ctx: &ClientContext<'_>) {
+fn quorate(lines: &mut Lines, ctx: &CommandContext<'_>) {
     let node = ctx.node;
     let shards = node
         .routes
@@ -345,9 +340,9 @@ fn quorate(lines: &mut Lines, _session: &ClientSession, ctx: &ClientContext<'_>)
 }
 
 /// TIME
-fn time(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+fn time(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
     let wall_ms = ctx.wall_ms;
-    session.reply(|writer| {
+    ctx.reply(|writer| {
         writer.array(2);
         writer.bulk_int(wall_ms / 1000);
         writer.bulk_int(wall_ms % 1000 * 1000);
@@ -356,28 +351,14 @@ fn time(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) 
 }
 
 /// LASTSAVE. A write is on disk before it is acknowledged.
-fn last_save(session: &mut ClientSession, _: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    session.reply(|writer| writer.int((ctx.wall_ms / 1000).cast_signed()));
-    Ok(())
-}
-
-/// MODULE LIST
-fn modules(session: &mut ClientSession, _: &Args, _: &mut ClientContext<'_>) -> Handled {
-    session.reply(|writer| writer.array(0));
-    Ok(())
-}
-
-/// MODULE HELP
-fn module_help(session: &mut ClientSession, _: &Args, _: &mut ClientContext<'_>) -> Handled {
-    session.reply_help(
-        "MODULE",
-        &[("LIST", "Return an empty list: Quorate cannot load modules.")],
-    );
+fn last_save(ctx: &mut CommandContext<'_>, _: &Args) -> Handled {
+    let now_s = ctx.wall_ms / 1000;
+    ctx.reply(|writer| writer.int(now_s.cast_signed()));
     Ok(())
 }
 
 /// DEBUG
-fn debug(_: &mut ClientSession, _: &Args, _: &mut ClientContext<'_>) -> Handled {
+fn debug(_: &mut CommandContext<'_>, _: &Args) -> Handled {
     Err(Failure::Fixed(
         "ERR DEBUG command not allowed: Quorate does not have it, and no setting enables it. `quorate debug` reads the data \
          of a stopped node",

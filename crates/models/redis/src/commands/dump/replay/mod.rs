@@ -6,13 +6,13 @@
 
 pub(in crate::commands) mod call;
 mod hashes;
-mod sorted_sets;
 mod strings;
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use bytes::Bytes;
+use quorate_proto::{Reply, ReplyWriter};
 use quorate_storage::engine::{Engine, EngineError, View};
 
 use self::call::{call, counted, position};
@@ -47,6 +47,13 @@ pub struct Replay<E> {
     has_field_deadlines: bool,
     seed: u64,
     is_in_doubt: bool,
+}
+
+/// Where a command comes from. Those of the log may be in forms that clients and scripts cannot send.
+#[derive(Clone, Copy, PartialEq)]
+enum Origin {
+    Log,
+    Script,
 }
 
 /// What precedes a value in an RDB file.
@@ -88,31 +95,45 @@ impl<E: Engine> Replay<E> {
     ///
     /// [`Stop::Refused`] if the command is refused and has changed nothing, or [`Stop::Engine`].
     pub fn run(&mut self, database: u64, words: &[Bytes]) -> Result<(), Stop> {
+        self.execute(database, words, Origin::Log).map(drop)
+    }
+
+    /// Runs a read or write for a logged script, and returns its reply. Only servers without field deadlines log scripts.
+    ///
+    /// # Errors
+    ///
+    /// As [`Replay::run`].
+    pub fn call(&mut self, database: u64, words: &[Bytes]) -> Result<Reply, Stop> {
+        let reply = self.execute(database, words, Origin::Script)?;
+        Ok(reply.unwrap_or_else(|| Reply::of(ReplyWriter::ok)))
+    }
+
+    fn execute(&mut self, database: u64, words: &[Bytes], origin: Origin) -> Result<Option<Reply>, Stop> {
         self.is_in_doubt = false;
         let args = Args(words);
         let name = args.name();
         let other_at = match name.as_str() {
             "flushall" => {
                 self.databases.clear();
-                return Ok(());
+                return Ok(None);
             }
             "flushdb" => {
                 self.databases.remove(&database);
-                return Ok(());
+                return Ok(None);
             }
             "swapdb" => {
                 let (one, other) = (args.positive(1)?, args.positive(2)?);
                 let swapped = [(one, self.generation(other)), (other, self.generation(one))];
                 self.databases.extend(swapped);
-                return Ok(());
+                return Ok(None);
             }
             "cluster" if args.is(1, "flushslot") => {
-                return self.flush_slots(&[(args.int(2)?, args.int(2)?)]);
+                return self.flush_slots(&[(args.int(2)?, args.int(2)?)]).map(|()| None);
             }
             "trimslots" => {
                 let range = |at| Ok((args.int(at)?, args.int(at + 1)?));
                 let ranges: Result<Vec<_>, Failure> = (3..args.len()).step_by(2).map(range).collect();
-                return self.flush_slots(&ranges?);
+                return self.flush_slots(&ranges?).map(|()| None);
             }
             "move" => Some(2),
             "copy" => position(args, 3, &["db"]).map(|at| at + 1),
@@ -137,14 +158,16 @@ impl<E: Engine> Replay<E> {
         self.seed += 1;
         let mut keys = Keys::for_write(&mut txn, SPACE, time, &mut generations, self.seed);
         (keys.database, keys.location) = (1, Location::Unsharded(SPACE, wanted[0]));
+        let mut reply = None;
         match name.as_str() {
+            _ if origin == Origin::Script => reply = Some(call(&mut keys, &[&words])?),
             "xadd" | "xtrim" => self.is_in_doubt = add_or_trim(&mut keys, args)?,
             _ => dispatch(&mut keys, &name, Args(&words), &mut self.has_field_deadlines)?,
         }
         let batch = txn.into_batch();
         self.engine.write(batch)?;
         self.assigned = wanted;
-        Ok(())
+        Ok(reply)
     }
 
     fn generation(&mut self, database: u64) -> u64 {
@@ -256,7 +279,6 @@ fn dispatch(keys: &mut Keys<'_, '_>, name: &str, args: Args<'_>, has_field_deadl
         }
         // No server logs these, and they would not see the deadlines that `hashes` keeps.
         "hexpire" | "hpexpire" | "hexpireat" | "hgetex" => Err(Failure::UNKNOWN_COMMAND.into()),
-        "geosearchstore" => sorted_sets::search(keys, args),
         // These commands only change how a value is encoded, or the ids by which producers avoid duplicates.
         "pfdebug" | "xcfgset" | "xidmprecord" => Ok(()),
         _ => call(keys, &[args.0]).map(drop),

@@ -1,0 +1,53 @@
+//! Reports the archive's restorable times to the cluster.
+
+use std::time::Duration;
+
+use quorate_proto::ArchiveReport;
+
+use super::{Archiver, Error, Phase, Source};
+
+/// The least time between two reports to the controller, each of which is an entry in its log.
+const REPORT_EVERY: Duration = Duration::from_secs(2);
+
+impl<S: Source> Archiver<'_, S> {
+    /// Tells the cluster how far the archive is durable, so that its nodes keep the later entries. A time that cannot be
+    /// restored or lies in the future is not reported, so the age that the nodes show grows.
+    pub(super) async fn report(&mut self) -> Result<(), Error> {
+        let now = self.writer.now();
+        if self.phase == Phase::Running
+            && self
+                .reported
+                .is_some_and(|reported| now.since(reported) < REPORT_EVERY)
+        {
+            return Ok(());
+        }
+        if !self.has_same_history().await? {
+            return Ok(());
+        }
+        let mut times = self.coverage.times(self.writer).await?;
+        let oldest_piece = self
+            .writer
+            .checkpoints
+            .first()
+            .map_or(u64::MAX, |oldest| oldest.first);
+        let mut report = ArchiveReport {
+            id: self.writer.link.archive_id,
+            destination: self.writer.archive.destination.full_name().into(),
+            reached_ms: self.restorable_ms().filter(|time_ms| *time_ms <= now.wall_ms),
+            times: times.split_off(times.len().saturating_sub(ArchiveReport::RANGES_MAX)),
+            missing_piece: self.writer.lost.range(oldest_piece..).next().copied(),
+            clock_difference_ms: self
+                .clock
+                .difference()
+                .map(|difference| difference.as_millis() as u64),
+        };
+        if let Some(consumer) = &self.writer.consumer {
+            consumer.amend(&mut report);
+        }
+        let sent = self.cluster.report(report).await;
+        if self.tolerate(sent)?.is_some() {
+            self.reported = Some(now);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,105 @@
+//! Takes the records from one checkpoint on: it loads the bases into the engine, and spools the entries and merges.
+
+use std::collections::BTreeMap;
+
+use quorate_proto::ArchiveRecord;
+use quorate_request::Span;
+use quorate_storage::ShardId;
+use quorate_storage::engine::Engine;
+use quorate_store::replay::Replay;
+
+use super::chain::Chain;
+use super::fault::Fault;
+use super::spool::{Merge, Spool};
+use crate::Checkpoint;
+
+pub(super) struct Loader {
+    pub(super) chain: Chain,
+    pub(super) replay: Replay,
+    pub(super) spool: Spool,
+    /// The number of rounds that have ended, which is also the number of the current one.
+    pub(super) round: u64,
+    /// The shards that were merged during the checkpoint. A split in an older base's log can bring one back.
+    superseded: Vec<ShardId>,
+    /// The span and the version of each base.
+    bases: BTreeMap<ShardId, (Span, u64)>,
+}
+
+impl Loader {
+    /// `engine` must be empty.
+    pub(super) fn new(checkpoint: Checkpoint, engine: Box<dyn Engine>, spool: Spool) -> Self {
+        Self {
+            chain: Chain::new(checkpoint),
+            replay: Replay::new(engine),
+            spool,
+            round: 0,
+            superseded: Vec::new(),
+            bases: BTreeMap::new(),
+        }
+    }
+
+    /// Takes a record and its encoding. The end of a round and a dump of the users are returned, for the caller to handle.
+    pub(super) fn take(
+        &mut self,
+        record: ArchiveRecord,
+        bytes: &[u8],
+    ) -> Result<Option<ArchiveRecord>, Fault> {
+        if !self.chain.take(&record)? {
+            return Ok(None);
+        }
+        match record {
+            ArchiveRecord::Base(base) => {
+                self.bases
+                    .insert(base.shard, (base.span.clone(), base.epoch.version));
+                self.replay.begin_base(*base);
+            }
+            ArchiveRecord::Rows {
+                shard,
+                pairs,
+                is_last,
+            } => self.replay.load(shard, pairs, is_last)?,
+            ArchiveRecord::Entries { shard, entries } => {
+                self.spool.push(shard, self.round, &entries, bytes)?
+            }
+            ArchiveRecord::Break { shard } => {
+                self.bases.remove(&shard);
+                self.replay.remove(shard);
+                self.spool.remove(shard);
+            }
+            ArchiveRecord::Merge { ended, merged } if self.chain.is_whole() => self.spool.push_merge(Merge {
+                round: self.round,
+                ended,
+                merged,
+            }),
+            ArchiveRecord::Merge {
+                ended: (left, right), ..
+            } => {
+                self.superseded.extend([left, right]);
+                for shard in [left, right] {
+                    self.replay.remove(shard);
+                    self.spool.remove(shard);
+                }
+            }
+            ArchiveRecord::Complete { .. } | ArchiveRecord::Users { .. } => return Ok(Some(record)),
+        }
+        Ok(None)
+    }
+
+    /// Applies the entries of the rounds before `round`.
+    pub(super) fn apply_before(&mut self, round: u64) -> Result<(), Fault> {
+        self.spool.apply_before(round, &mut self.replay)
+    }
+
+    /// Forgets the shards that the logs of older bases have made, and whose keys a newer base has.
+    pub(super) fn remove_superseded(&mut self) {
+        let replay = &mut self.replay;
+        // After a break the archiver may miss a merge. It shows in a newer base with the same keys.
+        for of in replay.shards().filter(|of| !self.bases.contains_key(&of.shard)) {
+            let is_newer =
+                |(span, version): &(Span, u64)| *version > of.epoch.version && span.overlaps(&of.span);
+            self.superseded
+                .extend(self.bases.values().any(is_newer).then_some(of.shard));
+        }
+        self.superseded.iter().for_each(|shard| replay.remove(*shard));
+    }
+}

@@ -1,0 +1,142 @@
+//! The components of a store that serving a read needs. They are borrowed separately from the read queues, so that the
+//! queues' methods can take them as an argument. A `replica_index` is a replica's position in [`Shards`].
+//!
+//! Codes such as J1 name rules in `docs/internals/rules.md`.
+
+use quorate_model_common::Budgeted;
+use quorate_proto::{Answer, Outcome, Query};
+use quorate_storage::ShardId;
+use quorate_storage::engine::EngineError;
+
+use crate::control::Control;
+use crate::host::Host;
+use crate::model::{Context, Found, Model, Reading, Served, Services};
+use crate::pending::jobs::JobKind;
+use crate::pending::waiters::{PendingRead, Waiter};
+use crate::requests::Requests;
+use crate::shards::Shards;
+use crate::time::Times;
+
+pub(super) struct ReadContext<'a> {
+    pub(super) host: &'a mut Host,
+    pub(super) shards: &'a mut Shards,
+    pub(super) requests: &'a mut Requests,
+    pub(super) services: &'a mut Services,
+    pub(super) control: &'a mut Control,
+}
+
+impl ReadContext<'_> {
+    /// A replica's model, and what it needs to serve a request.
+    #[inline]
+    pub(super) fn model(&mut self, times: Times, replica_index: usize) -> (&mut Model, Context<'_>) {
+        let (model, shard) = self.shards[replica_index].model_and_state();
+        let context = Context {
+            shard,
+            times,
+            cluster_version: self.host.version.in_force(),
+            engine: &*self.host.engine,
+            services: self.services,
+            machine: self.control.machine(),
+        };
+        (model, context)
+    }
+
+    /// Serves a confirmed read from a leader's applied state. If that would exceed this event-loop iteration's budget
+    /// or wait for the disk, the result is a job (J1).
+    #[inline(always)]
+    pub(super) fn read(
+        &mut self,
+        times: Times,
+        replica_index: usize,
+        read: &PendingRead,
+    ) -> Result<Served, EngineError> {
+        match read.query {
+            Query::Barrier => return Ok(Served::answer(Answer::Ok)),
+            Query::ReadIndex => {
+                return Ok(Served::answer(Answer::ReadIndex(
+                    self.shards[replica_index].give_read_index(times),
+                )));
+            }
+            _ => {}
+        }
+        let rows = self.host.read_budget.rows();
+        let (model, mut context) = self.model(times, replica_index);
+        let view = Budgeted::new(context.engine, rows);
+        let served = model.serve(&mut context, &view, read);
+        let used = rows - view.left();
+        self.host.read_budget.spend(used);
+        self.shards[replica_index].load.counts.read_rows += used;
+        match served {
+            Ok(Served::Reading(reading)) => self.run_reading(times, replica_index, read, reading),
+            Err(error) => self.host.fail_read(error),
+            served => served,
+        }
+    }
+
+    /// Runs a leader's [`Reading`] on this thread, if the budget allows it.
+    #[inline(never)]
+    fn run_reading(
+        &mut self,
+        times: Times,
+        replica_index: usize,
+        read: &PendingRead,
+        reading: Box<Reading>,
+    ) -> Result<Served, EngineError> {
+        let rows = self.host.read_budget.rows();
+        let view = Budgeted::new(reading.view(), rows);
+        let found = reading.run(&view);
+        self.host.read_budget.spend(rows - view.left());
+        self.shards[replica_index].load.counts.read_rows += rows - view.left();
+        let kind = JobKind::after(&view);
+        match found {
+            Err(error) if error.is_would_block() => Ok(Served::Job(reading, kind)),
+            Err(error) => self.host.fail_read(error),
+            Ok(found) => Ok(self.conclude(
+                times,
+                Some((replica_index, read)),
+                read.bytes_max,
+                &reading,
+                found,
+            )),
+        }
+    }
+
+    /// Turns what a [`Reading`] has found into the read's result. `leader` is the replica that has confirmed the read, if
+    /// that replica still leads.
+    pub(super) fn conclude(
+        &mut self,
+        times: Times,
+        leader: Option<(usize, &PendingRead)>,
+        bytes_max: Option<u32>,
+        reading: &Reading,
+        found: Found,
+    ) -> Served {
+        match (found, leader) {
+            (Found::Answer(answer, counts), _) => self.services.answer_within(answer, counts, bytes_max),
+            (Found::TooLong(bytes), _) => Served::Done(Outcome::TooLong(bytes)),
+            (found, Some((replica_index, read))) => {
+                let (model, mut context) = self.model(times, replica_index);
+                model.conclude(&mut context, read, reading, found)
+            }
+            (_, None) => Served::ELSEWHERE,
+        }
+    }
+
+    /// E9: answers a request once the subscribers' stores have all messages that its shard has published so far.
+    #[inline]
+    pub(super) fn answer_after_delivery(
+        &mut self,
+        shard: ShardId,
+        waiter: Waiter,
+        outcome: Outcome,
+        deadline_us: u64,
+    ) {
+        let receipts = &mut self.services.pubsub.receipts;
+        if receipts.is_idle() {
+            return self.host.answer(waiter, outcome);
+        }
+        if let Some((waiter, outcome)) = receipts.withhold(shard, waiter, outcome, deadline_us) {
+            self.host.answer(waiter, outcome);
+        }
+    }
+}

@@ -1,0 +1,277 @@
+//! The memory budget that all client connections of a node share: the setting `clients_bytes_max`.
+//!
+//! Each connection has an [`Account`], in which it reports what it holds, and reserves memory for the answer to a read
+//! before the read is sent. The fuller the budget, the less a connection may do:
+//!
+//! | in use | beyond that |
+//! | --- | --- |
+//! | 1/4 | Empty buffers are freed, and a read reserves only what its answer is expected to take. |
+//! | 3/8 | Long answers wait in a first-in, first-out queue, which may fill the budget up to 5/8. |
+//! | 3/4 | Connections have very little in flight and unsent. Their allowance shrinks gradually up to here. |
+//! | 7/8 | Large commands and transactions are refused. |
+//! | all | The server closes the connection that holds the most. |
+//!
+//! The gaps keep one kind of load from starving another. Small commands with short replies always run.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Accounts round down to a multiple of this, so that small commands do not write to counters that all workers share.
+pub(super) const UNIT_BYTES: usize = 2 << 10;
+/// What a connection may have in flight, and unsent, however full the budget is.
+const ALLOWANCE_MIN: usize = 16 << 10;
+
+/// The memory budget of a node's client connections.
+#[derive(Debug)]
+pub struct ClientMemory {
+    max: usize,
+    /// The sum of all accounts, and of the grants that they have not collected yet.
+    used: AtomicUsize,
+    /// The part of `used` that is freed as soon as clients read their replies.
+    replies: AtomicUsize,
+    crowded_out: AtomicUsize,
+    queue: Mutex<Queue>,
+}
+
+/// The reservations that wait for memory.
+#[derive(Debug, Default)]
+struct Queue {
+    /// The bytes by ticket. A ticket that is no longer here has been granted.
+    waiting: BTreeMap<u64, usize>,
+    last_ticket: u64,
+}
+
+impl ClientMemory {
+    /// A budget of `max` bytes.
+    #[must_use]
+    pub fn new(max: usize) -> Arc<Self> {
+        Arc::new(Self {
+            max,
+            used: AtomicUsize::new(0),
+            replies: AtomicUsize::new(0),
+            crowded_out: AtomicUsize::new(0),
+            queue: Mutex::default(),
+        })
+    }
+
+    /// The size of the budget in bytes.
+    #[must_use]
+    pub fn bytes_max(&self) -> usize {
+        self.max
+    }
+
+    /// The bytes that are held or reserved.
+    #[must_use]
+    #[inline]
+    pub fn used(&self) -> usize {
+        self.used.load(Relaxed)
+    }
+
+    #[inline]
+    pub(super) fn is_plentiful(&self) -> bool {
+        self.used() < self.max / 4
+    }
+
+    /// Whether connections must make do with the least memory that lets them progress.
+    #[must_use]
+    #[inline]
+    pub fn is_scarce(&self) -> bool {
+        self.used() >= self.max / 4 * 3
+    }
+
+    /// Whether connections must be closed.
+    #[must_use]
+    #[inline]
+    pub fn is_exceeded(&self) -> bool {
+        self.used() > self.max
+    }
+
+    /// How often a command was refused while unsent replies took a considerable part of the budget.
+    #[must_use]
+    pub fn crowded_out(&self) -> usize {
+        self.crowded_out.load(Relaxed)
+    }
+
+    /// The bytes that one connection may have in flight, and unsent.
+    #[inline]
+    pub(super) fn allowance(&self) -> usize {
+        ((self.max / 4 * 3).saturating_sub(self.used()) / 8).max(ALLOWANCE_MIN)
+    }
+
+    /// The length up to which an answer with `ahead` requests before it needs no reservation.
+    pub(super) fn short_answer_bytes(&self, ahead: u32) -> usize {
+        ((self.max >> 15) / (1 + ahead as usize)).max(512)
+    }
+
+    /// What a read reserves although no such answer is expected. This spends idle memory to save a second attempt.
+    pub(super) fn margin(&self, ahead: u32) -> usize {
+        match ahead {
+            _ if !self.is_plentiful() => 0,
+            0 => ((self.max / 8).saturating_sub(self.used()) / 8).max(self.max >> 13),
+            _ => self.max >> 13,
+        }
+    }
+
+    /// Takes memory for an answer, if `fits` agrees when it is told the bytes in use and the replies' part of them.
+    fn take(&self, bytes: usize, fits: impl Fn(usize, usize) -> bool) -> bool {
+        let add = |used| fits(used, self.replies.load(Relaxed)).then_some(used + bytes);
+        let is_taken = self.used.fetch_update(Relaxed, Relaxed, add).is_ok();
+        if is_taken {
+            self.replies.fetch_add(bytes, Relaxed);
+        }
+        is_taken
+    }
+
+    /// Whether this usage is within what reservations may reach without queueing. Replies have a share of their own,
+    /// because memory that holds something else, such as an open transaction, may never be freed.
+    fn is_low(&self, used: usize, replies: usize) -> bool {
+        used <= self.max / 8 * 3 || replies <= self.max / 16
+    }
+
+    /// Grants the waiting reservations that fit, in their order. Returns the first ticket that still waits.
+    pub fn grant(&self) -> Option<u64> {
+        let mut queue = self.queue();
+        loop {
+            let first = queue.waiting.first_entry()?;
+            let bytes = *first.get();
+            // At low usage any size is granted, so reservations that do not queue cannot starve a large one.
+            let fits = |used, replies| self.is_low(used, replies) || used + bytes <= self.max / 8 * 5;
+            if !self.take(bytes, fits) {
+                return Some(*first.key());
+            }
+            first.remove();
+        }
+    }
+
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// One connection's part of the budget. Dropping it gives all of that back.
+#[derive(Debug)]
+pub(super) struct Account {
+    pub(super) memory: Arc<ClientMemory>,
+    /// What this account has added to the counters of the same names.
+    used: usize,
+    replies: usize,
+    /// The ticket and the bytes of a reservation in the queue.
+    waiting: Option<(u64, usize)>,
+    /// The bytes that the queue has granted, until reads take them.
+    granted: usize,
+}
+
+impl Account {
+    pub(super) fn new(memory: Arc<ClientMemory>) -> Self {
+        Self {
+            memory,
+            used: 0,
+            replies: 0,
+            waiting: None,
+            granted: 0,
+        }
+    }
+
+    /// Replaces the account's balance. Returns the bytes that now count against the budget.
+    #[inline]
+    pub(super) fn report(&mut self, used: usize, replies: usize) -> usize {
+        debug_assert!(replies <= used, "replies take {replies} of {used} bytes");
+        let set = |counter: &AtomicUsize, own: &mut usize, bytes: usize| {
+            let bytes = bytes / UNIT_BYTES * UNIT_BYTES;
+            if bytes != *own {
+                let before = counter.fetch_add(bytes.wrapping_sub(*own), Relaxed);
+                debug_assert!(before >= *own, "an account has {own} of {before} bytes");
+                *own = bytes;
+            }
+        };
+        set(&self.memory.used, &mut self.used, used + self.granted);
+        set(&self.memory.replies, &mut self.replies, replies + self.granted);
+        self.used
+    }
+
+    /// Reserves memory for a large command, if it fits. The caller includes it in its further reports.
+    pub(super) fn admit(&mut self, bytes: usize) -> bool {
+        let memory = &*self.memory;
+        let add = |used: usize| Some(used + bytes).filter(|used| *used <= memory.max / 8 * 7);
+        let fits = memory.used.fetch_update(Relaxed, Relaxed, add).is_ok();
+        if fits {
+            self.used += bytes;
+        } else if memory.replies.load(Relaxed) > memory.max / 4 {
+            memory.crowded_out.fetch_add(1, Relaxed);
+        }
+        fits
+    }
+
+    /// Reserves memory for an answer, if it was granted or needs no queueing. The caller includes it in its further reports.
+    pub(super) fn try_reserve(&mut self, bytes: usize) -> bool {
+        if let Some(left) = self.granted.checked_sub(bytes) {
+            self.granted = left;
+            return true;
+        }
+        let fits = |used, replies| self.memory.is_low(used + bytes, replies + bytes);
+        let is_reserved = self.memory.take(bytes, fits);
+        if is_reserved {
+            self.used += bytes;
+            self.replies += bytes;
+        }
+        is_reserved
+    }
+
+    /// Puts a reservation into the queue. What is left of an earlier grant is given up, because others may wait for it.
+    pub(super) fn wait_for(&mut self, bytes: usize) {
+        assert!(self.waiting.is_none(), "an account has one place in the queue");
+        self.granted = 0;
+        let mut queue = self.memory.queue();
+        queue.last_ticket += 1;
+        let ticket = queue.last_ticket;
+        queue.waiting.insert(ticket, bytes);
+        self.waiting = Some((ticket, bytes));
+    }
+
+    #[inline]
+    pub(super) fn ticket(&self) -> Option<u64> {
+        self.waiting.map(|(ticket, _)| ticket)
+    }
+
+    /// Leaves the queue, and collects the reservation if it has been granted.
+    pub(super) fn stop_waiting(&mut self) {
+        if let Some((ticket, bytes)) = self.waiting.take()
+            && self.memory.queue().waiting.remove(&ticket).is_none()
+        {
+            self.used += bytes;
+            self.replies += bytes;
+            self.granted = bytes;
+        }
+    }
+
+    /// Gets the waiting reservation out of turn, if it fits into a further 16th of the budget.
+    pub(super) fn overtake(&mut self) -> bool {
+        let Some((ticket, bytes)) = self.waiting else {
+            return false;
+        };
+        let (memory, mut queue) = (&self.memory, self.memory.queue());
+        let fits = |used, _| bytes <= memory.max / 16 && used + bytes <= memory.max / 16 * 11;
+        if queue.waiting.contains_key(&ticket) && !memory.take(bytes, fits) {
+            return false;
+        }
+        queue.waiting.remove(&ticket);
+        drop(queue);
+        self.stop_waiting();
+        true
+    }
+
+    /// Gives up a reservation that was put into the queue, granted or not.
+    pub(super) fn cancel(&mut self) {
+        self.stop_waiting();
+        self.granted = 0;
+    }
+}
+
+impl Drop for Account {
+    fn drop(&mut self) {
+        self.cancel();
+        self.report(0, 0);
+    }
+}

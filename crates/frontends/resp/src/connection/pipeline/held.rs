@@ -1,0 +1,93 @@
+//! A request while the pipeline holds it back, or keeps it for another attempt.
+
+use quorate_model_redis::request::Request;
+use quorate_model_redis::request::router::{self, Allowed, Conditions, NoShardMap};
+use quorate_proto::{CoordinatorReason, Destination, ForwardBody, Op};
+use quorate_store::ClientRequest;
+
+use super::Footprint;
+use crate::connection::Part;
+use crate::connection::envelope::Envelope;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Held {
+    pub(super) envelope: Envelope,
+    pub(super) payload: Payload,
+    pub(super) footprint: Footprint,
+    /// Whether it follows a request that was held before it.
+    pub(super) waits: bool,
+    /// Whether it may be sent as a step of a gathered pipeline.
+    pub(super) may_gather: bool,
+}
+
+/// What a held request asks for.
+#[derive(Clone, Debug)]
+pub(crate) enum Payload {
+    /// It is encoded when it is sent, so it can still be gathered or rerouted.
+    Typed(Request, Destination),
+    /// It is sent as it is.
+    Encoded(Part),
+}
+
+impl Held {
+    #[inline]
+    pub(crate) fn new(envelope: Envelope, payload: Payload, footprint: Footprint) -> Self {
+        Self {
+            envelope,
+            payload,
+            footprint,
+            waits: false,
+            may_gather: false,
+        }
+    }
+
+    pub(super) fn of_part(request: ClientRequest) -> Self {
+        let (envelope, footprint) = (Envelope::of(&request), Footprint::of_part(&request));
+        let ClientRequest { target, body, .. } = request;
+        Self::new(envelope, Payload::Encoded(Part::new(target, body)), footprint)
+    }
+
+    pub(super) fn entry_id(&self) -> u32 {
+        self.envelope.entry_id()
+    }
+
+    pub(super) fn typed(&self) -> Option<&Request> {
+        match &self.payload {
+            Payload::Typed(request, _) => Some(request),
+            Payload::Encoded(_) => None,
+        }
+    }
+
+    /// Whether the request only asks if an exactly-once write was applied.
+    pub(super) fn is_status_query(&self) -> bool {
+        let Payload::Encoded(part) = &self.payload else {
+            return false;
+        };
+        matches!(part.body, ForwardBody::Write(Op::Settle { .. } | Op::SettleAt(_)))
+    }
+
+    /// Routes a request again that its shard has returned, or would return. Its footprint must say that it may leave its slot.
+    pub(super) fn reroute(&mut self, reason: CoordinatorReason, cluster_version: u16) {
+        let Payload::Typed(request, destination) = &mut self.payload else {
+            unreachable!("{:?} cannot leave its slot", self.payload)
+        };
+        request.last_refusal = Some(reason);
+        let conditions = Conditions {
+            last_refusal: Some(reason),
+            ..Conditions::new(cluster_version, Allowed::Any)
+        };
+        *destination = router::route(request, &NoShardMap, conditions)
+            .expect("the store returns only what a coordinator can run");
+        self.footprint = Footprint::of(request, *destination, true);
+    }
+
+    /// The request for the store.
+    pub(super) fn encode(self, cluster_version: u16) -> ClientRequest {
+        match self.payload {
+            Payload::Typed(request, destination) => {
+                self.envelope.encode(request, destination, cluster_version)
+            }
+            Payload::Encoded(part) => self.envelope.wrap(part.target, part.body),
+        }
+    }
+}

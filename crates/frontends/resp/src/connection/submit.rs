@@ -1,0 +1,191 @@
+//! The way of a command that makes one request on keys: it is built, routed, and sent unless it has to wait.
+//!
+//! A request that must follow an earlier one of the connection stays typed in the `pipeline`, which may gather it with others.
+//! A compact operation such as GET or SET names its slot, and becomes a typed request only if it has to wait.
+
+use quorate_model_redis::commands::Form;
+use quorate_model_redis::request::router::{self, Allowed, Conditions};
+use quorate_model_redis::request::{Access, Request, Scope, View, Work};
+use quorate_model_redis::slot_of;
+use quorate_proto::{Destination, Feature, ForwardBody, Op, Query};
+use quorate_random::mix;
+use quorate_store::Target;
+
+use super::pipeline::{Footprint, Held, Payload};
+use super::reply::Shape;
+use super::reply_queue::Entry;
+use super::{ClientContext, ClientSession, Part};
+use crate::commands::data;
+use crate::commands::table::CommandSpec;
+use crate::failure::{Failure, Handled};
+use crate::wire::Args;
+
+const TEXT_NEEDED: Failure = Failure::Fixed(
+    "EXECABORT a transaction that uses other databases cannot contain EVALSHA; use EVAL; nothing was run",
+);
+
+impl ClientSession {
+    /// Requests work in a database. The answer becomes the reply, in this shape.
+    pub(crate) fn submit_in(
+        &mut self,
+        ctx: &mut ClientContext<'_>,
+        database: u8,
+        work: Work,
+        shape: Shape,
+    ) -> Handled {
+        let request = self.request(ctx, database, work);
+        let destination = self.route(ctx, &request)?;
+        if destination.is_coordinator() && database > 0 && request.scripts().any(|call| call.source.is_none())
+        {
+            return Err(TEXT_NEEDED);
+        }
+        let rules = self.pipeline_rules(ctx);
+        self.pipeline.follow(rules);
+        let footprint = Footprint::of(&request, destination, rules.allows_cross_shard);
+        let envelope = self.envelope(self.replies.next(), self.executing.once, ctx);
+        let (slot, access) = (destination.slot(), request.access());
+        let is_plain_read = access == Access::Read
+            && shape == Shape::Plain
+            && !request.is_transaction()
+            && request.scope() != Scope::CodeStorage;
+        if is_plain_read && self.pipeline.is_free(footprint) {
+            let read = envelope.encode(request, destination, rules.cluster_version);
+            if !matches!(&read.body, ForwardBody::Read(query) if self.try_fast_read(ctx, slot, query, shape))
+            {
+                let entry_id = self.await_answer(slot, access, shape);
+                self.replies.swap_footprint(entry_id, Some(footprint));
+                ctx.requests.push(read);
+            }
+            return Ok(());
+        }
+        let entry_id = self.await_answer(slot, access, shape);
+        if self.pipeline.try_pass(&mut self.replies, entry_id, footprint) {
+            ctx.requests
+                .push(envelope.encode(request, destination, rules.cluster_version));
+        } else {
+            self.send_in_order(
+                ctx,
+                Held::new(envelope, Payload::Typed(request, destination), footprint),
+            );
+        }
+        Ok(())
+    }
+
+    /// Builds the request for the command that is being executed.
+    #[inline]
+    pub(crate) fn request(&self, ctx: &ClientContext<'_>, database: u8, mut work: Work) -> Request {
+        for step in work.steps_mut() {
+            self.client.routing.numbering.translate(step.words_mut());
+        }
+        let request = Request::of_client(database, work, self.random(ctx));
+        // ONCE (the exactly-once wrapper) needs the answer to be stored for a retry.
+        if self.executing.once.is_some() {
+            request.into_write()
+        } else {
+            request
+        }
+    }
+
+    /// The destination of a new request, or CROSSSLOT.
+    #[inline]
+    pub(crate) fn route(&self, ctx: &ClientContext<'_>, request: &Request) -> Result<Destination, Failure> {
+        let allowed = if self.client.routing.allows_cross_shard(ctx.node) {
+            Allowed::Any
+        } else {
+            Allowed::OneSlot
+        };
+        router::route(
+            request,
+            ctx.node,
+            Conditions::new(ctx.node.cluster_version, allowed),
+        )
+        .map_err(|_| Failure::cross_slot(self.client.routing.mode))
+    }
+
+    /// A pseudo-random number that differs for each command.
+    pub(crate) fn random(&self, ctx: &ClientContext<'_>) -> u64 {
+        mix(
+            mix(ctx.node.secret as u64, ctx.wall_ms),
+            self.client.identity.number << 32 ^ u64::from(self.replies.next()),
+        )
+    }
+
+    /// Sends the compact form of a command that reads its first key.
+    pub(crate) fn read(
+        &mut self,
+        ctx: &mut ClientContext<'_>,
+        spec: &CommandSpec,
+        args: &Args,
+        query: Query,
+    ) -> Handled {
+        let slot = slot_of(args.get(1));
+        if !self.try_fast_read(ctx, slot, &query, spec.form.into()) {
+            self.submit_compact(ctx, (spec, args), slot, ForwardBody::Read(query));
+        }
+        Ok(())
+    }
+
+    /// Sends the compact form of a command that writes the slot of its first key.
+    #[inline(always)]
+    pub(crate) fn write(
+        &mut self,
+        ctx: &mut ClientContext<'_>,
+        spec: &CommandSpec,
+        args: &Args,
+        op: Op,
+    ) -> Handled {
+        let slot = slot_of(args.get(1));
+        let mut body = ForwardBody::Write(op);
+        if !self.try_fast_write(ctx, slot, &mut body, spec.form.into()) {
+            self.submit_compact(ctx, (spec, args), slot, body);
+        }
+        Ok(())
+    }
+
+    #[inline(never)]
+    fn submit_compact(
+        &mut self,
+        ctx: &mut ClientContext<'_>,
+        (spec, args): (&CommandSpec, &Args),
+        slot: u16,
+        body: ForwardBody,
+    ) {
+        let access = Access::of(matches!(body, ForwardBody::Write(_)));
+        let entry_id = self.await_answer(slot, access, spec.form.into());
+        let envelope = self.envelope(entry_id, self.executing.once, ctx);
+        let footprint = Footprint::plain(slot, access);
+        self.pipeline.follow(self.pipeline_rules(ctx));
+        if self.pipeline.try_pass(&mut self.replies, entry_id, footprint) {
+            return ctx.requests.push(envelope.wrap(Target::Slot(slot), body));
+        }
+        // ONCE STATUS shows the stored answer of the compact operation, whereas a gathered command stores its reply.
+        let has_same_answer = envelope.session.is_none() || access.writes() && spec.form == Form::Plain;
+        let payload = if has_same_answer && ctx.node.knows(Feature::GatheredPipelines) {
+            let work = Work::Compact {
+                body: Box::new(body),
+                command: data::step_of(spec, args),
+            };
+            Payload::Typed(self.request(ctx, 0, work), Destination::Shard(slot))
+        } else {
+            Payload::Encoded(Part::to_slot(slot, body))
+        };
+        self.send_in_order(ctx, Held::new(envelope, payload, footprint));
+    }
+
+    /// Reserves the command's place in the reply queue, and returns its id. `slot` is the one that a MOVED error would name.
+    #[inline]
+    pub(crate) fn await_answer(&mut self, slot: u16, access: Access, shape: Shape) -> u32 {
+        self.replies.push(Entry::Single {
+            shape,
+            protocol: self.client.protocol,
+            slot,
+            write: access.writes(),
+        })
+    }
+
+    fn send_in_order(&mut self, ctx: &mut ClientContext<'_>, request: Held) {
+        let has_more_input = !self.input.buffer().is_empty();
+        self.pipeline
+            .admit(&mut self.replies, request, has_more_input, ctx.requests);
+    }
+}

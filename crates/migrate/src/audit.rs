@@ -1,0 +1,147 @@
+//! Notices that other clients write to a follower's target.
+//!
+//! Redis and Quorate count the calls of each command, also within scripts and transactions. A follower counts the writes
+//! that it commits, and any excess is somebody else's. The counts are stored with the follower's position, so they cover
+//! its downtime too. Unlike MONITOR or tracking, this costs the target nothing for each write.
+//!
+//! The excess is a lower bound: a server that has restarted or does not answer adds no calls.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_client::resp::Reply;
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::Cluster;
+use crate::failure::Failure;
+use crate::link::{Link, LinkError, field, text_of};
+
+/// Changes wait while the nodes are asked, so one that the follower does not write through gets only this long.
+const NODE_TIMEOUT: Duration = Duration::from_secs(1);
+/// These commands have the flag `write`, but change no key of Redis by themselves.
+const KEYLESS: [&str; 4] = ["once", "function|", "raw|", "txn|"];
+
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+pub(crate) struct Audit {
+    last: Sample,
+    /// The write commands that the follower has committed since that sample.
+    pub(crate) own_writes: u64,
+    /// The write commands that other clients have run on the target since the copy began.
+    foreign_writes: u64,
+}
+
+/// The calls of write commands that each server process has counted, by its `run_id`.
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+pub(crate) struct Sample(BTreeMap<String, Calls>);
+
+#[derive(Clone, Copy, Default, Debug, Serialize, Deserialize)]
+struct Calls {
+    succeeded: u64,
+    failed: u64,
+}
+
+impl Audit {
+    pub(crate) fn begin(last: Sample) -> Self {
+        Self {
+            last,
+            ..Self::default()
+        }
+    }
+
+    /// Takes a sample from a time at which no write of the follower was in flight.
+    pub(crate) fn update(&mut self, sample: Sample) {
+        let calls: u64 = self
+            .pairs(&sample)
+            .map(|(old, new)| new.succeeded.saturating_sub(old.succeeded))
+            .sum();
+        self.foreign_writes += calls.saturating_sub(self.own_writes);
+        (self.last, self.own_writes) = (sample, 0);
+    }
+
+    /// Whether any write has failed on a server since the last update. `None` if it has lost its counts.
+    pub(crate) fn has_failures(&self, sample: &Sample) -> Option<bool> {
+        let (old, new) = self.pairs(sample).next()?;
+        (new.succeeded > old.succeeded && new.failed >= old.failed).then_some(new.failed > old.failed)
+    }
+
+    /// What to tell the user, if other clients have written.
+    pub(crate) fn finding(&self) -> Option<String> {
+        let count = self.foreign_writes;
+        (count > 0).then(|| format!("other clients have written to it (commands: {count})"))
+    }
+
+    /// A warning, if the target shows no counts.
+    pub(crate) fn blindness(&self) -> Option<&'static str> {
+        self.last.0.is_empty().then_some("other clients' writes will not be noticed, because the target refuses INFO commandstats or COMMAND INFO")
+    }
+
+    fn pairs(&self, sample: &Sample) -> impl Iterator<Item = (Calls, Calls)> {
+        sample
+            .0
+            .iter()
+            .filter_map(|(process, new)| Some((*self.last.0.get(process)?, *new)))
+    }
+}
+
+impl Sample {
+    /// Empty if the server does not tell.
+    pub(crate) fn of_server(link: &mut Link) -> Result<Self, LinkError> {
+        let info = match link.info("INFO server commandstats") {
+            Err(LinkError::Permanent(_)) => return Ok(Self::default()),
+            info => info?,
+        };
+        let commands = info
+            .iter()
+            .filter_map(|(name, counts)| Some((name.strip_prefix("cmdstat_")?, counts)));
+        let (names, counts): (Vec<_>, Vec<_>) = commands
+            .filter(|(name, _)| !KEYLESS.iter().any(|start| name.starts_with(start)))
+            .unzip();
+        let question = Vec::from_iter(["COMMAND", "INFO"].into_iter().chain(names).map(str::as_bytes));
+        let specs = match link.ask(&question)? {
+            Reply::Array(specs) if specs.len() == counts.len() => specs,
+            _ => return Ok(Self::default()),
+        };
+        let mut calls = Calls::default();
+        for (counts, _) in counts.iter().zip(&specs).filter(|(_, spec)| is_write(spec)) {
+            let [all, failed] = ["calls=", "failed_calls="].map(|name| {
+                counts
+                    .split(',')
+                    .find_map(|part| part.strip_prefix(name)?.parse().ok())
+                    .unwrap_or(0_u64)
+            });
+            calls.succeeded += all.saturating_sub(failed);
+            calls.failed += failed;
+        }
+        Ok(Self([(field(&info, "run_id"), calls)].into()))
+    }
+
+    /// Asks all nodes that are up, because each counts only its own clients.
+    pub(crate) fn of_cluster(cluster: &mut Cluster) -> Result<Self, Failure> {
+        let (mut sample, nodes) = cluster.retry(|link| {
+            Ok((
+                Self::of_server(link)?,
+                text_of(&link.ask(&[b"CLUSTER", b"NODES"])?),
+            ))
+        })?;
+        let others = nodes
+            .lines()
+            .filter(|line| line.contains(" connected") && !line.contains("myself"));
+        std::thread::scope(|scope| {
+            let asking = Vec::from_iter(others.filter_map(|line| {
+                let node = cluster.common.at(line.split([' ', '@']).nth(1)?);
+                Some(scope.spawn(move || Self::of_server(&mut Link::open(&node, NODE_TIMEOUT)?)))
+            }));
+            for thread in asking {
+                if let Ok(Ok(other)) = thread.join() {
+                    sample.0.extend(other.0);
+                }
+            }
+        });
+        Ok(sample)
+    }
+}
+
+fn is_write(spec: &Reply) -> bool {
+    let Reply::Array(parts) = spec else { return false };
+    matches!(parts.get(2), Some(Reply::Array(flags)) if flags.iter().any(|flag| text_of(flag) == "write"))
+}

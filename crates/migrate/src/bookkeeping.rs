@@ -1,0 +1,47 @@
+//! The keys in which a following import or export keeps its position. A following export and a comparison
+//! skip them.
+
+use quorate_client::resp::Reply;
+use quorate_client::slots::slot_of;
+
+use crate::cluster::Cluster;
+use crate::failure::Failure;
+use crate::import::follow::{CHECKPOINT, PREFIX};
+
+/// The marker of a following export, in database 0 of its target.
+pub(crate) const EXPORT_MARKER: &str = "quorate:export";
+/// A key next to it that exists only while a transaction is being sent.
+pub(crate) const EXPORT_GUARD: &str = "quorate:export:guard";
+
+/// What follows those two names on the master of a Redis Cluster with this first slot: a hash tag of that slot.
+pub(crate) fn export_suffix(first_slot: Option<u16>) -> String {
+    let mut tags = (0..u32::MAX).map(|number| format!("{{{number}}}"));
+    first_slot
+        .and_then(|slot| tags.find(|tag| slot_of(tag.as_bytes()) == slot))
+        .unwrap_or_default()
+}
+
+pub(crate) fn is_of_export(key: &[u8]) -> bool {
+    [EXPORT_MARKER, EXPORT_GUARD]
+        .iter()
+        .any(|name| match key.strip_prefix(name.as_bytes()) {
+            Some([b'{', tag @ .., b'}']) => tag.iter().all(u8::is_ascii_digit),
+            suffix => suffix.is_some_and(<[u8]>::is_empty),
+        })
+}
+
+pub(crate) fn is_bookkeeping(key: &[u8]) -> bool {
+    is_of_export(key) || key.starts_with(PREFIX.as_ref())
+}
+
+/// Whether a following import has begun in this cluster, and has not been finished.
+pub(crate) fn is_importing(cluster: &mut Cluster) -> Result<bool, Failure> {
+    let select = format!("SELECT {}", cluster.shape.spread);
+    cluster.retry(|link| {
+        link.expect(&select)?;
+        match link.ask(&[b"EXISTS", CHECKPOINT.as_ref()])? {
+            Reply::Int(count) => Ok(count > 0),
+            other => Err(link.unexpected("EXISTS", &other)),
+        }
+    })
+}

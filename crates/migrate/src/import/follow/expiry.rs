@@ -1,0 +1,208 @@
+//! Walks the [index of deadlines](super::deadlines): to withhold those that come near, and to install all at the cutover.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use quorate_client::resp::Reply;
+
+use super::batch::{Batch, INDEX};
+use super::deadlines::{Deadlines, FIELDS_TAG, KEY_TAG, member, true_deadline, true_field_deadline};
+use super::halt::Halt;
+use super::target::Target;
+use crate::content::expire;
+use crate::failure::Failure;
+use crate::item::parse;
+
+/// How many members of an index are read at once.
+const PAGE_MEMBERS: usize = 2000;
+/// How many hashes are scanned at once, and how many fields of each.
+const PAGE_HASHES: usize = 200;
+const PAGE_FIELDS: &str = "500";
+
+/// Withholds the deadlines that the horizon has reached. Returns the state with the new earliest deadline, which holds
+/// only if the old one has not passed meanwhile.
+pub(super) fn review(target: &mut Target, databases: Range<u64>) -> Result<Deadlines, Halt> {
+    let mut deadlines = target.checkpoint.deadlines.clone();
+    deadlines.earliest_ms = None;
+    for database in indexed(target, databases)? {
+        while let Some(members) = page(target, database, 1, deadlines.horizon_ms)? {
+            let mut batch = Batch::default();
+            for (key, stored_ms) in key_deadlines(target, database, &members)? {
+                target.make_room(&mut batch, key.len())?;
+                if stored_ms < 0 {
+                    batch.set_score(database, member(KEY_TAG, &key), None);
+                    continue;
+                }
+                let at_ms = deadlines.of_key(&mut batch, database, &key, true_deadline(stored_ms))?;
+                if at_ms != stored_ms {
+                    batch.push(database, expire(&key, at_ms));
+                }
+            }
+            target.commit(batch)?;
+        }
+        let first = target.read(
+            database,
+            &[words(&format!(
+                "ZRANGEBYSCORE {INDEX} 1 +inf WITHSCORES LIMIT 0 1"
+            ))],
+        )?;
+        if let [_, score] = &strings(&first[0])[..] {
+            deadlines.lower_earliest(parse::<f64>(score).unwrap_or_default() as i64);
+        }
+    }
+    Ok(deadlines)
+}
+
+/// Gives all keys and fields their true deadlines, and removes the indexes. It can be repeated after a crash.
+pub(super) fn install(target: &mut Target, databases: Range<u64>) -> Result<(), Halt> {
+    let horizon_ms = target.checkpoint.deadlines.horizon_ms;
+    let mut removals = Batch::default();
+    for database in indexed(target, databases)? {
+        while let Some(members) = page(target, database, 0, horizon_ms)? {
+            let mut batch = Batch::default();
+            for (key, stored_ms) in key_deadlines(target, database, &members)? {
+                if true_deadline(stored_ms) != stored_ms {
+                    target.make_room(&mut batch, key.len())?;
+                    batch.push(database, expire(&key, true_deadline(stored_ms)));
+                }
+            }
+            for hashes in tagged(&members, FIELDS_TAG).chunks(PAGE_HASHES) {
+                install_fields(target, &mut batch, database, hashes)?;
+            }
+            batch.push(
+                database,
+                words(&format!("ZREMRANGEBYRANK {INDEX} 0 {}", members.len() - 1)),
+            );
+            target.commit(batch)?;
+        }
+        removals.push(database, vec!["DEL".into(), INDEX.into()]);
+    }
+    target.commit(removals)
+}
+
+fn install_fields(
+    target: &mut Target,
+    batch: &mut Batch,
+    database: u64,
+    hashes: &[Bytes],
+) -> Result<(), Halt> {
+    let scan = |key: &Bytes, cursor: Bytes| -> Vec<Bytes> {
+        vec![
+            "HSCAN".into(),
+            key.clone(),
+            cursor,
+            "COUNT".into(),
+            PAGE_FIELDS.into(),
+            "NOVALUES".into(),
+        ]
+    };
+    let mut scans = Vec::from_iter(hashes.iter().map(|key| scan(key, "0".into())));
+    while !scans.is_empty() {
+        let (pages, mut questions) = (target.read(database, &scans)?, Vec::new());
+        for (asked, page) in std::mem::take(&mut scans).iter().zip(&pages) {
+            // The reply is an error if the key has another type by now.
+            let [Reply::Bulk(cursor), fields] = elements(page) else {
+                continue;
+            };
+            let (key, fields) = (&asked[1], strings(fields));
+            if cursor != b"0" {
+                scans.push(scan(key, cursor.clone().into()));
+            }
+            if !fields.is_empty() {
+                let head = vec![
+                    "HPEXPIRETIME".into(),
+                    key.clone(),
+                    "FIELDS".into(),
+                    fields.len().to_string().into(),
+                ];
+                questions.push([head, fields].concat());
+            }
+        }
+        for (asked, times) in questions.iter().zip(target.read(database, &questions)?) {
+            for (field, time) in asked[4..].iter().zip(elements(&times)) {
+                if let Reply::Int(stored_ms) = *time
+                    && true_field_deadline(stored_ms) != stored_ms
+                {
+                    let (key, at_ms) = (asked[1].clone(), true_field_deadline(stored_ms).to_string());
+                    target.make_room(batch, key.len() + field.len())?;
+                    let words = vec![
+                        "HPEXPIREAT".into(),
+                        key,
+                        at_ms.into(),
+                        "FIELDS".into(),
+                        "1".into(),
+                        field.clone(),
+                    ];
+                    batch.push(database, words);
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The databases that have an index.
+fn indexed(target: &mut Target, databases: Range<u64>) -> Result<Vec<u64>, Failure> {
+    let ask = |database| {
+        [
+            words(&format!("SELECT {database}")),
+            words(&format!("EXISTS {INDEX}")),
+        ]
+    };
+    let replies = target.read(databases.start, &Vec::from_iter(databases.clone().flat_map(ask)))?;
+    let found = databases
+        .zip(replies.chunks(2))
+        .filter(|(_, pair)| pair[1] == Reply::Int(1));
+    Ok(found.map(|(database, _)| database).collect())
+}
+
+/// The first members whose scores are between `low` and `high` inclusive, unless there are none.
+fn page(target: &mut Target, database: u64, low: i64, high: i64) -> Result<Option<Vec<Bytes>>, Failure> {
+    let range = words(&format!(
+        "ZRANGEBYSCORE {INDEX} {low} {high} LIMIT 0 {PAGE_MEMBERS}"
+    ));
+    let members = strings(&target.read(database, &[range])?[0]);
+    Ok((!members.is_empty()).then_some(members))
+}
+
+/// The keys among these members, each with its deadline in the cluster. That is negative if it has none.
+fn key_deadlines(
+    target: &mut Target,
+    database: u64,
+    members: &[Bytes],
+) -> Result<Vec<(Bytes, i64)>, Failure> {
+    let keys = tagged(members, KEY_TAG);
+    let questions = Vec::from_iter(keys.iter().map(|key| vec!["PEXPIRETIME".into(), key.clone()]));
+    let pair = |(key, reply)| match reply {
+        Reply::Int(at_ms) => Ok((key, at_ms)),
+        _ => Err(Failure::new("the cluster's reply to PEXPIRETIME is not a number")),
+    };
+    keys.into_iter()
+        .zip(target.read(database, &questions)?)
+        .map(pair)
+        .collect()
+}
+
+fn tagged(members: &[Bytes], tag: u8) -> Vec<Bytes> {
+    let found = members.iter().filter(|member| member.first() == Some(&tag));
+    found.map(|member| member.slice(1..)).collect()
+}
+
+fn words(line: &str) -> Vec<Bytes> {
+    line.split(' ').map(|word| word.to_owned().into()).collect()
+}
+
+fn elements(reply: &Reply) -> &[Reply] {
+    match reply {
+        Reply::Array(all) => all,
+        _ => &[],
+    }
+}
+
+fn strings(reply: &Reply) -> Vec<Bytes> {
+    let string = |element: &Reply| match element {
+        Reply::Bulk(bytes) => Some(bytes.clone().into()),
+        _ => None,
+    };
+    elements(reply).iter().filter_map(string).collect()
+}

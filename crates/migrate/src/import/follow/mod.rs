@@ -1,0 +1,243 @@
+//! `import --follow`: keeps the cluster equal to a running Redis, as its replica, until the cutover.
+//! `docs/adr/0057-following-redis.md` gives the reasons for the design.
+//!
+//! ```text
+//! each master -- replica --> spool -- streams --> events -- translate --> batch -- target --> the cluster
+//! ```
+//!
+//! | module | purpose |
+//! | --- | --- |
+//! | `follower`, `cutover`, `halt` | the main loop; when it has caught up; why it is interrupted |
+//! | `source`, `replica` | which servers are replicated; the replication protocol |
+//! | `spool`, `streams` | buffer the streams on disk; parse and merge them |
+//! | `translate`, `rewrite` | turn keys and replicated commands into writes |
+//! | `deadlines`, `expiry` | leave it to the source alone to expire keys |
+//! | `batch`, `checkpoint`, `target` | commit writes together with the position, exactly once |
+
+mod batch;
+mod checkpoint;
+mod cutover;
+mod deadlines;
+mod expiry;
+mod follower;
+mod halt;
+mod replica;
+mod rewrite;
+mod source;
+mod spool;
+mod streams;
+mod target;
+mod translate;
+
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use quorate_client::Endpoint;
+use quorate_model_redis::DATABASES;
+
+use super::{Import, once};
+use crate::audit::Audit;
+use crate::bookkeeping::{EXPORT_MARKER, export_suffix};
+use crate::cluster::{Cluster, Nodes, has_field_deadlines};
+use crate::failure::{Cause, Failure};
+use crate::link::text_of;
+use crate::plan::Existing;
+use crate::redis::Server;
+use crate::tally::Tally;
+use batch::Batch;
+pub(crate) use checkpoint::{CHECKPOINT, PREFIX};
+use checkpoint::{Checkpoint, Phase};
+use cutover::Cutover;
+pub(crate) use deadlines::{true_deadline, true_field_deadline};
+use follower::{End, Follower};
+use source::Master;
+use target::Target;
+
+/// The settings that only a following import has.
+#[derive(Clone, Copy, Debug)]
+pub struct Following {
+    /// Deadlines that are less than this ahead take effect only at the cutover.
+    pub withhold: Duration,
+    /// Whether to replace the copy of an unfinished import, even if the source has lost data since.
+    pub copies_again: bool,
+}
+
+impl Import {
+    /// Copies a running Redis and applies its changes until `stop` is set. Then it catches up, and hands the keys over to
+    /// the cluster.
+    ///
+    /// # Errors
+    /// If it has not caught up. The message says whether it can be resumed.
+    pub fn follow(&self, nodes: &Nodes, settings: Following, stop: &AtomicBool) -> Result<Tally, Failure> {
+        let url = self
+            .redis
+            .as_ref()
+            .ok_or_else(|| Failure::usage("--follow needs a redis:// or rediss:// URL"))?;
+        let databases = match self.choices.into.or(self.choices.database) {
+            Some(only) if only >= u64::from(DATABASES) => {
+                return Err(Failure::usage("a database above 15 needs --into"));
+            }
+            Some(only) => only..only + 1,
+            None => 0..u64::from(DATABASES),
+        };
+        let mut users = self.read_users()?;
+        let mut target = self.claim(nodes, url, settings)?;
+        let doubt = if target.checkpoint.phase == Phase::Finishing {
+            Some("an earlier run had begun the cutover".to_owned())
+        } else {
+            let mut planner = self.planner(&target.cluster.shape, RandomState::new().hash_one(0));
+            planner.choices.existing = Some(Existing::Replace);
+            let mut follower = Follower {
+                target: &mut target,
+                url,
+                planner,
+                observer: self.observer.clone(),
+                databases: databases.clone(),
+                withhold_ms: settings.withhold.as_millis() as i64,
+                stop,
+                cutover: Cutover::default(),
+                copies: 0,
+            };
+            match follower.run() {
+                Ok(End::CaughtUp) => None,
+                Ok(End::SourceLost(why)) if target.checkpoint.phase == Phase::Following => Some(why),
+                Ok(End::SourceLost(why)) => return Err(abandon(&mut target, Failure::new(why))),
+                Err(failure) => return Err(abandon(&mut target, failure)),
+            }
+        };
+        if doubt.is_none() {
+            self.observer.note("caught up; installing the deadlines");
+            // Users are not replicated, and a password may have been revoked since the start.
+            if self.takes_users {
+                match self.read_users() {
+                    Ok(current) => users = current,
+                    Err(failure) => self.observer.note(&format!(
+                        "warning: the users are copied as they were at the start: {failure}"
+                    )),
+                }
+            }
+        }
+        let foreign = target.audit().map_err(|failure| abandon(&mut target, failure))?;
+        target.checkpoint.phase = Phase::Finishing;
+        expiry::install(&mut target, databases).map_err(|halt| abandon(&mut target, halt.into()))?;
+        target.release()?;
+        let mut tally = target.checkpoint.tally;
+        let created = users.create(&mut target.cluster, nodes, None, &mut tally, &*self.observer);
+        let problems = [
+            doubt.map(|why| format!("the source's last changes may be missing: {why}")),
+            foreign,
+            created
+                .err()
+                .map(|failure| format!("users are missing: {failure}")),
+        ];
+        let problems = Vec::from_iter(problems.into_iter().flatten()).join("; and ");
+        if problems.is_empty() {
+            return Ok(tally);
+        }
+        Err(Failure::new(format!(
+            "cut over after {}, but {problems}",
+            tally.moved()
+        )))
+    }
+
+    /// Becomes the cluster's only follower, by writing the first checkpoint or replacing that of an earlier run.
+    fn claim(&self, nodes: &Nodes, url: &Endpoint, settings: Following) -> Result<Target, Failure> {
+        let mut cluster = Cluster::connect(nodes)?;
+        once::check_transactions(&mut cluster)?;
+        cluster.shape.has_field_deadlines = cluster.retry(has_field_deadlines)?;
+        cluster.shape.has_module_types = cluster.retry(crate::cluster::has_module_types)?;
+        let mut target = Target::open(cluster)?;
+        // A run that was killed before its first key has nothing to resume, and clients may have written since.
+        if target.has_checkpoint() && target.checkpoint.phase == Phase::Starting {
+            target.release()?;
+            target.roll_back()?;
+        }
+        if !target.has_checkpoint() {
+            target.checkpoint.choices = self.choices.clone();
+            target.begin_audit()?;
+            self.check_start(&mut target.cluster, url)?;
+            if let Some(warning) = target.checkpoint.audit.as_ref().and_then(Audit::blindness) {
+                self.observer.note(&format!("warning: {warning}"));
+            }
+        } else if target.checkpoint.choices != self.choices {
+            return Err(Failure::usage(
+                "the cluster has an unfinished import with another --database or --into",
+            ));
+        } else if !target.last_commit_succeeded()? {
+            self.observer
+                .note("warning: the last transaction is not known to have succeeded; a new copy is needed");
+            target.checkpoint.needs_copy = true;
+        }
+        let checkpoint = &mut target.checkpoint;
+        if settings.copies_again {
+            checkpoint.masters.clear();
+        }
+        checkpoint.needs_copy |= settings.copies_again || checkpoint.phase != Phase::Following;
+        checkpoint.lag_ms = None;
+        if checkpoint.source != url.addr {
+            if checkpoint.phase != Phase::Finishing && !checkpoint.masters.is_empty() {
+                check_same_history(url, checkpoint)?;
+            }
+            // The user names another server, so the known ones must not be preferred to it.
+            checkpoint.source.clone_from(&url.addr);
+            for master in &mut checkpoint.masters {
+                (master.addr, master.replicas) = (url.addr.clone(), Vec::new());
+            }
+        }
+        target.commit(Batch::default())?;
+        Ok(target)
+    }
+
+    fn check_start(&self, cluster: &mut Cluster, url: &Endpoint) -> Result<(), Failure> {
+        let master = &source::survey(url, &[])?[0];
+        let key = EXPORT_MARKER.to_owned() + &export_suffix(master.slots.first().map(|(first, _)| *first));
+        let marker = text_of(
+            &Server::open_member(url, &master.addr)?
+                .link
+                .ask(&[b"GET", key.as_bytes()])?,
+        );
+        if !marker.is_empty() && marker.contains(&cluster.shape.id) {
+            return Err(Failure::new(format!(
+                "{} is kept current by an export of this cluster, so changes would go in a circle; run `quorate export URL --detach` first",
+                url.addr
+            )));
+        }
+        self.check_empty(cluster).map_err(|failure| match failure.cause {
+            Cause::Usage => Failure::usage("the cluster has keys, and --follow needs empty databases; flush them, or see --database and --into"),
+            _ => failure,
+        })?;
+        self.mention_users();
+        Ok(())
+    }
+}
+
+/// Keeps a mistaken URL from flushing a copy, which may be all that is left of its source.
+fn check_same_history(url: &Endpoint, checkpoint: &Checkpoint) -> Result<(), Failure> {
+    let found = Master::of(&Server::open(url)?);
+    if checkpoint.masters.iter().any(|master| found.succeeds(master)) {
+        return Ok(());
+    }
+    Err(Failure::usage(format!(
+        "the cluster has an unfinished import of {}, and {} has another history; --copy-again replaces it",
+        checkpoint.source, url.addr
+    )))
+}
+
+/// Adds to an error what the next run will do. An import that has written no key leaves no checkpoint behind.
+fn abandon(target: &mut Target, mut failure: Failure) -> Failure {
+    // Both are only attempted: the first error is the one to report, and the next run can take over any checkpoint.
+    let _ = target.roll_back();
+    failure.message += match target.checkpoint.phase {
+        Phase::Starting => {
+            let _ = target.release();
+            ""
+        }
+        Phase::Finishing => "; the cutover is incomplete, and the same command completes it",
+        Phase::Following if !target.checkpoint.needs_copy => {
+            "; there was no cutover, and the same command resumes"
+        }
+        Phase::Following | Phase::Copying => "; there was no cutover, and the same command makes a new copy",
+    };
+    failure
+}

@@ -1,0 +1,314 @@
+//! Turns the keys of a master's snapshot, and the commands of its stream, into writes for the cluster.
+
+use bytes::Bytes;
+use quorate_model_redis::DATABASES;
+use quorate_model_redis::commands::dump::Value;
+use quorate_resp::{Inspected, inspect};
+
+use super::batch::Batch;
+use super::checkpoint::PREFIX;
+use super::deadlines::Deadlines;
+use super::halt::Halt;
+use super::rewrite::{self, Deadline, StreamWrite};
+use super::source::Master;
+use crate::bloom;
+use crate::bookkeeping::is_of_export;
+use crate::cluster::Shape;
+use crate::item::{Command, Item, Key, LeftOut, Part, Reason, Subject, parse};
+use crate::observer::Observer;
+use crate::plan::{Planner, Purpose};
+use crate::read::replication::restored;
+use crate::tally::{Outcome, Tally};
+
+pub(super) struct Translator<'a> {
+    pub(super) planner: &'a Planner,
+    pub(super) shape: &'a Shape,
+    pub(super) observer: &'a dyn Observer,
+    pub(super) master: &'a Master,
+    pub(super) now_ms: i64,
+    pub(super) deadlines: &'a mut Deadlines,
+    pub(super) tally: &'a mut Tally,
+    pub(super) may_lack_filter: &'a mut bool,
+    pub(super) batch: &'a mut Batch,
+}
+
+impl Translator<'_> {
+    /// Takes an item of a snapshot, or of a RESTORE's payload.
+    pub(super) fn value(&mut self, mut item: Item) -> Result<(), Halt> {
+        if let Item::Part(Part {
+            key,
+            deadline_ms,
+            is_last,
+            ..
+        })
+        | Item::Stream(Part {
+            key,
+            deadline_ms,
+            is_last,
+            ..
+        }) = &mut item
+            && let Ok(Some(database)) = self.database(key.database)
+        {
+            // The marker of a following export describes the source, so it is not copied.
+            if is_of_export(&key.name) {
+                return Ok(());
+            }
+            self.check_key(&key.name)?;
+            if let Some(at_ms) = deadline_ms.as_mut().filter(|_| *is_last) {
+                *at_ms = self.deadlines.of_key(self.batch, database, &key.name, *at_ms)?;
+            }
+            if let Item::Part(Part {
+                key,
+                value: Value::TimedHash(fields),
+                ..
+            }) = &mut item
+            {
+                for at_ms in fields.iter_mut().filter_map(|field| field.deadline_ms.as_mut()) {
+                    *at_ms = self
+                        .deadlines
+                        .of_field(self.batch, database, &key.name, at_ms.cast_signed())?
+                        .cast_unsigned();
+                }
+            }
+        }
+        let plan = self.planner.plan(item);
+        *self.may_lack_filter |= plan.left_out.as_ref().is_some_and(|left_out| {
+            matches!(left_out.subject, Subject::Key(_))
+                && matches!(
+                    left_out.reason,
+                    Reason::Module | Reason::Unreadable | Reason::TooLarge
+                )
+        });
+        plan.left_out
+            .inspect(|left_out| self.observer.left_out(&left_out.to_string()));
+        plan.outcome.inspect(|outcome| self.tally.count(*outcome));
+        for write in plan.writes {
+            if let Purpose::Key(of) = write.purpose {
+                self.tally.count(Outcome::Key(of));
+            }
+            match write.purpose {
+                Purpose::Library { .. } => self.batch.functions.push(write.words),
+                _ => self.batch.push(write.database, write.words),
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes an item of the stream that follows the snapshot.
+    pub(super) fn change(&mut self, item: Item) -> Result<(), Halt> {
+        let command = match item {
+            Item::Command(command) => command,
+            Item::LeftOut(left_out) if self.database(left_out.database.unwrap_or_default())?.is_some() => {
+                return Err(self.unsupported(&left_out));
+            }
+            _ => return Ok(()),
+        };
+        let is_of_cluster = self.master.is_of_cluster();
+        match &command.words[0][..] {
+            // These change no value: they concern replication, subscribers, caches, encodings and producers' ids.
+            b"REPLCONF" | b"PUBLISH" | b"SPUBLISH" | b"SCRIPT" | b"PFCOUNT" | b"PFDEBUG" | b"XIDMPRECORD" => {
+                Ok(())
+            }
+            b"RESTORE-ASKING" | b"CLUSTER" | b"TRIMSLOTS" if is_of_cluster => Err(Halt::slots_moved()),
+            b"FLUSHALL" | b"FLUSHDB" | b"SFLUSH" if is_of_cluster => Err(Halt::CopyAnew(format!(
+                "{} has flushed its slots",
+                self.master.addr
+            ))),
+            b"FUNCTION" if self.planner.choices.database.is_some() => self.value(Item::Command(command)),
+            b"FUNCTION" => {
+                self.batch.functions.push(rewrite::function(command.words));
+                Ok(())
+            }
+            b"FLUSHALL" => {
+                self.flush();
+                Ok(())
+            }
+            b"SWAPDB" => self.swap(command),
+            _ => self.write(command),
+        }
+    }
+
+    /// Removes the keys of all databases that are followed.
+    pub(super) fn flush(&mut self) {
+        self.batch.write_scores();
+        match self.planner.choices.into.or(self.planner.choices.database) {
+            Some(database) => self.batch.push(database, vec!["FLUSHDB".into()]),
+            None => self.batch.push(self.shape.spread, vec!["FLUSHALL".into()]),
+        }
+        self.deadlines.earliest_ms = None;
+        *self.may_lack_filter = false;
+    }
+
+    fn swap(&mut self, command: Command) -> Result<(), Halt> {
+        let sharded = self.shape.spread;
+        match (self.database_at(&command, 1)?, self.database_at(&command, 2)?) {
+            (one, other) if one == other => {}
+            (Some(one), Some(other)) if one != sharded && other != sharded => {
+                self.batch.write_scores();
+                self.push(one, command.words);
+            }
+            _ => {
+                return Err(Halt::CopyAnew(
+                    "the source has swapped a database that the cluster cannot swap".to_owned(),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, mut command: Command) -> Result<(), Halt> {
+        let destination_at = match &command.words[0][..] {
+            b"MOVE" => Some(2),
+            b"COPY" => command.option("DB").map(|at| at + 1),
+            _ => None,
+        };
+        let database = self.database(command.database)?;
+        let destination = destination_at.map_or(Ok(database), |at| self.database_at(&command, at))?;
+        let (database, destination) = match (database, destination) {
+            (Some(database), Some(destination)) => (database, destination),
+            (None, Some(_)) => {
+                return Err(Halt::CopyAnew(
+                    "a key has come from a database that is not followed".to_owned(),
+                ));
+            }
+            (Some(_), None) if command.words[0] == "MOVE" => {
+                command.words = vec!["DEL".into(), command.words[1].clone()];
+                return self.write(command);
+            }
+            (_, None) => return Ok(()),
+        };
+        if let Some(at) = destination_at {
+            command.words[at] = destination.to_string().into();
+        }
+        let keys = self.keys(&command)?;
+        if matches!(&keys[..], [key] if is_of_export(key)) {
+            return Ok(());
+        }
+        match &command.words[0][..] {
+            b"RESTORE" | b"RESTORE-ASKING" => return self.restore(database, &command),
+            b"FLUSHDB" => self.batch.write_scores(),
+            b"DEL" | b"UNLINK" => keys
+                .iter()
+                .for_each(|key| self.deadlines.removed(self.batch, database, key)),
+            b"COPY" => self.deadlines.inherited(self.batch, destination, &keys[1]),
+            b"RENAME" | b"RENAMENX" | b"MOVE" => {
+                self.deadlines.removed(self.batch, database, &keys[0]);
+                self.deadlines
+                    .inherited(self.batch, destination, &keys[keys.len() - 1]);
+            }
+            b"XADD" | b"XTRIM" => match rewrite::stream_write(&mut command.words) {
+                StreamWrite::Duplicate => return Ok(()),
+                // A stream may be trimmed with every entry, so only the first such trim is reported.
+                StreamWrite::Uncertain if !self.tally.left_out.contains_key(&Reason::UncertainTrim) => {
+                    let name = keys[0].escape_ascii().to_string();
+                    let what = format!("what MAXLEN ACKED trims of \"{name:.200}\", and of any other stream");
+                    self.value(Item::LeftOut(LeftOut::other(Reason::UncertainTrim, what)))?;
+                }
+                _ => {}
+            },
+            _ => self.withhold(database, &keys, &mut command.words)?,
+        }
+        if *self.may_lack_filter
+            && let Some(words) = bloom::without_creation(&command.words)
+        {
+            command.words = words;
+        }
+        self.push(database, command.words);
+        Ok(())
+    }
+
+    fn push(&mut self, database: u64, words: Vec<Bytes>) {
+        self.tally.count(Outcome::Commands(1));
+        self.batch.push(database, words);
+    }
+
+    /// Records the deadline that a command sets, if any, and replaces it by the one that the cluster gets.
+    fn withhold(&mut self, database: u64, keys: &[Bytes], words: &mut Vec<Bytes>) -> Result<(), Halt> {
+        if let Some(Deadline { word, at_ms }) = rewrite::deadline(words, self.now_ms) {
+            let record = if words[0].starts_with(b"H") {
+                Deadlines::of_field
+            } else {
+                Deadlines::of_key
+            };
+            for key in keys {
+                words[word] = record(self.deadlines, self.batch, database, key, at_ms)?
+                    .to_string()
+                    .into();
+            }
+        }
+        Ok(())
+    }
+
+    /// Decodes a payload, because it may hold deadlines of fields, or be newer than those that the cluster takes.
+    fn restore(&mut self, database: u64, command: &Command) -> Result<(), Halt> {
+        let (name, time_ms) = (command.words[1].clone(), self.number::<i64>(command, 2)?);
+        let from_ms = command.option("ABSTTL").map_or(self.now_ms, |_| 0);
+        let deadline_ms = (time_ms != 0).then(|| time_ms.saturating_add(from_ms));
+        self.push(database, vec!["DEL".into(), name.clone()]);
+        let key = Key {
+            database: command.database,
+            name,
+        };
+        let items = restored(key, deadline_ms, &command.words[3], self.shape)?;
+        items.into_iter().try_for_each(|item| self.value(item))
+    }
+
+    /// The keys of a command. Fails unless it is a write that the cluster knows.
+    fn keys(&self, command: &Command) -> Result<Vec<Bytes>, Halt> {
+        match inspect(&command.words) {
+            Inspected::Write(places) => {
+                let keys = places.into_iter().map(|at| command.words[at].clone());
+                keys.map(|key| self.check_key(&key).map(|()| key)).collect()
+            }
+            Inspected::Malformed => Err(self.unsupported_command(command, Reason::Arguments)),
+            _ => Err(self.unsupported_command(command, Reason::UnknownCommand)),
+        }
+    }
+
+    fn check_key(&self, key: &[u8]) -> Result<(), Halt> {
+        if key.starts_with(PREFIX.as_bytes()) {
+            return Err(Halt::Diverged(format!(
+                "the source has a key that begins with {PREFIX}, as the follower's own do; rename it"
+            )));
+        }
+        if self.master.owns(key) {
+            Ok(())
+        } else {
+            Err(Halt::slots_moved())
+        }
+    }
+
+    /// The cluster's database for one of the source. `None` if it is not followed.
+    fn database(&self, of_source: u64) -> Result<Option<u64>, Halt> {
+        let choices = &self.planner.choices;
+        match choices.into.unwrap_or(of_source) {
+            _ if choices.database.is_some_and(|only| only != of_source) => Ok(None),
+            database if database < u64::from(DATABASES) => Ok(Some(database)),
+            _ => Err(Halt::Diverged(format!(
+                "the source writes to database {of_source}, which the cluster lacks; see --database and --into"
+            ))),
+        }
+    }
+
+    fn database_at(&self, command: &Command, at: usize) -> Result<Option<u64>, Halt> {
+        self.database(self.number(command, at)?)
+    }
+
+    fn number<T: std::str::FromStr>(&self, command: &Command, at: usize) -> Result<T, Halt> {
+        let number = command.words.get(at).and_then(|word| parse(word));
+        number.ok_or_else(|| self.unsupported_command(command, Reason::Arguments))
+    }
+
+    fn unsupported_command(&self, command: &Command, reason: Reason) -> Halt {
+        self.unsupported(&LeftOut::command(
+            reason,
+            command.database,
+            command.place,
+            &command.words[0],
+        ))
+    }
+
+    fn unsupported(&self, what: &LeftOut) -> Halt {
+        Halt::Diverged(format!("cannot follow {} beyond {what}", self.master.addr))
+    }
+}

@@ -1,0 +1,72 @@
+//! The commands of RedisJSON. `read` has those that change nothing, `write` those that set and remove whole values,
+//! and `update` those that change numbers, strings and arrays. This file has the steps that they share.
+//!
+//! With a JSONPath, a command replies for each match, with a null for one of the wrong type. With a legacy path, a read
+//! replies for the first match, and a write for the last one that it has changed.
+
+pub(super) mod read;
+pub(super) mod update;
+pub(super) mod write;
+
+use bytes::Bytes;
+use quorate_proto::ReplyWriter;
+
+use super::{Args, Done, Failure, Stop};
+use crate::json::{Allowance, Document, Number, Path};
+use crate::keys::{Class, Keys};
+
+const NO_KEY: Failure = Failure::new("ERR could not perform this operation on a key that doesn't exist");
+
+/// A document with its text.
+struct Loaded<'a> {
+    key: &'a [u8],
+    document: Document,
+    text: Bytes,
+}
+
+impl<'a> Loaded<'a> {
+    fn read(keys: &mut Keys<'_, '_>, key: &'a [u8], allowance: &mut Allowance) -> Result<Option<Self>, Stop> {
+        let Some(document) = Document::open(keys, key)? else {
+            return Ok(None);
+        };
+        allowance.on(keys.txn).take_input(document.bytes())?;
+        let text = document.text(keys)?;
+        Ok(Some(Self { key, document, text }))
+    }
+
+    fn save(self, keys: &mut Keys<'_, '_>, text: &[u8], event: &'static str) -> Done {
+        self.document.write(keys, self.key, Some(&self.text), text)?;
+        keys.notify(Class::Module, event, self.key);
+        Ok(())
+    }
+}
+
+/// The path at this position. The default is the root, as a legacy path.
+fn path_at<'a>(args: &Args<'a>, at: usize) -> Result<Path<'a>, Failure> {
+    Path::parse(args.from(at).first().map_or(b".", |path| path))
+}
+
+fn check_at_most(args: &Args<'_>, count: usize) -> Result<(), Failure> {
+    if args.len() > count {
+        Err(args.wrong_number())
+    } else {
+        Ok(())
+    }
+}
+
+fn wrong_type(expected: &str, found: &str) -> Failure {
+    format!("WRONGTYPE wrong type of path value - expected {expected} but found {found}").into()
+}
+
+/// An index of an array; a negative one counts from the end.
+fn from_end(index: i64, length: i64) -> i64 {
+    if index < 0 { index + length } else { index }
+}
+
+fn put_number(reply: &mut ReplyWriter, number: Option<Number>) {
+    match number {
+        Some(Number::Integer(integer)) if integer <= i64::MAX.into() => reply.int(integer as i64),
+        Some(number) => reply.double(number.as_float()),
+        None => reply.nil(),
+    }
+}

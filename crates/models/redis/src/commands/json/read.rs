@@ -1,0 +1,342 @@
+//! The JSON commands that change nothing.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use quorate_proto::ReplyWriter;
+
+use super::{Loaded, NO_KEY, check_at_most, from_end, path_at, put_number, wrong_type};
+use crate::commands::limits::check_reply;
+use crate::commands::{Args, Done, Failure, Function, Stop, commands};
+use crate::json::{Allowance, Canonical, Node, Path, Style, Type, Work, put_string, select};
+use crate::keys::Keys;
+use crate::keys::misses::try_each;
+
+commands! {
+    for Function {
+        group: "json", acl: "json", flags: "readonly", keys: &[key(1, "RO access")],
+        feature: ModuleTypes, since: "8.0.0", complexity: "O(N), N being the size of the document"
+    }
+
+    /// Get the values at paths of a document, as JSON
+    "json.get" "key [INDENT indent] [NEWLINE newline] [SPACE space] [path...]" => get { arity: -2, }
+
+    /// Get the values at one path of several documents, as JSON
+    "json.mget" "key... path" => get_many { arity: -3, keys: &[key_range(1, -2, 1, "RO access")], }
+
+    /// Get the values at a path as nested replies
+    "json.resp" "key [path]" => as_replies { arity: -2, }
+
+    /// Get the types of the values at a path
+    "json.type" "key [path]" => types { arity: -2, }
+
+    /// Get the lengths of the strings at a path, in bytes
+    "json.strlen" "key [path]" => string_lengths { arity: -2, }
+
+    /// Get the lengths of the arrays at a path
+    "json.arrlen" "key [path]" => array_lengths { arity: -2, }
+
+    /// Find a value in the arrays at a path
+    "json.arrindex" "key path value [range(start:int [stop:int])]" => indexes { arity: -4, }
+
+    /// Count the members of the objects at a path
+    "json.objlen" "key [path]" => object_lengths { arity: -2, }
+
+    /// Get the names in the objects at a path
+    "json.objkeys" "key [path]" => names { arity: -2, }
+
+    /// A container for commands that inspect documents
+    "json.debug" => sizes { arity: -2, flags: "", keys: &[], complexity: "Depends on subcommand.", }
+
+    /// Get the stored sizes of the values at a path, in bytes
+    "json.debug|memory" "key [path]" { arity: -3, keys: &[key(2, "RO")], }
+}
+
+fn get(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    let allowance = &mut Allowance::default();
+    let (style, paths) = style_and_paths(args, &mut allowance.on(keys.txn))?;
+    let Some(loaded) = Loaded::read(keys, args.get(1)?, allowance)? else {
+        reply.nil();
+        return Ok(());
+    };
+    let (work, is_legacy) = (
+        &mut allowance.on(keys.txn),
+        paths.iter().all(|path| path.is_legacy),
+    );
+    let mut text_at = |path: &Path<'_>| -> Result<_, Stop> {
+        Ok(matches_as_json(path, is_legacy, &loaded.text, work)?.ok_or_else(|| path.missing(""))?)
+    };
+    let text = match &paths[..] {
+        [] => Cow::Borrowed(&loaded.text[..]),
+        [path] => text_at(path)?,
+        _ => {
+            let (mut object, mut seen) = (Vec::new(), BTreeSet::new());
+            for path in paths.iter().filter(|path| seen.insert(path.text())) {
+                object.push(if object.is_empty() { b'{' } else { b',' });
+                put_string(&mut object, path.text());
+                object.push(b':');
+                object.extend_from_slice(&text_at(path)?);
+                check_reply(object.len())?;
+            }
+            object.push(b'}');
+            object.into()
+        }
+    };
+    if style == Style::default() {
+        reply.bulk(&text);
+    } else {
+        reply.bulk(&style.apply(&text, work)?);
+    }
+    Ok(())
+}
+
+fn style_and_paths<'a>(args: &Args<'a>, work: &mut Work<'_>) -> Result<(Style<'a>, Vec<Path<'a>>), Stop> {
+    let (mut style, mut paths, mut at) = (Style::default(), Vec::new(), 2);
+    while at < args.len() {
+        let options = [
+            ("indent", &mut style.indent),
+            ("newline", &mut style.newline),
+            ("space", &mut style.space),
+        ];
+        if let Some((_, option)) = options.into_iter().find(|(name, _)| args.is(at, name)) {
+            at += 1;
+            *option = args.get(at)?;
+        } else if !args.is(at, "noescape") {
+            // A parsed path takes many times the memory of its text.
+            work.spend(64 * args.get(at)?.len())?;
+            paths.push(path_at(args, at)?);
+        }
+        at += 1;
+    }
+    Ok((style, paths))
+}
+
+/// The first match, or else an array of all.
+fn matches_as_json<'a>(
+    path: &Path<'_>,
+    only_first: bool,
+    document: &'a [u8],
+    work: &mut Work<'_>,
+) -> Result<Option<Cow<'a, [u8]>>, Stop> {
+    let matches = select(path, document, work)?;
+    if only_first {
+        return Ok(matches.first().map(|node| node.text.into()));
+    }
+    let bytes: usize = matches.iter().map(|node| node.text.len() + 1).sum();
+    check_reply(bytes)?;
+    work.spend(bytes / 4)?;
+    let mut array = Vec::with_capacity(bytes + 2);
+    array.push(b'[');
+    for node in matches {
+        array.extend((array.len() > 1).then_some(b','));
+        array.extend_from_slice(node.text);
+    }
+    array.push(b']');
+    Ok(Some(array.into()))
+}
+
+fn get_many(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    let (path, allowance) = (path_at(args, args.len() - 1)?, &mut Allowance::default());
+    reply.array(args.len() - 2);
+    try_each(&args.0[1..args.len() - 1], |key| {
+        match Loaded::read(keys, key, allowance) {
+            Ok(Some(loaded)) => {
+                let text = matches_as_json(&path, path.is_legacy, &loaded.text, &mut allowance.on(keys.txn))?;
+                reply.bulk_or_nil(text.as_deref());
+            }
+            Ok(None) => reply.nil(),
+            Err(Stop::Refused(failure)) if failure == Failure::WRONG_TYPE => reply.nil(),
+            Err(stop) => return Err(stop),
+        }
+        Ok(check_reply(reply.len())?)
+    })
+}
+
+/// A read of the matches of one path.
+struct Query<'a> {
+    path: Path<'a>,
+    /// `None` if the key is missing.
+    text: Option<Bytes>,
+    allowance: Allowance,
+    /// The type that the command is about, if any.
+    only: Option<Type>,
+    /// Whether a legacy path without a match gets a null and not an error.
+    may_miss: bool,
+}
+
+impl<'a> Query<'a> {
+    /// Takes the key at this position, and the path after it.
+    fn new(
+        keys: &mut Keys<'_, '_>,
+        args: &Args<'a>,
+        key_at: usize,
+        only: Option<Type>,
+    ) -> Result<Self, Stop> {
+        let (path, mut allowance) = (path_at(args, key_at + 1)?, Allowance::default());
+        let text = Loaded::read(keys, args.get(key_at)?, &mut allowance)?.map(|loaded| loaded.text);
+        Ok(Self {
+            path,
+            text,
+            allowance,
+            only,
+            may_miss: only == Some(Type::Object),
+        })
+    }
+
+    fn answer(
+        mut self,
+        keys: &Keys<'_, '_>,
+        reply: &mut ReplyWriter,
+        put: impl Fn(Node<'_>, &mut ReplyWriter, &mut Work<'_>) -> Done,
+    ) -> Done {
+        let Some(text) = &self.text else {
+            if self.only.is_some() && !self.path.is_legacy {
+                return Err(NO_KEY.into());
+            }
+            reply.nil();
+            return Ok(());
+        };
+        let work = &mut self.allowance.on(keys.txn);
+        let mut matches = select(&self.path, text, work)?;
+        match matches.len() {
+            count if !self.path.is_legacy => reply.array(count),
+            0 if self.may_miss => reply.nil(),
+            0 => return Err(self.path.missing("").into()),
+            _ => matches.truncate(1),
+        }
+        for node in matches {
+            work.visit(2 * node.text.len())?;
+            match self.only.filter(|only| *only != node.kind()) {
+                Some(only) if self.path.is_legacy => {
+                    return Err(wrong_type(only.name(), node.type_name()).into());
+                }
+                Some(_) => reply.nil(),
+                None => put(node, reply, work)?,
+            }
+            check_reply(reply.len())?;
+        }
+        Ok(())
+    }
+}
+
+fn as_replies(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    Query::new(keys, args, 1, None)?.answer(keys, reply, put_nested)
+}
+
+fn put_nested(node: Node<'_>, reply: &mut ReplyWriter, work: &mut Work<'_>) -> Done {
+    work.visit(node.text.len())?;
+    match node.kind() {
+        Type::Null | Type::Number => put_number(reply, node.number()),
+        Type::Boolean => reply.status(if node.text == b"true" { "true" } else { "false" }),
+        Type::String => reply.bulk(node.string().as_bytes()),
+        kind @ (Type::Array | Type::Object) => {
+            let (array, mut count) = (reply.open_array(), 1);
+            reply.status(if kind == Type::Array { "[" } else { "{" });
+            for child in node.children() {
+                if kind == Type::Object {
+                    reply.bulk(Node::root(child.name).string().as_bytes());
+                    count += 1;
+                }
+                put_nested(child, reply, work)?;
+                count += 1;
+            }
+            reply.close(array, count);
+        }
+    }
+    Ok(check_reply(reply.len())?)
+}
+
+fn types(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    let mut types = ReplyWriter::default();
+    let query = Query {
+        may_miss: true,
+        ..Query::new(keys, args, 1, None)?
+    };
+    query.answer(keys, &mut types, |node, types, _| {
+        types.bulk(node.type_name().as_bytes());
+        Ok(())
+    })?;
+    let types = types.finish();
+    reply.versioned(
+        |two| two.reply(&types),
+        |three| {
+            three.array(1);
+            three.reply(&types);
+        },
+    );
+    Ok(())
+}
+
+fn string_lengths(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    Query::new(keys, args, 1, Some(Type::String))?.answer(keys, reply, put_length)
+}
+
+fn array_lengths(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    Query::new(keys, args, 1, Some(Type::Array))?.answer(keys, reply, put_length)
+}
+
+fn object_lengths(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    Query::new(keys, args, 1, Some(Type::Object))?.answer(keys, reply, put_length)
+}
+
+fn put_length(node: Node<'_>, reply: &mut ReplyWriter, _: &mut Work<'_>) -> Done {
+    let length = if node.is_container() {
+        node.children().count()
+    } else {
+        node.string().len()
+    };
+    reply.length(length as u64);
+    Ok(())
+}
+
+fn names(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    Query::new(keys, args, 1, Some(Type::Object))?.answer(keys, reply, |object, reply, _| {
+        reply.array(object.children().count());
+        object
+            .children()
+            .for_each(|member| reply.bulk(Node::root(member.name).string().as_bytes()));
+        Ok(())
+    })
+}
+
+fn indexes(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    check_at_most(args, 6)?;
+    let bound = |at| if at < args.len() { args.int(at) } else { Ok(0) };
+    let (start, stop) = (bound(4)?, bound(5)?);
+    let mut query = Query::new(keys, args, 1, Some(Type::Array))?;
+    let wanted = Canonical::parse(args.get(3)?, &mut query.allowance.on(keys.txn))?;
+    if query.text.is_none() {
+        return Err(query.path.missing("").into());
+    }
+    query.answer(keys, reply, |array, reply, work| {
+        let length = array.children().count() as i64;
+        // A start beyond the end means the last element, and a stop of 0 means the end.
+        let start = from_end(start, length).min(length - 1);
+        let stop = if stop == 0 { length } else { from_end(stop, length) };
+        for (index, element) in (0..stop).zip(array.children()) {
+            if index >= start && element.equals(Node::root(&wanted.text), work)? {
+                reply.int(index);
+                return Ok(());
+            }
+        }
+        reply.int(-1);
+        Ok(())
+    })
+}
+
+fn sizes(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    if !args.is(1, "memory") {
+        return Err(args.unknown_subcommand()?.into());
+    }
+    let query = Query::new(keys, args, 2, None)?;
+    match query.text {
+        None if query.path.is_legacy => reply.int(0),
+        None => reply.array(0),
+        Some(_) => query.answer(keys, reply, |node, reply, _| {
+            reply.length(node.text.len() as u64);
+            Ok(())
+        })?,
+    }
+    Ok(())
+}

@@ -1,0 +1,209 @@
+//! Navigates canonical text. That is known to be valid and has no white space, so the end of a value is found by
+//! counting brackets.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use jiter::Jiter;
+
+use super::number::Number;
+use super::work::Work;
+use crate::error::Stop;
+
+/// A value within a document.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Node<'a> {
+    pub(crate) text: &'a [u8],
+    /// Its name in an object, with the quotes. Empty for other values.
+    pub(crate) name: &'a [u8],
+    /// The offset of `text` in the document.
+    pub(crate) start: usize,
+    /// The number of arrays and objects around it.
+    pub(crate) depth: usize,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Type {
+    Null,
+    Boolean,
+    Number,
+    String,
+    Array,
+    Object,
+}
+
+impl Type {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Null => "null",
+            Self::Boolean => "boolean",
+            Self::Number => "number",
+            Self::String => "string",
+            Self::Array => "array",
+            Self::Object => "object",
+        }
+    }
+}
+
+impl<'a> Node<'a> {
+    pub(crate) fn root(text: &'a [u8]) -> Self {
+        Self {
+            text,
+            name: &[],
+            start: 0,
+            depth: 0,
+        }
+    }
+
+    pub(crate) fn kind(self) -> Type {
+        match self.text.first() {
+            Some(b'{') => Type::Object,
+            Some(b'[') => Type::Array,
+            Some(b'"') => Type::String,
+            Some(b't' | b'f') => Type::Boolean,
+            Some(b'n') | None => Type::Null,
+            Some(_) => Type::Number,
+        }
+    }
+
+    /// What JSON.TYPE answers.
+    pub(crate) fn type_name(self) -> &'static str {
+        match self.number() {
+            Some(Number::Integer(_)) => "integer",
+            _ => self.kind().name(),
+        }
+    }
+
+    pub(crate) fn is_container(self) -> bool {
+        matches!(self.kind(), Type::Array | Type::Object)
+    }
+
+    pub(crate) fn end(self) -> usize {
+        self.start + self.text.len()
+    }
+
+    pub(crate) fn range(self) -> Range<usize> {
+        self.start..self.end()
+    }
+
+    /// The range between its brackets or quotes.
+    pub(crate) fn inside(self) -> Range<usize> {
+        self.start + 1..self.end() - 1
+    }
+
+    /// Its range together with its name and the colon.
+    pub(super) fn entry(self) -> Range<usize> {
+        self.start - self.name.len() - usize::from(!self.name.is_empty())..self.end()
+    }
+
+    pub(crate) fn number(self) -> Option<Number> {
+        (self.kind() == Type::Number).then(|| Number::parse(self.text))?
+    }
+
+    /// The characters of a string; none for any other value.
+    pub(crate) fn string(self) -> Cow<'a, str> {
+        match self.text {
+            [b'"', plain @ .., b'"'] if !plain.contains(&b'\\') => String::from_utf8_lossy(plain),
+            text => Jiter::new(text).next_str().unwrap_or_default().to_owned().into(),
+        }
+    }
+
+    /// The elements of an array or the members of an object; none for any other value.
+    pub(crate) fn children(self) -> Children<'a> {
+        let at = if self.is_container() { 1 } else { self.text.len() };
+        Children { parent: self, at }
+    }
+
+    /// Whether two values are equal but for the order of members. An integer equals no float.
+    pub(crate) fn equals(self, other: Node<'_>, work: &mut Work<'_>) -> Result<bool, Stop> {
+        if self.text.len() != other.text.len() || self.kind() != other.kind() {
+            return Ok(false);
+        }
+        work.visit(self.text.len())?;
+        if self.text == other.text || !self.is_container() {
+            return Ok(self.text == other.text);
+        }
+        work.spend(8 * self.text.len())?;
+        let mut others = other.children();
+        let members = (self.kind() == Type::Object).then(|| other.members());
+        // The texts are equally long, so the other value has no child left over if all of these have an equal.
+        for child in self.children() {
+            match members
+                .as_ref()
+                .map_or_else(|| others.next(), |members| members.get(child.name).copied())
+            {
+                Some(counterpart) if child.equals(counterpart, work)? => {}
+                _ => return Ok(false),
+            }
+        }
+        Ok(true)
+    }
+
+    /// The members of an object by name. Of several with one name, it has the last.
+    pub(super) fn members(self) -> BTreeMap<&'a [u8], Self> {
+        let mut members = BTreeMap::new();
+        members.extend(self.children().map(|member| (member.name, member)));
+        members
+    }
+}
+
+pub(crate) struct Children<'a> {
+    parent: Node<'a>,
+    /// The offset of the next child in the parent's text.
+    at: usize,
+}
+
+impl<'a> Iterator for Children<'a> {
+    type Item = Node<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Node<'a>> {
+        let rest = self.parent.text.get(self.at..).filter(|rest| rest.len() > 1)?;
+        let (name, from) = match self.parent.text[0] {
+            b'{' => {
+                let length = string_length(rest);
+                (&rest[..length], length + 1)
+            }
+            _ => (&rest[..0], 0),
+        };
+        let rest = rest.get(from..)?;
+        let child = Node {
+            text: &rest[..value_length(rest)],
+            name,
+            start: self.parent.start + self.at + from,
+            depth: self.parent.depth + 1,
+        };
+        self.at += from + child.text.len() + 1;
+        Some(child)
+    }
+}
+
+/// The length of the string with which `text` begins, with its quotes.
+#[inline]
+pub(super) fn string_length(text: &[u8]) -> usize {
+    let mut at = 1;
+    while let Some(found) = text.get(at..).and_then(|rest| memchr::memchr2(b'"', b'\\', rest)) {
+        at += found;
+        if text[at] == b'"' {
+            return at + 1;
+        }
+        at += 2;
+    }
+    text.len()
+}
+
+fn value_length(text: &[u8]) -> usize {
+    let (mut at, mut open) = (0, 0usize);
+    while let Some(byte) = text.get(at) {
+        match byte {
+            b'"' => at += string_length(&text[at..]) - 1,
+            b'[' | b'{' => open += 1,
+            b',' | b']' | b'}' if open == 0 => break,
+            b']' | b'}' => open -= 1,
+            _ => {}
+        }
+        at += 1;
+    }
+    at
+}

@@ -1,0 +1,150 @@
+//! Long documents, limits, and damaged input.
+
+use quorate_random::Rng;
+
+use super::{damaged, send};
+use crate::redis::peer::Ours;
+
+#[test]
+fn an_array_of_many_chunks_changes_like_a_vector_and_leaves_no_rows() {
+    let (mut ours, mut rng, mut model) = (Ours::default(), Rng::new(1), vec!["0".to_owned()]);
+    ours.ask("select 1");
+    ours.ask("json.set k $ [0]");
+    for step in 0..400 {
+        // Few different letters, so that chunks also match at the wrong places.
+        let value = format!(
+            "\"{}\"",
+            rng.pick(&["a", "b"]).repeat(rng.range_log(1, 20_000) as usize)
+        );
+        let at = rng.below(model.len() as u64) as usize;
+        if rng.one_in(8) && at > 0 {
+            let end = model.len().min(at + rng.range_log(1, 40) as usize);
+            ours.ask(&format!("json.del k $[{at}:{end}]"));
+            model.drain(at..end);
+        } else if rng.one_in(3) {
+            ours.ask(&format!("json.set k $[{at}] {value}"));
+            model[at] = value;
+        } else {
+            ours.ask(&format!("json.arrinsert k $ {} {value}", at + 1));
+            model.insert(at + 1, value);
+        }
+        let text = format!("[{}]", model.join(","));
+        assert!(ours.ask("json.get k") == text, "step {step}");
+        while ours.sweep_databases() {}
+        assert!(ours.bytes() < text.len() + text.len() / 100 + 300, "step {step}");
+    }
+}
+
+#[test]
+fn ordinary_conditions_are_within_the_limit_on_a_long_array() {
+    let mut ours = Ours::default();
+    let others = format!(r#"{{"id":"{}","price":30}},"#, "0".repeat(36)).repeat(20_000);
+    ours.ask(&format!(
+        r#"json.set k $ {{"items":[{others}{{"id":"ffffffff","price":3}}],"limit":10}}"#
+    ));
+    for condition in ["@.price<$.limit", "@.id=~'^f{8}'"] {
+        assert_eq!(
+            ours.ask(&format!("json.get k $.items[?({condition})].price")),
+            "[3]"
+        );
+    }
+}
+
+#[test]
+fn what_exceeds_a_limit_is_refused_and_changes_nothing() {
+    let nested = |depth: usize| format!("{}{}", "[".repeat(depth), "]".repeat(depth));
+    let mut ours = Ours::default();
+    let (document, long) = (format!(r#"{{"s":"x","a":{}}}"#, nested(127)), "x".repeat(1 << 20));
+    assert_eq!(ours.ask(&format!("json.set k $ {document}")), "OK");
+    for (command, cause) in [
+        (format!("json.set k $ {}", nested(129)), "deeper than 128"),
+        (format!("json.set k $ {}", nested(100_000)), "deeper than 128"),
+        (format!("json.set k $.b {}", nested(128)), "deeper than 128"),
+        (format!("json.merge k $.s {}", nested(128)), "deeper than 128"),
+        ("json.arrappend k $..* []".into(), "deeper than 128"),
+        (
+            format!("json.del k $.s{}", "[?1,?1,?1,?1]".repeat(20)),
+            "matches more than",
+        ),
+        ("json.del k $..[?@..[?@..[?@..x]]]".into(), "too many steps"),
+        (
+            format!("json.del k $[?{}", "(".repeat(10_000)),
+            "at most 32 levels",
+        ),
+        (format!("json.del k {long}"), "longer than 64 KiB"),
+        (
+            "json.del k $[?@=~'((x{99}){99}){99}']".into(),
+            "invalid regular expression",
+        ),
+        (format!("json.arrappend k $..* \"{long}\""), "longer than 64 MiB"),
+        (format!("json.get k newline {long}"), "64 MiB"),
+    ] {
+        let reply = ours.ask(&command);
+        assert!(
+            reply.starts_with("ERR") && reply.contains(cause),
+            "{command:.60}: {reply:.99}"
+        );
+        assert_eq!(ours.ask("json.get k"), document);
+    }
+}
+
+const DOCUMENT: &str = r#"{"a":[1,-2.5e3,[[],{}],"]\"\\"], "b":{"a":[true,null],"é\u00e9":"x,y"},"c":0}"#;
+const PATHS: [&str; 6] = [
+    "$..a[0,-1]",
+    "$..*..*",
+    "b['é\\u00e9']",
+    "$.a[3:0:-1]",
+    "$..[?(@.a[0]==true||!(@<1))]",
+    "$..[?@=~'^x.*']",
+];
+
+#[test]
+fn damaged_paths_and_values_are_refused_or_leave_a_canonical_document() {
+    let (mut ours, mut rng, mut outcomes) = (Ours::default(), Rng::new(2), [0; 2]);
+    for _ in 0..6000 {
+        send(&mut ours, &[b"json.set", b"k", b"$", DOCUMENT.as_bytes()]);
+        let before = ours.ask("json.get k");
+        let [path, value] = [*rng.pick(&PATHS), DOCUMENT].map(|valid| {
+            if rng.one_in(2) {
+                damaged(&mut rng, valid.as_bytes())
+            } else {
+                valid.into()
+            }
+        });
+        let shapes = [
+            "set V",
+            "merge V",
+            "del",
+            "clear",
+            "arrappend V",
+            "arrinsert 0 V",
+            "arrpop 0",
+            "arrtrim 1 2",
+            "toggle",
+            "nummultby 3",
+            "strappend \"\\n\"",
+            "resp",
+        ];
+        let shape = format!("json.{}", rng.pick(&shapes));
+        let mut words = Vec::from_iter(
+            shape
+                .split(' ')
+                .map(|word| if word == "V" { &value[..] } else { word.as_bytes() }),
+        );
+        words.splice(1..1, [b"k", &path[..]]);
+        let is_refused = send(&mut ours, &words).starts_with(b"ERR");
+        let (after, case) = (
+            ours.ask("json.get k"),
+            words.join(&b' ').escape_ascii().to_string(),
+        );
+        outcomes[0] += u32::from(is_refused);
+        if after != before {
+            outcomes[1] += 1;
+            assert!(!is_refused, "{case}");
+            ours.ask("del copy");
+            send(&mut ours, &[b"json.set", b"copy", b"$", after.as_bytes()]);
+            assert_eq!(ours.ask("json.get copy"), after, "{case}");
+        }
+    }
+    assert!(outcomes.iter().all(|count| *count > 1000), "{outcomes:?}");
+}

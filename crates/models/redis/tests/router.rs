@@ -1,0 +1,253 @@
+//! Where the router sends each kind of request, and that a request stays the same write on every route.
+
+use bytes::Bytes;
+use quorate_model_redis::request::router::{Allowed, Conditions, NoShardMap, ShardMap, Unroutable, route};
+use quorate_model_redis::request::wire::{self, BodyView};
+use quorate_model_redis::request::{
+    Access, GatheredStep, Internal, Request, ScriptCall, ScriptMode, Step, View, Watches, Work,
+};
+use quorate_proto::{
+    CLUSTER_VERSION_MAX, CoordinatorReason, Destination, ForwardBody, Session, SessionWrite, Unsplittable,
+    UnsplittableSet,
+};
+
+/// Two shards: one has the key `a` (slot 15495), the other `b` (3300) and `c` (7365). Database 2 has a dedicated shard, and
+/// the coordinators 0 and 5 can be reached.
+struct Shards;
+
+impl ShardMap for Shards {
+    fn is_one_shard(&self, mut slots: impl Iterator<Item = u16>) -> bool {
+        slots
+            .next()
+            .is_some_and(|first| slots.all(|slot| slot / 8192 == first / 8192))
+    }
+
+    fn dedicated(&self) -> UnsplittableSet {
+        UnsplittableSet::NONE.with(Unsplittable::Database(2))
+    }
+
+    fn coordinators(&self) -> &[u8] {
+        &[0, 5]
+    }
+}
+
+/// The words `a`, `b` and `c` are keys.
+fn step(line: &'static str) -> Step {
+    let words = Vec::from_iter(line.split(' ').map(Bytes::from));
+    let keys = Vec::from_iter(
+        words
+            .iter()
+            .filter(|word| matches!(word[..], [b'a'..=b'c']))
+            .cloned(),
+    );
+    match &words[0][..] {
+        b"eval" => {
+            let text = &words[0];
+            let call = ScriptCall {
+                caller: text,
+                source: Some(text),
+                mode: ScriptMode::Run,
+                digest: text,
+                function: None,
+                keys: &keys,
+                args: &[],
+            };
+            Step::script(call, Access::Write)
+        }
+        b"script" => Step::internal(Internal::ForgetScripts, []),
+        _ => Step::command(keys, words, Access::Write),
+    }
+}
+
+/// A command, or a transaction of commands that are separated by `;`. In it, `watch` watches keys of database 0.
+fn request(database: u8, line: &'static str) -> Request {
+    let keys = |line| step(line).keys().to_vec().into_iter();
+    let work = if line == "snapshot" {
+        Work::Snapshot {
+            view: 0,
+            databases: Vec::new(),
+        }
+    } else if line.starts_with("each") {
+        Work::Each(keys(line).map(|key| (key, None)).collect())
+    } else if line.contains(';') {
+        let (watches, steps): (Vec<_>, Vec<_>) = line.split("; ").partition(|line| line.starts_with("watch"));
+        let marks = watches.into_iter().flat_map(keys).map(|key| (key, 1)).collect();
+        Work::Transaction {
+            steps: steps.into_iter().map(step).collect(),
+            watches: Watches { database: 0, marks },
+        }
+    } else {
+        Work::Single(step(line))
+    };
+    Request::of_client(database, work, 7)
+}
+
+/// A slot, `*` and the number of a coordinator, or an error.
+fn routed(request: &impl View, shards: &impl ShardMap, conditions: Conditions) -> String {
+    match route(request, shards, conditions) {
+        Ok(Destination::Shard(slot)) => slot.to_string(),
+        Ok(Destination::Coordinator(number)) => format!("*{number}"),
+        Err(Unroutable::CrossSlot) => "cross".into(),
+        Err(Unroutable::DedicatedShard) => "dedicated".into(),
+    }
+}
+
+fn newest(allowed: Allowed) -> Conditions {
+    Conditions::new(CLUSTER_VERSION_MAX, allowed)
+}
+
+fn encoded(request: Request, destination: Destination) -> ForwardBody {
+    wire::encode(request, destination, 1, CLUSTER_VERSION_MAX).0
+}
+
+#[test]
+fn a_new_request_goes_to_a_shard_if_one_is_known_to_be_enough() {
+    // The routes for a cluster client, without a map, with the map, and with the map in cluster version 13.
+    for (database, line, expected) in [
+        (0, "hset a f 1", "15495 15495 15495 15495"),
+        (0, "eval a", "15495 15495 15495 15495"),
+        (0, "publish news 1", "0 0 0 0"),
+        (0, "time", "0 0 0 0"),
+        (0, "script flush", "0 0 0 0"),
+        (0, "rename a b", "cross *0 *0 *0"),
+        (0, "rename a c", "cross *0 *5 *5"),
+        (0, "rename c b", "cross *0 7365 *0"),
+        (0, "watch b; get c", "cross *0 7365 *5"),
+        (0, "watch b; ping", "3300 3300 3300 3300"),
+        (0, "each b c", "*0 *0 3300 *0"),
+        (0, "each a c", "*0 *0 *5 *5"),
+        (0, "snapshot", "*0 *0 *0 *0"),
+        (0, "sort a by {a}* get #", "15495 15495 15495 15495"),
+        (0, "sort a get w*", "15495 *0 *5 *5"),
+        (0, "sort b store c by w*", "cross *0 *0 *0"),
+        (0, "KEYS *", "0 *0 *0 *0"),
+        (0, "flushdb", "0 *0 *0 *0"),
+        (0, "select 1", "0 *0 *0 *0"),
+        (0, "move b 2", "3300 *0 *0 *0"),
+        (0, "move b 16", "3300 3300 3300 3300"),
+        (0, "copy b b db 0", "3300 3300 3300 3300"),
+        (1, "rename a b", "0 0 0 0"),
+        (1, "sort a get w*", "0 0 0 0"),
+        (1, "KEYS *; flushdb", "0 0 0 0"),
+        (1, "move a 3", "0 0 0 0"),
+        (1, "move a 2", "0 0 *0 0"),
+        (1, "move a 2; eval", "0 0 0 0"),
+        (1, "copy a a db 0", "0 *0 *0 *0"),
+        (1, "flushall", "0 *0 *0 *0"),
+        (1, "watch a; get a", "0 *0 *0 *0"),
+        (2, "get a", "0 0 0 0"),
+    ] {
+        let request = request(database, line);
+        let found = [
+            routed(&request, &NoShardMap, newest(Allowed::OneSlot)),
+            routed(&request, &NoShardMap, newest(Allowed::Any)),
+            routed(&request, &Shards, newest(Allowed::Any)),
+            routed(&request, &Shards, Conditions::new(13, Allowed::Any)),
+        ];
+        assert_eq!(found.join(" "), expected, "{line} in database {database}");
+        if found[1] == "*0" {
+            let body = encoded(request, Destination::Coordinator(0));
+            assert_eq!(
+                routed(&BodyView::of(&body).unwrap(), &Shards, newest(Allowed::Any)),
+                found[2],
+                "{line}, encoded"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_refusal_or_the_order_of_a_connection_overrides_the_keys() {
+    use CoordinatorReason::{Conflict, DatabaseMoved, DiskFull, StoredCode, UndeclaredData};
+    for (cluster_version, allowed, last_refusal, coordinator, expected) in [
+        (17, Allowed::Any, None, Some(3), "15495"),
+        (17, Allowed::Coordinator, None, None, "*5"),
+        (17, Allowed::Coordinator, None, Some(3), "*3"),
+        (17, Allowed::Any, Some(UndeclaredData), None, "*5"),
+        (17, Allowed::OneSlot, Some(UndeclaredData), None, "cross"),
+        (17, Allowed::Any, Some(DatabaseMoved), None, "*5"),
+        (17, Allowed::Any, Some(DiskFull), None, "*5"),
+        (17, Allowed::Any, Some(Conflict), Some(3), "*0"),
+        (16, Allowed::Any, Some(StoredCode), None, "*5"),
+        (15, Allowed::Any, Some(StoredCode), None, "dedicated"),
+    ] {
+        let conditions = Conditions {
+            cluster_version,
+            allowed,
+            last_refusal,
+            coordinator,
+        };
+        assert_eq!(
+            routed(&request(0, "eval a"), &Shards, conditions),
+            expected,
+            "{conditions:?}"
+        );
+    }
+}
+
+#[test]
+fn a_script_that_its_shard_has_returned_is_not_tried_there_again() {
+    let body = encoded(request(0, "eval a"), Destination::Coordinator(0));
+    assert_eq!(
+        routed(&BodyView::of(&body).unwrap(), &Shards, newest(Allowed::Any)),
+        "*5"
+    );
+}
+
+#[test]
+fn a_shard_runs_a_gathered_pipeline_only_without_exactly_once_steps() {
+    let session = Session {
+        client: 1,
+        seq: 1,
+        lowest: 0,
+        position: 0,
+    };
+    let once = Some((
+        3300,
+        SessionWrite {
+            session,
+            fingerprint: 1,
+        },
+    ));
+    // The routes at the connection, and then in the store.
+    for (second, once, expected) in [
+        ("incr b", None, ["3300", "3300"]),
+        ("incr c", None, ["*0", "3300"]),
+        ("incr a", None, ["*0", "*0"]),
+        ("incr b", once, ["*0", "*0"]),
+        ("incr c", once, ["*0", "*0"]),
+    ] {
+        let destination_of = |request: &Request| route(request, &NoShardMap, newest(Allowed::Any)).unwrap();
+        let steps = ["incr b", second]
+            .map(|line| request(0, line))
+            .map(|request| GatheredStep {
+                destination: destination_of(&request),
+                request,
+                once,
+            });
+        let gathered = Request::gathered(steps.into(), false);
+        let body = encoded(gathered.clone(), destination_of(&gathered));
+        let found = [
+            routed(&gathered, &NoShardMap, newest(Allowed::Any)),
+            routed(&BodyView::of(&body).unwrap(), &Shards, newest(Allowed::Any)),
+        ];
+        assert_eq!(found, expected, "{second} {once:?}");
+    }
+}
+
+#[test]
+fn readdressing_gives_the_same_body_as_encoding_and_tells_why_an_old_node_has_refused() {
+    for (database, line, reason) in [
+        (0, "eval b c", CoordinatorReason::UndeclaredData),
+        (0, "each b c", CoordinatorReason::DiskFull),
+        (1, "move b 2", CoordinatorReason::DatabaseMoved),
+    ] {
+        let (shard, coordinator) = (Destination::Shard(0), Destination::Coordinator(5));
+        let mut body = encoded(request(database, line), shard);
+        for (destination, reason) in [(coordinator, CoordinatorReason::Conflict), (shard, reason)] {
+            wire::readdress(&mut body, destination, 1);
+            assert_eq!(body, encoded(request(database, line), destination));
+            assert_eq!(wire::legacy_reason(&body), reason);
+        }
+    }
+}

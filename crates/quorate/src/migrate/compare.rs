@@ -1,0 +1,146 @@
+//! `compare`: lists the keys that differ between the cluster and a Redis or another cluster.
+
+use std::io::Write as _;
+use std::num::NonZeroU32;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use quorate_migrate::{Cause, Compare, Compared, Finding, Fingerprint, Mismatch};
+use quorate_store::kv::DATABASES;
+use serde_json::json;
+
+use super::redis::RedisArgs;
+use super::{Screen, nodes};
+use crate::cli::{Failure, NO_ANSWER};
+use crate::kv::Target;
+
+/// The exit code if no key is known to differ, but some could not be judged.
+const UNDECIDED: u8 = 5;
+
+/// `compare URL`
+#[derive(Args, Debug)]
+#[command(
+    after_help = "Both sides are only read, and may serve meanwhile.\n\nExit codes: 0 all keys are equal; 1 some differ; 2 the flags \
+                  are invalid; 4 a side could not be read; 5 none is known to differ, but some kept changing."
+)]
+pub struct CompareArgs {
+    /// The redis[s]:// URL of a Redis, or of any node of a Redis Cluster or of another Quorate cluster
+    url: String,
+    /// Compare only this database of the URL [default: all]
+    #[arg(long, value_name = "N")]
+    database: Option<u64>,
+    /// The number that this database has in the cluster, as after `import --into`
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(..u64::from(DATABASES)))]
+    into: Option<u64>,
+    /// How long a key that differs is read again before it is listed, in seconds
+    #[arg(long, default_value_t = 5, value_name = "SECONDS")]
+    settle_s: u64,
+    /// The most keys a second [default: no limit]
+    #[arg(long, value_name = "N")]
+    rate: Option<NonZeroU32>,
+    /// How long to keep trying while a side answers no reads, in seconds
+    #[arg(long, default_value_t = 60, value_name = "SECONDS")]
+    retry_s: u64,
+    /// Print one JSON object for each key, and one with the counts
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
+    redis: RedisArgs,
+}
+
+/// Compares, and prints the keys that differ and the counts.
+pub fn run(args: &CompareArgs) -> Result<(), Failure> {
+    let (begun, screen, mut database) = (Instant::now(), Screen::new(), args.database);
+    let other = args.redis.endpoint(&args.url, &mut database)?;
+    if args.into.is_some() && database.is_none() {
+        return Err(Failure::usage("--into needs --database"));
+    }
+    let compare = Compare {
+        nodes: nodes(&args.target, Duration::from_secs(args.retry_s))?,
+        other: other.ok_or_else(|| Failure::usage("name the other side as redis://HOST:PORT"))?,
+        databases: database.map(|database| [args.into.unwrap_or(database), database]),
+        settle: Duration::from_secs(args.settle_s),
+        rate: args.rate,
+        observer: &screen,
+    };
+    // The exit code tells the result even if nobody reads the lines, as behind `head`.
+    let print = |line: String| drop(writeln!(std::io::stdout(), "{line}"));
+    let compared = compare.run(&mut |finding| {
+        screen.clear();
+        print(if args.json {
+            json_of(finding)
+        } else {
+            describe(finding, &compare.other.addr)
+        });
+    });
+    screen.clear();
+    let counts @ Compared {
+        keys,
+        different,
+        changing,
+    } = compared.map_err(|failure| match failure.cause {
+        Cause::Usage => failure.into(),
+        _ => Failure::from(failure).with_code(NO_ANSWER),
+    })?;
+    let seconds = begun.elapsed().as_secs_f64();
+    print(match args.json {
+        true => json!(counts).to_string(),
+        false => {
+            format!("compared {keys} keys in {seconds:.1} s: {different} different, {changing} changing")
+        }
+    });
+    match (different, changing) {
+        (0, 0) => Ok(()),
+        (0, _) => Err(
+            Failure::new("some keys kept changing; compare again while the writers pause")
+                .with_code(UNDECIDED),
+        ),
+        _ => Err(Failure::new("the two sides differ")),
+    }
+}
+
+fn json_of(
+    Finding {
+        database,
+        key,
+        mismatch,
+        sides: [cluster, other],
+    }: &Finding,
+) -> String {
+    let key = key.escape_ascii().to_string();
+    json!({"database": database, "key": key, "difference": mismatch, "cluster": cluster, "other": other})
+        .to_string()
+}
+
+fn describe(finding: &Finding, other: &str) -> String {
+    let both = |show: fn(&Fingerprint) -> String| {
+        let [ours, theirs] = finding
+            .sides
+            .each_ref()
+            .map(|side| side.as_ref().map(show).unwrap_or_default());
+        format!("{ours} in the cluster, {theirs} in {other}")
+    };
+    let what = match finding.mismatch {
+        Mismatch::OnlyInCluster => "only in the cluster".to_owned(),
+        Mismatch::OnlyInOther => format!("only in {other}"),
+        Mismatch::Type => format!("the type is {}", both(|side| side.kind.clone())),
+        Mismatch::Value => format!(
+            "the values differ; the length is {}",
+            both(|side| side.length.to_string())
+        ),
+        Mismatch::Deadline => format!(
+            "the deadline is {}",
+            both(|side| side
+                .deadline_ms
+                .map_or("none".to_owned(), |at_ms| at_ms.to_string()))
+        ),
+        Mismatch::Changing => "kept changing, and was never seen equal".to_owned(),
+    };
+    format!(
+        "database {}, key \"{}\": {what}",
+        finding.database,
+        finding.key.escape_ascii()
+    )
+}

@@ -1,0 +1,419 @@
+//! `import --follow`. The long check with random kills is `scripts/import-follow-check`.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpListener;
+use std::process::{Child, Stdio};
+
+use quorate::client::{Client, Reply};
+use quorate_random::Rng;
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::logs::{described, text, write_except};
+use super::module_types::FOREIGN_FILTER;
+use super::redis::{PASSWORD, Redis};
+use super::standby::write;
+use super::{command, run};
+use crate::queues::{Line, await_blocked};
+use crate::support::{Cluster, ask, bulk, until};
+
+struct Follower {
+    child: Child,
+    log: tempfile::NamedTempFile,
+}
+
+impl Follower {
+    fn start(cluster: &Cluster, arguments: &str) -> Self {
+        let log = tempfile::NamedTempFile::new().unwrap();
+        let mut command = command(
+            cluster,
+            &format!("import --follow --timeout-ms 60000 {arguments}"),
+        );
+        let child = command
+            .stdout(Stdio::null())
+            .stderr(log.reopen().unwrap())
+            .spawn()
+            .unwrap();
+        Self { child, log }
+    }
+
+    fn said(&self) -> String {
+        std::fs::read_to_string(&self.log).unwrap()
+    }
+
+    #[track_caller]
+    fn wait_for(&self, words: &str) {
+        until(words, || self.said().contains(words));
+    }
+
+    fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.child), signal).unwrap();
+    }
+
+    fn has_ended(&mut self) -> bool {
+        self.child.try_wait().unwrap().is_some()
+    }
+
+    #[track_caller]
+    fn ends(mut self, code: i32, words: &str) {
+        until("the follower ends", || self.has_ended());
+        assert_eq!(self.child.wait().unwrap().code(), Some(code), "{}", self.said());
+        assert!(self.said().contains(words), "{}", self.said());
+    }
+
+    #[track_caller]
+    fn cut_over(self) {
+        self.wait_for("following:");
+        self.signal(Signal::TERM);
+        self.ends(0, "caught up");
+    }
+}
+
+impl Drop for Follower {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+        eprintln!("{}", self.said());
+    }
+}
+
+fn node() -> (Cluster, Client) {
+    let cluster = Cluster::alone_with(&["--script-timeout-ms", "600000"]);
+    let mut client = cluster.client(0);
+    until("the node has deadlines of fields", || {
+        matches!(ask(&mut client, "HTTL none FIELDS 1 f"), Reply::Array(_))
+    });
+    (cluster, client)
+}
+
+fn master(more: &[&str]) -> Redis {
+    Redis::start(&[&["--repl-diskless-sync-delay", "0"], more].concat())
+}
+
+/// A server that answers a request for a snapshot with these bytes, and hangs up unless they end with a PING.
+/// It never continues a stream.
+fn mock_master(stream: &[&[u8]]) -> String {
+    let (listener, stream) = (TcpListener::bind("127.0.0.1:0").unwrap(), stream.concat());
+    let url = format!("redis://{}", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        for mut socket in listener.incoming().flatten() {
+            let stream = stream.clone();
+            std::thread::spawn(move || {
+                let mut request = [0; 512];
+                while let Ok(length @ 1..) = socket.read(&mut request) {
+                    let has = |word: &str| String::from_utf8_lossy(&request[..length]).contains(word);
+                    let _ = match () {
+                        () if has("ACK") => Ok(()),
+                        () if has("?") && stream.ends_with(b"PING\n") => socket.write_all(&stream),
+                        () if has("?") => socket
+                            .write_all(&stream)
+                            .and(socket.shutdown(std::net::Shutdown::Write)),
+                        () if has("INFO") => socket.write_all(b"$16\r\nmaster_replid:id\r\n"),
+                        () if has("PSYNC") => socket.write_all(b"-ERR no more\r\n"),
+                        () => socket.write_all(b"$0\r\n\r\n"),
+                    };
+                }
+            });
+        }
+    });
+    url
+}
+
+#[test]
+fn a_bad_stream_is_an_error_and_applies_no_part_of_a_transaction() {
+    const SNAPSHOT: &[u8] = b"\n+FULLRESYNC id 7\r\n\n$15\r\nREDIS0003\0\x01k\x01v\xff";
+    let (cluster, mut client) = node();
+    let cases: [(&[&[u8]], &str); 7] = [
+        (&[b"+FULLRESYNC id 18446744073709551615\r\n"], "cannot be read"),
+        (&[b"-ERR unknown command\r\n"], "refuses replicas"),
+        (
+            &[&SNAPSHOT[..SNAPSHOT.len() - 3]],
+            "5 copies in a row: the snapshot was cut off",
+        ),
+        (
+            &[b"+FULLRESYNC id 7\r\n$11\r\nREDIS0099\x63\xff"],
+            "unknown type 99",
+        ),
+        (&[SNAPSHOT, b"MULTI\nSET half 1\n*1\r\n$4\r\nEX"], "no more"),
+        (
+            &[SNAPSHOT, b"MULTI\nSET half 1\nNEW.TYPE k\nEXEC\n"],
+            "offset 24: NEW.TYPE (unknown command)",
+        ),
+        (&[SNAPSHOT, b"MULTI\nSET half 1\n*x\r\nEXEC\n"], "damaged"),
+    ];
+    for (stream, error) in cases {
+        Follower::start(&cluster, &mock_master(stream)).ends(1, error);
+        assert_eq!(ask(&mut client, "GET half"), Reply::Nil);
+        ask(&mut client, "FLUSHALL");
+    }
+}
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn all_writes_are_applied_once_across_a_crash() {
+    let ((cluster, mut ours), redis) = (node(), master(&["--hz", "500"]));
+    let (mut theirs, mut random, mut last_id) = (redis.client(), Rng::new(1), 0);
+    // The manual explains why these two cannot be followed exactly.
+    let mut write = || {
+        write_except(
+            &mut theirs,
+            &mut random,
+            &mut last_id,
+            8,
+            &["ACKED", "DELREF IDS"],
+        )
+    };
+    write();
+    let follower = Follower::start(&cluster, &format!("{} --withhold-s 5000", redis.url()));
+    follower.wait_for("following:");
+    write();
+    drop(follower);
+    write();
+    redis.run(&["HSET timed 1 a 2 b", "HEXPIRE timed 9999 FIELDS 1 1"]);
+    let Reply::Bulk(dump) = redis.run(&["DUMP timed"]) else {
+        panic!()
+    };
+    theirs
+        .command(&[b"RESTORE", b"restored", b"9999999", &dump])
+        .unwrap();
+    let library = b"#!lua name=lib\nredis.register_function('one', function() return 1 end)";
+    theirs.command(&[b"FUNCTION", b"LOAD", library]).unwrap();
+
+    // The wider horizon makes it withhold the deadlines that the first run has written as they were.
+    let follower = Follower::start(&cluster, &format!("{} --withhold-s 20000", redis.url()));
+    follower.wait_for("following:");
+    assert!(!follower.said().contains("new copy"));
+    follower.cut_over();
+    assert_eq!(ask(&mut ours, "FCALL one 0"), Reply::Int(1));
+    assert_eq!(described(&mut ours), described(&mut theirs));
+    let (_, said) = run(&cluster, &format!("import --follow {}", redis.url()), 2);
+    assert!(said.contains("needs empty databases"), "{said}");
+}
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn only_the_source_expires_keys_until_the_cutover_which_works_without_it() {
+    let ((cluster, mut ours), redis) = (node(), master(&["--repl-diskless-sync", "no"]));
+    let follower = Follower::start(&cluster, &format!("{}/2 --into 5", redis.url()));
+    follower.wait_for("following:");
+    redis.run(&[
+        "DEBUG SET-ACTIVE-EXPIRE 0",
+        "SET other 1",
+        "SELECT 2",
+        "SET far 1 EX 9999",
+    ]);
+    redis.run(&[
+        "SELECT 2",
+        "MULTI",
+        "SET k 1 PX 500",
+        "HSETEX h PX 500 FIELDS 1 f 1",
+        "EXEC",
+        "SET last 1",
+    ]);
+    ask(&mut ours, "SELECT 5");
+    until("it is applied", || ask(&mut ours, "GET last") == bulk("1"));
+    drop(redis);
+    std::thread::sleep(std::time::Duration::from_millis(600));
+    assert_eq!(ask(&mut ours, "EXISTS k h"), Reply::Int(2));
+    follower.signal(Signal::TERM);
+    follower.ends(1, "last changes may be missing");
+    assert_eq!(ask(&mut ours, "EXISTS far last"), Reply::Int(2));
+    assert_eq!(ask(&mut ours, "DBSIZE"), Reply::Int(2));
+}
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn a_key_that_expired_while_the_follower_was_down_is_copied_anew() {
+    let ((cluster, mut ours), redis) = (node(), master(&[]));
+    let follower = Follower::start(&cluster, &redis.url());
+    redis.run(&["SET k 1 EX 9999"]);
+    follower.wait_for("following:");
+    until("it is applied", || ask(&mut ours, "GET k") == bulk("1"));
+    drop(follower);
+    let unrelated = master(&[]);
+    Follower::start(&cluster, &unrelated.url()).ends(2, "has another history");
+    assert_eq!(ask(&mut ours, "GET k"), bulk("1"));
+    // Instead of waiting for the deadline, remove the key, and make the follower's safety margin reach that far.
+    ask(&mut ours, "DEL k");
+    redis.run(&["PERSIST k"]);
+    let follower = Follower::start(&cluster, &format!("{} --withhold-s 200000", redis.url()));
+    follower.wait_for("keys may have expired");
+    follower.cut_over();
+    assert_eq!(ask(&mut ours, "TTL k"), Reply::Int(-1));
+}
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn one_of_two_followers_goes_on_and_a_refused_command_needs_a_new_copy() {
+    let ((cluster, mut ours), redis) = (node(), master(&[]));
+    // A follower that is killed before its first key leaves no right to overwrite later ones.
+    let slow = master(&["--repl-diskless-sync-delay", "9999"]);
+    Follower::start(&cluster, &slow.url()).wait_for("applied");
+    ask(&mut ours, "SET foreign 1");
+    Follower::start(&cluster, &redis.url()).ends(2, "needs empty databases");
+    ask(&mut ours, "DEL foreign");
+
+    let mut first = Follower::start(&cluster, &redis.url());
+    first.wait_for("following:");
+    let mut second = Follower::start(&cluster, &redis.url());
+    until("one gives way", || first.has_ended() || second.has_ended());
+    let (loser, winner) = if first.has_ended() {
+        (first, second)
+    } else {
+        (second, first)
+    };
+    loser.ends(1, "another import");
+
+    ask(&mut ours, "MSET list 1 stray 1");
+    redis.run(&["RPUSH list a"]);
+    winner.ends(1, "refuses RPUSH list: WRONGTYPE");
+    let follower = Follower::start(&cluster, &redis.url());
+    follower.wait_for("following:");
+    redis.run(&["SWAPDB 0 1"]);
+    until("it has copied anew", || {
+        follower
+            .said()
+            .split_once("cannot swap")
+            .is_some_and(|(_, rest)| rest.contains("following:"))
+    });
+    follower.cut_over();
+    assert_eq!(described(&mut ours), described(&mut redis.client()));
+}
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn a_circle_and_a_moving_slot_are_refused() {
+    let (cluster, mut ours) = node();
+    let [bus] = crate::support::free_ports().map(|port| port.to_string());
+    let redis = master(&["--cluster-enabled", "yes", "--cluster-port", &bus]);
+    redis.run(&["CLUSTER ADDSLOTSRANGE 0 16383"]);
+    until("the cluster is up", || {
+        text(&redis.run(&["CLUSTER INFO"])).contains("state:ok")
+    });
+    let with_id = text(&ask(&mut ours, "INFO quorate"));
+    redis
+        .client()
+        .command(&[b"SET", b"quorate:export{3560}", with_id.as_bytes()])
+        .unwrap();
+    Follower::start(&cluster, &redis.url()).ends(1, "in a circle");
+
+    let Reply::Bulk(dump) = redis.run(&["SET quorate:export{3560} other", "DUMP quorate:export{3560}"])
+    else {
+        panic!()
+    };
+    let follower = Follower::start(&cluster, &redis.url());
+    follower.wait_for("following:");
+    redis
+        .client()
+        .command(&[b"RESTORE-ASKING", b"k", b"0", &dump])
+        .unwrap();
+    follower.ends(1, "moving slots");
+    assert_eq!(ask(&mut ours, "EXISTS k quorate:export{3560}"), Reply::Int(0));
+}
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn a_plain_import_warns_only_if_its_source_changes() {
+    let ((cluster, _), redis) = (node(), master(&[]));
+    redis.run(&["DEBUG POPULATE 200"]);
+    let line = format!("import {} --existing replace", redis.url());
+    assert_eq!(run(&cluster, &line, 0).1, "");
+    let mut slow = command(&cluster, &format!("{line} --rate 1")).spawn().unwrap();
+    until("it has begun", || {
+        cluster.dir.path().join("quorate-import.state").exists()
+    });
+    slow.kill().unwrap();
+    slow.wait().unwrap();
+    redis.run(&["SET new 1"]);
+    assert!(
+        run(&cluster, &line, 0)
+            .1
+            .contains("has changed during the import")
+    );
+}
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn a_source_that_restarts_without_its_data_replaces_the_copy_only_on_request() {
+    let ((cluster, mut ours), mut redis) = (node(), master(&[]));
+    let follower = Follower::start(&cluster, &redis.url());
+    follower.wait_for("following:");
+    redis.run(&["SET saved 1", "SAVE", "SET unsaved 1"]);
+    until("it is applied", || ask(&mut ours, "GET unsaved") == bulk("1"));
+    redis.restart();
+    follower.wait_for("the cluster keeps its copy");
+    assert_eq!(ask(&mut ours, "EXISTS saved unsaved"), Reply::Int(2));
+    drop(follower);
+
+    let follower = Follower::start(&cluster, &format!("{} --copy-again", redis.url()));
+    follower.wait_for("following:");
+    std::fs::remove_file(redis.rdb()).unwrap();
+    redis.restart();
+    follower.signal(Signal::TERM);
+    follower.ends(1, "last changes may be missing");
+    assert_eq!(ask(&mut ours, "KEYS *"), Reply::Array(vec![bulk("saved")]));
+}
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn no_new_copy_begins_after_the_signal() {
+    let ((cluster, mut ours), redis) = (node(), master(&[]));
+    redis.run(&["SET k 1"]);
+    let follower = Follower::start(&cluster, &redis.url());
+    follower.wait_for("following:");
+    // Until it may attach again, the follower cannot see the swap, for which it needs a new copy.
+    let mut theirs = redis.client();
+    write(
+        &mut theirs,
+        "CONFIG SET requirepass other; CLIENT KILL TYPE replica; SWAPDB 0 1",
+    );
+    follower.signal(Signal::TERM);
+    write(&mut theirs, &format!("CONFIG SET requirepass {PASSWORD}"));
+    follower.ends(1, "");
+    assert_eq!(ask(&mut ours, "GET k"), bulk("1"));
+}
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn clients_of_the_target_are_woken_and_invalidated_and_one_that_pops_is_reported() {
+    let ((cluster, _), redis) = (node(), master(&[]));
+    redis.run(&["SET cached old"]);
+    let follower = Follower::start(&cluster, &redis.url());
+    follower.wait_for("following:");
+    let [mut cache, mut reader, mut worker] = [0, 1, 0].map(|database| Line::open(&cluster, 0, database));
+    cache.send("HELLO 3").read();
+    assert_eq!(cache.send("CLIENT TRACKING ON BCAST PREFIX cached").read(), "+OK");
+    reader.send("XREAD BLOCK 0 STREAMS events 0");
+    worker.send("BLPOP jobs 0");
+    await_blocked(&cluster, 0, 2);
+    redis.run(&[
+        "MULTI",
+        "SET cached new",
+        "RPUSH jobs one",
+        "SELECT 1",
+        "XADD events 1-1 f v",
+        "EXEC",
+    ]);
+    assert!(cache.read().starts_with("invalidate "));
+    assert_eq!(reader.read(), "events 1-1 f v");
+    assert_eq!(worker.read(), "jobs one");
+    follower.signal(Signal::TERM);
+    follower.ends(
+        1,
+        "but the cluster may differ from the source: other clients have written to it (commands: 1)",
+    );
+}
+
+#[test]
+fn an_addition_to_a_skipped_filter_stops_the_import() {
+    let cluster = crate::documents::node();
+    let head = format!("+FULLRESYNC id 7\r\n${}\r\n", FOREIGN_FILTER.len());
+    let url = mock_master(&[head.as_bytes(), FOREIGN_FILTER, b"BF.ADD f new\nPING\n"]);
+    Follower::start(&cluster, &url).ends(1, "a new one would lack its items");
+    let mut client = cluster.client(0);
+    assert_eq!(ask(&mut client, "EXISTS f"), Reply::Int(0));
+    let checkpoint = text(&ask(&mut client, "GET quorate-import:checkpoint"));
+    assert!(
+        checkpoint.contains(r#"may_lack_filter\":true"#),
+        "a restart must know: {checkpoint}"
+    );
+}

@@ -1,0 +1,52 @@
+//! `import --users` and `--acl-file`.
+
+use std::fs;
+
+use quorate::client::{Client, Reply};
+
+use super::redis::{PASSWORD, Redis};
+use super::run;
+use crate::support::{Cluster, TIMEOUT, ask, bulk};
+
+fn log_in(cluster: &Cluster, login: &str) -> Client {
+    Client::connect(
+        &format!("redis://{login}@{}", cluster.nodes[0].addr()),
+        6 * TIMEOUT,
+    )
+    .unwrap()
+}
+
+#[test]
+fn users_come_from_an_acl_file_and_no_error_shows_a_secret() {
+    let cluster = Cluster::alone();
+    let write = |name, text: &str| fs::write(cluster.dir.path().join(name), text).unwrap();
+    let line = "import keys --acl-file acl";
+    write("keys", "SET a 1\n");
+    write("acl", &format!("\nrequirepass {PASSWORD}\n"));
+    assert!(run(&cluster, line, 1).1.contains("line 2"));
+
+    write(
+        "acl",
+        &format!("user ada on >pw (~a +get)\nuser bob on #{PASSWORD}\n"),
+    );
+    let (counts, said) = run(&cluster, line, 5);
+    assert!(counts["users"] == 1 && said.contains("user bob"), "{said}");
+    write("acl", "user ada off\n");
+    assert!(run(&cluster, line, 0).1.contains("is kept"));
+    let mut ada = log_in(&cluster, "ada:pw");
+    assert_eq!(ask(&mut ada, "GET a"), bulk("1"));
+    assert!(matches!(ask(&mut ada, "GET b"), Reply::Error(_)));
+}
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn users_come_from_a_server_when_asked() {
+    let (cluster, redis) = (Cluster::alone(), Redis::start(&[]));
+    redis.run(&["SET a 1", "ACL SETUSER ada on >pw ~a +@read"]);
+    let line = format!("import {} --existing keep", redis.url());
+    assert!(run(&cluster, &line, 0).1.contains("only with --users"));
+    assert_eq!(run(&cluster, &format!("{line} --users"), 0).0["users"], 2);
+    for login in ["ada:pw", &format!("default:{PASSWORD}")] {
+        assert_eq!(ask(&mut log_in(&cluster, login), "GET a"), bulk("1"));
+    }
+}

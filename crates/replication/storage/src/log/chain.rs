@@ -1,0 +1,172 @@
+//! Finds the segments of a log, and checks that none is missing (P10). Nothing here changes a file.
+//!
+//! Each segment's begin record links it to the previous one, forming a chain. The manifest says how far the chain must
+//! reach at both ends.
+//!
+//! Codes such as P10 name rules in `docs/internals/rules.md`.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use super::OpenError;
+use super::frame::{self, FIXED_LEN};
+use super::manifest::{Bounds, MANIFEST};
+use super::recover::{damaged, io_at};
+use super::segment::{self, BEGIN_AT, BEGIN_LEN, Begin, FRAMES_AT, HEADER_LEN, Kind};
+use crate::Identity;
+use crate::disk::Disk;
+
+/// Whether a directory holds a log. Opening creates one, so whoever knows that there must be one has to ask first.
+///
+/// # Errors
+/// As [`RaftLog::open`](super::RaftLog::open), in particular if only some segments are left.
+pub fn exists(disk: &impl Disk, identity: &Identity) -> Result<bool, OpenError> {
+    Ok(!Chain::find(disk, identity)?.segments.is_empty())
+}
+
+/// A segment file or a spare as it was found.
+pub(super) struct Found<F> {
+    /// The sequence number in its header.
+    pub(super) sequence: u64,
+    pub(super) file: F,
+    pub(super) len: u64,
+    begin: Option<Begin>,
+}
+
+impl<F> Found<F> {
+    /// Opens a file, checks its header, and reads its begin record.
+    pub(super) fn open(
+        disk: &impl Disk<File = F>,
+        identity: &Identity,
+        name: &str,
+    ) -> Result<Self, OpenError> {
+        let file = disk.open(name).map_err(io_at(name))?;
+        let len = disk.len(&file).map_err(io_at(name))?;
+        if len < FRAMES_AT {
+            return Err(damaged(name, "is shorter than a segment's header"));
+        }
+        let (mut header, mut begin) = ([0; HEADER_LEN], [0; BEGIN_LEN]);
+        disk.read_at(&file, 0, &mut header).map_err(io_at(name))?;
+        disk.read_at(&file, BEGIN_AT, &mut begin).map_err(io_at(name))?;
+        let sequence = segment::decode_header(&header, identity, name)?;
+        let begin = segment::decode_begin(&begin, sequence);
+        Ok(Self {
+            sequence,
+            file,
+            len,
+            begin,
+        })
+    }
+}
+
+/// The log's segments in order, and the other segment files in the directory.
+pub(super) struct Chain<F> {
+    pub(super) segments: VecDeque<(Found<F>, Begin)>,
+    /// Never begun, or copied whole into another.
+    pub(super) unused: Vec<Found<F>>,
+    /// The highest sequence number that a segment is known to have had; zero if none.
+    pub(super) last_sequence: u64,
+}
+
+impl<F> Chain<F> {
+    /// Follows the begin records from the newest begun segment backwards; the rest is unused.
+    pub(super) fn find(disk: &impl Disk<File = F>, identity: &Identity) -> Result<Self, OpenError> {
+        let mut found = open_segments(disk, identity)?;
+        let bounds = Bounds::read(disk).map_err(io_at(MANIFEST))?;
+        let known = found.keys().copied().chain(bounds.map(|bounds| bounds.newest));
+        let last_sequence = known.max().unwrap_or(0);
+        let mut segments = VecDeque::new();
+        let mut unused = Vec::new();
+        while let Some((sequence, segment)) = found.pop_last() {
+            if let Some(begin) = segment.begin {
+                if let Some(bounds) = bounds.filter(|bounds| sequence < bounds.newest) {
+                    return Err(missing(bounds.newest, sequence));
+                }
+                segments.push_front((segment, begin));
+                break;
+            }
+            if bounds.is_some_and(|bounds| bounds.newest == sequence) || frames_know_begin(disk, &segment)? {
+                return Err(damaged_begin(sequence));
+            }
+            unused.push(segment);
+        }
+        while let Some((front, begin)) = segments.front() {
+            let before = begin.link.sequence;
+            let Some(segment) = found.remove(&before) else {
+                // Segments are freed oldest first, so an older one proves the loss even without a manifest.
+                if let Some((older, _)) = found.range(..before).next_back() {
+                    return Err(missing(before, *older));
+                }
+                if bounds.is_some_and(|bounds| bounds.oldest <= before) {
+                    return Err(missing(before, front.sequence));
+                }
+                break;
+            };
+            debug_assert!(before < front.sequence);
+            let begin = segment.begin.ok_or_else(|| damaged_begin(before))?;
+            segments.push_front((segment, begin));
+        }
+        unused.extend(found.into_values());
+        Ok(Self {
+            segments,
+            unused,
+            last_sequence,
+        })
+    }
+}
+
+fn open_segments<D: Disk>(disk: &D, identity: &Identity) -> Result<BTreeMap<u64, Found<D::File>>, OpenError> {
+    let mut segments = BTreeMap::new();
+    for name in disk.list().map_err(io_at("the directory"))? {
+        let Kind::Segment(sequence) = segment::kind(&name) else {
+            continue;
+        };
+        let found = Found::open(disk, identity, &name)?;
+        if found.sequence != sequence {
+            let reason = format!("the header says that this is segment {:016x}", found.sequence);
+            return Err(damaged(&name, &reason));
+        }
+        segments.insert(sequence, found);
+    }
+    Ok(segments)
+}
+
+/// Whether a segment without a valid begin record has frames which prove that one was synced.
+fn frames_know_begin<D: Disk>(disk: &D, segment: &Found<D::File>) -> Result<bool, OpenError> {
+    let name = segment::name(segment.sequence);
+    let mut offset = FRAMES_AT;
+    let mut buf = vec![0; FIXED_LEN];
+    while offset + FIXED_LEN as u64 <= segment.len {
+        buf.resize(FIXED_LEN, 0);
+        disk.read_at(&segment.file, offset, &mut buf)
+            .map_err(io_at(&name))?;
+        let Some(len) = frame::claimed_header_len(&buf) else {
+            break;
+        };
+        let Some(end) = offset.checked_add(len).filter(|end| *end <= segment.len) else {
+            break;
+        };
+        buf.resize((end - offset) as usize, 0);
+        disk.read_at(&segment.file, offset, &mut buf)
+            .map_err(io_at(&name))?;
+        let Some(header) = frame::parse_header(&buf, segment.sequence, offset) else {
+            break;
+        };
+        if header.synced > 0 {
+            return Ok(true);
+        }
+        offset += header.len();
+    }
+    Ok(false)
+}
+
+fn missing(lost: u64, present: u64) -> OpenError {
+    let reason = format!(
+        "is missing, although {} is there; put it back, or see docs/repair.md",
+        segment::name(present)
+    );
+    damaged(&segment::name(lost), &reason)
+}
+
+fn damaged_begin(sequence: u64) -> OpenError {
+    damaged(&segment::name(sequence), "the segment's begin record is damaged")
+}

@@ -1,0 +1,92 @@
+//! The server's part in keeping client connections within `clients_bytes_max`.
+//!
+//! Sessions slow down, wait and refuse commands by themselves as their shared [budget](quorate_resp::ClientMemory) fills.
+//! This module wakes those whose wait is over, and closes connections where nothing else helps: if clients that read
+//! nothing keep others waiting, or if memory that could not be reserved, such as that of messages, exceeds the budget.
+
+use mio::Registry;
+
+use super::Connections;
+
+/// How long the queue for memory may stand still before the clients that have read nothing in that time are closed.
+pub(super) const STARVED_US: u64 = 2_000_000;
+
+impl Connections {
+    /// Whether a session waits for memory. Another worker may free it, which raises no event here.
+    pub(crate) fn awaits_memory(&self) -> bool {
+        !self.tickets.is_empty()
+    }
+
+    /// Lets the sessions go on whose reservations have been granted.
+    #[cold]
+    pub(super) fn wake_granted(&mut self) {
+        let first_waiting = self.memory.grant().unwrap_or(u64::MAX);
+        let waiting = self.tickets.split_off(&first_waiting);
+        for (ticket, at) in std::mem::replace(&mut self.tickets, waiting) {
+            if let Some(connection) = self.get(at) {
+                connection.session.memory_granted(ticket);
+                self.queue(at);
+            }
+        }
+    }
+
+    /// Lets one client that waits for a single reply pass the queue, which may be full of pipelines that nobody reads.
+    /// Called every tick, which is too seldom to starve the others.
+    pub(super) fn let_one_overtake(&mut self) {
+        let overtakes = |at: &usize| {
+            self.places[*at]
+                .as_mut()
+                .is_some_and(|connection| connection.session.overtake_for_memory())
+        };
+        if let Some(at) = self.tickets.values().copied().find(overtakes) {
+            self.queue(at);
+        }
+    }
+
+    /// Whether the node's queue for memory has stood still for [`STARVED_US`], or unsent replies have just caused a command
+    /// to be refused. Called every tick.
+    pub(super) fn is_starved(&mut self, now_us: u64) -> bool {
+        let first = self.memory.grant();
+        if first.is_none() || first != self.first_ticket.0 {
+            self.first_ticket = (first, now_us);
+        }
+        let before = std::mem::replace(&mut self.crowded_out, self.memory.crowded_out());
+        before != self.crowded_out || now_us.saturating_sub(self.first_ticket.1) >= STARVED_US
+    }
+
+    /// Accounts for a message that a session has just taken. One message is copied for each of its receivers, so the
+    /// budget could be exceeded many times over before the end of the turn.
+    pub(crate) fn count_message(&mut self, at: usize, registry: &Registry) {
+        self.touch(at);
+        if let Some(connection) = self.get(at) {
+            connection.session.report_memory();
+        }
+        if self.memory.is_exceeded() {
+            self.flush(registry);
+        }
+    }
+
+    /// Closes the connections that use the most memory until the node is within its limit. Only workers above their
+    /// share do so.
+    #[cold]
+    pub(super) fn close_largest(&mut self, registry: &Registry) {
+        while self.memory.is_exceeded() && self.held > self.memory.bytes_max() / self.worker.count {
+            let connections = self.places.iter().enumerate();
+            let held = connections.filter_map(|(at, place)| Some((place.as_ref()?.held, at)));
+            let Some((held_bytes, at)) = held.max() else {
+                return;
+            };
+            let client = self
+                .get(at)
+                .map(|connection| connection.session.peer().to_owned());
+            tracing::warn!(
+                client,
+                held_bytes,
+                all_held_bytes = self.memory.used(),
+                "client connection closed: client buffers exceed clients_bytes_max, and this client uses the most; \
+                 send shorter pipelines, or raise the limit"
+            );
+            self.close(at, registry);
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! The facts from which the verdict is made.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::rows::Row;
+
+/// The lists of the controller, and of the node that was asked.
+#[derive(Clone, Default)]
+pub struct Lists {
+    /// `None` if the controller does not answer.
+    pub controller: Option<ControllerLists>,
+    /// The stores as the node knows them. Their `state` says whether it is connected to them.
+    pub stores: Vec<Row>,
+    /// The shards as the node knows them.
+    pub shards: Vec<Row>,
+    /// The wall clock of the asker. It counts only if no node reports its own.
+    pub wall_ms: u64,
+}
+
+/// The controller's replies to subcommands of `QUORATE`.
+#[derive(Clone, Default)]
+pub struct ControllerLists {
+    /// The reply to `QUORATE REGISTRY`.
+    pub stores: Vec<Row>,
+    /// The reply to `QUORATE MAP`.
+    pub shards: Vec<Row>,
+    /// The reply to `QUORATE MOVES`.
+    pub moves: Vec<Row>,
+    /// The reply to `QUORATE CONFIG`.
+    pub config: Row,
+    /// The reply to `QUORATE ARCHIVES`; empty in a cluster that is too old for it.
+    pub archives: Vec<Row>,
+    /// The reply to `QUORATE HOLDS`; empty in a cluster that is too old for it.
+    pub holds: Vec<Row>,
+}
+
+/// The report of each store that was asked, or why there is none.
+pub type Reports = BTreeMap<u64, Result<NodeReport, String>>;
+
+/// What only a node itself knows. Nodes send it to each other as JSON, so fields may be added but not renamed.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeReport {
+    /// Its release.
+    pub version: String,
+    /// The version of the cluster as the node knows it, and the newest that it supports. Older releases tell neither.
+    pub cluster_versions: Option<(u64, u64)>,
+    /// Whether it supports a newer cluster version, which waits for an operator.
+    pub is_upgrade_held: bool,
+    /// Insecure settings, and those in which it differs from other nodes.
+    pub warnings: Vec<String>,
+    /// The stores to which it has no direct connection.
+    pub unconnected: BTreeSet<u64>,
+    /// The shards whose replica there is being rebuilt, and cannot vote.
+    pub rebuilding: BTreeSet<u64>,
+    /// Shards, each with the time for which a cross-shard transaction has held locks in it.
+    pub held_ms: Vec<(u64, u64)>,
+    /// Shards, each with the time for which it has had expired or deleted data to remove.
+    pub sweep_backlog_ms: Vec<(u64, u64)>,
+    /// Its wall clock.
+    pub wall_ms: Option<u64>,
+    /// The age of the archive that is furthest behind.
+    pub archive_age_s: Option<u64>,
+    /// Whether that archive has had a time to restore.
+    pub is_archive_restorable: bool,
+    /// The age of the last backup.
+    pub backup_age_s: Option<u64>,
+}

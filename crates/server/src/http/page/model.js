@@ -1,0 +1,45 @@
+// Arranges the node's verdict on the cluster for drawing. The rules behind it are the server's, in health/verdict.rs.
+
+const COLOURS = { well: "good", warning: "warn", problem: "warn", outage: "bad" };
+/** For each kind of finding, the entry under "What it means" that explains it. */
+const ANCHORS = {
+  controller: "source", disk: "disk", cleaning: "disk", store: "node", network: "node", leader: "majority", locks: "across", replicas: "replica",
+  upgrade: "upgrade", zone: "zone", "archive-late": "archive", "archive-incomplete": "archive", backup: "archive", "safe-point": "hold",
+};
+
+/** `told` has the controller's config and moves, or is null. `registry` is the last list of stores that the controller gave:
+ * the way to other nodes' pages is needed most when it is away. */
+function arrange(here, health, told, registry) {
+  const rated = (row) => ({ level: COLOURS[row.level], state: row.condition });
+  const nodes = health["store-rows"].map((row) => {
+    const { http, labels } = registry.find((known) => known.store === row.store) ?? {};
+    const group = told?.config.groups.find((group) => group.stores.includes(row.store))?.group;
+    return { http, labels, ...row, ...rated(row), id: row.store, isUp: !health["stores-down"].includes(row.store), group };
+  });
+  const up = new Set(nodes.filter((node) => node.isUp).map((node) => node.id));
+  const lacking = new Set(health["shards-under-replicated"]);
+  const all = health["shard-rows"].map((row) => {
+    const { shard: id, leader, stores, range, bytes, learners = [], pending = [] } = row;
+    const roleOn = (node) => (!up.has(node) ? "bad" : node === leader ? "leader" : [...learners, ...pending].includes(node) ? "warn" : "follower");
+    return { ...rated(row), id, leader, stores, range, bytes, roleOn, space: row["key-space"], load: row["operations-per-second"], isLed: leader != null, lacks: lacking.has(id) };
+  });
+  // The controller and the coordinators hold no keys, and are not counted as shards.
+  const controller = all.find((shard) => shard.id === 0);
+  const coordinators = all.filter((shard) => shard.space?.startsWith("coordinator"));
+  const shards = all.filter((shard) => shard !== controller && !coordinators.includes(shard));
+  for (const node of nodes) {
+    node.holds = shards.filter((shard) => shard.stores.includes(node.id));
+    node.leads = node.holds.filter((shard) => shard.leader === node.id);
+  }
+  return { here, told, nodes, shards, controller, coordinators };
+}
+
+function verdictOf(health, { nodes, shards }) {
+  const [up, led] = [health["stores-up"], shards.filter((shard) => shard.isLed).length];
+  const summary = `${up} of ${some(nodes.length, "node")} ${up === 1 ? "is" : "are"} up, and ${count(led)} of ${some(shards.length, "shard")} ${led === 1 ? "has" : "have"} a leader.`;
+  const found = health.findings.map(({ level, kind, text }) => {
+    const [fact, ...advice] = text.split("; ");
+    return { level: COLOURS[level], fact: capital(fact), advice: advice.length ? sentence(advice.join("; ")) : "", about: ANCHORS[kind] };
+  });
+  return { level: COLOURS[health.level], headline: capital(health.headline), summary, found };
+}
