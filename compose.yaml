@@ -10,7 +10,8 @@
 
 x-node: &node
   image: ${QUORATE_IMAGE:-quorate}
-  build: .
+  # A node sizes its caches by this limit. Without one, each of the nine would take a quarter of the machine.
+  mem_limit: ${QUORATE_MEMORY:-768m}
   restart: unless-stopped
   stop_grace_period: 10s
 
@@ -28,6 +29,8 @@ services:
   # The first node: it joins nobody. The cluster is its own until the others come.
   c1:
     <<: *node
+    # Only this service builds the image that all use: concurrent builds of one name fail with "image already exists".
+    build: .
     environment:
       QUORATE_ROLES: controller
       QUORATE_ADVERTISE_LISTEN: c1:7001

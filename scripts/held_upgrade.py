@@ -15,8 +15,16 @@ from reference import ask
 from regions import Cluster
 
 # The old release gets the hold too, and must ignore it. With short logs, a node that was down needs a snapshot.
-SETTINGS = {"QUORATE_HOLD_UPGRADES": "on", "QUORATE_LOG_RETENTION_BYTES_PER_SHARD": "64KiB", "QUORATE_WORKERS": "2"}
+SETTINGS = {
+    "QUORATE_HOLD_UPGRADES": "on",
+    "QUORATE_LOG_RETENTION_BYTES_PER_SHARD": "64KiB",
+    "QUORATE_WORKERS": "2",
+    # The checks name the first shards by their ids, which an automatic merge would change in a slow run.
+    "QUORATE_MERGE_AFTER_S": "0",
+}
 FAR_MS = 4102444800000
+# The cluster version that introduced MSETEX.
+MSETEX_VERSION = 13
 # Each round writes these once, with its own key in place of K. They may be repeated. Then come a read and its reply.
 KINDS: list[tuple[str, str, Any]] = [
     (f"SET K text PXAT {FAR_MS}", "PEXPIRETIME K", FAR_MS),
@@ -49,7 +57,8 @@ class HeldUpgrade:
         for binary, what in ((self.new, "forward"), (self.old, "back"), (self.new, "forward again")):
             for number in self.cluster.numbers:
                 self.replace(number, binary)
-                if binary == self.old:
+                # Once all nodes are back, there is no upgrade to refuse.
+                if binary == self.old and number != self.cluster.numbers[-1]:
                     self.expect_refusal(r"1(, \d)* runs? an older release")
             self.split()
             self.check_rounds()
@@ -105,7 +114,15 @@ class HeldUpgrade:
     def split(self) -> None:
         """Cuts the next hundred slots off the first shard, and splits the raw keys."""
         slot = 2000 - next(self.first_slots)
-        until("a split", lambda: self.cluster.attempt("SPLIT", 1, slot))
+
+        def has_border() -> bool:
+            # The scheduler may have split the first shard too, because it is busy.
+            for shard in json.loads(self.ctl("shards", "--json").stdout or "[]"):
+                if shard["first-slot"] is not None and shard["first-slot"] <= slot <= shard["last-slot"]:
+                    return shard["first-slot"] == slot or self.cluster.attempt("SPLIT", shard["shard"], slot)
+            return False
+
+        until("a split", has_border)
         until("a split of raw keys", lambda: self.cluster.attempt("SPLIT", "raw", f"0:{self.rounds}"))
 
     def check_held(self) -> None:
@@ -117,7 +134,8 @@ class HeldUpgrade:
             assert node["upgrade_held"] and self.metric(number, "cluster_upgrade_held_bool"), node
             assert {peer["version"] for peer in node["peers"]} == set(status["versions"]), node["peers"]
             assert b"quorate_cluster_version_held:1" in ask(self.cluster.port(number), "INFO", "server")
-            assert b"needs version" in ask(self.cluster.port(number), "MSETEX", 1, "newer", 1)
+            is_refused = b"needs version" in ask(self.cluster.port(number), "MSETEX", 1, "newer", 1)
+            assert is_refused == (self.old_version < MSETEX_VERSION)
 
     def finish(self) -> None:
         """A fourth node joins without the setting. Alone in its group, it gets no replica, and so sees no entry of the switch."""

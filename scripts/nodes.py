@@ -36,6 +36,7 @@ class Nodes:
         self.scratch = tempfile.TemporaryDirectory()
         self.directory = pathlib.Path(self.scratch.name)
         self.processes = {}
+        self.token = "scripts"
 
     def __enter__(self):
         return self
@@ -55,7 +56,7 @@ class Nodes:
         peers = ",".join(f"{number}=127.0.0.1:{self.port(number) + 100}" for number in self.numbers)
         for number in [only] if only else self.numbers:
             args = [*command, "serve", "--data", self.directory / str(number), "--store-id", str(number), *self.flags]
-            args += ["--bootstrap", peers, "--bootstrap-token", "scripts"]
+            args += ["--bootstrap", peers, "--bootstrap-token", self.token]
             for flag, offset in (("--listen", 0), ("--peer", 100), ("--http", 200)):
                 args += [flag, f"127.0.0.1:{self.port(number) + offset}"]
             with open(self.directory / f"{number}.log", "a") as log:

@@ -126,7 +126,10 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: keys, mountPath: /keys, readOnly: true}
+            - {name: tmp, mountPath: /tmp}
       volumes:
+        # For the temporary files of `quorate restore` and `quorate backup`.
+        - {name: tmp, emptyDir: {}}
         - name: keys
           secret:
             secretName: quorate

@@ -26,6 +26,21 @@ groups:
             Run `quorate ctl status`. If all is well there, Prometheus's list of targets says why it fails. Otherwise
             start the missing nodes with their data directories.
 
+      # With service discovery a pod that is not scheduled is no target, so `up` is absent instead of 0. The first part
+      # notices that for one of several clusters.
+      - alert: QuorateNoTargets
+        expr: >-
+          (count by (job) (max_over_time(up{job=~"quorate.*"}[1d])) unless count by (job) (up{job=~"quorate.*"}))
+          or on () absent(up{job=~"quorate.*"})
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'Prometheus finds no node of {{ or $labels.job "any cluster" }}.'
+          description: >-
+            Look for pods that are pending or were deleted, and at Prometheus's service discovery. If one of several
+            clusters was removed on purpose, this ends after a day.
+
       - alert: QuorateCommandsFailing
         expr: >-
           sum by (job) (rate(quorate_client_outcomes_not_applied_total[5m]) + rate(quorate_client_outcomes_unknown_total[5m]))
@@ -118,7 +133,31 @@ groups:
           summary: "The archive of {{ $labels.job }} is {{ $value | humanizeDuration }} behind."
           description: >-
             Later writes cannot be restored. The log of `quorate archive` says whether it waits for the destination or
-            for the cluster; start it if it does not run. If the archive was given up, run `quorate archive --forget`.
+            for the cluster; start it if it does not run. If the archive was given up, run
+            `quorate archive --forget DESTINATION`. `quorate ctl status` says which of several is behind. A following export counts too.
+
+      # Only the controller's leader has the verdict. The range bridges an election.
+      - alert: QuorateArchiveIncomplete
+        expr: max by (job) (max_over_time(quorate_health_findings{kind="archive-incomplete"}[2m])) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "An archive of {{ $labels.job }} has a hole, or has lost a piece."
+          description: >-
+            Some past times cannot be restored, which `quorate ctl status` names. Look for what deletes its objects, or
+            raise log_retention_bytes if the archiver was away. This ends when those times leave the retention.
+
+      - alert: QuorateSafePointHeld
+        expr: max by (job) (max_over_time(quorate_health_findings{kind="safe-point"}[2m])) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A hold on the safe point of {{ $labels.job }} is over a day old, or never expires."
+          description: >-
+            Old versions in the key space txn are not removed. `quorate ctl status` names the service. If that is gone,
+            release its hold with `TXN HOLD service 0 0`.
 
   - name: quorate-node
     rules:

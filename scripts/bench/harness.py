@@ -6,10 +6,11 @@ import os
 import pathlib
 import subprocess
 import sys
+import time
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from nodes import Nodes, free_base
+from nodes import Nodes, free_base, until
 from reference import Redis
 
 
@@ -30,6 +31,17 @@ def durable_redis(port: int, *flags: str) -> Redis:
 def processor_seconds(process: subprocess.Popen[bytes]) -> float:
     fields = pathlib.Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+def wait_until_idle(servers: list[subprocess.Popen[bytes]]) -> None:
+    """Waits until the servers together have used less than a tenth of a core for two seconds."""
+
+    def is_idle() -> bool:
+        before = sum(map(processor_seconds, servers))
+        time.sleep(2)
+        return sum(map(processor_seconds, servers)) - before < 0.2
+
+    until("the servers are idle", is_idle, 600)
 
 
 def quorate_bench(binary: str, flags: str) -> Any:

@@ -15,6 +15,7 @@ spec:
         # Not the nodes' label, by which the services and the disruption budget select.
         app.kubernetes.io/name: quorate-archive
     spec:
+      serviceAccountName: quorate-archive
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext:
@@ -49,13 +50,22 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: keys, mountPath: /keys, readOnly: true}
+            - {name: tmp, mountPath: /tmp}
       volumes:
+        # For the temporary files of `quorate restore` and `quorate backup`.
+        - {name: tmp, emptyDir: {}}
         - name: keys
           secret:
             secretName: quorate
             # Without the nodes' key.
             items: [{key: ca.crt, path: ca.crt}, {key: password, path: password}]
             defaultMode: 0440
+---
+# It has no rights in Kubernetes. A cloud role for the bucket can be bound to it; see docs/archive.md.
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: quorate-archive
 ---
 # The archiver listens on no port. It connects to the client port, which the nodes' policy leaves open.
 apiVersion: networking.k8s.io/v1

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"sync"
 	"time"
 
@@ -62,6 +63,24 @@ func checkGoRedis(address, otherAddress string) {
 	must(subscription.Receive(ctx))
 	check(one.Publish(ctx, "go-redis:news", "hello").Err())
 	expect("a message", "hello", next("a message", subscription.Channel()).Payload)
+
+	// The Redis on which these assertions are tried may lack the module.
+	if strings.Contains(must(one.Info(ctx, "modules").Result()), "name=ReJSON") {
+		checkDocuments(one, other)
+	}
+}
+
+func checkDocuments(one, other *redis.Client) {
+	const key = "go-redis:user"
+	check(one.JSONSet(ctx, key, "$", map[string]any{"name": "Ann", "tags": []string{"a"}, "visits": 1}).Err())
+	expect("an increment", "[3]", must(one.JSONNumIncrBy(ctx, key, "$.visits", 2).Result()))
+	expect("an append", []int64{2}, must(one.JSONArrAppend(ctx, key, "$.tags", `"b"`).Result()))
+	expect("a pop", []string{`"a"`}, must(one.JSONArrPop(ctx, key, "$.tags", 0).Result()))
+	expect("a type", []any{[]any{"string"}}, must(other.JSONType(ctx, key, "$.name").Result()))
+	check(one.JSONMerge(ctx, key, "$", `{"name":null}`).Err())
+	expect("a document", `{"tags":["b"],"visits":3}`, must(other.JSONGet(ctx, key).Result()))
+	expect("several documents", []any{"[3]", nil}, must(other.JSONMGet(ctx, "$.visits", key, "none").Result()))
+	expect("a deletion", 1, must(one.JSONDel(ctx, key, "$").Result()))
 }
 
 // transfer moves 1 between two keys, and tries again if another client has changed the first meanwhile.

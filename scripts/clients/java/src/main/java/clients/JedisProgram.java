@@ -13,6 +13,7 @@ import redis.clients.jedis.RedisClient;
 import redis.clients.jedis.RedisSentinelClient;
 import redis.clients.jedis.SslOptions;
 import redis.clients.jedis.StreamEntryID;
+import redis.clients.jedis.json.Path2;
 import redis.clients.jedis.params.SetParams;
 import redis.clients.jedis.params.XReadGroupParams;
 
@@ -67,7 +68,26 @@ final class JedisProgram implements Main.Program {
                 }
             }, "jedis:news")).start();
             Expect.next("a message", "hello", messages);
+
+            // The Redis on which these assertions are tried may lack the module.
+            if (one.info("modules").contains("name=ReJSON")) {
+                checkDocuments(one, other);
+            }
         }
+    }
+
+    private static void checkDocuments(RedisClient one, RedisClient other) {
+        var key = "jedis:user";
+        var tags = Path2.of("tags");
+        Expect.equal("a new document", "OK", one.jsonSetWithEscape(key, Map.of("name", "Ann", "tags", List.of("a"), "visits", 1)));
+        Expect.equal("an increment", "[3.5]", one.jsonNumIncrBy(key, Path2.of("visits"), 2.5).toString());
+        Expect.equal("an append", List.of(2L), one.jsonArrAppendWithEscape(key, tags, "b"));
+        Expect.equal("a pop", List.of("a"), one.jsonArrPop(key, tags, 0));
+        Expect.equal("a type", List.of(List.class), other.jsonType(key, tags));
+        Expect.equal("a merge", "OK", one.jsonMerge(key, Path2.ROOT_PATH, "{\"name\":null}"));
+        Expect.equal("a document", Map.of("tags", List.of("b"), "visits", 3.5), other.jsonGet(key));
+        Expect.equal("several documents", "[[3.5], null]", other.jsonMGet(Path2.of("visits"), key, "none").toString());
+        Expect.equal("a deletion", 1L, one.jsonDel(key));
     }
 
     @Override
