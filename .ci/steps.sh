@@ -32,10 +32,11 @@ cannot_run() {
   not_run+=("$1")
 }
 
-# has_shared WHAT_NEEDS_IT
+# has_shared WHAT_NEEDS_IT: whether other projects' test data is there. Only a CI machine with ../shared must have it.
 has_shared() {
-  [ ! -d "$QUORATE_SHARED" ] || return 0
-  cannot_run "$1, because $QUORATE_SHARED is missing (set QUORATE_SHARED)"
+  [ ! -d "$QUORATE_SHARED/conformance" ] || return 0
+  local reason="$1, because $QUORATE_SHARED/conformance is missing (set QUORATE_SHARED)"
+  if [ -d ../shared ]; then cannot_run "$reason"; else not_run+=("$reason"); fi
   return 1
 }
 
