@@ -76,7 +76,9 @@ struct Groups {
 impl Groups {
     fn start(row: &str, count: u64, more: &[&str]) -> Self {
         let nodes = 3 + 3 * count as u16;
-        let net = Net::start_with(row, nodes, SHARDS, &[&["--replicas", "3"], more].concat());
+        // The rows count and name the course's ten shards, which their load could otherwise split.
+        let args = ["--replicas", "3", "--split-by-load", "off"];
+        let net = Net::start_with(row, nodes, SHARDS, &[&args, more].concat());
         let runtime = runtime();
         let options = Options::default()
             .deadline(PATIENCE)
