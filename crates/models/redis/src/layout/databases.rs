@@ -204,7 +204,8 @@ impl Databases {
         self.save(txn);
     }
 
-    fn save(&self, txn: &mut Txn<'_>) {
+    /// Writes the table. That tells caching clients to drop their caches.
+    pub(crate) fn save(&self, txn: &mut Txn<'_>) {
         let row: Vec<u8> = self
             .generations
             .iter()

@@ -29,6 +29,8 @@ impl Keys<'_, '_> {
         // The old rows stay readable until they are garbage collected.
         self.flush_database(one)?;
         self.flush_database(other)?;
+        // Caches are dropped as after a swap within a shard, also if the flushes have found both databases empty.
+        self.table_of(one)?.save(self.txn);
         // In Redis a swap publishes no events.
         let key_events = std::mem::take(&mut self.key_events);
         let done = try_each(copies, |(database, content)| self.copy_into(database, content));

@@ -147,6 +147,12 @@ fn a_blocking_pop_does_not_overtake_a_push_that_waits_for_a_lock() {
     run_by("followers", 46);
 }
 
+/// A SWAPDB of two empty databases in different shards dropped no caches.
+#[test]
+fn a_swap_between_shards_drops_caches_like_one_within_a_shard() {
+    run_by("database-moves", 53);
+}
+
 /// Runs a program by one route. A failure ends with the commands of the last rounds.
 fn compare(
     program: &[Round],
