@@ -49,8 +49,8 @@ pub(crate) enum PartialRead {
     FirstPart(Part, (Spaces, ReadTime)),
     /// The fingerprints of a WATCH, and the marks that its keys got when the view was taken.
     Watched(Answer, Vec<u128>),
-    /// A page of a listing, or the rows for a `LockSlots`.
-    Next(Answer),
+    /// The rows for a `LockSlots`.
+    Fetched(Answer),
 }
 
 impl Reading {

@@ -168,7 +168,7 @@ pub(crate) fn slot_of_answer(body: &ForwardBody) -> Option<u16> {
 /// Whether a request is a read that can be deferred if its answer is too long.
 #[inline]
 pub(crate) fn may_be_limited(body: &ForwardBody) -> bool {
-    matches!(body, ForwardBody::Read(query) if !matches!(query, Query::Rest(_) | Query::Backup(_) | Query::RawBackup { .. } | Query::Archive(_) | Query::TxnTimestamps { .. }))
+    matches!(body, ForwardBody::Read(query) if !matches!(query, Query::Rest(_) | Query::Listing { .. } | Query::Backup(_) | Query::RawBackup { .. } | Query::Archive(_) | Query::TxnTimestamps { .. }))
 }
 
 /// A hash that the repeats of a write share (S4).

@@ -49,7 +49,7 @@ impl Services {
                 first_id,
                 first.map(|first| &first.long_replies),
             ),
-            listings: Listings::new(),
+            listings: Listings::new(first.map(|first| &first.listings)),
             code_cache: first.map(|first| first.code_cache.clone()).unwrap_or_default(),
             backup_views: match first {
                 Some(first) => first.backup_views.clone(),
@@ -67,6 +67,9 @@ impl Services {
                 self.backup_views.lock().serve(*step, now_us)
             }
             ForwardBody::Read(Query::Rest(rest)) => self.long_replies.go_on(*rest, now_us),
+            ForwardBody::Read(Query::Listing { number, page }) => {
+                self.listings.further_page(*number, page, now_us)
+            }
             // Refuse an oversized write before it reaches a peer or a log.
             ForwardBody::Write(Op::Ordered(write)) => write
                 .check()

@@ -290,9 +290,13 @@ impl Store {
             self.host.answer(waiter, Outcome::Done(answer));
             return Ok(());
         }
-        if matches!(request.body, ForwardBody::Read(Query::Rest(_))) {
-            let served = self.services.serve_here(&request.body, times.mono_us);
-            let served = served.unwrap_or(Served::answer(Answer::Nil));
+        let serve_here = || self.services.serve_here(&request.body, times.mono_us);
+        let unrouted = match request.body {
+            ForwardBody::Read(Query::Rest(_)) => serve_here().or(Some(Served::answer(Answer::Nil))),
+            ForwardBody::Read(Query::Listing { .. }) => serve_here(),
+            _ => None,
+        };
+        if let Some(served) = unrouted {
             self.serve_unrouted(times, Sender::Peer(waiter), request.timeout_ms, served);
             return Ok(());
         }

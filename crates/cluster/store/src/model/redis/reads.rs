@@ -57,10 +57,8 @@ impl Redis {
             // The snapshot is gone, or the request would have been served without a replica.
             Query::Rest(_) => return Ok(Served::answer(Answer::Nil)),
             Query::Listing { number, ref page } => {
-                let (listings, part) = (
-                    &mut context.services.listings,
-                    (number, descriptor.shard, shard.raft.term()),
-                );
+                let listings = &context.services.listings;
+                let part = (number, descriptor.shard, shard.raft.term());
                 return Ok(listings.page(engine, (spaces, time), part, page, now_us));
             }
             Query::Backup(query) => return Ok(serve_backup(context, time, query)),
@@ -188,11 +186,7 @@ impl Redis {
             (PartialRead::Watched(answer, marks), _, Some(asked)) => {
                 self.sequencer.own_watches(shard).complete(asked, &answer, &marks)
             }
-            (PartialRead::Next(answer), Query::Listing { number, page }, _) => {
-                let part = (*number, shard.descriptor.shard, shard.raft.term());
-                context.services.listings.page_read(part, page, answer)
-            }
-            (PartialRead::Next(answer), Query::LockSlots(lock), _) => {
+            (PartialRead::Fetched(answer), Query::LockSlots(lock), _) => {
                 self.sequencer.fetched(context, lock, answer)
             }
             (_, query, _) => unreachable!("{query:?} has no such partial result"),

@@ -55,7 +55,7 @@ impl Sequencer {
             until_us: deadline_us,
         };
         if let Some(number) = lock.listing {
-            let (descriptor, listings) = (shard.descriptor, &mut context.services.listings);
+            let (descriptor, listings) = (shard.descriptor, &context.services.listings);
             let part = (number, descriptor.shard, shard.raft.term());
             let (state, slots) = ((descriptor.spaces(), time), descriptor.span.slots());
             listings.open(context.engine, part, state, slots, context.times.mono_us);
@@ -125,7 +125,7 @@ impl Sequencer {
                 }),
                 None => LockResult::GrantedWithoutClock(held),
             };
-            Ok(Found::Partial(PartialRead::Next(granted.into())))
+            Ok(Found::Partial(PartialRead::Fetched(granted.into())))
         })
     }
 
