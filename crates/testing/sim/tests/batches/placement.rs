@@ -1,12 +1,12 @@
 //! Clients do not notice where replicas are, or that shards split and merge (O6 in `docs/internals/rules.md`).
 
-use quorate_proto::{Manage, MergeBody, PeerMessage};
-use quorate_sim::script::Verdict;
+use quorate_proto::{ForwardBody, Manage, MergeBody, Op, PeerMessage, Query};
+use quorate_sim::script::{Passing, Verdict};
 use quorate_sim::{SECOND, Setup, Violation};
 use quorate_storage::{ShardId, StoreId};
 
 use super::Played;
-use super::stage::{A, B, SHARD_B, Sent, Stage, expect};
+use super::stage::{A, B, COORDINATOR, SHARD_B, Sent, Stage, expect};
 
 scenes! {
     a_node_with_a_quarantined_replica_forwards
@@ -14,6 +14,8 @@ scenes! {
     commands_on_all_shards_outlast_merges_and_splits
     a_flush_by_shards_follows_a_split
     a_flush_by_shards_follows_a_merge
+    a_flush_by_shards_empties_each_slot_once_if_only_one_half_of_a_merge_was_flushed
+    keys_goes_on_where_it_began_while_leaders_change
     a_chosen_leader_stays_and_others_return
 }
 
@@ -158,6 +160,52 @@ fn a_flush_by_shards_follows_a_merge(seed: u64) -> Played {
     stage.world.unfilter(unready);
     expect(&stage.replies(client)?.join(" "), "OK OK 0 OK")?;
     assert!(!stage.world.shards().contains(&SHARD_B));
+    stage.end()
+}
+
+fn body_of<'a>(passing: &Passing<'a>) -> Option<&'a ForwardBody> {
+    match passing.message {
+        PeerMessage::Request(request) => Some(&request.body),
+        _ => None,
+    }
+}
+
+/// The shard of `c` is flushed before the merge, and the request for that of `b` arrives after it.
+fn a_flush_by_shards_empties_each_slot_once_if_only_one_half_of_a_merge_was_flushed(seed: u64) -> Played {
+    let mut stage = filled(seed)?;
+    let writer = stage.send(A, "ping");
+    let client = stage.send(A, "quorate atomic off");
+    expect(&stage.reply(client)?, "OK")?;
+    stage.pass(1_000)?;
+    let flush = stage.detain(|passing| body_of(passing) == Some(&ForwardBody::Write(Op::Flush)));
+    let client = stage.send_more(client, "flushdb; mget a b c; quorate atomic on");
+    stage.reach(&flush)?;
+    stage.pass(100)?;
+    let writer = stage.send_more(writer, "incr c");
+    expect(&stage.reply(writer)?, "1")?;
+    stage.world.wish(B, SHARD_B, MERGE);
+    stage.world.wait_until("the shards merge", 3 * SECOND, |world| {
+        !world.shards().contains(&SHARD_B)
+    })?;
+    stage.deliver(flush);
+    expect(&stage.replies(client)?.join(" "), "OK OK [nil nil 1] OK")?;
+    stage.end()
+}
+
+/// The shard of `b` has two pages, and gets another leader between them.
+fn keys_goes_on_where_it_began_while_leaders_change(seed: u64) -> Played {
+    let mut stage = Stage::new(seed)?;
+    let pairs = String::from_iter((0..5_000).map(|number| format!(" {{b}}{number} 1")));
+    stage.check(B, &format!("mset b 1{pairs}"), "OK")?;
+    let is_further_page = |passing: &Passing<'_>| matches!(body_of(passing), Some(ForwardBody::Read(Query::Listing { page, .. })) if page.from.hash > 0);
+    let further = stage.detain(is_further_page);
+    let client = stage.send(A, "keys ?");
+    stage.reach(&further)?;
+    stage.world.transfer_leader(SHARD_B, COORDINATOR)?;
+    // A listing that began again would see this.
+    stage.check(A, "del b", "1")?;
+    stage.deliver(further);
+    expect(&stage.reply(client)?, "[b]")?;
     stage.end()
 }
 

@@ -51,7 +51,7 @@ fn read_part(args: &Args, part: usize, query: fn(Bytes) -> Query) -> Part {
     Part::to_slot(slot_of(args.get(part + 1)), body)
 }
 
-fn write_part(op: Op) -> Part {
+pub(super) fn write_part(op: Op) -> Part {
     Part::to_slot(slot_of_op(&op).unwrap_or_default(), ForwardBody::Write(op))
 }
 
