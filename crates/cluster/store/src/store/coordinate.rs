@@ -98,6 +98,7 @@ impl Store {
         for (waiter, outcome) in output.answers {
             self.host.answer(waiter, outcome);
         }
+        self.resume_handovers(times)?;
         self.run_queues(times)
     }
 

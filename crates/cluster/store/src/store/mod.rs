@@ -25,6 +25,7 @@
 //! | `jobs` | delivers the results of background jobs |
 //! | `in_doubt` | asks the coordinator about batches that stay prepared |
 //! | `coordinate` | drives the coordinator of cross-shard transactions |
+//! | `handover` | lets a coordinator answer its clients before it transfers its leadership |
 //! | `limited_reads` | defers reads whose answers are too long for their client |
 //! | `pubsub` | connects publish/subscribe to the replicas and requests |
 //! | `turn` | sends and stores what the consensus cores ask for |
@@ -47,6 +48,7 @@ mod coordinate;
 mod ended_logs;
 mod fast_path;
 mod follower_reads;
+mod handover;
 mod hibernation;
 mod in_doubt;
 mod jobs;
@@ -76,6 +78,7 @@ pub use may_stop::obstacles_to_stop;
 pub use status::ReplicaStatus;
 pub use under_replicated::replicas_wanted;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_proto::{ControlCommand, KeyEvents, PeerMessage, UnknownReason};
@@ -112,6 +115,7 @@ use crate::store::apply_queue::ApplyQueue;
 use crate::store::archive_hold::ArchiveHold;
 use crate::store::ended_logs::EndedLogs;
 use crate::store::follower_reads::FollowerReads;
+use crate::store::handover::Handover;
 use crate::store::hibernation::Hibernation;
 use crate::store::in_doubt::InDoubt;
 use crate::store::marks::OnePhaseCommits;
@@ -138,6 +142,7 @@ pub struct Store {
     ended_logs: EndedLogs,
     control: Control,
     coordinator: Coordinators,
+    handovers: BTreeMap<ShardId, Handover>,
     users: UserCopy,
     services: Services,
     unknown_shards: UnknownShards,

@@ -172,6 +172,7 @@ impl Store {
                 worker_sync: WorkerSync::default(),
                 hibernation: Hibernation::default(),
                 coordinator: Default::default(),
+                handovers: Default::default(),
                 follower_reads: FollowerReads::default(),
                 read_queue: Default::default(),
                 in_doubt: InDoubt::default(),

@@ -214,6 +214,22 @@ impl Store {
     }
 
     fn send_raft(&mut self, times: Times, at: usize, message: Message) -> Result<(), StoreError> {
+        if matches!(message.body, MessageBody::TimeoutNow)
+            && self.coordinator.is_deciding(self.shards[at].descriptor().shard)
+        {
+            self.postpone_handover(times, at, message);
+            return Ok(());
+        }
+        self.send_raft_now(times, at, message)
+    }
+
+    #[inline]
+    pub(super) fn send_raft_now(
+        &mut self,
+        times: Times,
+        at: usize,
+        message: Message,
+    ) -> Result<(), StoreError> {
         let replica = &mut self.shards[at];
         let Some(to) = replica.address_of(message.to) else {
             return Ok(()); // this replica does not know yet where the member is; the core repeats what is lost

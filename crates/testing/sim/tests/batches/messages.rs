@@ -9,7 +9,7 @@ use quorate_store::ClientOutcome;
 use quorate_store::kv::{self, KeyEvents};
 
 use super::Played;
-use super::stage::{A, B, COORDINATOR, SHARD_A, SHARD_B, Stage};
+use super::stage::{A, B, COORDINATOR, SHARD_A, SHARD_B, Stage, expect};
 
 scenes! {
     scripts_that_count_publish_their_numbers_in_order
@@ -25,6 +25,8 @@ scenes! {
     messages_that_nobody_listens_to_need_no_receipts
     an_answer_waits_for_the_worker_that_has_the_subscriber
     a_withheld_answer_ends_at_its_deadline
+    a_coordinator_answers_before_it_hands_over
+    a_silent_subscriber_does_not_keep_a_coordinator_from_handing_over
 }
 
 const IN_ORDER: &str = "a subscriber gets messages in the order of their commands";
@@ -380,6 +382,49 @@ fn a_dead_or_slow_subscriber_holds_up_writers_once(seed: u64) -> Played {
         stage.end()?;
     }
     Ok(())
+}
+
+/// Both transactions are decided in one batch, which waits for a receipt when the transfer begins.
+fn a_coordinator_answers_before_it_hands_over(seed: u64) -> Played {
+    let mut stage = begin(Setup::new(3), seed, &[B])?;
+    let id = stage.ask(A, "once open")?;
+    let write = |number| format!("multi; incr a; incr b; publish news x; once {id} {number} exec");
+    let receipts = stage.detain(|passing| {
+        let is_receipt = |message: &PubSubMessage| matches!(message, PubSubMessage::Receipt(_));
+        passing.to == COORDINATOR
+            && matches!(passing.message, PeerMessage::PubSub(message) if is_receipt(message))
+    });
+    let sent = stage.send(A, &[write(1), write(2)].join("; "));
+    stage.reach(&receipts)?;
+    stage.world.ask_transfer(stage.decider, A);
+    stage.pass(50)?;
+    stage.deliver(receipts);
+    let replies = stage.replies(sent)?;
+    expect(&replies[4], "[1 1 1]")?;
+    expect(&replies[9], "[2 2 1]")?;
+    await_coordinator_at(&mut stage, A, 100)?;
+    stage.end()
+}
+
+fn a_silent_subscriber_does_not_keep_a_coordinator_from_handing_over(seed: u64) -> Played {
+    let mut stage = begin(Setup::new(3), seed, &[B])?;
+    let slow = delay(&mut stage, (B, COORDINATOR), 1_000);
+    let sent = stage.send(A, "multi; incr a; incr b; publish news x; exec");
+    stage.pass(60)?;
+    stage.world.ask_transfer(stage.decider, A);
+    await_coordinator_at(&mut stage, A, 200)?;
+    expect(&stage.reply(sent)?, "[1 1 1]")?;
+    stage.world.unfilter(slow);
+    stage.end()
+}
+
+fn await_coordinator_at(stage: &mut Stage, node: usize, within_ms: u64) -> Played {
+    let shard = stage.decider;
+    let has_moved = |world: &quorate_sim::World| world.leader_of(shard) == Some(node);
+    (stage
+        .world
+        .wait_until("a coordinator hands over", within_ms * MILLISECOND, has_moved))
+    .map(drop)
 }
 
 fn failovers_under_load_keep_the_order_and_the_subscribers(seed: u64) -> Played {

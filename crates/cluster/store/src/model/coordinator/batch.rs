@@ -194,6 +194,8 @@ impl Batch {
                 _ if self.is_in_commit_wait(env.times.mono_us) => return None,
                 Phase::Locking => self.go_on(env, shared, out),
                 Phase::Voting(written) if written.is_empty() => return Some(End::Committed),
+                // Raft would refuse the decision.
+                Phase::Voting(_) if env.is_handing_over => return None,
                 Phase::Voting(_) if !shared.may_publish && !self.participants.left_to_decision.is_empty() => {
                     return None;
                 }

@@ -74,6 +74,10 @@ impl Coordinator {
         }
     }
 
+    pub(super) fn is_deciding(&self) -> bool {
+        self.batches.iter().any(Batch::is_deciding)
+    }
+
     /// Ends all waits, and aborts the batches whose decision is not proposed.
     pub(super) fn resign(mut self, out: &mut Outbox) {
         self.interrupt(Interruption::LostLeadership(None), out);
@@ -204,7 +208,7 @@ impl Coordinator {
         if has_ticked {
             self.queue.tick(env, out);
             // A decision in flight takes the deletions along.
-            if !self.batches.iter().any(Batch::is_deciding) {
+            if !self.is_deciding() {
                 self.decisions.propose(env.shard, None, Vec::new(), out);
             }
         }

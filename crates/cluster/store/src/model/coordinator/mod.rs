@@ -109,6 +109,11 @@ impl Coordinators {
         self.is_due = true;
     }
 
+    /// Whether a coordinator has proposed a decision that its clients have not heard of yet.
+    pub(crate) fn is_deciding(&self, shard: ShardId) -> bool {
+        self.led.get(&shard).is_some_and(Coordinator::is_deciding)
+    }
+
     /// Reports that a replica has applied entries. Schedules a step if it is a coordinator's.
     #[inline]
     pub(crate) fn applied(&mut self, shard: ShardId) {
