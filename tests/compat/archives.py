@@ -4,7 +4,7 @@
 usage: archives.py QUORATE                  check every folder in releases/ that has archives.json
        archives.py QUORATE --record COMMIT  write its files with the binary of that commit
 
-The data is that of spaces.py. One half is in the archive's base, the other in its changes.
+The data is that of spaces.py. One half is in the archive's base, the other in its changes. The archive is also continued.
 """
 
 import datetime
@@ -45,6 +45,26 @@ def record(binary, folder, scratch):
     subprocess.run(["tar", "-C", scratch, "-I", "xz -1", "-cf", folder / "archives.txz", "data", "archive"], check=True)
 
 
+def continue_archive(binary, port, archive):
+    """Archives one more write. The time without an archiver must leave no hole."""
+    client = Client(port)
+    client("SELECT", 5)
+    client("SET", "later", "written")
+    restore = [binary, "restore", archive, "--at", str(time.time()), "--database", "5", "--dry-run", "-p", str(port)]
+    # The recorded time must stay within the retention, however old the release gets.
+    archiver = subprocess.Popen([binary, "archive", archive, "--retention", "36500d", "-p", str(port)], stdout=subprocess.DEVNULL)
+    try:
+        end = time.time() + 120
+        while (tried := subprocess.run(restore, capture_output=True, text=True, check=False)).returncode:
+            if archiver.poll() is not None or time.time() > end:
+                sys.exit(f"the archive is not continued: {tried.stderr}")
+            time.sleep(1)
+    finally:
+        archiver.terminate()
+        archiver.wait(60)
+    subprocess.run([binary, "backup", "verify", archive, "--fail-on-holes"], check=True, stdout=subprocess.DEVNULL)
+
+
 def check(binary, folder, scratch):
     recorded = json.loads((folder / "archives.json").read_text())
     expected = recorded["replies"]
@@ -52,9 +72,15 @@ def check(binary, folder, scratch):
         packed.extractall(scratch)
     with cluster(binary, f"{scratch}/data", 1) as port:
         opened = replies(port)
+        continue_archive(binary, port, f"{scratch}/archive")
     with cluster(binary, f"{scratch}/restored", 1) as port:
         run(binary, port, f"restore {scratch}/archive --at {recorded['at']}")
         restored = replies(port)
+        run(binary, port, f"restore {scratch}/archive --database 5")
+        client = Client(port)
+        client("SELECT", 5)
+        if client("STRLEN", "later") != len("written"):
+            sys.exit("the continued archive lacks the later write")
     wrong = [
         f"{name} {q}"
         for name, found in (("directory", opened), ("archive", restored))
