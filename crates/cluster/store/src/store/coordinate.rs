@@ -98,7 +98,12 @@ impl Store {
         for (waiter, outcome) in output.answers {
             self.host.answer(waiter, outcome);
         }
-        self.resume_handovers(times)?;
+        let handovers = self
+            .handovers
+            .take_ready(&self.shards, &self.coordinator, times.mono_us);
+        for (replica_index, message) in handovers {
+            self.send_raft_now(times, replica_index, message)?;
+        }
         self.run_queues(times)
     }
 

@@ -6,45 +6,47 @@
 //!
 //! Codes such as C21 name rules in `docs/internals/rules.md`.
 
+use std::collections::BTreeMap;
+
 use quorate_raft::Message;
+use quorate_storage::ShardId;
 
-use super::Store;
-use crate::error::StoreError;
-use crate::time::Times;
+use crate::model::coordinator::Coordinators;
+use crate::shards::Shards;
 
-/// A `TimeoutNow` that is not sent yet. To Raft that is only a slow network.
-pub(super) struct Handover {
-    message: Message,
-    /// When it is sent in any case, because a stuck disk or subscriber must not prevent the transfer.
-    until_us: u64,
-}
+/// The `TimeoutNow` messages that are not sent yet, each with the time at which it is sent in any case. To Raft that is only
+/// a slow network.
+#[derive(Default)]
+pub(super) struct Handovers(BTreeMap<ShardId, (Message, u64)>);
 
-impl Store {
-    pub(super) fn postpone_handover(&mut self, times: Times, replica_index: usize, message: Message) {
-        // Raft abandons a transfer after an election timeout.
-        let until_us = times.mono_us + self.host.options.election_timeout_us() / 2;
-        let shard = self.shards[replica_index].descriptor().shard;
-        self.handovers
-            .entry(shard)
-            .or_insert(Handover { message, until_us });
+impl Handovers {
+    pub(super) fn postpone(&mut self, shard: ShardId, message: Message, now_us: u64, election_us: u64) {
+        // Raft abandons a transfer after an election timeout, and a stuck disk or subscriber must not bring that about.
+        self.0.entry(shard).or_insert((message, now_us + election_us / 2));
     }
 
-    /// Sends the messages that need wait no longer, and drops those whose transfer has ended.
-    pub(super) fn resume_handovers(&mut self, times: Times) -> Result<(), StoreError> {
-        for (shard, handover) in std::mem::take(&mut self.handovers) {
+    /// Takes the messages that need wait no longer, each with the index of its replica. Drops those whose transfer has ended.
+    pub(super) fn take_ready(
+        &mut self,
+        shards: &Shards,
+        coordinators: &Coordinators,
+        now_us: u64,
+    ) -> Vec<(usize, Message)> {
+        let mut ready = Vec::new();
+        for (shard, (message, until_us)) in std::mem::take(&mut self.0) {
             let is_current = |replica_index: &usize| {
-                let (raft, message) = (&self.shards[*replica_index].raft, &handover.message);
+                let raft = &shards[*replica_index].raft;
                 raft.term() == message.term && raft.transferring_to() == Some(message.to)
             };
-            let Some(replica_index) = self.shards.find(shard).filter(is_current) else {
+            let Some(replica_index) = shards.find(shard).filter(is_current) else {
                 continue;
             };
-            if self.coordinator.is_deciding(shard) && times.mono_us < handover.until_us {
-                self.handovers.insert(shard, handover);
+            if coordinators.is_deciding(shard) && now_us < until_us {
+                self.0.insert(shard, (message, until_us));
             } else {
-                self.send_raft_now(times, replica_index, handover.message)?;
+                ready.push((replica_index, message));
             }
         }
-        Ok(())
+        ready
     }
 }

@@ -78,7 +78,6 @@ pub use may_stop::obstacles_to_stop;
 pub use status::ReplicaStatus;
 pub use under_replicated::replicas_wanted;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_proto::{ControlCommand, KeyEvents, PeerMessage, UnknownReason};
@@ -115,7 +114,7 @@ use crate::store::apply_queue::ApplyQueue;
 use crate::store::archive_hold::ArchiveHold;
 use crate::store::ended_logs::EndedLogs;
 use crate::store::follower_reads::FollowerReads;
-use crate::store::handover::Handover;
+use crate::store::handover::Handovers;
 use crate::store::hibernation::Hibernation;
 use crate::store::in_doubt::InDoubt;
 use crate::store::marks::OnePhaseCommits;
@@ -142,7 +141,7 @@ pub struct Store {
     ended_logs: EndedLogs,
     control: Control,
     coordinator: Coordinators,
-    handovers: BTreeMap<ShardId, Handover>,
+    handovers: Handovers,
     users: UserCopy,
     services: Services,
     unknown_shards: UnknownShards,
