@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use quorate_proto::Answer;
+use quorate_proto::{Answer, ForwardBody, Op, Query};
 use quorate_storage::StoreId;
 use quorate_store::{ClientOutcome, Refusal, Target};
 
@@ -242,8 +242,23 @@ fn a_flush_is_not_repeated_on_slots_that_were_merged_after_it() {
     for request in &requests[1..] {
         node.complete(request, ClientOutcome::Done(Answer::Ok));
     }
-    assert!(node.take().is_empty());
-    assert!(node.output().starts_with("-UNKNOWN"));
+    let [scan] = &node.take()[..] else {
+        panic!("one page is asked for")
+    };
+    let end = node.view.routes[0].span.slots().end;
+    assert!(matches!(scan.body, ForwardBody::Read(Query::Scan { end_slot, .. }) if end_slot == end));
+    let page = Answer::Page {
+        next: None,
+        keys: vec!["".into()],
+        count: 1,
+    };
+    node.complete(scan, ClientOutcome::Done(page));
+    let [delete] = &node.take()[..] else {
+        panic!("one key is deleted")
+    };
+    assert_eq!(delete.body, ForwardBody::Write(Op::Delete { key: "".into() }));
+    node.complete(delete, ClientOutcome::Done(Answer::Int(1)));
+    assert_eq!(node.output(), "+OK\r\n");
 }
 
 #[test]
