@@ -24,10 +24,13 @@ impl Requests {
     /// Otherwise the new leader would have to be asked about each of them (see `ordering_queues`).
     pub(crate) fn leader_became_known(&mut self, host: &mut Host, shards: &Shards, shard: ShardId) {
         let leader = shards.leader_of(shard);
+        // A report may name no leader, and a new replica knows none at first. The old one may well lead still, and would then
+        // keep an element for a blocked client's first request while the client awaits the second.
+        let is_news = leader.is_some() || shards.has_ended(shard);
         for forward in self
             .forwards
             .values_mut()
-            .filter(|forward| forward.shard == shard)
+            .filter(|forward| is_news && forward.shard == shard)
         {
             let source = self.reply_sources.store_for(host, &forward.routed.request.body);
             // A request at another worker thread of this node is always answered.

@@ -136,4 +136,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         original: "self.are_only_pushed.set(`false`);",
         replacement: "true",
     },
+    Mutant {
+        area: AREA,
+        name: "unknown-leader-taken-for-a-new-one",
+        breaks: "O6: a wait is sent twice to one leader, which keeps the element for the abandoned copy",
+        suite: "batches",
+        check: "a command has the reply that the scene expects",
+        file: "crates/cluster/store/src/requests/waiting.rs",
+        original: "let is_news = `leader.is_some() || shards.has_ended(shard)`;",
+        replacement: "true",
+    },
 ];

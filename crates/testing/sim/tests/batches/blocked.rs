@@ -1,11 +1,12 @@
 //! A blocked client is served before the next command on its key, whichever routes the commands take (W5, W6).
 
-use quorate_proto::{Answer, Outcome, PeerMessage};
+use quorate_proto::{Answer, Manage, Outcome, PeerMessage};
 use quorate_sim::script::{FilterId, MILLISECOND, MessageKind, Verdict};
 use quorate_sim::{SECOND, Setup, Violation};
+use quorate_storage::StoreId;
 
 use super::Played;
-use super::stage::{A, B, COORDINATOR, Sent, Stage, expect};
+use super::stage::{A, B, COORDINATOR, SHARD_B, Sent, Stage, expect, is_raft_of};
 
 scenes! {
     each_blocking_command_is_served_before_a_deletion
@@ -21,6 +22,7 @@ scenes! {
     a_burst_of_pushes_takes_a_few_trips
     scripts_join_a_burst_only_if_they_push
     a_pop_hides_no_reader_of_a_stream
+    a_client_is_served_at_once_after_its_node_has_got_a_replica
 }
 
 const PUSH_SCRIPT: &str = "eval return~redis.call('rpush','a','x')";
@@ -368,5 +370,38 @@ fn a_pop_hides_no_reader_of_a_stream(seed: u64) -> Played {
     expect(&stage.reply(reader)?, "NOGROUP…")?;
     stage.check(A, "rpush a x", "1")?;
     expect(&stage.reply(pop)?, "[a x]")?;
+    stage.end()
+}
+
+/// The new replica learns its shard's members before it knows the leader. If the node took that for a change of leaders, it
+/// would send the wait again, and the leader would keep the element for the first copy, which nobody awaits.
+fn a_client_is_served_at_once_after_its_node_has_got_a_replica(seed: u64) -> Played {
+    let (mut stage, own) = (stage(seed)?, vec![StoreId(A as u64 + 1)]);
+    let change = |add, remove| Manage::Change { add, remove };
+    stage.world.wish(B, SHARD_B, change(Vec::new(), own.clone()));
+    stage.pass(3_000)?;
+    assert!(stage.world.replica(A, SHARD_B).is_none());
+    let client = stage.block(A, "blpop b 0")?;
+    // The first message creates the replica.
+    let mut is_created = false;
+    let silence = stage.world.filter(move |passing| {
+        if passing.to == A && is_raft_of(passing, SHARD_B) && std::mem::replace(&mut is_created, true) {
+            Verdict::Drop
+        } else {
+            Verdict::Pass
+        }
+    });
+    stage.world.wish(B, SHARD_B, change(own, Vec::new()));
+    stage.pass(400)?;
+    stage.world.unfilter(silence);
+    stage.pass(1_000)?;
+    stage.check(B, "rpush b x", "1")?;
+    stage.pass(100)?;
+    let reply = if stage.is_answered(client) {
+        stage.reply(client)?
+    } else {
+        "nothing yet".to_owned()
+    };
+    expect(&reply, "[b x]")?;
     stage.end()
 }
