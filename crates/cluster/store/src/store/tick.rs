@@ -27,6 +27,9 @@ impl Store {
         self.hibernation
             .tick(&mut self.host, &mut self.shards, times, now_ms)?;
         self.visit_hibernating(times);
+        // Before the replicas, which must end these requests in this tick if a pause has used up their time.
+        let late = self.timestamps.tick(times);
+        self.route_all(times, late)?;
         for nth in 0..self.shards.awake_indexes().len() {
             let at = self.shards.awake_indexes()[nth];
             self.tick_core(times, at)?;
@@ -62,8 +65,6 @@ impl Store {
         let (mut context, queue, _) = self.read_context();
         queue.tick(&mut context, times)?;
         self.tick_one_phase(times)?;
-        let late = self.timestamps.tick(times);
-        self.route_all(times, late)?;
         self.tick_coordinator(times);
         self.end_late_withheld_answers(times);
         // Drain the queues first, so that requests that came back at their deadline are ended below.

@@ -24,7 +24,8 @@ scene_tests!(
     a_commit_meets_a_split,
     reads_go_on_without_the_oracle,
     timestamps_take_one_round_trip,
-    a_deposed_oracle_gives_nothing
+    a_deposed_oracle_gives_nothing,
+    a_request_that_outlives_its_deadline_in_a_round_ends_at_the_next_tick
 );
 
 const SNAPSHOT: &str = "a snapshot has exactly the commits up to its timestamp";
@@ -334,5 +335,28 @@ fn a_deposed_oracle_gives_nothing(seed: u64) -> Played {
     let late = int(outcome(&mut world, late)?);
     assert!(late.is_none() || late > newest, "timestamps never fall");
     assert!(Some(timestamp(&mut world)?) > newest, "timestamps never fall");
+    close(world)
+}
+
+/// The oracle's node hears no voter, and is paused until long after the deadline. The simulator checks deadlines at each tick.
+fn a_request_that_outlives_its_deadline_in_a_round_ends_at_the_next_tick(seed: u64) -> Played {
+    let Scene {
+        mut world, oracle, ..
+    } = Scene::new(seed)?;
+    timestamp(&mut world)?;
+    let deaf = world.filter(move |passing| {
+        if passing.to == oracle {
+            Verdict::Drop
+        } else {
+            Verdict::Pass
+        }
+    });
+    let request = send(&mut world, oracle, new_timestamp());
+    world.run_for(5 * MILLISECOND)?;
+    assert!(world.told(request).is_none());
+    world.pause(oracle, 10 * SECOND);
+    world.run_for(11 * SECOND)?;
+    assert!(world.told(request).is_some());
+    world.unfilter(deaf);
     close(world)
 }
