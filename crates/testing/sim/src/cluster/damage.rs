@@ -43,6 +43,8 @@ pub(crate) struct Damage {
     pub(crate) latest: Option<Loss>,
     /// No process has started since the latest damage.
     pub(crate) is_pending: bool,
+    /// Whether the log reports damage that may affect any shard. A start then quarantines the replicas that have no records.
+    pub(crate) is_unlisted: bool,
 }
 
 impl Damage {
@@ -68,6 +70,7 @@ impl Damage {
         counts: &mut DamageCounts,
     ) -> Result<(), String> {
         let is_first_start = std::mem::take(&mut self.is_pending);
+        self.is_unlisted = is_unlisted;
         let may_vote = |id: &Id| {
             replicas
                 .iter()

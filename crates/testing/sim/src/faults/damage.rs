@@ -236,7 +236,14 @@ fn is_survivable(cluster: &Cluster, node: usize, loss: Loss) -> bool {
         .members()
         .iter()
         .all(|members| members.len() >= 3);
-    has_three && !others().any(is_damaged) && state.latest_status().iter().all(has_two_more)
+    // A crash is enough to quarantine a new replica if old damage in its log may have hit any shard.
+    let is_at_risk = |other: usize| {
+        let other = &cluster.nodes[other];
+        other.damage.is_unlisted && other.latest_status().iter().any(|of| of.applied <= FIRST.0)
+    };
+    has_three
+        && !others().any(|other| is_damaged(other) || is_at_risk(other))
+        && state.latest_status().iter().all(has_two_more)
 }
 
 /// Counts the damage, and whether the replicas that it hits were split or moved before.
