@@ -298,12 +298,19 @@ impl World {
             .longest_us(self.now_us())
             .max(load_us)
             .max(commands_us);
-        let until_us = self.now_us() + longest_us + plan.store.election_timeout_us();
+        let patience_us = longest_us + plan.store.election_timeout_us();
         let property = "every request is answered by its deadline";
-        self.wait(property, until_us, 2_000, |world| {
-            let left = world.load.workload.under_way() + world.callers.under_way();
-            Ok((left > 0).then(|| format!("{left} requests have no answer")))
-        })
+        let under_way = |world: &Self| world.load.workload.under_way() + world.callers.under_way();
+        // O5: a request that waits behind others of its pipeline gets a new timeout whenever one of them succeeds.
+        while !self.is_over()
+            && let before @ 1.. = under_way(self)
+        {
+            self.wait(property, self.now_us() + patience_us, 2_000, |world| {
+                let left = under_way(world);
+                Ok((left >= before).then(|| format!("{left} requests have no answer")))
+            })?;
+        }
+        Ok(())
     }
 
     /// Describes the unanswered requests to the controller and the unregistered stores, if any. Lost requests are
