@@ -301,7 +301,8 @@ impl World {
         let patience_us = longest_us + plan.store.election_timeout_us();
         let property = "every request is answered by its deadline";
         let under_way = |world: &Self| world.load.workload.under_way() + world.callers.under_way();
-        // O5: a request that waits behind others of its pipeline gets a new timeout whenever one of them succeeds.
+        // A request that waits behind others of its pipeline gets a new timeout whenever one of them succeeds
+        // (O5 in `docs/internals/rules.md`).
         while !self.is_over()
             && let before @ 1.. = under_way(self)
         {
