@@ -1,7 +1,7 @@
 //! The place of pub/sub messages among the replies of a RESP3 client.
 
 use quorate_proto::{Answer, CLUSTER_VERSION_MAX, Reply, Topic, TopicKind};
-use quorate_resp::Message;
+use quorate_resp::{ClientSession, Message, PendingAction};
 use quorate_store::ClientOutcome;
 
 use crate::client_support::{FakeStore, Harness, view};
@@ -79,4 +79,39 @@ fn messages_that_wait_take_bounded_memory() {
         32
     );
     assert!(client.session.held() > 32 << 20);
+}
+
+#[test]
+fn consecutive_subscriptions_share_a_confirmation_that_follows_them_all() {
+    let (mut client, _) = subscribe();
+    client
+        .session
+        .receive(b"SUBSCRIBE d\r\nPSUBSCRIBE e f\r\nSSUBSCRIBE g\r\n");
+    client.with(ClientSession::process);
+    for (topics, later) in [(4, &b"SUBSCRIBE h\r\nPUBLISH h m\r\n"[..]), (1, b"")] {
+        let mut actions = std::mem::take(client.session.pending_actions());
+        let Some(PendingAction::Confirm { id }) = actions.pop() else {
+            panic!("no confirmation follows {actions:?}")
+        };
+        assert_eq!(actions.len(), topics);
+        // The driver has the confirmation now, so it covers nothing that comes later.
+        client.session.receive(later);
+        client.with(ClientSession::process);
+        assert!(client.session.pending_actions().is_empty() && client.take().is_empty());
+        assert_eq!(client.output(), "");
+        client.with(|session, context| session.complete(id, ClientOutcome::Done(Answer::Ok), context));
+        assert_eq!(client.output().matches("subscribe").count(), topics);
+    }
+    assert_eq!(client.take().len(), 1);
+}
+
+#[test]
+fn a_subscription_that_shares_a_confirmation_has_its_own_permissions() {
+    let (mut client, mut store) = subscribe();
+    client.ask(&mut store, "ACL SETUSER u on nopass +@all &c &d &f\r\nAUTH u any");
+    let replies = client.ask(&mut store, "SUBSCRIBE d\r\nSUBSCRIBE e\r\nSUBSCRIBE f");
+    assert!(
+        replies.contains(":2\r\n-NOPERM") && replies.ends_with("f\r\n:3\r\n"),
+        "{replies}"
+    );
 }

@@ -131,6 +131,12 @@ impl Subscriptions {
         self.topics.is_empty()
     }
 
+    /// Whether a SUBSCRIBE waits for its confirmation. Meanwhile only further ones may run, which share it.
+    #[inline]
+    pub(crate) fn is_confirming(&self) -> bool {
+        self.is_confirming
+    }
+
     pub(crate) fn count(&self, kind: TopicKind) -> usize {
         match kind {
             TopicKind::Channel => self.topics.len() - self.patterns - self.sharded,
@@ -315,6 +321,13 @@ fn topics(args: &Args, kind: TopicKind) -> impl Iterator<Item = Topic> {
     })
 }
 
+/// Whether a command begins subscriptions.
+pub(crate) fn is_subscribe(args: &Args) -> bool {
+    ["subscribe", "psubscribe", "ssubscribe"]
+        .iter()
+        .any(|name| args.is(0, name))
+}
+
 /// `SUBSCRIBE channel [channel ...]`, PSUBSCRIBE and SSUBSCRIBE
 fn subscribe(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     if !ctx.node.has_queues() {
@@ -340,11 +353,14 @@ fn subscribe(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     ) {
         return ctx.reply_error(&crate::wire::ProtocolError::NoMemory.to_line());
     }
-    // The replies wait until the cluster knows of the subscriptions (E4). The driver runs `Confirm` after the
-    // `Subscription` actions.
-    ctx.client_mut().subscriptions.is_confirming = true;
-    ctx.send_pending_action(|id| PendingAction::Confirm { id });
-    ctx.charge_memory(memory);
+    // The replies wait until the cluster knows of the subscriptions (E4). Consecutive SUBSCRIBEs of a
+    // pipeline share that wait.
+    if !std::mem::replace(&mut ctx.client_mut().subscriptions.is_confirming, true) {
+        ctx.send_pending_action(|id| PendingAction::Confirm { id });
+    }
+    if !ctx.is_nested() {
+        ctx.allow_next();
+    }
     for topic in topics(args, kind) {
         let name = topic.name.clone();
         if ctx.client_mut().subscriptions.add(&topic, wall_ms) {
@@ -357,6 +373,7 @@ fn subscribe(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
         }
         confirm(ctx, &command, kind, Some(&name));
     }
+    ctx.charge_memory(memory);
     Ok(())
 }
 

@@ -118,6 +118,11 @@ impl<'a> CommandContext<'a> {
         self.session.has_unrun_input()
     }
 
+    /// The next commands of the pipeline, as far as they have arrived and fit into `bytes_max`.
+    pub(crate) fn peek(&self, bytes_max: usize) -> impl Iterator<Item = Args> + use<> {
+        self.session.input.peek(bytes_max, self.node.config.wire)
+    }
+
     /// Whether an earlier command is in flight, or has failed and the client may not know that yet.
     pub(crate) fn follows_others(&self) -> bool {
         !self.session.replies.is_empty() || self.session.pipeline.has_failure()
@@ -281,6 +286,11 @@ impl CommandContext<'_> {
         self.session.order.run_alone();
     }
 
+    /// Lets the next command be parsed although this one has begun to run alone.
+    pub(crate) fn allow_next(&mut self) {
+        self.session.order.allow_next();
+    }
+
     /// Gives the requests that `send` makes the identity of an exactly-once write.
     pub(crate) fn under_once<T>(&mut self, identity: Session, send: impl FnOnce(&mut Self) -> T) -> T {
         self.session.executing.once = Some(identity);
@@ -304,7 +314,7 @@ impl CommandContext<'_> {
 
     /// Gives the driver an action that has no reply.
     pub(crate) fn notify(&mut self, action: PendingAction) {
-        self.session.pending_actions.push(action);
+        self.session.notify(action);
     }
 
     /// Has the driver put a query to the sessions of this node, or of all nodes, and reply with the result.

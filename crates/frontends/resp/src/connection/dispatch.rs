@@ -199,6 +199,9 @@ impl ClientSession {
     /// Refuses a command, postpones it, queues it for EXEC, or dispatches it.
     #[inline(always)]
     fn attempt(&mut self, args: &Args, ctx: &mut ClientContext<'_>) {
+        if self.client.subscriptions.is_confirming() && !self.can_share_confirmation(args) {
+            return self.order.postpone(args);
+        }
         if self.client.is_sentinel && self.attempt_as_sentinel(args, ctx) {
             return;
         }
@@ -221,7 +224,7 @@ impl ClientSession {
         if self.client.transaction.queues(spec.as_ref().copied(), args) {
             return transactions::queue(&mut CommandContext::new(self, ctx), spec.as_ref().copied(), args);
         }
-        if spec.as_ref().is_ok_and(|spec| spec.alone) {
+        if spec.as_ref().is_ok_and(|spec| spec.alone) && !self.client.subscriptions.is_confirming() {
             if !self.replies.is_empty() {
                 self.order.postpone(args);
                 return;

@@ -153,6 +153,13 @@ impl Input {
         self.parser.next(&mut self.buffer, limits)
     }
 
+    /// Parses a copy of the first `bytes_max` bytes, up to the first command that is incomplete or invalid.
+    pub(crate) fn peek(&self, bytes_max: usize, limits: Limits) -> impl Iterator<Item = Args> + use<> {
+        let mut copy = BytesMut::from(&self.buffer[..self.buffer.len().min(bytes_max)]);
+        let mut parser = Parser::default();
+        std::iter::from_fn(move || parser.next(&mut copy, &limits).ok()?).fuse()
+    }
+
     /// Returns the memory of an executed command to the parser. Returns the command in RESP encoding, for the slow log.
     #[inline]
     pub(crate) fn recycle(&mut self, args: Args) -> Bytes {

@@ -37,6 +37,11 @@ impl Order {
         self.is_alone = true;
     }
 
+    /// Undoes [`Order::run_alone`].
+    pub(crate) fn allow_next(&mut self) {
+        self.is_alone = false;
+    }
+
     /// Whether the next command must wait until nothing is in flight.
     pub(crate) fn is_one_at_a_time(&self) -> bool {
         self.is_alone || self.has_waiting()

@@ -198,6 +198,22 @@ impl ClientSession {
         });
     }
 
+    /// Adds an action that has no reply. It goes before a confirmation that is still in the list, which so covers it.
+    pub(super) fn notify(&mut self, action: PendingAction) {
+        let index = self.pending_actions.len() - usize::from(self.has_unsent_confirmation());
+        self.pending_actions.insert(index, action);
+    }
+
+    /// Whether a command is a SUBSCRIBE that the confirmation of an earlier one can still cover.
+    #[cold]
+    pub(super) fn can_share_confirmation(&self, args: &Args) -> bool {
+        pubsub::is_subscribe(args) && self.has_unsent_confirmation()
+    }
+
+    fn has_unsent_confirmation(&self) -> bool {
+        matches!(self.pending_actions.last(), Some(PendingAction::Confirm { .. }))
+    }
+
     /// Finishes a SUBSCRIBE, CLIENT TRACKING ON or change of `notify-keyspace-events`, of which the cluster now knows.
     #[cold]
     pub(super) fn complete_confirmation(&mut self, id: RequestId, ctx: &mut ClientContext<'_>) {

@@ -6,6 +6,8 @@ use super::stage::{Stage, expect};
 scenes! {
     a_write_takes_a_trip_to_its_leader_and_one_to_a_quorum
     a_pipeline_of_a_hundred_takes_a_few_trips
+    new_scripts_of_a_pipeline_are_stored_together
+    a_script_is_not_stored_ahead_of_a_command_that_would_notice
 }
 
 /// `@` stands for a key that differs in each repetition.
@@ -59,6 +61,39 @@ fn a_pipeline_of_a_hundred_takes_a_few_trips(seed: u64) -> Played {
             };
             expect(&said(trips), &said(trips.min(TRIPS_MAX)))?;
         }
+    }
+    stage.end()
+}
+
+/// The digest of `return 1`.
+const DIGEST: &str = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
+
+fn new_scripts_of_a_pipeline_are_stored_together(seed: u64) -> Played {
+    let mut stage = Stage::punctual(seed)?;
+    let connection = stage.send(1, &["get a"; 10].join("; "));
+    stage.reply(connection)?;
+    let calls = Vec::from_iter((0..100).map(|number| format!("eval return~{number} 1 k{number}")));
+    let (replies, trips) = stage.count_trips(|stage| {
+        let sent = stage.send_more(connection, &calls.join("; "));
+        stage.replies(sent)
+    })?;
+    for (number, reply) in replies[10..].iter().enumerate() {
+        expect(reply, &number.to_string())?;
+    }
+    // A read and a write of the scripts' shard come first.
+    expect(&trips.to_string(), &trips.min(3 + TRIPS_MAX).to_string())?;
+    stage.check(2, &format!("evalsha {DIGEST} 1 a"), "1")?;
+    stage.end()
+}
+
+fn a_script_is_not_stored_ahead_of_a_command_that_would_notice(seed: u64) -> Played {
+    let mut stage = Stage::punctual(seed)?;
+    let sent = stage.send(
+        1,
+        &format!("eval return~2 1 a; eval ( 1 a; evalsha {DIGEST} 1 a; eval return~1 1 a"),
+    );
+    for (reply, wanted) in stage.replies(sent)?.iter().zip(["2", "ERR", "NOSCRIPT", "1"]) {
+        expect(reply.split(' ').next().unwrap(), wanted)?;
     }
     stage.end()
 }

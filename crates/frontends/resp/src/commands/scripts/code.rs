@@ -17,8 +17,8 @@ use quorate_proto::Feature;
 
 use super::code_fetch::{CodeFetch, Fetched};
 use super::{is_read, script_of};
-use crate::commands::once;
-use crate::commands::table::CommandSpec;
+use crate::commands::table::{self, CommandSpec};
+use crate::commands::{once, permissions};
 use crate::connection::reply::Shape;
 use crate::connection::{Client, CommandContext, NodeView, Part};
 use crate::failure::{Failure, Handled, Text};
@@ -26,6 +26,9 @@ use crate::wire::Args;
 
 /// More code than this is not kept for the next call.
 const KEPT_BYTES_MAX: usize = 1 << 20;
+/// How much of a pipeline is searched for further scripts at once.
+const SEARCHED_BYTES_MAX: usize = 64 << 10;
+const SEARCHED_COMMANDS_MAX: usize = 256;
 
 /// The code that a connection has obtained for its calls.
 #[derive(Debug, Default)]
@@ -33,6 +36,9 @@ pub(crate) struct ClientCode {
     /// The result of the lookup for the present command. While it is set, that command is not postponed again.
     fetched: Option<Fetched>,
     functions: Option<Box<FunctionCodes>>,
+    /// How far the client's input has been searched for scripts. Those that do not compile are never cached, and a second
+    /// search would send them again.
+    searched_bytes: usize,
 }
 
 /// The library code that a connection has fetched.
@@ -151,11 +157,49 @@ pub(crate) fn fetch_missing(ctx: &mut CommandContext<'_>, spec: &'static Command
         name if name.starts_with("eval") => code.fetch_script(spec, args, node, now_us),
         _ => None,
     };
-    let Some((fetch, request)) = fetch else {
+    let Some((mut fetch, request)) = fetch else {
         return false;
     };
+    if has_text(spec) {
+        fetch.also_store(upcoming_scripts(ctx));
+    }
     ctx.start(fetch, vec![request]);
     true
+}
+
+fn has_text(spec: &CommandSpec) -> bool {
+    matches!(spec.name, "eval" | "eval_ro")
+}
+
+/// The scripts of the pipeline's next EVALs that the node has not cached. Some programs write their values into the text,
+/// and would otherwise wait for a fetch at every call.
+///
+/// The search ends at the first command that could notice a script being stored early, or change who may store it.
+fn upcoming_scripts(ctx: &mut CommandContext<'_>) -> Vec<Code> {
+    let (mut scripts, mut position) = (BTreeMap::new(), ctx.parsed_bytes());
+    let client = ctx.client();
+    let Some(login) = client
+        .auth
+        .login()
+        .filter(|_| position > client.code.searched_bytes)
+    else {
+        return Vec::new();
+    };
+    for args in ctx
+        .peek(SEARCHED_BYTES_MAX)
+        .take(ctx.window().min(SEARCHED_COMMANDS_MAX))
+    {
+        let Ok(spec) = table::resolve(&args) else { break };
+        if has_text(spec) && permissions::check(login.user(), spec, &args).is_ok() {
+            scripts.insert(quorate_lua::digest(args.get(1)), args.bytes(1));
+        } else if spec.keys.is_empty() || spec.may_be_put_off || spec.alone || spec.has_flag("blocking") {
+            break;
+        }
+        position += args.wire_bytes();
+    }
+    ctx.client_mut().code.searched_bytes = position;
+    scripts.retain(|digest, _| ctx.node.scripts.script(digest, ctx.now_us()).is_none());
+    Vec::from_iter(scripts.into_iter().map(|(digest, text)| Code { digest, text }))
 }
 
 fn with_code(call: ScriptCall<'_>, code: &Code, has_flag: bool, ctx: &CommandContext<'_>) -> Step {

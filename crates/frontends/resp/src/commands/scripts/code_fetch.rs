@@ -1,7 +1,7 @@
 //! Fetches the text of a script or the libraries of functions from the shard of slot 0, which stores them.
 //!
 //! The command that needs the code is postponed meanwhile. An EVAL has its text, and only makes sure that it is stored, so that
-//! a later EVALSHA finds it through any node.
+//! a later EVALSHA finds it through any node. It also stores the texts of the EVALs that follow it in a pipeline.
 
 use std::collections::BTreeSet;
 
@@ -17,12 +17,16 @@ use crate::commands::multi_step::{MultiStep, Next};
 use crate::connection::{NodeView, Part};
 use crate::failure::{self, Text};
 
-/// A fetch in flight.
+/// A fetch in flight. Its first round reads the code, and a second one may store scripts.
 #[derive(Debug)]
 pub(super) struct CodeFetch {
     wanted: Wanted,
-    /// The outcome of the last request, until it is used.
+    /// The outcome of the read, until it is used.
     outcome: Option<ClientOutcome>,
+    /// The scripts of the second round, one for each request.
+    to_store: Vec<Code>,
+    /// The result so far. Set during the second round.
+    result: Option<Fetched>,
 }
 
 #[derive(Debug)]
@@ -31,8 +35,6 @@ enum Wanted {
         digest: Bytes,
         /// The text of an EVAL, which runs even if the fetch fails.
         source: Option<Bytes>,
-        /// Whether that text was not found, and has been sent to be stored.
-        is_storing: bool,
         /// When the fetch began, by the monotonic clock. The node's cache counts the text's age from then.
         asked_us: u64,
     },
@@ -58,7 +60,6 @@ impl CodeFetch {
         let wanted = Wanted::Script {
             digest,
             source,
-            is_storing: false,
             asked_us,
         };
         (Self::new(wanted), read)
@@ -74,17 +75,56 @@ impl CodeFetch {
         Self {
             wanted,
             outcome: None,
+            to_store: Vec::new(),
+            result: None,
+        }
+    }
+
+    /// Has the fetch of a script also store these others, and put them into the node's cache.
+    pub(super) fn also_store(&mut self, scripts: Vec<Code>) {
+        self.to_store = scripts;
+    }
+
+    /// Begins the second round, or ends with `result` if there is nothing to store.
+    fn store(&mut self, result: Fetched) -> Next {
+        if self.to_store.is_empty() {
+            return Next::Resume(result);
+        }
+        self.result = Some(result);
+        let write = |code: &Code| {
+            let step = Step::store_script(ScriptMode::Keep, &code.digest, Some(&code.text));
+            request(wire::encode_step(SHARED_DATABASE, step))
+        };
+        match &self.to_store[..] {
+            [only] => Next::Retry(write(only)),
+            several => Next::Round(several.iter().map(write).collect()),
         }
     }
 }
 
 impl MultiStep for CodeFetch {
-    fn take(&mut self, _: usize, outcome: ClientOutcome, _: &NodeView) -> Option<(usize, Part)> {
-        self.outcome = Some(outcome);
+    fn take(&mut self, index: usize, outcome: ClientOutcome, node: &NodeView) -> Option<(usize, Part)> {
+        let (Some(result), Wanted::Script { digest, asked_us, .. }) = (&mut self.result, &self.wanted) else {
+            self.outcome = Some(outcome);
+            return None;
+        };
+        // The reply to storing a text is its digest.
+        if let ClientOutcome::Done(Answer::Reply(reply)) = outcome
+            && let Some(Token::Bulk(_)) = reply.tokens().next()
+        {
+            let code = &self.to_store[index];
+            node.scripts.add_script(&code.digest, &code.text, *asked_us);
+            if code.digest == *digest {
+                *result = Fetched::Script(code.clone());
+            }
+        }
         None
     }
 
     fn advance(&mut self, node: &NodeView, _wall_ms: u64) -> Next {
+        if let Some(result) = self.result.take() {
+            return Next::Resume(result);
+        }
         let reply = match self.outcome.take() {
             Some(ClientOutcome::Done(Answer::Reply(reply))) => Ok(reply),
             Some(ClientOutcome::NotApplied(refusal)) => Err(refusal),
@@ -98,24 +138,23 @@ impl MultiStep for CodeFetch {
                 Wanted::Script {
                     digest,
                     source,
-                    is_storing,
                     asked_us,
                 },
                 Ok(reply),
-            ) => match (reply.tokens().next(), &*source) {
-                // The reply to storing a text is its digest.
-                (Some(Token::Bulk(found)), own) => {
-                    let (digest, text) = (digest.clone(), own.clone().unwrap_or(found));
+            ) => {
+                let digest = digest.clone();
+                self.to_store.retain(|code| code.digest != digest);
+                let result = if let Some(Token::Bulk(found)) = reply.tokens().next() {
+                    let text = source.take().unwrap_or(found);
                     node.scripts.add_script(&digest, &text, *asked_us);
                     Fetched::Script(Code { digest, text })
-                }
-                (_, Some(source)) if !*is_storing => {
-                    *is_storing = true;
-                    let step = Step::store_script(ScriptMode::Keep, digest, Some(source));
-                    return Next::Retry(request(wire::encode_step(SHARED_DATABASE, step)));
-                }
-                _ => Fetched::NoScript,
-            },
+                } else {
+                    self.to_store
+                        .extend(source.take().map(|text| Code { digest, text }));
+                    Fetched::NoScript
+                };
+                return self.store(result);
+            }
         })
     }
 }
