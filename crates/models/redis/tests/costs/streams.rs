@@ -165,3 +165,19 @@ fn long_names_and_long_replies_are_refused() {
     }
     assert_eq!(shard.run(&format!("xpending k {longest}")), ["0"]);
 }
+
+#[test]
+fn a_trim_passes_pending_entries_in_one_scan() {
+    let mut shard = Shard::default();
+    shard.fill("xadd k 1# f v", ENTRIES);
+    shard.run("xgroup create k g 0;xgroup create k h 0;xreadgroup group g c streams k >");
+    shard.run("xreadgroup group h c count 600 streams k >;xreadgroup group h c noack streams k >");
+    // The first is still pending in the other group.
+    shard.run("xack k g 1000500 1001000 1001999");
+    for (kept, removed, id) in [(ENTRIES - 1, "1", 1_001_000), (10, "1", 1_001_999), (10, "0", 0)] {
+        shard.cost();
+        assert_eq!(shard.run(&format!("xtrim k maxlen {kept} acked")), [removed]);
+        shard.has_cost_at_most(2 * ENTRIES + 200, "xtrim");
+        assert!(shard.run(&format!("xrange k {id} {id}")).is_empty());
+    }
+}

@@ -101,6 +101,31 @@ impl Stream {
         }))
     }
 
+    /// Those of these ascending ids that a group does not have pending, found in one scan.
+    pub(crate) fn not_pending(
+        &self,
+        keys: &Keys<'_, '_>,
+        group: &Group,
+        mut ids: &[Id],
+    ) -> Result<Vec<Id>, EngineError> {
+        let mut found = Vec::new();
+        let (Some(first), Some(last)) = (ids.first(), ids.last()) else {
+            return Ok(found);
+        };
+        for row in group
+            .pending
+            .range(&self.table, keys, *first..=*last, Order::Ascending)
+        {
+            let (pending, _) = row?;
+            while let Some((id, rest)) = ids.split_first().filter(|(id, _)| **id <= pending) {
+                found.extend((*id < pending).then_some(id));
+                ids = rest;
+            }
+        }
+        found.extend(ids);
+        Ok(found)
+    }
+
     /// Makes an entry pending for a consumer, taking it from its previous owner if there is one.
     pub(crate) fn deliver(
         &mut self,

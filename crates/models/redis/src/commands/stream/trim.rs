@@ -3,7 +3,7 @@
 use quorate_storage::engine::EngineError;
 
 use super::ids;
-use super::references::{References, Removal, groups};
+use super::references::{References, groups};
 use crate::collections::stream::{Id, Stream};
 use crate::commands::{Args, Failure, Words};
 use crate::keys::Keys;
@@ -15,6 +15,8 @@ const BLOCK_ENTRIES: u64 = 100;
 const BLOCK_BYTES: u64 = 4096;
 /// The most that `~` removes without a LIMIT.
 const LIMIT: u64 = 100 * BLOCK_ENTRIES;
+/// The most entries that are compared with the groups' pending entries at once.
+const EXAMINED_MAX: u64 = 4096;
 
 #[derive(Clone, Copy)]
 enum Keep {
@@ -126,7 +128,7 @@ impl Trim {
         if let Some((keep, references)) = self.keep.zip(self.references)
             && references != References::Keep
         {
-            return one_by_one(keys, stream, keep, references, limit).map(|trimmed| trimmed.count);
+            return remove_oldest(keys, stream, keep, references, limit).map(|trimmed| trimmed.count);
         }
         let mut count = match self.keep {
             None => 0,
@@ -160,7 +162,7 @@ pub(super) fn replay_acknowledged(
     kept: u64,
 ) -> Result<bool, EngineError> {
     let excess = stream.entries.len().saturating_sub(kept);
-    let trimmed = one_by_one(
+    let trimmed = remove_oldest(
         keys,
         stream,
         Keep::Newest(kept),
@@ -177,34 +179,45 @@ struct Trimmed {
 }
 
 /// Removes up to `limit` of the oldest entries, skipping those that a group still needs.
-fn one_by_one(
+fn remove_oldest(
     keys: &mut Keys<'_, '_>,
     stream: &mut Stream,
     keep: Keep,
     references: References,
     limit: u64,
 ) -> Result<Trimmed, EngineError> {
-    let (kept, mut last) = match keep {
+    let (kept, last) = match keep {
         Keep::Newest(kept) => (kept, Id::MAX),
         Keep::From(id) => (0, id.previous().unwrap_or(Id::ZERO)),
     };
-    if references == References::Acknowledged {
-        last = groups(keys, stream)?
-            .iter()
-            .fold(last, |last, group| last.min(group.last_id));
-    }
+    // ACKED is checked here for many entries at once, so their removal need not look at the groups again.
+    let (groups, references) = match references {
+        References::Acknowledged => (groups(keys, stream)?, References::Keep),
+        _ => (Vec::new(), references),
+    };
+    let last = groups.iter().fold(last, |last, group| last.min(group.last_id));
+    let wanted = stream.entries.len().saturating_sub(kept).min(limit);
     let (history, mut from, mut count) = (stream.history, Some(Id::ZERO), 0);
     let (mut seen, mut reach) = (0, 0);
-    while let Some(first) =
-        from.filter(|first| *first <= last && stream.entries.len() > kept && count < limit)
-    {
-        let next = stream.range(keys, first..=last, Order::Ascending).next();
-        let Some((id, _)) = next.transpose()? else { break };
-        seen += 1;
-        if references.remove(keys, stream, id)? == Removal::Done {
-            (count, reach) = (count + 1, seen);
+    while let Some(first) = from.filter(|first| *first <= last && count < wanted) {
+        // The steps double while entries are skipped, as they are behind a consumer that acknowledges nothing.
+        let step = (wanted - count).max(seen - count).min(EXAMINED_MAX);
+        let entries = stream
+            .range(keys, first..=last, Order::Ascending)
+            .take(step as usize);
+        let ids: Vec<Id> = entries
+            .map(|entry| entry.map(|(id, _)| id))
+            .collect::<Result<_, _>>()?;
+        let mut removable = ids.clone();
+        for group in &groups {
+            removable = stream.not_pending(keys, group, &removable)?;
         }
-        from = id.next();
+        for id in removable.into_iter().take((wanted - count) as usize) {
+            references.remove(keys, stream, id)?;
+            (count, reach) = (count + 1, seen + ids.partition_point(|other| *other <= id) as u64);
+        }
+        seen += ids.len() as u64;
+        from = ids.last().and_then(|id| id.next());
     }
     // Trimmed entries do not count as deleted.
     stream.history = history;
