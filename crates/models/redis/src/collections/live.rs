@@ -76,6 +76,13 @@ impl<'c> Live<'c> {
         Ok(self.all.len() - count)
     }
 
+    /// As [`Members::prefetch`], unless a backlog may make most rows useless.
+    pub(crate) fn prefetch(self, keys: &Keys<'_, '_>) {
+        if self.backlog.is_none() {
+            self.all.prefetch(keys);
+        }
+    }
+
     /// As [`Members::iter`].
     pub(crate) fn iter(
         self,

@@ -323,6 +323,15 @@ impl Members {
         }
     }
 
+    /// Announces that all members will be read. See [`Rows::prefetch`].
+    pub(crate) fn prefetch(&self, keys: &Keys<'_, '_>) {
+        if let (Self::Large { rows, count, rehash }, true) = (self, keys.spans_shards) {
+            for [start, end] in rehash.name_ranges(0..POSITIONS) {
+                rows.prefetch(keys, &start, &end, *count);
+            }
+        }
+    }
+
     /// All members, in an order that yields the first ones quickly even if the start of the scan order is
     /// full of tombstones.
     pub(crate) fn samples<'k>(
@@ -457,7 +466,7 @@ pub(super) fn one_by_one(positions: Positions<'_>) -> impl Iterator<Item = Resul
     positions.flat_map(|found| flattened(found.map(|(_, members)| members.into_iter().map(Ok))))
 }
 
-fn is_in_key(member: &[u8]) -> bool {
+pub(super) fn is_in_key(member: &[u8]) -> bool {
     member.len() <= IN_KEY_BYTES_MAX
 }
 

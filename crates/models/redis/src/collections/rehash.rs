@@ -80,6 +80,17 @@ impl Rehash {
         )
     }
 
+    /// The start and end of the row names for a range of positions, on each side of the border that it reaches.
+    pub(super) fn name_ranges(&self, positions: Range<u64>) -> impl Iterator<Item = [Vec<u8>; 2]> + use<> {
+        let (start, end) = (positions.start, positions.end.min(POSITIONS));
+        let parts = [
+            (self.round.wrapping_add(1), start..end.min(self.border)),
+            (self.round, start.max(self.border)..end),
+        ];
+        let parts = parts.into_iter().filter(|(_, part)| !part.is_empty());
+        parts.map(|(round, part)| [part.start, part.end].map(|position| name_in(round, position, [&[], &[]])))
+    }
+
     /// Scans a range of positions. Yields the position, the rest of the name, and the value.
     pub(super) fn scan<'k>(
         &self,
@@ -87,14 +98,8 @@ impl Rehash {
         keys: &'k Keys<'_, '_>,
         positions: Range<u64>,
     ) -> Box<dyn Iterator<Item = Result<(u64, Pair), EngineError>> + 'k> {
-        let (start, end, rows) = (positions.start, positions.end.min(POSITIONS), rows.clone());
-        let parts = [
-            (self.round.wrapping_add(1), start..end.min(self.border)),
-            (self.round, start.max(self.border)..end),
-        ];
-        let parts = parts.into_iter().filter(|(_, part)| !part.is_empty());
-        Box::new(parts.flat_map(move |(round, part)| {
-            let [start, end] = [part.start, part.end].map(|position| name_in(round, position, [&[], &[]]));
+        let rows = rows.clone();
+        Box::new(self.name_ranges(positions).flat_map(move |[start, end]| {
             let prefix_bytes = start.len() - POSITION_BYTES;
             rows.range(keys, &start, &end, Order::Ascending).map(move |pair| {
                 let (mut name, value) = pair?;

@@ -2,7 +2,7 @@
 //! rows).
 
 use bytes::Bytes;
-use quorate_storage::engine::{EngineError, Pairs};
+use quorate_storage::engine::{EngineError, Pairs, ScanHint, View as _};
 
 use crate::keys::Keys;
 use crate::layout::{LARGE, malformed};
@@ -19,6 +19,9 @@ const TOMBSTONES_PER_ELEMENT: u64 = 16;
 pub(super) const TOMBSTONES_MIN: u64 = 256;
 /// A rebuild happens within one command, so it is done only up to this many elements.
 const REBUILT_MAX: u64 = 2048;
+
+/// The most rows that a coordinator is asked to fetch ahead of a scan.
+const PREFETCHED_MAX: u64 = 1 << 16;
 
 /// The handle of a large collection's rows. It is stored in the key's value.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -151,6 +154,18 @@ impl Rows {
         let prefix = keys.location.element_prefix_len();
         let pairs = keys.txn.range(&start, &end, order);
         Box::new(pairs.map(move |pair| pair.map(|(key, value)| (key.slice(prefix..), value))))
+    }
+
+    /// Announces a scan of all rows in `[start, end)`, which are at most `count`. A cross-shard coordinator then fetches
+    /// them at once, where it would otherwise read ahead in growing steps. The scan itself reports any error.
+    pub(super) fn prefetch(&self, keys: &Keys<'_, '_>, start: &[u8], end: &[u8], count: u64) {
+        let hint = ScanHint {
+            pairs: count.min(PREFETCHED_MAX) as u32,
+            filter: None,
+        };
+        keys.txn
+            .scan_hinted(&self.key(keys, start), &self.key(keys, end), hint)
+            .next();
     }
 
     fn key(&self, keys: &Keys<'_, '_>, name: &[u8]) -> Vec<u8> {

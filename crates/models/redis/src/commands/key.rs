@@ -378,6 +378,7 @@ fn put_copy(keys: &mut Keys<'_, '_>, to: &[u8], slot: u16, stored: &Stored) -> D
         }
         Kind::Hash => {
             let (hash, mut copy) = (Hash::decode(&stored.payload, slot)?, Hash::default());
+            hash.live().prefetch(keys);
             let fields: Vec<_> = hash.iter(keys).collect::<Result<_, _>>()?;
             for field in fields {
                 copy.restore(keys, slot_of(to), field)?;
@@ -403,6 +404,7 @@ fn put_copy(keys: &mut Keys<'_, '_>, to: &[u8], slot: u16, stored: &Stored) -> D
 }
 
 fn copy_members(keys: &mut Keys<'_, '_>, to: &[u8], members: &Members) -> Result<Members, Stop> {
+    members.prefetch(keys);
     let all: Vec<(Bytes, Bytes)> = members.iter(keys).collect::<Result<_, _>>()?;
     let mut copy = Members::default();
     for (member, value) in all {

@@ -48,6 +48,7 @@ pub(super) fn write(
     Ok(match source(keys, args)? {
         Source::Members(members, column) => {
             if from.is_none() {
+                members.live().prefetch(keys);
                 let count = members.live().count(keys)? as usize;
                 match column {
                     Column::Both => reply.map(count),

@@ -7,7 +7,7 @@ use quorate_proto::ReplyWriter;
 
 use super::read_all::whole;
 use super::{Args, Done, Failure, Function, Stop, commands, scan};
-use crate::collections::Set;
+use crate::collections::{Lookups, Set};
 use crate::keys::misses::{is_in_all, try_each};
 use crate::keys::{Class, Keys, absent_if_missed};
 use crate::layout::slot_of;
@@ -309,9 +309,15 @@ fn intersect_up_to(keys: &Keys<'_, '_>, sets: &[Set], limit: u64) -> Result<Vec<
     let Some((smallest, others)) = sets.split_first() else {
         return Ok(found);
     };
+    let mut others = Lookups::in_each(
+        keys,
+        &smallest.0,
+        others.iter().map(|set| &set.0),
+        limit >= smallest.0.len(),
+    );
     for member in smallest.0.iter(keys) {
         let (member, _) = member?;
-        if !is_in_all(others, |set| Ok(set.0.get(keys, &member)?.is_some()))? {
+        if !is_in_all(&mut others, |set| set.contains(&member))? {
             continue;
         }
         found.push(member);
@@ -328,6 +334,7 @@ fn unite(keys: &Keys<'_, '_>, sets: &[Set]) -> Result<Vec<Bytes>, Stop> {
     }
     let (mut seen, mut found) = (BTreeSet::new(), Vec::new());
     try_each(sets, |set| {
+        set.0.prefetch(keys);
         for member in set.0.iter(keys) {
             let (member, _) = member?;
             if seen.insert(member.clone()) {
@@ -343,6 +350,7 @@ fn unite(keys: &Keys<'_, '_>, sets: &[Set]) -> Result<Vec<Bytes>, Stop> {
 fn members_of<'s>(keys: &Keys<'_, '_>, sets: impl IntoIterator<Item = &'s Set>) -> Result<Vec<Bytes>, Stop> {
     let mut all = BTreeSet::new();
     try_each(sets, |set| {
+        set.0.prefetch(keys);
         for member in set.0.iter(keys) {
             all.insert(member?.0);
         }
@@ -358,15 +366,17 @@ fn subtract(keys: &Keys<'_, '_>, sets: &[Set]) -> Result<Vec<Bytes>, Stop> {
         return Ok(found);
     };
     // Each of the others costs its own size or that of the first, whichever is less.
-    let (smaller, larger): (Vec<_>, Vec<_>) = others.iter().partition(|set| set.0.len() < first.0.len());
+    let (smaller, larger): (Vec<&Set>, Vec<&Set>) =
+        others.iter().partition(|set| set.0.len() < first.0.len());
+    let mut larger = Lookups::in_each(keys, &first.0, larger.iter().map(|set| &set.0), true);
     let excluded = members_of(keys, smaller)?;
     'members: for member in first.0.iter(keys) {
         let (member, _) = member?;
         if excluded.binary_search(&member).is_ok() {
             continue;
         }
-        for set in &larger {
-            if absent_if_missed(set.0.get(keys, &member))?.is_some() {
+        for set in &mut larger {
+            if absent_if_missed(set.contains(&member).map(Some))? == Some(true) {
                 continue 'members;
             }
         }

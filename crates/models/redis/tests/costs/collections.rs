@@ -176,3 +176,32 @@ fn no_member_is_lost_in_a_gap() {
     shard.run("zpopmax k 1000");
     assert_eq!(shard.rows(), 0);
 }
+
+#[test]
+fn sets_that_are_scanned_side_by_side_give_the_right_members() {
+    for long_every in [usize::MAX, 97] {
+        let name = |number: usize| {
+            format!(
+                "m{number}{}",
+                "x".repeat(600 * usize::from(number % long_every == 1))
+            )
+        };
+        let names = |has: fn(&usize) -> bool| Vec::from_iter((0..3000).filter(has).map(name));
+        let mut shard = Shard::default();
+        shard.run(&format!("sadd a {}", names(|number| number % 6 == 0).join(" ")));
+        // The removals make this set move its members to new rows.
+        shard.run(&format!("sadd b {}", names(|_| true).join(" ")));
+        shard.run(&format!(
+            "srem b {}",
+            names(|number| number % 4 != 0 || *number < 20).join(" ")
+        ));
+        let common = names(|number| number % 12 == 0 && *number >= 20);
+        let only_first = names(|number| number % 6 == 0 && (number % 4 != 0 || *number < 20));
+        for (command, mut wanted) in [("sinter b a", common), ("sdiff a b", only_first)] {
+            let mut found = shard.run(command);
+            found.sort();
+            wanted.sort();
+            assert_eq!(found, wanted, "{command}");
+        }
+    }
+}

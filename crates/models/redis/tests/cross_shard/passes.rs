@@ -190,6 +190,17 @@ fn ten_times_the_keys_take_the_same_passes_and_ten_times_the_rows() {
 }
 
 #[test]
+fn collections_that_are_read_whole_are_fetched_together() {
+    let mut shards = filled("sadd k# $", 2);
+    // One pass finds the collections, and the next has their members.
+    let (least, _) = work_of(&mut shards, runs_of("smove [k#] none", 2).remove(0));
+    for request in ["sinter [k#]", "sunion [k#]", "sdiff [k#]"] {
+        let (passes, _) = work_of(&mut shards, runs_of(request, 2).remove(0));
+        assert_eq!(passes, least, "{request}");
+    }
+}
+
+#[test]
 fn every_command_on_several_keys_has_a_case() {
     let has_several_keys = |spec: &&Spec| match spec.keys {
         [] => false,

@@ -66,7 +66,7 @@ impl WriteBatch {
 
 /// An engine failure. The store stops on any such error, unless it only says that a read was
 /// [postponed](Self::would_block).
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 #[error("state engine: {action}: {reason}")]
 pub struct EngineError {
     /// What was being done.
