@@ -30,8 +30,13 @@ const AGAIN_AFTER: u32 = 5;
 /// work.
 const RUNS: u8 = 4;
 const RUNS_WAITING: usize = 8;
-/// The usual upper limit on what a leveled compaction reads from the levels below level 0.
-pub(super) const COMPACTION_BYTES_MAX: u64 = 128 << 20;
+/// The usual upper limit on what a leveled compaction reads from the levels below level 0, before tables grow.
+const COMPACTION_BYTES_MAX: u64 = 128 << 20;
+/// Tables grow once a store would have more than this many, because the tree's bookkeeping after each compaction is
+/// quadratic in their number.
+const TABLES_MAX: u64 = 1024;
+/// The first level grows with the tables, and is rewritten by every compaction of level 0. So their growth is limited.
+const TABLE_GROWTH_MAX: u64 = 8;
 /// Less dead data than this is never worth a compaction.
 const RECLAIMED_FROM: u64 = 1 << 20;
 /// A compaction is worthwhile if at least one byte in this many seems dead: when the store is short of space, idle, or
@@ -50,6 +55,17 @@ const SKIPS_PER_ITEM: u64 = 4;
 const SKIPS_PER_COMPACTION: u64 = 200_000;
 /// After a start, the filters and indexes of this many tables are preloaded between two compactions.
 const PRELOADED_AT_ONCE: usize = 16;
+
+/// By what factor the tables of a store with these levels are larger than the configured size.
+fn table_growth(levels: &[Level], table_bytes: u64) -> u64 {
+    let tables = TableStats::of(levels).bytes / table_bytes;
+    tables.div_ceil(TABLES_MAX).clamp(1, TABLE_GROWTH_MAX)
+}
+
+/// [`COMPACTION_BYTES_MAX`] for a store with these levels.
+pub(super) fn compaction_bytes_max(levels: &[Level], table_bytes: u64) -> u64 {
+    COMPACTION_BYTES_MAX * table_growth(levels, table_bytes)
+}
 
 /// Totals over all tables, from which the amount of dead data is estimated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -178,11 +194,18 @@ impl<'a> Compactor<'a> {
         self.shared.layers().tables.levels.clone()
     }
 
+    /// The size of the tables that compactions now write.
+    fn table_bytes(&self) -> u64 {
+        let configured = self.shared.options.table_bytes;
+        configured * table_growth(&self.levels(), configured)
+    }
+
     /// Runs a single round of leveled compactions, so that dropped ranges and dead data need not wait for a whole series.
     fn compact_by_size(&self) -> Result<Step, EngineError> {
         let levels = self.levels();
         let below = levels[1..].iter().find(|level| level.tables > 0);
-        let needed = levels[0].bytes + below.map_or(0, |level| level.bytes.min(COMPACTION_BYTES_MAX));
+        let bytes_max = compaction_bytes_max(&levels, self.shared.options.table_bytes);
+        let needed = levels[0].bytes + below.map_or(0, |level| level.bytes.min(bytes_max));
         if levels[0].tables >= RUNS.into() && !self.shared.space.has_for_compaction(needed) {
             return Ok(Step::NoSpace);
         }
@@ -192,19 +215,19 @@ impl<'a> Compactor<'a> {
             && self
                 .shared
                 .space
-                .has_for_compaction(needed + threads as u64 * COMPACTION_BYTES_MAX);
+                .has_for_compaction(needed + threads as u64 * bytes_max);
         let count = if is_behind { threads } else { 1 };
-        let step = self.compact(count, RUNS, self.shared.options.table_bytes)?;
+        let step = self.compact(count, RUNS)?;
         if step == Step::Done {
             self.shared.request_compaction(&mut self.shared.layers());
         }
         Ok(step)
     }
 
-    fn compact(&self, count: usize, runs: u8, table_bytes: u64) -> Result<Step, EngineError> {
+    fn compact(&self, count: usize, runs: u8) -> Result<Step, EngineError> {
         // Below level 0, the tree only compacts with a level's first run.
         debug_assert!(self.levels()[1..].iter().all(|level| level.runs <= 1));
-        let step = self.shared.tree.compact(count, runs, table_bytes)?;
+        let step = self.shared.tree.compact(count, runs, self.table_bytes())?;
         // One of several may have succeeded. Its tables must be known before the leftovers of the others are removed.
         if step == Step::Done || count > 1 {
             self.shared.publish(None)?;
@@ -288,7 +311,7 @@ impl<'a> Compactor<'a> {
     }
 
     fn compact_all(&self) -> Result<Step, EngineError> {
-        let step = self.shared.tree.compact_all(self.shared.options.table_bytes)?;
+        let step = self.shared.tree.compact_all(self.table_bytes())?;
         if step == Step::Done {
             self.shared.dead_bytes.store(0, Ordering::Relaxed);
         }
@@ -362,7 +385,6 @@ impl<'a> Compactor<'a> {
     /// Returns `None` if interrupted, either by a backlog in level 0 or by new deletions that may allow a cheaper way.
     pub(super) fn compact_to_last_level(&self) -> Result<Option<Step>, EngineError> {
         let mut before = TableStats::of(&self.levels());
-        let table_bytes = self.shared.options.table_bytes;
         loop {
             let levels = self.levels();
             let (runs, deletes) = (levels[0].runs, TableStats::of(&levels).deletes);
@@ -374,10 +396,10 @@ impl<'a> Compactor<'a> {
                 return Ok(None);
             }
             // With a threshold of 0, no level but the last may hold anything.
-            let mut step = self.compact(1, 0, table_bytes)?;
+            let mut step = self.compact(1, 0)?;
             if step == Step::Nothing && runs > 0 {
                 // The tree may be stuck on a table that it cannot compact, and then overlooks level 0.
-                step = self.compact(1, 1, table_bytes)?;
+                step = self.compact(1, 1)?;
             }
             match step {
                 Step::Done => {}

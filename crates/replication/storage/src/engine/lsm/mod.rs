@@ -91,7 +91,7 @@ pub struct LsmOptions {
     pub do_writes_wait: bool,
     /// How much of the flushed memtables stays in memory as a cache for point reads.
     pub recent_bytes: usize,
-    /// The target size of the tables that a compaction writes.
+    /// The target size of the tables that a compaction writes. In a large store they grow to a multiple of it.
     pub table_bytes: u64,
     /// The most threads that share a flush, and the most compactions that run at once. More than one are used only while
     /// that work is behind.
@@ -448,7 +448,8 @@ impl Engine for LsmEngine {
         let layers = &self.shared.current(self.handle).stack;
         let below: u64 = layers.tables.levels[1..].iter().map(|level| level.bytes).sum();
         // A compaction writes its output before it deletes its input, which includes all of level 0.
-        let merge = layers.tables.levels[0].bytes + below.min(compact::COMPACTION_BYTES_MAX);
+        let below_max = compact::compaction_bytes_max(&layers.tables.levels, self.shared.options.table_bytes);
+        let merge = layers.tables.levels[0].bytes + below.min(below_max);
         layers.unflushed_bytes() as u64 + merge + self.shared.space.reserved()
     }
 

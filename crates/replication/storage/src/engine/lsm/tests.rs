@@ -387,6 +387,33 @@ fn many_deletes_of_small_values_do_not_have_large_ones_rewritten() {
     );
 }
 
+#[test]
+fn tables_grow_with_the_store() {
+    let scratch = Scratch::new("grown");
+    let options = LsmOptions {
+        table_bytes: 8 << 10,
+        ..options()
+    };
+    let mut engine = scratch.open_without_merges(options);
+    // Each value would fill a table of the configured size.
+    put_durably(&mut engine, 0..2100);
+    engine.shared.layers().is_full_compaction_requested = true;
+    assert_eq!(
+        Compactor::new(&engine.shared).purge_deletes().unwrap(),
+        Step::Done
+    );
+    let tables: usize = engine
+        .shared
+        .layers()
+        .tables
+        .levels
+        .iter()
+        .map(|level| level.tables)
+        .sum();
+    assert!((300..=1024).contains(&tables), "{tables} tables");
+    assert!((0..2100).all(|n| engine.get(&key(n)).unwrap() == Some(value(n))));
+}
+
 /// Any key above the last level may shadow an older one. A large load of new keys must not trigger a full compaction.
 #[test]
 fn new_keys_are_not_merged_for_their_space_but_new_values_are() {
