@@ -1,7 +1,7 @@
-//! The connection to the Quorate cluster. All requests go through one node in proxy mode. After a transient error they
-//! are retried through the next node.
+//! The connection to the Quorate cluster. Requests go through one node in proxy mode. After a transient error they
+//! are retried through the next node. Bulk writes can first be tried at their leaders.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use quorate_client::Endpoint;
@@ -13,6 +13,9 @@ use quorate_model_redis::{DATABASES, VALUE_BYTES_MAX};
 use crate::failure::{Cause, Failure};
 use crate::item::parse;
 use crate::link::{Link, LinkError, field, text_of};
+
+/// How long a leader may take to accept a connection. The address that it advertises may be unreachable from here.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How a cluster is reached.
 pub struct Nodes {
@@ -46,6 +49,11 @@ pub(crate) struct Shape {
 }
 
 impl Shape {
+    /// Whether both describe the same cluster in the same mode.
+    pub(crate) fn is_same_cluster(&self, other: &Self) -> bool {
+        (&self.id, self.spread) == (&other.id, other.spread)
+    }
+
     /// Converts a database's internal number to the number under which clients select it.
     pub(crate) fn shown(&self, database: u8) -> u64 {
         (u64::from(database) + self.spread) % u64::from(DATABASES)
@@ -72,6 +80,8 @@ pub(crate) struct Cluster {
     /// The known nodes. Requests go to the first.
     nodes: Vec<String>,
     link: Option<Link>,
+    /// The connections of [`Cluster::at_leaders`], by address. `None` for a node that could not be reached.
+    leaders: BTreeMap<String, Option<Link>>,
 }
 
 impl Cluster {
@@ -89,6 +99,7 @@ impl Cluster {
             common: nodes.common.clone(),
             nodes: nodes.addresses.clone(),
             link: None,
+            leaders: BTreeMap::new(),
         };
         if nodes.addresses.is_empty() {
             return Err(Failure::usage("--endpoints is empty"));
@@ -112,7 +123,17 @@ impl Cluster {
     fn open(&mut self, node: &str) -> Result<(Link, Shape), LinkError> {
         let position = self.nodes.iter().position(|known| known == node);
         self.nodes.rotate_left(position.unwrap_or(0));
-        let mut link = Link::open(&self.common.at(node), self.timeout)?;
+        let (mut link, shape) = self.handshake(node, self.timeout)?;
+        for addr in slot_map(&mut link)?.addrs() {
+            if !self.nodes.contains(addr) {
+                self.nodes.push(addr.clone());
+            }
+        }
+        Ok((link, shape))
+    }
+
+    fn handshake(&self, node: &str, timeout: Duration) -> Result<(Link, Shape), LinkError> {
+        let mut link = Link::open(&self.common.at(node), timeout)?;
         let mut shape = Shape::default();
         if link.expect("QUORATE MODE")? == Reply::Bulk(b"single".to_vec()) {
             shape.spread = u64::from(DATABASES) - 1;
@@ -131,14 +152,55 @@ impl Cluster {
         {
             shape.bytes_max = parse(bytes).unwrap_or(shape.bytes_max);
         }
-        let mut map = SlotMap::default();
-        map.take(&link.ask(&[b"CLUSTER", b"SLOTS"])?, &link.addr);
-        for addr in map.addrs() {
-            if !self.nodes.contains(addr) {
-                self.nodes.push(addr.clone());
+        Ok((link, shape))
+    }
+
+    /// Divides items among the leaders of their slots, and runs `work` on all shares at once, each with a connection to its
+    /// leader. That saves forwarding. Returns the results of the shares that have succeeded; the caller sends the others
+    /// by [`Cluster::retry`].
+    pub(crate) fn at_leaders<I: Send, T: Send>(
+        &mut self,
+        items: impl Iterator<Item = (u16, I)>,
+        work: impl Fn(&mut Link, &[I]) -> Result<T, LinkError> + Sync,
+    ) -> Result<Vec<T>, Failure> {
+        // Only the id tells whether an advertised address leads to the same cluster from here.
+        if self.shape.id.is_empty() {
+            return Ok(Vec::new());
+        }
+        let map = self.retry(slot_map)?;
+        let mut shares: BTreeMap<usize, Vec<I>> = BTreeMap::new();
+        for (slot, item) in items {
+            if let Some(node) = map.node_of_slot(slot) {
+                shares.entry(node).or_default().push(item);
             }
         }
-        Ok((link, shape))
+        let work = &work;
+        Ok(std::thread::scope(|scope| {
+            let start = |(node, share): (usize, Vec<I>)| {
+                let mut link = self.take_leader(&map.addrs()[node])?;
+                let run = move || work(&mut link, &share).map(|result| (node, link, result));
+                std::thread::Builder::new().spawn_scoped(scope, run).ok()
+            };
+            let threads = Vec::from_iter(shares.into_iter().filter_map(start));
+            let results = threads.into_iter().filter_map(|thread| {
+                let (node, link, result) = thread.join().ok()?.ok()?;
+                self.leaders.insert(map.addrs()[node].clone(), Some(link));
+                Some(result)
+            });
+            results.collect()
+        }))
+    }
+
+    /// Takes the connection to a leader, or opens one. A failure to open it is final, so that it costs time only once.
+    fn take_leader(&mut self, addr: &str) -> Option<Link> {
+        let link = self.leaders.remove(addr).unwrap_or_else(|| {
+            let (link, shape) = self.handshake(addr, LEADER_TIMEOUT).ok()?;
+            shape.is_same_cluster(&self.shape).then_some(link)
+        });
+        if link.is_none() {
+            self.leaders.insert(addr.to_owned(), None);
+        }
+        link
     }
 
     /// Runs `work`, and retries it through the next node after each transient error, until `retry_for` runs out.
@@ -173,7 +235,7 @@ impl Cluster {
         // Treat any failure to connect as transient, since the next node may work.
         let opened = self.open(&node);
         let (link, shape) = opened.map_err(|error| LinkError::Transient(Failure::from(error).message))?;
-        if (&shape.id, shape.spread) != (&self.shape.id, self.shape.spread) {
+        if !shape.is_same_cluster(&self.shape) {
             let addr = &link.addr;
             return Err(LinkError::Transient(format!(
                 "{addr} belongs to another cluster, or is in another mode"
@@ -181,6 +243,13 @@ impl Cluster {
         }
         Ok(self.link.insert(link))
     }
+}
+
+/// The leaders that a node knows. Empty if the user may not ask.
+fn slot_map(link: &mut Link) -> Result<SlotMap, LinkError> {
+    let mut map = SlotMap::default();
+    map.take(&link.ask(&[b"CLUSTER", b"SLOTS"])?, &link.addr);
+    Ok(map)
 }
 
 /// Returns a transient error until the cluster supports databases and data types. A new cluster does so shortly after

@@ -190,7 +190,7 @@ impl Import {
         let is_resumed = earlier.is_some();
         let mut state = match earlier {
             Some(state) => {
-                if (&shape.id, shape.spread) != (&cluster.shape.id, cluster.shape.spread) {
+                if !shape.is_same_cluster(&cluster.shape) {
                     return Err(file.unfit("it went to another cluster"));
                 }
                 if state.choices != self.choices {

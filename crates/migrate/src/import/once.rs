@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use quorate_client::resp::Reply;
 use serde::{Deserialize, Serialize};
 
@@ -22,12 +23,14 @@ use crate::link::{Link, LinkError};
 use crate::plan::{Reach, Write};
 
 /// A shard rewrites the answers that it holds for a session with each write, so a batch is spread over many.
-const SESSIONS: usize = 64;
+const SESSIONS: usize = 256;
 /// So many consecutive requests use the same session. Requests are sorted by slot, so a shard applies them one after the
 /// other, and rewrites the session's answers only once.
 const RUN_LENGTH: NonZeroUsize = NonZeroUsize::new(32).unwrap();
 /// So many writes to one slot are cheaper as one transaction, even if their order does not matter.
 const TRANSACTION_WRITES_MIN: usize = 256;
+/// From so many requests on, it pays to ask where their leaders are.
+const DIRECT_REQUESTS_MIN: usize = 1000;
 /// Half of the shortest `session_ttl_s`. Newer sessions also leave more time for resuming.
 pub(crate) const SESSION_AGE_MAX: Duration = Duration::from_secs(300);
 
@@ -66,13 +69,16 @@ impl Sessions {
         Ok(())
     }
 
-    fn push(&self, link: &mut Link, request: usize, words: &[&[u8]]) {
+    fn push(&self, link: &mut Link, request: usize, words: &[Bytes]) {
         let length = self.run_length.map_or(1, NonZeroUsize::get);
-        let run = request / length;
-        let seq = self.first + run / SESSIONS * length + request % length;
+        // The state file of an earlier release has fewer sessions.
+        let (run, sessions) = (request / length, self.ids.len());
+        let seq = self.first + run / sessions * length + request % length;
         let (seq, lowest) = (seq.to_string(), self.first.to_string());
-        let once = ["ONCE", &self.ids[run % SESSIONS], &seq, "ACK", &lowest].map(str::as_bytes);
-        link.push(&[&once, words].concat());
+        let once = ["ONCE", &self.ids[run % sessions], &seq, "ACK", &lowest].map(str::as_bytes);
+        link.push(&Vec::from_iter(
+            once.into_iter().chain(words.iter().map(|word| &word[..])),
+        ));
     }
 }
 
@@ -98,13 +104,13 @@ impl Request<'_> {
 
     fn push(&self, link: &mut Link, sessions: &Sessions) {
         if let Some(write) = self.single() {
-            return sessions.push(link, self.number, &write.words());
+            return sessions.push(link, self.number, &write.words);
         }
         link.push(&[b"MULTI"]);
         self.writes
             .iter()
             .for_each(|(_, write)| link.push(&write.words()));
-        sessions.push(link, self.number, &[b"EXEC"]);
+        sessions.push(link, self.number, &["EXEC".into()]);
     }
 
     /// A reply for each write, or the error that says why there is none yet.
@@ -167,33 +173,68 @@ pub(crate) fn send(
     }
     // Nodes give a large command more time, too.
     let timeout = cluster.timeout * (1 + (writes.iter().map(Write::bytes).sum::<usize>() >> 24) as u32);
-    let mut replies = vec![Reply::Nil; writes.len()];
+    let mut replies = vec![None; writes.len()];
     for (database, requests) in &requests(writes) {
-        let mut open: Vec<&Request<'_>> = requests.iter().collect();
-        cluster.retry(|link| {
+        let exchange = |link: &mut Link, requests: &[&Request<'_>]| {
             link.set_timeout(timeout)?;
             // Not in the pipeline: if it were refused, the writes would go to another database.
             link.expect(&format!("SELECT {database}"))?;
-            open.iter().for_each(|request| request.push(link, sessions));
-            let (mut unanswered, mut last) = (Vec::new(), None);
-            for request in &open {
-                match request.replies(link)? {
-                    Ok(all) => request
-                        .writes
-                        .iter()
-                        .zip(all)
-                        .for_each(|((at, _), reply)| replies[*at] = reply),
-                    Err(why) => {
-                        unanswered.push(*request);
-                        last = Some(why);
-                    }
-                }
+            Answers::of(requests, link, sessions)
+        };
+        if *database == cluster.shape.spread && requests.len() >= DIRECT_REQUESTS_MIN {
+            let with_slots = requests.iter().map(|request| (request.writes[0].1.slot, request));
+            for answers in cluster.at_leaders(with_slots, exchange)? {
+                answers.put_into(&mut replies);
             }
-            open = unanswered;
-            last.map_or(Ok(()), |why| Err(LinkError::Transient(why)))
+        }
+        cluster.retry(|link| {
+            let open = Vec::from_iter(
+                requests
+                    .iter()
+                    .filter(|request| replies[request.writes[0].0].is_none()),
+            );
+            let refusal = exchange(link, &open)?.put_into(&mut replies);
+            refusal.map_or(Ok(()), |why| Err(LinkError::Transient(why)))
         })?;
     }
-    Ok(replies)
+    Ok(Vec::from_iter(
+        replies
+            .into_iter()
+            .map(|reply| reply.expect("every request was answered")),
+    ))
+}
+
+/// What a node has answered to a pipeline of requests.
+#[derive(Default)]
+struct Answers {
+    /// The replies, each with the position of its write in the batch.
+    replies: Vec<(usize, Reply)>,
+    /// A transient error, if some request has to be sent again.
+    refusal: Option<String>,
+}
+
+impl Answers {
+    fn of(requests: &[&Request<'_>], link: &mut Link, sessions: &Sessions) -> Result<Self, LinkError> {
+        requests.iter().for_each(|request| request.push(link, sessions));
+        let mut answers = Self::default();
+        for request in requests {
+            match request.replies(link)? {
+                Ok(replies) => answers
+                    .replies
+                    .extend(request.writes.iter().map(|(at, _)| *at).zip(replies)),
+                Err(why) => answers.refusal = Some(why),
+            }
+        }
+        Ok(answers)
+    }
+
+    /// Fills in the batch's replies, and returns the refusal.
+    fn put_into(self, replies: &mut [Option<Reply>]) -> Option<String> {
+        self.replies
+            .into_iter()
+            .for_each(|(at, reply)| replies[at] = Some(reply));
+        self.refusal
+    }
 }
 
 /// Divides a batch into requests, by database. An import that resumes relies on getting the same numbers again.

@@ -96,6 +96,32 @@ fn commands_run_once_and_in_order_through_kills_of_the_import_and_of_its_node() 
     assert!(!cluster.dir.path().join("quorate-import.state").exists());
 }
 
+/// Batches of this size go straight to their leaders.
+#[test]
+fn large_batches_run_once_although_a_leader_dies() {
+    const KEYS: usize = 1500;
+    const ROUNDS: usize = 10;
+    let mut cluster = Cluster::start(3, &[]);
+    let keys = || (0..KEYS).map(|number| format!("key:{number}"));
+    let round = String::from_iter(keys().map(|key| format!("INCR {key}\n")));
+    fs::write(cluster.dir.path().join("lines"), round.repeat(ROUNDS)).unwrap();
+    let mut import = command(&cluster, &format!("import lines --rate {}", 10 * KEYS))
+        .spawn()
+        .unwrap();
+    let mut client = cluster.client(0);
+    until("the import has begun", || {
+        matches!(ask(&mut client, "GET key:0"), Reply::Bulk(_))
+    });
+    cluster.nodes[1].kill();
+    assert!(import.wait().unwrap().success());
+    let mut counts = Reply::Nil;
+    until("all shards serve", || {
+        counts = ask(&mut client, &format!("MGET {}", Vec::from_iter(keys()).join(" ")));
+        !matches!(counts, Reply::Error(_))
+    });
+    assert_eq!(counts, Reply::Array(vec![bulk(&ROUNDS.to_string()); KEYS]));
+}
+
 #[test]
 #[ignore = "needs Redis 8"]
 fn an_import_that_is_killed_within_a_large_collection_goes_on() {
