@@ -8,6 +8,7 @@ Runs every mutant until something catches it.
 
 OPTIONS
   --only NAMES    these mutants, comma-separated
+  --sample K/N    every Nth mutant, from number K modulo N on; N consecutive values of K cover all
   --seeds N       give up after so many seeds (default 400; 8000 of the suites core, log and sessions, whose seeds are short)
   --start S       the first seed (default 1)
   --threads T     default: one per processor
@@ -76,6 +77,20 @@ impl Options {
                         .map(|name| known(name).ok_or_else(|| format!("{name}: no such mutant")));
                     options.mutants = found.collect::<Result<_, _>>()?;
                 }
+                "--sample" => {
+                    let text = value()?;
+                    let (first, step) = text
+                        .split_once('/')
+                        .ok_or_else(|| format!("{text}: not of the form K/N"))?;
+                    let (first, step) = (number(first.into())?, number(step.into())?);
+                    let first = first.checked_rem(step).ok_or("--sample: N must be at least 1")?;
+                    options.mutants = options
+                        .mutants
+                        .into_iter()
+                        .skip(first as usize)
+                        .step_by(step as usize)
+                        .collect();
+                }
                 "--seeds" => options.seeds = Some(number(value()?)?),
                 "--start" => options.start = number(value()?)?,
                 "--threads" => options.threads = number(value()?)?.max(1) as usize,
@@ -90,5 +105,27 @@ impl Options {
             }
         }
         Ok(Some(options))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sample(value: &str) -> Result<Vec<&'static str>, String> {
+        let options = Options::parse(["--sample".into(), value.into()])?.expect("no help is asked for");
+        Ok(options.mutants.iter().map(|mutant| mutant.name).collect())
+    }
+
+    #[test]
+    fn consecutive_samples_have_each_mutant_once() {
+        let mut sampled = ["20/3", "21/3", "22/3"]
+            .map(|value| sample(value).unwrap())
+            .concat();
+        let mut all = Vec::from_iter(mutants().iter().map(|mutant| mutant.name));
+        sampled.sort_unstable();
+        all.sort_unstable();
+        assert_eq!(sampled, all);
+        assert!(["1", "1/0", "a/2"].iter().all(|value| sample(value).is_err()));
     }
 }
