@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use quorate_model_common::Budgeted;
-use quorate_model_redis::commands::Internal;
+use quorate_model_redis::commands::{self, Internal};
 use quorate_model_redis::{
     Generations, Read, ReadTime, Space, SweepCursor, SweepQuota, Txn, apply, database_sweeps, element_sweeps,
     encodings, key_stats, part, query,
 };
-use quorate_proto::{Answer, Op, Query, Run, RunIn, Token};
+use quorate_proto::{Answer, CLUSTER_VERSION_MAX, Op, Query, Run, RunIn, Token};
 use quorate_request::SLOTS;
 use quorate_storage::engine::{EngineError, View};
 
@@ -96,6 +96,13 @@ impl Shard {
     pub(crate) fn ask(&mut self, lines: &str) -> Vec<Token> {
         let words = |line: &str| line.split(' ').map(|word| Bytes::from(word.to_owned())).collect();
         self.send(lines.split(';').map(words).collect())
+    }
+
+    /// Runs one command in its newest revision.
+    pub(super) fn ask_revised(&mut self, line: &str) -> Vec<Token> {
+        let mut words = Vec::from_iter(line.split(' ').map(|word| Bytes::from(word.to_owned())));
+        commands::correct(&mut words, CLUSTER_VERSION_MAX);
+        self.send(vec![words])
     }
 
     /// Whether a command would be left to a job, with a budget of so many rows.

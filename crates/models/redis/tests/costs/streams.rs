@@ -174,9 +174,12 @@ fn a_trim_passes_pending_entries_in_one_scan() {
     shard.run("xreadgroup group h c count 600 streams k >;xreadgroup group h c noack streams k >");
     // The first is still pending in the other group.
     shard.run("xack k g 1000500 1001000 1001999");
-    for (kept, removed, id) in [(ENTRIES - 1, "1", 1_001_000), (10, "1", 1_001_999), (10, "0", 0)] {
+    for (kept, removed, id) in [(ENTRIES - 1, 1, 1_001_000), (10, 1, 1_001_999), (10, 0, 0)] {
         shard.cost();
-        assert_eq!(shard.run(&format!("xtrim k maxlen {kept} acked")), [removed]);
+        assert_eq!(
+            shard.ask_revised(&format!("xtrim k maxlen {kept} acked")),
+            [Token::Int(removed)]
+        );
         shard.has_cost_at_most(2 * ENTRIES + 200, "xtrim");
         assert!(shard.run(&format!("xrange k {id} {id}")).is_empty());
     }
