@@ -1,31 +1,36 @@
-"""How the benchmarks report: Markdown tables for the manual, and raw results for bench/results/."""
+"""Markdown tables, and their places in the manual."""
 
-import argparse
-import json
 import pathlib
 import re
-from collections.abc import Iterable, Mapping
+import sys
 
-RESULTS = pathlib.Path(__file__).resolve().parent / "results"
+MANUAL = pathlib.Path(__file__).resolve().parents[1] / "docs/performance.md"
+
+# What has been printed since the last call of take_lines.
+_lines: list[str] = []
 
 
-def row_filter(text: str) -> re.Pattern[str]:
-    """Parses the value of `--rows`."""
-    try:
-        return re.compile(text)
-    except re.error as error:
-        raise argparse.ArgumentTypeError(f"not a regular expression: {error}") from None
+def print_line(line: str) -> None:
+    _lines.append(line)
+    print(line, flush=True)
 
 
 def print_heading(first: str, *figures: str) -> None:
     """Begins a table. All columns but the first are aligned to the right."""
+    print_line("")
     print_row(first, *figures)
     print_row("---", *["--:"] * len(figures))
 
 
 def print_row(*cells: object) -> None:
     texts = (f"{cell:.1f}" if isinstance(cell, float) else str(cell) for cell in cells)
-    print("|" + "".join(f" {text} |" if text else " |" for text in texts), flush=True)
+    print_line("|" + "".join(f" {text} |" if text else " |" for text in texts))
+
+
+def take_lines() -> str:
+    text = "\n".join(_lines)
+    _lines.clear()
+    return text
 
 
 def rate(per_second: float) -> str:
@@ -33,6 +38,16 @@ def rate(per_second: float) -> str:
     return f"{float(f'{per_second:.3g}'):,.0f}"
 
 
-def save(name: str, rows: Iterable[Mapping[str, object]]) -> None:
-    """Replaces bench/results/NAME.jsonl."""
-    (RESULTS / f"{name}.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+def ratio(factor: float) -> str:
+    return f"{factor:,.{2 if factor < 2 else 1 if factor < 20 else 0}f}x"
+
+
+def find_section(part: str) -> re.Match[str]:
+    """Group 1 is what stands between the manual's two comments that name this part."""
+    found = re.search(rf"<!-- {part} -->\n(.*)<!-- end of {part} -->", MANUAL.read_text(), re.DOTALL)
+    return found or sys.exit(f"{MANUAL} has no place for the part {part}")
+
+
+def write_section(part: str, text: str) -> None:
+    found = find_section(part)
+    MANUAL.write_text(f"{found.string[: found.start(1)]}{text}\n{found.string[found.end(1) :]}")

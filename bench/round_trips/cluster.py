@@ -5,7 +5,7 @@ import collections
 import itertools
 import subprocess
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 
 from nodes import Nodes, free_base, until
 from placement import SLOTS, Shard, list_shards, wait_for_stable_leaders
@@ -21,8 +21,8 @@ PORT_OFFSETS = {"listen": 0, "peer": 100, "http": 200, "grpc-txn": 150}
 class DelayedCluster(Nodes):
     """Of two nodes, the one with the higher id connects. So the proxy of node 1 delays all links of that node, and no others."""
 
-    def __init__(self, binary: str, delay_s: float, flags: Sequence[str]) -> None:
-        super().__init__(free_base(3), flags=flags)
+    def __init__(self, binary: str, delay_s: float) -> None:
+        super().__init__(free_base(3))
         self.binary = binary
         self.trip_s = 2 * delay_s
         self.proxies = {node: Proxy(self.port(node) + PORT_OFFSETS["peer"], delay_s) for node in self.numbers}
@@ -42,7 +42,7 @@ class DelayedCluster(Nodes):
         """Unlike `start`, gives the nodes each other's proxies as their addresses."""
         members = ",".join(f"{node}={HOST}:{proxy.port}" for node, proxy in self.proxies.items())
         for node in self.numbers:
-            words = [self.binary, "serve", f"--data={self.directory}/{node}", f"--store-id={node}", *self.flags]
+            words = [self.binary, "serve", f"--data={self.directory}/{node}", f"--store-id={node}"]
             words += [f"--bootstrap={members}", "--bootstrap-token=trips"]
             words += [f"--{kind}={self.address(node, kind)}" for kind in PORT_OFFSETS]
             with open(self.directory / f"{node}.log", "w") as log:

@@ -1,4 +1,4 @@
-//! Commands on large keys run as background jobs. `scripts/bench/sizes` measures how much they delay other clients.
+//! Commands on large keys run as background jobs.
 
 use std::io::Write as _;
 use std::net::TcpStream;

@@ -1,0 +1,64 @@
+"""Throughput of Redis commands under redis-benchmark, beside Valkey and Kvrocks with as many copies of the data."""
+
+import argparse
+import contextlib
+import statistics
+import subprocess
+import sys
+
+import report
+from servers import Server, start_kvrocks, start_quorate, start_valkey
+from workloads import KEYS, Workload
+
+CONNECTIONS = 50
+
+
+def run_round(program: str, server: Server, turn: int, workload: Workload, requests: int) -> tuple[float, float]:
+    """Returns the commands per second, and the microseconds of processor time that each took on all copies."""
+    # Kvrocks trims streams only exactly.
+    command = [word for word in workload.command if word != "~" or server.name != "Kvrocks"]
+    # redis-benchmark does not wait for the rest of a pipeline that exceeds its count.
+    requests = max(requests // workload.pipeline, CONNECTIONS) * workload.pipeline
+    flags = f"-h 127.0.0.1 -p {server.port(turn)} -c {CONNECTIONS} -n {requests} -P {workload.pipeline} -r {KEYS} --csv"
+    cpu_before = server.cpu_seconds()
+    ran = subprocess.run([program, *flags.split(), *command], capture_output=True, text=True, timeout=300, check=False)
+    # redis-benchmark exits at the first error reply, so no error is counted as an operation.
+    if ran.returncode:
+        sys.exit(f"{workload.name} failed on {server.name}: {ran.stderr}")
+    server.wait_until_idle()
+    # The first column is the command, whose quotes are not escaped. Six latencies follow the rate.
+    return float(ran.stdout.rsplit(",", 7)[1].strip('"')), (server.cpu_seconds() - cpu_before) / requests * 1e6
+
+
+def run_workload(given: argparse.Namespace, servers: list[Server], workload: Workload) -> list[tuple[float, float]]:
+    """Returns the medians of each server's rounds. They take turns, so that a slow period of the machine hits them all."""
+    # A short first round warms the server up, and tells how many requests fill a round.
+    rates = [run_round(given.load, server, 0, workload, 4 * CONNECTIONS * min(workload.pipeline, 8))[0] for server in servers]
+    turns = []
+    for turn in range(given.rounds):
+        turns.append([run_round(given.load, server, turn, workload, int(rate * given.seconds)) for server, rate in zip(servers, rates, strict=True)])
+        rates = [rate for rate, _ in turns[-1]]
+    return [(statistics.median(rate for rate, _ in own), statistics.median(cpu for _, cpu in own)) for own in zip(*turns, strict=True)]
+
+
+def measure(stack: contextlib.ExitStack, given: argparse.Namespace, workloads: list[Workload], copies: int = 3, valkey: bool = True) -> None:
+    workloads = [workload for workload in workloads if given.rows.search(workload.name)]
+    if not workloads:
+        return
+    servers = [start_quorate(stack, given.binary, copies)]
+    servers += [start_valkey(stack, given.valkey, copies)] if valkey else []
+    servers += [start_kvrocks(stack, given.kvrocks, copies)]
+    servers += [start_quorate(stack, given.before, copies, "before")] if given.before else []
+    report.print_heading("workload", "per second", "µs of CPU", *(f"ratio to {server.name}" for server in servers[1:]))
+    ratios, filled = [], set()
+    for workload in workloads:
+        if workload.fill and workload.fill not in filled:
+            filled.add(workload.fill)
+            for server in servers:
+                server.send(list(workload.fill()))
+                server.wait_until_idle()
+        (rate, cpu_us), *others = run_workload(given, servers, workload)
+        ratios.append([rate / other for other, _ in others])
+        report.print_row(workload.name, report.rate(rate), report.rate(cpu_us), *map(report.ratio, ratios[-1]))
+    for name, figure in (("geometric mean", statistics.geometric_mean), ("worst", min)):
+        report.print_row(f"**{name}**", "", "", *(f"**{report.ratio(figure(column))}**" for column in zip(*ratios, strict=True)))

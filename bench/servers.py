@@ -1,0 +1,117 @@
+"""The servers that are compared. Each listens on loopback, syncs before it answers, and ends with its exit stack."""
+
+import contextlib
+import dataclasses
+import os
+import pathlib
+import subprocess
+import sys
+import tempfile
+import time
+import urllib.request
+from collections.abc import Callable, Sequence
+
+from nodes import Nodes, free_base, until
+from placement import wait_for_stable_leaders
+from redis_data import Command, Connection, Refusal
+from reference import ask, last_lines
+
+
+@dataclasses.dataclass(frozen=True)
+class Server:
+    name: str
+    ports: list[int]
+    """Those that take writes."""
+    processes: list[subprocess.Popen[bytes]]
+
+    def port(self, turn: int) -> int:
+        """Rounds go through the nodes in turn, since a command is faster at the leader of its shard."""
+        return self.ports[turn % len(self.ports)]
+
+    def send(self, commands: Sequence[Command], turn: int = 0, extra_replies: int = 0) -> None:
+        """Sends a pipeline on a new connection, and waits for its replies. Exits if one is an error."""
+        connection = Connection(self.port(turn))
+        for reply in connection.pipeline(commands) + [connection.reply() for _ in range(extra_replies)]:
+            if isinstance(reply, Refusal):
+                sys.exit(f"a pipeline that begins with {commands[0][0]} failed on {self.name}: {reply}")
+
+    def cpu_seconds(self) -> float:
+        stats = (pathlib.Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split() for process in self.processes)
+        return sum(int(fields[11]) + int(fields[12]) for fields in stats) / os.sysconf("SC_CLK_TCK")
+
+    def wait_until_idle(self, window_s: float = 0.15) -> None:
+        """Lets replicas and compactions catch up, which would otherwise take the processor from the next server."""
+        for _ in range(int(600 / window_s)):
+            before = self.cpu_seconds()
+            time.sleep(window_s)
+            if self.cpu_seconds() - before < window_s / 5:
+                return
+        sys.exit(f"{self.name} is still busy after ten minutes without load")
+
+
+def start_quorate(stack: contextlib.ExitStack, binary: str, copies: int = 3, name: str = "Quorate") -> Server:
+    nodes = stack.enter_context(Nodes(free_base(copies), copies))
+    nodes.start(binary)
+    nodes.wait_ready()
+    wait_for_stable_leaders(binary, nodes)
+    return Server(name, [nodes.port(number) for number in nodes.numbers], list(nodes.processes.values()))
+
+
+def start_valkey(stack: contextlib.ExitStack, program: str, copies: int = 3) -> Server:
+    flags = ["--save", "", "--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0"]
+    # A rewrite of its log is a child process, whose work would go on unseen during the next server's turn.
+    return start_with_replicas(stack, "Valkey", [program, *flags, "--auto-aof-rewrite-percentage", "0"], copies)
+
+
+def start_kvrocks(stack: contextlib.ExitStack, program: str, copies: int = 3) -> Server:
+    return start_with_replicas(stack, "Kvrocks", [program, "--rocksdb.write_options.sync", "yes"], copies)
+
+
+def start_with_replicas(stack: contextlib.ExitStack, name: str, command: list[str], copies: int) -> Server:
+    master = free_base(copies)
+    ports = range(master, master + copies)
+    commands = [[*command, "--bind", "127.0.0.1", "--port", str(port), "--dir", "."] for port in ports]
+    processes = start_processes(stack, commands, lambda: all(ask(port, "PING") == b"+PONG\r\n" for port in ports))
+    for port in ports[1:]:
+        ask(port, "SLAVEOF", "127.0.0.1", master)
+    until(f"{name} has its replicas", lambda: all(b"master_link_status:up" in ask(port, "INFO") for port in ports[1:]))
+    return Server(name, [master], processes)
+
+
+def start_etcd(stack: contextlib.ExitStack, program: str) -> Server:
+    base, url = free_base(3), "http://127.0.0.1:{}".format
+    ports = [base, base + 1, base + 2]
+    members = ",".join(f"n{port}={url(port + 100)}" for port in ports)
+
+    def command(port: int) -> list[str]:
+        urls = [f"--{flag}-client-urls={url(port)}" for flag in ("listen", "advertise")]
+        urls += [f"--{flag}-peer-urls={url(port + 100)}" for flag in ("listen", "initial-advertise")]
+        return [program, f"--name=n{port}", f"--initial-cluster={members}", *urls]
+
+    def is_ready() -> bool:
+        try:
+            return all(urllib.request.urlopen(f"{url(port)}/health", timeout=10).read() for port in ports)
+        except OSError:
+            return False
+
+    return Server("etcd", ports, start_processes(stack, list(map(command, ports)), is_ready))
+
+
+def start_processes(stack: contextlib.ExitStack, commands: list[list[str]], is_ready: Callable[[], bool]) -> list[subprocess.Popen[bytes]]:
+    """Runs each command in a directory of its own."""
+    logs = {}
+    for command in commands:
+        log = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory())) / "output.log"
+        with log.open("wb") as output:
+            process = stack.enter_context(subprocess.Popen(command, cwd=log.parent, stdout=output, stderr=output))
+        stack.callback(process.kill)
+        logs[process] = log
+
+    def has_started() -> bool:
+        for process, log in logs.items():
+            if process.poll() is not None:
+                sys.exit(f"{commands[0][0]} has ended:\n{last_lines(log)}")
+        return is_ready()
+
+    until(f"{commands[0][0]} is ready", has_started)
+    return list(logs)

@@ -1,0 +1,82 @@
+"""Reads and writes of single keys under kvload: beside etcd, and with millions of keys."""
+
+import argparse
+import contextlib
+import json
+import pathlib
+import re
+import statistics
+import subprocess
+import sys
+import time
+from typing import Any
+
+import report
+from servers import Server, start_etcd, start_quorate
+from workloads import KEYS
+
+
+def run_kvload(given: argparse.Namespace, server: Server, turn: int, keys: int, flags: str) -> Any:
+    """Exits after any error or miss."""
+    flags += f" --proto={'etcd' if server.name == 'etcd' else 'resp'} --endpoints=127.0.0.1:{server.port(turn)} --no-cluster-slots"
+    flags += f" --keys={keys} --seed={time.time_ns()} --op-timeout-ms=60000"
+    result = json.loads(subprocess.check_output([given.kvload, "--json", *flags.split()]))
+    if result["errors"] or result["misses"]:
+        sys.exit(f"{server.name}, {flags}: {result['misses']} misses, errors: {result['error_texts']}")
+    return result
+
+
+def load(given: argparse.Namespace, server: Server, keys: int) -> float:
+    clients = "--clients=512" if server.name == "etcd" else "--clients=16 --pipeline=128"
+    return float(run_kvload(given, server, 0, keys, f"--op=load {clients}")["ops_per_s"])
+
+
+def compare(given: argparse.Namespace, sides: list[tuple[Server, int]], flags: str, figure: str = "ops_per_s") -> list[float]:
+    """Loads servers with their numbers of keys in turns, and returns the median of a figure for each."""
+
+    def run(server: Server, keys: int, turn: int) -> float:
+        result = run_kvload(given, server, turn, keys, f"{flags} --warmup=0.5 --seconds={3 * given.seconds}")
+        server.wait_until_idle()
+        return float(result[figure])
+
+    turns = [[run(*side, turn) for side in sides] for turn in range(given.rounds)]
+    return list(map(statistics.median, zip(*turns, strict=True)))
+
+
+def measure_etcd(stack: contextlib.ExitStack, given: argparse.Namespace) -> None:
+    sides = [(start_quorate(stack, given.binary), KEYS), (start_etcd(stack, given.etcd), KEYS)]
+    for side in sides:
+        load(given, *side)
+    report.print_heading("workload", "Quorate", "ratio to etcd")
+    for name, flags, figure in [
+        ("linearizable reads per second, 64 clients", "--op=get --clients=64", "ops_per_s"),
+        ("writes per second, 64 clients", "--op=put --clients=64", "ops_per_s"),
+        ("median latency of a write in µs, 1 client", "--op=put --clients=1", "p50_us"),
+    ]:
+        ours, theirs = compare(given, sides, flags, figure)
+        report.print_row(name, report.rate(ours), report.ratio(ours / theirs))
+
+
+def settle(given: argparse.Namespace, server: Server, keys: int) -> None:
+    """Waits for the compactions that loading has left, and then reads until two periods in a row are no faster."""
+    server.wait_until_idle(window_s=2)
+    rates: list[float] = []
+    while len(rates) < 3 or max(rates[-2:]) > 1.05 * max(rates[:-2]):
+        rates.append(run_kvload(given, server, 0, keys, "--op=get --clients=64 --pipeline=16 --warmup=0 --seconds=3")["ops_per_s"])
+
+
+def peak_memory(server: Server) -> str:
+    statuses = "".join(pathlib.Path(f"/proc/{process.pid}/status").read_text() for process in server.processes)
+    kibibytes = max(map(int, re.findall(r"VmHWM:\s*(\d+)", statuses)))
+    return f"{kibibytes >> 10:,} MiB"
+
+
+def measure_many_keys(stack: contextlib.ExitStack, given: argparse.Namespace) -> None:
+    small, large = start_quorate(stack, given.binary), start_quorate(stack, given.binary)
+    report.print_heading("keys", "loaded per second", "steady after", "GET", "SET", "peak memory of a node")
+    report.print_row(f"{KEYS:,}", report.rate(load(given, small, KEYS)), "", "1x", "1x", peak_memory(small))
+    loaded, began = load(given, large, given.keys), time.monotonic()
+    settle(given, large, given.keys)
+    steady = f"{time.monotonic() - began:.0f} s"
+    rates = [compare(given, [(large, given.keys), (small, KEYS)], f"--op={operation} --clients=64") for operation in ("get", "put")]
+    report.print_row(f"{given.keys:,}", report.rate(loaded), steady, *(report.ratio(many / few) for many, few in rates), peak_memory(large))
