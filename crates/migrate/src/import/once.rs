@@ -29,7 +29,7 @@ const SESSIONS: usize = 256;
 const RUN_LENGTH: NonZeroUsize = NonZeroUsize::new(32).unwrap();
 /// So many writes to one slot are cheaper as one transaction, even if their order does not matter.
 const TRANSACTION_WRITES_MIN: usize = 256;
-/// From so many requests on, it pays to ask where their leaders are.
+/// A batch with at least this many requests is sent straight to the shards' leaders, which costs a CLUSTER SLOTS.
 const DIRECT_REQUESTS_MIN: usize = 1000;
 /// Half of the shortest `session_ttl_s`. Newer sessions also leave more time for resuming.
 pub(crate) const SESSION_AGE_MAX: Duration = Duration::from_secs(300);

@@ -3,6 +3,7 @@
 //! Examples are hashing a password, listing the clients of all nodes and registering a subscription. The session appends a
 //! [`PendingAction`] to a list that the driver empties after every call. If the action has a reply, the driver passes it back
 //! through one of the session's `complete_*` methods, and no later command of the connection runs before that.
+//! The exception is consecutive SUBSCRIBEs, which share one confirmation.
 
 use quorate_acl::{Change, Digest};
 use quorate_api::Refusal;
@@ -198,7 +199,7 @@ impl ClientSession {
         });
     }
 
-    /// Adds an action that has no reply. It goes before a confirmation that is still in the list, which so covers it.
+    /// Adds an action that has no reply. A waiting `Confirm` stays last, because it confirms only the actions before it.
     pub(super) fn notify(&mut self, action: PendingAction) {
         let index = self.pending_actions.len() - usize::from(self.has_unsent_confirmation());
         self.pending_actions.insert(index, action);

@@ -55,6 +55,7 @@ impl<'k, 't, 'v> Lookups<'k, 't, 'v> {
         others.into_iter().map(prepare).collect()
     }
 
+    /// Whether the collection has a member. Calls must follow the order of the first collection, since the scan only advances.
     pub(crate) fn contains(&mut self, member: &[u8]) -> Result<bool, EngineError> {
         let wanted = position(member);
         while let Some(scan) = &mut self.scan {

@@ -80,7 +80,7 @@ impl CodeFetch {
         }
     }
 
-    /// Has the fetch of a script also store these others, and put them into the node's cache.
+    /// Sets further scripts for the second round to store, and to put into the node's cache.
     pub(super) fn also_store(&mut self, scripts: Vec<Code>) {
         self.to_store = scripts;
     }

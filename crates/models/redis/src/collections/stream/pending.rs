@@ -101,7 +101,7 @@ impl Stream {
         }))
     }
 
-    /// Those of these ascending ids that a group does not have pending, found in one scan.
+    /// Returns the ids that are not in the group's pending entries list. `ids` must ascend, so that one scan suffices.
     pub(crate) fn not_pending(
         &self,
         keys: &Keys<'_, '_>,
