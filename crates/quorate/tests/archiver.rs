@@ -154,6 +154,17 @@ fn a_cluster_that_is_rebuilt_with_its_token_does_not_continue_the_old_logs() {
         until("the archiver has reported", || {
             http(&cluster.nodes[0], "GET", "/v1/health", "").1["archives"][0]["restorable"] == true
         });
+        // Asking the controller takes no permission beyond those of a backup.
+        assert_eq!(
+            ask(&mut client, "ACL SETUSER archiver on >pw %R~* +quorate|backup"),
+            ok()
+        );
+        assert_eq!(ask(&mut client, "AUTH archiver pw"), ok());
+        let listed = ask(&mut client, "QUORATE ARCHIVE LIST");
+        assert!(
+            matches!(&listed, quorate::client::Reply::Array(rows) if rows.len() == 1),
+            "{listed:?}"
+        );
         assert_eq!(archiver.terminate(), Some(0));
         cluster.nodes[0].kill();
         fs::remove_dir_all(&cluster.nodes[0].data).unwrap();

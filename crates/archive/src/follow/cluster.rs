@@ -183,9 +183,9 @@ impl Source for Cluster {
         self.shards().await?;
         let id = Reply::Bulk(format!("{archive_id:016x}").into());
         let has_id = |row: &Reply| matches!(row, Reply::Array(fields) if fields.contains(&id));
-        match self.ask_briefly(Command::read("QUORATE").arg("ARCHIVES")).await? {
+        match self.ask_briefly(step("LIST", &[])).await? {
             Reply::Array(rows) => Ok(rows.iter().any(has_id)),
-            _ => Err(Error::Refused("unexpected reply to QUORATE ARCHIVES".to_owned())),
+            _ => Err(unexpected("LIST")),
         }
     }
 

@@ -2,8 +2,8 @@
 //!
 //! Such a cluster has its old id, and its logs may reach the archived indexes in the same terms. Two things tell it apart:
 //!
-//! - Its controller does not know the archive. That takes cluster version 17, the permission for `INFO`, and an archive
-//!   that the old controller was seen to know.
+//! - Its controller does not know the archive. That takes cluster version 17, and an archive that the old
+//!   controller was seen to know.
 //! - Its entries have other stamps. So otherwise each log's last archived entry is read again, and compared.
 //!
 //! That entry cannot be read if it begins a term, or if the log is compacted exactly up to it. Both are normal for an idle
@@ -56,8 +56,8 @@ impl<S: Source> Archiver<'_, S> {
                 if !std::mem::replace(&mut self.history.has_warned, true) {
                     tracing::warn!(
                         %error,
-                        "cannot ask whether the cluster was rebuilt, which needs cluster version 17 and the \
-                         permission +info; comparing log entries instead, which can miss a rebuild"
+                        "cannot ask whether the cluster was rebuilt, which needs cluster version 17; \
+                         comparing log entries instead, which can miss a rebuild"
                     );
                 }
                 self.writer.link.is_tracked = false;

@@ -23,7 +23,7 @@ use crate::wire::Args;
 const USAGE: Failure = Failure::Fixed(
     "ERR usage: QUORATE ARCHIVE SHARDS, CONTROLLER, LOG <shard> <index> <term> [<store>], ENDED <shard> <index> \
      <term> <store>, OPEN <shard>, PAGE <shard> <view> <page>, CLOSE <shard> <view>, BEGIN, REACHED <milliseconds> \
-     or REPORT <report>, FORGET [<destination>]",
+     or REPORT <report>, LIST, FORGET [<destination>]",
 );
 const NO_ARCHIVES: Failure = Failure::Fixed(
     "LOADING the cluster has no archives yet; retry in a moment if the cluster is new, and otherwise upgrade all \
@@ -63,7 +63,12 @@ pub(super) fn archive(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
             ctx.audit(args);
             return propose(ctx, ControlCommand::ForgetArchive(args.get(3).to_vec().into()));
         }
-        (b"report" | b"forget", 4) => {
+        // QUORATE ARCHIVES, for a user who has only an archiver's permissions.
+        (b"list", 3) if ctx.node.knows(Feature::ArchiveTracking) => {
+            super::listings::query(ctx, ControlQuery::Archives);
+            return Ok(());
+        }
+        (b"report" | b"forget", 4) | (b"list", 3) => {
             return Err(Failure::Fixed(
                 "ERR archives are not told apart until all nodes are upgraded",
             ));
