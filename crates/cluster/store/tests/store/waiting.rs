@@ -19,6 +19,7 @@ use super::scene::*;
 
 scenes! {
     every_wait_ends_with_one_answer_by_its_deadline
+    a_wait_that_arrives_twice_reserves_one_element
 }
 
 const TICK_MS: u32 = 50;
@@ -432,6 +433,18 @@ fn create_coordinator(scene: &mut Scene) {
 fn transaction(key: &'static str) -> ForwardBody {
     let work = Work::Each(vec![(key.into(), Some("5".into()))]);
     ForwardBody::Write(Op::CrossShard(Box::new(CrossShard::new(STREAM, work))))
+}
+
+fn a_wait_that_arrives_twice_reserves_one_element(scene: &mut Scene) {
+    assert_eq!(scene.ask([blocked(1), blocked(2)]), []);
+    assert_eq!(scene.ask([blocked(1)]), [Answer::Nil]);
+    assert_eq!(scene.ask([push()])[1..], [OK, OK]);
+    assert_eq!(
+        scene
+            .ask([1, 2].map(|client| pop(client).into_body(0, true)))
+            .len(),
+        2
+    );
 }
 
 fn push() -> ForwardBody {

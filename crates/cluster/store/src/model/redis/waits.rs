@@ -126,7 +126,24 @@ impl Waits {
     }
 
     /// Adds a blocked client. `read` is answered when the client is woken or times out.
-    pub(crate) fn block(&mut self, wait: Arc<Wait>, read: PendingRead) {
+    ///
+    /// A node sends a wait again if it believes that the leader has changed, and then ignores the answer to the first.
+    /// So `read` takes the place of an earlier request for the same wait, which is returned.
+    pub(crate) fn block(&mut self, wait: Arc<Wait>, read: PendingRead) -> Option<Waiter> {
+        // Under ONCE two connections may wait for the same command, and would displace each other for ever.
+        for wait_id in self
+            .wait_ids_of(wait.run.seed)
+            .into_iter()
+            .filter(|_| wait.session.is_none())
+        {
+            if let Some(client) = self
+                .clients
+                .get_mut(&wait_id)
+                .filter(|client| client.wait == wait)
+            {
+                return Some(std::mem::replace(&mut client.read, read).waiter);
+            }
+        }
         // The client may have been woken before, and lost its element to a faster one.
         let is_same = |other: &Wait| other.run.seed == wait.run.seed && other.run.keys == wait.run.keys;
         self.end_reservations(|reservation| is_same(&reservation.wait));
@@ -149,6 +166,7 @@ impl Waits {
         self.candidates.new.insert(wait_id);
         self.clients
             .insert(wait_id, BlockedClient { arrival, wait, read });
+        None
     }
 
     /// Keeps a client's precedence over other commands until its next request has come.

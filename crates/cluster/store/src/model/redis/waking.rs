@@ -24,7 +24,12 @@ impl Sequencer {
     /// client, a lock, or the running script.
     pub(crate) fn serve(&mut self, shard: &ShardState<'_>, times: Times, read: PendingRead) {
         let answer = match &read.query {
-            Query::Wait(wait) => return self.waits.block(Arc::new(Wait::clone(wait)), read),
+            Query::Wait(wait) => {
+                if let Some(replaced) = self.waits.block(Arc::new(Wait::clone(wait)), read) {
+                    self.output.answer(replaced, Answer::Nil);
+                }
+                return;
+            }
             Query::Replicas { wanted } => return self.waits.count(*wanted, shard.raft.commit(), read),
             Query::Leave { seed, slot } => {
                 for waiter in self.waits.leave(*seed, *slot) {
