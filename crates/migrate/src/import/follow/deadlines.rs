@@ -25,6 +25,7 @@ use super::halt::Halt;
 const SHIFT_MS: i64 = 1 << 45;
 /// The withheld deadlines of keys: the years 3084 to 3224.
 const WITHHELD_MS: Range<i64> = SHIFT_MS..SHIFT_MS + (1 << 42);
+const HOUR_MS: i64 = 3_600_000;
 
 pub(super) const KEY_TAG: u8 = b'k';
 pub(super) const FIELDS_TAG: u8 = b'f';
@@ -78,8 +79,21 @@ impl Deadlines {
             return Ok(at_ms.max(1) + SHIFT_MS);
         }
         // A score is a float, which would round a larger number.
-        self.expires_from(batch, database, key, at_ms.min(SHIFT_MS));
+        self.expires_from(batch, database, key, self.score(at_ms.min(SHIFT_MS)));
         Ok(at_ms)
+    }
+
+    /// The score for a deadline beyond the horizon. A distant one gets a time in the hour before its own, and its exact
+    /// score when the horizon reaches that time.
+    ///
+    /// With exact scores, each key of a batch would rewrite another leaf of the index. This way the keys of one hour are
+    /// appended to each other, and later come due no faster than they were written.
+    fn score(&self, at_ms: i64) -> i64 {
+        if at_ms - self.horizon_ms > 2 * HOUR_MS {
+            (at_ms / HOUR_MS - 1) * HOUR_MS + self.horizon_ms % HOUR_MS
+        } else {
+            at_ms
+        }
     }
 
     /// Records a new deadline of a field of this hash, and returns the one to write.
@@ -135,4 +149,28 @@ fn reserved(key: &[u8], at_ms: i64) -> Halt {
          from a withheld deadline; give it an earlier deadline, or none",
         key.escape_ascii().to_string()
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_score_lies_between_horizon_and_deadline_and_is_exact_at_the_second_time() {
+        let score = |horizon_ms, at_ms| {
+            Deadlines {
+                horizon_ms,
+                ..Deadlines::default()
+            }
+            .score(at_ms)
+        };
+        for horizon_ms in [0, 1, HOUR_MS - 1].map(|ms| 500_000 * HOUR_MS + ms) {
+            for at_ms in (1..30 * HOUR_MS).step_by(59_999).map(|ms| horizon_ms + ms) {
+                let first = score(horizon_ms, at_ms);
+                assert!(horizon_ms < first && first <= at_ms, "{first} for {at_ms}");
+                assert_eq!(score(first, at_ms), at_ms);
+            }
+        }
+        assert_eq!(score(0, 9 * HOUR_MS + 1), score(0, 10 * HOUR_MS - 1));
+    }
 }
