@@ -145,6 +145,14 @@ fn unread_replies_stay_within_the_limit() {
 }
 
 #[test]
+#[ignore = "long"]
+fn unread_replies_to_writes_stay_within_the_limit() {
+    Scene::new(1, 1).run("unread replies to writes", 500, |client| {
+        client.send(&encode(&[b"GETEX", b"k", b"PERSIST"]).repeat(50));
+    });
+}
+
+#[test]
 fn open_transactions_stay_within_the_limit() {
     Scene::new(1, 2).open_transactions(20, 35_000);
 }

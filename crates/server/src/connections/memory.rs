@@ -10,6 +10,8 @@ use super::Connections;
 
 /// How long the queue for memory may stand still before the clients that have read nothing in that time are closed.
 pub(super) const STARVED_US: u64 = 2_000_000;
+/// When a connection must be closed, the memory of a client that reads nothing counts this many times.
+const UNREAD_WEIGHT: usize = 16;
 
 impl Connections {
     /// Whether a session waits for memory. Another worker may free it, which raises no event here.
@@ -67,13 +69,17 @@ impl Connections {
     }
 
     /// Closes the connections that use the most memory until the node is within its limit. Only workers above their
-    /// share do so.
+    /// share do so. Clients that leave their replies unread go first, unless another holds far more.
     #[cold]
     pub(super) fn close_largest(&mut self, registry: &Registry) {
         while self.memory.is_exceeded() && self.held > self.memory.bytes_max() / self.worker.count {
             let connections = self.places.iter().enumerate();
-            let held = connections.filter_map(|(at, place)| Some((place.as_ref()?.held, at)));
-            let Some((held_bytes, at)) = held.max() else {
+            let held = connections.filter_map(|(at, place)| {
+                let connection = place.as_ref()?;
+                let weight = if connection.stall.stuck { UNREAD_WEIGHT } else { 1 };
+                Some((weight * connection.held, connection.held, at))
+            });
+            let Some((_, held_bytes, at)) = held.max() else {
                 return;
             };
             let client = self

@@ -33,7 +33,7 @@ pub(super) struct Stall {
     /// The time of the first tick that saw the connection waiting.
     since_us: Option<u64>,
     /// The client has read nothing between two ticks.
-    stuck: bool,
+    pub(super) stuck: bool,
     /// The sending side is closed, because everything was sent.
     write_closed: bool,
     /// Bytes that came after the end of the session.

@@ -285,6 +285,8 @@ pub(crate) fn weight_in_shared_entry(op: &Op) -> Option<usize> {
     const BYTES_MAX: usize = 8 << 10;
     const COMMAND: usize = 4;
     let weight = match (op, op.commands()) {
+        // These answer with a stored value of any size, and the answers of an entry are all in memory at once.
+        (Op::GetExpire { .. } | Op::GetDelete { .. } | Op::Set { get: true, .. }, _) => 4 * COMMAND,
         (Op::Set { .. }, _) => 1,
         (Op::Each(pairs), _) => pairs.len(),
         (Op::Ran(_) | Op::Ordered(_), _) => COMMAND,
