@@ -10,6 +10,7 @@ use crate::client::Reply;
 use crate::kv::{Effect, Target, text_of, unexpected};
 
 mod atomic;
+mod borders;
 mod compact;
 mod database;
 pub(crate) mod losses;
@@ -194,9 +195,29 @@ enum Command {
     },
     /// Merge two neighboring shards into one
     Merge(merge::Merge),
+    /// Let the scheduler remove the borders between slots that were made by hand, by --shards or by an earlier release
+    #[command(after_help = "To keep one of them again, split its shard at the shard's first slot.")]
+    ReleaseBorders,
     /// Change which stores hold the replicas of a shard
     #[command(subcommand)]
     Replica(replica::Replica),
+}
+
+impl Command {
+    /// The id of the shard that the command is about, if it names one.
+    fn shard_mut(&mut self) -> Option<&mut u64> {
+        use replica::Replica::{Abort, Add, Move, Remove};
+        match self {
+            Self::Shards(which) => which.shard.as_mut(),
+            Self::Split { shard, .. } => shard.as_mut(),
+            Self::Transfer { shard, .. }
+            | Self::Place(place::Place::Move { shard, .. })
+            | Self::Replica(
+                Add { shard, .. } | Remove { shard, .. } | Move { shard, .. } | Abort { shard },
+            ) => Some(shard),
+            _ => None,
+        }
+    }
 }
 
 /// Runs the command.
@@ -212,8 +233,11 @@ pub fn run(args: CtlArgs) -> Result<(), Failure> {
     })
 }
 
-fn dispatch(target: &Target, command: Command, format: Format) -> Result<(), Failure> {
+fn dispatch(target: &Target, mut command: Command, format: Format) -> Result<(), Failure> {
     let json = format == Format::Json;
+    if let Some(shard) = command.shard_mut() {
+        *shard = borders::successor(target, *shard);
+    }
     match command {
         Command::Status => status::run(target, format),
         Command::MayStop(args) => may_stop::run(target, &args, format),
@@ -244,6 +268,7 @@ fn dispatch(target: &Target, command: Command, format: Format) -> Result<(), Fai
             ..
         } => split::at_key(target, space, &key, json),
         Command::Split { shard, slot, .. } => split::by_id(target, shard.unwrap_or_default(), slot, json),
+        Command::ReleaseBorders => borders::release(target, json),
         Command::Merge(args) => merge::run(target, args, json),
         Command::Replica(command) => replica::run(target, command, json),
     }

@@ -37,6 +37,7 @@ mod key_spaces;
 mod kill_loop;
 mod large_values;
 mod life;
+mod locality;
 mod locks;
 mod long_commands;
 mod long_replies;

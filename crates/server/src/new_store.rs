@@ -130,7 +130,7 @@ fn format_as(
     } else {
         numbering
     };
-    Remembered::new(config, numbering).write(&config.data)?;
+    Remembered::new(config, numbering, first.is_some() && !config.is_given("shards")).write(&config.data)?;
     // The initial entries go into a single log. The store is reopened below with the configured number of workers.
     let mut opened = open(dir, identity, config, 1)?;
     let engine_failed = |source| RunError::Engine {

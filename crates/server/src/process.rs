@@ -1,5 +1,6 @@
 //! The resource usage of this process, read on demand.
 
+use quorate_proto::ProcessorUse;
 use quorate_resp::system::{CpuTimes, System};
 use rustix::process::{Resource, getrlimit};
 use serde::Serialize;
@@ -26,6 +27,28 @@ impl Usage {
             open_files: platform::open_files(),
             open_files_max: getrlimit(Resource::Nofile).current,
         }
+    }
+}
+
+/// Measures how busy this process and its machine are.
+#[derive(Debug, Default)]
+pub(crate) struct ProcessorMeter {
+    /// The time of the last reading, with the used and the idle seconds until then.
+    last: Option<(u64, f64, f64)>,
+}
+
+impl ProcessorMeter {
+    /// The use since the last call.
+    pub(crate) fn read(&mut self, now_us: u64) -> Option<ProcessorUse> {
+        let ((machine, idle_s), times) = (platform::idle_time()?, platform::process_times());
+        let used_s = times.user + times.system;
+        let (before_us, used_before_s, idle_before_s) = self.last.replace((now_us, used_s, idle_s))?;
+        let us_per_second = |seconds: f64| (seconds * 1e12 / (now_us - before_us).max(1) as f64) as u32;
+        Some(ProcessorUse {
+            machine,
+            used_us: us_per_second(used_s - used_before_s),
+            idle_us: us_per_second(idle_s - idle_before_s),
+        })
     }
 }
 

@@ -60,6 +60,7 @@ use crate::connections::{Connections, PLACES};
 use crate::grpc::MapKeeper;
 use crate::jobs::{Ended, Jobs};
 use crate::mailboxes::{MailboxState, Mailboxes};
+use crate::process::ProcessorMeter;
 use crate::publish::{Publisher, Sources};
 use crate::run::RunError;
 use crate::scripts::Scripts;
@@ -124,6 +125,7 @@ pub(crate) struct Reactor {
     links: Option<Links>,
     worker_links: WorkerLinks,
     workers: Workers,
+    processors: ProcessorMeter,
 
     // The clients.
     ports: Ports,
@@ -162,6 +164,7 @@ impl Reactor {
             links: parts.links,
             worker_links: parts.worker_links,
             workers: Workers::new(worker, parts.mailboxes),
+            processors: ProcessorMeter::default(),
             ports: parts.ports,
             connections: Connections::new(FIRST_CLIENT_TOKEN, parts.client_memory, worker),
             exchange: Exchange::default(),
@@ -485,6 +488,10 @@ impl Reactor {
         if sync_us > 0 {
             self.store.log_synced(sync_us);
         }
+        self.store.report_traffic(|| quorate_proto::Traffic {
+            processors: self.processors.read(self.times.mono_us),
+            ..self.view.view().diagnosis.take_traffic()
+        });
         self.store.handle(self.times, Input::Tick)?;
         self.expire_client_lists()?;
         self.monitors_tick()?;

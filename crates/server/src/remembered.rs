@@ -31,6 +31,9 @@ pub(crate) struct Remembered {
     /// How long the previous process refused to vote after hearing from a leader, which that leader's lease relies on
     /// (L2).
     promise_ms: u64,
+    /// Whether the node has founded its cluster without `--shards`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) automatic_first_borders: bool,
 }
 
 impl Remembered {
@@ -38,13 +41,15 @@ impl Remembered {
     const WITHOUT_FILE: Self = Self {
         numbering: Inherited::Proxy,
         promise_ms: 500,
+        automatic_first_borders: false,
     };
 
-    pub(crate) fn new(config: &ServerConfig, numbering: Inherited) -> Self {
+    pub(crate) fn new(config: &ServerConfig, numbering: Inherited, automatic_first_borders: bool) -> Self {
         let timeout_ms = u64::from(config.tick_ms) * u64::from(config.election_ticks);
         Self {
             numbering,
             promise_ms: if config.leases { timeout_ms } else { 0 },
+            automatic_first_borders,
         }
     }
 
@@ -83,7 +88,7 @@ impl Remembered {
             tracing::info!("redis_mode is single, as this node has learned from its cluster");
             config.settings.redis_mode = RedisMode::Single;
         }
-        let now = Self::new(config, numbering);
+        let now = Self::new(config, numbering, before.automatic_first_borders);
         if now.promise_ms < before.promise_ms {
             // The store itself refuses votes only for its current, shorter election timeout (L6).
             tracing::info!(

@@ -20,6 +20,7 @@ use crate::jobs::{JobPools, Jobs};
 use crate::log_writer::LogWriter;
 use crate::mailboxes::Mailboxes;
 use crate::reactor::{self, Disk, FIRST_PEER_TOKEN, FIRST_WORKER_LINK_TOKEN, Links, Parts, Ports, WAKE};
+use crate::remembered::Remembered;
 use crate::run::{Opened, RunError, random_u128};
 use crate::scripts::{ScriptPool, Scripts};
 use crate::status::Shared;
@@ -54,7 +55,8 @@ impl Node {
             (engine.clone(), recovered, machine)
         });
         let (config, process) = (&self.config, random_u128()? as u64);
-        let options = config.store_options(random_u128()? as u64);
+        let mut options = config.store_options(random_u128()? as u64);
+        options.automatic_first_borders = Remembered::read(&config.data)?.automatic_first_borders;
         let stores = Store::open_workers(identity, process, options, parts.collect(), clock::now())?;
 
         let polls = stores

@@ -147,6 +147,7 @@ fn beat(store: u64, seq: u64, term: u64, shards: impl Iterator<Item = u64>) -> H
         }
     };
     Heartbeat {
+        traffic: Default::default(),
         seq,
         store: StoreHeartbeat {
             store: StoreId(store),

@@ -57,9 +57,9 @@ pub use placement::{DEFAULT_GROUP, GROUP_STORES_MAX, GROUPS_MAX};
 pub use quorate_proto::{Reason, Task};
 pub use recovery::Survivors;
 pub use schedule::{
-    BEGIN_US, Cluster, ClusterView, Condition, Disk, END_US, Findings, MemberView, Operator, Operators,
-    REST_US, RETURN_US, RoundTrips, Running, ShardFigures, ShardView, StoreFigures, StoreInfo, StoreView,
-    operators, replicas_for, seen,
+    BEGIN_US, BorderPlan, Cluster, ClusterView, Condition, Disk, END_US, Findings, MemberView, Operator,
+    Operators, REST_US, RETURN_US, RoundTrips, Running, ShardFigures, ShardView, StoreFigures, StoreInfo,
+    StoreView, operators, replicas_for, seen,
 };
 pub use shard_map::{Known, Refused, ShardMap};
 pub use state::Controller;

@@ -1,7 +1,7 @@
 //! What the controller's leader knows of the cluster from heartbeats. It is not replicated: a new leader starts from
 //! nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_proto::{
     Heartbeat, ORDERS_MAX, OperationRow, OperationState, Order, Service, ShardHeartbeat, ShardLookup,
@@ -98,6 +98,9 @@ impl Overview {
             return None;
         }
         self.trends.hear_store(&heartbeat.store);
+        self.trends
+            .traffic
+            .hear(leadership.now_us, heartbeat.store.store, &heartbeat.traffic);
         let mut refused = 0;
         for shard in &heartbeat.shards {
             if !self
@@ -127,6 +130,12 @@ impl Overview {
         if self.merge_requests.insert(border.clone(), now_us).is_none() {
             self.idle_inputs = None;
         }
+    }
+
+    /// What [`Cluster::removed_borders`] should be, once the schedulers have run.
+    #[must_use]
+    pub fn removed_borders(&self) -> Option<&BTreeSet<u16>> {
+        self.trends.borders.wanted.as_ref()
     }
 
     /// The operations that are impossible, running, or have ended lately.

@@ -9,6 +9,7 @@
 //! 'g'  ->  the safe point and its holds: version:u8, SafePoint; no row before their first change
 //! 'i'  ->  the next id: version:u8 next_id:u64 LE
 //! 'k' shard:u64 BE  ->  the shard with which a key space began: version:u8, FirstRegion
+//! 'm'  ->  the borders that the scheduler has removed: version:u8 (slot:u16 LE)*; no row while there are none
 //! 'p'  ->  how recent the archive and the last backup are: version:u8, Copies; no row before the first report
 //! 'q'  ->  the archives: version:u8, TrackedArchives; no row while no archiver has reported an id
 //! 'r' shard:u64 BE  ->  how the shard went on after it lost its majority: version:u8, Recovery
@@ -19,6 +20,7 @@
 //! 'u'  ->  the users: version:u8, Users; no row before their first change
 //! ```
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use bytes::{Buf, Bytes};
@@ -41,6 +43,8 @@ pub(crate) const FIRST: &[u8] = b"b";
 pub(crate) const ATOMIC: &[u8] = b"a";
 /// The row that says how recent the archive and the last backup are.
 pub(crate) const COPIES: &[u8] = b"p";
+/// The row of the borders that the scheduler has removed.
+pub(crate) const BORDERS: &[u8] = b"m";
 /// The row of the archives.
 pub(crate) const ARCHIVES: &[u8] = b"q";
 /// The row of the next id.
@@ -142,6 +146,23 @@ pub(crate) fn read_atomic(value: &[u8]) -> Result<bool, String> {
     match *value {
         [VERSION, is_on @ (0 | 1)] => Ok(is_on == 1),
         _ => Err(format!("the setting atomic: {value:?}")),
+    }
+}
+
+pub(crate) fn borders_row(slots: &BTreeSet<u16>) -> (Bytes, Option<Bytes>) {
+    let value = [VERSION]
+        .into_iter()
+        .chain(slots.iter().flat_map(|slot| slot.to_le_bytes()));
+    (
+        Bytes::from_static(BORDERS),
+        (!slots.is_empty()).then(|| value.collect()),
+    )
+}
+
+pub(crate) fn read_borders(value: &[u8]) -> Result<BTreeSet<u16>, String> {
+    match value.strip_prefix(&[VERSION]).map(<[u8]>::as_chunks) {
+        Some((slots, [])) => Ok(slots.iter().copied().map(u16::from_le_bytes).collect()),
+        _ => Err(format!("the removed borders: {value:?}")),
     }
 }
 

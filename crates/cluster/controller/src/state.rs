@@ -52,6 +52,8 @@ pub struct Controller {
     pub(crate) users: Users,
     /// Whether writes over several slots are atomic, once that is recorded.
     atomic: Option<bool>,
+    /// The borders that the scheduler has removed because commands cross them, each by the slot after it.
+    removed_borders: BTreeSet<u16>,
     copies: CopyTracker,
     /// The timestamp oracle.
     timestamps: Timestamps,
@@ -192,6 +194,19 @@ impl Controller {
         Ok(Answer::Int(i64::try_from(answer).unwrap_or(i64::MAX)))
     }
 
+    /// The commands that record which borders the scheduler has decided to remove, or has restored.
+    fn unrecorded_borders(&self, leadership: Leadership) -> Vec<ControlCommand> {
+        let wanted = self.heard_in(leadership).and_then(Overview::removed_borders);
+        let Some(wanted) = wanted.filter(|wanted| **wanted != self.removed_borders) else {
+            return Vec::new();
+        };
+        // A group that has joined a merged cluster found no shards to take.
+        let shares = wanted.is_empty() && self.history.newest().groups.len() > 1;
+        let rebalance = shares.then_some(ControlCommand::Place(PlacementCommand::Rebalance));
+        let record = ControlCommand::SetRemovedBorders(wanted.iter().copied().collect());
+        rebalance.into_iter().chain([record]).collect()
+    }
+
     fn set_next_id(&mut self, next_id: u64, rows: &mut RowChanges) {
         assert!(
             next_id > self.next_id,
@@ -222,6 +237,7 @@ impl StateMachine for Controller {
                 rows::SAFE_POINT => self.safe_point = rows::read_safe_point(value)?,
                 rows::CLUSTER => self.switched_to = rows::read_cluster(value)?,
                 rows::ATOMIC => self.atomic = Some(rows::read_atomic(value)?),
+                rows::BORDERS => self.removed_borders = rows::read_borders(value)?,
                 rows::COPIES => self.copies.summary = Some(rows::read_copies(value)?),
                 rows::ARCHIVES => self.copies.archives = rows::read_archives(value)?,
                 rows::USERS => self.users = rows::read_users(value)?,
@@ -281,6 +297,11 @@ impl StateMachine for Controller {
                 }
                 Ok(Answer::Ok)
             }
+            ControlCommand::SetRemovedBorders(slots) => {
+                self.removed_borders = slots.iter().copied().collect();
+                rows.push(rows::borders_row(&self.removed_borders));
+                Ok(Answer::Ok)
+            }
             ControlCommand::Copied(report) => self.copies.take_report(*report, stamp_ms, rows),
             ControlCommand::TrackArchive(report) => self.copies.track(report, stamp_ms, rows),
             ControlCommand::ForgetArchive(destination) => Ok(self.copies.forget(destination, rows)),
@@ -316,6 +337,7 @@ impl StateMachine for Controller {
             | ControlCommand::Switch { .. }
             | ControlCommand::SetUsers { .. }
             | ControlCommand::SetAtomic { .. }
+            | ControlCommand::SetRemovedBorders(_)
             | ControlCommand::Copied(_)
             | ControlCommand::TrackArchive(_)
             | ControlCommand::ForgetArchive(_)
@@ -361,6 +383,8 @@ impl StateMachine for Controller {
                 schedule,
                 split_bytes,
                 has_usage: self.version() >= Feature::UsageReports.since(),
+                first_shards: first.shards,
+                removed_borders: &self.removed_borders,
             };
             overview.schedule(leadership.now_us, &cluster, counters);
         }
@@ -423,6 +447,7 @@ impl StateMachine for Controller {
         splits
             .map(ControlCommand::Place)
             .chain(spaces.unwrap_or_default())
+            .chain(self.unrecorded_borders(leadership))
             .collect()
     }
 

@@ -284,6 +284,9 @@ pub struct StoreOptions {
     /// Settings of the controller's schedulers, for the time in which this store leads the controller. `None` switches
     /// them off.
     pub schedule: Option<Policy>,
+    /// Whether this store has founded the cluster, and the user has not chosen the number of shards. The scheduler may then
+    /// remove their borders.
+    pub automatic_first_borders: bool,
     /// Whether the cluster keeps its version after an upgrade, until [`Input::FinishUpgrade`]. One store is enough.
     pub hold_upgrades: bool,
     /// Whether to move leaderships to each shard's preferred store. Ignored if the schedulers are on, since they move
@@ -325,6 +328,7 @@ impl Default for StoreOptions {
             txn_retention_ms: 3 * 3_600_000,
             requests_max: 200_000,
             schedule: Some(Policy::default()),
+            automatic_first_borders: false,
             hold_upgrades: false,
             spread_leaders: true,
             coordinators_min: 1,

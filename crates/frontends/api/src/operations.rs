@@ -27,6 +27,8 @@ pub(crate) fn reason_fields(reason: Option<Reason>) -> Row {
         Some(Reason::Busy) => ("busy", "too much load for one shard"),
         Some(Reason::Workers) => ("workers", "too few shards for the workers"),
         Some(Reason::Quiet) => ("quiet", "small, quiet neighbors merge"),
+        Some(Reason::Clients) => ("clients", "its clients are at that store"),
+        Some(Reason::Crossing) => ("crossing", "many commands use keys of both"),
         Some(Reason::Requested) => ("requested", "requested by an operator"),
     };
     vec![("reason", text(name)), ("why", text(phrase))]

@@ -17,7 +17,7 @@ use crate::kv::Target;
 pub(super) struct Shards {
     /// Show only the shard with this id
     #[arg(long, value_name = "ID")]
-    shard: Option<u64>,
+    pub(super) shard: Option<u64>,
     /// Show only the shard of this key
     #[arg(long)]
     key: Option<String>,

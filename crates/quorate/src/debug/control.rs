@@ -68,6 +68,9 @@ pub(super) fn command(of: &ControlCommand) -> String {
             format!("the archive {} is forgotten", destination.escape_ascii())
         }
         ControlCommand::Copied(CopyReport::BackedUp) => "a backup is finished".to_owned(),
+        ControlCommand::SetRemovedBorders(slots) => {
+            format!("the scheduler removes the borders at slots {slots:?}")
+        }
         ControlCommand::SetAtomic { is_on, is_default } => {
             let state = if *is_on { "on" } else { "off" };
             format!(

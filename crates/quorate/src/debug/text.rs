@@ -458,6 +458,7 @@ fn op(of: &Op) -> String {
         ),
         Op::Merge(MergeStep::Commit(merged)) => format!("(the merge into shard {merged} happens)"),
         Op::Merge(MergeStep::Rollback(merged)) => format!("(the merge into shard {merged} is rolled back)"),
+        Op::Merge(MergeStep::ReleaseStart) => "(the shard's first border becomes automatic)".to_owned(),
         Op::Merge(MergeStep::KeepStart) => "(the shard's first border counts as made by hand)".to_owned(),
         Op::Noop => "(time goes on)".to_owned(),
         Op::Control(command) => format!("(controller: {})", control::command(command)),

@@ -116,12 +116,12 @@ impl Node {
             if !Self::is_formatted(id, data) {
                 // The directory belongs to `dev`. A user who removes it wants a new cluster.
                 first_start.push(("--new-cluster", "on".to_owned()));
-                first_start.push(("--shards", saved.shards.to_string()));
+                first_start.extend(saved.shards_flag());
             }
         } else if !saved.bootstrap_token.is_empty() {
             let members = all[..first].iter().enumerate();
             let members = members.map(|(n, p)| format!("{}=127.0.0.1:{}", n + 1, p.peer));
-            first_start.push(("--shards", saved.shards.to_string()));
+            first_start.extend(saved.shards_flag());
             first_start.push(("--store-id", id.to_string()));
             first_start.push(("--bootstrap", members.collect::<Vec<_>>().join(",")));
             first_start.push(("--bootstrap-token", saved.bootstrap_token.clone()));

@@ -10,6 +10,7 @@ use super::layout::{Layout, LayoutArgs};
 use super::node::Node;
 
 const FILE: &str = "dev.json";
+const DEFAULT_SHARDS: u32 = 8;
 /// The most nodes that the flags allow: nine controllers and nine groups of nine stores.
 const NODES_MAX: u16 = 90;
 
@@ -30,6 +31,9 @@ pub(super) struct SavedCluster {
     /// Whether the file existed.
     #[serde(skip)]
     pub(super) found: bool,
+    /// Whether this run was given the number of shards.
+    #[serde(skip)]
+    has_chosen_shards: bool,
 }
 
 impl SavedCluster {
@@ -60,17 +64,27 @@ impl SavedCluster {
                 dir.display(),
                 saved.layout
             )),
-            _ => Ok(saved),
+            _ => Ok(Self {
+                has_chosen_shards: shards.is_some(),
+                ..saved
+            }),
         }
+    }
+
+    /// The flag that founders get, if the user has chosen the number of shards. It also fixes their borders.
+    pub(super) fn shards_flag(&self) -> Option<(&'static str, String)> {
+        (self.has_chosen_shards || self.shards != DEFAULT_SHARDS)
+            .then(|| ("--shards", self.shards.to_string()))
     }
 
     /// The content for a new cluster.
     fn new(shards: Option<u32>, asked: LayoutArgs) -> Self {
         Self {
             bootstrap_token: random_token(),
-            shards: shards.unwrap_or(8),
+            shards: shards.unwrap_or(DEFAULT_SHARDS),
             layout: Layout::of(asked, Layout::default()),
             is_grouped: false,
+            has_chosen_shards: false,
             found: false,
         }
     }
@@ -80,9 +94,10 @@ impl SavedCluster {
     fn from_nodes(dir: &Path, shards: Option<u32>, asked: LayoutArgs) -> Result<Self, String> {
         let saved = Self {
             bootstrap_token: String::new(),
-            shards: shards.unwrap_or(8),
+            shards: shards.unwrap_or(DEFAULT_SHARDS),
             layout: Layout::of(asked, Layout::default()),
             is_grouped: false,
+            has_chosen_shards: false,
             found: true,
         };
         let formatted: Vec<u16> = (1..=NODES_MAX)

@@ -120,6 +120,9 @@ wire! {
         TrackArchive(ArchiveReport) = 220,
         /// The archives at this destination are given up. Answers how many there were.
         ForgetArchive(Bytes) = 221,
+        /// Records the borders that the scheduler removes because commands cross them, each by the slot after it.
+        /// Answers Ok.
+        SetRemovedBorders(Vec<u16>) = 222,
         /// Sets whether `MSET`, `DEL`, `UNLINK` and flushes over several slots are atomic. Answers Ok.
         SetAtomic {
             /// The new setting.
@@ -215,6 +218,7 @@ impl ControlCommand {
     pub fn feature(&self) -> Option<Feature> {
         match self {
             Self::SetUsers { .. } => Some(Feature::Users),
+            Self::SetRemovedBorders(_) => Some(Feature::TrafficReports),
             Self::Copied(_) => Some(Feature::Archives),
             Self::TrackArchive(_) | Self::ForgetArchive(_) => Some(Feature::ArchiveTracking),
             Self::Place(PlacementCommand::Merge { .. }) => Some(Feature::Merges),

@@ -133,6 +133,8 @@ pub enum Feature {
     ModuleTypes,
     /// Commands have the options that Valkey has added to them.
     ValkeyOptions,
+    /// Heartbeats carry samples of the clients' commands, and the scheduler removes borders that they cross.
+    TrafficReports,
 }
 
 impl Feature {
@@ -196,6 +198,7 @@ impl Feature {
             | Feature::SentinelProbes
             | Feature::ModuleTypes
             | Feature::ValkeyOptions
+            | Feature::TrafficReports
             | Feature::RefusalReasons => 17,
         }
     }

@@ -14,7 +14,7 @@ use quorate_request::Span;
 use quorate_storage::{Incarnation, ShardId, StoreId};
 
 use crate::codec::{Added, AtMost, Fixed, wire};
-use crate::{Epoch, Manage, Service, ShardMember, ShardUsage, StoreRecord, StoreUsage};
+use crate::{Epoch, Manage, Service, ShardMember, ShardUsage, StoreRecord, StoreUsage, Traffic};
 
 /// The most orders in one [`HeartbeatAnswer`]. The rest follow in the next.
 pub const ORDERS_MAX: usize = 64;
@@ -25,6 +25,8 @@ wire! {
     /// Sent periodically by every store to the controller's leader.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct Heartbeat {
+        /// The commands of the store's clients. Empty before [`Feature::TrafficReports`](crate::Feature::TrafficReports).
+        pub traffic: Traffic as Added,
         /// A sequence number per sending process, from 1.
         pub seq: u64,
         /// The state of the store.

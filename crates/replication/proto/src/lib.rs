@@ -62,6 +62,7 @@ mod set;
 mod sets;
 mod shared_entry;
 mod stored;
+mod traffic;
 mod usage;
 mod users;
 
@@ -154,5 +155,6 @@ pub use stored::{
     encode_shard_info, encode_snapshot_meta, encode_span, encode_store_record, encode_tracked_archives,
     encode_users,
 };
+pub use traffic::{CommandSample, ProcessorUse, TRAFFIC_SAMPLES_MAX, Traffic};
 pub use usage::{ShardUsage, ShardWork, StoreUsage};
 pub use users::{Asked, Edition, Users, UsersMessage};

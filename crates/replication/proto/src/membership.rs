@@ -114,6 +114,8 @@ wire! {
             /// Whether no operator has asked for it. It is then refused if the border was made by hand.
             is_automatic: bool,
         } = 212,
+        /// Lets the scheduler remove the border at the shard's start. Answers Ok.
+        ReleaseStart = 222,
         /// Transfers leadership to a store. Answers Ok once the transfer has begun.
         Transfer {
             /// A store with a voter of the shard.

@@ -50,6 +50,8 @@ wire! {
         /// An operator has asked for the border at which the shard begins, so it is no longer automatic. Raises the
         /// version, which stops the merges that were planned before.
         KeepStart = 4,
+        /// The border at which the shard begins becomes automatic.
+        ReleaseStart = 5,
     }
 
     /// The part of a shard's replicated state that concerns merges.

@@ -413,6 +413,7 @@ impl Op {
             Op::Prepare(_) | Op::Finish(_) | Op::CrossShard(_) | Op::Decide(_) => Some(Feature::CrossShard),
             Op::Overdue(_) | Op::DecideAndPublish { .. } => Some(Feature::MessageOrder),
             Op::Control(command) => command.feature(),
+            Op::Merge(MergeStep::ReleaseStart) => Some(Feature::TrafficReports),
             Op::Merge(_) => Some(Feature::Merges),
             Op::Split(split) if split.is_automatic => Some(Feature::ScheduledSplits),
             Op::Split(split) if Unsplittable::at(split.border.slot()).is_some() => Some(Feature::CrossShard),

@@ -75,6 +75,10 @@ wire! {
         Quiet = 16,
         /// An operator has asked for it.
         Requested = 17,
+        /// Most of the shard's commands arrive at another store than its leader's.
+        Clients = 18,
+        /// Many commands use keys of both the shard and its neighbor.
+        Crossing = 19,
     }
 
     /// How far an operation has got.

@@ -522,6 +522,7 @@ fn an_event_with_fields_keeps_its_bytes() {
 fn usage_in_heartbeats_comes_back_as_it_was() {
     let mut g = Gen::new(1);
     let mut beat = Heartbeat {
+        traffic: Default::default(),
         seq: 1,
         store: g.store_heartbeat(),
         shards: vec![g.shard_heartbeat(); 3],
@@ -531,6 +532,11 @@ fn usage_in_heartbeats_comes_back_as_it_was() {
         round_trips_us: [(StoreId(2), 350)].into(),
         ..StoreUsage::default()
     });
+    beat.traffic = quorate_proto::Traffic {
+        commands: 256,
+        samples: vec![Default::default(); 2],
+        processors: Some(Default::default()),
+    };
     beat.shards[0].usage = Some(ShardUsage::default());
     beat.shards[2].usage = Some(ShardUsage {
         work: Some(ShardWork {

@@ -100,6 +100,8 @@ settings! {
         #[arg(num_args = 0..=1, default_missing_value = "on", hide_short_help = true)]
         new_cluster: Switch as bool = Switch::Off;
         /// Number of shards of a new cluster; the same on every member.
+        ///
+        /// If it is not given, the scheduler may [merge them](scheduling.md#following-the-clients).
         #[arg(hide_short_help = true)]
         shards: Count as u32 = 8, in 1..=16_384;
         /// Number of replicas of each shard of a new cluster, at most one per node; the same on every member.

@@ -75,6 +75,23 @@ pub(crate) fn process_times() -> CpuTimes {
     read_times("/proc/self/stat")
 }
 
+/// A number that all processes of this machine share, and the seconds for which its cores have been idle in all.
+pub(crate) fn idle_time() -> Option<(u64, f64)> {
+    let boot_id = read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+    let machine = u128::from_str_radix(&boot_id.trim().replace('-', ""), 16).ok()? as u64;
+    // The line of all cores begins: cpu user nice system idle iowait.
+    let stat = read_to_string("/proc/stat").ok()?;
+    let ticks = stat
+        .split_whitespace()
+        .skip(4)
+        .take(2)
+        .map(|ticks| ticks.parse::<f64>().ok());
+    Some((
+        machine,
+        ticks.sum::<Option<f64>>()? / rustix::param::clock_ticks_per_second() as f64,
+    ))
+}
+
 pub(crate) fn main_thread_times() -> CpuTimes {
     read_times(&format!("/proc/self/task/{}/stat", std::process::id()))
 }

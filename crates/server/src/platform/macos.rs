@@ -76,6 +76,11 @@ pub(crate) fn process_times() -> CpuTimes {
     }
 }
 
+/// Unknown, since it would take a Mach call and so unsafe code.
+pub(crate) fn idle_time() -> Option<(u64, f64)> {
+    None
+}
+
 /// Zero, since `getrusage` on macOS does not report single threads.
 pub(crate) fn main_thread_times() -> CpuTimes {
     CpuTimes::default()

@@ -58,7 +58,9 @@ impl Reactor {
         } else {
             Inherited::Proxy
         };
-        Remembered::new(&self.config, numbering).write(&self.config.data)?;
+        let mut remembered = Remembered::read(&self.config.data)?;
+        remembered.numbering = numbering;
+        remembered.write(&self.config.data)?;
         if is_single {
             self.config.settings.redis_mode = RedisMode::Single;
         }

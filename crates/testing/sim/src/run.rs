@@ -120,6 +120,7 @@ pub fn run_recorded(
 ) -> (Result<Report, Box<Failure>>, History) {
     let mut plan = Plan::derive(seed, profile, options);
     plan.add_archiver(seed);
+    plan.store.automatic_first_borders = seed.is_multiple_of(3);
     // The world is created outside of the closure, so that its state can still be reported after a panic.
     let mut world = World::new(seed, plan.clone(), options.trace.clone());
     world.stop_at(options.until_us);

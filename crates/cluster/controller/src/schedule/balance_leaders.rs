@@ -22,14 +22,15 @@ pub(super) fn targets(view: &ClusterView, of: &ShardView) -> impl Iterator<Item 
     members.map(|member| member.store).filter(can)
 }
 
-/// Whether a transfer to `to` neither undoes a recent one, nor gives a reason for another by load or distance.
+/// Whether a transfer to `to` neither undoes a recent one, nor gives a reason for another by load, distance or clients.
 fn is_harmless(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardView, to: StoreId) -> bool {
     let (leader_us, follower_us) = work_of(view, of);
     let keeps_work_even = load.group_of(view, shard).is_none_or(|group| {
         let usage = &load.usage;
         usage.tolerates_work(view, &group.usage, (of.leader, to), leader_us - follower_us)
     });
-    !of.figures.keeps_leader && keeps_work_even && is_near(view, &Vec::from_iter(of.stores()), to)
+    let may_move = !of.figures.keeps_leader && !of.figures.has_followed_clients && !of.is_led_at_clients();
+    may_move && keeps_work_even && is_near(view, &Vec::from_iter(of.stores()), to)
 }
 
 /// Transfers the leadership if the leader's store is draining, or leads at least `DEAD_BAND` more shards than another

@@ -23,7 +23,10 @@ pub(super) fn leader(view: &ClusterView, load: &Load, shard: ShardId, of: &Shard
     // A new leader of the controller has to learn the whole cluster again.
     let group = &load.group_of(view, shard).filter(|_| shard != CONTROLLER)?.usage;
     let (leader_us, follower_us) = work_of(view, of);
-    let may_move = of.figures.is_measured && !of.figures.keeps_leader && leader_us > follower_us;
+    let may_move = of.figures.is_measured
+        && !of.figures.keeps_leader
+        && !of.is_led_at_clients()
+        && leader_us > follower_us;
     if !may_move || !load.usage.is_overloaded(view, group, of.leader) {
         return None;
     }
@@ -76,7 +79,10 @@ pub(super) fn replica(view: &ClusterView, load: &Load, shard: ShardId, of: &Shar
         let helps = |to: StoreId| group.work.improves(work(from, 0), work(to, follower_us));
         Some(movable.operator(from, least_busy(from, &helps)?, Reason::Hot))
     };
-    let relieves_leader = needs_relief(of.leader) && !of.figures.keeps_leader && leader_us > follower_us;
+    let relieves_leader = needs_relief(of.leader)
+        && !of.figures.keeps_leader
+        && !of.is_led_at_clients()
+        && leader_us > follower_us;
     let relieves = |store: &StoreId| *store != of.leader && follower_us > 0 && needs_relief(*store);
     let operator = sources
         .iter()

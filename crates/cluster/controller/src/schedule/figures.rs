@@ -60,6 +60,10 @@ pub struct ShardFigures {
     pub quiet_us: u64,
     /// Whether the leader has moved too recently to move for balance, load or distance.
     pub keeps_leader: bool,
+    /// The store at which most of its commands arrive, if leading there would not overload that store.
+    pub clients_at: Option<StoreId>,
+    /// Whether the leader has moved to its clients too recently to do so again, or to move for the sake of counts.
+    pub has_followed_clients: bool,
     /// Whether a replica has moved for load too recently for another to do so.
     pub keeps_replicas: bool,
     /// Whether a split or merge has failed too recently to try another.

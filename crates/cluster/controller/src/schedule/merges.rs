@@ -1,8 +1,8 @@
-//! Merges neighboring shards: those that are small and quiet, and those that an operator has named.
+//! Merges neighboring shards: those that are small and quiet, and those that an operator or `borders` has named.
 //!
 //! A merge needs both shards on the same stores, so the smaller one first moves to the stores of the larger.
 //!
-//! The scheduler only undoes automatic splits (M5). It stays well below the size and the load at which a shard is split,
+//! A merge of quiet shards only undoes an automatic split (M5). It stays well below the size and the load at which a shard is split,
 //! and leaves as many shards of slots as `splits` would make. So it never undoes a split while its cause lasts.
 //!
 //! Codes such as M5 name rules in `docs/internals/rules.md`.
@@ -10,8 +10,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_proto::{GroupId, MERGE_BYTES_MAX, OperationState, Reason, Task};
-use quorate_request::Span;
+use quorate_request::{Address, SLOTS, Span};
 use quorate_storage::{ShardId, StoreId};
+use quorate_store::first_span;
 
 use super::Operator;
 use super::load::Load;
@@ -49,11 +50,15 @@ pub(crate) fn are_neighbors(left: &Span, right: &Span) -> bool {
 
 /// The pairs that should be merged, those first that have got furthest. A shard may be in two of them.
 pub(super) fn pairs<'a>(view: &'a ClusterView, load: &Load) -> Vec<Pair<'a>> {
-    let is_requested = |border| view.merge_requests.contains(border);
+    let crossed = view.borders.next_merge.map(Address::from_slot);
+    let named_for = |border: &Address| {
+        let requested = view.merge_requests.contains(border).then_some(Reason::Requested);
+        requested.or((crossed.as_ref() == Some(border)).then_some(Reason::Crossing))
+    };
     let shards = view.shards.iter().map(|(shard, of)| (*shard, of));
     let mut shards: Vec<_> = shards
         .filter(|(shard, of)| {
-            let is_named = is_requested(of.span.start()) || is_requested(of.span.end());
+            let is_named = named_for(of.span.start()).or(named_for(of.span.end())).is_some();
             (is_named || may_merge(view, load, *shard, of)) && view.is_recorded(*shard, of)
         })
         .collect();
@@ -61,11 +66,8 @@ pub(super) fn pairs<'a>(view: &'a ClusterView, load: &Load) -> Vec<Pair<'a>> {
     let pair = |two: &[(ShardId, &'a ShardView)]| {
         let (left, right) = (two[0], two[1]);
         let is_same_group = view.group_id(left.0) == view.group_id(right.0);
-        let reason = if is_requested(right.1.span.start()) {
-            Some(Reason::Requested)
-        } else {
-            is_due(view, load, left, right).then_some(Reason::Quiet)
-        };
+        let reason = named_for(right.1.span.start())
+            .or_else(|| is_due(view, load, left, right).then_some(Reason::Quiet));
         let reason = reason.filter(|_| is_same_group && are_neighbors(&left.1.span, &right.1.span))?;
         Some(Pair { left, right, reason })
     };
@@ -102,11 +104,21 @@ fn is_due(
     let is_emptied = smaller <= EMPTY_BYTES.min(view.split_bytes / 16);
     let has_waited = is_emptied || one.quiet_us.min(other.quiet_us) >= view.policy.merge_after_us;
     other.is_start_automatic
+        && !is_first_border(view, &right.1.span)
         && is_small
         && has_waited
         && [left, right]
             .iter()
             .all(|(shard, of)| may_merge(view, load, *shard, of))
+}
+
+/// Whether one of the cluster's first shards began where this span does. An idle cluster keeps those shards.
+fn is_first_border(view: &ClusterView, span: &Span) -> bool {
+    span.has_hash_slots() && {
+        let before = (u64::from(span.first_slot()) * u64::from(view.first_shards)).div_ceil(SLOTS.into());
+        before < view.first_shards.into()
+            && first_span(ShardId(before + 1), view.first_shards).start() == span.start()
+    }
 }
 
 /// How many shards of slots each group can lose before it has fewer than its workers want.
@@ -132,7 +144,7 @@ impl Surplus {
             return true;
         }
         let surplus = self.0.entry(view.group_id(pair.left.0)).or_default();
-        let is_allowed = *surplus > 0 || pair.reason == Reason::Requested;
+        let is_allowed = *surplus > 0 || pair.reason != Reason::Quiet;
         *surplus = surplus.saturating_sub(1);
         is_allowed
     }

@@ -9,10 +9,11 @@
 //! 3. `spread_zones`: a shard's replicas are in different zones;
 //! 4. `far_leaders`: no leader is much farther from its majority than it has to be;
 //! 5. `splits`: there are enough shards to spread the load;
-//! 6. `merges`: small and quiet neighbors become one shard;
-//! 7. `balance_work`, or `hot_shards` before an upgrade is finished: no store has much more load than the others;
-//! 8. `balance_shards`: stores hold about equally many bytes, and equally many replicas;
-//! 9. `balance_leaders`: stores lead equally many shards.
+//! 6. `merges`: small neighbors become one shard if they are quiet, or if `borders` finds that commands use both;
+//! 7. `follow_clients`: a shard is led where its commands arrive;
+//! 8. `balance_work`, or `hot_shards` before an upgrade is finished: no store has much more load than the others;
+//! 9. `balance_shards`: stores hold about equally many bytes, and equally many replicas;
+//! 10. `balance_leaders`: stores lead equally many shards.
 //!
 //! No scheduler gives an earlier one a reason to act, and `averages` hides the noise of a steady load from them, so they
 //! come to rest (docs/adr/0049). Each planned operator is counted as if it were done, so that one run does not send
@@ -23,7 +24,7 @@
 //! of the controller need not know its predecessor's operators.
 //!
 //! [`Operators`] tracks them between runs: their age, their outcome, and the backoff after a failure. `trends` keeps
-//! the averages of loads, and `journal` what is shown to people.
+//! the averages of loads, `traffic` the samples of commands, and `journal` what is shown to people.
 //!
 //! Codes such as M1 name rules in `docs/internals/rules.md`.
 
@@ -31,9 +32,12 @@ mod averages;
 mod balance_leaders;
 mod balance_shards;
 mod balance_work;
+mod borders;
+mod capacity;
 mod damper;
 mod far_leaders;
 mod figures;
+mod follow_clients;
 mod free_space;
 mod hot_shards;
 mod journal;
@@ -46,6 +50,7 @@ mod round;
 mod seen;
 mod splits;
 mod spread_zones;
+mod traffic;
 mod trends;
 mod usage;
 mod view;
@@ -57,6 +62,7 @@ use quorate_request::Span;
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::rsm::Limits;
 
+pub use borders::BorderPlan;
 pub use figures::{Disk, RoundTrips, ShardFigures, StoreFigures};
 pub(crate) use hot_shards::COLD;
 pub(crate) use journal::Journal;

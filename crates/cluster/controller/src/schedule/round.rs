@@ -12,8 +12,8 @@ use super::merges::{Step, Surplus};
 use super::usage::{disk, footprint, work_of};
 use super::view::{ClusterView, Condition, MemberView, ShardView};
 use super::{
-    Findings, Operator, balance_leaders, balance_shards, balance_work, far_leaders, free_space, hot_shards,
-    merges, replicas, splits, spread_zones,
+    Findings, Operator, balance_leaders, balance_shards, balance_work, borders, far_leaders, follow_clients,
+    free_space, hot_shards, merges, replicas, splits, spread_zones,
 };
 
 type Check = fn(&ClusterView, &Load, ShardId, &ShardView) -> Option<Operator>;
@@ -27,8 +27,10 @@ pub(super) fn run(view: &ClusterView, limits: &Limits) -> (Vec<Operator>, Findin
         round.run(&shards, spread_zones::check);
         round.run(&shards, far_leaders::check);
         let busiest = ranked(&shards, |_, of| work_of(view, of).0);
+        round.run(&shards, borders::restore);
         round.split(&busiest);
         round.merge();
+        round.run(&shards, follow_clients::check);
         round.run(&busiest, balance_work::leader);
         round.run(&busiest, balance_work::replica);
         let largest = ranked(&shards, |shard, of| {

@@ -7,6 +7,7 @@ use quorate_proto::{Config, MemberRole, ShardHeartbeat, StoreState};
 use quorate_storage::StoreId;
 use quorate_store::rsm::Policy;
 
+use super::borders::BorderPlan;
 use super::figures::{RoundTrips, ShardFigures, StoreFigures};
 use super::view::{ClusterView, Condition, MemberView, ShardView, StoreView};
 use crate::liveness::Liveness;
@@ -38,6 +39,10 @@ pub struct Cluster<'a> {
     pub split_bytes: u64,
     /// Whether the cluster's version lets heartbeats report usage, and the controller order splits and merges.
     pub has_usage: bool,
+    /// The number of shards with which the cluster began.
+    pub first_shards: u16,
+    /// The borders that the scheduler has removed because commands cross them.
+    pub removed_borders: &'a BTreeSet<u16>,
 }
 
 /// All inputs of [`seen`] other than the shards' reports. Compared to skip runs that would find nothing new.
@@ -110,6 +115,11 @@ pub fn seen(now_us: u64, cluster: &Cluster<'_>, map: &ShardMap, liveness: &Liven
         is_busy: false,
         round_trips_us: RoundTrips::new(),
         merge_requests: BTreeSet::new(),
+        first_shards: cluster.first_shards,
+        borders: BorderPlan {
+            removed: cluster.removed_borders.clone(),
+            ..BorderPlan::default()
+        },
     }
 }
 

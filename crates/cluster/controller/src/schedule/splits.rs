@@ -20,18 +20,23 @@ const WORK_PER_SHARD_US: u64 = 150;
 /// the keys could otherwise leave them behind faster than they are merged.
 const FRAGMENTS_PER_WORKER: u64 = 32;
 
-fn are_enabled(view: &ClusterView) -> bool {
+pub(super) fn are_enabled(view: &ClusterView) -> bool {
     view.is_busy && view.split_bytes > 0 && view.policy.split_by_load
 }
 
-fn is_ready(view: &ClusterView, shard: ShardId, of: &ShardView) -> bool {
+pub(super) fn is_ready(view: &ClusterView, shard: ShardId, of: &ShardView) -> bool {
     view.is_recorded(shard, of) && view.is_healthy(of) && !of.figures.keeps_borders
 }
 
 /// The shards of slots that must be halved for their groups to have enough of them.
 pub(super) fn widest(view: &ClusterView, load: &Load) -> BTreeSet<ShardId> {
     let mut by_group = BTreeMap::<GroupId, Vec<ShardId>>::new();
-    for (shard, place) in view.config.shards.iter().filter(|_| are_enabled(view)) {
+    for (shard, place) in view
+        .config
+        .shards
+        .iter()
+        .filter(|_| are_enabled(view) && view.borders.removed.is_empty())
+    {
         if let Some(group) = place.group.filter(|_| place.span.has_hash_slots()) {
             by_group.entry(group).or_default().push(*shard);
         }
@@ -66,7 +71,10 @@ pub(super) fn halve(view: &ClusterView, _: &Load, shard: ShardId, of: &ShardView
 
 /// Whether the shard has keys, and so much load that it should be divided.
 pub(super) fn is_too_busy(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardView) -> bool {
-    let has_keys = of.span.has_hash_slots() || of.span.key_space().is_some() || of.span.database().is_some();
+    // Slots that were merged for their commands' sake are split by `borders`, when a worker is saturated.
+    let has_keys = of.span.has_hash_slots() && view.borders.removed.is_empty()
+        || of.span.key_space().is_some()
+        || of.span.database().is_some();
     let group = load
         .group_of(view, shard)
         .filter(|_| are_enabled(view) && has_keys);

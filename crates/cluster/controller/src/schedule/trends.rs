@@ -12,12 +12,15 @@ use quorate_storage::{ShardId, StoreId};
 use quorate_store::rsm::Policy;
 
 use super::averages::{AMOUNT_MAX, Average, Phase, Work};
+use super::borders::BorderPlanner;
+use super::capacity::Capacity;
 use super::damper::Damper;
 use super::figures::{Disk, RoundTrips, ShardFigures, StoreFigures};
 use super::operators::{BEGIN_US, REST_US, Running};
+use super::traffic::TrafficLog;
 use super::usage::IDLE_US;
 use super::view::ClusterView;
-use super::{Findings, Operator};
+use super::{Findings, Operator, follow_clients};
 use crate::liveness::Liveness;
 use crate::shard_map::ShardMap;
 
@@ -37,6 +40,8 @@ pub(crate) struct Trends {
     controller: ShardTrend,
     stores: BTreeMap<StoreId, StoreTrend>,
     round_trips_us: RoundTrips,
+    pub(crate) traffic: TrafficLog,
+    pub(crate) borders: BorderPlanner,
     /// The databases that were ordered to move, and the shard that they leave.
     moving_databases: BTreeMap<u8, ShardId>,
     /// Since when the cluster has had load without a break.
@@ -73,6 +78,7 @@ struct ShardTrend {
     /// Whether this span was split off, and its own shard has not reported yet.
     is_new: bool,
     transfers: Damper,
+    transfers_to_clients: Damper,
     moves: Damper,
     failures: Damper,
 }
@@ -125,6 +131,8 @@ impl Trends {
             controller: ShardTrend::default(),
             stores: BTreeMap::new(),
             round_trips_us: RoundTrips::new(),
+            traffic: TrafficLog::default(),
+            borders: BorderPlanner::default(),
             moving_databases: BTreeMap::new(),
             busy_since_us: None,
             phase: Phase::Changing {
@@ -287,6 +295,10 @@ impl Trends {
             // The figures replace the number of requests.
             of.load = 0;
         }
+        self.traffic.update(now_us, view, map);
+        let capacity = Capacity::of(view, &self.traffic);
+        follow_clients::describe(view, &self.traffic, &capacity);
+        self.borders.describe(now_us, view, &self.traffic, &capacity);
     }
 
     fn update_loads(&mut self, now_us: u64, passed_us: u64, policy: &Policy) {
@@ -366,6 +378,9 @@ impl Trends {
             (Task::Leader { .. }, Reason::Hot | Reason::Far, true) => {
                 trend.transfers.note_change(now_us, MOVE_PAUSE_US);
             }
+            (Task::Leader { .. }, Reason::Clients, true) => {
+                trend.transfers_to_clients.note_change(now_us, MOVE_PAUSE_US);
+            }
             (Task::Members { .. }, Reason::Hot | Reason::HotLeader, true) => {
                 trend.moves.note_change(now_us, MOVE_PAUSE_US);
             }
@@ -400,6 +415,8 @@ impl ShardTrend {
             is_start_automatic: usage.is_some_and(|usage| usage.is_start_automatic),
             quiet_us: now_us.saturating_sub(self.active_us) >> (2 * self.relapses),
             keeps_leader: self.transfers.is_pausing(now_us),
+            clients_at: None,
+            has_followed_clients: self.transfers_to_clients.is_pausing(now_us),
             keeps_replicas: self.moves.is_pausing(now_us),
             keeps_borders: self.failures.is_pausing(now_us),
         }

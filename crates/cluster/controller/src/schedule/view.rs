@@ -8,6 +8,7 @@ use quorate_request::{Address, Span};
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::rsm::{CONTROLLER, Policy};
 
+use super::borders::BorderPlan;
 use super::figures::{RoundTrips, ShardFigures, StoreFigures};
 
 /// The number of replicas of the controller's shard, independent of the setting for data shards.
@@ -92,6 +93,11 @@ impl ShardView {
         self.members.iter().map(|member| member.store)
     }
 
+    /// Whether it is led where its commands arrive. The balancers then leave the leader alone.
+    pub(super) fn is_led_at_clients(&self) -> bool {
+        self.figures.clients_at == Some(self.leader)
+    }
+
     /// Whether a member lags behind.
     pub(super) fn lags(&self, store: StoreId) -> bool {
         let mut members = self.members.iter();
@@ -122,6 +128,10 @@ pub struct ClusterView {
     pub round_trips_us: RoundTrips,
     /// The borders that operators want to have removed.
     pub merge_requests: BTreeSet<Address>,
+    /// The number of shards with which the cluster began.
+    pub first_shards: u16,
+    /// What is to be done about the borders that commands cross.
+    pub borders: BorderPlan,
 }
 
 /// The target number of replicas for a shard that has `held` now: `full`, if that many `stores` may hold it.
@@ -162,6 +172,12 @@ impl ClusterView {
                 store.condition = Condition::Away;
             }
         }
+    }
+
+    /// The shards that have hash slots.
+    pub(super) fn slot_shards(&self) -> impl Iterator<Item = (ShardId, &ShardView)> {
+        let shards = self.shards.iter().map(|(shard, of)| (*shard, of));
+        shards.filter(|(_, of)| of.span.has_hash_slots())
     }
 
     /// The group that is to hold a shard.

@@ -13,6 +13,7 @@ pub(crate) fn beat(
     shards: &[ShardHeartbeat],
 ) -> Heartbeat {
     Heartbeat {
+        traffic: Default::default(),
         seq,
         store: StoreHeartbeat {
             store: StoreId(store),

@@ -23,6 +23,8 @@ pub(crate) fn cluster(stores: u64, replicas: usize) -> ClusterView {
         figures: StoreFigures::default(),
     };
     ClusterView {
+        first_shards: 1,
+        borders: Default::default(),
         config: Config {
             num: 1,
             groups: BTreeMap::from([(GroupId(1), ids.clone().map(StoreId).collect())]),

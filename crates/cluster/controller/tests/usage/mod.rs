@@ -3,13 +3,16 @@
 //!
 //! Codes such as H5 name rules in `docs/internals/rules.md`.
 
+mod clients;
 mod model;
+mod traffic;
 
 use std::collections::BTreeSet;
 
 use model::Space::{Raw, Slots};
 use model::{KEYS, MIB, Model, Spread};
 use quorate_proto::{Manage, OperationState, Reason, Task};
+use traffic::*;
 
 macro_rules! scenes {
     ($($scene:ident),+ $(,)?) => {
@@ -51,6 +54,12 @@ scenes!(
     a_light_load_on_slots_is_spread_within_a_minute,
     a_requested_merge_needs_no_scheduler,
     any_steady_load_comes_to_rest,
+    leaders_follow_their_clients_from_store_to_store,
+    scattered_clients_and_cluster_clients_attract_no_leader,
+    leaders_leave_a_store_that_its_clients_saturate,
+    removed_borders_return_when_other_cores_can_help,
+    a_merged_cluster_spreads_out_when_it_grows,
+    borders_stay_unless_removing_them_is_allowed_and_pays,
 );
 
 #[test]

@@ -18,6 +18,8 @@ use quorate_storage::{Incarnation, ShardId, StoreId};
 use quorate_store::rsm::{Leadership, Policy};
 use quorate_store::{Counters, StoreOptions};
 
+use super::clients::Clients;
+
 pub(crate) const KEYS: u16 = SLOTS;
 pub(crate) const MIB: u64 = 1 << 20;
 const SECOND: u64 = 1_000_000;
@@ -100,6 +102,8 @@ pub(crate) struct Model {
     pub(crate) value_bytes: u64,
     /// Writes per second to the databases in the shard of slot 0.
     pub(crate) databases: BTreeMap<u8, u64>,
+    pub(crate) clients: Clients,
+    pub(crate) removed_borders: BTreeSet<u16>,
     pub(crate) options: StoreOptions,
     pub(crate) has_usage: bool,
     pub(crate) overview: Overview,
@@ -151,6 +155,8 @@ impl Model {
             data: Vec::new(),
             value_bytes: 100,
             databases: BTreeMap::new(),
+            clients: Clients::default(),
+            removed_borders: BTreeSet::new(),
             options: StoreOptions::default(),
             has_usage: true,
             overview: Overview::new(leadership(0)),
@@ -197,16 +203,17 @@ impl Model {
         (part(&self.reads, space, keys), part(&self.writes, space, keys))
     }
 
+    fn work_us(&self, store: u64) -> u64 {
+        let work = |shard: &Shard| {
+            let (reads, writes) = self.requests(shard.space, &shard.keys);
+            writes + if shard.leader == store { reads + writes } else { 0 }
+        };
+        REQUEST_US * self.held_by(store).map(work).sum::<u64>()
+    }
+
     /// The busiest store's percentage of all work.
     pub(crate) fn busiest_percent(&self) -> u64 {
-        let on = |store: &u64| -> u64 {
-            let work = |shard: &Shard| {
-                let (reads, writes) = self.requests(shard.space, &shard.keys);
-                writes + if shard.leader == *store { reads + writes } else { 0 }
-            };
-            self.held_by(*store).map(work).sum()
-        };
-        let all = || self.stores.keys().map(on);
+        let all = || self.stores.keys().map(|store| self.work_us(*store));
         100 * all().max().unwrap_or(0) / all().sum::<u64>().max(1)
     }
 
@@ -267,6 +274,8 @@ impl Model {
             schedule: self.options.schedule,
             split_bytes: self.options.split_bytes,
             has_usage: self.has_usage,
+            first_shards: 8,
+            removed_borders: &self.removed_borders,
         };
         self.overview
             .schedule(self.now_s * SECOND, &cluster, &mut self.counters);
@@ -279,7 +288,15 @@ impl Model {
         }
     }
 
+    /// Replaces the controller's leader by one that knows only what is in the log.
+    pub(crate) fn change_controller(&mut self) {
+        self.overview = Overview::new(leadership(self.now_s));
+    }
+
     fn record(&mut self) {
+        if let Some(borders) = self.overview.removed_borders() {
+            self.removed_borders.clone_from(borders);
+        }
         let mut config = Config {
             num: self.config.num,
             ..Config::default()
@@ -351,7 +368,10 @@ impl Model {
             round_trips_us: followers.map(round_trip).collect(),
             ..StoreUsage::default()
         };
+        let (reads, writes) = self.requests(Space::Slots, &(0..KEYS));
+        let work_us = (self.work_us(id), REQUEST_US * (reads + 4 * writes));
         Heartbeat {
+            traffic: self.clients.report(&mut self.rng, id, reads + writes, work_us),
             seq: self.now_s,
             store: StoreHeartbeat {
                 store: StoreId(id),

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 
 use quorate_proto::{
     Feature, HEARTBEAT_SHARDS_MAX, Heartbeat, HeartbeatAnswer, ORDERS_MAX, PeerMessage, SURVIVORS_MAX,
-    ShardHeartbeat, StoreHeartbeat, StoreUsage, Survivor, UnsplittableSet,
+    ShardHeartbeat, StoreHeartbeat, StoreUsage, Survivor, Traffic, UnsplittableSet,
 };
 use quorate_random::mix;
 use quorate_storage::StoreId;
@@ -119,6 +119,16 @@ impl Control {
         }
     }
 
+    /// See [`Store::report_traffic`](crate::Store::report_traffic).
+    pub(crate) fn report_traffic(&mut self, host: &Host, measure: impl FnOnce() -> Traffic) {
+        if host.worker().is_first() && (host.ticks() + 1).is_multiple_of(HEARTBEAT_EVERY_TICKS) {
+            let traffic = measure();
+            if host.knows(Feature::TrafficReports) {
+                self.heartbeats.traffic = traffic;
+            }
+        }
+    }
+
     pub(crate) fn take_report(&mut self, host: &Host, worker: usize, mut report: Report) {
         self.led.update(std::mem::take(&mut report.shards));
         self.reports.insert(worker, (host.ticks(), report));
@@ -170,6 +180,7 @@ impl Control {
         let health = host.health_status();
         let replicas = host.registry().lock().len() as u32;
         let beat = Heartbeat {
+            traffic: std::mem::take(&mut self.heartbeats.traffic),
             seq,
             store: StoreHeartbeat {
                 store: host.id(),

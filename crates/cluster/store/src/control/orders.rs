@@ -78,7 +78,7 @@ pub(crate) fn take_order(
         Manage::Split { ids: None, .. } | Manage::SplitByLoad => host.knows(Feature::ScheduledSplits),
         Manage::SplitAt(_) => host.knows(Feature::MovableDatabases),
         Manage::Merge { .. } => host.knows(Feature::Merges),
-        Manage::Split { .. } | Manage::Abort => false,
+        Manage::Split { .. } | Manage::Abort | Manage::ReleaseStart => false,
     };
     let Some(at) = at.filter(|_| is_order && !host.is_stopping()) else {
         host.counters.orders_void += 1;

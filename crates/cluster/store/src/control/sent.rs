@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_proto::{ShardHeartbeat, ShardUsage, ShardWork};
+use quorate_proto::{ShardHeartbeat, ShardUsage, ShardWork, Traffic};
 use quorate_raft::Term;
 use quorate_storage::{ShardId, StoreId};
 
@@ -32,6 +32,8 @@ pub(crate) struct Heartbeats {
     pub(super) routes_version: u64,
     /// Whether another worker has reported since the last heartbeat.
     pub(super) has_report: bool,
+    /// The driver's last report on the clients, until a heartbeat takes it.
+    pub(super) traffic: Traffic,
     pub(super) under_way: Option<SentHeartbeat>,
     /// The leader of the controller that has acknowledged the reports, and its term.
     pub(super) acknowledged_by: Option<(StoreId, Term)>,

@@ -90,6 +90,10 @@ pub(crate) fn manage(
             shards[at].take_write(host, times, Op::Merge(MergeStep::KeepStart), None, write);
             return Ok(());
         }
+        Manage::ReleaseStart => {
+            shards[at].take_write(host, times, Op::Merge(MergeStep::ReleaseStart), None, write);
+            return Ok(());
+        }
         Manage::Split { slot, ids } => {
             let border = slot.map(Address::from_slot);
             return request_split(host, shards, times, at, border.as_ref(), ids.as_ref(), write);

@@ -29,7 +29,7 @@ use quorate_storage::engine::{EngineError, View};
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::pending_actions::Purpose;
-use crate::model::merge::{are_neighbors, is_at_rest, smaller};
+use crate::model::merge::{are_neighbors, is_migrated, smaller};
 use crate::pending::jobs::{JobKind, Wake};
 use crate::pending::search::Searcher;
 use crate::pending::waiters::NewWrite;
@@ -115,7 +115,8 @@ fn check(
         || stores_of(&left.membership.members) != stores_of(&right.membership.members)
     {
         CommandError::NotAligned
-    } else if !is_at_rest(view, left)? || !is_at_rest(view, &right)? {
+    } else if !is_migrated(view, left)? || !is_migrated(view, &right)? {
+        // Prepared batches are no obstacle here: a busy shard nearly always has one, and the freeze waits for it.
         CommandError::NotReady
     } else if smaller(view, (left, &right), MERGE_BYTES_MAX)?.is_none() {
         CommandError::TooLargeToMerge

@@ -15,6 +15,7 @@
 //! Codes such as P4 name rules in `docs/internals/rules.md`.
 
 pub(crate) mod assembly;
+pub(crate) mod borders;
 pub(crate) mod database_move;
 pub(crate) mod first_region;
 pub(crate) mod leaders;

@@ -45,6 +45,7 @@ fn depends_on_earlier(command: &ControlCommand) -> bool {
         | ControlCommand::Switch { .. }
         | ControlCommand::SetUsers { .. }
         | ControlCommand::SetAtomic { .. }
+        | ControlCommand::SetRemovedBorders(_)
         | ControlCommand::Copied(_)
         | ControlCommand::TrackArchive(_)
         | ControlCommand::ForgetArchive(_)

@@ -31,11 +31,15 @@ pub(crate) fn are_neighbors(left: &Descriptor, right: &Descriptor) -> bool {
 }
 
 /// Whether a shard has no work in progress whose state could not be joined with another shard's: a prepared cross-shard
-/// batch (C6), the first count of its keys, or their conversion to new encodings.
+/// batch (C6), or a migration of its keys.
 pub(crate) fn is_at_rest(view: &dyn View, of: &Descriptor) -> Result<bool, EngineError> {
+    Ok(of.span.key_space().is_some() || !prepared::is_any(view, of)? && is_migrated(view, of)?)
+}
+
+/// Whether the first count of a shard's keys, and their conversion to new encodings, have ended.
+pub(crate) fn is_migrated(view: &dyn View, of: &Descriptor) -> Result<bool, EngineError> {
     Ok(of.span.key_space().is_some()
-        || !prepared::is_any(view, of)?
-            && key_stats::is_complete(view, of.spaces())?
+        || key_stats::is_complete(view, of.spaces())?
             && Generations::new(of.sessions).stage(&Txn::new(view))? == Stage::Converted)
 }
 

@@ -217,6 +217,7 @@ pub(crate) fn feature_of(body: &ForwardBody) -> Option<Feature> {
         ForwardBody::Read(query) => query.feature(),
         ForwardBody::Manage(Manage::SplitAt(_)) => Some(Feature::OrderedKeys),
         ForwardBody::Manage(Manage::SplitByLoad) => Some(Feature::ScheduledSplits),
+        ForwardBody::Manage(Manage::ReleaseStart) => Some(Feature::TrafficReports),
         ForwardBody::Manage(Manage::Merge { .. }) => Some(Feature::Merges),
         ForwardBody::Manage(_) => None,
     }

@@ -75,7 +75,9 @@ pub(super) fn apply_merge_step(
         MergeStep::Commit(merged) | MergeStep::Rollback(merged) => {
             (!is_open(merged)).then_some(CommandError::ShardChanged)
         }
-        MergeStep::KeepStart => descriptor.frozen().map(|_| CommandError::MergeUnderWay),
+        MergeStep::KeepStart | MergeStep::ReleaseStart => {
+            descriptor.frozen().map(|_| CommandError::MergeUnderWay)
+        }
     };
     let Descriptor {
         epoch, merge_state, ..
@@ -98,6 +100,7 @@ pub(super) fn apply_merge_step(
             merge_state.frozen = None;
             epoch.version += 1;
         }
+        MergeStep::ReleaseStart => merge_state.is_start_automatic = true,
         // An operator wants the border at the shard's start. The new version stops the merges that are already planned.
         MergeStep::KeepStart => {
             merge_state.is_start_automatic = false;

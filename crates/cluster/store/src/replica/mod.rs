@@ -206,6 +206,8 @@ pub(crate) struct Replica {
     overheard: Option<OverheardLeader>,
     /// The term for which an operator has chosen this replica as the leader.
     pub(crate) chosen_for: Option<Term>,
+    /// The term in which this leader has proposed to make the border at its start automatic.
+    pub(crate) released_border_in: Option<Term>,
     /// Set while no leader of the shard can be reached.
     outage: Option<Outage>,
     /// The leader and role at the end of the last turn.
@@ -257,6 +259,7 @@ impl Replica {
             lag: Lag::default(),
             overheard: None,
             chosen_for: None,
+            released_border_in: None,
             outage: None,
             seen: (None, Role::Follower),
             dirty: false,

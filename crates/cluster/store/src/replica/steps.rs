@@ -179,6 +179,7 @@ pub(crate) fn wanted_by(
         | Manage::Merge { .. }
         | Manage::Split { .. }
         | Manage::SplitAt(_)
+        | Manage::ReleaseStart
         | Manage::SplitByLoad => {
             return Err(CommandError::ChangeUnderWay);
         }

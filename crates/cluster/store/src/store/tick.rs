@@ -1,6 +1,6 @@
 //! The store's periodic work: Raft ticks, timeouts, expiry, log compaction, and the timers of all other components.
 
-use quorate_proto::{Answer, ControlQuery};
+use quorate_proto::{Answer, ControlQuery, Traffic};
 use quorate_request::KeySpace;
 
 use super::Store;
@@ -9,7 +9,7 @@ use crate::control::heartbeats::leadership;
 use crate::error::StoreError;
 use crate::membership::split::campaign_for_child;
 use crate::membership::split_checker::split_tick;
-use crate::membership::{database_move, leaders, manage};
+use crate::membership::{borders, database_move, leaders, manage};
 use crate::model;
 use crate::repair::rebuild;
 use crate::replica::Replica;
@@ -20,6 +20,12 @@ use crate::time::Times;
 const GC_TICKS: u64 = 4;
 
 impl Store {
+    /// Called before each tick. If that tick sends a heartbeat, `measure` is asked for the traffic of the whole node since
+    /// it was last asked.
+    pub fn report_traffic(&mut self, measure: impl FnOnce() -> Traffic) {
+        self.control.report_traffic(&self.host, measure);
+    }
+
     pub(super) fn tick(&mut self, times: Times) -> Result<(), StoreError> {
         self.host.process.begin_tick();
         self.host.read_budget.renew();
@@ -46,6 +52,7 @@ impl Store {
             manage::membership_tick(host, shards, times, at)?;
             split_tick(host, shards, times, at)?;
             database_move::tick(host, shards, times, at)?;
+            borders::release_first_border(host, &mut shards[at], times);
             shards.map_tick(host, times, at);
             let turn = host.ticks() + at as u64;
             shards[at].work_in_background(host, times, turn, now_ms)?;

@@ -35,6 +35,7 @@ fn manage_requests() -> Vec<Manage> {
             | Manage::Abort
             | Manage::Split { .. }
             | Manage::SplitAt(_)
+            | Manage::ReleaseStart
             | Manage::SplitByLoad
             | Manage::Merge { .. }
             | Manage::Transfer { .. } => {}

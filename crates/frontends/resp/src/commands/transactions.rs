@@ -100,6 +100,15 @@ impl TransactionState {
         self.open.as_ref().map(|open| open.commands.len())
     }
 
+    /// The last few queued commands.
+    pub(crate) fn last_queued(&self) -> impl Iterator<Item = (&'static CommandSpec, Args)> {
+        self.commands()
+            .iter()
+            .rev()
+            .take(8)
+            .map(|queued| (queued.spec, queued.args()))
+    }
+
     /// Whether EXEC may change data.
     pub(crate) fn writes(&self) -> bool {
         self.commands().iter().any(|queued| queued.spec.may_write())

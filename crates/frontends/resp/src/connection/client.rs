@@ -82,7 +82,7 @@ impl Client {
         if self.diagnosis.samples_next() {
             ctx.node
                 .diagnosis
-                .sample(args, self.routing.database, ctx.wall_ms);
+                .sample(args, &self.routing, &self.transaction, ctx.wall_ms);
         }
         if ctx.node.diagnosis.is_monitored() {
             let database = ctx.node.numbering.shown(self.routing.database);

@@ -50,3 +50,4 @@ added!(Option<crate::ShardUsage>, Option<crate::StoreUsage>);
 added!(crate::MergeState);
 added!(u8, Vec<crate::Lock>);
 added!(crate::BlockedClients);
+added!(crate::Traffic);

@@ -625,6 +625,7 @@ impl Gen {
             });
         }
         PeerMessage::Heartbeat(Box::new(Heartbeat {
+            traffic: Default::default(),
             seq: self.u64(),
             store: self.store_heartbeat(),
             shards: (0..self.below(4)).map(|_| self.shard_heartbeat()).collect(),

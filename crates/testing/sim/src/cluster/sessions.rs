@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use quorate_client_core::resp::decode;
-use quorate_proto::{ClientsQuery, ForwardBody, KeySpace, Op, Published, Query};
+use quorate_proto::{ClientsQuery, ForwardBody, KeySpace, Op, Published, Query, Traffic};
 use quorate_resp::system::{CpuTimes, System};
 use quorate_resp::{
     ClientContext, ClientLimits, ClientSession, Message, NodeView, Numbering, Sentinel, StoreInfo,
@@ -82,6 +82,14 @@ impl Sessions {
             view: Some(Box::new(view_of(identity, machines, secret))),
             ..Self::default()
         }
+    }
+
+    /// The commands that were sampled since the last call. The first worker's stand for those of the whole node.
+    pub(super) fn take_traffic(&self) -> Traffic {
+        self.view
+            .as_ref()
+            .map(|view| view.diagnosis.take_traffic())
+            .unwrap_or_default()
     }
 
     /// Runs what clients have sent since the last turn.

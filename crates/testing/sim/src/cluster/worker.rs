@@ -194,6 +194,7 @@ impl Worker {
                     turn.peers.push((store, true))
                 }
                 Input::PeerDown { store } => turn.peers.push((store, false)),
+                Input::Tick => self.store.report_traffic(|| sessions.take_traffic()),
                 Input::Shutdown => sessions.stop(self, times, turn)?,
                 // A change of members or a split has no deadline.
                 Input::Client(ref request) if !matches!(request.body, ForwardBody::Manage(_)) => {

@@ -82,8 +82,8 @@ pub const SUBCOMMANDS: &[(&str, &str)] = &[
         "Say whether every shard keeps a majority if this node stops now.",
     ),
     (
-        "MERGE SLOT|raw|txn slot|key",
-        "Merge the shard that begins there with the one before it.",
+        "MERGE SLOT|raw|txn|ALLOW slot|key|shard",
+        "Merge the shard that begins there with the one before it, or allow the scheduler to.",
     ),
     (
         "MODE [proxy|cluster|direct|single]",
@@ -211,6 +211,7 @@ fn quorate(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
         b"join" => controller::join(ctx, args),
         b"store" => controller::store(ctx, args),
         b"config" => controller::config(ctx, args),
+        b"merge" if args.len() == 4 && args.is(2, "allow") => shards::allow_merge(ctx, args),
         b"merge" => controller::merge(ctx, args),
         b"moves" => controller::moves(ctx, args),
         b"place" => controller::place(ctx, args),

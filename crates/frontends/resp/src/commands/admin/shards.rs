@@ -104,6 +104,18 @@ pub(crate) fn split(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     send(ctx, args.get(2), Manage::Split { slot, ids: None })
 }
 
+/// `QUORATE MERGE ALLOW shard`: lets the scheduler remove the border at which the shard begins.
+pub(crate) fn allow_merge(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
+    if !ctx.node.knows(Feature::TrafficReports) {
+        ctx.node.refuse_if_loading()?;
+        return Err(NOT_UPGRADED);
+    }
+    if arguments::shard(args.get(3))? == CONTROLLER {
+        return Err(Failure::Fixed("ERR the controller's shard has no border"));
+    }
+    send(ctx, args.get(3), Manage::ReleaseStart)
+}
+
 /// `QUORATE ATOMIC [ON|OFF]`: shows this node's copy of the setting, or changes it for the cluster.
 pub(crate) fn atomic(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let is_on = match args.len() {

@@ -11,16 +11,19 @@ mod redaction;
 pub(crate) mod running_functions;
 pub(crate) mod slow_log;
 pub(crate) mod totals;
+mod traffic;
 
 use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use quorate_proto::{ClientsQuery, HotKey, SAMPLED_ONE_IN, SlowCommand, Subject};
+use quorate_proto::{ClientsQuery, HotKey, SAMPLED_ONE_IN, SlowCommand, Subject, Traffic};
 use quorate_random::scatter;
 
 use super::table;
+use super::transactions::TransactionState;
 use crate::connection::CommandContext;
+use crate::connection::routing::Routing;
 use crate::failure::{Failure, Handled};
 use crate::wire::{Args, parse_i64};
 
@@ -31,6 +34,7 @@ pub struct Diagnosis {
     spikes: latency_monitor::LatencyMonitor,
     feed: monitor::Feed,
     hot_keys: Mutex<hot_keys::HotKeys>,
+    traffic: Mutex<traffic::Reservoir>,
     functions: Mutex<running_functions::Calls>,
     /// The totals at the last CONFIG RESETSTAT.
     reset_at: Mutex<totals::Totals>,
@@ -49,6 +53,12 @@ impl Diagnosis {
         lock(&self.hot_keys).hottest(wall_ms)
     }
 
+    /// The commands that were sampled since the last call, for the store's heartbeat.
+    #[must_use]
+    pub fn take_traffic(&self) -> Traffic {
+        lock(&self.traffic).take()
+    }
+
     pub(crate) fn settings(&self) -> [&Setting; 3] {
         [
             &self.spikes.threshold_ms,
@@ -57,18 +67,27 @@ impl Diagnosis {
         ]
     }
 
-    /// Counts the keys of a sampled command.
+    /// Counts the keys of a sampled command, and notes it for the schedulers.
     #[cold]
-    pub(crate) fn sample(&self, args: &Args, database: u8, wall_ms: u64) {
+    pub(crate) fn sample(
+        &self,
+        args: &Args,
+        routing: &Routing,
+        transaction: &TransactionState,
+        wall_ms: u64,
+    ) {
         let Ok(spec) = table::resolve(args) else { return };
         if let Some(inner) = redaction::write_of_once(spec, args) {
-            return self.sample(&inner, database, wall_ms);
+            return self.sample(&inner, routing, transaction, wall_ms);
+        }
+        if let Some(sample) = traffic::describe((spec, args), transaction.last_queued(), routing) {
+            lock(&self.traffic).add(sample);
         }
         let mut left = hot_keys::KEYS_PER_SAMPLE_MAX;
         spec.each_key(args, |at, flags| {
             if left > 0 && flags != "not_key" {
                 left -= 1;
-                lock(&self.hot_keys).add(database, args.get(at), wall_ms);
+                lock(&self.hot_keys).add(routing.database, args.get(at), wall_ms);
             }
         });
     }

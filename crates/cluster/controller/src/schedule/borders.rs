@@ -1,0 +1,179 @@
+//! Removes the borders between slots that cost more than they give, and restores them when that changes (M10 in
+//! `docs/internals/rules.md`).
+//!
+//! Borders go only while every store has every shard. They can then come back within seconds, without copying anything.
+//! The controller's log records them before the first merge, so that a later leader restores them too, and so that no
+//! border comes back which an operator has removed.
+
+use std::collections::BTreeSet;
+
+use quorate_proto::{MERGE_BYTES_MAX, Reason, Task};
+use quorate_storage::ShardId;
+
+use super::capacity::{Capacity, Verdict};
+use super::damper::Damper;
+use super::load::Load;
+use super::traffic::{Sample, TrafficLog};
+use super::view::{ClusterView, Condition, ShardView};
+use super::{Operator, splits};
+
+/// The work that a command adds by crossing shards, relative to its work within one shard.
+const CROSSING_COST: f64 = 1.5;
+/// Borders stay unless crossing commands cause this fraction of the work, and so many were sampled.
+const CROSSING_SHARE_MIN: f64 = 1.0 / 16.0;
+const CROSSING_SAMPLES_MIN: usize = 16;
+/// A border stays unless this fraction of those commands crosses it.
+const BORDER_SHARE_MIN: f64 = 0.1;
+/// The most bytes of a shard that its neighbor absorbs. Sizes are estimates, so this is below what a leader accepts.
+const ABSORBED_BYTES_MAX: u64 = MERGE_BYTES_MAX / 4 * 3;
+
+/// What the schedulers are to do about the borders that commands cross. A border is named by the slot after it.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct BorderPlan {
+    /// The borders that were recorded as removed. While there are any, no slots are split for their share of the load.
+    pub removed: BTreeSet<u16>,
+    /// The one of them that is to be merged away now.
+    pub next_merge: Option<u16>,
+    /// Why they are to be restored, if they are.
+    pub restore_for: Option<Reason>,
+}
+
+/// What the controller's leader remembers in order to make that plan.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub(crate) struct BorderPlanner {
+    verdict: Verdict,
+    verdict_since_us: u64,
+    /// Delays the next removal after borders had to come back.
+    restorations: Damper,
+    /// What the log should record as removed, once the schedulers have run.
+    pub(crate) wanted: Option<BTreeSet<u16>>,
+}
+
+impl BorderPlanner {
+    /// Completes the view's plan, which has only the recorded borders so far.
+    pub(super) fn describe(
+        &mut self,
+        now_us: u64,
+        view: &mut ClusterView,
+        traffic: &TrafficLog,
+        capacity: &Capacity,
+    ) {
+        let mut wanted = view.borders.removed.clone();
+        let present = BTreeSet::from_iter(view.slot_shards().map(|(_, of)| of.span.first_slot()));
+        let fits = is_fully_replicated(view);
+        let (verdict, crossed) = if fits && splits::are_enabled(view) {
+            judge(view, traffic, capacity, &(&present | &wanted))
+        } else {
+            Default::default()
+        };
+        if std::mem::replace(&mut self.verdict, verdict) != verdict {
+            self.verdict_since_us = now_us;
+        }
+        let lasted_us = now_us - self.verdict_since_us;
+        let window_us = view.policy.load_window_us;
+        if !view.is_automatic || view.split_bytes == 0 {
+            // Borders change only by hand.
+        } else if !wanted.is_empty() && (!fits || verdict == Verdict::Spread && lasted_us >= window_us / 2) {
+            view.borders.restore_for = Some(if fits { Reason::Busy } else { Reason::Workers });
+            self.restorations.note_change(now_us, view.policy.merge_after_us);
+            let is_merging = view.slot_shards().any(|(_, of)| of.is_merging);
+            if wanted.is_subset(&present) && are_slots_known(view) && !is_merging {
+                wanted.clear();
+            }
+        } else if verdict == Verdict::Concentrate
+            // A burst stays in the samples for a whole window.
+            && (lasted_us >= window_us * 3 / 2 || !wanted.is_empty())
+            && view.policy.merge_after_us > 0
+            && !self.restorations.is_pausing(now_us)
+            && can_merge_all(view)
+        {
+            view.borders.next_merge = next_merge(view, &wanted);
+            wanted.extend(crossed);
+        }
+        self.wanted = Some(wanted);
+    }
+}
+
+/// Whether there is one group, which has no more stores than a shard has replicas.
+fn is_fully_replicated(view: &ClusterView) -> bool {
+    let stores = view.config.groups.values().flatten();
+    let staying = stores.filter(|store| view.condition(**store) != Condition::Draining);
+    view.config.groups.len() == 1 && staying.count() <= view.replicas
+}
+
+/// Whether these borders are worth having. Also returns the automatic ones that many commands cross.
+fn judge(
+    view: &ClusterView,
+    traffic: &TrafficLog,
+    capacity: &Capacity,
+    borders: &BTreeSet<u16>,
+) -> (Verdict, Vec<u16>) {
+    let crosses_any = |sample: &Sample| {
+        let nearest = borders.range(..=sample.command.last_slot).next_back();
+        nearest.is_some_and(|border| sample.crosses(*border))
+    };
+    let share = traffic.share(crosses_any);
+    let sampled = traffic
+        .samples
+        .iter()
+        .filter(|sample| crosses_any(sample))
+        .count();
+    match capacity.verdict(1.0, 1.0 + CROSSING_COST * share) {
+        Verdict::Concentrate if share < CROSSING_SHARE_MIN || sampled < CROSSING_SAMPLES_MIN => {
+            (Verdict::Keep, Vec::new())
+        }
+        verdict => {
+            let automatic = view.slot_shards().filter(|(_, of)| of.figures.is_start_automatic);
+            let is_crossed =
+                |border: &u16| traffic.share(|sample| sample.crosses(*border)) >= BORDER_SHARE_MIN * share;
+            (
+                verdict,
+                automatic
+                    .map(|(_, of)| of.span.first_slot())
+                    .filter(is_crossed)
+                    .collect(),
+            )
+        }
+    }
+}
+
+/// Whether the view and the config have the same shards of slots. They differ for a moment after a split or a merge.
+fn are_slots_known(view: &ClusterView) -> bool {
+    let recorded = view
+        .config
+        .shards
+        .values()
+        .filter(|place| place.span.has_hash_slots());
+    recorded.count() == view.slot_shards().count()
+        && view.slot_shards().all(|(shard, of)| view.is_recorded(shard, of))
+}
+
+/// Whether the largest shard can absorb all others. Commands would still cross the borders that stay otherwise.
+fn can_merge_all(view: &ClusterView) -> bool {
+    let sizes = || view.slot_shards().map(|(_, of)| of.figures.bytes);
+    are_slots_known(view)
+        && view.slot_shards().all(|(_, of)| of.figures.is_counted)
+        && sizes().filter(|bytes| *bytes > ABSORBED_BYTES_MAX).count() <= 1
+        && sizes().sum::<u64>() <= view.split_bytes / 4 * 3
+}
+
+/// The border to remove next. One shard absorbs its neighbors in turn, since two that have both grown could not merge.
+fn next_merge(view: &ClusterView, removed: &BTreeSet<u16>) -> Option<u16> {
+    let mut shards = Vec::from_iter(view.slot_shards().map(|(_, of)| of));
+    shards.sort_by_key(|of| of.span.first_slot());
+    let rank = |of: &ShardView| (of.figures.bytes > ABSORBED_BYTES_MAX, of.span.slot_count());
+    let pairs = shards.windows(2).map(|two| (two[0], two[1]));
+    pairs
+        .filter(|(_, right)| right.figures.is_start_automatic && removed.contains(&right.span.first_slot()))
+        .max_by_key(|(left, right)| (left.is_merging, rank(left).max(rank(right))))
+        .map(|(_, right)| right.span.first_slot())
+}
+
+/// Splits a shard at the middle one of the borders that were removed from it, if they are to be restored.
+pub(super) fn restore(view: &ClusterView, _: &Load, shard: ShardId, of: &ShardView) -> Option<Operator> {
+    let reason = view.borders.restore_for.filter(|_| of.span.has_hash_slots())?;
+    let slots = of.span.slots();
+    let inside = Vec::from_iter(view.borders.removed.range(slots.start + 1..slots.end));
+    let slot = Some(**inside.get(inside.len() / 2)?);
+    splits::is_ready(view, shard, of).then(|| Operator::new(shard, of, Task::Split { slot }, reason))
+}

@@ -1,0 +1,28 @@
+//! Hands the border at a shard's start to the scheduler, which may then remove it when commands cross it (M10 in
+//! `docs/internals/rules.md`).
+
+use quorate_proto::{Feature, MergeStep, Op};
+
+use crate::host::Host;
+use crate::records::descriptor::FIRST_EPOCH;
+use crate::replica::Replica;
+use crate::time::Times;
+
+/// Does so for a shard with which the cluster began, unless the user has chosen their number.
+///
+/// It takes a log entry, because founders whose flags differ must still begin with the same state. A split, a merge and
+/// an operator's request to keep the border all raise the version, so the entry cannot undo any of them.
+pub(crate) fn release_first_border(host: &mut Host, replica: &mut Replica, times: Times) {
+    let of = replica.descriptor();
+    let is_due = host.options.automatic_first_borders
+        && !of.merge_state.is_start_automatic
+        && of.epoch.version == FIRST_EPOCH.version
+        && of.span.has_hash_slots()
+        && host.knows(Feature::TrafficReports);
+    if is_due && replica.takes_requests() && replica.applied().term == replica.raft.term() {
+        let term = Some(replica.raft.term());
+        if std::mem::replace(&mut replica.released_border_in, term) != term {
+            replica.take_own_write(host, times, Op::Merge(MergeStep::ReleaseStart));
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Collects the sampled commands for the store's next heartbeat. The schedulers learn from them where clients connect,
+//! and which slots they use together.
+
+use quorate_model_redis::slot_of;
+use quorate_proto::{CommandSample, SAMPLED_ONE_IN, TRAFFIC_SAMPLES_MAX, Traffic};
+use quorate_random::mix;
+use quorate_request::DATABASES_SLOT;
+use quorate_store::RouteMode;
+
+use crate::commands::table::CommandSpec;
+use crate::connection::routing::Routing;
+use crate::wire::Args;
+
+/// A uniform sample of the commands that were added since the last report (reservoir sampling).
+#[derive(Debug, Default)]
+pub(super) struct Reservoir {
+    added: u64,
+    random: u64,
+    samples: Vec<CommandSample>,
+}
+
+impl Reservoir {
+    pub(super) fn add(&mut self, sample: CommandSample) {
+        self.added += 1;
+        self.random = mix(self.random, self.added);
+        if self.samples.len() < TRAFFIC_SAMPLES_MAX {
+            self.samples.push(sample);
+        } else if let Some(kept) = self.samples.get_mut((self.random % self.added) as usize) {
+            *kept = sample;
+        }
+    }
+
+    pub(super) fn take(&mut self) -> Traffic {
+        Traffic {
+            commands: u32::try_from(std::mem::take(&mut self.added) * SAMPLED_ONE_IN).unwrap_or(u32::MAX),
+            samples: std::mem::take(&mut self.samples),
+            processors: None,
+        }
+    }
+}
+
+/// Describes a command, which runs in one transaction with the `queued` ones. `None` if it names no key.
+pub(super) fn describe(
+    (spec, args): (&CommandSpec, &Args),
+    queued: impl Iterator<Item = (&'static CommandSpec, Args)>,
+    routing: &Routing,
+) -> Option<CommandSample> {
+    let mut slots = slots_of(spec, args);
+    let keys = u8::try_from(slots.len()).ok().filter(|keys| *keys > 0)?;
+    if routing.database == 0 {
+        slots.extend(queued.flat_map(|(spec, args)| slots_of(spec, &args)));
+    } else {
+        slots = vec![DATABASES_SLOT];
+    }
+    Some(CommandSample {
+        database: routing.database,
+        first_slot: *slots.iter().min()?,
+        last_slot: *slots.iter().max()?,
+        keys,
+        is_write: spec.may_write(),
+        is_script: spec.name.starts_with("eval") || spec.name.starts_with("fcall"),
+        follows_leader: routing.mode == RouteMode::Redirect,
+    })
+}
+
+/// The slots of a command's first 255 keys.
+fn slots_of(spec: &CommandSpec, args: &Args) -> Vec<u16> {
+    let mut slots = Vec::new();
+    spec.each_key(args, |at, _| {
+        if slots.len() < usize::from(u8::MAX) {
+            slots.push(slot_of(args.get(at)));
+        }
+    });
+    slots
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn early_and_late_commands_are_sampled_alike() {
+        let mut reservoir = Reservoir::default();
+        for first_slot in 0..10_000 {
+            reservoir.add(CommandSample {
+                first_slot,
+                ..CommandSample::default()
+            });
+        }
+        let traffic = reservoir.take();
+        assert_eq!(u64::from(traffic.commands), 10_000 * SAMPLED_ONE_IN);
+        assert_eq!(traffic.samples.len(), TRAFFIC_SAMPLES_MAX);
+        let early = traffic.samples.iter().filter(|sample| sample.first_slot < 5_000);
+        assert!((20..=44).contains(&early.count()));
+        assert_eq!(reservoir.take(), Traffic::default());
+    }
+}
