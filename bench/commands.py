@@ -2,24 +2,26 @@
 
 import argparse
 import contextlib
+import dataclasses
 import statistics
 import subprocess
 import sys
+import time
 
 import report
 from servers import Server, start_kvrocks, start_quorate, start_valkey
-from workloads import KEYS, Workload
+from workloads import KEYS, MIXED, Workload
 
 CONNECTIONS = 50
 
 
-def run_round(program: str, server: Server, turn: int, workload: Workload, requests: int) -> tuple[float, float]:
+def run_round(program: str, server: Server, workload: Workload, requests: int) -> tuple[float, float]:
     """Returns the commands per second, and the microseconds of processor time that each took on all copies."""
     # Kvrocks trims streams only exactly.
     command = [word for word in workload.command if word != "~" or server.name != "Kvrocks"]
     # redis-benchmark does not wait for the rest of a pipeline that exceeds its count.
     requests = max(requests // workload.pipeline, CONNECTIONS) * workload.pipeline
-    flags = f"-h 127.0.0.1 -p {server.port(turn)} -c {CONNECTIONS} -n {requests} -P {workload.pipeline} -r {KEYS} --csv"
+    flags = f"-h 127.0.0.1 -p {server.ports[0]} -c {CONNECTIONS} -n {requests} -P {workload.pipeline} -r {KEYS} --csv"
     cpu_before = server.cpu_seconds()
     ran = subprocess.run([program, *flags.split(), *command], capture_output=True, text=True, timeout=300, check=False)
     # redis-benchmark exits at the first error reply, so no error is counted as an operation.
@@ -33,22 +35,33 @@ def run_round(program: str, server: Server, turn: int, workload: Workload, reque
 def run_workload(given: argparse.Namespace, servers: list[Server], workload: Workload) -> list[tuple[float, float]]:
     """Returns the medians of each server's rounds. They take turns, so that a slow period of the machine hits them all."""
     # A short first round warms the server up, and tells how many requests fill a round.
-    rates = [run_round(given.load, server, 0, workload, 4 * CONNECTIONS * min(workload.pipeline, 8))[0] for server in servers]
+    rates = [run_round(given.load, server, workload, 4 * CONNECTIONS * min(workload.pipeline, 8))[0] for server in servers]
     turns = []
-    for turn in range(given.rounds):
-        turns.append([run_round(given.load, server, turn, workload, int(rate * given.seconds)) for server, rate in zip(servers, rates, strict=True)])
+    for _ in range(given.rounds):
+        turns.append([run_round(given.load, server, workload, int(rate * given.seconds)) for server, rate in zip(servers, rates, strict=True)])
         rates = [rate for rate, _ in turns[-1]]
     return [(statistics.median(rate for rate, _ in own), statistics.median(cpu for _, cpu in own)) for own in zip(*turns, strict=True)]
+
+
+def start_adapted(stack: contextlib.ExitStack, given: argparse.Namespace, binary: str, copies: int, name: str) -> Server:
+    """Starts a cluster of which clients know one node, and lets it adapt its shards to a mixed load."""
+    server = start_quorate(stack, binary, copies, name)
+    server = dataclasses.replace(server, ports=[server.port(given.node - 1)])
+    end = time.monotonic() + given.adapt
+    while time.monotonic() < end:
+        for workload in MIXED:
+            run_round(given.load, server, workload, 1000)
+    return server
 
 
 def measure(stack: contextlib.ExitStack, given: argparse.Namespace, workloads: list[Workload], copies: int = 3, valkey: bool = True) -> None:
     workloads = [workload for workload in workloads if given.rows.search(workload.name)]
     if not workloads:
         return
-    servers = [start_quorate(stack, given.binary, copies)]
+    servers = [start_adapted(stack, given, given.binary, copies, "Quorate")]
     servers += [start_valkey(stack, given.valkey, copies)] if valkey else []
     servers += [start_kvrocks(stack, given.kvrocks, copies)]
-    servers += [start_quorate(stack, given.before, copies, "before")] if given.before else []
+    servers += [start_adapted(stack, given, given.before, copies, "before")] if given.before else []
     report.print_heading("workload", "per second", "µs of CPU", *(f"ratio to {server.name}" for server in servers[1:]))
     ratios, filled = [], set()
     for workload in workloads:

@@ -42,12 +42,16 @@ def ratio(factor: float) -> str:
     return f"{factor:,.{2 if factor < 2 else 1 if factor < 20 else 0}f}x"
 
 
+def page_of(part: str) -> pathlib.Path:
+    return MANUAL.parent / "reference/round-trips.md" if part == "trips" else MANUAL
+
+
 def find_section(part: str) -> re.Match[str]:
     """Group 1 is what stands between the manual's two comments that name this part."""
-    found = re.search(rf"<!-- {part} -->\n(.*)<!-- end of {part} -->", MANUAL.read_text(), re.DOTALL)
-    return found or sys.exit(f"{MANUAL} has no place for the part {part}")
+    found = re.search(rf"<!-- {part} -->\n(.*)<!-- end of {part} -->", page_of(part).read_text(), re.DOTALL)
+    return found or sys.exit(f"{page_of(part)} has no place for the part {part}")
 
 
 def write_section(part: str, text: str) -> None:
     found = find_section(part)
-    MANUAL.write_text(f"{found.string[: found.start(1)]}{text}\n{found.string[found.end(1) :]}")
+    page_of(part).write_text(f"{found.string[: found.start(1)]}{text}\n{found.string[found.end(1) :]}")

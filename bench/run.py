@@ -68,6 +68,8 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--rows", metavar="REGEX", default="", help="only the workloads whose name matches, such as '^GET|script'")
     parser.add_argument("--rounds", type=int, default=3, help="of each workload on each server (3)")
     parser.add_argument("--seconds", type=float, default=0.5, help="of a round (0.5); three times that under kvload")
+    parser.add_argument("--node", type=int, choices=(1, 2, 3), default=2, help="to which the clients of the first four parts connect (2)")
+    parser.add_argument("--adapt", type=float, default=60, help="seconds of mixed load before those parts (60)")
     parser.add_argument("--keys", type=int, default=4_000_000, help="of the part `keys` (4000000)")
     parser.add_argument("--delay", type=float, default=10, help="milliseconds each way, for counting round trips (10)")
     for name, default in PROGRAMS.items():

@@ -104,6 +104,7 @@ EVERYDAY = [
     Workload("script on one key, pipelines of 16", ["EVAL", RATE_LIMITER, "1", f"l:{RANDOM}"], pipeline=16),
     Workload("script on two keys", ["EVAL", ADD_JOB, "2", f"j:{RANDOM}", "jobs", VALUE]),
 ]
+MIXED = [workload for workload in EVERYDAY if workload.name in ("SET", "GET", "MGET of 10 keys", "MSET of 10 keys")]
 LARGE = [
     Workload("HGETALL of 100", ["HGETALL", "hash100"], collections),
     Workload("HGETALL of 1,000", ["HGETALL", "hash"], collections),

@@ -43,7 +43,8 @@ class DelayedCluster(Nodes):
         members = ",".join(f"{node}={HOST}:{proxy.port}" for node, proxy in self.proxies.items())
         for node in self.numbers:
             words = [self.binary, "serve", f"--data={self.directory}/{node}", f"--store-id={node}"]
-            words += [f"--bootstrap={members}", "--bootstrap-token=trips"]
+            # The counts are for keys of given shards and leaders, which the scheduler would merge and move.
+            words += [f"--bootstrap={members}", "--bootstrap-token=trips", "--schedule=off"]
             words += [f"--{kind}={self.address(node, kind)}" for kind in PORT_OFFSETS]
             with open(self.directory / f"{node}.log", "w") as log:
                 self.processes[node] = subprocess.Popen(words, stdout=log, stderr=log)
