@@ -30,6 +30,11 @@ use quorate_storage::engine::BatchSeq;
 
 use crate::model::garbage::Garbage;
 
+/// An apply job that has run for this many ticks causes a flush.
+const SLOW_JOB_TICKS: u64 = 2;
+/// The least time between two such flushes. Each adds a run to the engine, which makes the next jobs slower still.
+const JOB_FLUSH_PAUSE_TICKS: u64 = 40;
+
 /// A step that waits for durability. It is skipped if it names a replica that is gone by then, except for `Erase`.
 #[derive(Clone, Debug)]
 pub(crate) enum Next {
@@ -64,6 +69,8 @@ pub(crate) struct Durability {
     requested: BatchSeq,
     /// Durability was requested for another reason than a step: to free memory or log space.
     is_wanted: bool,
+    /// The tick at which a slow job last caused a flush.
+    job_flush_tick: Option<u64>,
     /// Sorted by batch.
     after_batch: VecDeque<(BatchSeq, ShardId, Next)>,
     /// In the order of the log's writes.
@@ -90,6 +97,16 @@ impl Durability {
     /// Requests that the engine becomes durable although no step waits for it.
     pub(crate) fn request(&mut self) {
         self.is_wanted = true;
+    }
+
+    /// Requests a flush if the apply job that began at `since_tick` is slow. That gives writes a new memtable. In the one
+    /// that the job reads they would wait for its locks, which it keeps even while its thread is descheduled.
+    pub(crate) fn note_running_job(&mut self, since_tick: u64, now_tick: u64) {
+        let is_due = |last| last <= since_tick && now_tick >= last + JOB_FLUSH_PAUSE_TICKS;
+        if now_tick >= since_tick + SLOW_JOB_TICKS && self.job_flush_tick.is_none_or(is_due) {
+            self.job_flush_tick = Some(now_tick);
+            self.request();
+        }
     }
 
     /// Whether anything waits for the engine.
@@ -163,5 +180,27 @@ impl Durability {
     pub(crate) fn is_erasing(&self, shard: ShardId) -> bool {
         let mut waiting = self.after_batch.iter();
         waiting.any(|(_, of, next)| *of == shard && matches!(next, Next::Erase(..)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The ticks, of the first 100, at which consecutive jobs of this length request a flush.
+    fn flushes(job_ticks: u64) -> Vec<u64> {
+        let mut durability = Durability::default();
+        let is_flush = |tick: &u64| {
+            durability.note_running_job(tick - tick % job_ticks, *tick);
+            std::mem::take(&mut durability.is_wanted)
+        };
+        (0..100).filter(is_flush).collect()
+    }
+
+    #[test]
+    fn a_slow_job_causes_one_flush_and_a_series_of_them_few() {
+        assert!(flushes(2).is_empty());
+        assert_eq!(flushes(100), [2]);
+        assert_eq!(flushes(4), [2, 42, 82]);
     }
 }

@@ -204,11 +204,7 @@ impl Replica {
             if taken_us > LONG_JOB_US && self.backlog.has_long_job() {
                 self.prolong_committed(host, times);
             }
-            // Flushing the engine gives writes a new memtable. In the one that the job reads they would wait for its
-            // locks, which it keeps even while its thread is descheduled.
-            if host.ticks() == since + 2 {
-                host.durability.request();
-            }
+            host.durability.note_running_job(since, host.ticks());
         }
         let (applied, commit) = (self.applied.index, self.raft.commit());
         let unapplied = self

@@ -11,9 +11,9 @@ use super::memtable::Memtable;
 use super::merge::changes;
 use crate::engine::{EngineError, WriteBatch};
 
-/// Batches up to this size are written normally. That takes about half a millisecond, which is better than one more
-/// memtable for reads to check.
-const SMALL_CHANGES_MAX: usize = 1024;
+/// Batches up to this size are written normally, which takes a few milliseconds at most. A few memtables trigger a flush
+/// whatever their size, so a stream of smaller ones would fill level 0 with tiny runs faster than they are compacted.
+const SMALL_CHANGES_MAX: usize = 8192;
 const SMALL_BYTES_MAX: usize = 1 << 20;
 
 /// A batch that [`Engine::write_prepared`](crate::engine::Engine::write_prepared) takes in constant time.
@@ -34,10 +34,14 @@ impl PreparedBatch {
         if batch.checked_bytes()? <= SMALL_BYTES_MAX && batch.changes.len() <= SMALL_CHANGES_MAX {
             return Ok(Self(Prepared::Small(batch)));
         }
+        Ok(Self::large(&batch))
+    }
+
+    pub(super) fn large(batch: &WriteBatch) -> Self {
         // This becomes the active memtable, so size it for later batches too.
         let memtable = Memtable::for_keys(batch.changes.len().max(LsmOptions::MEMTABLE_KEYS));
         memtable.write(batch.rows());
-        Ok(Self(Prepared::Large(Arc::new(memtable))))
+        Self(Prepared::Large(Arc::new(memtable)))
     }
 
     /// An ordinary batch with these changes, followed by the changes of `rest`.

@@ -161,7 +161,7 @@ fn all_layers_read_as_an_ordered_map_with_any_cache() {
                 .map(|n| (key(dice.below(20_000)), text(n).filter(|_| n % 4 > 0)))
                 .collect();
             model.extend(changes.clone());
-            let prepared = PreparedBatch::new(WriteBatch { changes }).unwrap();
+            let prepared = PreparedBatch::large(&WriteBatch { changes });
             engine.write_prepared(prepared, WriteBatch::default()).unwrap();
             if round < 3 {
                 engine.durability().make_durable().unwrap();
@@ -314,7 +314,7 @@ fn a_prepared_batch_is_taken_as_it_is_and_freed_by_the_engine() {
     let mut engine = scratch.open();
     engine.write(batch(0..2, |n| Some(key(n)))).unwrap();
     let before = engine.snapshot();
-    let prepared = PreparedBatch::new(batch(1..2_000, text)).unwrap();
+    let prepared = PreparedBatch::new(batch(1..9_000, |n| text(n).filter(|_| n < 4))).unwrap();
     let Prepared::Large(memtable) = &prepared.0 else {
         panic!("it is large")
     };
@@ -383,6 +383,20 @@ fn a_writer_that_must_not_wait_is_told_of_congestion() {
         .unwrap();
     engine.durability().make_durable().unwrap();
     assert!(!engine.is_congested());
+}
+
+#[test]
+fn prepared_batches_of_a_few_thousand_rows_share_a_memtable() {
+    let scratch = Scratch::new("bulk");
+    let mut engine = LsmEngine::from(Threads::none(&scratch.0, LsmOptions::default()).unwrap());
+    for nth in 0..10 {
+        let prepared = PreparedBatch::new(batch(nth * 4_000..(nth + 1) * 4_000, |n| Some(key(n))));
+        engine
+            .write_prepared(prepared.unwrap(), WriteBatch::default())
+            .unwrap();
+    }
+    assert_eq!(engine.shared.layers().memtables().count(), 1);
+    assert_eq!(engine.scan(b"", b"").count(), 40_000);
 }
 
 #[test]

@@ -63,7 +63,9 @@ fn snapshots_of_any_age_read_as_their_maps_among_tombstone_ranges() {
         }
         let batch = WriteBatch { changes };
         match dice.below(4) {
-            0 => engine.write_prepared(PreparedBatch::new(batch).unwrap(), WriteBatch::default()),
+            0 if batch.changes.len() > 1000 => {
+                engine.write_prepared(PreparedBatch::large(&batch), WriteBatch::default())
+            }
             _ => engine.write(batch),
         }
         .unwrap();
