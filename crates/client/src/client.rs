@@ -162,6 +162,12 @@ impl Client {
         self.shared.counting.read()
     }
 
+    /// How many connections the client has opened so far. While that stays the same, so do the processes that answer it.
+    #[must_use]
+    pub fn connections_opened(&self) -> u64 {
+        self.shared.pool.opened()
+    }
+
     /// Set once the cluster is known to run transactions.
     pub(crate) fn has_transactions(&self) -> &AtomicBool {
         &self.shared.has_transactions

@@ -189,6 +189,10 @@ impl Source for Cluster {
         }
     }
 
+    fn connections_opened(&self) -> u64 {
+        self.client.connections_opened()
+    }
+
     async fn report(&self, report: ArchiveReport) -> Result<(), Error> {
         let mut bytes = Vec::new();
         encode_archive_report(&mut bytes, &report);

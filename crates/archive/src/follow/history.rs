@@ -1,112 +1,105 @@
 //! Notices a cluster that was rebuilt with its old bootstrap token (Y7 in `docs/internals/rules.md`).
 //!
-//! Such a cluster has its old id, and its logs may reach the archived indexes in the same terms. Two things tell it apart:
+//! Such a cluster has its old id, and its logs may reach the archived indexes in the same terms. So an archive is
+//! continued only on one of these proofs:
 //!
-//! - Its controller does not know the archive. That takes cluster version 17, and an archive that the old
-//!   controller was seen to know.
-//! - Its entries have other stamps. So otherwise each log's last archived entry is read again, and compared.
-//!
-//! That entry cannot be read if it begins a term, or if the log is compacted exactly up to it. Both are normal for an idle
-//! shard and a coincidence in a rebuilt one, so such a log is continued.
+//! - The controller knows the archive. It can tell from cluster version 17 on.
+//! - A log has an archived entry with the same timestamp.
+//! - No connection was opened since the last proof, so the same processes still answer.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
-use quorate_proto::{ArchiveRecord, LogPage, decode_archive_record};
-use quorate_raft::{Entry, Index, Term};
+use quorate_proto::{ArchiveRecord, decode_archive_record};
 use quorate_storage::ShardId;
-use quorate_store::FIRST;
 
+use super::stamps::StampedEntry;
 use super::{Archiver, Error, Older, Source};
 
-/// The search for the last archived entries goes back this many complete rounds, or this many pieces.
+/// The search for archived entries goes back this many complete rounds, and while it finds none, this many pieces.
 const RECALL_ROUNDS: usize = 32;
 const RECALL_PIECES: usize = 256;
 
-/// How far this archiver is with comparing the cluster's history with the archive's.
+/// What this archiver knows of the cluster that the archive was made from.
 #[derive(Default)]
 pub(super) struct History {
-    /// The shards that were compared since the cluster last failed to answer.
-    pub(super) compared: BTreeSet<ShardId>,
-    /// Whether any log was read without a comparison, so that only the controller can confirm it.
-    relies_on_controller: bool,
-    /// Whether the stamps in the newest pieces were read.
-    has_recalled: bool,
-    has_warned: bool,
-}
-
-/// When a read of a log also fetches the last archived entry.
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum Reread {
-    Never,
-    /// The entry may be large, so an idle shard does not send it in every round.
-    IfGrown,
-    Always,
+    /// For each shard, the last entry that certainly came from that cluster.
+    entries: BTreeMap<ShardId, StampedEntry>,
+    /// [`Source::connections_opened`] at the last proof.
+    connections: Option<u64>,
 }
 
 impl<S: Source> Archiver<'_, S> {
-    /// Whether what was read so far continues the archive, as far as the controller can tell.
+    /// Whether what was read so far continues the archive. If the cluster answers but gives no proof, a break is recorded.
     pub(super) async fn has_same_history(&mut self) -> Result<bool, Error> {
         // A following export checks this by itself, since it must stop instead of starting over.
         if self.writer.consumer.is_some() {
             return Ok(true);
         }
-        let was_tracked = self.writer.link.is_tracked;
-        let is_broken = match self.cluster.tracks(self.writer.link.archive_id).await {
-            Err(Error::Refused(error)) => {
-                if !std::mem::replace(&mut self.history.has_warned, true) {
-                    tracing::warn!(
-                        %error,
-                        "cannot ask whether the cluster was rebuilt, which needs cluster version 17; \
-                         comparing log entries instead, which can miss a rebuild"
-                    );
-                }
-                self.writer.link.is_tracked = false;
-                was_tracked && self.history.relies_on_controller
-            }
-            asked => {
-                let Some(is_tracked) = self.tolerate(asked)? else {
-                    return Ok(false);
-                };
-                // A rebuilt cluster knows the archive too after one report, so the logs must be compared first.
-                let is_confirmed = was_tracked
-                    || self
-                        .progress
-                        .followed()
-                        .all(|shard| self.history.compared.contains(&shard));
-                self.writer.link.is_tracked = is_tracked && is_confirmed;
-                was_tracked && !is_tracked
-            }
-        };
-        if is_broken {
-            self.start_over().await?;
-        }
-        Ok(!is_broken)
-    }
-
-    /// Records a break in all logs. It must be durable before a report makes the cluster know the archive again.
-    pub(super) async fn start_over(&mut self) -> Result<(), Error> {
-        self.progress.start_over();
-        self.append().await
-    }
-
-    /// Returns whether the logs that are read next must be compared with the archive.
-    pub(super) async fn prepare_comparison(&mut self) -> Result<bool, Error> {
-        if self.writer.link.is_tracked || self.writer.consumer.is_some() {
-            self.history.relies_on_controller = true;
+        let connections = self.cluster.connections_opened();
+        let proof = self.find_proof(connections).await;
+        let Some(is_same) = self.tolerate(proof)? else {
             return Ok(false);
+        };
+        if !is_same {
+            // The break must be durable before a report makes the controller know the archive.
+            self.progress.start_over();
+            self.append().await?;
         }
-        if !self.history.has_recalled {
-            self.recall_stamps().await?;
-            self.history.has_recalled = true;
-        }
-        Ok(true)
+        self.history.connections = Some(connections);
+        self.history.entries.append(&mut self.progress.new_entries);
+        self.history
+            .entries
+            .retain(|shard, _| self.progress.follows(*shard));
+        Ok(is_same)
     }
 
-    /// Finds the stamps of the last entries that earlier archivers have stored.
-    async fn recall_stamps(&mut self) -> Result<(), Error> {
-        let mut rounds = 0;
+    async fn find_proof(&mut self, connections: u64) -> Result<bool, Error> {
+        match self.cluster.tracks(self.writer.link.archive_id).await {
+            Ok(is_tracked) if is_tracked || self.writer.link.is_tracked => {
+                self.writer.link.is_tracked = is_tracked;
+                return Ok(is_tracked);
+            }
+            Ok(_) | Err(Error::Refused(_)) => {}
+            Err(error) => return Err(error),
+        }
+        if self.history.connections == Some(connections) || self.progress.follows_none() {
+            return Ok(true);
+        }
+        if self.history.entries.is_empty() {
+            self.recall_entries().await?;
+        }
+        let mut result = Ok(false);
+        for shard in self.shards().await? {
+            match self.has_archived_entry(shard).await {
+                Ok(true) => return Ok(true),
+                Ok(false) => {}
+                Err(error) => result = Err(error),
+            }
+        }
+        result
+    }
+
+    /// Whether some store has the entry that [`History`] remembers of this shard.
+    async fn has_archived_entry(&self, shard: ShardId) -> Result<bool, Error> {
+        let Some(archived) = self.history.entries.get(&shard) else {
+            return Ok(false);
+        };
+        let page = match self.cluster.log(shard, archived.predecessor()).await? {
+            Some(page) => page,
+            None => match self.cluster.older_log(shard, archived.predecessor()).await {
+                Older::Found(page) => page,
+                Older::Gone | Older::Unanswered => return Ok(false),
+            },
+        };
+        Ok(page.entries.first().and_then(StampedEntry::of) == Some(*archived))
+    }
+
+    /// Finds the last entries in the newest pieces. Those after the last complete round may be a rebuilt cluster's, and
+    /// those before a break an earlier cluster's.
+    async fn recall_entries(&mut self) -> Result<(), Error> {
+        let (mut rounds, found) = (0, &mut self.history.entries);
         for number in (1..self.writer.next()).rev().take(RECALL_PIECES) {
-            if rounds >= RECALL_ROUNDS || !self.progress.lacks_stamps() {
+            if rounds >= RECALL_ROUNDS && !found.is_empty() {
                 break;
             }
             let records = match self.writer.archive.piece(self.writer.cluster(), number).await {
@@ -114,55 +107,18 @@ impl<S: Source> Archiver<'_, S> {
                 Err(error) if error.is_loss() => break,
                 Err(error) => return Err(error.into()),
             };
-            for record in records
-                .iter()
-                .rev()
-                .filter_map(|bytes| decode_archive_record(bytes).ok())
-            {
-                rounds += usize::from(matches!(record, ArchiveRecord::Complete { .. }));
-                self.progress.note_stamp(&record);
+            for bytes in records.iter().rev() {
+                match decode_archive_record(bytes) {
+                    Ok(ArchiveRecord::Break { .. }) | Err(_) => return Ok(()),
+                    Ok(ArchiveRecord::Complete { .. }) => rounds += 1,
+                    Ok(record) => {
+                        if let Some((shard, entry)) = StampedEntry::last_in(&record).filter(|_| rounds > 0) {
+                            found.entry(shard).or_insert(entry);
+                        }
+                    }
+                }
             }
         }
         Ok(())
     }
-}
-
-/// Reads the entries after a position, and then the one at it. In this order a rebuild between the two is noticed.
-pub(super) async fn read_log<S: Source>(
-    cluster: S,
-    shard: ShardId,
-    position: (Index, Term),
-    reread: Reread,
-) -> Result<(Option<LogPage>, Option<Entry>), Error> {
-    let page = cluster.log(shard, position).await?;
-    let is_wanted = page.as_ref().is_some_and(|page| match reread {
-        Reread::Never => false,
-        Reread::IfGrown => !page.entries.is_empty(),
-        Reread::Always => true,
-    });
-    let overlap = match before(position) {
-        Some(previous) if is_wanted => cluster.log(shard, previous).await?,
-        _ => None,
-    };
-    Ok((
-        page,
-        overlap.and_then(|overlap| overlap.entries.into_iter().next()),
-    ))
-}
-
-/// The entry at a position that the shard's leader lacks, from any store.
-pub(super) async fn older_entry<S: Source>(
-    cluster: &S,
-    shard: ShardId,
-    position: (Index, Term),
-) -> Option<Entry> {
-    match cluster.older_log(shard, before(position)?).await {
-        Older::Found(page) => page.entries.into_iter().next(),
-        Older::Gone | Older::Unanswered => None,
-    }
-}
-
-/// The position before this one, provided that it is in the same term.
-fn before((index, term): (Index, Term)) -> Option<(Index, Term)> {
-    (index > FIRST.0).then_some((Index(index.0.saturating_sub(1)), term))
 }

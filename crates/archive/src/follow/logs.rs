@@ -5,7 +5,6 @@ use std::collections::VecDeque;
 use quorate_storage::ShardId;
 use tokio::task::JoinSet;
 
-use super::history::{Reread, older_entry, read_log};
 use super::{Archiver, Error, Older, Round, Source};
 use crate::objects::joined;
 
@@ -50,37 +49,21 @@ impl<S: Source> Archiver<'_, S> {
     }
 
     async fn read_logs(&mut self, round: &mut Round, mut waiting: VecDeque<ShardId>) -> Result<(), Error> {
-        let must_compare = self.prepare_comparison().await?;
         let mut reads = JoinSet::new();
         loop {
             while reads.len() < READS_MAX
                 && let Some(shard) = waiting.pop_front()
             {
                 let (cluster, after) = (self.cluster.clone(), self.progress.position(shard));
-                let reread = if !must_compare || round.has_answer(shard) {
-                    Reread::Never
-                } else if self.history.compared.contains(&shard) {
-                    Reread::IfGrown
-                } else {
-                    Reread::Always
-                };
-                reads.spawn(async move { (shard, read_log(cluster, shard, after, reread).await) });
+                reads.spawn(async move { (shard, cluster.log(shard, after).await) });
             }
             let Some(read) = reads.join_next().await else {
                 return Ok(());
             };
             let (shard, answer) = joined(read);
-            let Some((page, mut last)) = self.tolerate(answer)? else {
+            let Some(page) = self.tolerate(answer)? else {
                 continue;
             };
-            if page.is_some() {
-                self.history.compared.insert(shard);
-            } else if must_compare {
-                last = older_entry(&self.cluster, shard, self.progress.position(shard)).await;
-            }
-            if last.is_some_and(|entry| self.progress.contradicts(shard, &entry)) {
-                return self.start_over().await;
-            }
             if page.as_ref().is_none_or(|page| !page.entries.is_empty()) {
                 self.quiet_rounds = 0;
             }

@@ -11,7 +11,7 @@
 //! | --- | --- |
 //! | `progress` | turns the cluster's answers into records, without sockets and clocks |
 //! | `logs`, `bases` | read the shards' logs in rounds, and their bases in between |
-//! | `history` | notices a cluster that was rebuilt with its old id |
+//! | `history`, `stamps` | notice a cluster that was rebuilt with its old id |
 //! | `clocks`, `clock_check` | read the leaders' clocks, and decide whether the archiver's is right |
 //! | `coverage`, `report` | find the times that can be restored, and tell the cluster |
 //! | `users` | decides when the users are dumped |
@@ -29,6 +29,7 @@ mod logs;
 mod progress;
 mod report;
 mod source;
+mod stamps;
 mod users;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -348,7 +349,6 @@ impl<'a, S: Source> Archiver<'a, S> {
     fn tolerate<T>(&mut self, result: Result<T, Error>) -> Result<Option<T>, Error> {
         match result {
             Err(Error::Unavailable(error)) => {
-                self.history.compared.clear();
                 if self.may_warn() {
                     tracing::warn!(%error, "the archive falls behind until the cluster answers");
                 }

@@ -67,6 +67,9 @@ pub trait Source: Clone + Send + Sync + 'static {
     /// Whether the controller has a report of the archive with this id.
     async fn tracks(&self, archive_id: u64) -> Result<bool, Error>;
 
+    /// How many connections to the cluster have been opened so far.
+    fn connections_opened(&self) -> u64;
+
     /// Tells the cluster which times can be restored.
     async fn report(&self, report: ArchiveReport) -> Result<(), Error>;
 }

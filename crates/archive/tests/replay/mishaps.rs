@@ -62,6 +62,7 @@ fn assert_refused(stored: &Stored, time_ms: u64, cause: &str) {
 /// Replaces the cluster by one whose log of `a` has the same indexes and terms, but counts another key.
 fn rebuild(cluster: &Cluster, writes: usize) -> u64 {
     let now_ms = cluster.wait(100);
+    cluster.state().connections += 1;
     cluster.state().world = World::new();
     cluster.state().world.now_ms = now_ms;
     for _ in 0..writes {
@@ -72,7 +73,7 @@ fn rebuild(cluster: &Cluster, writes: usize) -> u64 {
 
 #[test]
 fn a_rebuilt_cluster_is_told_from_a_restart_without_the_controller() {
-    // The last archived write is in a base, in a recent piece, or too far back to be looked up.
+    // The last archived write is in a base, in a recent piece, or many pieces back.
     for (logged, idle_s) in [(0, 0), (1, 0), (1, 60)] {
         for (tracks, more) in [(None, 0), (None, 3), (Some(false), 3)] {
             let (cluster, stored) = (Cluster::new(), Stored::new());
@@ -98,17 +99,43 @@ fn a_rebuilt_cluster_is_told_from_a_restart_without_the_controller() {
 
 #[test]
 fn a_running_archiver_notices_a_rebuilt_cluster_whose_controller_refuses_to_tell() {
-    for tracks in [None, Some(true)] {
+    for (tracks, writes) in [(None, 1), (None, 3), (Some(true), 3)] {
         let (cluster, stored) = (Cluster::new(), Stored::new());
         cluster.state().tracks = tracks;
         cluster.count("a");
         cluster.archive(&stored, plain(), async |archiver| {
             archiver.run(6).await;
-            rebuild(&cluster, 3);
+            // A node's restart is no reason for a gap.
+            cluster.state().connections += 1;
+            archiver.run(6).await;
+            rebuild(&cluster, writes);
             cluster.state().tracks = None;
             archiver.run(4).await;
             archiver.stop().await.unwrap();
         });
+        assert_eq!((stored.times().len(), counted(&stored, When::Newest)), (2, 0));
+    }
+}
+
+#[test]
+fn a_rebuilt_cluster_is_not_continued_although_no_entry_contradicts_the_archive() {
+    for is_compacted in [false, true] {
+        let (cluster, stored) = (Cluster::new(), Stored::new());
+        cluster.state().tracks = None;
+        cluster.count("a");
+        catch_up(&cluster, &stored, plain());
+        rebuild(&cluster, 0);
+        // The entry at the archived position is either gone, or older than the archive.
+        cluster.set_clocks(0, if is_compacted { RIGHT } else { (2, -HOUR_MS) });
+        cluster.count("{a}new");
+        cluster.set_clocks(0, RIGHT);
+        if is_compacted {
+            let state = &mut *cluster.state();
+            let entries = state.world.logs.values().flat_map(|log| &log.entries);
+            state.compacted = entries.map(|entry| entry.index).max().unwrap();
+        }
+        cluster.count("{a}new");
+        catch_up(&cluster, &stored, plain());
         assert_eq!((stored.times().len(), counted(&stored, When::Newest)), (2, 0));
     }
 }

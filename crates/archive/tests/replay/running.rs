@@ -35,6 +35,9 @@ pub(crate) struct State {
     pub(crate) users: Vec<(u64, &'static str)>,
     /// Whether the controller knows the archive. `None` if it refuses to tell.
     pub(crate) tracks: Option<bool>,
+    pub(crate) connections: u64,
+    /// The log of the key `a` lacks the entries up to this one.
+    pub(crate) compacted: Index,
     views: Vec<Bytes>,
 }
 
@@ -48,6 +51,8 @@ impl Cluster {
             writes: Vec::new(),
             users: vec![(0, "fired")],
             tracks: Some(true),
+            connections: 1,
+            compacted: Index(0),
             views: Vec::new(),
         })))
     }
@@ -166,7 +171,10 @@ impl Source for Cluster {
     }
 
     async fn log(&self, shard: ShardId, (after, _): (Index, Term)) -> Result<Option<LogPage>, Error> {
-        let world = &self.state().world;
+        let State { world, compacted, .. } = &*self.state();
+        if shard == world.holder(&Address::hashed(b"a")) && after < *compacted {
+            return Ok(None);
+        }
         let (of, entries) = (world.descriptor(shard), &world.logs[&shard].entries);
         Ok(Some(LogPage {
             entries: entries
@@ -214,6 +222,10 @@ impl Source for Cluster {
         self.state()
             .tracks
             .ok_or_else(|| Error::Refused("NOPERM".to_owned()))
+    }
+
+    fn connections_opened(&self) -> u64 {
+        self.state().connections
     }
 
     async fn report(&self, report: ArchiveReport) -> Result<(), Error> {

@@ -8,6 +8,7 @@ mod opening;
 
 use std::collections::HashMap;
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -50,6 +51,7 @@ pub(crate) struct Pool {
     silence_max: Duration,
     /// Login, TLS and database of all connections, or what is wrong with a URL.
     common: Result<Endpoint, String>,
+    opened: AtomicU64,
 }
 
 impl Pool {
@@ -64,7 +66,13 @@ impl Pool {
             connect_max,
             silence_max,
             common,
+            opened: AtomicU64::new(0),
         }
+    }
+
+    /// How many connections have been opened so far.
+    pub(crate) fn opened(&self) -> u64 {
+        self.opened.load(Ordering::SeqCst)
     }
 
     /// Sends a command, and waits for the reply until `until`. If the node's name is slow to resolve, the command is not
@@ -127,7 +135,9 @@ impl Pool {
         let resolved = timeout_at(lookup_until.into(), lookup).await;
         let resolved = resolved.unwrap_or_else(|_| Err(timed_out()))?;
         let opened = timeout(self.connect_max, opening::open(addr, &resolved, common)).await;
-        opened.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut).into()))
+        let socket = opened.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+        self.opened.fetch_add(1, Ordering::SeqCst);
+        Ok(socket)
     }
 
     async fn connect(

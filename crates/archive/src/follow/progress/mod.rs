@@ -9,7 +9,6 @@
 //! | `rounds` | decides when a round is complete |
 //! | `shards` | begins to follow the shards that splits and new key spaces make |
 //! | `entries` | takes the next entries of a log |
-//! | `stamps` | recognizes the last archived entry of a log |
 //! | `merges` | follows two shards to their ends, and then their merge |
 //! | `checkpoints` | takes a base of every shard |
 //!
@@ -20,7 +19,6 @@ mod entries;
 mod merges;
 mod rounds;
 mod shards;
-mod stamps;
 
 use std::collections::BTreeMap;
 
@@ -29,12 +27,11 @@ use quorate_proto::{
     ArchiveCursor, ArchiveRecord, ArchiveState, Epoch, RECOVERY_STRIDE, decode_archive_state,
     encode_archive_record, encode_archive_state,
 };
-use quorate_raft::Index;
 use quorate_storage::ShardId;
 use quorate_store::FIRST;
 
+use super::stamps::StampedEntry;
 pub use rounds::Round;
-use stamps::Stamp;
 
 /// How long entries that no leader has are looked for before they count as lost. Their store may be restarting.
 const SEARCH_MS: u64 = 30_000;
@@ -53,8 +50,8 @@ pub struct Progress {
     stuck_since_ms: Option<u64>,
     /// The shards whose next entries can only be on a store that does not answer, and since when.
     missing_since_ms: BTreeMap<ShardId, u64>,
-    /// The index and stamp of each shard's last archived entry, where known.
-    stamps: BTreeMap<ShardId, (Index, Stamp)>,
+    /// Each shard's last entry among those that were read since the archiver last checked the cluster's history.
+    pub(super) new_entries: BTreeMap<ShardId, StampedEntry>,
 }
 
 impl Progress {
@@ -75,7 +72,7 @@ impl Progress {
             reading: None,
             stuck_since_ms: None,
             missing_since_ms: BTreeMap::new(),
-            stamps: BTreeMap::new(),
+            new_entries: BTreeMap::new(),
         };
         if progress.needs_checkpoint() {
             progress.begin_checkpoint(next_piece);
@@ -103,6 +100,15 @@ impl Progress {
         self.state.since_ms
     }
 
+    /// Whether the archive has a position in this shard's log.
+    pub(super) fn follows(&self, shard: ShardId) -> bool {
+        self.state.cursors.contains_key(&shard)
+    }
+
+    pub(super) fn follows_none(&self) -> bool {
+        self.state.cursors.is_empty()
+    }
+
     /// Lets the next rounds have earlier times than the last ones, whose clock was ahead. That needs a new checkpoint.
     pub(super) fn set_time_back(&mut self) {
         if let Some(&shard) = self.state.cursors.keys().next() {
@@ -115,7 +121,10 @@ impl Progress {
     /// Gives up the positions in all logs, because the cluster may have another history. That needs a new checkpoint.
     pub(super) fn start_over(&mut self) {
         while let Some(&shard) = self.state.cursors.keys().next() {
-            self.break_off(shard, "the cluster was rebuilt, or told to forget this archive");
+            self.break_off(
+                shard,
+                "the cluster may have been rebuilt, or was told to forget this archive",
+            );
         }
         self.state.checkpoint = None;
     }
@@ -129,7 +138,7 @@ impl Progress {
     }
 
     fn push(&mut self, record: &ArchiveRecord) {
-        self.note_stamp(record);
+        self.new_entries.extend(StampedEntry::last_in(record));
         let mut bytes = Vec::new();
         encode_archive_record(&mut bytes, record);
         self.bytes += bytes.len();
@@ -146,7 +155,6 @@ impl Progress {
         tracing::warn!(%shard, cause, "the archive has a gap: the times until new bases are taken cannot be restored");
         self.push(&ArchiveRecord::Break { shard });
         self.state.cursors.remove(&shard);
-        self.stamps.remove(&shard);
         self.state.children.retain(|_, parent| *parent != shard);
         self.state.since_ms = None;
         self.missing_since_ms.clear();

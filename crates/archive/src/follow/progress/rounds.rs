@@ -33,11 +33,6 @@ pub(super) struct Answered {
 }
 
 impl Round {
-    /// Whether the shard's leader has sent a page in this round.
-    pub(crate) fn has_answer(&self, shard: ShardId) -> bool {
-        self.answers.contains_key(&shard)
-    }
-
     pub(super) fn has_read(&self, shard: ShardId) -> bool {
         self.ended.contains_key(&shard) || self.answers.get(&shard).is_some_and(|answered| answered.is_read)
     }
