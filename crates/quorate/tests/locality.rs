@@ -1,6 +1,7 @@
 //! A cluster with default settings merges the shards that its clients' commands cross, and leads them where the clients
 //! are.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -122,11 +123,12 @@ fn a_default_cluster_follows_its_clients_and_gives_a_new_group_its_share() {
     (0..3).for_each(|_| cluster.add(&[&join, "--group=2", PATIENT[0], PATIENT[1]]));
     let is_shared = |shards: &[Value]| {
         let in_new_group = shards.iter().filter(|row| row["leader"].as_u64() > Some(3));
-        shards.len() >= 8 && (3..=6).contains(&in_new_group.count())
+        let leaders = BTreeSet::from_iter(shards.iter().map(|row| row["leader"].as_u64()));
+        shards.len() == 8 && leaders.len() >= 5 && (3..=6).contains(&in_new_group.count())
     };
     assert!(
         reaches(&cluster, is_shared),
         "{}",
-        answered(&cluster, 0, "config").1
+        answered(&cluster, 0, "shards").1
     );
 }

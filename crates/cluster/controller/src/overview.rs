@@ -15,9 +15,7 @@ use quorate_store::rsm::{CONTROLLER, Leadership};
 
 use crate::liveness::Liveness;
 use crate::recovery::Survivors;
-use crate::schedule::{
-    self, COLD, Cluster, END_US, IDLE_US, Journal, Operators, SchedulerInputs, Trends, work_in,
-};
+use crate::schedule::{self, COLD, Cluster, END_US, IDLE_US, Journal, Operators, SchedulerInputs, Trends};
 use crate::shard_map::{Known, ShardMap};
 
 /// Microseconds for which a store must have been draining before it can be removed. By then, any replica that was being
@@ -294,7 +292,7 @@ impl Overview {
 fn is_placed_alike(known: &Known, told: &ShardHeartbeat, were_all_cold: bool) -> bool {
     let last = &known.last;
     let is_alike = |load| load == known.load || were_all_cold && load < COLD;
-    let is_idle = work_in(told).is_none_or(|work| work.total_us() < IDLE_US);
+    let is_idle = told.work().is_none_or(|work| work.total_us() < IDLE_US);
     (last.epoch, last.leader, &last.members) == (told.epoch, told.leader, &told.members)
         && (told.shard == CONTROLLER || told.load.is_none_or(is_alike))
         && (is_idle || last.usage == told.usage)

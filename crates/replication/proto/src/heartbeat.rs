@@ -14,7 +14,7 @@ use quorate_request::Span;
 use quorate_storage::{Incarnation, ShardId, StoreId};
 
 use crate::codec::{Added, AtMost, Fixed, wire};
-use crate::{Epoch, Manage, Service, ShardMember, ShardUsage, StoreRecord, StoreUsage, Traffic};
+use crate::{Epoch, Manage, Service, ShardMember, ShardUsage, ShardWork, StoreRecord, StoreUsage, Traffic};
 
 /// The most orders in one [`HeartbeatAnswer`]. The rest follow in the next.
 pub const ORDERS_MAX: usize = 64;
@@ -103,6 +103,12 @@ wire! {
 }
 
 impl ShardHeartbeat {
+    /// The shard's work, if its leader knows it.
+    #[must_use]
+    pub fn work(&self) -> Option<&ShardWork> {
+        self.usage.as_ref()?.work.as_ref()
+    }
+
     /// The store that leads.
     #[must_use]
     pub fn leader_store(&self) -> Option<StoreId> {

@@ -89,8 +89,8 @@ impl Connections {
                 client,
                 held_bytes,
                 all_held_bytes = self.memory.used(),
-                "client connection closed: client buffers exceed clients_bytes_max, and this client uses the most; \
-                 send shorter pipelines, or raise the limit"
+                "client connection closed: client buffers exceed clients_bytes_max, and this client uses the most or leaves \
+                 its replies unread; send shorter pipelines, or raise the limit"
             );
             self.close(at, registry);
         }

@@ -22,7 +22,7 @@ const CROSSING_COST: f64 = 1.5;
 /// Borders stay unless crossing commands cause this fraction of the work, and so many were sampled.
 const CROSSING_SHARE_MIN: f64 = 1.0 / 16.0;
 const CROSSING_SAMPLES_MIN: usize = 16;
-/// A border stays unless this fraction of those commands crosses it.
+/// A border stays unless this fraction of the work of all crossing commands crosses it.
 const BORDER_SHARE_MIN: f64 = 0.1;
 /// The most bytes of a shard that its neighbor absorbs. Sizes are estimates, so this is below what a leader accepts.
 const ABSORBED_BYTES_MAX: u64 = MERGE_BYTES_MAX / 4 * 3;
@@ -32,13 +32,13 @@ const ABSORBED_BYTES_MAX: u64 = MERGE_BYTES_MAX / 4 * 3;
 pub struct BorderPlan {
     /// The borders that were recorded as removed. While there are any, no slots are split for their share of the load.
     pub removed: BTreeSet<u16>,
-    /// The one of them that is to be merged away now.
+    /// The recorded border that is to be merged away now.
     pub next_merge: Option<u16>,
-    /// Why they are to be restored, if they are.
+    /// Why the recorded borders are to be restored, if they are.
     pub restore_for: Option<Reason>,
 }
 
-/// What the controller's leader remembers in order to make that plan.
+/// What the controller's leader remembers in order to make the [`BorderPlan`].
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct BorderPlanner {
     verdict: Verdict,
@@ -62,7 +62,7 @@ impl BorderPlanner {
         let present = BTreeSet::from_iter(view.slot_shards().map(|(_, of)| of.span.first_slot()));
         let fits = is_fully_replicated(view);
         let (verdict, crossed) = if fits && splits::are_enabled(view) {
-            judge(view, traffic, capacity, &(&present | &wanted))
+            judge(now_us, view, traffic, capacity, &(&present | &wanted))
         } else {
             Default::default()
         };
@@ -103,6 +103,7 @@ fn is_fully_replicated(view: &ClusterView) -> bool {
 
 /// Whether these borders are worth having. Also returns the automatic ones that many commands cross.
 fn judge(
+    now_us: u64,
     view: &ClusterView,
     traffic: &TrafficLog,
     capacity: &Capacity,
@@ -113,15 +114,14 @@ fn judge(
         nearest.is_some_and(|border| sample.crosses(*border))
     };
     let share = traffic.share(crosses_any);
-    let sampled = traffic
-        .samples
-        .iter()
-        .filter(|sample| crosses_any(sample))
-        .count();
-    match capacity.verdict(1.0, 1.0 + CROSSING_COST * share) {
-        Verdict::Concentrate if share < CROSSING_SHARE_MIN || sampled < CROSSING_SAMPLES_MIN => {
-            (Verdict::Keep, Vec::new())
-        }
+    let crossing = || traffic.samples.iter().filter(|sample| crosses_any(sample));
+    // Under a light load the samples of a burst stay for several windows.
+    let is_recent = |sample: &Sample| now_us < sample.heard_us + view.policy.load_window_us;
+    let is_frequent = share >= CROSSING_SHARE_MIN
+        && crossing().count() >= CROSSING_SAMPLES_MIN
+        && crossing().any(is_recent);
+    match capacity.verdict(1.0, 1.0, 1.0 + CROSSING_COST * share) {
+        Verdict::Concentrate if !is_frequent => (Verdict::Keep, Vec::new()),
         verdict => {
             let automatic = view.slot_shards().filter(|(_, of)| of.figures.is_start_automatic);
             let is_crossed =

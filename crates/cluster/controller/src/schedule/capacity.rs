@@ -93,14 +93,14 @@ impl Capacity {
         }
     }
 
-    /// Whether so many workers should lead the whole load, if spreading it multiplies its work by `overhead`.
-    pub(super) fn verdict(&self, workers: f64, overhead: f64) -> Verdict {
+    /// Whether so many workers should lead this share of the load, if spreading it multiplies its work by `overhead`.
+    pub(super) fn verdict(&self, workers: f64, share: f64, overhead: f64) -> Verdict {
         // The work of the busiest core, which limits the throughput.
         let even_us = self.total_us / self.cores;
-        let concentrated_us = even_us.max(self.leaders_us / workers);
+        let concentrated_us = even_us.max(share * self.leaders_us / workers);
         let spread_us = even_us.max(self.gateway_us) * overhead;
         let (used, busiest) = self.used_cores;
-        if concentrated_us < spread_us || used < RELAXED * workers {
+        if concentrated_us < spread_us || share * used < RELAXED * workers {
             Verdict::Concentrate
         } else if concentrated_us > GAIN_MIN * spread_us && busiest > SATURATED * workers {
             Verdict::Spread

@@ -98,7 +98,7 @@ pub(super) fn describe(view: &mut ClusterView, traffic: &TrafficLog, capacity: &
         let can_bear_it = |store: &StoreId| {
             let workers = view.stores.get(store).map_or(1, |of| of.figures.workers.max(1));
             // The store leads only the load of its own clients.
-            match capacity.verdict(f64::from(workers) / all.share(*store), FORWARDING_OVERHEAD) {
+            match capacity.verdict(f64::from(workers), all.share(*store), FORWARDING_OVERHEAD) {
                 Verdict::Concentrate => true,
                 Verdict::Keep => *store == of.leader,
                 Verdict::Spread => false,

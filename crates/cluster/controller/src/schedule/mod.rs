@@ -70,7 +70,7 @@ pub(crate) use merges::are_neighbors;
 pub use operators::{BEGIN_US, END_US, Operators, REST_US, RETURN_US, Running};
 pub use seen::{Cluster, StoreInfo, seen};
 pub(crate) use seen::{SchedulerInputs, is_warm};
-pub(crate) use trends::{Trends, work_in};
+pub(crate) use trends::Trends;
 pub(crate) use usage::IDLE_US;
 pub use view::{ClusterView, Condition, MemberView, ShardView, StoreView, replicas_for};
 

@@ -11,7 +11,7 @@ use crate::shard_map::ShardMap;
 
 /// Samples are dropped after one load window, except for this many, without which a light load would show nothing.
 const SAMPLES_KEPT: usize = 256;
-/// Those are dropped after this many windows.
+/// No sample is kept for more than this many load windows.
 const WINDOWS_MAX: u64 = 4;
 /// Bounds the memory while the schedulers do not run, and the time of a run in a large cluster.
 const SAMPLES_MAX: usize = 16_384;
@@ -19,7 +19,7 @@ const SAMPLES_MAX: usize = 16_384;
 /// A sampled command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Sample {
-    heard_us: u64,
+    pub(super) heard_us: u64,
     /// The store to which its client is connected.
     pub(super) store: StoreId,
     /// The number of commands that it stands for.
@@ -28,7 +28,7 @@ pub(super) struct Sample {
 }
 
 impl Sample {
-    /// The work of those commands, in reads of one key.
+    /// The work of the commands that the sample stands for, in reads of one key.
     pub(super) fn weight(&self) -> u64 {
         let factor = |is_dear| if is_dear { 3 } else { 1 };
         let command = self.command;
@@ -103,8 +103,7 @@ impl TrafficLog {
         let mut sums = [0; 3];
         for last in map.all().map(|known| &known.last) {
             let has_redis_keys = last.span.has_hash_slots() || last.span.database().is_some();
-            let work = last.usage.as_ref().and_then(|usage| usage.work.as_ref());
-            if let Some((work, requests)) = work.zip(last.load).filter(|_| has_redis_keys) {
+            if let Some((work, requests)) = last.work().zip(last.load).filter(|_| has_redis_keys) {
                 for (sum, rate) in sums.iter_mut().zip([requests, work.leader_us, work.replica_us]) {
                     *sum += i128::from(rate);
                 }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_proto::{OperationRow, OperationState, Reason, ShardHeartbeat, ShardWork, StoreHeartbeat, Task};
+use quorate_proto::{OperationRow, OperationState, Reason, ShardHeartbeat, StoreHeartbeat, Task};
 use quorate_request::{Address, Span};
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::rsm::Policy;
@@ -163,7 +163,7 @@ impl Trends {
         if let Some(bytes) = told.bytes {
             (trend.bytes, trend.is_counted) = (bytes.min(AMOUNT_MAX), true);
         }
-        if let Some(work) = work_in(told) {
+        if let Some(work) = told.work() {
             trend.last =
                 [work.total_us(), work.replica_us, work.written_bytes].map(|rate| rate.min(AMOUNT_MAX));
             trend.is_reported = true;
@@ -392,16 +392,11 @@ impl Trends {
     }
 }
 
-/// The work in a shard's report, if its leader knows it.
-pub(crate) fn work_in(told: &ShardHeartbeat) -> Option<&ShardWork> {
-    told.usage.as_ref()?.work.as_ref()
-}
-
 impl ShardTrend {
     fn figures(&self, now_us: u64, window_us: u64, phase: Phase, last: &ShardHeartbeat) -> ShardFigures {
         let [leader_us, follower_us] = phase.figures(self.work);
         let usage = last.usage.as_ref();
-        let databases = work_in(last).into_iter().flat_map(|work| &work.databases_us);
+        let databases = last.work().into_iter().flat_map(|work| &work.databases_us);
         let busiest = databases.max_by_key(|(_, work_us)| **work_us);
         ShardFigures {
             bytes: self.bytes,

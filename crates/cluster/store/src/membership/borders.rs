@@ -8,7 +8,7 @@ use crate::records::descriptor::FIRST_EPOCH;
 use crate::replica::Replica;
 use crate::time::Times;
 
-/// Does so for a shard with which the cluster began, unless the user has chosen their number.
+/// Releases the border of a shard with which the cluster began, unless the user has chosen the number of shards.
 ///
 /// It takes a log entry, because founders whose flags differ must still begin with the same state. A split, a merge and
 /// an operator's request to keep the border all raise the version, so the entry cannot undo any of them.
