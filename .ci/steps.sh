@@ -47,6 +47,13 @@ has_release() {
   return 1
 }
 
+# has_program VARIABLE: whether the variable names an optional program, which no step can install.
+has_program() {
+  [ -z "${!1:-}" ] || return 0
+  not_run+=("the check of the program that $1 would name")
+  return 1
+}
+
 # ignored_tests REASON: a line for each test that is ignored for a reason which begins so. With --bench no test runs.
 ignored_tests() { cargo test --workspace --locked --tests -- --bench | grep " ignored, $1"; }
 
