@@ -388,3 +388,25 @@ fn all_name_one_master_which_changes_only_when_it_stops_serving() {
         run(seed);
     }
 }
+
+#[test]
+fn sentinels_that_become_candidates_in_the_same_tick_make_one_claim() {
+    let mut pair = [1, 2].map(|at| Election::new(id(at), ("host", 1), TICK_MS, ELECTION_TICKS));
+    let claim = |epoch, at| Some(MasterClaim { epoch, store: id(at) });
+    pair.iter_mut().for_each(|election| election.adopt(claim(1, 0)));
+    let stores = BTreeMap::from_iter((0..3).map(|at| (id(at), at > 0)));
+    let mut claims = BTreeSet::new();
+    for tick in 0..FAILOVER_TICKS {
+        let reports = pair.each_mut().map(|election| {
+            election.tick(tick * u64::from(TICK_MS) * 1000, true, &stores);
+            claims.insert(election.topology().claim);
+            election.take_hello().map(|hello| election.report(hello))
+        });
+        for (from, report) in reports.into_iter().enumerate() {
+            if let Some(report) = report {
+                pair[1 - from].hear_report(id(from + 1), report);
+            }
+        }
+    }
+    assert_eq!(claims, [claim(1, 0), claim(2, 1)].into());
+}

@@ -271,8 +271,14 @@ impl Election {
         let has_majority = 2 * heard > counted;
         let is_down_for = |hello: &SentinelHello| hello.claim == self.claim && !hello.sees_master;
         let is_down = !self.sees_master() && self.heard().all(|(_, peer)| is_down_for(&peer.hello));
+        // Nodes that began to serve together become candidates together, and would all claim before their hellos cross.
+        let is_new_candidate =
+            self.claim.is_some() && self.serving_ticks < Some(self.down_ticks() + self.hello_ticks());
+        let may_be_candidate =
+            |hello: &SentinelHello| hello.is_candidate || is_new_candidate && hello.can_serve;
         // A Sentinel that gets no reports replaces only a master that is down.
-        let would_claim = |peer: &Peer| peer.hello.is_candidate && (is_down || peer.uptime_ms.is_some());
+        let would_claim =
+            |peer: &Peer| may_be_candidate(&peer.hello) && (is_down || peer.uptime_ms.is_some());
         let is_first = !self
             .heard()
             .any(|(store, peer)| store < self.own && would_claim(peer));
