@@ -27,7 +27,7 @@ impl Requests {
             unreachable!("a follower was chosen for a read of {place:?}")
         };
         self.queues.sent(&routed.ticket(), follower);
-        let (id, worker) = (self.next_forward(), host.worker());
+        let (id, worker) = (self.next_forward(routed.ticket().ordering_queue), host.worker());
         let read = Box::new(FollowerRead {
             worker: worker.number,
             id,

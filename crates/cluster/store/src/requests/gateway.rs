@@ -21,7 +21,7 @@ use super::follower_choice::follower_for;
 use super::ordering_queues::{OrderingQueues, Verdict, shard_version};
 use super::own_sessions::OwnSessions;
 use super::reply_sources::ReplySources;
-use super::spread;
+use super::{returned, spread};
 use crate::api::{ClientOutcome, ClientRequest, Refusal, RequestId, RouteMode};
 use crate::host::Host;
 use crate::model::{self, CodeObstacle};
@@ -31,7 +31,7 @@ use crate::records::descriptor::Descriptor;
 use crate::shards::Shards;
 use crate::shards::router::Place;
 use crate::time::Times;
-use crate::workers::division::{WORKERS_MAX, Worker};
+use crate::workers::division::Worker;
 
 /// A request to be handed to a leader replica of this worker.
 #[derive(Debug)]
@@ -414,7 +414,7 @@ impl Requests {
             host.counters.forwards += 1;
         }
         self.queues.sent(&routed.ticket(), to);
-        let id = self.next_forward();
+        let id = self.next_forward(routed.ticket().ordering_queue);
         // Use the epoch that the other worker has. Other stores may have reported a split that it has not applied, and
         // it would keep refusing the newer epoch.
         let neighbor = shards.neighbor(shard).filter(|_| to == host.id());
@@ -445,8 +445,8 @@ impl Requests {
     }
 
     /// Allocates the id of a forwarded request.
-    pub(super) fn next_forward(&mut self) -> u64 {
-        self.last_forward = self.last_forward.wrapping_add(WORKERS_MAX as u64);
+    pub(super) fn next_forward(&mut self, queue: OrderingQueueKey) -> u64 {
+        self.last_forward = returned::next_id(self.last_forward, queue);
         self.last_forward
     }
 

@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | `gateway` | routes a request to a local or remote leader, or refuses it |
 //! | `ordering_queues` | keeps the requests of a connection in order |
+//! | `returned` | lets the receiver of forwarded requests return a pipeline as a whole |
 //! | `attempts` | answers or retries a request when an attempt ends |
 //! | `waiting` | resumes or times out waiting requests |
 //! | `deferring` | backpressure for reads with large answers |
@@ -24,9 +25,11 @@ mod gateway;
 pub(crate) mod ordering_queues;
 pub(crate) mod own_sessions;
 mod reply_sources;
+mod returned;
 mod waiting;
 
 pub(crate) use gateway::{ForLeader, Requests};
+pub(crate) use returned::ReturnedQueues;
 
 /// The starting point of a process's ids. Multiplicative hashing puts them far apart even for consecutive process
 /// numbers.

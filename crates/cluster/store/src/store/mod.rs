@@ -107,7 +107,7 @@ use crate::model::{Audience, Services};
 use crate::pending::waiting::Interruption;
 use crate::repair::{rebuild, recovery};
 use crate::replica::Replica;
-use crate::requests::Requests;
+use crate::requests::{Requests, ReturnedQueues};
 use crate::shards::Shards;
 use crate::snapshots::Snapshots;
 use crate::store::apply_queue::ApplyQueue;
@@ -131,6 +131,7 @@ pub struct Store {
     host: Host,
     shards: Shards,
     requests: Requests,
+    returned: ReturnedQueues,
     follower_reads: FollowerReads,
     read_queue: ReadQueue,
     in_doubt: InDoubt,

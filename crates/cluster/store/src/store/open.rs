@@ -39,7 +39,7 @@ use crate::records::{atomic, copies};
 use crate::repair::{losses, rebuild};
 use crate::replica::Replica;
 use crate::replica::consensus::new_core;
-use crate::requests::{Requests, spread};
+use crate::requests::{Requests, ReturnedQueues, spread};
 use crate::shards::Shards;
 use crate::shared::Shared;
 use crate::snapshots::Snapshots;
@@ -176,6 +176,7 @@ impl Store {
                 follower_reads: FollowerReads::default(),
                 read_queue: Default::default(),
                 in_doubt: InDoubt::default(),
+                returned: ReturnedQueues::default(),
                 one_phase: OnePhaseCommits::default(),
                 timestamps: Timestamps::default(),
                 to_apply: Default::default(),

@@ -4,8 +4,8 @@
 //! Codes such as K3 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{
-    Answer, ForwardBody, Manage, Outcome, PeerMessage, Query, RaftEnvelope, Request, UnsplittableSet,
-    UsersMessage,
+    Answer, Feature, ForwardBody, Manage, Outcome, PeerMessage, Query, RaftEnvelope, Request,
+    UnsplittableSet, UsersMessage,
 };
 use quorate_raft::{Index, MessageBody};
 use quorate_storage::StoreId;
@@ -286,6 +286,7 @@ impl Store {
             store: from,
             id: request.id,
         };
+        let would_overtake = self.returned.would_overtake(from, &request);
         if let Some(answer) = self.read_kept_log(&request.body) {
             self.host.answer(waiter, Outcome::Done(answer));
             return Ok(());
@@ -302,7 +303,7 @@ impl Store {
         }
         let Some(at) = self.shards.find(request.shard) else {
             let leader = self.shards.leader_of(request.shard);
-            self.host.answer(waiter, Outcome::NotLeader { leader });
+            self.return_request(from, &request, Outcome::NotLeader { leader });
             if from != self.host.id() && self.shards.has_ended(request.shard) {
                 self.shards.tell(&mut self.host, from, request.shard);
             }
@@ -314,13 +315,17 @@ impl Store {
         let replica = &self.shards[at];
         if request.epoch.version != replica.descriptor().epoch.version && replica.is_initialized() {
             let outcome = self.shards.stale_epoch(at, model::address_of_body(&request.body));
-            self.host.answer(waiter, outcome);
+            self.return_request(from, &request, outcome);
             return Ok(());
         }
         let cannot_lead = !replica.takes_requests();
         if cannot_lead && model::named_store(&request.body).is_none() {
             let leader = replica.leader_for_requests().filter(|_| !replica.is_leader());
-            self.host.answer(waiter, Outcome::NotLeader { leader });
+            self.return_request(from, &request, Outcome::NotLeader { leader });
+            return Ok(());
+        }
+        if would_overtake {
+            self.host.answer(waiter, Outcome::Busy);
             return Ok(());
         }
         let request = ForLeader {
@@ -334,6 +339,22 @@ impl Store {
             request: None,
         };
         self.take_as_leader(times, request)
+    }
+
+    /// Returns a forwarded request for a retry. The rest of its pipeline is then returned too (O7).
+    #[cold]
+    fn return_request(&mut self, from: StoreId, request: &Request, outcome: Outcome) {
+        // The ids of older releases do not tell the ordering queue.
+        if self.host.knows(Feature::RefusalReasons) {
+            self.returned.insert(from, request);
+        }
+        self.host.answer(
+            Waiter::Peer {
+                store: from,
+                id: request.id,
+            },
+            outcome,
+        );
     }
 
     /// Steps a message into the core of the replica that it is for.

@@ -84,9 +84,11 @@ impl Worker {
         self.of(shard) == self.number
     }
 
-    /// The first id for this worker's forwarded requests. Ids advance in steps of [`WORKERS_MAX`], so the id of a
+    /// The first id for this worker's forwarded requests. Ids advance by multiples of [`WORKERS_MAX`], so the id of a
     /// response identifies the worker that it is for.
     pub(crate) fn first_forward(self, near: u64) -> u64 {
+        // In the lower half, so that ids do not wrap around and lose their order.
+        let near = near / 2;
         near - near % WORKERS_MAX as u64 + self.number as u64
     }
 

@@ -1,10 +1,10 @@
 //! The fast path is refused whenever a request would have to wait, for example for a lock. Writes that share an entry
 //! end as if each had its own.
 
-use quorate_proto::{Answer, ForwardBody, Op, Query, Reply, Run, Session, UnknownReason};
+use quorate_proto::{Answer, ForwardBody, Op, PeerMessage, Query, Reply, Run, Session, UnknownReason};
 use quorate_raft::Role;
 use quorate_request::session_id;
-use quorate_storage::StoreId;
+use quorate_storage::{ShardId, StoreId};
 use quorate_store::{
     ClientOutcome, ClientRequest, FastPath, Input, ReadFrom, RequestId, RouteMode, Target, kv,
 };
@@ -23,6 +23,7 @@ scenes! {
     sets_whose_entry_is_replaced_run_at_the_next_leader
     writes_that_raft_refuses_run_at_the_next_leader
     a_repeated_write_does_not_overtake_one_that_raft_refuses
+    a_pipeline_is_returned_as_a_whole
     commands_of_any_database_are_read_at_once_but_not_past_a_write
     a_shared_entry_within_its_budget_needs_no_job_and_a_longer_one_does
     a_session_that_is_forgotten_between_two_of_its_writes_runs_only_the_first
@@ -195,6 +196,26 @@ fn a_repeated_write_does_not_overtake_one_that_raft_refuses(scene: &mut Scene) {
         "{answers:?}"
     );
     assert_eq!(scene.ask([get("a")]), [value("7")]);
+}
+
+fn a_pipeline_is_returned_as_a_whole(scene: &mut Scene) {
+    let (node, mut is_first) = (scene.followers()[0], true);
+    scene.cluster.tap = Box::new(move |message| {
+        if let PeerMessage::Request(request) = message
+            && request.body == incr("n")
+            && std::mem::take(&mut is_first)
+        {
+            // The store returns only this request, as if it were elected just after it.
+            request.shard = ShardId(99);
+        }
+    });
+    // Another connection's write comes in between, and is not delayed.
+    for stream in [1, 2, 1] {
+        scene.cluster.ask(node, stream, incr("n"));
+    }
+    assert_eq!(scene.answers_at(node), [Answer::Int(1)]);
+    scene.cluster.tick(2);
+    assert_eq!(scene.answers_at(node), [2, 3].map(Answer::Int));
 }
 
 fn commands_of_any_database_are_read_at_once_but_not_past_a_write(scene: &mut Scene) {

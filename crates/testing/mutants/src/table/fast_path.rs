@@ -193,4 +193,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         original: "let is_plain = `self.executing.once.is_none()` &&",
         replacement: "true",
     },
+    Mutant {
+        area: "reads",
+        name: "new-leader-runs-the-end-of-a-pipeline",
+        breaks: "O7: an election fails the first commands of a pipeline",
+        suite: "holds",
+        check: "a pipeline is returned as a whole",
+        file: "crates/cluster/store/src/store/peers.rs",
+        original: "if `would_overtake` {",
+        replacement: "false",
+    },
 ];

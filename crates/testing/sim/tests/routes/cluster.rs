@@ -45,7 +45,10 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) fn start(route: Route, seed: u64) -> Checked<Self> {
-        let setup = route.setup(&mut Rng::new(mix(seed, hash_bytes(route.name.as_bytes()))));
+        let mut setup = route.setup(&mut Rng::new(mix(seed, hash_bytes(route.name.as_bytes()))));
+        if std::env::var_os("QUORATE_TRACE").is_some() {
+            setup = setup.trace(quorate_sim::Sink::new(|line| println!("{line}")));
+        }
         let mut world = setup.start();
         // Blocked clients are served in the order of their nodes' clocks.
         world.set_clocks_right();

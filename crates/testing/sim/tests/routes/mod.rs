@@ -153,6 +153,12 @@ fn a_swap_between_shards_drops_caches_like_one_within_a_shard() {
     run_by("database-moves", 53);
 }
 
+/// The leader of a merged shard was elected while a pipeline arrived, and ran only its last commands.
+#[test]
+fn a_new_leader_does_not_run_the_end_of_a_pipeline_before_its_start() {
+    run_by("splits-and-merges", 15);
+}
+
 /// Runs a program by one route. A failure ends with the commands of the last rounds.
 fn compare(
     program: &[Round],
