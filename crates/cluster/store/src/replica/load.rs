@@ -89,6 +89,16 @@ impl ShardLoad {
         self.sample.offer(REQUEST_US + WRITE_US, extent);
     }
 
+    /// Counts the work of applying entries that follow one of `term`. What a leader replays from earlier terms, as after a
+    /// restart, is no load: it would make the schedulers split idle shards.
+    pub(crate) fn applied(&mut self, term: Term, rows: u64) {
+        if term < self.tenure.0 {
+            self.counts.written_bytes = 0;
+        } else {
+            self.counts.applied_rows += rows;
+        }
+    }
+
     /// Counts cross-shard transactions that this leader coordinates.
     pub(crate) fn coordinate(&mut self, transactions: u64) {
         self.counts.transactions += transactions;
@@ -168,6 +178,19 @@ mod tests {
 
     fn beat(load: &mut ShardLoad, term: u64, passed_us: u64) {
         load.beat((Term(term), 1), passed_us, 0);
+    }
+
+    #[test]
+    fn entries_of_earlier_terms_are_no_load() {
+        for (term, replica_us) in [(2, 0), (3, 101)] {
+            let mut load = ShardLoad::default();
+            for _ in 0..=BEATS_MIN {
+                load.counts.written_bytes = STORED_BYTES_PER_US;
+                load.applied(Term(term), 100);
+                beat(&mut load, 3, 1_000_000);
+            }
+            assert_eq!(load.work((Term(3), 1), false).unwrap().replica_us, replica_us);
+        }
     }
 
     #[test]

@@ -50,9 +50,10 @@ impl Store {
                 if let Some(replica_index) = self.shards.find(shard)
                     && std::mem::take(&mut self.shards[replica_index].backlog.is_queued_to_apply)
                 {
+                    let applied_term = self.shards[replica_index].applied().term;
                     let rows = self.apply_step(times, replica_index, share, &mut batch)?;
                     self.to_apply.spend(rows);
-                    self.shards[replica_index].load.counts.applied_rows += rows;
+                    self.shards[replica_index].load.applied(applied_term, rows);
                     stepped.push(replica_index);
                 }
             }
