@@ -1,13 +1,9 @@
-//! A test that the tables in `docs/internals/formats-wire.md` match the `wire!` declarations.
+//! A test that the drawn formats match the `wire!` declarations. Stored types are drawn in
+//! `docs/internals/formats-wire.md`, and the other messages in the generated `tests/golden/messages.md`.
 
 use std::collections::BTreeMap;
 
 use super::Wire;
-use crate::{
-    Admission, Config, Delta, FirstState, LockedSlots, LossRow, Moment, MoveRow, NodeMessage, Op,
-    OperationRow, OptimisticAnswer, PeerMessage, PlannedMove, Record, SessionWrite, ShardRow, StoreRow,
-    TimedLockedSlots,
-};
 
 /// Returns a type's name, and adds its table to the page.
 type Draw = fn(&mut Page) -> String;
@@ -72,36 +68,63 @@ impl Page {
     }
 }
 
+/// Drawing a type also draws all types that it contains.
+macro_rules! draw {
+    ($page:ident: $($type:ident),+) => { $(<crate::$type as Wire>::draw(&mut $page);)+ };
+}
+
+/// The types in logs, rows, backups and archives.
+fn stored() -> Page {
+    let mut page = Page::default();
+    draw!(page: Op, SessionWrite, ShardInfo, MergeState, Users);
+    draw!(page: Admission, Config, Delta, FirstState, SafePoint, Copies);
+    draw!(page: Moment, Record, ArchiveAnswer, ArchiveState, TrackedArchives);
+    <crate::ordered::OrderedPiece as Wire>::draw(&mut page);
+    page
+}
+
 #[test]
 fn the_page_has_what_is_declared() {
-    let mut page = Page::default();
-    macro_rules! draw {
-        ($($type:ident),+ $(,)?) => { $($type::draw(&mut page);)+ };
-    }
-    // Drawing a type also draws all types that it contains.
-    draw!(PeerMessage, NodeMessage, Op, SessionWrite);
-    draw!(Admission, Config, Delta, FirstState);
-    draw!(StoreRow, ShardRow, PlannedMove, MoveRow, LossRow, OperationRow);
-    draw!(LockedSlots, OptimisticAnswer, TimedLockedSlots);
-    draw!(Moment, Record);
-    crate::ArchiveAnswer::draw(&mut page);
-    crate::ArchiveState::draw(&mut page);
-    crate::OracleAnswer::draw(&mut page);
-    crate::SafePoint::draw(&mut page);
-    crate::TrackedArchives::draw(&mut page);
-    crate::ordered::OrderedPiece::draw(&mut page);
     let text = concat!(
         include_str!("../../../../../docs/internals/formats-wire.md"),
         include_str!("../../../../../docs/internals/formats-backup.md")
     );
-    let missing: Vec<_> = page
-        .0
-        .into_values()
-        .filter(|lines| !text.contains(lines))
-        .collect();
+    let tables = stored().0.into_values();
+    let missing: Vec<_> = tables.filter(|lines| !text.contains(lines)).collect();
     assert!(
         missing.is_empty(),
         "docs/internals/formats-wire.md differs from the declarations, which say:\n\n{}",
         missing.join("\n")
+    );
+}
+
+const MESSAGES_HEAD: &str = "# Messages between nodes
+
+Generated from the `wire!` declarations by the test in `src/codec/page.rs`.
+`docs/internals/formats-wire.md` explains the notation, and has the types that are also stored.
+
+| type | fields |
+| --- | --- |
+";
+
+#[test]
+fn the_golden_tables_have_the_declared_messages() {
+    let mut page = Page::default();
+    draw!(page: PeerMessage, NodeMessage, OracleAnswer);
+    draw!(page: StoreRow, ShardRow, PlannedMove, MoveRow, LossRow, OperationRow);
+    draw!(page: LockedSlots, OptimisticAnswer, TimedLockedSlots);
+    let stored = stored();
+    page.0.retain(|name, _| !stored.0.contains_key(name));
+    let is_table = |lines: &String| lines.starts_with("| | ");
+    let (tables, rows): (Vec<_>, Vec<_>) = page.0.into_values().partition(is_table);
+    let text = format!("{MESSAGES_HEAD}{}\n{}", rows.concat(), tables.join("\n"));
+
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/messages.md");
+    if std::env::var_os("QUORATE_GOLDEN").is_some_and(|value| value == "write") {
+        std::fs::write(path, &text).unwrap();
+    }
+    assert!(
+        std::fs::read_to_string(path).unwrap() == text,
+        "{path} differs from the declarations; run this test with QUORATE_GOLDEN=write, and review the diff"
     );
 }
