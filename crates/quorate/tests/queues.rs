@@ -67,7 +67,7 @@ fn a_script_that_is_cut_off_leaves_nothing_and_one_that_fails_what_it_wrote() {
         "32MiB",
     ]);
     let hasty = Cluster::alone_with(&["--script-timeout-ms", "200"]);
-    let much = "local s = string.rep('x', 2^20) for i = 1, 99 do redis.call('set', 'big' .. i, s) end";
+    let much = "local s = string.rep('x', 2^20) for i = 1, 300 do redis.call('set', 'big' .. i, s) end";
     for (cluster, rest, error, stays) in [
         (
             &hasty,
@@ -81,7 +81,7 @@ fn a_script_that_is_cut_off_leaves_nothing_and_one_that_fails_what_it_wrote() {
             "script_memory_bytes",
             false,
         ),
-        (&cluster, much, "more than 64 MiB", false),
+        (&cluster, much, "is too large", false),
         (&cluster, "error('no')", "no script:", true),
         (&cluster, "redis.call('lpush', 'k', 1)", "WRONGTYPE", true),
         (

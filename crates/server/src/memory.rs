@@ -1,6 +1,7 @@
 //! Finds out how much memory the node may use, and divides it among scripts, the Raft log and the engine.
 
 use quorate_storage::engine::LsmOptions;
+use quorate_store::kv::scripts::SIZE_LIMITS;
 
 use crate::platform;
 
@@ -22,6 +23,12 @@ pub(crate) fn for_scripts() -> u64 {
 /// their way into the log.
 pub(crate) fn for_effects() -> u64 {
     usable_bytes() / 16
+}
+
+/// The most bytes that a script may get from one command, and that it may write.
+pub(crate) fn for_one_script() -> usize {
+    let bytes = usize::try_from(usable_bytes() / 32).unwrap_or(usize::MAX);
+    bytes.clamp(*SIZE_LIMITS.start(), *SIZE_LIMITS.end())
 }
 
 /// MiB of entries that the Raft log keeps by default. They are in memory, too.

@@ -47,6 +47,8 @@ type Ended = (RoundResult, Share);
 struct Limits {
     time: Duration,
     memory_bytes: usize,
+    /// See [`Runner::bytes_max`].
+    data_bytes: usize,
     /// The memory for all running scripts of the node.
     pool: MemoryPool,
     /// The memory for all effects that are not applied yet.
@@ -73,6 +75,7 @@ impl ScriptPool {
             limits: Limits {
                 time: Duration::from_millis(config.script_timeout_ms.into()),
                 memory_bytes: config.script_memory_bytes,
+                data_bytes: memory::for_one_script(),
                 pool: MemoryPool::new(share.max(config.script_memory_bytes)),
                 effects: MemoryPool::new(usize::try_from(memory::for_effects()).unwrap_or(usize::MAX)),
             },
@@ -335,6 +338,10 @@ impl Runner for ScriptRunner {
     fn has_time(&self) -> bool {
         self.round_began.elapsed() < ROUND
     }
+
+    fn bytes_max(&self) -> usize {
+        self.limits.data_bytes
+    }
 }
 
 #[cfg(test)]
@@ -350,6 +357,7 @@ mod tests {
         let mut runner = ScriptRunner::new(Limits {
             time: Duration::from_secs(600),
             memory_bytes: 64 << 20,
+            data_bytes: 64 << 20,
             pool: MemoryPool::new(64 << 20),
             effects: effects.clone(),
         });

@@ -135,6 +135,8 @@ pub enum Feature {
     ValkeyOptions,
     /// Heartbeats carry samples of the clients' commands, and the scheduler removes borders that they cross.
     TrafficReports,
+    /// The effects of a script may have up to 256 MiB, and messages between nodes can hold them.
+    LargeEffects,
 }
 
 impl Feature {
@@ -199,6 +201,7 @@ impl Feature {
             | Feature::ModuleTypes
             | Feature::ValkeyOptions
             | Feature::TrafficReports
+            | Feature::LargeEffects
             | Feature::RefusalReasons => 17,
         }
     }

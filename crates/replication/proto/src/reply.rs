@@ -350,13 +350,15 @@ fn string(out: &mut impl BufMut, kind: u8, bytes: &[u8]) {
 
 /// Writes a reply, token by token.
 #[derive(Debug)]
-pub struct ReplyWriter(Vec<u8>);
+pub struct ReplyWriter {
+    bytes: Vec<u8>,
+    allowance: usize,
+}
 
 impl Default for ReplyWriter {
-    /// Has room for most replies, which would otherwise be reallocated several times.
     #[inline]
     fn default() -> Self {
-        Self(Vec::with_capacity(64))
+        Self::with_allowance(0)
     }
 }
 
@@ -366,6 +368,25 @@ impl Default for ReplyWriter {
 pub struct OpenArray(usize);
 
 impl ReplyWriter {
+    /// A writer for a reader that takes replies of this many bytes, even if that is beyond the limit for clients. The writer
+    /// itself enforces no limit.
+    #[inline]
+    #[must_use]
+    pub fn with_allowance(allowance: usize) -> Self {
+        Self {
+            // Most replies would otherwise be reallocated several times.
+            bytes: Vec::with_capacity(64),
+            allowance,
+        }
+    }
+
+    /// See [`Self::with_allowance`].
+    #[inline]
+    #[must_use]
+    pub fn allowance(&self) -> usize {
+        self.allowance
+    }
+
     /// A status: OK and other fixed words.
     pub fn status(&mut self, text: &'static str) {
         self.token(&Token::Status(Bytes::from_static(text.as_bytes())));
@@ -393,9 +414,9 @@ impl ReplyWriter {
 
     /// A string of bytes.
     pub fn bulk(&mut self, bytes: &[u8]) {
-        self.0.reserve(bytes.len() + 16);
-        self.0.push(BULK);
-        put_bytes(&mut self.0, bytes);
+        self.bytes.reserve(bytes.len() + 16);
+        self.bytes.push(BULK);
+        put_bytes(&mut self.bytes, bytes);
     }
 
     /// A string, or nothing.
@@ -449,46 +470,46 @@ impl ReplyWriter {
     /// Begins a [`Token::Keyed`] whose length is set later by [`ReplyWriter::close`].
     pub fn open_keyed(&mut self) -> OpenArray {
         self.token(&Token::Keyed(0));
-        OpenArray(self.0.len())
+        OpenArray(self.bytes.len())
     }
 
     /// Begins an array whose length is set later by [`ReplyWriter::close`].
     pub fn open_array(&mut self) -> OpenArray {
         self.array(0);
-        OpenArray(self.0.len())
+        OpenArray(self.bytes.len())
     }
 
     /// Sets the length of an open collection.
     pub fn close(&mut self, array: OpenArray, count: usize) {
-        self.0[array.0 - 4..array.0].copy_from_slice(&(count as u32).to_le_bytes());
+        self.bytes[array.0 - 4..array.0].copy_from_slice(&(count as u32).to_le_bytes());
     }
 
     /// How much is written, for [`ReplyWriter::truncate`].
     #[must_use]
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.bytes.len()
     }
 
     /// Whether nothing is written.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.bytes.is_empty()
     }
 
     /// Discards everything written since [`ReplyWriter::len`] returned `length`.
     pub fn truncate(&mut self, length: usize) {
-        self.0.truncate(length);
+        self.bytes.truncate(length);
     }
 
     /// Returns the reply. Every collection must have been given as many elements as it announced.
     #[must_use]
     pub fn finish(self) -> Reply {
-        Reply(self.0.into())
+        Reply(self.bytes.into())
     }
 
     /// A whole reply.
     pub fn reply(&mut self, reply: &Reply) {
-        self.0.extend_from_slice(&reply.0);
+        self.bytes.extend_from_slice(&reply.0);
     }
 
     /// A reply that `two` writes for RESP2, and `three` for RESP3.
@@ -496,12 +517,12 @@ impl ReplyWriter {
         let mut both = Self::default();
         two(&mut both);
         three(&mut both);
-        self.token(&Token::Versioned(both.0.into()));
+        self.token(&Token::Versioned(both.bytes.into()));
     }
 
     /// Any token.
     pub fn token(&mut self, token: &Token) {
-        token.put(&mut self.0);
+        token.put(&mut self.bytes);
     }
 }
 
@@ -552,7 +573,7 @@ mod tests {
             writer.int(7);
         }
         writer.close(keyed, 2);
-        let reply = Reply::decode(writer.0.into()).unwrap();
+        let reply = Reply::decode(writer.bytes.into()).unwrap();
         for (version, text) in [
             (Resp::Two, "*2 *2 $1 a *1 :7 *2 $1 b *1 :7 "),
             (Resp::Three, "%2 $1 a *1 :7 $1 b *1 :7 "),
@@ -568,10 +589,10 @@ mod tests {
         let mut writer = ReplyWriter::default();
         writer.array(2);
         writer.int(1);
-        let short = writer.0.clone();
+        let short = writer.bytes.clone();
         writer.int(2);
         writer.int(3);
-        for bytes in [short, writer.0, Vec::new(), vec![99]] {
+        for bytes in [short, writer.bytes, Vec::new(), vec![99]] {
             assert!(Reply::decode(bytes.into()).is_err());
         }
     }

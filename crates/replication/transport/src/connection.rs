@@ -273,6 +273,11 @@ impl Connection {
         self.outbox.pending()
     }
 
+    /// Whether more than `bytes_max` wait to be sent, besides the longest message.
+    pub(crate) fn exceeds(&self, bytes_max: usize) -> bool {
+        self.outbox.exceeds(bytes_max)
+    }
+
     pub(crate) fn free_buffers(&mut self) {
         if self.inbox.data().is_empty() {
             self.inbox = Inbox::default();

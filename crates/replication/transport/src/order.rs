@@ -17,10 +17,13 @@ const fn key(shard: u64, forwarded: bool) -> u64 {
 }
 
 /// Appends must arrive in order: a leader sends the next one before the last is answered, and a follower refuses one
-/// that comes too early. Heartbeats, votes and answers need no order.
+/// that comes too early. A transfer of the leadership follows the watched keys. Heartbeats, votes and answers need no
+/// order.
 fn order_of_raft(shard: u64, message: &Message) -> Order {
     match message.body {
-        MessageBody::Append { .. } | MessageBody::Snapshot(_) => Order::Behind(key(shard, false)),
+        MessageBody::Append { .. } | MessageBody::Snapshot(_) | MessageBody::TimeoutNow => {
+            Order::Behind(key(shard, false))
+        }
         _ => Order::Free,
     }
 }
@@ -36,6 +39,7 @@ pub(crate) fn order_of_peer(message: &PeerMessage) -> Order {
             Order::Before(key(request.shard.0, true))
         }
         PeerMessage::SnapshotChunk(chunk) => Order::Behind(key(chunk.shard.0, false)),
+        PeerMessage::Watches(table) => Order::Behind(key(table.shard.0, false)),
         // The later of two subscriber counts wins, and a published message that arrives after a later one is dropped.
         PeerMessage::PubSub(_) => Order::Behind(u64::MAX),
         PeerMessage::Clients(message) if matches!(**message, ClientsMessage::Feed(_)) => {

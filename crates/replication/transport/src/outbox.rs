@@ -42,6 +42,11 @@ impl Outbox {
         self.buffer.len() - self.start + self.long.pending()
     }
 
+    /// Whether more than `bytes_max` wait besides the longest message, which may exceed that limit by itself.
+    pub(crate) fn exceeds(&self, bytes_max: usize) -> bool {
+        self.pending() > bytes_max && self.pending() - self.long.longest() > bytes_max
+    }
+
     /// Whether the last write stopped to let other work go on, although the socket may take more.
     pub(crate) fn unfinished(&self) -> bool {
         !self.blocked && self.long.pending() > 0

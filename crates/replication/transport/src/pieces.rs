@@ -75,6 +75,12 @@ impl Outgoing {
         self.bytes
     }
 
+    /// The most bytes that a single message has left.
+    pub(crate) fn longest(&self) -> usize {
+        let messages = self.streams.iter().flat_map(|stream| &stream.messages);
+        messages.map(Long::left).max().unwrap_or(0)
+    }
+
     /// Whether a short message with this order must wait for a long one.
     pub(crate) fn holds_up(&self, order: Order) -> bool {
         match order {

@@ -199,7 +199,7 @@ impl WorkerLinks {
                 if let Err(too_long) = link.connection.push(link.frame_bytes_max, &message) {
                     tracing::error!(%to, bytes = too_long.0, "message too long for a frame, dropped");
                 }
-                link.connection.overflowed = link.connection.pending() > PENDING_BYTES_MAX;
+                link.connection.overflowed = link.connection.exceeds(PENDING_BYTES_MAX);
             }
         }
         self.all.retain(|_, (id, link)| {

@@ -246,8 +246,8 @@ settings! {
         ///
         /// A node runs the scripts of up to 16 shards at once. Together they get an eighth of the machine's or the container's
         /// memory, or this if it is more.
-        script_memory_bytes: Size as usize = ByteSize::mib((memory::for_scripts() >> 20).clamp(16, 256))
-            => "an eighth of the memory, at most 256MiB",
+        script_memory_bytes: Size as usize = ByteSize::mib((memory::for_scripts() >> 20).clamp(16, 512))
+            => "an eighth of the memory, at most 512MiB",
             in ByteSize::mib(16)..=ByteSize::gib(1);
     }
 

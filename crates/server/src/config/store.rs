@@ -4,6 +4,7 @@ use quorate_store::StoreOptions;
 use quorate_store::rsm::Policy;
 
 use super::Settings;
+use crate::memory;
 
 impl Settings {
     pub(crate) fn store_options(&self, seed: u64) -> StoreOptions {
@@ -21,7 +22,9 @@ impl Settings {
             durable_every_bytes: (self.log_retention_bytes.min(1 << 30) / 8 / self.workers as u64)
                 .max(usual.durable_every_bytes),
             answers_bytes_max: (self.clients_bytes_max / self.workers as u64).max(usual.answers_bytes_max),
-            fetched_bytes_max: self.clients_bytes_max.min(usual.fetched_bytes_max),
+            fetched_bytes_max: (2 * memory::for_one_script() as u64)
+                .max(usual.fetched_bytes_max)
+                .min(self.clients_bytes_max),
             log_compaction: self.log_compaction,
             low_space_bytes: self.low_space_bytes,
             txn_retention_ms: u64::from(self.txn_retention_s) * 1000,

@@ -91,7 +91,7 @@ pub fn run(keys: &mut Keys<'_, '_>, args: &[Bytes], reply: &mut ReplyWriter) -> 
     let done = spec.call(keys, &Args(&args), reply).and_then(|()| {
         // Late in a transaction, refusing a reply that is shorter than the refusal would save nothing.
         if reply.len() - written > limits::REPLY_TOO_LONG.text().len() {
-            limits::check_reply(reply.len())?;
+            limits::check_reply(reply)?;
         }
         Ok(())
     });

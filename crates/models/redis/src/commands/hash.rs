@@ -188,7 +188,7 @@ fn get_delete(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter)
         let value = hash.value.remove(keys, field)?;
         removed.extend(value.is_some().then_some(field));
         reply.bulk_or_nil(value.as_deref());
-        check_reply(reply.len())?;
+        check_reply(reply)?;
     }
     if !removed.is_empty() {
         keys.close_hash(key, hash, &[("hdel", &removed)])?;
@@ -242,7 +242,7 @@ fn get_many(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -
     reply.array(fields.len());
     for field in fields {
         reply.bulk_or_nil(hash.get(keys, field)?.as_deref());
-        check_reply(reply.len())?;
+        check_reply(reply)?;
     }
     Ok(())
 }

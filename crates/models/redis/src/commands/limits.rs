@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use quorate_proto::{Reply, Token};
+use quorate_proto::{Reply, ReplyWriter, Token};
 use quorate_storage::engine::EngineError;
 
 use super::Failure;
@@ -12,23 +12,61 @@ use crate::layout::VALUE_BYTES_MAX;
 use crate::meter::Meter;
 
 /// The longest value plus its framing. A reply must fit into one message between nodes.
-pub(super) const REPLY_BYTES_MAX: usize = VALUE_BYTES_MAX as usize + (32 << 10);
+const REPLY_BYTES_MAX: usize = VALUE_BYTES_MAX as usize + FRAMING_BYTES;
+const FRAMING_BYTES: usize = 32 << 10;
 
 pub(super) const REPLY_TOO_LONG: Failure =
     Failure::new("ERR the reply would be longer than 64 MiB; ask for less at a time");
+const TOO_LONG_FOR_SCRIPT: Failure =
+    Failure::new("ERR the reply would be longer than a script may read on this node; ask for less at a time");
 
 /// Whether a command was refused for the length of its reply.
 pub(crate) fn is_too_long(reply: &Reply) -> bool {
     matches!(reply.tokens().next(), Some(Token::Error(text)) if text == REPLY_TOO_LONG.text())
 }
 
-/// Fails if a reply of this size is too long. Every command is checked when it ends. Commands that can repeat
-/// a value, or stop early, also check as they go.
-pub(super) fn check_reply(bytes: usize) -> Result<(), Failure> {
-    if bytes > REPLY_BYTES_MAX {
-        return Err(REPLY_TOO_LONG);
+/// The limit on the reply of one command.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ReplyLimit(usize);
+
+impl ReplyLimit {
+    /// For a reply that goes to a client. Replicas must agree on it, since a command that exceeds it changes nothing.
+    pub(super) const OF_CLIENT: Self = Self(REPLY_BYTES_MAX);
+
+    /// A reply that only a script sees may have a limit that depends on the node, because replicas get only the script's
+    /// effects.
+    #[inline]
+    pub(super) fn of(reply: &ReplyWriter) -> Self {
+        Self(REPLY_BYTES_MAX.max(reply.allowance() + FRAMING_BYTES))
     }
-    Ok(())
+
+    pub(super) fn bytes(self) -> usize {
+        self.0
+    }
+
+    pub(super) fn failure(self) -> Failure {
+        if self.0 == REPLY_BYTES_MAX {
+            REPLY_TOO_LONG
+        } else {
+            TOO_LONG_FOR_SCRIPT
+        }
+    }
+
+    /// Fails if a reply of this size is too long. Every command is checked when it ends. Commands that can repeat
+    /// a value, or stop early, also check as they go.
+    #[inline]
+    pub(super) fn check(self, bytes: usize) -> Result<(), Failure> {
+        if bytes > self.0 {
+            return Err(self.failure());
+        }
+        Ok(())
+    }
+}
+
+/// Fails if what has been written of a reply is too long.
+#[inline]
+pub(super) fn check_reply(reply: &ReplyWriter) -> Result<(), Failure> {
+    ReplyLimit::of(reply).check(reply.len())
 }
 
 /// The limit on a log entry's changes, which are all in memory at once.

@@ -243,7 +243,7 @@ fn pop_many(
     reply.array(count as usize);
     for _ in 0..count {
         reply.bulk(&list.pop(keys, end)?);
-        check_reply(reply.len())?;
+        check_reply(reply)?;
     }
     Ok(())
 }

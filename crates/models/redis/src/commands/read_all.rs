@@ -7,7 +7,7 @@ use quorate_proto::ReplyWriter;
 use quorate_storage::engine::EngineError;
 
 use super::args::span;
-use super::limits::{REPLY_BYTES_MAX, REPLY_TOO_LONG};
+use super::limits::ReplyLimit;
 use super::{Args, Done, Stop};
 use crate::collections::{Hash, List, Set};
 use crate::keys::Keys;
@@ -30,9 +30,10 @@ enum Column {
 
 /// Runs any of these commands, and writes its whole reply at once.
 pub(super) fn whole(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    match write(keys, args, None, REPLY_BYTES_MAX, reply)? {
+    let limit = ReplyLimit::of(reply);
+    match write(keys, args, None, limit.bytes(), reply)? {
         None => Ok(()),
-        Some(_) => Err(REPLY_TOO_LONG.into()),
+        Some(_) => Err(limit.failure().into()),
     }
 }
 

@@ -8,7 +8,7 @@ use quorate_proto::ReplyWriter;
 use quorate_random::Rng;
 use quorate_storage::engine::EngineError;
 
-use super::limits::check_reply;
+use super::limits::ReplyLimit;
 use super::listing::parse_cursor;
 use super::{Args, Failure, Stop};
 use crate::collections::{Collection, Live};
@@ -170,7 +170,7 @@ fn pick_any(
     let mut add = |(member, value): (Bytes, Bytes)| {
         bytes += member.len() + value.len();
         picked.push((member, value));
-        check_reply(bytes)
+        ReplyLimit::OF_CLIENT.check(bytes)
     };
     if is_few {
         for _ in 0..wanted {

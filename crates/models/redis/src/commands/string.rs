@@ -503,7 +503,7 @@ fn get_many(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -
             Err(Stop::Refused(_)) => reply.nil(),
             value => reply.bulk_or_nil(value?.as_deref()),
         }
-        check_reply(reply.len())?;
+        check_reply(reply)?;
     }
     Ok(())
 }

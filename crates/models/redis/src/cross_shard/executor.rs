@@ -33,7 +33,7 @@ use crate::keys::clocks::LocalTime;
 use crate::keys::coordinator::flushed_to;
 use crate::layout::{self, EntryTime, FETCHED, FLUSHED, unsharded, without_space};
 use crate::scripts::awaited::Awaited;
-use crate::scripts::effects::{fit_an_entry, pack};
+use crate::scripts::effects::{SizeLimit, pack};
 use crate::scripts::{Runner, Setting};
 use crate::txn::Txn;
 
@@ -426,7 +426,7 @@ impl Attempt {
         if is_alone && !view.has_needs() && matches!(transaction.work(), Work::Run { .. }) {
             let Ok(()) =
                 pack::<Infallible>(&mut changes, |row| Ok(view.fetched.element(&without_space(row))));
-            if !fit_an_entry(&changes, effects.bytes()) {
+            if !SizeLimit::new(setting.cluster_version, runner).admits_entry(&changes, effects.bytes()) {
                 (effects, changes) = (transaction.refuse(view, TOO_MUCH).ok()?, Vec::new());
             }
         }

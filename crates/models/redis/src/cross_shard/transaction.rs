@@ -20,13 +20,14 @@ use crate::keys::Keys;
 use crate::layout::{
     DATABASES, DATABASES_SLOT, Databases, FETCHED, Generations, data_key, slot_of, unsharded, without_space,
 };
+use crate::scripts::effects::SizeLimit;
 use crate::scripts::gathered::{self, Replies};
 use crate::scripts::{self, Place, Runner, ScriptCall, Setting};
 use crate::sessions::{AnswersPerKey, fingerprint, fingerprint_of_run};
 use crate::text::integer;
 use crate::txn::Txn;
 
-pub(super) const TOO_MUCH: &str = "ERR what the transaction over slots writes, publishes and replies has more than 64 MiB; it has changed nothing";
+pub(super) const TOO_MUCH: &str = "ERR what the transaction over slots writes, publishes and replies is too large; do less in each; it has changed nothing";
 
 /// The client never sees this error: its node then sends the steps one by one.
 const STEP_IS_SETTLED: &str = "ERR a step of the pipeline has an outcome already; it has changed nothing";
@@ -246,7 +247,8 @@ impl Transaction {
                     earlier_steps.add(step);
                 }
                 let verdicts = watch_verdicts(earlier, view, setting, *watched_in, run)?;
-                let mut place = Place::cross_shard(*database, &view.clock);
+                let size_limit = SizeLimit::new(setting.cluster_version, runner);
+                let mut place = Place::cross_shard(*database, &view.clock, size_limit);
                 match scripts::run_on(txn, setting, &mut place, (*watched_in, &verdicts), run, runner)? {
                     Some((reply, publications)) => (Answer::Reply(reply), publications),
                     None => return Ok(Err(TOO_MUCH)),

@@ -6,23 +6,29 @@
 //! (docs/adr/0025).
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use quorate_proto::{Answer, Feature, Ran};
 use quorate_storage::engine::EngineError;
 
+use super::shard::Runner;
 use crate::collections::{Tree, patch};
 use crate::layout::{self, HEADER_BYTES, Spaces, VALUE_BYTES_MAX, malformed, unsharded};
 use crate::txn::Txn;
 
-/// The limit on what a script changes, publishes and replies.
-const COUNTED_BYTES_MAX: usize = VALUE_BYTES_MAX as usize;
+/// The range of the limit on what a script changes, publishes and replies. Within it, the limit depends on the memory of the
+/// node that runs the script. Replicas apply whatever that has proposed.
+pub const SIZE_LIMITS: RangeInclusive<usize> = SENT_BYTES_MAX..=256 << 20;
+/// The limit on messages and replies, which other nodes must hold for their clients.
+const SENT_BYTES_MAX: usize = VALUE_BYTES_MAX as usize;
 /// This much of each row is not counted: the whole key of a chunk. That also makes up for longer headers and
 /// member names.
 const FREE_ROW_BYTES: usize = layout::element_prefix_len() + size_of::<u32>();
-/// The limit on the whole log entry, with all overhead and with patches. A message between nodes must be able
-/// to hold this much.
-pub const ENTRY_BYTES_MAX: usize = 120 << 20;
+/// By this much the whole log entry, with all overhead and with patches, may exceed the limit.
+const OVERHEAD_BYTES_MAX: usize = 56 << 20;
+/// The longest log entry. A message between nodes must be able to hold this much.
+pub const ENTRY_BYTES_MAX: usize = *SIZE_LIMITS.end() + OVERHEAD_BYTES_MAX;
 /// The most overhead per row in a log entry.
 const ROW_BYTES: usize = 16;
 /// The limit on the changes in memory, where pages are whole. It allows one leaf for each change that fitted
@@ -39,18 +45,28 @@ pub(crate) const SHARDED_KINDS: [u8; 4] = [layout::DATA, layout::EXPIRY, layout:
 type Change = (Bytes, Option<Bytes>);
 
 /// Checks the changes of a transaction against the size limits.
-pub(super) struct SizeLimit {
+#[derive(Clone, Copy)]
+pub(crate) struct SizeLimit {
+    /// Within [`SIZE_LIMITS`].
+    pub(super) bytes_max: usize,
     held_max: usize,
     /// Counting reads all changes, so it is repeated only when they have grown to this size.
     recount_from: usize,
 }
 
 impl SizeLimit {
-    pub(super) fn new(cluster_version: u16) -> Self {
+    pub(crate) fn new(cluster_version: u16, runner: &dyn Runner) -> Self {
         // Older nodes may not accept a longer entry.
-        let is_old = cluster_version < Feature::LargeKeys.since();
+        let knows = |feature: Feature| cluster_version >= feature.since();
+        let (least, most) = SIZE_LIMITS.into_inner();
+        let most = if knows(Feature::LargeEffects) { most } else { least };
         Self {
-            held_max: if is_old { COUNTED_BYTES_MAX } else { HELD_BYTES_MAX },
+            bytes_max: runner.bytes_max().clamp(least, most),
+            held_max: if knows(Feature::LargeKeys) {
+                HELD_BYTES_MAX
+            } else {
+                least
+            },
             recount_from: 0,
         }
     }
@@ -58,7 +74,7 @@ impl SizeLimit {
     /// Whether the changes fit, together with `sent` bytes of messages and replies.
     pub(super) fn fits(&self, txn: &Txn<'_>, sent: usize, upkeep_left: usize) -> bool {
         let held = held_bytes(txn) + sent;
-        if held <= COUNTED_BYTES_MAX {
+        if held <= SENT_BYTES_MAX {
             return true;
         }
         let (mut counted, mut entry) = (sent, sent);
@@ -67,27 +83,31 @@ impl SizeLimit {
             entry += bytes_of(change) + ROW_BYTES;
         }
         let upkeep = UPKEEP_BYTES_MAX - upkeep_left;
-        counted <= COUNTED_BYTES_MAX + upkeep && entry <= ENTRY_BYTES_MAX && held <= self.held_max
+        sent <= SENT_BYTES_MAX + upkeep
+            && counted <= self.bytes_max + upkeep
+            && entry <= self.bytes_max + OVERHEAD_BYTES_MAX
+            && held <= self.held_max
     }
 
     /// A cheaper [`Self::fits`] for use between two commands. It may notice an excess a little late.
     pub(super) fn may_go_on(&mut self, txn: &Txn<'_>, sent: usize, upkeep_left: usize) -> bool {
         let held = held_bytes(txn) + sent;
-        if held <= self.recount_from.max(COUNTED_BYTES_MAX) {
+        if held <= self.recount_from.max(SENT_BYTES_MAX) {
             return true;
         }
         self.recount_from = self.held_max.min(held + held / 8);
         self.fits(txn, sent, upkeep_left)
     }
+
+    /// Whether [packed](pack) changes and `sent` bytes of messages and replies fit into a log entry.
+    pub(crate) fn admits_entry(&self, changes: &[Change], sent: usize) -> bool {
+        let rows = changes.iter().map(bytes_of).sum::<usize>() + changes.len() * ROW_BYTES;
+        rows + sent <= self.bytes_max + OVERHEAD_BYTES_MAX
+    }
 }
 
 pub(super) fn held_bytes(txn: &Txn<'_>) -> usize {
     txn.bytes() + txn.len() * ROW_BYTES
-}
-
-/// Whether [packed](pack) changes and `sent` bytes of messages and replies fit into a log entry.
-pub(crate) fn fit_an_entry(changes: &[Change], sent: usize) -> bool {
-    changes.iter().map(bytes_of).sum::<usize>() + changes.len() * ROW_BYTES + sent <= ENTRY_BYTES_MAX
 }
 
 /// Replaces the changed tree pages of each collection by a patch against its old pages. `before` returns a

@@ -22,7 +22,7 @@ use crate::request::{Internal, ScriptCall, ScriptMode, StepView};
 use crate::txn::Txn;
 
 const TOO_MUCH: &[u8] =
-    b"ERR what the script writes, publishes and replies has more than 64 MiB; it has changed nothing";
+    b"ERR what the script writes, publishes and replies is too large; do less in each call; it has changed nothing";
 const NO_SCRIPT: &[u8] = b"NOSCRIPT No matching script. Please use EVAL.";
 
 /// Runs commands that include scripts, and were routed by `slot`. Returns their effects and leaves `state`
@@ -40,7 +40,8 @@ pub fn run(
 ) -> Result<Option<Ran>, EngineError> {
     let mut txn = Txn::new(state);
     let scope = Scope::new(slot, run, free);
-    let mut place = Place::new(database, Some(&scope), None);
+    let size_limit = SizeLimit::new(setting.cluster_version, runner);
+    let mut place = Place::new(database, Some(&scope), None, size_limit);
     let ran = run_on(
         &mut txn,
         setting,
@@ -54,7 +55,7 @@ pub fn run(
     };
     let mut changes = txn.into_batch().changes;
     effects::pack(&mut changes, |row| state.get(row))?;
-    if !effects::fit_an_entry(&changes, published_bytes(&publications) + reply.as_bytes().len()) {
+    if !size_limit.admits_entry(&changes, published_bytes(&publications) + reply.as_bytes().len()) {
         return Ok(Some(nothing(slot, TOO_MUCH)));
     }
     // Spaces differ between stores.
@@ -82,7 +83,12 @@ pub fn read(
     let (reading, scope) = (Reading::default(), Scope::new(slot, run, free));
     let mut place = Place {
         reading: Some(&reading),
-        ..Place::new(database, Some(&scope), None)
+        ..Place::new(
+            database,
+            Some(&scope),
+            None,
+            SizeLimit::new(setting.cluster_version, runner),
+        )
     };
     let watched = (database, &run.watched[..]);
     let ran = run_on(&mut Txn::new(view), setting, &mut place, watched, run, runner)?;
@@ -135,7 +141,7 @@ pub(crate) fn run_on(
         .iter()
         .any(|command| ScriptCall::of(command).is_some());
     let seed = if has_script { scatter(run.seed) } else { run.seed };
-    let (mut size_limit, mut sent) = (SizeLimit::new(setting.cluster_version), 0);
+    let (mut size_limit, mut sent) = (place.size_limit, 0);
     for (at, command) in run.commands.iter().enumerate().filter(|_| may_run) {
         let (seed, published, replied) = (mix(seed, at as u64), publications.len(), reply.len());
         let done = step(
@@ -290,7 +296,7 @@ fn step<T>(
         keys,
         setting,
         published_bytes: 0,
-        size_limit: SizeLimit::new(setting.cluster_version),
+        size_limit: place.size_limit,
         is_too_much: false,
         failure: None,
         has_left: false,

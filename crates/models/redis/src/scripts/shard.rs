@@ -55,6 +55,12 @@ pub trait Runner {
 
     /// Whether there is time for another script before those that have run are proposed.
     fn has_time(&self) -> bool;
+
+    /// How many bytes this node's memory allows a script to get from one command, and to write. It counts only within
+    /// [`SIZE_LIMITS`](super::SIZE_LIMITS).
+    fn bytes_max(&self) -> usize {
+        0
+    }
 }
 
 /// The environment in which the leader runs scripts.
@@ -119,17 +125,20 @@ pub(crate) struct Place<'c> {
     /// This field and the next are copied to and from [`Keys`] for each command.
     pub(super) own_strings_from: u64,
     pub(super) upkeep_left: usize,
+    /// The limit, before anything was counted.
+    pub(super) size_limit: SizeLimit,
 }
 
 impl<'c> Place<'c> {
-    pub(crate) fn cross_shard(database: u8, clock: &'c TransactionClock<'c>) -> Self {
-        Self::new(database, None, Some(clock))
+    pub(crate) fn cross_shard(database: u8, clock: &'c TransactionClock<'c>, size_limit: SizeLimit) -> Self {
+        Self::new(database, None, Some(clock), size_limit)
     }
 
     pub(super) fn new(
         database: u8,
         scope: Option<&'c Scope<'c>>,
         clock: Option<&'c TransactionClock<'c>>,
+        size_limit: SizeLimit,
     ) -> Self {
         Self {
             database,
@@ -139,6 +148,7 @@ impl<'c> Place<'c> {
             is_left: false,
             own_strings_from: u64::MAX,
             upkeep_left: UPKEEP_BYTES_MAX,
+            size_limit,
         }
     }
 }
@@ -172,7 +182,15 @@ impl Shard<'_, '_> {
             awaited.note(std::slice::from_ref(&args));
         }
         commands::count_receivers(&mut args, self.setting.receivers);
-        let (mut reply, before) = (ReplyWriter::default(), self.keys.publications.len());
+        let allowance = if self.keys.is_in_script {
+            self.size_limit.bytes_max
+        } else {
+            0
+        };
+        let (mut reply, before) = (
+            ReplyWriter::with_allowance(allowance),
+            self.keys.publications.len(),
+        );
         let done = self.missed.run(&mut self.keys, &args, &mut reply);
         if let (Err(Stop::Expired(key)), Some(reading)) = (&done, self.reading) {
             reading.expired.get_or_init(|| (self.keys.database, key.clone()));

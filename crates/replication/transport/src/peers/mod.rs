@@ -289,7 +289,7 @@ impl<M: PeerCodec> Peers<M> {
             None => None,
             Some((connection, frame_bytes_max, pending_bytes_max)) => {
                 let pushed = connection.push(frame_bytes_max, message);
-                connection.overflowed |= connection.pending() > pending_bytes_max;
+                connection.overflowed |= connection.exceeds(pending_bytes_max);
                 Some(pushed)
             }
         };

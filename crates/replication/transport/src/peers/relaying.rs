@@ -124,7 +124,8 @@ impl DirectLinks for Peers {
         // requires it, or secrets could leave TLS.
         let is_encrypted = |store| self.up(store, Channel::Raft).map(Connection::is_encrypted);
         // A circuit ends well before it would overflow the relay's own connection, which would then be closed.
-        let has_capacity = |channel| self.pending_bytes(to, channel) <= self.pending_bytes_max / 2;
+        let has_capacity =
+            |channel| !(self.up(to, channel)).is_some_and(|hop| hop.exceeds(self.pending_bytes_max / 2));
         is_encrypted(from) == is_encrypted(to) && Channel::ALL.into_iter().all(has_capacity)
     }
 }

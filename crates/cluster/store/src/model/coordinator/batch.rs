@@ -36,7 +36,7 @@ const SHARED_US_MAX: u64 = 500_000;
 
 /// Tree pages have a limit apart from that of other rows, because each member of a sorted set is fetched with its whole leaf.
 const FETCHED_PAGE_BYTES_MAX: usize = 1 << 30;
-const READS_TOO_MUCH: &str = "ERR the transaction over slots reads more than 256 MiB, or than clients_bytes_max; it has changed nothing";
+const READS_TOO_MUCH: &str = "ERR the transaction over slots reads more than its coordinator may hold; read less at a time, or give its keys one hash tag; it has changed nothing";
 
 /// The lock timeout doubles for each failed batch of a transaction, at most this many times.
 const DOUBLINGS_MAX: u32 = 3;

@@ -14,7 +14,7 @@ use quorate_proto::decode_elements;
 use super::packed::Listpack;
 use super::payload::{Drain, put_length, put_string};
 use crate::collections::stream::{Consumer, Group, Id, Stream};
-use crate::commands::limits::check_reply;
+use crate::commands::limits::ReplyLimit;
 use crate::commands::{Done, Stop};
 use crate::keys::Keys;
 use crate::layout::malformed;
@@ -42,12 +42,14 @@ pub(super) fn write(keys: &Keys<'_, '_>, stream: &Stream, out: &mut Vec<u8>) -> 
         if node.len() == NODE_ENTRIES || bytes >= NODE_BYTES || Some(id) == stream.entries.last() {
             put_stream_node(&mut nodes, &std::mem::take(&mut node));
             (count, bytes) = (count + 1, 0);
-            check_reply(nodes.len())?;
+            ReplyLimit::OF_CLIENT.check(nodes.len())?;
         }
     }
     put_length(out, count);
     out.append(&mut nodes);
-    put_rest(keys, stream, out, &mut |out| Ok(check_reply(out.len())?))
+    put_rest(keys, stream, out, &mut |out| {
+        Ok(ReplyLimit::OF_CLIENT.check(out.len())?)
+    })
 }
 
 /// Appends a stream of any size. Each entry is a node, so that their number is known beforehand.

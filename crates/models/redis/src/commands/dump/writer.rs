@@ -7,7 +7,7 @@ use super::{module, stream, timed_hash};
 use crate::bloom::Filter;
 use crate::collections::stream::Stream;
 use crate::collections::{Collection as _, Hash, List, Members, Set, SortedSet};
-use crate::commands::limits::check_reply;
+use crate::commands::limits::ReplyLimit;
 use crate::commands::{Done, Stop};
 use crate::json::Document;
 use crate::keys::Keys;
@@ -19,7 +19,7 @@ pub(super) fn write(keys: &Keys<'_, '_>, key: &[u8], stored: &Stored) -> Result<
     if stored.kind == Kind::Bloom {
         // An empty filter has no rows, but its payload has all its zeros.
         let bytes = Filter::decode(key, stored)?.header.bytes();
-        check_reply(bytes as usize)?;
+        ReplyLimit::OF_CLIENT.check(bytes as usize)?;
         keys.txn.charge(bytes / 256)?;
     }
     let encoding = stored

@@ -202,7 +202,7 @@ fn find(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
         let code = code_of_function(keys, function)?.unwrap_or_default();
         reply.bulk(&code.digest);
         reply.bulk(&code.text);
-        check_reply(reply.len())?;
+        check_reply(reply)?;
     }
     Ok(())
 }

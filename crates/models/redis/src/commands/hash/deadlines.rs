@@ -192,7 +192,7 @@ fn get(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
     for field in fields {
         let value = hash.value.get(keys, field)?;
         reply.bulk_or_nil(value.as_deref());
-        check_reply(reply.len())?;
+        check_reply(reply)?;
         if value.is_some()
             && let Some(happened) = change.apply(keys, key, &mut hash.value, field)?
         {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
 use super::{Loaded, NO_KEY, check_at_most, from_end, path_at, put_number, wrong_type};
-use crate::commands::limits::check_reply;
+use crate::commands::limits::{ReplyLimit, check_reply};
 use crate::commands::{Args, Done, Failure, Function, Stop, commands};
 use crate::json::{Allowance, Canonical, Node, Path, Style, Type, Work, put_string, select};
 use crate::keys::Keys;
@@ -77,7 +77,7 @@ fn get(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
                 put_string(&mut object, path.text());
                 object.push(b':');
                 object.extend_from_slice(&text_at(path)?);
-                check_reply(object.len())?;
+                ReplyLimit::OF_CLIENT.check(object.len())?;
             }
             object.push(b'}');
             object.into()
@@ -124,7 +124,7 @@ fn matches_as_json<'a>(
         return Ok(matches.first().map(|node| node.text.into()));
     }
     let bytes: usize = matches.iter().map(|node| node.text.len() + 1).sum();
-    check_reply(bytes)?;
+    ReplyLimit::OF_CLIENT.check(bytes)?;
     work.spend(bytes / 4)?;
     let mut array = Vec::with_capacity(bytes + 2);
     array.push(b'[');
@@ -149,7 +149,7 @@ fn get_many(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -
             Err(Stop::Refused(failure)) if failure == Failure::WRONG_TYPE => reply.nil(),
             Err(stop) => return Err(stop),
         }
-        Ok(check_reply(reply.len())?)
+        Ok(check_reply(reply)?)
     })
 }
 
@@ -214,7 +214,7 @@ impl<'a> Query<'a> {
                 Some(_) => reply.nil(),
                 None => put(node, reply, work)?,
             }
-            check_reply(reply.len())?;
+            check_reply(reply)?;
         }
         Ok(())
     }
@@ -244,7 +244,7 @@ fn put_nested(node: Node<'_>, reply: &mut ReplyWriter, work: &mut Work<'_>) -> D
             reply.close(array, count);
         }
     }
-    Ok(check_reply(reply.len())?)
+    Ok(check_reply(reply)?)
 }
 
 fn types(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {

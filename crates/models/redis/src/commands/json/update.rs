@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_proto::{ReplyWriter, Token};
 
 use super::{Loaded, NO_KEY, check_at_most, from_end, path_at, put_number, wrong_type};
-use crate::commands::limits::check_reply;
+use crate::commands::limits::ReplyLimit;
 use crate::commands::{Args, Done, Failure, Function, Stop, commands};
 use crate::json::{Allowance, Canonical, Edits, Node, Number, Path, Type, select};
 use crate::keys::Keys;
@@ -287,13 +287,14 @@ fn element(array: Node<'_>, index: i64) -> Option<Node<'_>> {
 fn pop(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     check_at_most(args, 4)?;
     let (index, mut bytes) = (if args.len() == 4 { args.int(3)? } else { -1 }, 0);
+    let limit = ReplyLimit::of(reply);
     Update::new(args, Type::Array, "json.arrpop")?.answer(keys, reply, |array, edits| {
         let length = array.children().count() as i64;
         let Some(popped) = element(array, from_end(index, length).max(0).min(length - 1)) else {
             return Ok(Token::Nil);
         };
         bytes += popped.text.len();
-        check_reply(bytes)?;
+        limit.check(bytes)?;
         edits.remove(&[popped]);
         Ok(Token::Bulk(Bytes::copy_from_slice(popped.text)))
     })

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
 use self::pattern::Pattern;
-use super::limits::{check_reply, check_sources};
+use super::limits::{ReplyLimit, check_sources};
 use super::spec::Reach;
 use super::{Args, Done, Failure, Function, Stop, commands};
 use crate::collections::{End, List, Set, SortedSet};
@@ -247,7 +247,7 @@ impl Params {
                 let value = pattern.value(keys, &element)?;
                 // Patterns multiply the elements, and even a nil result takes memory.
                 bytes += size_of_val(&value) + value.as_ref().map_or(0, Bytes::len);
-                check_reply(bytes)?;
+                ReplyLimit::OF_CLIENT.check(bytes)?;
                 results.push(value);
             }
         }

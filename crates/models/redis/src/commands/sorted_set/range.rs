@@ -5,7 +5,7 @@ use quorate_proto::ReplyWriter;
 use super::bounds::{By, Range};
 use super::{Args, Done, Failure, Function, Stop, commands};
 use crate::collections::{Ordered, Scored, SortedSet};
-use crate::commands::limits::check_reply;
+use crate::commands::limits::ReplyLimit;
 use crate::keys::{Class, Keys};
 use crate::layout::slot_of;
 use crate::txn::Order;
@@ -220,7 +220,7 @@ fn reply_with(
     for member in asked.of(keys, &set)? {
         let member = member?;
         bytes += member.0.len();
-        check_reply(bytes)?;
+        ReplyLimit::of(reply).check(bytes)?;
         found.push(member);
     }
     put(reply, found, asked.with_scores);

@@ -44,7 +44,7 @@ fn put_id_and_fields(reply: &mut ReplyWriter, id: Id, fields: Bytes) -> Done {
         count += 1;
     }
     reply.close(array, count);
-    Ok(check_reply(reply.len())?)
+    Ok(check_reply(reply)?)
 }
 
 /// Replies with an array of these items, and fails as soon as the reply is too long.
@@ -56,7 +56,7 @@ fn put_all<T>(
     let (array, mut count) = (reply.open_array(), 0);
     for one in all {
         put(reply, one?)?;
-        check_reply(reply.len())?;
+        check_reply(reply)?;
         count += 1;
     }
     reply.close(array, count);

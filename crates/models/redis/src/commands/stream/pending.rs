@@ -193,7 +193,7 @@ impl Claim {
             return put_entry(reply, id, fields);
         }
         put_id(reply, id);
-        Ok(check_reply(reply.len())?)
+        Ok(check_reply(reply)?)
     }
 }
 
