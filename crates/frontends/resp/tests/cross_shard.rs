@@ -419,7 +419,7 @@ fn mget_is_a_transaction_if_a_key_changes_between_its_looks() {
 }
 
 #[test]
-fn a_pop_waits_at_each_slot_and_leaves_them_all() {
+fn a_pop_waits_at_each_shard_and_leaves_them_all() {
     let is_leave = |request: &ClientRequest| matches!(request.body, ForwardBody::Read(Query::Leave { .. }));
     let mut node = session(PipelineOrder::Work);
     send(&mut node, "BLPOP a b {a}2 0");
@@ -435,12 +435,15 @@ fn a_pop_waits_at_each_slot_and_leaves_them_all() {
     assert_eq!(node.output(), "+OK\r\n");
 
     let keys = String::from_iter((0..2000).map(|key| format!("{key} ")));
-    send(&mut node, &format!("BLPOP {keys}0; BLPOP a b 0"));
+    node.view.cluster_version = Feature::WaitsByShard.since() - 1;
+    send(&mut node, &format!("BLPOP {keys}0"));
     assert!(node.output().contains("at most 1024 slots"));
-    node.take();
+    node.view.cluster_version = CLUSTER_VERSION_MAX;
+    send(&mut node, &format!("BLPOP {keys}0"));
+    assert_eq!(node.take().len(), 2, "one wait for each shard");
     node.session.hang_up();
     node.send(b"");
-    assert!(shown(&node.requests) == "ba" && node.requests.iter().all(is_leave));
+    assert!(node.requests.len() == 2 && node.requests.iter().all(is_leave));
 }
 
 #[test]

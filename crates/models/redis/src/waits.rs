@@ -45,15 +45,16 @@ pub fn sources(wait: &Wait) -> &[Bytes] {
     }
 }
 
-/// Splits a wait into one wait per slot of its source keys. Each succeeds if the whole command would find
-/// something in that slot.
+/// Splits a wait into one wait for each group of its source keys, such as those of a shard. `group_of` takes a slot. Each wait
+/// succeeds if the whole command would find something in its keys, and comes with the slot of its first key.
 #[must_use]
-pub fn by_slot(wait: &Wait) -> Vec<(u16, Wait)> {
-    let mut positions: BTreeMap<u16, Vec<usize>> = BTreeMap::new();
+pub fn divide<G: Ord>(wait: &Wait, group_of: impl Fn(u16) -> G) -> Vec<(u16, Wait)> {
+    let mut groups: BTreeMap<G, Vec<usize>> = BTreeMap::new();
     for (at, key) in sources(wait).iter().enumerate() {
-        positions.entry(layout::slot_of(key)).or_default().push(at);
+        groups.entry(group_of(layout::slot_of(key))).or_default().push(at);
     }
-    let part = |(slot, positions): (u16, Vec<usize>)| {
+    let part = |positions: Vec<usize>| {
+        let slot = layout::slot_of(&wait.run.keys[positions[0]]);
         let pick = |words: &[Bytes]| Vec::from_iter(positions.iter().map(|at| words[*at].clone()));
         let run = Run {
             keys: pick(&wait.run.keys),
@@ -72,7 +73,7 @@ pub fn by_slot(wait: &Wait) -> Vec<(u16, Wait)> {
             },
         )
     };
-    positions.into_iter().map(part).collect()
+    groups.into_values().map(part).collect()
 }
 
 /// The command of a wait, with only the keys that `pick` chooses.

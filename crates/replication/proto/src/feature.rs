@@ -137,6 +137,8 @@ pub enum Feature {
     TrafficReports,
     /// The effects of a script may have up to 256 MiB, and messages between nodes can hold them.
     LargeEffects,
+    /// A blocked client has one wait for all its keys in a shard.
+    WaitsByShard,
 }
 
 impl Feature {
@@ -202,6 +204,7 @@ impl Feature {
             | Feature::ValkeyOptions
             | Feature::TrafficReports
             | Feature::LargeEffects
+            | Feature::WaitsByShard
             | Feature::RefusalReasons => 17,
         }
     }

@@ -146,4 +146,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         original: "let is_news = `leader.is_some() || shards.has_ended(shard)`;",
         replacement: "true",
     },
+    Mutant {
+        area: AREA,
+        name: "wait-keeps-keys-after-a-split",
+        breaks: "W4: a wait stays at a shard that has given some of its keys away",
+        suite: "batches",
+        check: "a command ends in time",
+        file: "crates/cluster/store/src/model/redis/waking.rs",
+        original: "`wait.database == 0` && !slots_of_run",
+        replacement: "false",
+    },
 ];

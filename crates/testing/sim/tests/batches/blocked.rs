@@ -1,6 +1,9 @@
 //! A blocked client is served before the next command on its key, whichever routes the commands take (W5, W6).
 
-use quorate_proto::{Answer, Manage, Outcome, PeerMessage};
+use std::cell::Cell;
+use std::rc::Rc;
+
+use quorate_proto::{Answer, ForwardBody, Manage, Outcome, PeerMessage, Query};
 use quorate_sim::script::{FilterId, MILLISECOND, MessageKind, Verdict};
 use quorate_sim::{SECOND, Setup, Violation};
 use quorate_storage::StoreId;
@@ -23,6 +26,8 @@ scenes! {
     scripts_join_a_burst_only_if_they_push
     a_pop_hides_no_reader_of_a_stream
     a_client_is_served_at_once_after_its_node_has_got_a_replica
+    a_client_has_one_wait_for_each_shard
+    a_wait_follows_the_keys_that_a_split_gives_away
 }
 
 const PUSH_SCRIPT: &str = "eval return~redis.call('rpush','a','x')";
@@ -404,4 +409,37 @@ fn a_client_is_served_at_once_after_its_node_has_got_a_replica(seed: u64) -> Pla
     };
     expect(&reply, "[b x]")?;
     stage.end()
+}
+
+fn a_client_has_one_wait_for_each_shard(seed: u64) -> Played {
+    let mut stage = stage(seed)?;
+    let waits = Rc::new(Cell::new(0));
+    let counted = Rc::clone(&waits);
+    stage.world.filter(move |passing| {
+        let is_wait = matches!(passing.message, PeerMessage::Request(request) if matches!(request.body, ForwardBody::Read(Query::Wait(_))));
+        counted.update(|count| count + u32::from(is_wait));
+        Verdict::Pass
+    });
+    let queues = String::from_iter((0..2_000).map(|nth| format!("queue:{nth} ")));
+    let client = stage.block(COORDINATOR, &format!("brpop {queues}5"))?;
+    expect(&waits.get().to_string(), "3")?;
+    stage.check(B, "rpush queue:1777 x; del queue:1777", "0")?;
+    expect(&stage.reply(client)?, "[queue:1777 x]")?;
+    stage.end()
+}
+
+/// The keys `f` and `b` share a wait, which is routed by the first of them.
+fn a_wait_follows_the_keys_that_a_split_gives_away(seed: u64) -> Played {
+    for (keys, pushed) in [("f b a", "b"), ("f b a", "f"), ("b f a", "b"), ("b f a", "f")] {
+        let mut stage = stage(seed)?;
+        let client = stage.block(COORDINATOR, &format!("blpop {keys} 0"))?;
+        let (slot, ids) = (Some(3_200), None);
+        stage.world.wish(B, SHARD_B, Manage::Split { slot, ids });
+        stage.pass(500)?;
+        assert_eq!(stage.world.slots_of(SHARD_B), (0, 3_200));
+        stage.check(B, &format!("rpush {pushed} x; del {pushed}"), "0")?;
+        expect(&stage.reply(client)?, &format!("[{pushed} x]"))?;
+        stage.end()?;
+    }
+    Ok(())
 }

@@ -77,7 +77,7 @@ pub(super) fn is_over(read: &PendingRead, times: Times) -> bool {
     times.mono_us + u64::from(Wait::GRACE_MS) * 1000 >= read.deadline_us
 }
 
-/// Whether a wait is at this slot. A command on several slots has a wait at each, and all have the same seed.
+/// Whether a wait was routed by this slot. A command on several shards has a wait at each, and all have the same seed.
 fn is_at(wait: &Wait, slot: u16) -> bool {
     wait.database > 0 || wait.run.keys.first().is_none_or(|key| slot_of(key) == slot)
 }

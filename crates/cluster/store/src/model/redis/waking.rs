@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use quorate_model_redis::slots_of_run;
 use quorate_proto::{Answer, CommandError, Query, Wait};
 use quorate_storage::StoreId;
 use quorate_storage::engine::EngineError;
@@ -24,6 +25,14 @@ impl Sequencer {
     /// client, a lock, or the running script.
     pub(crate) fn serve(&mut self, shard: &ShardState<'_>, times: Times, read: PendingRead) {
         let answer = match &read.query {
+            // The shard was split after the client's node had grouped the keys. The client looks at all of them, and
+            // groups them anew if it finds nothing.
+            Query::Wait(wait)
+                if wait.database == 0
+                    && !slots_of_run(&wait.run).all(|slot| shard.descriptor.has_slot(slot)) =>
+            {
+                Answer::Ok
+            }
             Query::Wait(wait) => {
                 if let Some(replaced) = self.waits.block(Arc::new(Wait::clone(wait)), read) {
                     self.output.answer(replaced, Answer::Nil);

@@ -6,8 +6,6 @@
 //!
 //! Codes such as W4 name rules in `docs/internals/rules.md`.
 
-use std::collections::BTreeSet;
-
 use quorate_api::CUT_OFF;
 use quorate_model_redis::slot_of;
 use quorate_proto::{Answer, ForwardBody, Op, Reply, Run, Session, Wait};
@@ -18,7 +16,7 @@ use super::multi_slot::{self, MultiSlotWait};
 use super::{Blocking, Progress, unblocked};
 use crate::commands::once;
 use crate::connection::{CommandContext, Part, WaitContext};
-use crate::failure::{self, Failure, Handled};
+use crate::failure::{self, Handled};
 use crate::wire::Args;
 
 /// The longest wait of a command that follows unanswered ones. The pipeline may hold such a wait back, and a request
@@ -46,13 +44,12 @@ pub(crate) fn block(
     slot: Option<u16>,
     timeout_ms: u64,
 ) -> Handled {
-    let mut slots = run.keys.iter().map(|key| slot_of(key));
-    if slot.is_none() && BTreeSet::from_iter(slots.clone()).len() > multi_slot::SLOTS_MAX {
-        return Err(Failure::Fixed(
-            "ERR a command can block on keys of at most 1024 slots",
-        ));
+    if slot.is_none() {
+        multi_slot::check_size(ctx.node, &run.keys)?;
     }
-    let first_slot = slot.or_else(|| slots.next()).unwrap_or_default();
+    let first_slot = slot
+        .or_else(|| Some(slot_of(run.keys.first()?)))
+        .unwrap_or_default();
     run.seed = match ctx.once() {
         Some(once) => mix(mix(once.client as u64, (once.client >> 64) as u64), once.seq),
         None => mix(
@@ -190,7 +187,7 @@ impl KeyWait {
         }
     }
 
-    /// Sends the request of a step, or one for each slot.
+    /// Sends the request of a step, or one for each shard.
     fn ask(
         &mut self,
         body: ForwardBody,

@@ -1,32 +1,53 @@
-//! A blocking command whose keys are in several slots. It waits at each slot, and takes the element in a cross-shard
+//! A blocking command whose keys are in several slots. It waits at each of their shards, and takes the element in a cross-shard
 //! transaction.
 //!
 //! The store's [`Blocked`](quorate_store::Blocked) sees these waits as one, which ends when the first is woken or when
 //! all have timed out.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use quorate_model_redis::request::router::{self, Allowed, Conditions};
 use quorate_model_redis::request::wire::{self, BodyView};
-use quorate_model_redis::waits;
-use quorate_proto::{Answer, ForwardBody, Query};
+use quorate_model_redis::{slot_of, waits};
+use quorate_proto::{Answer, Feature, ForwardBody, Query};
 use quorate_store::{ClientOutcome, Target};
 
 use crate::connection::{NodeView, Part};
+use crate::failure::{Failure, Handled};
 
-/// The most slots on which one command may wait. Each wait is a request, and a node limits its open requests.
-pub(super) const SLOTS_MAX: usize = 1024;
+/// The most waits of one command. Each is a request, and a node limits its open requests.
+const WAITS_MAX: usize = 1024;
+
+/// The first slot of the keys that share a wait with this slot. Leaders of older releases take the keys of one slot only.
+fn group_of(node: &NodeView, slot: u16) -> u16 {
+    let route = node.route_of(slot).filter(|_| node.knows(Feature::WaitsByShard));
+    route.map_or(slot, |route| route.span.first_slot())
+}
+
+/// Refuses a command that would need too many waits.
+pub(super) fn check_size(node: &NodeView, keys: &[Bytes]) -> Handled {
+    let groups = keys.iter().map(|key| group_of(node, slot_of(key)));
+    if keys.len() <= WAITS_MAX || BTreeSet::from_iter(groups).len() <= WAITS_MAX {
+        return Ok(());
+    }
+    Err(Failure::Fixed(if node.knows(Feature::WaitsByShard) {
+        "ERR a command can block on keys of at most 1024 shards"
+    } else {
+        "ERR a command can block on keys of at most 1024 slots"
+    }))
+}
 
 #[derive(Debug, Default)]
 pub(super) struct MultiSlotWait {
-    /// The slots of the waits in flight, by request id.
+    /// The slots by which the waits in flight were routed, by request id.
     waits: BTreeMap<u32, u16>,
     /// The slot that has woken the client, and has reserved an element for it.
     reserved: Option<u16>,
 }
 
 impl MultiSlotWait {
-    /// Turns a request for a single slot into a wait for each slot, or a request to the coordinator. Returns the
+    /// Turns a request for a single slot into a wait for each shard, or a request to the coordinator. Returns the
     /// requests with their ids. `detached_id` supplies ids that have no entry in the reply queue.
     pub(super) fn divide(
         &mut self,
@@ -45,7 +66,10 @@ impl MultiSlotWait {
                         Part::to_slot(slot, ForwardBody::Read(Query::Wait(Box::new(wait)))),
                     )
                 };
-                waits::by_slot(&wait).into_iter().map(ask).collect()
+                waits::divide(&wait, |slot| group_of(node, slot))
+                    .into_iter()
+                    .map(ask)
+                    .collect()
             }
             _ => {
                 let conditions = Conditions::new(node.cluster_version, Allowed::Any);
