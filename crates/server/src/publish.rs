@@ -219,7 +219,12 @@ impl Publisher {
             },
             peers: peers(from.view),
             disagreements: view.settings.faults.clone(),
-            warnings: [&view.settings.warnings[..], &view.access.warnings].concat(),
+            warnings: [
+                &view.settings.warnings[..],
+                &view.access.warnings,
+                view.stats.refusal.as_slice(),
+            ]
+            .concat(),
             cluster_version: from.store.version(),
             upgrade_held: from.store.is_upgrade_held(),
             awaits_version,

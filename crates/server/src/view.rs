@@ -28,6 +28,9 @@ const REFRESHES_PER_MEMORY: u32 = 20;
 /// The period over which rates per second are measured.
 const RATE_PERIOD: Duration = Duration::from_secs(1);
 
+/// For how long the status shows a command that was refused.
+const REFUSAL_SHOWN: Duration = Duration::from_secs(300);
+
 /// Counters at an earlier moment.
 #[derive(Clone)]
 struct Past {
@@ -52,6 +55,8 @@ pub(crate) struct ViewKeeper {
     refreshes: u32,
     /// The counters from which rates are computed.
     past: Past,
+    /// The number of the last refusal, and when it was noticed.
+    refusal: Option<(u64, Instant)>,
 }
 
 impl ViewKeeper {
@@ -148,6 +153,7 @@ impl ViewKeeper {
             for_scripts: None,
             routes_version: store.routes_version(),
             started: now,
+            refusal: None,
             refreshes: 0,
             past: Past {
                 at: now,
@@ -363,6 +369,12 @@ impl ViewKeeper {
             stats.memory_bytes = platform::resident_bytes();
         }
         self.refreshes = self.refreshes.wrapping_add(1);
+        stats.refusal = quorate_resp::last_refusal().and_then(|(number, error)| {
+            self.refusal.take_if(|(known, _)| *known != number);
+            let (_, since) = self.refusal.get_or_insert_with(|| (number, Instant::now()));
+            (since.elapsed() < REFUSAL_SHOWN)
+                .then(|| format!("a command was refused in the last five minutes: {error}"))
+        });
     }
 }
 

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use quorate_proto::{
-    Answer, CoordinatorReason, ForwardBody, KeySpace, Query, Region, Session, UnknownReason,
+    Answer, CoordinatorReason, Delay, ForwardBody, KeySpace, Query, Region, Session, UnknownReason,
 };
 use quorate_request::Span;
 use quorate_storage::{ShardId, StoreId};
@@ -228,12 +228,12 @@ pub enum Refusal {
     /// The request was not proposed, and meanwhile a later request of its stream took effect.
     #[error("a later command of the connection took effect first")]
     Overtaken,
-    /// The deadline passed while the request waited for an earlier one of its stream, a script, a lock or a slow read.
-    #[error(
-        "an earlier command of the connection was not decided in time, or a script held up the shard, or a transaction over shards its slot, \
-         or the read took too long"
-    )]
+    /// The deadline passed while the request waited for earlier ones.
+    #[error("it timed out behind earlier commands; lower the load, or raise request_timeout_ms")]
     Behind,
+    /// The deadline passed while the request waited for this.
+    #[error(transparent)]
+    Delayed(Delay),
     /// The request was not sent, because it depends on an earlier write that is not known to be applied (Q1).
     #[error("an earlier write of the pipeline has failed")]
     EarlierFailed,

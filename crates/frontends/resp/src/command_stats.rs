@@ -17,6 +17,8 @@ const COUNTERS: usize = 4;
 /// ERR.
 const CODES_MAX: usize = 128;
 const CODE_BYTES_MAX: usize = 32;
+/// Only this much of a refusal is kept, for the same reason.
+const REFUSAL_BYTES_MAX: usize = 256;
 
 static COUNTS: [[[AtomicU64; COUNTERS + BUCKETS]; COMMANDS_MAX]; STRIPES] =
     [const { [const { [const { AtomicU64::new(0) }; COUNTERS + BUCKETS] }; COMMANDS_MAX] }; STRIPES];
@@ -116,12 +118,15 @@ pub(crate) struct Errors {
     total: u64,
     /// By their first word, since CONFIG RESETSTAT.
     pub(crate) by_code: BTreeMap<String, u64>,
+    /// The last error for a command that ran into a limit, with the value of `total` at that time.
+    last_refusal: Option<(u64, String)>,
 }
 
 pub(crate) fn errors() -> MutexGuard<'static, Errors> {
     static ERRORS: Mutex<Errors> = Mutex::new(Errors {
         total: 0,
         by_code: BTreeMap::new(),
+        last_refusal: None,
     });
     ERRORS.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -132,6 +137,12 @@ pub fn error_replies() -> u64 {
     errors().total
 }
 
+/// The last error for a command that ran into a limit on its time or size, with a number that differs for each.
+#[must_use]
+pub fn last_refusal() -> Option<(u64, String)> {
+    errors().last_refusal.clone()
+}
+
 /// Counts an error reply by its text.
 #[cold]
 pub(crate) fn count_error(text: &[u8]) {
@@ -140,7 +151,17 @@ pub(crate) fn count_error(text: &[u8]) {
         && word
             .iter()
             .all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_');
-    let Errors { total, by_code } = &mut *errors();
+    let start = String::from_utf8_lossy(&text[..text.len().min(REFUSAL_BYTES_MAX)]);
+    let refusal =
+        quorate_store::error_replies::is_for_limit(&start).then(|| start.replace(char::is_control, " "));
+    let Errors {
+        total,
+        by_code,
+        last_refusal,
+    } = &mut *errors();
+    if let Some(refusal) = refusal {
+        *last_refusal = Some((*total, refusal));
+    }
     let code = std::str::from_utf8(word)
         .ok()
         .filter(|code| is_code && (by_code.len() < CODES_MAX || by_code.contains_key(*code)));

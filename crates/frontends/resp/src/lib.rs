@@ -23,7 +23,7 @@ mod commands;
 mod connection;
 mod failure;
 
-pub use command_stats::error_replies;
+pub use command_stats::{error_replies, last_refusal};
 pub use commands::admin::SUBCOMMANDS as QUORATE_SUBCOMMANDS;
 pub use commands::client::pause::Pause;
 pub use commands::cluster::leader_changes::Leaders;

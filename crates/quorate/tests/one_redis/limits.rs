@@ -45,11 +45,38 @@ fn a_script_uses_thousands_of_keys_that_it_does_not_declare() {
 }
 
 #[test]
-fn a_transaction_that_writes_too_much_changes_nothing() {
-    let cluster = Cluster::alone_with(PATIENT);
-    expect(
-        &mut open(&cluster, 0),
-        "MULTI; INCR a; SETRANGE b 34000000 x; BITOP OR b b; COPY b c; EXEC; EXISTS a b c",
-        "+OK; -ERR what the transaction over slots writes, publishes and replies has more than 64 MiB; it has changed nothing; :0",
+fn a_transaction_that_writes_too_much_changes_nothing_and_shows_in_the_status() {
+    let cluster = Cluster::alone_with(&[PATIENT, &["--script-timeout-ms", "60000"]].concat());
+    let line = &mut open(&cluster, 0);
+    let much = script("local s = string.rep('x', 2^24) for i = 1, 17 do redis.call('set', i, s) end");
+    let reply = line.send(&much).read();
+    assert!(
+        reply.starts_with("-ERR ") && reply.contains("is too large"),
+        "{reply}"
     );
+    expect(line, "DBSIZE", ":0");
+    until("the refusal is a warning", || {
+        line.send("QUORATE WARNINGS").read().contains("is too large")
+    });
+}
+
+/// The limits are a thirty-second of the memory, and never below 64 MiB.
+#[test]
+fn a_script_reads_and_writes_more_than_64_mib_where_there_is_memory() {
+    let cluster = Cluster::alone_with(&[PATIENT, &["--script-timeout-ms", "60000"]].concat());
+    let line = &mut open(&cluster, 0);
+    if !line
+        .send("CONFIG GET script_memory_bytes")
+        .read()
+        .contains("512MiB")
+    {
+        return eprintln!("skipped: the machine has less than 4 GiB of memory");
+    }
+    let move_jobs = "local job = string.rep('x', 2^20) \
+        for i = 1, 70 do redis.call('zadd', KEYS[1], i, job:sub(1, 20000) .. i) redis.call('rpush', KEYS[2], job) end \
+        return #redis.call('lrange', KEYS[2], 0, -1)";
+    for keys in ["{q}delayed {q}jobs", "a b"] {
+        expect(line, &format!("EVAL \"{move_jobs}\" 2 {keys}"), ":70");
+    }
+    expect(line, "LLEN {q}jobs; LLEN b", ":70; :70");
 }

@@ -115,9 +115,9 @@ pub use op::{ExpireCondition, Op, Ran, Run, RunIn, Split};
 pub use operations::{OperationRow, OperationState, Reason, Task};
 pub use oracle::{OracleAnswer, OracleQuery};
 pub use peer::{
-    CoordinatorReason, ForwardBody, Outcome, PeerMessage, RaftEnvelope, Request, Response, SessionRefusal,
-    SnapshotAck, SnapshotChunk, SnapshotHeader, SnapshotReport, SnapshotRequest, SnapshotState, StoreHealth,
-    TermAnswer, TermQuery, UnknownReason,
+    CoordinatorReason, Delay, ForwardBody, Outcome, PeerMessage, RaftEnvelope, Request, Response,
+    SessionRefusal, SnapshotAck, SnapshotChunk, SnapshotHeader, SnapshotReport, SnapshotRequest,
+    SnapshotState, StoreHealth, TermAnswer, TermQuery, UnknownReason,
 };
 pub use placement::{Config, Delta, GroupId, Groups, MoveRow, Place, PlacementCommand, PlannedMove};
 pub use probes::{ChangedKeys, Echo, EntryMark, Probe, ShardProgress};

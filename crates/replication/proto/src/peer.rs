@@ -194,6 +194,8 @@ wire! {
             /// The shard that it was waiting for, if that shard does not answer.
             silent: Option<ShardId>,
         } = 73,
+        /// Like [`Outcome::Late`], when the cause is known. Sent from [`RefusalReasons`](crate::Feature::RefusalReasons) on.
+        Delayed(Delay) = 75,
         /// Not final: the leader is working on a long command, and another response follows. Extends the request's
         /// deadline by this many milliseconds (A5).
         Working(u32) = 127,
@@ -216,6 +218,26 @@ wire! {
         /// At a further coordinator, the transaction has met a conflict, or follows one that has. It must go to the
         /// first coordinator.
         Conflict = 5,
+    }
+}
+
+wire! {
+    listed:
+    /// What a request was waiting for when it timed out.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+    pub enum Delay {
+        /// A script, which holds up the writes of its shard.
+        #[error("it timed out behind a script in its shard; find that in SLOWLOG and shorten it, or raise request_timeout_ms")]
+        Script = 1,
+        /// The locks of a cross-shard transaction.
+        #[error("it timed out on keys that a transaction over shards had locked; give that transaction's keys one hash tag, or raise request_timeout_ms")]
+        Lock = 2,
+        /// Its own turn or end at a coordinator.
+        #[error("the transaction over shards timed out at its coordinator; give its keys one hash tag, or raise request_timeout_ms")]
+        Coordinator = 3,
+        /// The thread that reads its rows.
+        #[error("the read timed out waiting for the disk or for a thread; raise cache_bytes or request_timeout_ms")]
+        Read = 4,
     }
 }
 

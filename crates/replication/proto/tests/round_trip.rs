@@ -145,6 +145,7 @@ fn ps_10_every_kind_of_failure_survives_the_wire() {
             .iter()
             .map(|error| Outcome::Done(Answer::Error(*error))),
     );
+    outcomes.extend(Delay::ALL.iter().map(|delay| Outcome::Delayed(*delay)));
     outcomes.extend(
         SessionRefusal::ALL
             .iter()
@@ -167,9 +168,10 @@ fn ps_10_every_kind_of_failure_survives_the_wire() {
         Outcome::Late { .. } => 10,
         Outcome::Working(_) => 11,
         Outcome::NeedsCoordinator(_) => 12,
+        Outcome::Delayed(_) => 13,
     };
     let kinds: std::collections::BTreeSet<_> = outcomes.iter().map(kind).collect();
-    assert_eq!(kinds.len(), 13, "each kind of outcome");
+    assert_eq!(kinds.len(), 14, "each kind of outcome");
     let mut forms = std::collections::BTreeSet::new();
     for outcome in outcomes {
         let message = PeerMessage::Response(Response { id: 1, outcome });

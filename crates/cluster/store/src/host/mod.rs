@@ -281,7 +281,8 @@ impl Host {
             Outcome::NeedsCoordinator(_) if !self.knows(Feature::RefusalReasons) => {
                 Outcome::LegacyNeedsCoordinator
             }
-            Outcome::Late { .. } if !self.knows(Feature::CrossShard) => Outcome::Busy,
+            Outcome::Late { .. } | Outcome::Delayed(_) if !self.knows(Feature::CrossShard) => Outcome::Busy,
+            Outcome::Delayed(_) if !self.knows(Feature::RefusalReasons) => Outcome::Late { silent: None },
             outcome => outcome,
         }
     }

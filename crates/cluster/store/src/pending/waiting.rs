@@ -21,7 +21,7 @@
 //!
 //! Codes such as O3 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{Outcome, UnknownReason};
+use quorate_proto::{Delay, Outcome, UnknownReason};
 use quorate_storage::{ShardId, StoreId};
 
 use super::deadlines::Deadlines;
@@ -55,6 +55,8 @@ pub(crate) enum Waiting {
 pub(crate) enum Interruption {
     /// Its time is over. Names the shard whose silence is to blame, if there is one.
     Timeout(Option<ShardId>),
+    /// Its time is over, and this has held it up.
+    Delayed(Delay),
     /// The replica is not the leader any more. Names the new leader's store, if it is known.
     LostLeadership(Option<StoreId>),
     /// The shard was split. Only blocked clients are interrupted for that, because their turn would never come if their
@@ -85,17 +87,18 @@ pub(crate) struct Timeouts {
 
 impl Interruption {
     /// The outcome of an interrupted request. The client's node tries it again after `NotLeader` and `Busy`, and after
-    /// `Unknown` if it has an exactly-once session. `Late` is final.
+    /// `Unknown` if it has an exactly-once session. `Late` and `Delayed` are final.
     pub(crate) fn outcome(self, progress: Progress) -> Outcome {
         match progress {
             Progress::NotProposed => match self {
                 Self::Timeout(silent) => Outcome::Late { silent },
+                Self::Delayed(delay) => Outcome::Delayed(delay),
                 Self::LostLeadership(leader) => Outcome::NotLeader { leader },
                 Self::Shutdown => Outcome::NotLeader { leader: None },
                 Self::Split | Self::Busy => Outcome::Busy,
             },
             Progress::Proposed => Outcome::Unknown(match self {
-                Self::Timeout(_) | Self::Split | Self::Busy => UnknownReason::Timeout,
+                Self::Timeout(_) | Self::Delayed(_) | Self::Split | Self::Busy => UnknownReason::Timeout,
                 Self::LostLeadership(_) => UnknownReason::LeaderChanged,
                 Self::Shutdown => UnknownReason::ShuttingDown,
             }),

@@ -193,6 +193,9 @@ impl Replica {
             );
         }
         self.with_sequencer(host, |sequencer, shard, host| {
+            if let Some(write) = sequencer.long_script(timeouts.tick_us) {
+                host.prolong(&write.waiter, &mut write.deadline_us, times.mono_us);
+            }
             sequencer.tick(shard, times, timeouts);
             let counts = sequencer.locks.take_counts();
             host.counters.holds += counts.begun;

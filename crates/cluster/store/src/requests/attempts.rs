@@ -123,6 +123,7 @@ impl Requests {
             Outcome::Late { silent } => {
                 self.refuse(host, &routed, silent.map_or(Refusal::Behind, Refusal::NoLeader))
             }
+            Outcome::Delayed(delay) => self.refuse(host, &routed, Refusal::Delayed(delay)),
             Outcome::Superseded => self.queues.returned(routed, None),
             Outcome::Session(refusal) => self.session_refused(host, routed, refusal),
             Outcome::Unknown(UnknownReason::Forgotten) if routed.may_change_session() => {

@@ -154,7 +154,11 @@ impl Store {
                 self.ask_for_coordinators(per_second);
             }
         }
-        self.coordinator.tick(self.host.timeouts(times));
+        let timeouts = self.host.timeouts(times);
+        for (waiter, deadline_us) in self.coordinator.long_transactions(timeouts) {
+            self.host.prolong(waiter, deadline_us, times.mono_us);
+        }
+        self.coordinator.tick(timeouts);
         self.answer_transactions();
     }
 

@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model_common::Budgeted;
-use quorate_proto::{CoordinatorReason, Outcome};
+use quorate_proto::{CoordinatorReason, Delay, Outcome};
 use quorate_raft::{Index, Term};
 use quorate_storage::ShardId;
 use quorate_storage::engine::EngineError;
@@ -420,7 +420,7 @@ impl ReadQueue {
         }
         for place in expired {
             if let Some((reader, _)) = self.reads.remove(&place) {
-                reader.interrupt(context, Interruption::Timeout(None));
+                reader.interrupt(context, Interruption::Delayed(Delay::Read));
             }
             if let Some(first) = self.first_of(place.0) {
                 self.answer_in_order(context, times, first);
@@ -556,7 +556,7 @@ impl Reader {
             } => {
                 let outcome = match outcome {
                     Outcome::Done(answer) => ClientOutcome::Done(answer),
-                    Outcome::Late { .. } => ClientOutcome::NotApplied(Refusal::Behind),
+                    Outcome::Delayed(delay) => ClientOutcome::NotApplied(Refusal::Delayed(delay)),
                     _ => ClientOutcome::NotApplied(Refusal::Busy),
                 };
                 context.host.out.replies.push((id, outcome));

@@ -129,7 +129,7 @@ fn a_read_whose_job_hangs_ends_at_its_deadline(scene: &mut Scene) {
         scene.cluster.ask(client, 1, get("a"));
         scene.cluster.tick(51);
         let outcomes = [
-            ClientOutcome::NotApplied(Refusal::Behind),
+            ClientOutcome::NotApplied(Refusal::Delayed(quorate_proto::Delay::Read)),
             ClientOutcome::Done(value("1")),
         ];
         assert_eq!(scene.outcomes_at(client), outcomes);

@@ -5,7 +5,7 @@
 //! shows that the event has ended the wait.
 
 use quorate_proto::{
-    Answer, COORDINATOR_SLOT, CrossShard, FirstRegion, ForwardBody, Op, PeerMessage, Query, Run,
+    Answer, COORDINATOR_SLOT, CrossShard, Delay, FirstRegion, ForwardBody, Op, PeerMessage, Query, Run,
     UnknownReason, Unsplittable, Wait, Work,
 };
 use quorate_raft::{ReplicaId, Role};
@@ -62,8 +62,19 @@ struct Place {
     told: [Told; 4],
 }
 
-const LATE: Told = Told::NotApplied(Refusal::Behind);
 const STOPPED: Told = Told::NotApplied(Refusal::ShuttingDown);
+const LATE: Told = Told::NotApplied(Refusal::Behind);
+const SLOW_READ: Told = Told::NotApplied(Refusal::Delayed(Delay::Read));
+
+/// For a request that times out behind `delay`, and is otherwise sent elsewhere.
+const fn behind(delay: Delay) -> [Told; 4] {
+    [
+        Told::NotApplied(Refusal::Delayed(delay)),
+        Told::Done,
+        Told::Done,
+        STOPPED,
+    ]
+}
 
 /// Most requests are not in the log and can be sent elsewhere. Those in the sequencer change no counter.
 const USUAL: Place = Place {
@@ -81,17 +92,20 @@ const PLACES: &[Place] = &[
         name: "a running script",
         request: || script(&["set", "a", "5"]).into_body(0, true),
         waits_here: |before, after| after.script_rounds > before.script_rounds,
+        told: behind(Delay::Script),
         ..USUAL
     },
     Place {
         name: "a write behind a script",
         obstruct: |scene| _ = scene.ask([script(&["set", "b", "5"]).into_body(0, true)]),
         request: || incr("a"),
+        told: behind(Delay::Script),
         ..USUAL
     },
     Place {
         name: "a read behind a script of its connection",
         obstruct: |scene| send_before(scene, script(&["set", "a", "5"]).into_body(0, true)),
+        told: behind(Delay::Script),
         ..USUAL
     },
     Place {
@@ -100,6 +114,7 @@ const PLACES: &[Place] = &[
         request: || incr("a"),
         waits_here: |before, after| after.requests_parked > before.requests_parked,
         clear: |scene| scene.send(abort(1), None),
+        told: behind(Delay::Lock),
         ..USUAL
     },
     Place {
@@ -107,6 +122,7 @@ const PLACES: &[Place] = &[
         obstruct: |scene| _ = scene.hold_a(1),
         waits_here: |before, after| after.requests_parked > before.requests_parked,
         clear: |scene| scene.send(abort(1), None),
+        told: behind(Delay::Lock),
         ..USUAL
     },
     Place {
@@ -157,7 +173,7 @@ const PLACES: &[Place] = &[
         },
         waits_here: |before, after| after.reads_by_lease > before.reads_by_lease && after.jobs > before.jobs,
         // The job's view stays valid under another leader, so the read goes on waiting for it.
-        told: [LATE, LATE, Told::Done, STOPPED],
+        told: [SLOW_READ, SLOW_READ, Told::Done, STOPPED],
         ..USUAL
     },
     Place {
@@ -180,6 +196,7 @@ const PLACES: &[Place] = &[
         obstruct: create_coordinator,
         request: || transaction("a"),
         waits_here: |before, after| after.batch_passes > before.batch_passes,
+        told: behind(Delay::Coordinator),
         ..USUAL
     },
     Place {
@@ -193,6 +210,7 @@ const PLACES: &[Place] = &[
             after.commands_across_shards > before.commands_across_shards
                 && after.batch_passes == before.batch_passes
         },
+        told: behind(Delay::Coordinator),
         ..USUAL
     },
     Place {

@@ -161,7 +161,7 @@ impl StoreInfo {
 }
 
 /// Gauges of the node.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct NodeStats {
     /// Seconds since the process started.
     pub uptime_s: u64,
@@ -184,6 +184,8 @@ pub struct NodeStats {
     /// Whether the store is new and expects the cluster to switch to the newest version soon, because it has met no
     /// older node.
     pub awaits_version: bool,
+    /// A warning, if a command has lately run into a limit on its time or size.
+    pub refusal: Option<String>,
     /// Whether the node supports a newer cluster version, which waits for an operator to finish the upgrade.
     pub is_upgrade_held: bool,
     /// How recent the cluster's archive and last backup are.

@@ -323,4 +323,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         original: "now_us + `election_us / 2`",
         replacement: "u64::MAX / 2",
     },
+    Mutant {
+        area: "coordinator",
+        name: "long-transaction-times-out",
+        breaks: "O8: a transaction that makes progress gets no more time",
+        suite: "batches",
+        check: "a command has the reply that the scene expects",
+        file: "crates/cluster/store/src/store/coordinate.rs",
+        original: "`self.host.prolong(waiter, deadline_us, times.mono_us);`",
+        replacement: "_ = (waiter, deadline_us);",
+    },
 ];

@@ -4,8 +4,8 @@
 use bytes::Bytes;
 use quorate_client_core::resp::Reply;
 use quorate_proto::{
-    self as proto, Answer, CommandError, ExpireCondition, Expiry, ForwardBody, Op, Query, ReplyWriter, Run,
-    SetCondition, SetExpiry, Token, UnknownReason,
+    self as proto, Answer, CommandError, Delay, ExpireCondition, Expiry, ForwardBody, Op, Query, ReplyWriter,
+    Run, SetCondition, SetExpiry, Token, UnknownReason,
 };
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::kv::commands::spec::Route;
@@ -266,6 +266,7 @@ fn failure_of(text: &str) -> Option<ClientOutcome> {
     ];
     let refusal = refusals
         .into_iter()
+        .chain(Delay::ALL.iter().copied().map(Refusal::Delayed))
         .find(|refusal| text.contains(&refusal.to_string()));
     match text.split(' ').next()? {
         "MOVED" => Some(ClientOutcome::Redirect {
@@ -303,6 +304,7 @@ mod tests {
             Refusal::Superseded,
             Refusal::Overtaken,
             Refusal::Behind,
+            Refusal::Delayed(Delay::Lock),
             Refusal::ShardSplit,
             Refusal::SessionFromFuture,
             Refusal::OtherCommand,

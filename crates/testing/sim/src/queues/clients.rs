@@ -315,7 +315,8 @@ impl Clients {
                 | Refusal::Superseded
                 | Refusal::ShardSplit
                 | Refusal::Overtaken
-                | Refusal::Behind,
+                | Refusal::Behind
+                | Refusal::Delayed(_),
             ) if job.blocks() => return wrong("a change of leader is no error for who is blocked"),
             ClientOutcome::NotApplied(Refusal::SessionFromFuture) => is_session_over = true,
             ClientOutcome::NotApplied(_) | ClientOutcome::Redirect { .. } => {}

@@ -18,6 +18,7 @@ scenes! {
     a_listing_with_a_pattern_hides_no_key_from_later_ones
     a_long_chain_lets_others_pass
     a_chain_that_changes_between_its_time_slices_is_read_again
+    a_chain_that_takes_longer_than_the_request_timeout_ends
 }
 
 /// Takes an id from the counter `a`, stores it in `b`, and counts the calls in a key that is named after it.
@@ -107,8 +108,8 @@ fn a_listing_with_a_pattern_hides_no_key_from_later_ones(seed: u64) -> Played {
     stage.end()
 }
 
-/// A cluster in which [`FOLLOW`] takes about a second.
-fn stage_with_chain(seed: u64) -> Result<Stage, Violation> {
+/// A cluster whose messages are delayed. With 3 ms, [`FOLLOW`] takes about a second.
+fn stage_with_chain(seed: u64, delay_ms: u64) -> Result<Stage, Violation> {
     let mut setup = Setup::new(3);
     setup
         .plan
@@ -119,14 +120,16 @@ fn stage_with_chain(seed: u64) -> Result<Stage, Violation> {
     let mut stage = Stage::steady(setup, seed)?;
     let links = String::from_iter((0..LINKS).map(|at| format!(" link:{at} {}", at + 1)));
     stage.check(A, &format!("mset{links}"), "OK")?;
-    stage.world.filter(|_| Verdict::Delay(3 * MILLISECOND));
+    stage
+        .world
+        .filter(move |_| Verdict::Delay(delay_ms * MILLISECOND));
     Ok(stage)
 }
 
 /// Another transaction, and a write of a locked key, end while the chain is still under way. A later transaction of the
 /// chain's own connection does not.
 fn a_long_chain_lets_others_pass(seed: u64) -> Played {
-    let mut stage = stage_with_chain(seed)?;
+    let mut stage = stage_with_chain(seed, 3)?;
     let chain = stage.send(A, FOLLOW);
     let later = stage.send_more(chain, "mset link:0 end c 1");
     stage.pass(30)?;
@@ -142,10 +145,20 @@ fn a_long_chain_lets_others_pass(seed: u64) -> Played {
 
 /// The transaction cuts the chain in a part that has been read, and extends it at its end. So no state has the longer chain.
 fn a_chain_that_changes_between_its_time_slices_is_read_again(seed: u64) -> Played {
-    let mut stage = stage_with_chain(seed)?;
+    let mut stage = stage_with_chain(seed, 3)?;
     let chain = stage.send(A, FOLLOW);
     stage.pass(60)?;
     stage.check(B, &format!("mset link:2 cut link:{LINKS} longer"), "OK")?;
     expect(&stage.reply(chain)?, "cut")?;
+    stage.end()
+}
+
+/// O8. Another attempt would only begin anew.
+fn a_chain_that_takes_longer_than_the_request_timeout_ends(seed: u64) -> Played {
+    let mut stage = stage_with_chain(seed, 25)?;
+    let chain = stage.send(A, FOLLOW);
+    stage.pass(5_500)?;
+    expect(&stage.is_answered(chain).to_string(), "false")?;
+    expect(&stage.reply(chain)?, &LINKS.to_string())?;
     stage.end()
 }

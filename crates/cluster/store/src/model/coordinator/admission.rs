@@ -19,6 +19,7 @@ use super::io::{Environment, Outbox};
 use super::member::{Member, Origin};
 use super::pace::Pace;
 use super::queue::Queue;
+use crate::pending::waiting::Progress;
 
 /// A batch admits no further transaction once it has this many, or once they are known to need `NEEDS_MAX` keys and
 /// exactly-once sessions.
@@ -153,7 +154,7 @@ impl Queue {
                 blocked.insert(next.origin);
             } else if env.timeouts.expires_soon(next.since_us, next.deadline_us) {
                 // Admission control: if it timed out in the batch, all transactions of the batch would have to run again.
-                next.time_out(out);
+                next.time_out(Progress::NotProposed, out);
             } else {
                 next.transaction
                     .sessions()

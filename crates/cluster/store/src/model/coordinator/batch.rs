@@ -34,6 +34,9 @@ const SHARED_PASSES_MAX: u32 = 8;
 /// So they do after two passes and this time.
 const SHARED_US_MAX: u64 = 500_000;
 
+/// A transaction that has fetched or written so many bytes is long, however few passes it needs.
+const LONG_BYTES_MIN: usize = 1 << 20;
+
 /// Tree pages have a limit apart from that of other rows, because each member of a sorted set is fetched with its whole leaf.
 const FETCHED_PAGE_BYTES_MAX: usize = 1 << 30;
 const READS_TOO_MUCH: &str = "ERR the transaction over slots reads more than its coordinator may hold; read less at a time, or give its keys one hash tag; it has changed nothing";
@@ -339,6 +342,17 @@ impl Batch {
     fn is_long(&self, now_us: u64) -> bool {
         self.passes.max(self.fetches) >= SHARED_PASSES_MAX
             || self.passes > 1 && self.has_run_for(SHARED_US_MAX, now_us)
+    }
+
+    /// Whether it is at work for a single transaction that is long. Each step of such work has a time limit of its own.
+    pub(super) fn is_at_long_work(&self, now_us: u64) -> bool {
+        let is_large = self.executor.fetched.bytes().max(self.executor.bytes()) >= LONG_BYTES_MIN;
+        self.members().len() == 1
+            && match self.phase {
+                Phase::Running { .. } => true,
+                Phase::Locking | Phase::Voting(_) => is_large || self.is_long(now_us),
+                Phase::Deciding { .. } => false,
+            }
     }
 
     /// Keeps the first `kept` transactions and returns the rest to the queue.

@@ -21,6 +21,7 @@ use super::queue::Queue;
 use super::read_ahead::ReadAhead;
 use crate::api::ClientOutcome;
 use crate::model::two_phase::Decision;
+use crate::pending::waiters::Waiter;
 use crate::pending::waiting::{Interruption, Progress, Timeouts};
 use crate::time::Times;
 
@@ -93,10 +94,28 @@ impl Coordinator {
         self.queue.waiting.clear();
     }
 
+    /// Called at each tick. Returns the waiters and deadlines of the long transactions that need more time.
+    pub(super) fn long_transactions(
+        &mut self,
+        timeouts: Timeouts,
+    ) -> impl Iterator<Item = (&Waiter, &mut u64)> {
+        let is_at_work = move |batch: &Batch| batch.is_at_long_work(timeouts.now_us);
+        let has_progress = self.batches.iter().any(is_at_work);
+        let in_batches = self.batches.iter_mut().flat_map(move |batch| {
+            let is_long = is_at_work(batch);
+            (batch.admitted.members.iter_mut()).filter(move |member| is_long || member.was_preempted())
+        });
+        let waiting = self.queue.waiting.iter_mut();
+        in_batches
+            .chain(waiting.filter(|member| member.was_preempted()))
+            .take_while(move |_| has_progress)
+            .filter_map(move |member| member.count_long_tick(timeouts.tick_us))
+    }
+
     pub(super) fn tick(&mut self, timeouts: Timeouts, out: &mut Outbox) {
         for (member, progress) in self.members() {
             if member.has_expired(progress, timeouts) {
-                member.answer(Interruption::Timeout(member.waits_for).outcome(progress), out);
+                member.time_out(progress, out);
             }
         }
         self.queue.waiting.retain(|member| !member.is_answered());

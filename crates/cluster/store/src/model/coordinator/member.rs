@@ -8,10 +8,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_model_redis::cross_shard::locks::LockSet;
 use quorate_model_redis::cross_shard::{Fetched, Need, Transaction};
-use quorate_proto::{CrossShard, Outcome, Session, Work};
+use quorate_proto::{CrossShard, Delay, Outcome, Session, Work};
 use quorate_storage::{ShardId, StoreId};
 
 use super::io::{Environment, Outbox};
+use crate::pending::deadlines::LONG_JOB_US;
 use crate::pending::waiters::Waiter;
 use crate::pending::waiting::{Interruption, Progress, Timeouts};
 
@@ -27,6 +28,10 @@ pub(super) type Origin = (Option<StoreId>, u64);
 
 /// A transaction's first time slice, its second and all later ones are its whole time divided by these numbers.
 const SLICE_SHARES: [u64; 3] = [32, 8, 3];
+
+/// A long transaction gets no more time after this long, or after so many failed batches.
+const LONG_US_MAX: u64 = 600_000_000;
+const LONG_FAILURES_MAX: u32 = 8;
 
 /// A transaction in the queue or in a batch, with the client that waits for it.
 pub(crate) struct Member {
@@ -49,6 +54,8 @@ pub(crate) struct Member {
     pub(super) resumes_with: Vec<Need>,
     /// How many of its time slices have ended.
     preemptions: usize,
+    /// The ticks for which it has been known to be long; see [`Member::count_long_tick`].
+    long_ticks: u64,
     /// How many batches with this transaction have failed.
     pub(super) failures: u32,
     /// How often it has left a batch because a shard refused one of its locks.
@@ -98,6 +105,7 @@ impl Member {
             reads_undeclared: false,
             resumes_with: Vec::new(),
             preemptions: 0,
+            long_ticks: 0,
             failures: 0,
             // It would hardly ever find all shards free.
             refusals: if needs_all_shards { REFUSALS_MAX } else { 0 },
@@ -169,6 +177,16 @@ impl Member {
         self.preemptions > 0
     }
 
+    /// Counts a tick in which its coordinator works on this long transaction, or on another with which it takes turns. Once
+    /// that has lasted, it returns the waiter and the deadline to extend: another attempt would only begin anew (O8).
+    pub(super) fn count_long_tick(&mut self, tick_us: u64) -> Option<(&Waiter, &mut u64)> {
+        self.long_ticks += 1;
+        let is_due = (LONG_JOB_US..LONG_US_MAX).contains(&(self.long_ticks * tick_us))
+            && self.waits_for.is_none()
+            && self.failures <= LONG_FAILURES_MAX;
+        Some((self.waiter.as_ref().filter(|_| is_due)?, &mut self.deadline_us))
+    }
+
     pub(super) fn must_wait_for_locks(&self) -> bool {
         self.refusals >= REFUSALS_MAX
     }
@@ -184,11 +202,12 @@ impl Member {
         }
     }
 
-    pub(super) fn time_out(&mut self, out: &mut Outbox) {
-        self.answer(
-            Interruption::Timeout(self.waits_for).outcome(Progress::NotProposed),
-            out,
-        );
+    pub(super) fn time_out(&mut self, progress: Progress, out: &mut Outbox) {
+        let cause = match self.waits_for {
+            Some(shard) => Interruption::Timeout(Some(shard)),
+            None => Interruption::Delayed(Delay::Coordinator),
+        };
+        self.answer(cause.outcome(progress), out);
     }
 }
 

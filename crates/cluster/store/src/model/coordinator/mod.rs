@@ -63,6 +63,7 @@ use self::pass::PassResult;
 use crate::api::{ClientOutcome, RequestId};
 use crate::model::two_phase::Decision;
 use crate::pending::search::Searcher;
+use crate::pending::waiters::Waiter;
 use crate::pending::waiting::{Interruption, Timeouts};
 use crate::time::Times;
 
@@ -133,6 +134,14 @@ impl Coordinators {
         if let Some(coordinator) = any.and_then(|batch| self.led.get_mut(&batch.coordinator)) {
             coordinator.decisions.applied(decide);
         }
+    }
+
+    /// Called at each tick. Returns the waiters and deadlines of the long transactions that need more time.
+    pub(crate) fn long_transactions(
+        &mut self,
+        timeouts: Timeouts,
+    ) -> impl Iterator<Item = (&Waiter, &mut u64)> {
+        (self.led.values_mut()).flat_map(move |coordinator| coordinator.long_transactions(timeouts))
     }
 
     /// Answers the transactions that have timed out. The rest of a tick's work is left to the next step.

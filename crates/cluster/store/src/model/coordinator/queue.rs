@@ -17,6 +17,7 @@ use quorate_storage::ShardId;
 use super::io::{BACKGROUND_MS, Environment, Outbox, Purpose};
 use super::member::{Member, Origin};
 use super::pace::Pace;
+use crate::pending::waiting::Progress;
 
 /// For so long a coordinator remembers that it has sent back a connection's transaction. Later ones are on their way for
 /// a much shorter time. If one comes after that and runs, its node fails the earlier one.
@@ -118,7 +119,7 @@ impl Queue {
                 .and_then(|shard| (env.outage)(shard, member.since_us))
                 == Some(true)
             {
-                member.time_out(out);
+                member.time_out(Progress::NotProposed, out);
             }
             !member.is_answered()
         });

@@ -74,10 +74,10 @@ pub fn hold_timeout_ms(until_us: u64, now_us: u64) -> u32 {
 /// repeating it needs no backoff.
 #[must_use]
 pub fn is_worth_repeating(outcome: &ClientOutcome) -> bool {
-    use Refusal::{Behind, NoLeader, Overtaken, Superseded};
+    use Refusal::{Behind, Delayed, NoLeader, Overtaken, Superseded};
     matches!(
         outcome,
-        ClientOutcome::NotApplied(NoLeader(_) | Behind | Overtaken | Superseded)
+        ClientOutcome::NotApplied(NoLeader(_) | Behind | Delayed(_) | Overtaken | Superseded)
     )
 }
 

@@ -27,8 +27,9 @@ use super::round::{Round, ShardRoundResult};
 use super::sequencer::Sequencer;
 use crate::model::context::{Context, ShardState};
 use crate::model::verdicts::{Proposals, Released};
+use crate::pending::deadlines::LONG_JOB_US;
 use crate::pending::search::Searcher;
-use crate::pending::waiters::{QueuedWrite, Waiter};
+use crate::pending::waiters::{NewWrite, QueuedWrite, Waiter};
 use crate::pending::waiting::Waiting;
 use crate::records::descriptor::Applied;
 use crate::time::Times;
@@ -223,6 +224,7 @@ impl Sequencer {
             number: round.number,
             log_end: (shard.raft.term(), shard.last_taken()),
             began: times,
+            ticks: 0,
             is_killed: Arc::clone(&round.is_killed),
             writes,
             verdicts: round
@@ -311,6 +313,15 @@ impl Sequencer {
         {
             overlay.advance(LogState { last, sessions }, rows);
         }
+    }
+
+    /// Called at each tick. Returns the first write of a round that has run for long. It should not time out, since its
+    /// script has a time limit of its own, and another attempt would only begin anew (O8).
+    pub(crate) fn long_script(&mut self, tick_us: u64) -> Option<&mut NewWrite> {
+        let round = self.queue.running.as_mut()?;
+        round.ticks += 1;
+        let first = round.writes.first_mut()?;
+        (round.ticks * tick_us > LONG_JOB_US).then_some(&mut first.write)
     }
 
     /// Answers SCRIPT KILL.

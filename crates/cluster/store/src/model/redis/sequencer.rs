@@ -26,7 +26,7 @@ use quorate_model_redis::cross_shard::locks::may_use_undeclared_keys;
 use quorate_model_redis::scripts::scripted;
 use quorate_model_redis::watches::Watches;
 use quorate_model_redis::{key_of_query, slots_of_query};
-use quorate_proto::{Answer, LockSlots, Op, Outcome, Query, Unsplittable};
+use quorate_proto::{Answer, Delay, LockSlots, Op, Outcome, Query, Unsplittable};
 use quorate_raft::{Index, Term};
 use quorate_storage::engine::EngineError;
 
@@ -211,9 +211,14 @@ impl Sequencer {
         self.drop_applied_overlay(shard.applied.index);
         self.script_reads.forget_ended();
         self.function_leases.follow_term(shard, times.mono_us);
+        let cause = match self.queue.running {
+            Some(_) => Interruption::Delayed(Delay::Script),
+            None => Interruption::Timeout(None),
+        };
+        let queued = self.queue.take_expired(timeouts);
+        self.output.interrupt(queued, cause);
         let mut expired = Vec::from_iter(self.waits.reservations.take_expired(timeouts).map(Waiting::Write));
         expired.extend(self.tick_yielding(timeouts));
-        expired.extend(self.queue.take_expired(timeouts));
         for waiter in self.waits.tick(times) {
             self.output.answer(waiter, Answer::Nil);
         }

@@ -215,7 +215,7 @@ fn parked_requests_are_bounded_in_size_and_time(scene: &mut Scene) {
     scene.cluster.tick(9);
     assert_eq!(
         scene.outcomes_at(scene.leader),
-        vec![ClientOutcome::NotApplied(Refusal::Behind); 6]
+        vec![ClientOutcome::NotApplied(Refusal::Delayed(quorate_proto::Delay::Lock)); 6]
     );
     assert_eq!(scene.ask([commit(1), get("a")]), [OK, value("10")]);
 }

@@ -261,13 +261,14 @@ fn whoami(ctx: &mut CommandContext<'_>, _: &Args) -> Handled {
     Ok(())
 }
 
-/// `QUORATE WARNINGS`: lists this node's configuration problems and security warnings.
+/// `QUORATE WARNINGS`: lists this node's configuration problems, security warnings and last refusal.
 pub(crate) fn warnings(ctx: &mut CommandContext<'_>) -> Handled {
     let settings = &ctx.node.settings;
     let all = [
         &settings.faults[..],
         &settings.warnings,
         &ctx.node.access.warnings,
+        ctx.node.stats.refusal.as_slice(),
     ]
     .concat();
     ctx.reply(|writer| write_texts(all.iter(), writer));

@@ -6,7 +6,7 @@
 //!
 //! Codes such as C2 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{Answer, Feature, Finish, Lock, LockSlots, Op, Prepare, Query, Release};
+use quorate_proto::{Answer, Delay, Feature, Finish, Lock, LockSlots, Op, Prepare, Query, Release};
 use quorate_raft::{Entry, Payload};
 use quorate_storage::engine::EngineError;
 
@@ -357,9 +357,9 @@ impl Sequencer {
                 !locks.batches.is_empty() && lock_request(&request).is_some_and(|lock| lock.batch.lane > 0);
             match request {
                 Waiting::Read(read) if is_busy => self.output.answer(read.waiter, LockResult::Busy.into()),
-                request if request.has_expired(timeouts) => {
-                    self.output.interrupt([request], Interruption::Timeout(None))
-                }
+                request if request.has_expired(timeouts) => self
+                    .output
+                    .interrupt([request], Interruption::Delayed(Delay::Lock)),
                 request => self.output.interrupt([request], Interruption::Busy),
             }
         }
