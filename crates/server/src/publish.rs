@@ -35,6 +35,8 @@ const HIBERNATING_US_MAX: u64 = 1_500_000;
 /// How long a new store that knows all leaders waits for an absent store, without which the cluster version cannot
 /// rise.
 const VERSION_WAIT_US: u64 = 5_000_000;
+/// How long it then waits for its cluster's coordinator, so that the first cross-shard command need not.
+const COORDINATOR_WAIT_US: u64 = 2_000_000;
 
 /// Builds a worker's reports. On the first worker it also publishes the node's status.
 pub(crate) struct Publisher {
@@ -46,6 +48,7 @@ pub(crate) struct Publisher {
     dependents: Dependents,
     /// Set while a new store waits for the newest version before it is ready.
     awaits_version_since_us: Option<u64>,
+    awaits_coordinator_until_us: u64,
     next_us: u64,
     /// How much the next report may be delayed while `changes` stays the same.
     slack_us: u64,
@@ -110,6 +113,7 @@ impl Publisher {
             failovers: None,
             dependents: Dependents::default(),
             awaits_version_since_us: Some(now_us),
+            awaits_coordinator_until_us: 0,
             next_us: 0,
             slack_us: 0,
             changes: (0, 0),
@@ -204,6 +208,9 @@ impl Publisher {
     fn publish(&mut self, from: &Sources<'_>, report: Report, replicas: &[ReplicaStatus]) {
         let health = from.store.health();
         let awaits_version = self.awaits_version(from);
+        if awaits_version {
+            self.awaits_coordinator_until_us = from.times.mono_us + COORDINATOR_WAIT_US;
+        }
         let (view, config) = (from.view.view(), from.config);
         let (not_serving_because, failovers) =
             self.serving
@@ -228,6 +235,8 @@ impl Publisher {
             cluster_version: from.store.version(),
             upgrade_held: from.store.is_upgrade_held(),
             awaits_version,
+            awaits_coordinator: from.times.mono_us < self.awaits_coordinator_until_us
+                && from.store.awaits_coordinator(),
             archive_age_s: copies.archive.map(|archive| age_s(archive.time_ms)),
             backup_age_s: copies.backup_ms.map(age_s),
             not_serving_because,

@@ -239,6 +239,9 @@ pub struct NodeStatus {
     pub upgrade_held: bool,
     /// Whether the store is new, and waits until its cluster takes all commands.
     pub awaits_version: bool,
+    /// Whether the cluster is new, and has yet to create its coordinator.
+    #[serde(skip)]
+    pub awaits_coordinator: bool,
     /// Whether the node serves nobody because its users may be out of date.
     pub awaits_users: bool,
     /// Seconds since the newest time that the archive can restore; `None` without an archive.
@@ -401,6 +404,7 @@ impl Shared {
         }
         match status.slots_without_leader {
             0 if status.awaits_version => Err("the new store waits for its cluster's version".into()),
+            0 if status.awaits_coordinator => Err("the new cluster is creating its coordinator".into()),
             0 if status.awaits_users => {
                 Err("neither the controller nor half of the stores have confirmed the users".into())
             }

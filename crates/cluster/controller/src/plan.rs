@@ -117,10 +117,10 @@ impl Controller {
         if group(left.shard)? != group(right.shard)? {
             return Err(CommandError::DifferentGroups);
         }
-        if [left, right]
+        let are_large = [left, right]
             .iter()
-            .all(|last| last.bytes > Some(MERGE_BYTES_MAX))
-        {
+            .all(|last| last.bytes > Some(MERGE_BYTES_MAX));
+        if are_large && self.version() < Feature::LargeMerges.since() {
             return Err(CommandError::TooLargeToMerge);
         }
         Ok(None)

@@ -112,6 +112,7 @@ counters! {
             splits: "Splits of shards applied here.",
             merges: "Merges of two shards carried out here.",
             merges_rolled_back: "Times that a replica here was frozen for a merge that did not happen.",
+            rows_copied: "Rows that merges have copied here, because the two shards were stored apart.",
             rerouted: "Requests rerouted because a split gave their slot to another shard.",
             snapshots_sent: "Snapshots that followers of shards led here have installed.",
             snapshots_begun: "Outgoing snapshots started.",

@@ -277,6 +277,8 @@ pub struct StoreOptions {
     pub snapshot_bytes_per_second: Option<u64>,
     /// A shard with more bytes of keys and values than this is split. 0 means that shards are only split by hand.
     pub split_bytes: u64,
+    /// If both shards of a merge have more bytes than this, one is copied before they freeze (F8).
+    pub frozen_copy_bytes_max: u64,
     /// Milliseconds for which old versions of transactional keys stay readable. 0 leaves the safe point to clients.
     pub txn_retention_ms: u64,
     /// Requests of this node's clients that may be under way at a time. More are refused as busy.
@@ -325,6 +327,7 @@ impl Default for StoreOptions {
             session_bytes_max: 64 << 20,
             snapshot_bytes_per_second: None,
             split_bytes: 4 << 30,
+            frozen_copy_bytes_max: 1 << 20,
             txn_retention_ms: 3 * 3_600_000,
             requests_max: 200_000,
             schedule: Some(Policy::default()),

@@ -17,15 +17,17 @@ use quorate_storage::engine::{Engine, WriteBatch};
 use quorate_storage::{ShardId, StoreId};
 
 use crate::error::StoreError;
-use crate::host::spaces::{SpaceList, Undeleted};
+use crate::host::spaces::SpaceList;
 use crate::membership::split;
 use crate::model::coordinator::decisions;
-use crate::model::{self, garbage, offline, prepared, unsplittables};
+use crate::model::row_copy::RowCopy;
+use crate::model::{self, garbage, merge, offline, prepared, unsplittables};
 use crate::records::descriptor::{Applied, Descriptor, damaged};
 use crate::replica::detached::Detached;
 use crate::replica::execute::data_of;
 use crate::replica::merge::unite;
 use crate::shared::Shared;
+use crate::workers::undeleted::Undeleted;
 
 /// Shards that are being replayed into one engine. Methods that name a shard panic unless it is among
 /// [`Replay::shards`]; those that return a result fail if the engine does, or if rows or entries are malformed.
@@ -159,20 +161,24 @@ impl Replay {
         let Some((of_left, of_right)) = frozen(left).zip(frozen(right)) else {
             return Ok(false);
         };
-        // F4: either space may still have flushed rows of the other shard's span.
-        for (of, space) in [(of_left, of_right.space), (of_right, of_left.space)] {
-            if of.space != space {
-                let spaces = Descriptor {
-                    space,
-                    is_shared: true,
-                    ..of.clone()
-                }
-                .spaces();
-                let removals = garbage::removals(&*self.engine, garbage::data_in(spaces, &of.span))?;
-                self.engine.write(removals)?;
+        let (of_left, of_right) = (of_left.clone(), of_right.clone());
+        let mut space = of_left.space;
+        if of_left.space != of_right.space {
+            let (copied, kept) = match merge::smaller(&*self.engine, (&of_left, &of_right), u64::MAX)? {
+                Some(smaller) if smaller.shard == left => (&of_left, &of_right),
+                _ => (&of_right, &of_left),
+            };
+            space = kept.space;
+            let mut copy = RowCopy::new(copied, space);
+            // F4: the space may still have flushed rows of the copied span.
+            let removals = garbage::removals(&*self.engine, copy.written())?;
+            self.engine.write(removals)?;
+            while !copy.has_ended() {
+                let rows = copy.step(&*self.engine, &mut BTreeSet::new(), usize::MAX)?;
+                self.engine.write(rows)?;
             }
         }
-        let united = unite(&*self.engine, (of_left, of_right), StoreId(0))?;
+        let united = unite(&*self.engine, (&of_left, &of_right), space, StoreId(0))?;
         self.engine.write_prepared(united.rows, WriteBatch::default())?;
         for shard in [left, right] {
             self.ended.extend(

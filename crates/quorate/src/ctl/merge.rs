@@ -22,7 +22,7 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Args, Debug)]
 #[command(
     group = ArgGroup::new("border").required(true),
-    after_help = "The smaller shard may have 16 MiB at most. It first moves to the stores of the larger one, also with \
+    after_help = "The smaller shard first moves to the stores of the larger one, also with \
                   `--schedule off`. Requests to both wait for a moment while they merge. The result has a new id."
 )]
 pub(super) struct Merge {

@@ -238,8 +238,9 @@ wire! {
         /// A merge of the shard is under way.
         #[error("BUSY a merge of the shard is under way")]
         MergeUnderWay = 214,
-        /// Both shards to merge are larger than [`MERGE_BYTES_MAX`](crate::MERGE_BYTES_MAX).
-        #[error("ERR two shards can be merged only if one of them has at most 16 MiB")]
+        /// Both shards to merge are larger than [`MERGE_BYTES_MAX`](crate::MERGE_BYTES_MAX), in a cluster without
+        /// [`LargeMerges`](crate::Feature::LargeMerges).
+        #[error("ERR two shards can be merged only if one of them has at most 16 MiB, until all nodes are upgraded")]
         TooLargeToMerge = 215,
         /// The result would be longer than a value may be.
         #[error("ERR string exceeds maximum allowed size (proto-max-bulk-len)")]

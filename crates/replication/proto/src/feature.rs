@@ -139,6 +139,10 @@ pub enum Feature {
     LargeEffects,
     /// A blocked client has one wait for all its keys in a shard.
     WaitsByShard,
+    /// Stores copy the rows of a large shard before a merge, while it serves.
+    LargeMerges,
+    /// A leader passes its watched keys on to its successor.
+    WatchHandover,
 }
 
 impl Feature {
@@ -205,6 +209,8 @@ impl Feature {
             | Feature::TrafficReports
             | Feature::LargeEffects
             | Feature::WaitsByShard
+            | Feature::LargeMerges
+            | Feature::WatchHandover
             | Feature::RefusalReasons => 17,
         }
     }

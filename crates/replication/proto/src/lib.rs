@@ -65,6 +65,7 @@ mod stored;
 mod traffic;
 mod usage;
 mod users;
+mod watches;
 
 pub use answer::{Answer, CommandError, ReadIndex};
 pub use archive::{
@@ -158,3 +159,4 @@ pub use stored::{
 pub use traffic::{CommandSample, ProcessorUse, TRAFFIC_SAMPLES_MAX, Traffic};
 pub use usage::{ShardUsage, ShardWork, StoreUsage};
 pub use users::{Asked, Edition, Users, UsersMessage};
+pub use watches::{IntactWatch, WatchTable};

@@ -10,7 +10,8 @@ use quorate_storage::{ShardId, StoreId};
 use crate::Epoch;
 use crate::codec::{Fixed, wire};
 
-/// The most bytes of rows that the smaller shard of a merge may have. A store may have to copy them in one batch.
+/// The most bytes of rows that the smaller shard of a merge may have, unless they are copied before the shards freeze
+/// ([`LargeMerges`](crate::Feature::LargeMerges)).
 pub const MERGE_BYTES_MAX: u64 = 16 << 20;
 
 wire! {
@@ -102,9 +103,16 @@ wire! {
             /// Whether it leads, and all that the shard has published is delivered.
             leads: bool,
         } = 2,
-        /// The right shard's leader will not freeze for this merge.
+        /// The right shard's leader will not freeze for this merge, or a store will not copy for it.
         Refused = 3,
-
+        /// From the left shard's leader, before the freeze: asks every store to bring the rows of two large shards into one
+        /// data space.
+        Copy = 4,
+        /// The answer of the replica of [`Merge::copied`].
+        Copying {
+            /// Whether so little is left that the shards may freeze.
+            is_done: bool,
+        } = 5,
     }
 }
 
@@ -115,6 +123,18 @@ impl Merge {
         [&self.left, &self.right]
             .into_iter()
             .find(|side| side.shard == shard)
+    }
+
+    /// If both shards are large: the one whose rows are copied, and the one that stays where it is. Keys are spread evenly
+    /// over slots, so the shard with fewer slots is probably smaller.
+    #[must_use]
+    pub fn copied(&self) -> (&MergeSide, &MergeSide) {
+        let (left, right) = (&self.left, &self.right);
+        if left.span.has_hash_slots() && left.span.slot_count() < right.span.slot_count() {
+            (left, right)
+        } else {
+            (right, left)
+        }
     }
 
     /// The new shard's slots or keys.

@@ -101,6 +101,8 @@ wire! {
         SentinelReport(Box<crate::SentinelReport>) = 181,
         /// Coordinates the merge of two shards.
         Merge(Box<MergeMessage>) = 212,
+        /// A leader passes its watched keys on to the store that is about to lead them.
+        Watches(Box<crate::WatchTable>) = 213,
     }
 
     /// A Raft message of one shard.

@@ -7,6 +7,8 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 use quorate_proto::*;
+use quorate_raft::{Index, ReplicaId, Term};
+use quorate_storage::{ShardId, StoreId};
 
 use crate::common::forms::piece;
 use crate::common::locks::{COORDINATOR_MESSAGES, LOCK_MESSAGES};
@@ -345,13 +347,66 @@ fn refusals() {
         .iter()
         .map(|refusal| Outcome::Session(*refusal));
     let reasons = UnknownReason::ALL.iter().map(|reason| Outcome::Unknown(*reason));
-    let outcomes = errors.chain(refusals).chain(reasons);
+    let delays = Delay::ALL.iter().map(|delay| Outcome::Delayed(*delay));
+    let outcomes = errors.chain(refusals).chain(reasons).chain(delays);
     let mut cases = peer_cases(outcomes.map(|outcome| {
         let message = PeerMessage::Response(Response { id: 1, outcome });
         ("refusal".into(), message)
     }));
     cases.sort_by(|one, other| one.bytes.cmp(&other.bytes));
     check("refusal.hex", &cases, decode_peer);
+}
+
+#[test]
+fn merges_and_handovers() {
+    let side = |shard, slots| MergeSide {
+        shard: ShardId(shard),
+        span: quorate_request::Span::from_slots(slots),
+        epoch: Epoch {
+            version: 3,
+            conf_ver: 4,
+        },
+    };
+    let merge = Merge {
+        left: side(1, 0..100),
+        right: side(2, 100..300),
+        merged: ShardId(9),
+        replicas: vec![(ReplicaId(10), StoreId(1)), (ReplicaId(11), StoreId(2))],
+    };
+    let bodies = [
+        MergeBody::Prepare,
+        MergeBody::Ready {
+            shard: ShardId(2),
+            leads: true,
+        },
+        MergeBody::Refused,
+        MergeBody::Copy,
+        MergeBody::Copying { is_done: true },
+    ];
+    let steps = bodies.map(|body| {
+        let (merge, to) = (merge.clone(), ShardId(1));
+        (
+            "merge".into(),
+            PeerMessage::Merge(Box::new(MergeMessage { merge, to, body })),
+        )
+    });
+    let table = WatchTable {
+        shard: ShardId(2),
+        index: Index(70),
+        term: Term(5),
+        watches: vec![IntactWatch {
+            database: 1,
+            key: "key".into(),
+            mark: 6,
+            fingerprint: 7 << 64,
+        }],
+    };
+    let watches = ("watches".into(), PeerMessage::Watches(Box::new(table)));
+    check(
+        "handover.hex",
+        &peer_cases(steps.into_iter().chain([watches])),
+        decode_peer,
+    );
 }
 
 #[test]

@@ -426,6 +426,7 @@ impl Links {
                 | PeerMessage::PubSub(_)
                 | PeerMessage::FirstRegion(_)
                 | PeerMessage::Merge(_)
+                | PeerMessage::Watches(_)
                 | PeerMessage::Atomic(_)
                 | PeerMessage::Copies(_)
                 | PeerMessage::CoalescedHeartbeat(_)

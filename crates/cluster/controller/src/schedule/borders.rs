@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_proto::{MERGE_BYTES_MAX, Reason, Task};
+use quorate_proto::{Reason, Task};
 use quorate_storage::ShardId;
 
 use super::capacity::{Capacity, Verdict};
@@ -24,8 +24,6 @@ const CROSSING_SHARE_MIN: f64 = 1.0 / 16.0;
 const CROSSING_SAMPLES_MIN: usize = 16;
 /// A border stays unless this fraction of the work of all crossing commands crosses it.
 const BORDER_SHARE_MIN: f64 = 0.1;
-/// The most bytes of a shard that its neighbor absorbs. Sizes are estimates, so this is below what a leader accepts.
-const ABSORBED_BYTES_MAX: u64 = MERGE_BYTES_MAX / 4 * 3;
 
 /// What the schedulers are to do about the borders that commands cross. A border is named by the slot after it.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -148,20 +146,19 @@ fn are_slots_known(view: &ClusterView) -> bool {
         && view.slot_shards().all(|(shard, of)| view.is_recorded(shard, of))
 }
 
-/// Whether the largest shard can absorb all others. Commands would still cross the borders that stay otherwise.
+/// Whether one shard can have all keys. Commands would still cross the borders that stay otherwise.
 fn can_merge_all(view: &ClusterView) -> bool {
-    let sizes = || view.slot_shards().map(|(_, of)| of.figures.bytes);
+    let bytes: u64 = view.slot_shards().map(|(_, of)| of.figures.bytes).sum();
     are_slots_known(view)
         && view.slot_shards().all(|(_, of)| of.figures.is_counted)
-        && sizes().filter(|bytes| *bytes > ABSORBED_BYTES_MAX).count() <= 1
-        && sizes().sum::<u64>() <= view.split_bytes / 4 * 3
+        && bytes <= view.split_bytes / 4 * 3
 }
 
-/// The border to remove next. One shard absorbs its neighbors in turn, since two that have both grown could not merge.
+/// The border to remove next. One shard absorbs its neighbors in turn, so that no row is copied twice.
 fn next_merge(view: &ClusterView, removed: &BTreeSet<u16>) -> Option<u16> {
     let mut shards = Vec::from_iter(view.slot_shards().map(|(_, of)| of));
     shards.sort_by_key(|of| of.span.first_slot());
-    let rank = |of: &ShardView| (of.figures.bytes > ABSORBED_BYTES_MAX, of.span.slot_count());
+    let rank = |of: &ShardView| of.span.slot_count();
     let pairs = shards.windows(2).map(|two| (two[0], two[1]));
     pairs
         .filter(|(_, right)| right.figures.is_start_automatic && removed.contains(&right.span.first_slot()))

@@ -174,14 +174,19 @@ impl Pair<'_> {
         if !self.both().all(is_ready) {
             return Step::Blocked(OperationState::NotReady);
         }
-        if self.is_aligned() {
-            return Step::Order(self.merge());
-        }
         let ((shard, small), (_, large)) = if self.left.1.figures.bytes < self.right.1.figures.bytes {
             (self.left, self.right)
         } else {
             (self.right, self.left)
         };
+        if self.is_aligned() {
+            // A store may have to copy one of the two, and keeps both copies until the merge has ended.
+            let has_room = |store| load.usage.has_room(view, store, large, 0);
+            return match small.figures.bytes <= MERGE_BYTES_MAX || small.stores().all(has_room) {
+                true => Step::Order(self.merge()),
+                false => Step::Blocked(OperationState::NoStore),
+            };
+        }
         let only_on = |one: &ShardView, other: &ShardView| -> Vec<StoreId> {
             let stores = one.stores();
             stores

@@ -48,7 +48,7 @@ use self::pending_actions::{PendingActions, RequestEvent};
 use self::process::Process;
 use self::round_trips::RoundTrips;
 
-use self::spaces::{SpaceList, Undeleted};
+use self::spaces::SpaceList;
 use self::turn::Turn;
 use crate::api::{ClientOutcome, RequestId};
 use crate::counters::Counters;
@@ -104,10 +104,7 @@ impl Host {
         Ok(Self {
             version: ClusterVersion::load(&*engine)?,
             turn: Turn::new(process.number()),
-            spaces: SpaceList::new(
-                team.common().next_space.clone(),
-                Undeleted(team.common().undeleted.clone()),
-            ),
+            spaces: SpaceList::new(team.common().next_space.clone(), team.common().undeleted.clone()),
             read_budget: ReadBudget::new(options.work_rows_max, options.turn_rows_max()),
             process,
             team,

@@ -3,8 +3,6 @@
 //!
 //! Abandoned data is deleted in slices, and only once the batch that dropped the last reference is durable. Deletion is
 //! not ordered with batches, so it could otherwise survive a crash that undoes that batch.
-//!
-//! Codes such as F4 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -16,6 +14,7 @@ use crate::model::garbage::Garbage;
 use crate::model::unsplittables::FIRST_STAGING_SPACE;
 use crate::pending::search::{Search, Searcher};
 use crate::shared::Shared;
+use crate::workers::undeleted::Undeleted;
 
 /// Keys removed per tick.
 const SLICE: usize = 4096;
@@ -42,36 +41,6 @@ impl FreshSpaces {
         );
         *next += 1;
         Space(*next - 1)
-    }
-}
-
-/// For each space, how many pieces of garbage some worker has yet to delete in it. A merge copies no rows into a space
-/// that has any, because they might be deleted with it (F4).
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Undeleted(pub(super) Shared<BTreeMap<Space, usize>>);
-
-impl Undeleted {
-    /// Counts garbage from the moment it is abandoned, which is before [`SpaceList::drop_data`] gets it.
-    pub(crate) fn add(&self, garbage: &[Garbage]) {
-        let mut counts = self.0.lock();
-        for garbage in garbage {
-            *counts.entry(garbage.space()).or_default() += 1;
-        }
-    }
-
-    fn remove(&self, space: Space) {
-        let mut counts = self.0.lock();
-        let count = counts
-            .get_mut(&space)
-            .expect("garbage is counted when it is abandoned");
-        *count -= 1;
-        if *count == 0 {
-            counts.remove(&space);
-        }
-    }
-
-    pub(crate) fn has(&self, space: Space) -> bool {
-        self.0.lock().contains_key(&space)
     }
 }
 

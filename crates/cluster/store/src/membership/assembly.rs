@@ -1,8 +1,9 @@
 //! Carries out a decided merge on one store: replaces its two frozen replicas by one of the new shard (F3).
 //!
 //! The two replicas may belong to different workers. Each worker stops its replica, and sends the last descriptor to the
-//! worker of the new shard. That one has a job compute the rows, and writes them in one batch with both tombstones and the
-//! new replica's records. Until then the engine holds two frozen replicas, so after a crash the store begins again.
+//! worker of the new shard. That one copies the data of one shard if need be (see `copying`). It then has a job compute the
+//! other rows, and writes them in one batch with both tombstones and the new replica's records.
+//! Until then the engine holds two frozen replicas, so after a crash the store begins again.
 //!
 //! The new replica starts like the child of a split (P4). A store that lacks one of the frozen replicas removes the
 //! other, and gets the new shard by snapshot.
@@ -11,21 +12,26 @@
 
 use std::collections::BTreeMap;
 
+use quorate_model_common::Space;
+use quorate_proto::MERGE_BYTES_MAX;
 use quorate_storage::ShardId;
 use quorate_storage::engine::{BatchSeq, WriteBatch};
 
+use super::copying::{Copy, drop_copy};
 use super::lifecycle::removals;
 use super::split::{is_wanted_here, start_new_replica};
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::durability::Next;
 use crate::model::garbage::of_replica;
+use crate::model::merge::smaller;
+use crate::model::row_copy::RowCopy;
 use crate::pending::jobs::{JobKind, Wake};
 use crate::pending::search::{Search, Searcher};
-use crate::records::descriptor::formatted_record;
 use crate::records::tombstone::Tombstone;
 use crate::replica::merge::{United, unite};
 use crate::shards::Shards;
+use crate::time::Times;
 use crate::workers::notes::{NewReplica, Note, Part};
 
 /// The merges that this worker is carrying out, by their new shards.
@@ -36,8 +42,9 @@ pub(crate) struct Assemblies(BTreeMap<ShardId, Assembly>);
 struct Assembly {
     /// The left part first.
     parts: Vec<Part>,
-    /// A batch that follows the deletion of all garbage in the parts' spaces.
-    cleared: Option<BatchSeq>,
+    /// The search for the smaller part, whose rows are to be copied.
+    choosing: Search<ShardId>,
+    copy: Option<Copy>,
     uniting: Search<United>,
 }
 
@@ -50,10 +57,15 @@ impl Assemblies {
     }
 
     /// Takes the next step of each merge.
-    pub(crate) fn advance(&mut self, host: &mut Host, shards: &mut Shards) -> Result<(), StoreError> {
+    pub(crate) fn advance(
+        &mut self,
+        host: &mut Host,
+        shards: &mut Shards,
+        times: Times,
+    ) -> Result<(), StoreError> {
         for (merged, mut assembly) in std::mem::take(&mut self.0) {
             match assembly.advance(host)? {
-                Some(united) => write(host, shards, &assembly.parts, united)?,
+                Some(united) => write(host, shards, times, assembly.parts, united)?,
                 None => _ = self.0.insert(merged, assembly),
             }
         }
@@ -63,36 +75,80 @@ impl Assemblies {
 
 impl Assembly {
     fn advance(&mut self, host: &mut Host) -> Result<Option<United>, StoreError> {
-        let [left, right] = &self.parts[..] else {
-            return Ok(None);
-        };
         if self.uniting.is_under_way() {
             return Ok(self.uniting.take()?);
         }
-        let (left, right) = (left.descriptor.clone(), right.descriptor.clone());
-        // F4: either space may still have old rows of the other shard's span. The engine does not order their deletion
-        // with batches, so it must be durable before the copy is written.
-        if left.space != right.space {
-            let has_garbage = |space| host.spaces.undeleted.has(space);
-            if self.cleared.is_none() && !has_garbage(left.space) && !has_garbage(right.space) {
-                let (key, value) = formatted_record();
-                self.cleared = Some(host.write(vec![(key, Some(value))])?);
-            }
-            if !self.cleared.is_some_and(|batch| host.durability.has(batch)) {
-                host.durability.request();
-                return Ok(None);
+        if self.parts.len() == 2
+            && let Some(space) = self.common_space(host)?
+        {
+            let (left, right) = (self.parts[0].descriptor.clone(), self.parts[1].descriptor.clone());
+            let here = host.id();
+            self.uniting = host.begin_search(JobKind::Apply, Wake::Merges, move |rows| {
+                unite(rows, (&left, &right), space, here)
+            });
+        }
+        Ok(None)
+    }
+
+    /// The data space that has the rows of both parts. Until there is one, takes the next step towards it.
+    fn common_space(&mut self, host: &mut Host) -> Result<Option<Space>, StoreError> {
+        let [left, right] = &mut self.parts[..] else {
+            unreachable!("a merge has two parts")
+        };
+        // A flush or a snapshot may have moved the other part since a copy began.
+        let spaces = [right.descriptor.space, left.descriptor.space];
+        let mut found = (spaces[0] == spaces[1]).then_some(spaces[0]);
+        for (part, other) in [&mut *left, &mut *right].into_iter().zip(spaces) {
+            match part.copied_to.take_if(|to| *to != other || found.is_some()) {
+                Some(to) => drop_copy(host, &RowCopy::new(&part.descriptor, to))?,
+                None => found = found.or(part.copied_to),
             }
         }
-        let here = host.id();
-        self.uniting = host.begin_search(JobKind::Apply, Wake::Merges, move |rows| {
-            unite(rows, (&left, &right), here)
-        });
+        if found.is_some() {
+            return Ok(found);
+        }
+        if let Some(copied) = self.choosing.take()? {
+            let (copied, kept) = if copied == left.descriptor.shard {
+                (&*left, &mut *right)
+            } else {
+                (&*right, &mut *left)
+            };
+            kept.descriptor.is_shared = true;
+            let (key, value) = kept.descriptor.record();
+            host.write(vec![(key, Some(value))])?;
+            self.copy = Some(Copy::new(&copied.descriptor, kept.descriptor.space));
+        }
+        if let Some(copy) = &mut self.copy {
+            copy.advance(host)?;
+            let copied = if copy.target() == left.descriptor.space {
+                right
+            } else {
+                left
+            };
+            copied.copied_to = copy.is_complete().then(|| copy.target());
+            return Ok(copied.copied_to);
+        }
+        if !self.choosing.is_under_way() {
+            let (left, right) = (left.descriptor.clone(), right.descriptor.clone());
+            self.choosing = host.begin_search(JobKind::Apply, Wake::Merges, move |rows| {
+                let large = left
+                    .frozen()
+                    .map_or(right.shard, |frozen| frozen.merge.copied().0.shard);
+                Ok(smaller(rows, (&left, &right), MERGE_BYTES_MAX)?.map_or(large, |of| of.shard))
+            });
+        }
         Ok(None)
     }
 }
 
 /// Writes the batch that ends both replicas and creates the new one.
-fn write(host: &mut Host, shards: &mut Shards, parts: &[Part], united: United) -> Result<(), StoreError> {
+fn write(
+    host: &mut Host,
+    shards: &mut Shards,
+    times: Times,
+    parts: Vec<Part>,
+    united: United,
+) -> Result<(), StoreError> {
     let United {
         descriptor,
         applied,
@@ -104,7 +160,7 @@ fn write(host: &mut Host, shards: &mut Shards, parts: &[Part], united: United) -
     let registry = host.registry().clone();
     let mut registry = registry.lock();
     let (mut changes, mut tombstones) = (Vec::new(), Vec::new());
-    for Part { descriptor: of, .. } in parts {
+    for Part { descriptor: of, .. } in &parts {
         let tombstone = Tombstone {
             replica: registry.remove(of.shard, of.replica),
             info: of.ended(),
@@ -125,12 +181,20 @@ fn write(host: &mut Host, shards: &mut Shards, parts: &[Part], united: United) -
     } else {
         garbage = parts
             .iter()
-            .flat_map(|part| of_replica(&part.descriptor))
+            .flat_map(|part| {
+                let copied = part
+                    .copied_to
+                    .map(|to| RowCopy::new(&part.descriptor, to).written());
+                [of_replica(&part.descriptor), copied.unwrap_or_default()].concat()
+            })
             .collect();
         host.write(changes)?
     };
     host.drop_data(batch, merged, garbage);
     drop(registry);
+    for space in parts.iter().filter_map(|part| part.copied_to) {
+        host.spaces.undeleted.release(space);
+    }
     host.counters.merges += 1;
 
     for tombstone in tombstones {
@@ -150,12 +214,14 @@ fn write(host: &mut Host, shards: &mut Shards, parts: &[Part], united: United) -
     start_new_replica(
         host,
         shards,
+        times,
         NewReplica {
             descriptor,
             applied,
             sessions,
             batch,
             campaigns,
+            watches: parts.into_iter().flat_map(|part| part.watches).collect(),
         },
     )
 }

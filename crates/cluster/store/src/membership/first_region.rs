@@ -13,9 +13,15 @@ use crate::error::StoreError;
 use crate::host::Host;
 use crate::records::descriptor::{Applied, Descriptor, FIRST_EPOCH};
 use crate::shards::Shards;
+use crate::time::Times;
 use crate::workers::notes::NewReplica;
 
-pub(crate) fn create(host: &mut Host, shards: &mut Shards, first: &FirstRegion) -> Result<(), StoreError> {
+pub(crate) fn create(
+    host: &mut Host,
+    shards: &mut Shards,
+    times: Times,
+    first: &FirstRegion,
+) -> Result<(), StoreError> {
     let Some(nth) = first.members.iter().position(|(_, store)| *store == host.id()) else {
         return Ok(());
     };
@@ -46,6 +52,7 @@ pub(crate) fn create(host: &mut Host, shards: &mut Shards, first: &FirstRegion) 
         sessions: SessionTotals::default(),
         batch,
         campaigns: nth == 0,
+        watches: Vec::new(),
     };
-    start_new_replica(host, shards, new_replica)
+    start_new_replica(host, shards, times, new_replica)
 }

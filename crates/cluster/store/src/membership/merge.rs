@@ -7,6 +7,8 @@
 //! ```text
 //! left leader                    right leader           every store
 //! checks both, gets ids
+//! Copy, if both are large ----------------------------> copies one shard's rows while it serves (F8)
+//!         <-------------------------------------------- Copying, until it is done
 //! Freeze in its log
 //! Prepare ---------------------> Freeze in its log
 //!         <-------------------------------------------- Ready, for each replica that is durably frozen (F2)
@@ -20,11 +22,11 @@
 //! The rules are listed in `docs/internals/rules.md`.
 
 use quorate_proto::{
-    Answer, CommandError, ControlCommand, Feature, MERGE_BYTES_MAX, Merge, MergeSide, MergeStep, Op, Outcome,
+    Answer, CommandError, ControlCommand, Feature, MERGE_BYTES_MAX, Merge, MergeStep, Op, Outcome,
 };
 use quorate_raft::ReplicaId;
-use quorate_storage::ShardId;
 use quorate_storage::engine::{EngineError, View};
+use quorate_storage::{ShardId, StoreId};
 
 use crate::error::StoreError;
 use crate::host::Host;
@@ -36,11 +38,14 @@ use crate::pending::waiters::NewWrite;
 use crate::records::descriptor::Descriptor;
 use crate::replica::Replica;
 use crate::replica::members::is_pending;
-use crate::replica::merge::{side_of, stores_of};
-use crate::replica::reconfiguration::MergePlan;
+use crate::replica::merge::{fits, side_of, stores_of};
+use crate::replica::reconfiguration::{Checked, Copying, MergePlan};
 use crate::replica::steps::is_settled;
 use crate::shards::Shards;
 use crate::time::Times;
+
+/// A merge is given up if a store says nothing about its copy for so many election timeouts.
+const COPY_SILENCE_TIMEOUTS: u64 = 10;
 
 /// Takes a request to merge a shard that this store leads with its right neighbor.
 pub(crate) fn request_merge(
@@ -59,8 +64,20 @@ pub(crate) fn request_merge(
         return refuse(host, write, error);
     }
     // The other replica may be another worker's, so it is read from the engine.
+    let may_be_large = host.knows(Feature::LargeMerges);
+    let small_bytes = if may_be_large {
+        host.options.frozen_copy_bytes_max
+    } else {
+        MERGE_BYTES_MAX
+    };
     let search = host.begin_search(JobKind::Background, Wake::Nobody, move |rows| {
-        check(rows, &left, right, is_automatic)
+        let checked = check(rows, &left, (right, is_automatic), small_bytes)?;
+        Ok(
+            checked.and_then(|checked| match checked.are_large && !may_be_large {
+                true => Err(CommandError::TooLargeToMerge),
+                false => Ok(checked),
+            }),
+        )
     });
     shards[at].plan_merge(MergePlan::Checking(search, write));
     // Wakes the replica if it is hibernating.
@@ -95,13 +112,13 @@ pub(crate) fn can_freeze(host: &Host, replica: &Replica) -> Result<(), CommandEr
     })
 }
 
-/// Checks whether this store's replicas of two shards can be merged. Returns the right shard.
+/// Checks whether this store's replicas of two shards can be merged.
 fn check(
     view: &dyn View,
     left: &Descriptor,
-    right: ShardId,
-    is_automatic: bool,
-) -> Result<Result<MergeSide, CommandError>, EngineError> {
+    (right, is_automatic): (ShardId, bool),
+    small_bytes: u64,
+) -> Result<Result<Checked, CommandError>, EngineError> {
     let Some(right) = Descriptor::load(view, right)?.filter(|right| !right.span.is_empty()) else {
         return Ok(Err(CommandError::NotAligned));
     };
@@ -118,20 +135,21 @@ fn check(
     } else if !is_migrated(view, left)? || !is_migrated(view, &right)? {
         // Prepared batches are no obstacle here: a busy shard nearly always has one, and the freeze waits for it.
         CommandError::NotReady
-    } else if smaller(view, (left, &right), MERGE_BYTES_MAX)?.is_none() {
-        CommandError::TooLargeToMerge
     } else {
-        return Ok(Ok(side_of(&right)));
+        return Ok(Ok(Checked {
+            are_large: smaller(view, (left, &right), small_bytes)?.is_none(),
+            right: side_of(&right),
+        }));
     }))
 }
 
-/// Asks for ids once the check has passed, and drops a plan whose leader or request has ended.
+/// Asks for ids once the check has passed, freezes the shard once all copies are done, and drops a plan whose leader or request has ended.
 pub(crate) fn plan_tick(host: &mut Host, replica: &mut Replica, times: Times) -> Result<(), StoreError> {
     let Some((plan, still_leads)) = replica.take_merge_plan() else {
         return Ok(());
     };
     match plan {
-        MergePlan::Checking(_, write) | MergePlan::AwaitingIds(_, write)
+        MergePlan::Checking(_, write) | MergePlan::AwaitingIds(_, write) | MergePlan::Copying(_, write)
             if !still_leads || write.deadline_us <= times.mono_us =>
         {
             host.answer(write.waiter.retrying(write.request), Outcome::Busy);
@@ -140,14 +158,32 @@ pub(crate) fn plan_tick(host: &mut Host, replica: &mut Replica, times: Times) ->
         MergePlan::Checking(mut search, write) => match search.take()? {
             None => replica.plan_merge(MergePlan::Checking(search, write)),
             Some(Err(error)) => refuse(host, write, error),
-            Some(Ok(right)) => {
+            Some(Ok(checked)) => {
                 let of = replica.descriptor();
                 let count = 1 + of.membership.members.len() as u32;
                 host.actions
                     .ask_controller(ControlCommand::AllocateIds { count }, Purpose::Merge(of.shard));
-                replica.plan_merge(MergePlan::AwaitingIds(right, write));
+                replica.plan_merge(MergePlan::AwaitingIds(checked, write));
             }
         },
+        MergePlan::Copying(copying, mut write) => {
+            let silence_ticks = COPY_SILENCE_TIMEOUTS * u64::from(host.options.election_ticks);
+            let is_away = |(store, (heard, _)): (&StoreId, &(u64, bool))| {
+                !host.is_reachable(*store) || host.ticks() > heard + silence_ticks
+            };
+            if !fits(replica.descriptor(), &copying.merge) {
+                refuse(host, write, CommandError::ShardChanged);
+            } else if copying.stores.iter().any(is_away) {
+                refuse(host, write, CommandError::StoreAway);
+            } else if copying.stores.values().all(|(_, is_done)| *is_done)
+                && can_freeze(host, replica).is_ok()
+            {
+                freeze(host, replica, times, copying.merge, write);
+            } else {
+                host.prolong(&write.waiter, &mut write.deadline_us, times.mono_us);
+                replica.plan_merge(MergePlan::Copying(copying, write));
+            }
+        }
         // The entry has timed out in the sequencer, or Raft has refused it.
         MergePlan::Freezing if !replica.has_writes() && !replica.may_release() => {}
         plan => replica.plan_merge(plan),
@@ -155,10 +191,10 @@ pub(crate) fn plan_tick(host: &mut Host, replica: &mut Replica, times: Times) ->
     Ok(())
 }
 
-/// Takes the controller's answer, and freezes the shard if the merge is still wanted.
+/// Takes the controller's answer, and goes on if the merge is still wanted.
 pub(crate) fn ids_for_merge(host: &mut Host, replica: &mut Replica, times: Times, answer: &Answer) {
-    let (right, write) = match replica.take_merge_plan() {
-        Some((MergePlan::AwaitingIds(right, write), true)) => (right, write),
+    let (Checked { right, are_large }, write) = match replica.take_merge_plan() {
+        Some((MergePlan::AwaitingIds(checked, write), true)) => (checked, write),
         Some((plan, true)) => return replica.plan_merge(plan),
         Some((plan, false)) => return end_plan(host, plan, Outcome::Busy),
         None => return,
@@ -182,7 +218,15 @@ pub(crate) fn ids_for_merge(host: &mut Host, replica: &mut Replica, times: Times
         merged: ShardId(first),
         replicas: (first + 1..).map(ReplicaId).zip(stores).collect(),
     };
-    freeze(host, replica, times, merge, write);
+    if !are_large {
+        return freeze(host, replica, times, merge, write);
+    }
+    let stores = merge
+        .replicas
+        .iter()
+        .map(|(_, store)| (*store, (host.ticks(), false)));
+    let stores = stores.collect();
+    replica.plan_merge(MergePlan::Copying(Box::new(Copying { merge, stores }), write));
 }
 
 /// Proposes to freeze a shard. Like a split, that waits for locked slots (C1) and for messages in flight (E12).
@@ -205,7 +249,9 @@ pub(crate) fn drop_merge_plan(host: &mut Host, replica: &mut Replica, outcome: O
 }
 
 fn end_plan(host: &mut Host, plan: MergePlan, outcome: Outcome) {
-    if let MergePlan::Checking(_, write) | MergePlan::AwaitingIds(_, write) = plan {
+    if let MergePlan::Checking(_, write) | MergePlan::AwaitingIds(_, write) | MergePlan::Copying(_, write) =
+        plan
+    {
         host.answer(write.waiter.retrying(write.request), outcome);
     }
 }
@@ -214,14 +260,13 @@ fn end_plan(host: &mut Host, plan: MergePlan, outcome: Outcome) {
 mod tests {
     use quorate_model_common::Space;
     use quorate_request::{KeySpace, Span};
-    use quorate_storage::StoreId;
     use quorate_storage::engine::{Engine as _, ModelDisk, ModelEngine, WriteBatch};
 
     use super::*;
     use crate::model::garbage::{Garbage, data_in};
 
     /// Checks the merge of two shards of raw keys, each of which has one value of the given size.
-    fn check_sizes(left_bytes: u64, right_bytes: u64) -> Result<ShardId, CommandError> {
+    fn check_sizes(left_bytes: u64, right_bytes: u64) -> Result<bool, CommandError> {
         let mut engine = ModelEngine::open(&ModelDisk::new()).unwrap();
         let mut create = |id: u64, span: Span, bytes: u64| {
             let members = vec![(ReplicaId(1), StoreId(1))];
@@ -242,15 +287,15 @@ mod tests {
         };
         let left = create(1, Span::from_keys(KeySpace::Raw, b"a", b"m"), left_bytes);
         let right = create(2, Span::from_keys(KeySpace::Raw, b"m", b"z"), right_bytes);
-        let checked = check(&engine, &left, right.shard, false).unwrap();
-        checked.map(|side| side.shard)
+        let checked = check(&engine, &left, (right.shard, false), MERGE_BYTES_MAX).unwrap();
+        checked.map(|checked| checked.are_large)
     }
 
     #[test]
-    fn one_of_the_two_shards_must_be_small_enough_to_copy() {
+    fn a_merge_is_large_only_if_both_shards_are() {
         let (small, large) = (MERGE_BYTES_MAX - 1_000, MERGE_BYTES_MAX + 1);
-        assert_eq!(check_sizes(small, large), Ok(ShardId(2)));
-        assert_eq!(check_sizes(large, small), Ok(ShardId(2)));
-        assert_eq!(check_sizes(large, large), Err(CommandError::TooLargeToMerge));
+        assert_eq!(check_sizes(small, large), Ok(false));
+        assert_eq!(check_sizes(large, small), Ok(false));
+        assert_eq!(check_sizes(large, large), Ok(true));
     }
 }

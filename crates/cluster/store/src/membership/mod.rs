@@ -8,6 +8,7 @@
 //! | `split_checker` | decides whether and where to split, and proposes the split |
 //! | `split` | applies a split |
 //! | `merge` | checks a request to merge two shards, and freezes the left one (rules F) |
+//! | `copying` | brings the rows of two shards that merge into one data space |
 //! | `assembly` | turns the frozen replicas of a decided merge into one of the new shard |
 //! | `database_move` | moves a database to a dedicated shard, which ends in a split |
 //! | `first_region` | creates the first shard of an on-demand key space |
@@ -16,6 +17,7 @@
 
 pub(crate) mod assembly;
 pub(crate) mod borders;
+pub(crate) mod copying;
 pub(crate) mod database_move;
 pub(crate) mod first_region;
 pub(crate) mod leaders;

@@ -50,6 +50,7 @@ use crate::replica::split::{Halves, PreparedSplit, halves};
 use crate::replica::stage::Stage;
 use crate::replica::steps::is_settled;
 use crate::shards::Shards;
+use crate::time::Times;
 use crate::workers::notes::{NewReplica, Note};
 use crate::workers::registry::Registry;
 
@@ -142,6 +143,7 @@ pub(crate) fn execute(
 pub(crate) fn apply_split(
     host: &mut Host,
     shards: &mut Shards,
+    times: Times,
     at: usize,
     division: PreparedSplit,
 ) -> Result<Vec<DecidedWrite>, StoreError> {
@@ -151,7 +153,7 @@ pub(crate) fn apply_split(
     replica.mark_split_applied(&entry, division.stamp_ms);
     let answer = match division.halves {
         Ok(halves) => {
-            divide(host, shards, at, halves)?;
+            divide(host, shards, times, at, halves)?;
             Answer::Ok
         }
         Err(error) => {
@@ -205,7 +207,13 @@ fn child_of(parent: &Descriptor, split: &Split, here: StoreId, table: Space) -> 
 }
 
 /// Writes both shards in one batch.
-fn divide(host: &mut Host, shards: &mut Shards, at: usize, halves: Halves) -> Result<(), StoreError> {
+fn divide(
+    host: &mut Host,
+    shards: &mut Shards,
+    times: Times,
+    at: usize,
+    halves: Halves,
+) -> Result<(), StoreError> {
     let Halves {
         child,
         kept,
@@ -216,6 +224,7 @@ fn divide(host: &mut Host, shards: &mut Shards, at: usize, halves: Halves) -> Re
     let own = child.store_of(child.replica).map(|_| child.replica);
     let replica = &mut shards[at];
     let applied = Applied::first(replica.applied().stamp_ms); // T1
+    let watches = replica.intact_watches(&child.span);
     replica.split_off(&child, kept);
     let parent = replica.descriptor();
     let mut records = vec![parent.record(), replica.applied().record(parent.shard)];
@@ -247,9 +256,10 @@ fn divide(host: &mut Host, shards: &mut Shards, at: usize, halves: Halves) -> Re
             sessions: given,
             batch,
             campaigns,
+            watches,
         };
         if host.worker().has(shard) {
-            start_new_replica(host, shards, new_replica)?;
+            start_new_replica(host, shards, times, new_replica)?;
         } else {
             host.team
                 .tell(host.worker().of(shard), Note::NewReplica(Box::new(new_replica)));
@@ -267,6 +277,7 @@ fn divide(host: &mut Host, shards: &mut Shards, at: usize, halves: Halves) -> Re
 pub(crate) fn start_new_replica(
     host: &mut Host,
     shards: &mut Shards,
+    times: Times,
     new_replica: NewReplica,
 ) -> Result<(), StoreError> {
     let NewReplica {
@@ -275,6 +286,7 @@ pub(crate) fn start_new_replica(
         sessions,
         batch,
         campaigns,
+        watches,
     } = new_replica;
     let (shard, own) = (child.shard, child.replica);
     let empty = shards.find(shard);
@@ -283,6 +295,7 @@ pub(crate) fn start_new_replica(
     let raft = new_core(&host.options, &child, applied, state, FIRST, Vec::new())?;
     let stage = Stage::Creating { batch };
     let mut replica = Replica::new(raft, child, applied, sessions).starting_in(stage, None, None);
+    replica.inherit_watches(applied.index, watches, times.mono_us);
     if campaigns {
         replica
             .reconfiguration

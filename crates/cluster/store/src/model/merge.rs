@@ -1,19 +1,18 @@
 //! Joins the rows of two neighboring shards (rules F).
 //!
-//! Two shards that come from a split still share a data space (key prefix), and nothing is copied. After a flush or a
-//! snapshot they do not, and the smaller one's data is copied into the other's space. Each store decides that for
-//! itself, since spaces are local to it.
+//! Two shards that come from a split still share a data space (key prefix). After a flush or a snapshot they do not, and
+//! `row_copy` must first bring the data of one into the other's space. Each store decides that for itself, since spaces
+//! are local to it.
 //!
 //! The rules are listed in `docs/internals/rules.md`.
 
-use quorate_model_common::layout::{HEADER_BYTES, prefix_of};
 use quorate_model_common::{Txn, sessions};
 use quorate_model_redis::encodings::Stage;
-use quorate_model_redis::{self as kv, Generations, key_stats};
+use quorate_model_redis::{Generations, key_stats};
 use quorate_proto::SessionTotals;
 use quorate_storage::engine::{EngineError, View};
 
-use super::ordered::{self, shard_of};
+use super::ordered::shard_of;
 use super::redis::participant::prepared;
 use super::rows::data_ranges;
 use crate::records::descriptor::Descriptor;
@@ -76,7 +75,7 @@ pub(crate) fn smaller<'a>(
     }
 }
 
-/// Writes the rows of `merged`, which has the session space of `left`. Returns the totals of its sessions.
+/// Writes the rows of `merged`, which has the session space of `left`, and a data space with the rows of both. Returns the totals of its sessions.
 pub(crate) fn join(
     txn: &mut Txn<'_>,
     view: &dyn View,
@@ -86,22 +85,13 @@ pub(crate) fn join(
     let totals = sessions::unite(txn, view, (left.sessions, right.sessions))?;
     sessions::put_totals(txn, merged.sessions, &totals);
 
-    let mut moved = [left, right].into_iter().filter(|of| of.space != merged.space);
     if merged.span.key_space().is_some() {
-        let prefix = prefix_of(quorate_model_ordered::KIND, merged.space);
-        for (start, end) in moved.flat_map(|of| ordered::ranges(of.space, &of.span)) {
-            for pair in view.scan(&start, &end) {
-                let (key, value) = pair?;
-                txn.put([&prefix, &key[HEADER_BYTES..]].concat(), value);
-            }
-        }
         let [left, right] = [left, right].map(|of| quorate_model_ordered::Shard {
             space: merged.space,
             ..shard_of(of)
         });
         quorate_model_ordered::merge(txn, left, right)?;
     } else {
-        moved.try_for_each(|of| kv::copy_slots(txn, view, of.spaces(), merged.space))?;
         key_stats::merge(txn, merged.spaces(), &left.span.slots(), &right.span.slots())?;
         let last = Generations::new(right.sessions).last(txn)?;
         Generations::new(merged.sessions).raise(txn, last)?;

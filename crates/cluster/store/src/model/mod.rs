@@ -26,7 +26,7 @@
 //! | `rounds` | the work that the driver runs on script threads |
 //! | `measurement` | the size of a shard, and where its bytes lie |
 //! | `extent` | the part of a shard that a request uses |
-//! | `merge` | joining the rows of two shards |
+//! | `merge`, `row_copy` | joining the rows of two shards |
 //! | `unsplittables` | moving a Redis database to a dedicated shard |
 
 mod archive;
@@ -49,6 +49,7 @@ mod redis;
 mod requests;
 mod rounds;
 pub(crate) mod routing;
+pub(crate) mod row_copy;
 mod rows;
 pub mod rsm;
 mod services;

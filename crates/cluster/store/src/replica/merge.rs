@@ -7,7 +7,7 @@
 //!
 //! Codes such as F1 name rules in `docs/internals/rules.md`.
 
-use quorate_model_common::Txn;
+use quorate_model_common::{Space, Txn};
 use quorate_proto::{Answer, CommandError, Frozen, Merge, MergeSide, MergeState, MergeStep, SessionTotals};
 use quorate_raft::ReplicaId;
 use quorate_storage::engine::{EngineError, PreparedBatch, View};
@@ -113,11 +113,12 @@ pub(super) fn apply_merge_step(
     Ok(refusal.map_or(Answer::Ok, Answer::Error))
 }
 
-/// Computes the merged shard on the store `here`, from both frozen shards. Reads their session tables, and may copy the
-/// smaller one's data, so it runs in a background job.
+/// Computes the merged shard on the store `here`, from both frozen shards. The data space `space` must have the rows of both.
+/// Reads their session tables, so it runs in a background job.
 pub(crate) fn unite(
     view: &dyn View,
     (left, right): (&Descriptor, &Descriptor),
+    space: Space,
     here: StoreId,
 ) -> Result<United, EngineError> {
     let (Some(frozen), Some(other)) = (left.frozen(), right.frozen()) else {
@@ -133,21 +134,15 @@ pub(crate) fn unite(
     );
 
     let mut garbage = sessions_of(right.sessions);
-    // A space is the key prefix of a shard's rows on this store. The merged shard keeps that of the larger one.
-    let mut keeper = left;
-    if left.space != right.space {
-        let smaller = model::merge::smaller(view, (left, right), u64::MAX)?.unwrap_or(right);
-        garbage.extend(data_in(smaller.spaces(), &smaller.span));
-        if smaller.shard == left.shard {
-            keeper = right;
-        }
+    for copied in [left, right].into_iter().filter(|of| of.space != space) {
+        garbage.extend(data_in(copied.spaces(), &copied.span));
     }
     let own = merge.replicas.iter().find(|(_, store)| *store == here);
     let own = own.map(|(replica, _)| *replica).unwrap_or_default();
     let descriptor = Descriptor {
         epoch: merge.epoch(),
-        space: keeper.space,
-        is_shared: keeper.is_shared,
+        space,
+        is_shared: true,
         // The shard of slot 0 stores the databases that have no shard of their own, and is never a right one.
         given_away: left.given_away,
         merge_state: MergeState {

@@ -4,7 +4,7 @@
 use quorate_proto::{Epoch, MergeState};
 
 use super::Replica;
-use super::reconfiguration::{Gathered, MergePlan};
+use super::reconfiguration::{Copying, Gathered, MergePlan};
 
 impl Replica {
     /// Whether the shard is frozen for a merge, or this leader is preparing one.
@@ -21,7 +21,10 @@ impl Replica {
     pub(crate) fn has_merge_request(&self) -> bool {
         matches!(
             self.merge_plan,
-            Some((_, MergePlan::Checking(..) | MergePlan::AwaitingIds(..)))
+            Some((
+                _,
+                MergePlan::Checking(..) | MergePlan::AwaitingIds(..) | MergePlan::Copying(..)
+            ))
         )
     }
 
@@ -43,12 +46,25 @@ impl Replica {
         }
     }
 
+    /// The progress of the copies that this leader waits for before it freezes the shard.
+    pub(crate) fn copying(&mut self) -> Option<&mut Copying> {
+        match &mut self.merge_plan {
+            Some((_, MergePlan::Copying(copying, _))) => Some(copying),
+            _ => None,
+        }
+    }
+
+    /// Lets a neighbor's rows be copied into this replica's data space. Returns whether the descriptor has changed.
+    pub(crate) fn share_space(&mut self) -> bool {
+        !std::mem::replace(&mut self.descriptor.is_shared, true)
+    }
+
     /// Takes the state after a step. Returns whether the step has rolled a merge back.
     pub(super) fn adopt_merge_step(&mut self, (epoch, state): (Epoch, MergeState)) -> bool {
         let is_rollback = self.descriptor.frozen().is_some() && state.frozen.is_none();
         let has_changed = self.descriptor.merge_state.frozen != state.frozen;
         self.merge_plan.take_if(|(_, plan)| match plan {
-            MergePlan::Checking(..) | MergePlan::AwaitingIds(..) => false,
+            MergePlan::Checking(..) | MergePlan::AwaitingIds(..) | MergePlan::Copying(..) => false,
             MergePlan::Freezing => true,
             MergePlan::Gathering(_) | MergePlan::Deciding(_) => has_changed,
         });

@@ -3,9 +3,9 @@
 //!
 //! Codes such as L3 name rules in `docs/internals/rules.md`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_proto::{CommandError, MergeSide};
+use quorate_proto::{CommandError, Merge, MergeSide};
 use quorate_raft::{Index, Term};
 use quorate_request::Address;
 use quorate_storage::{ShardId, StoreId};
@@ -17,16 +17,34 @@ use crate::pending::waiters::{NewWrite, Waiter};
 /// How far a leader has come with a merge.
 #[derive(Debug)]
 pub(crate) enum MergePlan {
-    /// A job checks both shards. It returns the right one.
-    Checking(Search<Result<MergeSide, CommandError>>, NewWrite),
+    /// A job checks both shards.
+    Checking(Search<Result<Checked, CommandError>>, NewWrite),
     /// Waiting for ids from the controller.
-    AwaitingIds(MergeSide, NewWrite),
+    AwaitingIds(Checked, NewWrite),
+    /// Both shards are large, and the stores copy one of them (F8).
+    Copying(Box<Copying>, NewWrite),
     /// The entry that freezes the shard is proposed, or waits in the sequencer.
     Freezing,
     /// The left shard is frozen, and its leader collects the answers of all replicas (F2).
     Gathering(Gathered),
     /// The entry that commits the merge or rolls it back was proposed in this tick.
     Deciding(u64),
+}
+
+/// What the check of a merge has found.
+#[derive(Debug)]
+pub(crate) struct Checked {
+    pub(crate) right: MergeSide,
+    /// Whether both shards are too large to be copied while they are frozen.
+    pub(crate) are_large: bool,
+}
+
+/// How far the stores have copied for a merge.
+#[derive(Debug)]
+pub(crate) struct Copying {
+    pub(crate) merge: Merge,
+    /// For each store: the tick of its last answer, and whether it was done.
+    pub(crate) stores: BTreeMap<StoreId, (u64, bool)>,
 }
 
 /// The replicas that are ready for a merge.

@@ -4,7 +4,10 @@
 //!
 //! Codes such as C5 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{Op, Outcome, Query, SessionWrite};
+use quorate_proto::{Feature, IntactWatch, Op, Outcome, PeerMessage, Query, SessionWrite, WatchTable};
+use quorate_raft::Index;
+use quorate_request::Span;
+use quorate_storage::StoreId;
 use quorate_storage::engine::EngineError;
 
 use super::Replica;
@@ -121,6 +124,33 @@ impl Replica {
     #[inline]
     pub(crate) fn has_blocked(&self) -> bool {
         self.model.sequencer().is_some_and(Sequencer::has_blocked)
+    }
+
+    /// The intact watches on the keys of `span`, which this replica has.
+    pub(crate) fn intact_watches(&mut self, span: &Span) -> Vec<IntactWatch> {
+        let (model, shard) = self.model_and_state();
+        (model.sequencer_mut()).map_or(Vec::new(), |sequencer| sequencer.intact_watches(&shard, span))
+    }
+
+    /// V5: passes the watches on to the store that is about to lead their keys.
+    pub(crate) fn hand_over_watches(&mut self, host: &mut Host, to: StoreId) {
+        let table = WatchTable {
+            shard: self.descriptor.shard,
+            index: self.applied.index,
+            term: self.applied.term,
+            watches: self.intact_watches(&self.descriptor.span.clone()),
+        };
+        if !table.watches.is_empty() && to != host.id() && host.knows(Feature::WatchHandover) {
+            host.pass(to, PeerMessage::Watches(Box::new(table)));
+        }
+    }
+
+    /// Takes watches that are intact at `index`.
+    pub(crate) fn inherit_watches(&mut self, index: Index, intact: Vec<IntactWatch>, now_us: u64) {
+        let (model, shard) = self.model_and_state();
+        if let Some(sequencer) = model.sequencer_mut() {
+            sequencer.inherit_watches(&shard, (index, intact), now_us);
+        }
     }
 
     /// Takes an internal write, such as the removal of expired keys, for which no client waits.

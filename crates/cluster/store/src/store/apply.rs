@@ -17,7 +17,7 @@ use super::Store;
 use crate::api::ClientOutcome;
 use crate::error::StoreError;
 use crate::membership::split::{apply_split, begin_split};
-use crate::model::{self, Lookups, Notifications, Written, garbage};
+use crate::model::{self, Lookups, Notifications, Sequencer, Written, garbage};
 use crate::pending::routed::Routed;
 use crate::pending::search::Searcher;
 use crate::pending::waiters::Waiter;
@@ -63,6 +63,9 @@ impl Store {
             }
             self.to_apply.stepped = stepped;
             self.follow_pubsub(times);
+            if !self.handovers.is_empty() {
+                self.finish_handovers(times)?;
+            }
         }
         if self.follower_reads.has_waiting() {
             let (mut context, queue, follower_reads) = self.read_context();
@@ -92,7 +95,9 @@ impl Store {
         let key_events = self.services.pubsub.key_events();
         let fetched = match (replica.backlog.take_result(host)?, replica.backlog.first()) {
             (Some(JobOutput::Run(run)), _) => return self.take_run(times, replica_index, run, batch),
-            (Some(JobOutput::Split(split)), _) => return self.take_split(replica_index, *split).map(|()| 0),
+            (Some(JobOutput::Split(split)), _) => {
+                return self.take_split(times, replica_index, *split).map(|()| 0);
+            }
             (Some(JobOutput::TooLong), _) => {
                 replica.apply_in_job(host, key_events, Cause::Long);
                 return Ok(0);
@@ -189,8 +194,13 @@ impl Store {
     }
 
     #[cold]
-    fn take_split(&mut self, replica_index: usize, split: PreparedSplit) -> Result<(), StoreError> {
-        for ended in apply_split(&mut self.host, &mut self.shards, replica_index, split)? {
+    fn take_split(
+        &mut self,
+        times: Times,
+        replica_index: usize,
+        split: PreparedSplit,
+    ) -> Result<(), StoreError> {
+        for ended in apply_split(&mut self.host, &mut self.shards, times, replica_index, split)? {
             self.end(ended);
         }
         self.shards[replica_index].with_sequencer(&mut self.host, |sequencer, _, _| {
@@ -215,6 +225,9 @@ impl Store {
         host.note_version(batch.version)?;
         let rows = std::mem::take(&mut batch.rows);
         host.counters.rows_written += rows.changes.len() as u64;
+        if !self.copies.is_empty() {
+            self.copies.note_writes(&rows, of_job.as_ref());
+        }
         let seq = match of_job {
             None => host.engine.write(rows)?,
             // A1: one batch, or a restart could run the entries again.
@@ -236,7 +249,7 @@ impl Store {
             self.shards.membership_changed(&mut self.host, replica_index);
         }
         for (replica_index, is_rollback) in std::mem::take(&mut batch.merge_steps) {
-            self.merge_step_applied(times, replica_index, is_rollback);
+            self.merge_step_applied(times, replica_index, is_rollback)?;
         }
         Ok(())
     }
@@ -267,6 +280,11 @@ impl Store {
         let replica = &mut self.shards[replica_index];
         if replica.needs_turn() || replica.may_release() || replica.has_blocked() {
             replica.mark_dirty(&mut self.host);
+        }
+        if replica.model.sequencer().is_some_and(Sequencer::has_inheritance) {
+            replica.with_sequencer(&mut self.host, |sequencer, shard, _| {
+                sequencer.adopt_watches(shard)
+            });
         }
         if replica.model.has_sweep_backlog() {
             replica.continue_sweeps(&mut self.host, times)?;

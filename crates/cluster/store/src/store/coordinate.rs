@@ -98,12 +98,7 @@ impl Store {
         for (waiter, outcome) in output.answers {
             self.host.answer(waiter, outcome);
         }
-        let handovers = self
-            .handovers
-            .take_ready(&self.shards, &self.coordinator, times.mono_us);
-        for (replica_index, message) in handovers {
-            self.send_raft_now(times, replica_index, message)?;
-        }
+        self.finish_handovers(times)?;
         self.run_queues(times)
     }
 
@@ -160,6 +155,16 @@ impl Store {
         }
         self.coordinator.tick(timeouts);
         self.answer_transactions();
+    }
+
+    /// Whether the cluster is to get its first coordinator before any command needs it, and has none yet. Users who choose
+    /// or place the shards themselves get it on demand, so that their scripts meet no shard that they do not know.
+    #[must_use]
+    pub fn awaits_coordinator(&self) -> bool {
+        let options = &self.host.options;
+        options.automatic_first_borders
+            && options.schedule.is_some()
+            && self.shards.coordinators().next().is_none()
     }
 
     /// Has further coordinators created, if the rate of one that is led here calls for them.

@@ -1,52 +1,84 @@
-//! Delays the last step of a coordinator's leadership transfer until its decided batches have their replies (C21).
+//! The last step of a leadership transfer. It waits for what clients would otherwise lose:
 //!
-//! A coordinator that loses its leadership can only say that the outcome of those batches is unknown. A node finds out what
-//! became of the writes under its own sessions. But a pipeline under a client's session would get errors, because only its
-//! last write can be sent again without changing their order.
+//! - A coordinator's decided batches get their replies (C21). A coordinator that loses its leadership can only say that their
+//!   outcome is unknown. A node finds out what became of the writes under its own sessions. But a pipeline under a client's
+//!   session would get errors, because only its last write can be sent again without changing their order.
+//! - A shard applies its log and serves its reads, and then passes its watched keys on (V5).
 //!
 //! Codes such as C21 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 
+use quorate_proto::WatchTable;
 use quorate_raft::Message;
 use quorate_storage::ShardId;
 
-use crate::model::coordinator::Coordinators;
-use crate::shards::Shards;
+use super::Store;
+use crate::error::StoreError;
+use crate::time::Times;
 
 /// The `TimeoutNow` messages that are not sent yet, each with the time at which it is sent in any case. To Raft that is only
 /// a slow network.
-#[derive(Default)]
-pub(super) struct Handovers(BTreeMap<ShardId, (Message, u64)>);
+pub(super) type Handovers = BTreeMap<ShardId, (Message, u64)>;
 
-impl Handovers {
-    pub(super) fn postpone(&mut self, shard: ShardId, message: Message, now_us: u64, election_us: u64) {
+impl Store {
+    /// Sends a `TimeoutNow` of the Raft core, now or later.
+    #[cold]
+    pub(super) fn begin_handover(
+        &mut self,
+        times: Times,
+        at: usize,
+        message: Message,
+    ) -> Result<(), StoreError> {
         // Raft abandons a transfer after an election timeout, and a stuck disk or subscriber must not bring that about.
-        self.0.entry(shard).or_insert((message, now_us + election_us / 2));
+        let until_us = times.mono_us + self.host.options.election_timeout_us() / 2;
+        let shard = self.shards[at].descriptor().shard;
+        let earlier_us = (self.handovers.get(&shard)).map(|(_, until_us)| *until_us);
+        self.handovers
+            .insert(shard, (message, earlier_us.unwrap_or(until_us)));
+        self.finish_handovers(times)
     }
 
-    /// Takes the messages that need wait no longer, each with the index of its replica. Drops those whose transfer has ended.
-    pub(super) fn take_ready(
-        &mut self,
-        shards: &Shards,
-        coordinators: &Coordinators,
-        now_us: u64,
-    ) -> Vec<(usize, Message)> {
-        let mut ready = Vec::new();
-        for (shard, (message, until_us)) in std::mem::take(&mut self.0) {
-            let is_current = |replica_index: &usize| {
-                let raft = &shards[*replica_index].raft;
+    /// Sends the messages that need wait no longer, and drops those whose transfer has ended.
+    #[cold]
+    pub(super) fn finish_handovers(&mut self, times: Times) -> Result<(), StoreError> {
+        for (shard, (message, until_us)) in std::mem::take(&mut self.handovers) {
+            let is_current = |at: &usize| {
+                let raft = &self.shards[*at].raft;
                 raft.term() == message.term && raft.transferring_to() == Some(message.to)
             };
-            let Some(replica_index) = shards.find(shard).filter(is_current) else {
+            let Some(at) = self.shards.find(shard).filter(is_current) else {
                 continue;
             };
-            if coordinators.is_deciding(shard) && now_us < until_us {
-                self.0.insert(shard, (message, until_us));
-            } else {
-                ready.push((replica_index, message));
+            let replica = &mut self.shards[at];
+            let may_have_watches = (replica.model.sequencer())
+                .is_some_and(|sequencer| sequencer.has_watches() || !replica.raft.reads().is_empty());
+            let is_at_rest =
+                replica.applied().index == replica.raft.last_index() && replica.raft.reads().is_empty();
+            if times.mono_us < until_us
+                && (self.coordinator.is_deciding(shard) || may_have_watches && !is_at_rest)
+            {
+                self.handovers.insert(shard, (message, until_us));
+                continue;
             }
+            if let Some(to) = replica.address_of(message.to) {
+                replica.hand_over_watches(&mut self.host, to);
+            }
+            self.send_raft_now(times, at, message)?;
         }
-        ready
+        Ok(())
+    }
+
+    /// Takes the watches of a leader whose keys this store is about to lead.
+    pub(super) fn take_watches(&mut self, times: Times, table: WatchTable) -> Result<(), StoreError> {
+        let Some(at) = (self.shards.find(table.shard)).filter(|at| self.shards[*at].is_readable()) else {
+            return Ok(());
+        };
+        let replica = &mut self.shards[at];
+        // The replica must stop at the table's entry, and not apply it together with those of its own term (ADR 2).
+        (replica.raft.report_committed(table.index, table.term)).map_err(StoreError::raft(table.shard))?;
+        replica.mark_dirty(&mut self.host);
+        replica.inherit_watches(table.index, table.watches, times.mono_us);
+        Ok(())
     }
 }

@@ -15,7 +15,10 @@ impl Store {
         self.host.counters.jobs -= 1;
         match done.deliver() {
             Wake::Nobody => {}
-            Wake::Merges => self.assemble()?,
+            Wake::Merges => {
+                self.copies.job_ended(&mut self.host)?;
+                self.assemble(times)?;
+            }
             Wake::Snapshot(shard, peer) => self.snapshots.pump(&mut self.host, shard, peer)?,
             Wake::Read(place, kind) => {
                 let (mut context, queue, _) = self.read_context();

@@ -7,7 +7,8 @@
 //! The rules are listed in `docs/internals/rules.md`.
 
 use quorate_proto::{
-    Feature, Merge, MergeBody, MergeMessage, MergeStep, Op, Outcome, PeerMessage, ShardInfo,
+    Answer, CommandError, Feature, Merge, MergeBody, MergeMessage, MergeStep, Op, Outcome, PeerMessage,
+    ShardInfo,
 };
 use quorate_storage::StoreId;
 
@@ -34,13 +35,20 @@ impl Store {
     /// Takes the next step of a replica that is merging.
     pub(super) fn merge_tick(&mut self, times: Times, at: usize) -> Result<(), StoreError> {
         plan_tick(&mut self.host, &mut self.shards[at], times)?;
-        self.drive_merge(times, at);
-        Ok(())
+        if let Some(merge) = self.shards[at].copying().map(|copying| copying.merge.clone()) {
+            self.tell_all_replicas(times, &merge, MergeBody::Copy)?;
+        }
+        self.drive_merge(times, at)
     }
 
     /// Called once a step of a merge is written to the engine.
     #[cold]
-    pub(super) fn merge_step_applied(&mut self, times: Times, at: usize, is_rollback: bool) {
+    pub(super) fn merge_step_applied(
+        &mut self,
+        times: Times,
+        at: usize,
+        is_rollback: bool,
+    ) -> Result<(), StoreError> {
         let (host, shards) = (&mut self.host, &mut self.shards);
         let shard = shards[at].descriptor().shard;
         host.registry().lock().written(shards[at].descriptor());
@@ -57,10 +65,11 @@ impl Store {
         shards.refresh();
         shards.tell_non_members(host, at);
         self.requests.leader_became_known(host, shards, shard);
+        Ok(())
     }
 
     /// Does what is due for a replica, if it is frozen.
-    fn drive_merge(&mut self, times: Times, at: usize) {
+    fn drive_merge(&mut self, times: Times, at: usize) -> Result<(), StoreError> {
         // A new leader may have taken a request before it applied its predecessor's freeze. The steps below replace the
         // plan, so that request is answered first.
         if self.shards[at].descriptor().frozen().is_some() && self.shards[at].has_merge_request() {
@@ -68,7 +77,7 @@ impl Store {
         }
         let replica = &self.shards[at];
         let Some(frozen) = replica.descriptor().frozen() else {
-            return;
+            return Ok(());
         };
         let merge = frozen.merge.clone();
         if frozen.is_decided {
@@ -76,7 +85,7 @@ impl Store {
         } else if !replica.serves() || replica.applied().term != replica.raft.term() {
             // Only a leader that has applied all earlier entries knows that the merge is still open.
         } else if merge.left.shard == replica.descriptor().shard {
-            self.gather(times, at, &merge);
+            self.gather(times, at, &merge)?;
         } else if self.shards.version_of(merge.left.shard) > merge.left.epoch.version {
             self.decide(times, at, MergeStep::Rollback(merge.merged));
         } else if self.host.ticks().is_multiple_of(ASK_TICKS) {
@@ -90,10 +99,11 @@ impl Store {
                 ));
             }
         }
+        Ok(())
     }
 
     /// Asks all replicas of both shards whether they are ready, or gives up waiting for them.
-    fn gather(&mut self, times: Times, at: usize, merge: &Merge) {
+    fn gather(&mut self, times: Times, at: usize, merge: &Merge) -> Result<(), StoreError> {
         let (host, replica) = (&self.host, &mut self.shards[at]);
         let since_tick = match replica.take_merge_plan() {
             Some((MergePlan::Gathering(gathered), true)) => {
@@ -104,7 +114,8 @@ impl Store {
             Some((plan @ MergePlan::Deciding(_), true)) => {
                 replica.plan_merge(plan);
                 // If Raft has refused the entry, a rollback is as good. Otherwise it comes too late to count.
-                return self.decide(times, at, MergeStep::Rollback(merge.merged));
+                self.decide(times, at, MergeStep::Rollback(merge.merged));
+                return Ok(());
             }
             _ => {
                 let since_tick = host.ticks();
@@ -117,14 +128,20 @@ impl Store {
         };
         let is_late = host.ticks() > since_tick + GATHER_TIMEOUTS * u64::from(host.options.election_ticks);
         if is_late || merge.replicas.iter().any(|(_, store)| !host.is_reachable(*store)) {
-            return self.decide(times, at, MergeStep::Rollback(merge.merged));
+            self.decide(times, at, MergeStep::Rollback(merge.merged));
+            return Ok(());
         }
+        self.tell_all_replicas(times, merge, MergeBody::Prepare)
+    }
+
+    fn tell_all_replicas(&mut self, times: Times, merge: &Merge, body: MergeBody) -> Result<(), StoreError> {
         for (_, store) in &merge.replicas {
             for to in [merge.left.shard, merge.right.shard] {
-                let (merge, body) = (merge.clone(), MergeBody::Prepare);
-                self.send_merge_message(times, *store, MergeMessage { merge, to, body });
+                let merge = merge.clone();
+                self.send_merge_message(times, *store, MergeMessage { merge, to, body })?;
             }
         }
+        Ok(())
     }
 
     /// Proposes to commit or roll back, unless one of the two was proposed within an election timeout.
@@ -144,18 +161,28 @@ impl Store {
         replica.plan_merge(MergePlan::Deciding(tick));
     }
 
-    fn send_merge_message(&mut self, times: Times, to: StoreId, message: MergeMessage) {
+    fn send_merge_message(
+        &mut self,
+        times: Times,
+        to: StoreId,
+        message: MergeMessage,
+    ) -> Result<(), StoreError> {
         if to == self.host.id() && self.host.worker().has(message.to) {
-            self.take_merge_message(times, to, message);
-        } else {
-            self.host.pass(to, PeerMessage::Merge(Box::new(message)));
+            return self.take_merge_message(times, to, message);
         }
+        self.host.pass(to, PeerMessage::Merge(Box::new(message)));
+        Ok(())
     }
 
-    pub(super) fn take_merge_message(&mut self, times: Times, from: StoreId, message: MergeMessage) {
+    pub(super) fn take_merge_message(
+        &mut self,
+        times: Times,
+        from: StoreId,
+        message: MergeMessage,
+    ) -> Result<(), StoreError> {
         let MergeMessage { merge, to, body } = message;
         let Some(at) = self.shards.find(to) else {
-            return;
+            return Ok(());
         };
         let replica = &mut self.shards[at];
         let is_frozen = replica
@@ -163,15 +190,31 @@ impl Store {
             .frozen()
             .is_some_and(|frozen| frozen.merge == merge);
         let answer = match body {
-            MergeBody::Prepare if is_frozen => self.readiness(at, &merge),
+            MergeBody::Prepare if is_frozen => self.readiness(at, from, &merge),
             MergeBody::Prepare if to == merge.right.shard => self.freeze_right(times, at, &merge),
             MergeBody::Prepare => None,
+            MergeBody::Copy => self.copy_for(at, &merge)?,
+            MergeBody::Copying { is_done } => {
+                if let Some(copying) = replica.copying().filter(|copying| copying.merge == merge) {
+                    copying.stores.insert(from, (self.host.ticks(), is_done));
+                }
+                None
+            }
+            MergeBody::Refused if replica.copying().is_some_and(|copying| copying.merge == merge) => {
+                drop_merge_plan(
+                    &mut self.host,
+                    replica,
+                    Outcome::Done(Answer::Error(CommandError::NotReady)),
+                );
+                None
+            }
             MergeBody::Ready { .. } | MergeBody::Refused => {
                 let Some(gathered) = replica.gathered().filter(|_| is_frozen) else {
-                    return;
+                    return Ok(());
                 };
                 let MergeBody::Ready { shard, leads } = body else {
-                    return self.decide(times, at, MergeStep::Rollback(merge.merged));
+                    self.decide(times, at, MergeStep::Rollback(merge.merged));
+                    return Ok(());
                 };
                 gathered.replicas.insert((shard, from));
                 gathered.leaders.extend(leads.then_some(shard));
@@ -181,10 +224,38 @@ impl Store {
                 None
             }
         };
-        if let Some(body) = answer {
-            let to = merge.left.shard;
-            self.send_merge_message(times, from, MergeMessage { merge, to, body });
+        let to = merge.left.shard;
+        answer.map_or(Ok(()), |body| {
+            self.send_merge_message(times, from, MergeMessage { merge, to, body })
+        })
+    }
+
+    /// F8: does a replica's part in bringing two large shards into one data space. One shares its space, and the other
+    /// copies its rows there and reports how far it is.
+    fn copy_for(&mut self, at: usize, merge: &Merge) -> Result<Option<MergeBody>, StoreError> {
+        let (host, replica, (copied, kept)) = (&mut self.host, &mut self.shards[at], merge.copied());
+        if host.health.is_full() || replica.serves() && !fits(replica.descriptor(), merge) {
+            return Ok(Some(MergeBody::Refused));
         }
+        if !fits(replica.descriptor(), merge) || !replica.is_readable() {
+            return Ok(None);
+        }
+        if replica.descriptor().shard != copied.shard {
+            if replica.share_space() {
+                let (key, value) = replica.descriptor().record();
+                host.write(vec![(key, Some(value))])?;
+                host.routes_changed();
+            }
+            replica.mark_dirty(host);
+            return Ok(None);
+        }
+        let of = self.shards[at].descriptor();
+        let is_done = match self.shards.descriptor_of(kept.shard) {
+            Some(kept) if kept.space == of.space => true,
+            Some(kept) if kept.is_shared => self.copies.request(host, of, kept.space)?,
+            _ => return Ok(None),
+        };
+        Ok(Some(MergeBody::Copying { is_done }))
     }
 
     /// Freezes the right shard if this replica leads it, or returns the refusal.
@@ -201,7 +272,7 @@ impl Store {
     }
 
     /// F2: a frozen replica is ready once no crash can thaw it, and nothing would delay its part of the merge.
-    fn readiness(&mut self, at: usize, merge: &Merge) -> Option<MergeBody> {
+    fn readiness(&mut self, at: usize, left_leader: StoreId, merge: &Merge) -> Option<MergeBody> {
         let (host, replica) = (&mut self.host, &self.shards[at]);
         let of = replica.descriptor();
         if replica.durable_index() < of.frozen()?.index {
@@ -219,7 +290,8 @@ impl Store {
             .is_none_or(|other| other.space != of.space);
         let pubsub = &mut self.services.pubsub;
         if replica.is_being_rebuilt()
-            || is_copied && host.spaces.undeleted.has(of.space)
+            || is_copied && !host.spaces.undeleted.admits(of.space, other.shard)
+            || self.copies.is_finishing(of.shard)
             || !pubsub.receipts.is_settled(of.shard)
         {
             return None;
@@ -228,10 +300,11 @@ impl Store {
         if let Some(progress) = progress(replica, true).filter(|_| leads) {
             pubsub.hand_over(host, progress);
         }
-        Some(MergeBody::Ready {
-            shard: of.shard,
-            leads,
-        })
+        let shard = of.shard;
+        if leads {
+            self.shards[at].hand_over_watches(host, left_leader);
+        }
+        Some(MergeBody::Ready { shard, leads })
     }
 }
 
@@ -293,29 +366,33 @@ impl Store {
             // It is an empty replica of the new shard, which the merge is about to replace.
             return Ok(());
         };
+        let span = self.shards[at].descriptor().span.clone();
+        let watches = self.shards[at].intact_watches(&span);
         let replica = take_out(host, &mut self.shards, at);
         host.routes_changed();
         let part = Part {
             descriptor: replica.descriptor().clone(),
             has_led: replica.is_leader(),
+            watches,
+            copied_to: self.copies.take(host, replica.descriptor())?,
         };
         self.ended_logs.take(host, &mut self.archive_hold, replica, end)?;
         if host.worker().has(merged) {
-            return self.take_part(part);
+            return self.take_part(times, part);
         }
         host.team
             .tell(host.worker().of(merged), Note::Part(Box::new(part)));
         Ok(())
     }
 
-    pub(super) fn take_part(&mut self, part: Part) -> Result<(), StoreError> {
+    pub(super) fn take_part(&mut self, times: Times, part: Part) -> Result<(), StoreError> {
         if let Some(merged) = part.descriptor.frozen().map(|frozen| frozen.merge.merged) {
             self.assemblies.add(merged, part);
         }
-        self.assemble()
+        self.assemble(times)
     }
 
-    pub(super) fn assemble(&mut self) -> Result<(), StoreError> {
-        self.assemblies.advance(&mut self.host, &mut self.shards)
+    pub(super) fn assemble(&mut self, times: Times) -> Result<(), StoreError> {
+        self.assemblies.advance(&mut self.host, &mut self.shards, times)
     }
 }

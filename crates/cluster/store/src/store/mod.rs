@@ -96,6 +96,7 @@ use crate::host::durability::Next;
 use crate::host::pending_actions::{Instruction, Purpose, RequestEvent};
 use crate::io::{Effects, Input};
 use crate::membership::assembly::Assemblies;
+use crate::membership::copying::Copies;
 use crate::membership::first_region;
 use crate::membership::leaders::transfer_to;
 use crate::membership::lifecycle::{self, UnknownShards};
@@ -147,6 +148,7 @@ pub struct Store {
     services: Services,
     unknown_shards: UnknownShards,
     assemblies: Assemblies,
+    copies: Copies,
     steady_clock: SteadyClock,
     survey: Survey,
     worker_sync: WorkerSync,
@@ -277,7 +279,7 @@ impl Store {
                         Instruction::FirstRegion(first) if !host.worker().has(first.shard) => {
                             host.pass(host.id(), PeerMessage::FirstRegion(first))
                         }
-                        Instruction::FirstRegion(first) => first_region::create(host, shards, &first)?,
+                        Instruction::FirstRegion(first) => first_region::create(host, shards, times, &first)?,
                         Instruction::Order(order) => take_order(host, shards, times, &order)?,
                         Instruction::Recover(recovery, apart) => {
                             recovery::recover(host, shards, times, &recovery, apart)?

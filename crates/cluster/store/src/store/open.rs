@@ -140,7 +140,7 @@ impl Store {
                     .map_or(1, |space| space.0 + 1),
             ),
             version: Shared::default(),
-            undeleted: Shared::default(),
+            undeleted: Default::default(),
         };
         let archive_hold = ArchiveHold::new(options.log_retention_store_bytes);
         let ended_logs = EndedLogs::default();
@@ -166,6 +166,7 @@ impl Store {
                 archive_hold: archive_hold.clone(),
                 ended_logs: ended_logs.clone(),
                 unknown_shards: UnknownShards::default(),
+                copies: Default::default(),
                 assemblies: Assemblies::default(),
                 steady_clock: SteadyClock::default(),
                 survey: Survey::default(),

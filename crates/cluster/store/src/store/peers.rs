@@ -243,7 +243,8 @@ impl Store {
                 }
                 self.end_replaced();
             }
-            PeerMessage::Merge(message) => self.take_merge_message(times, from, *message),
+            PeerMessage::Merge(message) => self.take_merge_message(times, from, *message)?,
+            PeerMessage::Watches(table) => self.take_watches(times, *table)?,
             PeerMessage::ShardQuery { shard } => shards.tell(host, from, shard),
             PeerMessage::StoreHealth(health) => host.health.peer_reported(from, health, host.ticks()),
             PeerMessage::DiskReport(report) => host.disk_reported(from, report),

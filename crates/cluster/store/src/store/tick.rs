@@ -1,6 +1,6 @@
 //! The store's periodic work: Raft ticks, timeouts, expiry, log compaction, and the timers of all other components.
 
-use quorate_proto::{Answer, ControlQuery, Traffic};
+use quorate_proto::{Answer, ControlQuery, Feature, Traffic, Unsplittable};
 use quorate_request::KeySpace;
 
 use super::Store;
@@ -68,11 +68,13 @@ impl Store {
         }
         self.archived_logs_tick()?;
         self.end_replaced();
-        self.assemble()?;
+        self.copies.tick(&mut self.host, &self.shards)?;
+        self.assemble(times)?;
         let (mut context, queue, _) = self.read_context();
         queue.tick(&mut context, times)?;
         self.tick_one_phase(times)?;
         self.tick_coordinator(times);
+        self.finish_handovers(times)?;
         self.end_late_withheld_answers(times);
         // Drain the queues first, so that requests that came back at their deadline are ended below.
         self.run_queues(times)?;
@@ -136,6 +138,9 @@ impl Store {
     /// The periodic work that only the first worker does. Returns a request to read the users, if one is due.
     fn store_tick(&mut self, times: Times) -> Result<Option<ClientRequest>, StoreError> {
         self.control.version_tick(&mut self.host, &self.shards)?;
+        if self.awaits_coordinator() && self.host.knows(Feature::TrafficReports) {
+            self.control.key_spaces.want(Unsplittable::Coordinator.into());
+        }
         self.control.copies_tick(&mut self.host, &self.shards)?;
         self.control.atomic_tick(&mut self.host, &self.shards)?;
         Ok(self.update_users(|store| {

@@ -214,12 +214,8 @@ impl Store {
     }
 
     fn send_raft(&mut self, times: Times, at: usize, message: Message) -> Result<(), StoreError> {
-        let shard = self.shards[at].descriptor().shard;
-        if matches!(message.body, MessageBody::TimeoutNow) && self.coordinator.is_deciding(shard) {
-            let election_us = self.host.options.election_timeout_us();
-            self.handovers
-                .postpone(shard, message, times.mono_us, election_us);
-            return Ok(());
+        if matches!(message.body, MessageBody::TimeoutNow) {
+            return self.begin_handover(times, at, message);
         }
         self.send_raft_now(times, at, message)
     }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_model_common::Space;
 use quorate_proto::Epoch;
 use quorate_raft::{ReplicaId, Term};
 use quorate_storage::{ShardId, StoreId};
@@ -18,7 +19,14 @@ use crate::workers::notes::{Condition, Note, UserLease};
 const TIME_TICKS: u64 = 20;
 
 /// The part of a replica's state that is sent as soon as it changes. Members and slots change only with the epoch.
-type ReplicaSummary = (ReplicaId, Epoch, Term, Option<StoreId>, Option<Outage>);
+type ReplicaSummary = (
+    ReplicaId,
+    Epoch,
+    Term,
+    Option<StoreId>,
+    Option<Outage>,
+    (Space, bool),
+);
 
 /// The state that was last sent to the other workers.
 #[derive(Debug, Default)]
@@ -65,7 +73,14 @@ impl WorkerSync {
                 replica.outage(),
                 replica.session_ms(),
             );
-            let summary = (of.replica, of.epoch, replica.raft.term(), leader, outage);
+            let summary = (
+                of.replica,
+                of.epoch,
+                replica.raft.term(),
+                leader,
+                outage,
+                (of.space, of.is_shared),
+            );
             let is_known = |(told, told_ms): &(ReplicaSummary, u64)| {
                 *told == summary && (*told_ms == time_ms || !tells_times)
             };

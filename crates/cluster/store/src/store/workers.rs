@@ -93,8 +93,8 @@ impl Store {
             Note::Recover(recovery, apart) => host.actions.instruct(Instruction::Recover(recovery, apart)),
             Note::FollowerRead(read) => self.follower_reads.add(*read),
             Note::FollowerAnswer(id, outcome) => self.requests.follower_answered(host, id, outcome),
-            Note::NewReplica(new_replica) => start_new_replica(host, &mut self.shards, *new_replica)?,
-            Note::Part(part) => self.take_part(*part)?,
+            Note::NewReplica(new_replica) => start_new_replica(host, &mut self.shards, times, *new_replica)?,
+            Note::Part(part) => self.take_part(times, *part)?,
             Note::Ended(tombstone, batch) => assembly::ended(host, &mut self.shards, *tombstone, batch),
             Note::Users(lease) => self.update_users(|store| {
                 store.users.follow(*lease);

@@ -105,6 +105,7 @@ impl Worker {
             PeerMessage::TermAnswer(answer) => answer.shard,
             PeerMessage::FirstRegion(first) => first.shard,
             PeerMessage::Merge(message) => message.to,
+            PeerMessage::Watches(table) => table.shard,
             PeerMessage::ShardQuery { shard } => *shard,
             PeerMessage::Response(response) => {
                 return Some((response.id % WORKERS_MAX as u64) as usize % self.count);

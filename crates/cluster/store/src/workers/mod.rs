@@ -9,6 +9,7 @@
 //! | --- | --- |
 //! | `division` | which worker owns a shard, and which one a peer message is for |
 //! | `registry` | the store's replicas and their spans, shared under a lock |
+//! | `undeleted` | the rows that belong to no shard, shared under a lock |
 //! | `notes` | the messages between workers |
 //! | `neighbors` | what a worker knows about the other workers' replicas |
 //! | `team` | one worker's outgoing messages, and the last known status of the others |
@@ -20,3 +21,4 @@ pub(crate) mod neighbors;
 pub(crate) mod notes;
 pub(crate) mod registry;
 pub(crate) mod team;
+pub(crate) mod undeleted;

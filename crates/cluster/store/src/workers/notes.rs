@@ -4,9 +4,10 @@
 
 use std::sync::Arc;
 
+use quorate_model_common::Space;
 use quorate_proto::{
-    Answer, DiskReport, Epoch, Order, Outcome, PeerMessage, Recovery, SessionTotals, ShardHeartbeat,
-    ShardUsage, Survivor, Topic, UnsplittableSet, Users,
+    Answer, DiskReport, Epoch, IntactWatch, Order, Outcome, PeerMessage, Recovery, SessionTotals,
+    ShardHeartbeat, ShardUsage, Survivor, Topic, UnsplittableSet, Users,
 };
 use quorate_raft::{ReplicaId, Term};
 use quorate_storage::engine::BatchSeq;
@@ -174,6 +175,8 @@ pub(crate) struct NewReplica {
     pub(crate) batch: BatchSeq,
     /// Whether the replica should campaign immediately, for example because this store led the parent shard.
     pub(crate) campaigns: bool,
+    /// The watches on its keys that this store knew (V5).
+    pub(crate) watches: Vec<IntactWatch>,
 }
 
 /// The last state of a replica whose shard is merged. The replica runs no more, but the engine still has its records.
@@ -181,6 +184,9 @@ pub(crate) struct NewReplica {
 pub(crate) struct Part {
     pub(crate) descriptor: Descriptor,
     pub(crate) has_led: bool,
+    pub(crate) watches: Vec<IntactWatch>,
+    /// The space that has a complete copy of its rows, and is claimed for that.
+    pub(crate) copied_to: Option<Space>,
 }
 
 /// The first worker's copy of the users and the state of its lease on them. The fields are those of `UserCopy`.

@@ -1,13 +1,10 @@
 //! One worker's connection to the other workers of its store: shared state, their last known status, and outgoing
 //! messages.
 
-use std::collections::BTreeMap;
-
-use quorate_model_common::Space;
-
 use super::division::Worker;
 use super::notes::{Condition, Note, WorkerMessage};
 use super::registry::Registry;
+use super::undeleted::Undeleted;
 use crate::shared::Shared;
 
 pub(crate) struct Team {
@@ -25,8 +22,7 @@ pub(crate) struct Common {
     pub(crate) registry: Shared<Registry>,
     /// This space (key prefix) and all above it have never been used in the engine.
     pub(crate) next_space: Shared<u32>,
-    /// For each space, how many pieces of garbage are not deleted yet.
-    pub(crate) undeleted: Shared<BTreeMap<Space, usize>>,
+    pub(crate) undeleted: Undeleted,
     /// The highest version of the cluster that a worker has written to the engine.
     pub(crate) version: Shared<u16>,
 }

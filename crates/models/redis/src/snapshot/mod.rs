@@ -5,4 +5,4 @@ mod digest;
 mod transfer;
 
 pub use self::digest::digest;
-pub use self::transfer::{copy_slots, export, import_key};
+pub use self::transfer::{export, import_key, is_own_row};

@@ -16,7 +16,6 @@ use crate::layout::{
     GENERATIONS, HEADER_BYTES, PREPARED, SESSION, Space, Spaces, is_own, own_range, prefix_of, range_of,
     scan_position, split_expiry_key, split_position,
 };
-use crate::txn::Txn;
 
 /// Returns the rows after the relative key `after`: about `max_bytes` at most, but at least one. Rows of
 /// other shards in the same space are skipped but count towards the limit, so the result may be empty
@@ -85,25 +84,11 @@ pub fn export<V: View + ?Sized>(
     Ok(Exported { pairs, more: None })
 }
 
-/// Copies the rows of a shard's slots to the data space `to`, for a merge.
-///
-/// # Errors
-///
-/// Fails if the storage engine fails.
-pub fn copy_slots(txn: &mut Txn<'_>, view: &dyn View, from: Spaces, to: Space) -> Result<(), EngineError> {
-    for kind in [DATA, ELEMENT, GARBAGE, COUNT, EXPIRY] {
-        let (start, end) = match kind {
-            EXPIRY => range_of(kind, from.data),
-            _ => own_range(&from, kind),
-        };
-        for row in view.scan(&start, &end) {
-            let (key, value) = row?;
-            if kind != EXPIRY || split_expiry_key(&key).is_some_and(|(_, key)| is_own(&from, &key)) {
-                txn.put([&prefix_of(kind, to), &key[HEADER_BYTES..]].concat(), value);
-            }
-        }
-    }
-    Ok(())
+/// Whether a row of a data space belongs to a shard, given that it is in the shard's ranges or in the expiry index, which all
+/// shards of the space share.
+#[must_use]
+pub fn is_own_row(spaces: &Spaces, row: &Bytes) -> bool {
+    row[0] != EXPIRY || split_expiry_key(row).is_some_and(|(_, key)| is_own(spaces, &key))
 }
 
 /// The engine key of a relative key. `None` if it is malformed. That includes a data key whose slot or hash is wrong,

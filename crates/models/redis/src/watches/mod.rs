@@ -15,7 +15,7 @@ mod lookups;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_proto::{Answer, Op, Query, Ran, Reply, Run, Token};
+use quorate_proto::{Answer, IntactWatch, Op, Query, Ran, Reply, Run, Token};
 use quorate_storage::engine::EngineError;
 use siphasher::sip128::SipHasher13;
 
@@ -321,6 +321,45 @@ impl Watches {
             watch.fingerprint = SipHasher13::new().hash(value).into();
             watch.is_converted = true;
         }
+    }
+
+    /// The watches whose keys are unchanged in the applied state, for another table to [adopt](Self::adopt).
+    pub fn intact(&self) -> impl Iterator<Item = IntactWatch> {
+        self.keys.iter().flat_map(|(key, watches)| {
+            let read = watches.iter().filter(|watch| watch.fingerprint != UNREAD);
+            read.map(|watch| IntactWatch {
+                database: watch.database,
+                key: key.clone(),
+                mark: watch.mark,
+                fingerprint: watch.fingerprint,
+            })
+        })
+    }
+
+    /// Replaces the table by watches that are intact in the applied state. Later entries may have been proposed that this
+    /// table has not heard of, so all are in doubt until [`Self::doubt_all`] says where they end.
+    pub fn adopt(&mut self, intact: Vec<IntactWatch>, now_us: u64) {
+        *self = Self::default();
+        for known in intact {
+            self.has_databases |= known.database > 0;
+            self.bytes += WATCH_BYTES + known.key.len();
+            let watches = self.keys.entry(Bytes::copy_from_slice(&known.key)).or_default();
+            watches.reserve_exact(1);
+            watches.push(Watch {
+                database: known.database,
+                mark: known.mark,
+                fingerprint: known.fingerprint,
+                in_doubt_until: 0,
+                is_converted: false,
+                asked_us: now_us,
+            });
+        }
+        self.doubt_all(u64::MAX);
+    }
+
+    /// Records that the entries up to this index may write any key.
+    pub fn doubt_all(&mut self, index: u64) {
+        self.all_in_doubt_until = index;
     }
 
     /// The names of the watched keys.

@@ -54,6 +54,7 @@ impl Passing<'_> {
             | PeerMessage::Survivors(_) => None,
             PeerMessage::FirstRegion(first) => Some(first.shard),
             PeerMessage::Merge(message) => Some(message.to),
+            PeerMessage::Watches(table) => Some(table.shard),
             PeerMessage::Recover(recovery) | PeerMessage::RecoverWithout { recovery, .. } => {
                 Some(recovery.shard)
             }
@@ -135,6 +136,8 @@ pub enum MessageKind {
     FirstRegion,
     /// Coordinates the merge of two shards.
     Merge,
+    /// The watched keys that a leader passes on.
+    Watches,
     /// The setting that makes multi-slot writes atomic.
     Atomic,
     /// The age of the archive and of the last backup.
@@ -194,6 +197,7 @@ impl MessageKind {
             PeerMessage::Circuit(_) => MessageKind::Circuit,
             PeerMessage::FirstRegion(_) => MessageKind::FirstRegion,
             PeerMessage::Merge(_) => MessageKind::Merge,
+            PeerMessage::Watches(_) => MessageKind::Watches,
             PeerMessage::Recover(_) | PeerMessage::RecoverWithout { .. } => MessageKind::Recover,
             PeerMessage::Users(_) => MessageKind::Users,
             PeerMessage::PubSub(_) => MessageKind::PubSub,

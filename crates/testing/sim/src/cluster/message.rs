@@ -103,6 +103,7 @@ pub(crate) fn kind(message: &PeerMessage) -> u64 {
         }
         PeerMessage::FirstRegion(first) => 15 << 60 ^ 1 << 59 ^ first.shard.0,
         PeerMessage::Merge(message) => 15 << 60 ^ 1 << 56 ^ message.merge.merged.0 << 20 ^ message.to.0,
+        PeerMessage::Watches(table) => 15 << 60 ^ 1 << 55 ^ table.index.0 << 20 ^ table.shard.0,
         PeerMessage::Circuit(circuit) => circuit.circuit,
         PeerMessage::Recover(recovery) | PeerMessage::RecoverWithout { recovery, .. } => {
             15 << 60 ^ recovery.shard.0
@@ -183,6 +184,12 @@ pub(crate) fn text(message: &PeerMessage) -> String {
         PeerMessage::Atomic(is_on) => format!("atomic: {is_on}"),
         PeerMessage::CoalescedHeartbeat(coalesced_heartbeat) => format!("{coalesced_heartbeat:?}"),
         PeerMessage::FirstRegion(first) => format!("{first:?}"),
+        PeerMessage::Watches(table) => format!(
+            "{} watches of s{} at {}",
+            table.watches.len(),
+            table.shard,
+            table.index
+        ),
         PeerMessage::Merge(message) => format!(
             "merge into s{}, for s{}: {:?}",
             message.merge.merged, message.to, message.body

@@ -11,6 +11,7 @@ use crate::rng::Rng;
 /// Something that a node does in a merge.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Moment {
+    Copies,
     LogsFreeze,
     AppliesFreeze,
     IsReady,
@@ -40,7 +41,8 @@ fn step_of(entry: &Entry) -> Option<MergeStep> {
 }
 
 impl Moment {
-    pub(super) const ALL: [Self; 6] = [
+    pub(super) const ALL: [Self; 7] = [
+        Self::Copies,
         Self::LogsFreeze,
         Self::AppliesFreeze,
         Self::IsReady,
@@ -60,12 +62,15 @@ impl Moment {
         );
         let is_freeze = |step| matches!(step, MergeStep::Freeze(_));
         let is_commit = |step| matches!(step, MergeStep::Commit(_));
+        let sends = |is_it: fn(MergeBody) -> bool| {
+            (turn.sends.iter())
+                .any(|(_, message)| matches!(message, PeerMessage::Merge(message) if is_it(message.body)))
+        };
         match self {
             Self::LogsFreeze => logged.any(is_freeze),
             Self::AppliesFreeze => applied.any(is_freeze),
-            Self::IsReady => turn.sends.iter().any(|(_, message)| {
-                matches!(message, PeerMessage::Merge(message) if matches!(message.body, MergeBody::Ready { .. }))
-            }),
+            Self::Copies => sends(|body| matches!(body, MergeBody::Copying { .. })),
+            Self::IsReady => sends(|body| matches!(body, MergeBody::Ready { .. })),
             Self::LogsCommit => logged.any(is_commit),
             Self::AppliesCommit => applied.any(is_commit),
             Self::ErasesLog => turn.log.iter().any(|op| matches!(op, LogOp::Tombstone { .. })),

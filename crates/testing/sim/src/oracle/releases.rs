@@ -7,8 +7,8 @@
 
 use bytes::Bytes;
 use quorate_proto::{
-    BlockedClients, CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Feature, ForwardBody, Op, Outcome, PeerMessage,
-    PubSubMessage, Query, TimedLockedSlots, feature_of,
+    BlockedClients, CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Feature, ForwardBody, MergeBody, Op, Outcome,
+    PeerMessage, PubSubMessage, Query, TimedLockedSlots, feature_of,
 };
 use quorate_raft::{MessageBody, Payload};
 use quorate_store::inspect::feature_of_pair;
@@ -147,13 +147,16 @@ fn version_of(message: &PeerMessage) -> u16 {
         PeerMessage::Request(request) => match &request.body {
             ForwardBody::Write(Op::Run(run)) if has_several_slots(run) => Some(Feature::OneShardCommands),
             ForwardBody::Read(Query::Run(run)) if has_several_slots(run) => Some(Feature::OneShardCommands),
+            ForwardBody::Read(Query::Wait(wait)) if has_several_slots(&wait.run) => {
+                Some(Feature::WaitsByShard)
+            }
             ForwardBody::Write(op) => op.feature(),
             ForwardBody::Read(query) => query.feature(),
             ForwardBody::Manage(_) => None,
         },
         PeerMessage::Response(response) => match response.outcome {
             Outcome::TooLong(_) => Some(Feature::LimitedReads),
-            Outcome::NeedsCoordinator(_) => Some(Feature::RefusalReasons),
+            Outcome::NeedsCoordinator(_) | Outcome::Delayed(_) => Some(Feature::RefusalReasons),
             Outcome::LegacyNeedsCoordinator | Outcome::Late { .. } => Some(Feature::CrossShard),
             Outcome::Done(ref answer) => TimedLockedSlots::of(answer)
                 .filter(|locked| locked.blocked != BlockedClients::default())
@@ -171,7 +174,11 @@ fn version_of(message: &PeerMessage) -> u16 {
         PeerMessage::LimitedRead { .. } => Some(Feature::LimitedReads),
         PeerMessage::Clients(_) => Some(Feature::ClientLists),
         PeerMessage::FirstRegion(_) => Some(Feature::OrderedKeys),
-        PeerMessage::Merge(_) => Some(Feature::Merges),
+        PeerMessage::Merge(message) => match message.body {
+            MergeBody::Copy | MergeBody::Copying { .. } => Some(Feature::LargeMerges),
+            MergeBody::Prepare | MergeBody::Ready { .. } | MergeBody::Refused => Some(Feature::Merges),
+        },
+        PeerMessage::Watches(_) => Some(Feature::WatchHandover),
         PeerMessage::Copies(_) => Some(Feature::Archives),
         PeerMessage::Atomic(_) => Some(Feature::CrossShard),
         PeerMessage::CoalescedHeartbeat(_) => Some(Feature::Sleep),

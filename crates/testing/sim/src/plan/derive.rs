@@ -339,6 +339,7 @@ fn store_options(seed: u64, profile: Profile, rng: &mut Rng) -> StoreOptions {
         } else {
             0
         },
+        frozen_copy_bytes_max: *Rng::new(seed ^ 0xF802).pick(&[0, 1 << 20]),
         txn_retention_ms: 0,
         requests_max: if rng.one_in(8) { 2 } else { 1_000 },
         answers_bytes_max: StoreOptions::default().answers_bytes_max,

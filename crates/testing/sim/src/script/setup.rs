@@ -43,6 +43,7 @@ impl Setup {
         plan.store.sessions_max = 100_000;
         plan.store.session_bytes_max = 64 << 20;
         plan.store.split_bytes = 0;
+        plan.store.frozen_copy_bytes_max = StoreOptions::default().frozen_copy_bytes_max;
         plan.store.coordinators_min = 1;
         plan.store.work_rows_max = 1024;
         plan.store.append_bytes_max = 1 << 20;

@@ -32,6 +32,7 @@ mod coordinators;
 mod databases;
 mod decisions;
 mod gathered;
+mod handovers;
 mod holds;
 mod links;
 mod messages;
@@ -70,6 +71,7 @@ pub(crate) fn all() -> Vec<fn(u64) -> Played> {
         coordinators::SCENES,
         databases::SCENES,
         blocked::SCENES,
+        handovers::SCENES,
     ]
     .concat()
 }

@@ -136,7 +136,7 @@ impl Coverage {
         let possible = pairs.filter(|pair| match *pair {
             (path, Feature::Invalidation) => !has_no_cache(path),
             // See `Route::prepare`.
-            (Path::During(_), Feature::Watch) => false,
+            (Path::During(Change::MoveDatabase), Feature::Watch) => false,
             _ => true,
         });
         possible

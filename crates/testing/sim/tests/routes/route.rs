@@ -154,8 +154,8 @@ impl Route {
     /// What a client sends for a step.
     pub(super) fn prepare(&self, step: &Step, is_resp3: bool, rng: &mut Rng) -> (Vec<Words>, Envelope) {
         let mut lines = step.lines.clone();
-        if step.has(Feature::Watch) && !self.changes.is_empty() {
-            // EXEC may return null if the watched key has a new shard or leader.
+        if step.has(Feature::Watch) && self.changes.contains(&Change::MoveDatabase) {
+            // EXEC may return null if the watched key's database has moved.
             lines[0] = words("unwatch");
         }
         let is_bare = step.wrapper == Wrapper::None && step.commands.len() == 1 && !step.has(Feature::Once);

@@ -18,7 +18,7 @@
 //! | `waits`, `waking`, `dry_run`, `reservations` | blocked clients, at the leader (rules W) |
 //! | `ready_keys`, `readiness`, `yield_queue`, `yielding` | serving blocked clients before the next command on their keys (W5) |
 //! | `blocked` | a blocked client, at its own node |
-//! | `watching` | WATCH (rules V) |
+//! | `watching`, `watch_handover` | WATCH (rules V) |
 //! | `pubsub`, `audience` | publish/subscribe and key tracking (rules E) |
 //! | `participant` | slot locks and two-phase commit for cross-shard transactions (rules C) |
 //! | `idle` | how long the shard may hibernate (rules Z) |
@@ -60,6 +60,7 @@ pub(super) mod summary;
 mod sweeps;
 mod waits;
 mod waking;
+mod watch_handover;
 pub(super) mod watching;
 mod written_keys;
 mod yield_queue;
@@ -119,6 +120,7 @@ impl Redis {
     pub(super) fn snapshot_installed(&mut self, descriptor: &Descriptor, applied: Applied) {
         self.last_published = unknown_through(descriptor, applied);
         self.generations = Generations::new(descriptor.space);
+        self.sequencer.forget_watches();
     }
 
     pub(super) fn forget_cached(&mut self, descriptor: &Descriptor) {

@@ -18,7 +18,7 @@
 //! valid for one term. Nothing that waits here is in the log, so it can always be sent elsewhere: see `pending::waiting`.
 //!
 //! The methods for each subject are in `participant::gate` (locks), `rounds` (scripts), `waking` (blocked clients) and
-//! `watching` (WATCH).
+//! `watching` and `watch_handover` (WATCH).
 //!
 //! Codes such as O4 name rules in `docs/internals/rules.md`.
 
@@ -38,6 +38,7 @@ use super::participant::written_slots::WrittenSlots;
 use super::queue::Queue;
 use super::script_reads::ScriptReads;
 use super::waits::Waits;
+use super::watch_handover::Inheritance;
 use super::written_keys::WrittenKeys;
 use super::yield_queue::YieldQueue;
 use crate::model::context::ShardState;
@@ -62,6 +63,7 @@ pub(crate) struct Sequencer {
     pub(super) watches: Watches,
     /// The term in which this replica led when `watches` was created.
     pub(super) watches_term: Option<Term>,
+    pub(super) inheritance: Option<Inheritance>,
     /// The keys of the writes in the Raft log, with their indexes.
     pub(super) logged: WrittenKeys,
     pub(super) logged_slots: WrittenSlots,
@@ -208,6 +210,7 @@ impl Sequencer {
     pub(crate) fn tick(&mut self, shard: &ShardState<'_>, times: Times, timeouts: Timeouts) {
         self.tick_locks(shard, timeouts);
         self.optimistic_reads.tick();
+        self.tick_inheritance(shard, times.mono_us);
         self.drop_applied_overlay(shard.applied.index);
         self.script_reads.forget_ended();
         self.function_leases.follow_term(shard, times.mono_us);

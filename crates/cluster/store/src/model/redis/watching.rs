@@ -9,6 +9,7 @@ use quorate_model_redis::watches::{self, BYTES_MAX, Origin, Watches};
 use quorate_proto::{Answer, Op, Query};
 
 use super::sequencer::Sequencer;
+use super::watch_handover::Inheritance;
 use crate::model::context::ShardState;
 use crate::time::Times;
 
@@ -34,12 +35,16 @@ pub(super) fn origin_of(shard: &ShardState<'_>, times: Times) -> Origin {
 }
 
 impl Sequencer {
-    /// The table of watches. It is reset unless this replica has led since it was created (V4), because it knows
-    /// nothing of another leader's proposals or of a snapshot's content.
+    /// The table of watches. It is reset when this replica begins or ceases to lead (V4), unless it was inherited for that
+    /// purpose (V5).
     pub(super) fn own_watches(&mut self, shard: &ShardState<'_>) -> &mut Watches {
         let leads_in = shard.serves().then(|| shard.raft.term());
         if std::mem::replace(&mut self.watches_term, leads_in) != leads_in {
-            self.watches = Watches::default();
+            if leads_in.is_some() && self.inheritance.as_ref().is_some_and(Inheritance::is_adopted) {
+                self.lead_with_inherited_watches(shard);
+            } else {
+                self.watches = Watches::default();
+            }
         }
         &mut self.watches
     }

@@ -44,6 +44,18 @@ impl PreparedBatch {
         Self(Prepared::Large(Arc::new(memtable)))
     }
 
+    /// The keys that the batch changes.
+    #[must_use]
+    pub fn keys(&self) -> Vec<Bytes> {
+        match &self.0 {
+            Prepared::Small(batch) => batch.changes.iter().map(|(key, _)| key.clone()).collect(),
+            Prepared::Large(memtable) => changes(&[Arc::clone(memtable)], b"", b"", |key, _| {
+                Bytes::copy_from_slice(key)
+            })
+            .collect(),
+        }
+    }
+
     /// An ordinary batch with these changes, followed by the changes of `rest`.
     pub(crate) fn followed_by(self, rest: WriteBatch) -> WriteBatch {
         let copy = Bytes::copy_from_slice;

@@ -1,5 +1,6 @@
 //! Scenarios about merges of shards (rules F in docs/internals/rules.md).
 
+mod copies;
 mod races;
 
 use quorate_proto::ordered::{KeyRange, OrderedAnswer, OrderedError, OrderedRead, OrderedWrite};
@@ -9,6 +10,10 @@ use quorate_sim::{Call, Retry, SECOND, Setup, Violation, World};
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::ClientOutcome;
 
+use self::copies::{
+    a_copy_that_a_crash_has_ended_leaves_no_rows, a_flush_during_a_copy_brings_no_key_back,
+    writes_during_a_copy_reach_the_merged_shard,
+};
 use self::races::{
     a_backup_gets_one_view_of_a_merged_shard, a_frozen_leader_serves_no_read_under_its_lease,
     a_merge_is_rolled_back_if_one_freeze_is_not_durable, a_merge_is_rolled_back_if_one_replica_is_not_frozen,
@@ -468,6 +473,9 @@ scenes! {
     a_merged_shard_has_the_counts_and_generations_of_both,
     a_merged_region_has_the_higher_safe_point,
     rows_are_not_copied_among_garbage,
+    writes_during_a_copy_reach_the_merged_shard,
+    a_flush_during_a_copy_brings_no_key_back,
+    a_copy_that_a_crash_has_ended_leaves_no_rows,
     a_backup_gets_one_view_of_a_merged_shard,
     replicas_without_state_learn_of_their_merge,
     a_request_for_a_frozen_shard_is_refused_when_the_shard_ends,

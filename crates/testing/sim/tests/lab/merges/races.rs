@@ -14,7 +14,7 @@ use super::{
 };
 
 /// A key that the shard has.
-fn key_in(world: &World, shard: u64) -> String {
+pub(super) fn key_in(world: &World, shard: u64) -> String {
     let (start, end) = world.slots_of(shard);
     let is_inside = |key: &String| (start..end).contains(&slot_of(key.as_bytes()));
     (0..16_384)
@@ -59,7 +59,7 @@ fn patient(seed: u64) -> Result<World, Violation> {
 }
 
 /// Adds members to a set. More than 128 are stored in a row each, under a generation.
-fn fill_set(world: &mut World, key: &str, members: usize) -> Result<(), Violation> {
+pub(super) fn fill_set(world: &mut World, key: &str, members: usize) -> Result<(), Violation> {
     let connection = connect(world)?;
     let words = ["SADD".to_owned(), key.to_owned()].into_iter();
     let command = words.chain((0..members).map(|n| n.to_string())).collect();
