@@ -241,7 +241,12 @@ impl ScriptRunner {
                 "the scripts that run on this node needed more than {} bytes together, so this one was cut off",
                 pool.bytes()
             ),
-            CutOff::ReplyTooLong => "the script's reply would be longer than 64 MiB".into(),
+            CutOff::ReplyTooLong => {
+                format!(
+                    "the script's reply would be longer than {} MiB",
+                    (memory_bytes >> 21).max(64)
+                )
+            }
         }
     }
 }

@@ -24,7 +24,7 @@ const PORTION_BYTES: usize = 1 << 20;
 pub(crate) struct Budget {
     must_stop: Rc<dyn Fn() -> bool>,
     /// How much one script may allocate beyond the memory that is in use when it starts.
-    allowance: usize,
+    pub(crate) allowance: usize,
     /// False while the Lua state is being built, when `must_stop` is not called.
     has_begun: Cell<bool>,
     steps: Cell<usize>,

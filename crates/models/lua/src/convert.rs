@@ -8,7 +8,8 @@ use crate::raise::{Done, Raise};
 use crate::text::{one_line, trimmed, truncated};
 use crate::vm::{Kind, Stack};
 
-const REPLY_BYTES_MAX: usize = 64 << 20;
+/// A reply may be this long, or half as long as the memory limit if that is more.
+const REPLY_BYTES: usize = 64 << 20;
 /// The deepest nesting of tables that Rust code follows recursively.
 pub(crate) const DEPTH_MAX: usize = 1000;
 
@@ -110,7 +111,7 @@ pub(crate) fn to_reply(stack: &mut Stack<'_>) -> Done<Reply> {
 }
 
 fn check_size(stack: &Stack<'_>, out: &ReplyWriter, bytes: usize) -> Done {
-    if out.len() + bytes > REPLY_BYTES_MAX {
+    if out.len() + bytes > REPLY_BYTES.max(stack.budget().allowance / 2) {
         return Err(stack.budget().cut(CutOff::ReplyTooLong));
     }
     stack.budget().spend_bytes(bytes)

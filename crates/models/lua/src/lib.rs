@@ -82,6 +82,6 @@ pub enum CutOff {
     PoolEmpty,
     /// The callback for commands returned no reply.
     ByHost,
-    /// The script's reply would exceed 64 MiB.
+    /// The script's reply would exceed both 64 MiB and half of the memory limit.
     ReplyTooLong,
 }

@@ -73,10 +73,11 @@ fn a_script_reads_and_writes_more_than_64_mib_where_there_is_memory() {
         return eprintln!("skipped: the machine has less than 4 GiB of memory");
     }
     let move_jobs = "local job = string.rep('x', 2^20) \
-        for i = 1, 70 do redis.call('zadd', KEYS[1], i, job:sub(1, 20000) .. i) redis.call('rpush', KEYS[2], job) end \
-        return #redis.call('lrange', KEYS[2], 0, -1)";
+        for i = 1, 70 do redis.call('zadd', KEYS[1], i, i) redis.call('rpush', KEYS[2], job) end \
+        return redis.call('lrange', KEYS[2], 0, -1)";
     for keys in ["{q}delayed {q}jobs", "a b"] {
-        expect(line, &format!("EVAL \"{move_jobs}\" 2 {keys}"), ":70");
+        let jobs = line.send(&format!("EVAL \"{move_jobs}\" 2 {keys}")).read();
+        assert!(jobs.len() >= 70 << 20, "{jobs}");
     }
     expect(line, "LLEN {q}jobs; LLEN b", ":70; :70");
 }

@@ -20,7 +20,7 @@ use crate::txn::Txn;
 /// The range of the limit on what a script changes, publishes and replies. Within it, the limit depends on the memory of the
 /// node that runs the script. Replicas apply whatever that has proposed.
 pub const SIZE_LIMITS: RangeInclusive<usize> = SENT_BYTES_MAX..=256 << 20;
-/// The limit on messages and replies, which other nodes must hold for their clients.
+/// The usual limit on messages and replies, which other nodes must hold for their clients.
 const SENT_BYTES_MAX: usize = VALUE_BYTES_MAX as usize;
 /// This much of each row is not counted: the whole key of a chunk. That also makes up for longer headers and
 /// member names.
@@ -49,6 +49,8 @@ type Change = (Bytes, Option<Bytes>);
 pub(crate) struct SizeLimit {
     /// Within [`SIZE_LIMITS`].
     pub(super) bytes_max: usize,
+    /// The part of that which messages and replies may take.
+    sent_max: usize,
     held_max: usize,
     /// Counting reads all changes, so it is repeated only when they have grown to this size.
     recount_from: usize,
@@ -62,12 +64,22 @@ impl SizeLimit {
         let most = if knows(Feature::LargeEffects) { most } else { least };
         Self {
             bytes_max: runner.bytes_max().clamp(least, most),
+            sent_max: SENT_BYTES_MAX,
             held_max: if knows(Feature::LargeKeys) {
                 HELD_BYTES_MAX
             } else {
                 least
             },
             recount_from: 0,
+        }
+    }
+
+    /// The limit for a request with scripts. Their callers cannot ask for less: a queue's script may return all jobs that it
+    /// has moved.
+    pub(super) fn with_long_replies(self) -> Self {
+        Self {
+            sent_max: self.bytes_max,
+            ..self
         }
     }
 
@@ -83,7 +95,7 @@ impl SizeLimit {
             entry += bytes_of(change) + ROW_BYTES;
         }
         let upkeep = UPKEEP_BYTES_MAX - upkeep_left;
-        sent <= SENT_BYTES_MAX + upkeep
+        sent <= self.sent_max + upkeep
             && counted <= self.bytes_max + upkeep
             && entry <= self.bytes_max + OVERHEAD_BYTES_MAX
             && held <= self.held_max

@@ -142,6 +142,9 @@ pub(crate) fn run_on(
         .any(|command| ScriptCall::of(command).is_some());
     let seed = if has_script { scatter(run.seed) } else { run.seed };
     let (mut size_limit, mut sent) = (place.size_limit, 0);
+    if has_script {
+        size_limit = size_limit.with_long_replies();
+    }
     for (at, command) in run.commands.iter().enumerate().filter(|_| may_run) {
         let (seed, published, replied) = (mix(seed, at as u64), publications.len(), reply.len());
         let done = step(
