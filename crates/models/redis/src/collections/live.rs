@@ -104,7 +104,7 @@ impl<'c> Live<'c> {
         }
         Ok(Box::new(self.all.positions(keys, cursor).map(move |found| {
             let (position, members) = found?;
-            Ok((position, self.shown(keys, members)?))
+            Ok((position, self.shown(keys, members.into_vec())?.into()))
         })))
     }
 
@@ -129,7 +129,7 @@ impl<'c> Live<'c> {
         names.retain(|(position, _)| *position >= cursor);
         names.sort_unstable();
         Ok(Some(Box::new(names.into_iter().map(move |(position, name)| {
-            Ok((position, vec![self.with_value(keys, name)?]))
+            Ok((position, [self.with_value(keys, name)?].into()))
         }))))
     }
 

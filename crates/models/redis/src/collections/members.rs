@@ -17,6 +17,7 @@ use bytes::{Buf as _, Bytes};
 use quorate_proto::{decode_pairs, encode_pair};
 use quorate_storage::engine::EngineError;
 use siphasher::sip::SipHasher13;
+use smallvec::SmallVec;
 
 use super::common::{SMALL_BYTES_MAX, SMALL_ELEMENTS_MAX, begin_small, flattened, to_copy};
 use super::rehash::{POSITIONS, Rehash, after_position, width_of};
@@ -65,7 +66,8 @@ impl Default for Members {
 }
 
 /// An iterator over positions, each with its members.
-pub(super) type Positions<'k> = Box<dyn Iterator<Item = Result<(u64, Vec<Member>), EngineError>> + 'k>;
+pub(super) type Positions<'k> =
+    Box<dyn Iterator<Item = Result<(u64, SmallVec<[Member; 1]>), EngineError>> + 'k>;
 
 impl Members {
     pub(crate) fn decode(payload: &Bytes, slot: u16) -> Result<Self, EngineError> {
@@ -359,12 +361,12 @@ impl Members {
 
     fn scan<'k>(&self, keys: &'k Keys<'_, '_>, positions: Range<u64>) -> Positions<'k> {
         match self {
-            Self::Small(members) => Box::new(std::iter::once(Ok((positions.start, members.clone())))),
+            Self::Small(members) => Box::new(std::iter::once(Ok((positions.start, members.clone().into())))),
             Self::Large { rows, rehash, .. } => Box::new(rehash.scan(rows, keys, positions).map(|found| {
-                let (position, (rest, row)) = found?;
-                let members = match rest[0] {
-                    IN_KEY => vec![(rest.slice(1..), row)],
-                    _ => members_of(row)?,
+                let (position, (mut rest, row)) = found?;
+                let members = match rest.get_u8() {
+                    IN_KEY => [(rest, row)].into(),
+                    _ => members_of(row)?.into(),
                 };
                 Ok((position, members))
             })),

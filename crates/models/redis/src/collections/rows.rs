@@ -1,7 +1,7 @@
 //! Access to the rows of one large collection, by names relative to its generation (the number in the keys of its
 //! rows).
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use quorate_storage::engine::{EngineError, Pairs, ScanHint, View as _};
 
 use crate::keys::Keys;
@@ -153,7 +153,13 @@ impl Rows {
         };
         let prefix = keys.location.element_prefix_len();
         let pairs = keys.txn.range(&start, &end, order);
-        Box::new(pairs.map(move |pair| pair.map(|(key, value)| (key.slice(prefix..), value))))
+        Box::new(pairs.map(move |mut pair| {
+            // Unlike `slice`, this does not make the key shared, which would allocate.
+            if let Ok((key, _)) = &mut pair {
+                key.advance(prefix);
+            }
+            pair
+        }))
     }
 
     /// Announces a scan of all rows in `[start, end)`, which are at most `count`. A cross-shard coordinator then fetches
