@@ -13,8 +13,9 @@ use crate::engine::{EngineError, WriteBatch};
 
 /// Batches up to this size are written normally, which takes a few milliseconds at most. A few memtables trigger a flush
 /// whatever their size, so a stream of smaller ones would fill level 0 with tiny runs faster than they are compacted.
+/// A job that changes sorted sets writes a page for each member, and must still fit.
 const SMALL_CHANGES_MAX: usize = 8192;
-const SMALL_BYTES_MAX: usize = 1 << 20;
+const SMALL_BYTES_MAX: usize = 4 << 20;
 
 /// A batch that [`Engine::write_prepared`](crate::engine::Engine::write_prepared) takes in constant time.
 pub struct PreparedBatch(pub(super) Prepared);
