@@ -44,6 +44,8 @@ pub(crate) struct Copy {
     job: Search<(RowCopy, BTreeSet<Bytes>, WriteBatch)>,
     /// How many changed rows the job has.
     in_job: usize,
+    /// The last batch of the ranges. The freeze waits for a flush, which should not have much to write.
+    bulk: BatchSeq,
 }
 
 impl Copy {
@@ -55,6 +57,7 @@ impl Copy {
             changed: BTreeSet::new(),
             job: Search::default(),
             in_job: 0,
+            bulk: BatchSeq::default(),
         }
     }
 
@@ -75,7 +78,10 @@ impl Copy {
     fn write(&mut self, host: &mut Host) -> Result<(), EngineError> {
         if let Some((rows, left, batch)) = self.job.take()? {
             host.counters.rows_copied += batch.changes.len() as u64;
-            host.engine.write(batch)?;
+            let seq = host.engine.write(batch)?;
+            if !self.rows.has_ended() {
+                self.bulk = seq;
+            }
             let newer = std::mem::replace(&mut self.changed, left);
             self.changed.extend(newer);
             (self.rows, self.in_job) = (rows, 0);
@@ -146,7 +152,11 @@ impl Copies {
             }
         };
         copy.advance(host)?;
-        let is_done = copy.has_caught_up();
+        let is_flushed = host.durability.has(copy.bulk);
+        if copy.has_caught_up() && !is_flushed {
+            host.durability.request();
+        }
+        let is_done = copy.has_caught_up() && is_flushed;
         self.0.insert(of.shard, (copy, host.ticks()));
         Ok(is_done)
     }

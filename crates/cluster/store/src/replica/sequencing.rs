@@ -132,7 +132,7 @@ impl Replica {
         (model.sequencer_mut()).map_or(Vec::new(), |sequencer| sequencer.intact_watches(&shard, span))
     }
 
-    /// V5: passes the watches on to the store that is about to lead their keys.
+    /// V5: passes the watches on to a store that may be about to lead their keys.
     pub(crate) fn hand_over_watches(&mut self, host: &mut Host, to: StoreId) {
         let table = WatchTable {
             shard: self.descriptor.shard,

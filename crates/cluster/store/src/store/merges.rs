@@ -190,7 +190,7 @@ impl Store {
             .frozen()
             .is_some_and(|frozen| frozen.merge == merge);
         let answer = match body {
-            MergeBody::Prepare if is_frozen => self.readiness(at, from, &merge),
+            MergeBody::Prepare if is_frozen => self.readiness(at, &merge),
             MergeBody::Prepare if to == merge.right.shard => self.freeze_right(times, at, &merge),
             MergeBody::Prepare => None,
             MergeBody::Copy => self.copy_for(at, &merge)?,
@@ -272,7 +272,7 @@ impl Store {
     }
 
     /// F2: a frozen replica is ready once no crash can thaw it, and nothing would delay its part of the merge.
-    fn readiness(&mut self, at: usize, left_leader: StoreId, merge: &Merge) -> Option<MergeBody> {
+    fn readiness(&mut self, at: usize, merge: &Merge) -> Option<MergeBody> {
         let (host, replica) = (&mut self.host, &self.shards[at]);
         let of = replica.descriptor();
         if replica.durable_index() < of.frozen()?.index {
@@ -302,7 +302,10 @@ impl Store {
         }
         let shard = of.shard;
         if leads {
-            self.shards[at].hand_over_watches(host, left_leader);
+            // The left leader's store campaigns first, but another one wins if its disk is slow.
+            for (_, store) in &merge.replicas {
+                self.shards[at].hand_over_watches(host, *store);
+            }
         }
         Some(MergeBody::Ready { shard, leads })
     }

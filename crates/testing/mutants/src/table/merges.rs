@@ -183,4 +183,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         original: "`self.from.data == of.space` && self.span == of.span",
         replacement: "true",
     },
+    Mutant {
+        area: "merges",
+        name: "freeze-waits-for-stuck-batch",
+        breaks: "F1: the right shard waits for a lock whose batch waits for the frozen left shard",
+        suite: "batches",
+        check: "the right shard freezes soon",
+        file: "crates/cluster/store/src/model/redis/participant/gate.rs",
+        original: "must_freeze && `batch.is_slow()`",
+        replacement: "false",
+    },
 ];

@@ -1,6 +1,6 @@
 //! A watch stays intact when its key gets another leader by plan, and still breaks if the key is written (V5).
 
-use quorate_proto::Manage;
+use quorate_proto::{Manage, MergeBody, PeerMessage};
 use quorate_sim::script::{MessageKind, Verdict};
 use quorate_sim::{SECOND, Setup, Violation};
 use quorate_storage::ShardId;
@@ -10,6 +10,8 @@ use super::stage::{A, B, COORDINATOR, SHARD_B, Stage, expect, is_raft_of};
 
 scenes! {
     a_watch_outlasts_each_change
+    a_watch_outlasts_a_merge_whose_leader_is_not_elected
+    a_watch_outlasts_a_merge_that_is_rolled_back
     a_write_before_or_after_a_change_breaks_the_watch
     a_write_between_a_split_and_a_merge_breaks_the_watch
     a_write_behind_the_handover_breaks_the_watch
@@ -85,6 +87,45 @@ fn exec_after(mut stage: Stage, meanwhile: impl FnOnce(&mut Stage) -> Played, ex
 
 fn a_watch_outlasts_each_change(seed: u64) -> Played {
     (CHANGES.into_iter()).try_for_each(|change| exec_after(stage(seed)?, change, "[1]"))
+}
+
+fn a_watch_outlasts_a_merge_whose_leader_is_not_elected(seed: u64) -> Played {
+    let meanwhile = |stage: &mut Stage| {
+        let decider = stage.decider;
+        let unheard = stage.world.filter(move |passing| match passing.message {
+            PeerMessage::Raft(envelope) if passing.from == B && envelope.shard.0 > decider => Verdict::Drop,
+            _ => Verdict::Pass,
+        });
+        merge_as_left(stage)?;
+        let merged = *stage.world.shards().last().unwrap();
+        assert_ne!(stage.world.await_leader(merged)?, B);
+        stage.world.unfilter(unheard);
+        Ok(())
+    };
+    exec_after(stage(seed)?, meanwhile, "[1]")
+}
+
+fn a_watch_outlasts_a_merge_that_is_rolled_back(seed: u64) -> Played {
+    let meanwhile = |stage: &mut Stage| {
+        stage.world.filter(|passing| match passing.message {
+            PeerMessage::Merge(message) if matches!(message.body, MergeBody::Ready { .. }) => Verdict::Drop,
+            _ => Verdict::Pass,
+        });
+        stage.pass(500)?;
+        let (right, is_automatic) = (ShardId(2), false);
+        stage
+            .world
+            .wish(B, SHARD_B, Manage::Merge { right, is_automatic });
+        stage.pass(2_000)?;
+        assert!(
+            stage
+                .world
+                .replica(B, SHARD_B)
+                .is_some_and(|left| !left.frozen && left.version > 1)
+        );
+        Ok(())
+    };
+    exec_after(stage(seed)?, meanwhile, "[1]")
 }
 
 fn a_write_before_or_after_a_change_breaks_the_watch(seed: u64) -> Played {

@@ -1,7 +1,7 @@
 //! Clients do not notice where replicas are, or that shards split and merge (O6 in `docs/internals/rules.md`).
 
 use quorate_proto::{ForwardBody, Manage, MergeBody, Op, PeerMessage, Query};
-use quorate_sim::script::{Passing, Verdict};
+use quorate_sim::script::{MILLISECOND, MessageKind, Passing, Verdict};
 use quorate_sim::{SECOND, Setup, Violation};
 use quorate_storage::{ShardId, StoreId};
 
@@ -17,6 +17,7 @@ scenes! {
     a_flush_by_shards_empties_each_slot_once_if_only_one_half_of_a_merge_was_flushed
     keys_goes_on_where_it_began_while_leaders_change
     a_chosen_leader_stays_and_others_return
+    a_merge_does_not_wait_for_a_transaction_that_waits_for_it
 }
 
 const SPLIT: Manage = Manage::Split {
@@ -231,4 +232,22 @@ fn a_chosen_leader_stays_and_others_return(seed: u64) -> Played {
         }
     }
     world.heal_and_check().map(drop)
+}
+
+/// The transaction locks `c` after the shard of `b` has frozen, and before that of `c` is asked to.
+fn a_merge_does_not_wait_for_a_transaction_that_waits_for_it(seed: u64) -> Played {
+    let mut stage = filled(seed)?;
+    let prepare = stage.detain(|passing| passing.kind() == MessageKind::Merge);
+    stage.world.wish(B, SHARD_B, MERGE);
+    stage.reach(&prepare)?;
+    let transaction = stage.send(COORDINATOR, "multi; incr c; incr b; exec");
+    stage.pass(20)?;
+    stage.deliver(prepare);
+    stage
+        .world
+        .wait_until("the right shard freezes soon", 150 * MILLISECOND, |world| {
+            world.replica(A, 2).is_none_or(|right| right.frozen)
+        })?;
+    expect(&stage.reply(transaction)?, "[2 2]")?;
+    stage.end()
 }

@@ -6,7 +6,9 @@
 //!
 //! Codes such as C2 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{Answer, Delay, Feature, Finish, Lock, LockSlots, Op, Prepare, Query, Release};
+use quorate_proto::{
+    Answer, Delay, Feature, Finish, Lock, LockSlots, MergeStep, Op, Prepare, Query, Release,
+};
 use quorate_raft::{Entry, Payload};
 use quorate_storage::engine::EngineError;
 
@@ -52,6 +54,13 @@ fn is_background(request: &Waiting) -> bool {
         queued.op,
         Op::Sweep { .. } | Op::SweepElements { .. } | Op::SweepDatabases { .. } | Op::Convert { .. }
     ))
+}
+
+fn is_second_freeze(request: &Waiting, shard: &ShardState<'_>) -> bool {
+    let Waiting::Write(queued) = request else {
+        return false;
+    };
+    matches!(&queued.op, Op::Merge(MergeStep::Freeze(merge)) if merge.right.shard == shard.descriptor.shard)
 }
 
 /// Incoming requests.
@@ -334,7 +343,16 @@ impl Sequencer {
     /// a batch is slow, also drops the background work that waits, so that such work continues on other keys.
     pub(in crate::model::redis) fn tick_locks(&mut self, shard: &ShardState<'_>, timeouts: Timeouts) {
         self.locks.batches.iter_mut().for_each(|batch| batch.ticks += 1);
-        let is_silent = |batch: &Batch| matches!(batch.phase, Phase::Locked { until_us } if timeouts.has_passed(until_us));
+        // F1: a batch that keeps the right shard of a merge from freezing is probably waiting for the frozen left one.
+        let must_freeze = self
+            .locks
+            .queue
+            .iter()
+            .any(|request| is_second_freeze(request, shard));
+        let is_silent = |batch: &Batch| match batch.phase {
+            Phase::Locked { until_us } => timeouts.has_passed(until_us) || must_freeze && batch.is_slow(),
+            Phase::Prepared | Phase::Finishing(_) => false,
+        };
         while let Some(position) = self.locks.batches.iter().position(is_silent) {
             self.locks.counts.timed_out += 1;
             self.end_batch(shard, position);
