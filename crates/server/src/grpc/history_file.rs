@@ -5,18 +5,20 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 use std::{fs, io};
 
 use quorate_grpc::Map;
 use quorate_storage::disk::whole_file;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 const NAME: &str = "REGIONS";
 
-/// After each save, the next waits so many times as long as it took. That bounds the share of the disk's time.
-const PAUSE_FACTOR: u32 = 10;
+/// The pause after a save, which bounds the writes to a megabyte a second. It does not grow with a slow disk, because a
+/// crash loses the regions that have come and gone since the last save.
+const PAUSE_PER_BYTE: Duration = Duration::from_micros(1);
 
 /// Adds the saved history to the first map of a process.
 pub(super) fn load(directory: &Path, first: &Map) {
@@ -40,7 +42,6 @@ fn restore(file: &[u8], map: &Map) -> Option<()> {
 pub(super) async fn keep_saved(directory: PathBuf, mut maps: watch::Receiver<Arc<Map>>) {
     let (mut saved, mut failures) = (Arc::new(Vec::new()), 0);
     loop {
-        let began = Instant::now();
         let (map, path, last) = (
             maps.borrow_and_update().clone(),
             directory.join(NAME),
@@ -56,7 +57,7 @@ pub(super) async fn keep_saved(directory: PathBuf, mut maps: watch::Receiver<Arc
             }
             Err(_) => return,
         }
-        sleep(began.elapsed() * PAUSE_FACTOR).await;
+        sleep(PAUSE_PER_BYTE * saved.len() as u32).await;
         if maps.changed().await.is_err() {
             return;
         }
