@@ -14,7 +14,7 @@ use quorate_store::{ClientOutcome, ClientRequest, ReadFrom, Refusal, RequestId, 
 
 use super::key::Operation;
 use super::library::{DEADLINE_MS, Goal, Running, State, Wanted, micros, node_at, outcome_of, session};
-use super::probes::{Expected, SESSION, database_of};
+use super::probes::{Expected, SESSION, database_of, has_slot};
 use super::{Action, Sender, Workload};
 use crate::cluster::Node;
 use crate::violation::Violation;
@@ -289,7 +289,7 @@ impl Workload {
                 let outcome = match outcome_of(&result, said) {
                     ClientOutcome::Done(Answer::NeverRuns) => {
                         self.outcomes.settled += 1;
-                        if self.clients[client].rng.one_in(2) {
+                        if self.clients[client].rng.one_in(2) && has_slot(&wanted.body) {
                             self.plan_probe(client, &wanted, write, Expected::Settled, None);
                         }
                         ClientOutcome::NotApplied(Refusal::NeverRuns)

@@ -35,13 +35,10 @@ impl Expected {
         if !rng.one_in(PROBED) {
             return None;
         }
-        // A write without a key is only remembered by the shard where it ran. After a split, another write may go to
-        // the other half, where its identity is new (S4).
-        let has_slot = matches!(body, ForwardBody::Write(op) if kv::slot_of_op(op).is_some());
         // Acknowledging this write also acknowledges all earlier ones, so none of those may still be in flight.
         let is_lowest = once.lowest == once.write.seq;
         Some(match rng.below(4) {
-            0 if has_slot => Self::Other,
+            0 if has_slot(body) => Self::Other,
             1 if is_lowest => Self::Acknowledged,
             _ => Self::Same(answer.clone()),
         })
@@ -87,6 +84,13 @@ impl Expected {
             _ => true,
         }
     }
+}
+
+/// Whether a write has a key. Any shard takes one that has none. After a split, that may be the half that has not heard of its
+/// identity, neither from its first attempt nor from a status query (S4). Clients send such writes only to slot 0, which no
+/// split gives away.
+pub(super) fn has_slot(body: &ForwardBody) -> bool {
+    matches!(body, ForwardBody::Write(op) if kv::slot_of_op(op).is_some())
 }
 
 /// The database whose shard keeps the answer of a write, which may be a dedicated shard. `None` in database 0.
