@@ -337,6 +337,10 @@ fn a_source_that_restarts_without_its_data_replaces_the_copy_only_on_request() {
     let ((cluster, mut ours), mut redis) = (node(), master(&[]));
     let follower = Follower::start(&cluster, &redis.url());
     follower.wait_for("following:");
+    // Redis refuses SAVE until it has noticed the end of the process that wrote the copy.
+    until("the copy's process has ended", || {
+        !matches!(ask(&mut redis.client(), "SAVE"), Reply::Error(_))
+    });
     redis.run(&["SET saved 1", "SAVE", "SET unsaved 1"]);
     until("it is applied", || ask(&mut ours, "GET unsaved") == bulk("1"));
     redis.restart();
