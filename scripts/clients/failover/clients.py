@@ -20,6 +20,8 @@ LOGIN: dict[str, Any] = {"password": PASSWORD, "ssl": True, **TLS}
 app = Celery(broker=";".join(f"sentinel://:{PASSWORD}@127.0.0.1:{port}/2" for port in PORTS))
 app.conf.broker_transport_options = {"master_name": "mymaster", "sentinel_kwargs": LOGIN}
 app.conf.broker_use_ssl = TLS
+# Otherwise the worker stops at the first error reply, which a node that is cut off may send before it closes the connection.
+app.conf.broker_channel_error_retry = True
 app.conf.worker_redirect_stdouts = False
 
 
