@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "scripts"))
 
+import backlogs
 import chart
 import commands
 import pipelines
@@ -41,6 +42,7 @@ PARTS = {
     "single": Part("small commands, with one copy", partial(commands.measure, workloads=EVERYDAY, copies=1), "valkey kvrocks load"),
     "documents": Part("JSON and Bloom filters", partial(commands.measure, workloads=DOCUMENTS, valkey=False), "kvrocks load"),
     "pipelines": Part("pipelines that are hard to batch", pipelines.measure),
+    "backlogs": Part("large backlogs, and waiting on many keys", backlogs.measure, "valkey"),
     "etcd": Part("reads and writes beside etcd", strings.measure_etcd, "etcd kvload"),
     "keys": Part("millions of keys, in their steady state", strings.measure_many_keys, "kvload"),
     "trips": Part("round trips between nodes; needs bullmq and ioredis in NODE_PATH", trips.measure),
