@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_model_common::Space;
+use quorate_proto::MergeBody;
 use quorate_storage::ShardId;
 use quorate_storage::engine::{BatchSeq, EngineError, PreparedBatch, WriteBatch};
 
@@ -99,7 +100,7 @@ impl Copy {
             self.cleared = Some(host.write(vec![(key, Some(value))])?);
         }
         if !self.cleared.is_some_and(|batch| host.durability.has(batch)) {
-            host.durability.request();
+            self.cleared.inspect(|_| host.durability.request());
             self.changed.clear();
         } else if !self.is_complete() && !self.job.is_under_way() && !host.engine.is_congested() {
             let (mut rows, mut changed) = (self.rows.clone(), std::mem::take(&mut self.changed));
@@ -127,9 +128,16 @@ pub(super) fn drop_copy(host: &mut Host, rows: &RowCopy) -> Result<(), EngineErr
     Ok(())
 }
 
-/// The copies of this worker's replicas that still serve, each with the tick in which it was last asked for.
+/// The copies of this worker's replicas that still serve.
 #[derive(Debug, Default)]
-pub(crate) struct Copies(BTreeMap<ShardId, (Copy, u64)>);
+pub(crate) struct Copies(BTreeMap<ShardId, (Copy, LastRequest)>);
+
+#[derive(Clone, Copy, Debug)]
+struct LastRequest {
+    tick: u64,
+    /// The shard whose space is the target.
+    neighbor: ShardId,
+}
 
 impl Copies {
     #[inline]
@@ -137,13 +145,14 @@ impl Copies {
         self.0.is_empty()
     }
 
-    /// Begins or keeps the copy of a shard. Returns whether so little is left that the shard may freeze.
+    /// Begins or keeps the copy of a shard into its neighbor's space. Returns the answer for the leader of the merge.
     pub(crate) fn request(
         &mut self,
         host: &mut Host,
         of: &Descriptor,
-        to: Space,
-    ) -> Result<bool, EngineError> {
+        neighbor: &Descriptor,
+    ) -> Result<MergeBody, EngineError> {
+        let to = neighbor.space;
         let mut copy = match self.0.remove(&of.shard) {
             Some((copy, _)) if copy.rows.is_of(of) && copy.target() == to => copy,
             outdated => {
@@ -151,14 +160,21 @@ impl Copies {
                 Copy::new(of, to)
             }
         };
+        // Waiting for another copy could deadlock, since other stores may have begun the two in the other order.
+        if host.spaces.undeleted.is_contested(to, of.shard)
+            || copy.changed.len() + copy.in_job > CHANGED_ROWS_MAX
+        {
+            return copy.abandon(host).map(|()| MergeBody::Refused);
+        }
         copy.advance(host)?;
         let is_flushed = host.durability.has(copy.bulk);
         if copy.has_caught_up() && !is_flushed {
             host.durability.request();
         }
         let is_done = copy.has_caught_up() && is_flushed;
-        self.0.insert(of.shard, (copy, host.ticks()));
-        Ok(is_done)
+        let (tick, neighbor) = (host.ticks(), neighbor.shard);
+        self.0.insert(of.shard, (copy, LastRequest { tick, neighbor }));
+        Ok(MergeBody::Copying { is_done })
     }
 
     /// Whether a frozen shard has a copy that is about to be complete.
@@ -184,14 +200,19 @@ impl Copies {
     pub(crate) fn tick(&mut self, host: &mut Host, shards: &Shards) -> Result<(), EngineError> {
         let unwanted_ticks = UNWANTED_TIMEOUTS * u64::from(host.options.election_ticks);
         for (shard, (mut copy, asked)) in std::mem::take(&mut self.0) {
-            let is_useful = |of: &Descriptor| {
-                copy.rows.is_of(of) && (of.frozen().is_some() || host.ticks() < asked + unwanted_ticks)
+            // Once either shard is frozen the merge may be decided, and would have to copy all rows during the outage.
+            let is_frozen = |shard| {
+                shards
+                    .descriptor_of(shard)
+                    .is_some_and(|of| of.frozen().is_some())
             };
-            if shards
-                .get(shard)
-                .is_some_and(|replica| is_useful(replica.descriptor()))
-                && copy.changed.len() + copy.in_job <= CHANGED_ROWS_MAX
-                && !host.health.is_full()
+            let is_wanted = is_frozen(shard)
+                || is_frozen(asked.neighbor)
+                || host.ticks() < asked.tick + unwanted_ticks && !host.health.is_full();
+            if is_wanted
+                && shards
+                    .get(shard)
+                    .is_some_and(|replica| copy.rows.is_of(replica.descriptor()))
             {
                 copy.advance(host)?;
                 self.0.insert(shard, (copy, asked));

@@ -46,6 +46,8 @@ use crate::time::Times;
 
 /// A merge is given up if a store says nothing about its copy for so many election timeouts.
 const COPY_SILENCE_TIMEOUTS: u64 = 10;
+/// It is also given up after this time, because the left shard can neither split nor change its members meanwhile.
+const COPY_US_MAX: u64 = 1_800_000_000;
 
 /// Takes a request to merge a shard that this store leads with its right neighbor.
 pub(crate) fn request_merge(
@@ -56,7 +58,12 @@ pub(crate) fn request_merge(
     write: NewWrite,
 ) {
     let left = shards[at].descriptor().clone();
+    // The shards would freeze in vain, since a space takes the rows of one shard at a time (F4).
+    let has_copy = |of: &Descriptor| host.spaces.undeleted.is_claimed(of.space);
     let checked = match shards.shard_with(left.span.end()) {
+        _ if has_copy(&left) || shards.descriptor_of(right).is_some_and(has_copy) => {
+            Err(CommandError::MergeUnderWay)
+        }
         Some(next) if next == right => can_freeze(host, &shards[at]),
         _ => Err(CommandError::NotNeighbors),
     };
@@ -175,6 +182,8 @@ pub(crate) fn plan_tick(host: &mut Host, replica: &mut Replica, times: Times) ->
                 refuse(host, write, CommandError::ShardChanged);
             } else if copying.stores.iter().any(is_away) {
                 refuse(host, write, CommandError::StoreAway);
+            } else if times.mono_us > copying.since_us + COPY_US_MAX {
+                refuse(host, write, CommandError::NotReady);
             } else if copying.stores.values().all(|(_, is_done)| *is_done)
                 && can_freeze(host, replica).is_ok()
             {
@@ -226,7 +235,14 @@ pub(crate) fn ids_for_merge(host: &mut Host, replica: &mut Replica, times: Times
         .iter()
         .map(|(_, store)| (*store, (host.ticks(), false)));
     let stores = stores.collect();
-    replica.plan_merge(MergePlan::Copying(Box::new(Copying { merge, stores }), write));
+    replica.plan_merge(MergePlan::Copying(
+        Box::new(Copying {
+            merge,
+            stores,
+            since_us: times.mono_us,
+        }),
+        write,
+    ));
 }
 
 /// Proposes to freeze a shard. Like a split, that waits for locked slots (C1) and for messages in flight (E12).

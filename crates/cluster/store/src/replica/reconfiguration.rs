@@ -45,6 +45,7 @@ pub(crate) struct Copying {
     pub(crate) merge: Merge,
     /// For each store: the tick of its last answer, and whether it was done.
     pub(crate) stores: BTreeMap<StoreId, (u64, bool)>,
+    pub(crate) since_us: u64,
 }
 
 /// The replicas that are ready for a merge.

@@ -250,12 +250,11 @@ impl Store {
             return Ok(None);
         }
         let of = self.shards[at].descriptor();
-        let is_done = match self.shards.descriptor_of(kept.shard) {
-            Some(kept) if kept.space == of.space => true,
-            Some(kept) if kept.is_shared => self.copies.request(host, of, kept.space)?,
-            _ => return Ok(None),
-        };
-        Ok(Some(MergeBody::Copying { is_done }))
+        Ok(match self.shards.descriptor_of(kept.shard) {
+            Some(kept) if kept.space == of.space => Some(MergeBody::Copying { is_done: true }),
+            Some(kept) if kept.is_shared => Some(self.copies.request(host, of, kept)?),
+            _ => None,
+        })
     }
 
     /// Freezes the right shard if this replica leads it, or returns the refusal.

@@ -2,7 +2,7 @@
 //!
 //! Codes such as F4 name rules in `docs/internals/rules.md`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model_common::Space;
 use quorate_storage::ShardId;
@@ -21,6 +21,8 @@ struct Unowned {
     garbage: BTreeMap<Space, usize>,
     /// The shard whose rows are being copied into a space. They become garbage unless its merge happens.
     claims: BTreeMap<Space, ShardId>,
+    /// The claimed spaces that another shard has asked for. Its merge may be decided, and then its keys are down meanwhile.
+    awaited: BTreeSet<Space>,
 }
 
 impl Unowned {
@@ -54,19 +56,35 @@ impl Undeleted {
         self.0.lock().admits(space, shard)
     }
 
+    pub(crate) fn is_claimed(&self, space: Space) -> bool {
+        self.0.lock().claims.contains_key(&space)
+    }
+
+    /// Whether another shard has claimed the space, or waits for it.
+    pub(crate) fn is_contested(&self, space: Space, shard: ShardId) -> bool {
+        let unowned = self.0.lock();
+        unowned.awaited.contains(&space) || unowned.claims.get(&space).is_some_and(|copied| *copied != shard)
+    }
+
     /// Reserves a space for the rows of a shard, if it admits them.
     pub(crate) fn claim(&self, space: Space, shard: ShardId) -> bool {
         let mut unowned = self.0.lock();
         let is_admitted = unowned.admits(space, shard);
         if is_admitted {
             unowned.claims.insert(space, shard);
+        } else if unowned.claims.contains_key(&space) {
+            unowned.awaited.insert(space);
         }
         is_admitted
     }
 
     /// Ends a claim. The copied rows must belong to a shard by now, or be counted as garbage.
     pub(crate) fn release(&self, space: Space) {
-        let claim = self.0.lock().claims.remove(&space);
-        assert!(claim.is_some(), "{space:?} was not claimed");
+        let mut unowned = self.0.lock();
+        unowned.awaited.remove(&space);
+        assert!(
+            unowned.claims.remove(&space).is_some(),
+            "{space:?} was not claimed"
+        );
     }
 }

@@ -193,4 +193,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         original: "must_freeze && `batch.is_slow()`",
         replacement: "false",
     },
+    Mutant {
+        area: "merges",
+        name: "copies-wait-for-each-other",
+        breaks: "F8: two copies into one space wait for each other on different stores",
+        suite: "merges",
+        check: "both merges are answered",
+        file: "crates/cluster/store/src/membership/copying.rs",
+        original: "`host.spaces.undeleted.is_contested(to, of.shard)`",
+        replacement: "false",
+    },
 ];

@@ -1,13 +1,13 @@
 //! Merges of two large shards, one of which is copied while it serves (F8).
 
 use quorate_proto::{Answer, ForwardBody, Manage, Op};
-use quorate_sim::script::MILLISECOND;
+use quorate_sim::script::{MILLISECOND, MessageKind, Verdict};
 use quorate_sim::{Call, SECOND, Setup, Violation, World};
 use quorate_storage::ShardId;
 
 use super::super::support::close;
 use super::races::{fill_set, key_in};
-use super::{KEYS, PATIENCE_US, append_to_all, assert_all_are, is_any_frozen, merge, ready};
+use super::{KEYS, PATIENCE_US, append_to_all, assert_all_are, is_any_frozen, merge, ready, split};
 
 const MEMBERS: usize = 600;
 
@@ -101,4 +101,42 @@ pub(super) fn a_copy_that_a_crash_has_ended_leaves_no_rows(seed: u64) -> Result<
     }
     world.start_all();
     merge_and_check(world, None)
+}
+
+/// The halves of a split share a space, and both outer shards are to be copied into it. The stores of the two leaders hear of
+/// their own merge first.
+pub(super) fn two_copies_into_one_space_do_not_wait_for_each_other(seed: u64) -> Result<(), Violation> {
+    let mut setup = Setup::new(3).shards(3).seed(seed);
+    setup.plan.store.frozen_copy_bytes_max = 0;
+    let mut world = ready(setup)?;
+    world.wait_until("the keys are converted", PATIENCE_US, World::is_converted)?;
+    // Of two shards, the one with fewer slots is copied.
+    let first = split(&mut world, 1, 4_500)?;
+    let half = split(&mut world, 2, 8_000)?;
+    split(&mut world, 3, 12_000)?;
+    let client = world.client("filler");
+    for shard in [first, 2, half, 3] {
+        let key = format!("{{{}}}filler", key_in(&world, shard));
+        assert!(world.ask(client, Call::put(key, "x"))?.is_done());
+    }
+    append_to_all(&mut world, "a")?;
+    world.transfer_leader(first, 0)?;
+    world.transfer_leader(half, 1)?;
+    world.run_for(2 * SECOND)?;
+    let slow = world.filter(|passing| match passing.kind() {
+        MessageKind::Merge => Verdict::Delay(50 * MILLISECOND),
+        _ => Verdict::Pass,
+    });
+    let requests = [(0, first, 2), (1, half, 3)].map(|(node, left, right)| {
+        let (right, is_automatic) = (ShardId(right), false);
+        world.wish(node, left, Manage::Merge { right, is_automatic })
+    });
+    world.wait_until("both merges are answered", 3 * SECOND, |world| {
+        requests.iter().all(|id| world.told(*id).is_some())
+    })?;
+    world.unfilter(slow);
+    merge(&mut world, first, 2)?;
+    merge(&mut world, half, 3)?;
+    assert_all_are(&mut world, "a")?;
+    close(world)
 }
