@@ -81,6 +81,7 @@ counters! {
             reads_left_to_leader: "Reads that a follower here was asked for, and passed to the leader.",
             commands_across_shards: "Commands of this node's clients that were sent to the coordinator.",
             forwards: "Requests forwarded to a shard's leader.",
+            prolonged: "Times that a request got more time because long work for it was in progress.",
             messages_sent: "Messages sent to other nodes.",
             messages_received: "Messages received from other nodes.",
             messages_relayed: "Messages to peers that the first worker has sent for another.",

@@ -44,6 +44,8 @@ impl Host {
                 return;
             }
             self.answer(Waiter::Peer { store, id }, Outcome::Working(PROLONGED_MS));
+        } else {
+            self.counters.prolonged += 1;
         }
         *deadline_us = now_us + more_us;
     }

@@ -219,9 +219,11 @@ impl Store {
                 return self.forwarded(times, from, request, Some(bytes_max));
             }
             PeerMessage::Response(response) => match response.outcome {
-                Outcome::Working(ms) => self
-                    .requests
-                    .prolong(response.id, times.mono_us + 1_000 * u64::from(ms)),
+                Outcome::Working(ms) => {
+                    host.counters.prolonged += 1;
+                    self.requests
+                        .prolong(response.id, times.mono_us + 1_000 * u64::from(ms));
+                }
                 _ => self.requests.take_response(host, from, response),
             },
             PeerMessage::SnapshotChunk(chunk) => self.snapshots.chunk(host, shards, times, from, chunk)?,

@@ -1,5 +1,5 @@
 //! Checks that a worker answers each client request exactly once, and by its deadline. A request's timeout may start
-//! anew whenever an earlier request of its connection and target succeeds.
+//! anew whenever an earlier request of its connection and target succeeds, or the worker hears of long work (O8).
 
 use std::collections::BTreeMap;
 
@@ -7,6 +7,9 @@ use quorate_store::{RequestId, Target, Times};
 
 use super::turn::Stop;
 use crate::violation::Violation;
+
+/// The time that a request gets whenever its long work is still in progress.
+const PROLONGED_US: u64 = 4_000_000;
 
 /// A connection, and the target of its requests.
 type Queue = (u64, Target);
@@ -18,6 +21,8 @@ pub(super) struct Deadlines {
     requests: BTreeMap<(Queue, u64), Waiting>,
     places: BTreeMap<RequestId, (Queue, u64)>,
     arrivals: u64,
+    /// How often the worker has given a request more time, and until when that may last.
+    prolonged: (u64, u64),
 }
 
 struct Waiting {
@@ -54,11 +59,18 @@ impl Deadlines {
         true
     }
 
+    /// Takes the worker's count of the times that it has given a request more time.
+    pub(super) fn note_prolonged(&mut self, count: u64, times: Times) {
+        if count != self.prolonged.0 {
+            self.prolonged = (count, times.mono_us + PROLONGED_US);
+        }
+    }
+
     /// Checks, after a tick, that no request is overdue by more than one tick.
     pub(super) fn check(&mut self, times: Times, tick_us: u64) -> Result<(), Stop> {
         for request in self.requests.values_mut() {
             let due_us = *request.since_us.get_or_insert(times.mono_us) + request.timeout_us;
-            if due_us + tick_us < times.mono_us {
+            if due_us.max(self.prolonged.1) + tick_us < times.mono_us {
                 let detail = format!(
                     "request {} was due {} us ago",
                     request.id.0,

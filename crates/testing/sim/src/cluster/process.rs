@@ -354,7 +354,12 @@ impl Process {
         if turn.ticked && turn.stop.is_none() {
             // If work has prices, only one worker has taken the tick so far.
             let mut ticked = self.workers.iter_mut().filter(|worker| worker.inbox.is_empty());
-            turn.stop = ticked.find_map(|worker| worker.deadlines.check(times, tick_us).err());
+            turn.stop = ticked.find_map(|worker| {
+                worker
+                    .deadlines
+                    .note_prolonged(worker.store.counters().prolonged, times);
+                worker.deadlines.check(times, tick_us).err()
+            });
         }
         // The end of a busy worker's turn begins another one anyway.
         let workers = self.workers.iter_mut().filter(|worker| !worker.is_busy());
