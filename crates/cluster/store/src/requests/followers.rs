@@ -15,6 +15,7 @@ use crate::workers::notes::Note;
 
 impl Requests {
     /// Passes a read to the worker that owns its shard. It is tracked as a forwarded request, and times out like one.
+    /// `follower` stands for this store in the ordering queue.
     pub(super) fn send_to_follower(
         &mut self,
         host: &mut Host,
@@ -54,11 +55,12 @@ impl Requests {
 
     /// Handles a follower's answer. If `outcome` is `None`, the read is sent to the leader immediately.
     pub(crate) fn follower_answered(&mut self, host: &mut Host, id: u64, outcome: Option<Outcome>) {
-        // The request has already timed out.
+        // If it is missing, the request has timed out.
         let Some(Forward { mut routed, .. }) = self.forwards.remove(&id) else {
             return;
         };
-        // Rule 5 of `ordering_queues`: if an earlier read has to go to the leader, this one follows it.
+        // Reads of a connection keep their order. So if an earlier one has to go to the leader, this answer is dropped, and
+        // this read follows that one (rule 5 of `ordering_queues`).
         let is_in_turn = !self.is_premature(&routed) || self.follows_deferred(&routed);
         if let Some(outcome) = outcome.filter(|_| is_in_turn) {
             return self.attempt_ended_here(host, *routed, outcome);

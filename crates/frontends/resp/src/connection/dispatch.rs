@@ -1,5 +1,11 @@
 //! The command loop: parses the input, decides whether each command is refused, postponed, queued for EXEC or run, and calls
 //! its handler.
+//!
+//! A command can wait in three ways:
+//!
+//! - It is *postponed* before its handler runs, because it needs earlier replies or a script's source. Parsing stops meanwhile.
+//! - Its request is *held* after the handler has run, until the `pipeline` lets it go to the store.
+//! - It is *paused* by CLIENT PAUSE.
 
 use quorate_model_redis::commands::Compact;
 use quorate_model_redis::commands::spec::Route;
@@ -27,8 +33,8 @@ use crate::wire::{Args, ProtocolError};
 /// event loop) returns the outcomes that are available at once.
 pub(crate) const REQUESTS_PER_CALL: usize = 16;
 
-/// The most commands that one call runs, so that other clients get their turn. Commands on the fast path make no
-/// request, so `REQUESTS_PER_CALL` does not limit them.
+/// The most commands that one call runs, so that other clients get their turn. Those that the store answers at once (the
+/// fast path) make no request, so `REQUESTS_PER_CALL` does not limit them.
 const COMMANDS_PER_CALL: usize = 128;
 
 impl ClientSession {
@@ -78,6 +84,7 @@ impl ClientSession {
                 }
                 continue;
             }
+            // The commands of an EXEC that this node runs itself.
             if self.remainder.is_some() {
                 self.continue_transaction(ctx);
                 continue;
@@ -208,6 +215,7 @@ impl ClientSession {
         let spec = table::resolve(args).map_err(|text| self.client.transaction.malformed(args, text));
         self.statistics
             .note(spec.as_ref().map_or("NULL", |spec| spec.name), ctx.wall_ms);
+        // Checks the login and the permissions.
         if let Ok(spec) = spec
             && !self.admit(spec, args, ctx)
         {
@@ -224,6 +232,7 @@ impl ClientSession {
         if self.client.transaction.queues(spec.as_ref().copied(), args) {
             return transactions::queue(&mut CommandContext::new(self, ctx), spec.as_ref().copied(), args);
         }
+        // Such a command runs only when all earlier ones have their replies.
         if spec.as_ref().is_ok_and(|spec| spec.alone) && !self.client.subscriptions.is_confirming() {
             if !self.replies.is_empty() {
                 self.order.postpone(args);
@@ -297,7 +306,8 @@ impl ClientSession {
         is_refused
     }
 
-    /// Postpones a command that may use a slot of an unfinished validated read. Returns whether the command waits.
+    /// Postpones a command that may use a slot of an MGET or EXISTS that has yet to validate what it has read. Returns
+    /// whether the command waits.
     fn awaits_validation(&mut self, spec: &CommandSpec, args: &Args, ctx: &ClientContext<'_>) -> bool {
         let order = self.pipeline_order(ctx);
         let waits = self

@@ -33,7 +33,7 @@ impl SessionTable {
         }
     }
 
-    /// See [`OpenSession::outcome`].
+    /// The outcome of a write that must not run, such as a repeat; `None` if it is new. See [`OpenSession::outcome`].
     #[inline]
     pub(super) fn outcome(
         &mut self,
@@ -47,7 +47,7 @@ impl SessionTable {
         session.outcome(|key| txn.get(key), space, totals, stamp_ms, write, op)
     }
 
-    /// See [`OpenSession::add`]. Reads no row if the write has just been looked up.
+    /// Stores the answer of a write. Reads no row if the write has just been looked up.
     #[inline]
     pub(super) fn record(
         &mut self,

@@ -1,4 +1,5 @@
 //! Scatter-gather: commands that send one request for each key or shard, and combine the answers.
+//! [`MultiStep::take`] gets each outcome, and [`MultiStep::advance`] replies after the last.
 
 use quorate_proto::{Answer, CommandError};
 use quorate_store::ClientOutcome;

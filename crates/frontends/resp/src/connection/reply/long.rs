@@ -25,10 +25,12 @@ pub(crate) const SLICE_BYTES: usize = 32 << 10;
 /// A reply of which a part has yet to arrive or to be encoded.
 pub(crate) struct LongReply {
     pub(crate) protocol: Protocol,
+    /// How to request the next part; `None` after the last.
     rest: Option<Rest>,
     /// The part that has arrived, until all of it is in the output.
     unwritten: Option<Unwritten>,
     has_begun: bool,
+    /// Whether the next part has been requested.
     is_asked: bool,
 }
 
@@ -235,8 +237,8 @@ impl ClientSession {
         long.is_asked = true;
         let request = Part::to_slot(rest.slot, ForwardBody::Read(Query::Rest(rest)));
         self.send(entry_id, request, None, ctx);
-        // The request reads a snapshot, so it needs no ordering and gets a stream of its own. In the connection's
-        // stream it would deadlock with deferred reads, which wait for this reply.
+        // The request reads a snapshot, so it needs no ordering. The store keeps the requests of one stream in order, and
+        // there it would deadlock with later reads that wait for this reply. The extra bit makes a stream of its own.
         if let Some(request) = ctx.requests.last_mut() {
             request.stream |= 1 << 32;
         }
