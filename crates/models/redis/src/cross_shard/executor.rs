@@ -426,7 +426,9 @@ impl Attempt {
         if is_alone && !view.has_needs() && matches!(transaction.work(), Work::Run { .. }) {
             let Ok(()) =
                 pack::<Infallible>(&mut changes, |row| Ok(view.fetched.element(&without_space(row))));
-            if !SizeLimit::new(setting.cluster_version, runner).admits_entry(&changes, effects.bytes()) {
+            if !SizeLimit::new(setting.cluster_version, runner.bytes_max())
+                .admits_entry(&changes, effects.bytes())
+            {
                 (effects, changes) = (transaction.refuse(view, TOO_MUCH).ok()?, Vec::new());
             }
         }

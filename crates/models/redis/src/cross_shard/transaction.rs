@@ -247,7 +247,7 @@ impl Transaction {
                     earlier_steps.add(step);
                 }
                 let verdicts = watch_verdicts(earlier, view, setting, *watched_in, run)?;
-                let size_limit = SizeLimit::new(setting.cluster_version, runner);
+                let size_limit = SizeLimit::new(setting.cluster_version, runner.bytes_max());
                 let mut place = Place::cross_shard(*database, &view.clock, size_limit);
                 match scripts::run_on(txn, setting, &mut place, (*watched_in, &verdicts), run, runner)? {
                     Some((reply, publications)) => (Answer::Reply(reply), publications),

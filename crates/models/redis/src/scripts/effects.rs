@@ -12,7 +12,6 @@ use bytes::Bytes;
 use quorate_proto::{Answer, Feature, Ran};
 use quorate_storage::engine::EngineError;
 
-use super::shard::Runner;
 use crate::collections::{Tree, patch};
 use crate::layout::{self, HEADER_BYTES, Spaces, VALUE_BYTES_MAX, malformed, unsharded};
 use crate::txn::Txn;
@@ -57,13 +56,14 @@ pub(crate) struct SizeLimit {
 }
 
 impl SizeLimit {
-    pub(crate) fn new(cluster_version: u16, runner: &dyn Runner) -> Self {
+    /// `bytes_max` is what the node's memory allows.
+    pub(crate) fn new(cluster_version: u16, bytes_max: usize) -> Self {
         // Older nodes may not accept a longer entry.
         let knows = |feature: Feature| cluster_version >= feature.since();
         let (least, most) = SIZE_LIMITS.into_inner();
         let most = if knows(Feature::LargeEffects) { most } else { least };
         Self {
-            bytes_max: runner.bytes_max().clamp(least, most),
+            bytes_max: bytes_max.clamp(least, most),
             sent_max: SENT_BYTES_MAX,
             held_max: if knows(Feature::LargeKeys) {
                 HELD_BYTES_MAX

@@ -40,7 +40,7 @@ pub fn run(
 ) -> Result<Option<Ran>, EngineError> {
     let mut txn = Txn::new(state);
     let scope = Scope::new(slot, run, free);
-    let size_limit = SizeLimit::new(setting.cluster_version, runner);
+    let size_limit = SizeLimit::new(setting.cluster_version, runner.bytes_max());
     let mut place = Place::new(database, Some(&scope), None, size_limit);
     let ran = run_on(
         &mut txn,
@@ -87,7 +87,7 @@ pub fn read(
             database,
             Some(&scope),
             None,
-            SizeLimit::new(setting.cluster_version, runner),
+            SizeLimit::new(setting.cluster_version, runner.bytes_max()),
         )
     };
     let watched = (database, &run.watched[..]);
