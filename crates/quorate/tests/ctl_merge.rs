@@ -8,7 +8,8 @@ use crate::support::{Cluster, ask, bulk, ok, until};
 
 #[test]
 fn shards_on_different_stores_are_merged_on_request_although_the_scheduler_is_off() {
-    let cluster = Cluster::start(4, &["--schedule", "off"]);
+    // Only the controller's leader remembers the recent operations, so a busy machine must not cause an election.
+    let cluster = Cluster::start(4, &["--schedule", "off", "--election-ticks", "40"]);
     let ctl = |words: &str| answered(&cluster, 0, words);
     let mut client = cluster.client(0);
     for n in 0..100 {

@@ -24,10 +24,10 @@ fn wait_held(cluster: &Cluster, controllers: &[u64], stores: &[u64]) {
             let wanted = if row["shard"] == 0 { controllers } else { stores };
             row["stores"] == json!(wanted) && row["learners"] == json!([]) && row["joint"] == json!([])
         };
-        // The load may have split shards, so what counts is that every slot is listed.
+        // The load may have split shards, so what counts is that every slot, the controller and the coordinator are listed.
         let width = |row: &Value| Some(row["last-slot"].as_u64()? + 1 - row["first-slot"].as_u64()?);
         let slots: Vec<u64> = rows.iter().filter_map(width).collect();
-        if slots.iter().sum::<u64>() == 16384 && rows.len() == slots.len() + 1 && rows.iter().all(is_held) {
+        if slots.iter().sum::<u64>() == 16384 && rows.len() == slots.len() + 2 && rows.iter().all(is_held) {
             return;
         }
         assert!(Instant::now() < deadline, "{rows:#?}");

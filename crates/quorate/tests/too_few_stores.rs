@@ -56,14 +56,16 @@ fn shards_keep_their_replica_with_two_nodes_and_get_three_with_three() {
     }
     cluster.add(&["--join", &first]);
     cluster.wait_ready();
-    let all = u64::from(SHARDS) + 1;
+    let all = u64::from(SHARDS) + 2;
     let alone = vec![vec![1]; all as usize];
     let began = Instant::now();
     while began.elapsed() < ROUNDS {
         assert_eq!(stores_of_shards(&cluster), alone);
         std::thread::sleep(Duration::from_millis(100));
     }
-    let lacks = format!("{SHARDS} shards and the controller have 1 of 3 replicas: there are too few stores");
+    let lacks = format!(
+        "{SHARDS} shards, the controller and the coordinator have 1 of 3 replicas: there are too few stores"
+    );
     let (out, _) = run_ctl(&cluster, "moves");
     assert!(out.contains(&lacks), "{out}");
     let (_, err) = run_ctl(&cluster, "stores");
@@ -96,7 +98,8 @@ fn shards_keep_their_replica_with_two_nodes_and_get_three_with_three() {
     until("both others report the shortage", || {
         shortages(&cluster) == [Some(all); 2]
     });
-    let lacks = format!("{SHARDS} shards and the controller have 2 of 3 replicas: store 3 is down");
+    let lacks =
+        format!("{SHARDS} shards, the controller and the coordinator have 2 of 3 replicas: store 3 is down");
     until("it is known to be down", || {
         run_ctl(&cluster, "moves").0.contains(&lacks)
     });

@@ -148,7 +148,7 @@ fn every_connection_sees_the_whole_node() {
     }
     let mut ids = Vec::new();
     for client in &mut clients {
-        assert!(matches!(ask(client, "QUORATE STATUS"), Reply::Array(rows) if rows.len() == 9));
+        assert!(matches!(ask(client, "QUORATE STATUS"), Reply::Array(rows) if rows.len() == 10));
         for shard in 1..=8 {
             assert!(matches!(
                 ask(client, &format!("QUORATE DIGEST {shard}")),
@@ -173,7 +173,7 @@ fn every_connection_sees_the_whole_node() {
     });
     // Nothing has left the node, so nothing has needed a session.
     assert_eq!(metric(node, "store_forwards_total"), 0.0);
-    assert_eq!(page(node, "/status").matches("\"lease_held\"").count(), 9);
+    assert_eq!(page(node, "/status").matches("\"lease_held\"").count(), 10);
     node.signal(Signal::TERM);
     assert!(node.wait_exit(PATIENCE).success());
 }

@@ -30,7 +30,7 @@ fn write_all(cluster: &Cluster, via: usize, value: &str) {
 
 #[test]
 fn once_all_is_well_any_zone_can_die() {
-    let mut cluster = Cluster::alone_with(&["--label", "zone=a"]);
+    let mut cluster = Cluster::alone_with(&["--label", "zone=a", "--shards", &SHARDS.to_string()]);
     let first = cluster.nodes[0].addr();
     let mut written = "none";
     write_all(&cluster, 0, written);

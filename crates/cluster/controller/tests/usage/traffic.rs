@@ -27,6 +27,7 @@ fn with_clients(seed: u64, stores: u64, at: &[u64], crossing_percent: u64) -> Mo
 
 fn merged(seed: u64, at: &[u64]) -> Model {
     let mut model = with_clients(seed, 3, at, 10);
+    model.data = vec![Spread(Slots, 0..KEYS, 200 * MIB)];
     model.run(60);
     assert!(model.count(Slots) == 1, "crossed borders go: {:?}", model.orders);
     assert!(model.has_done(Reason::Crossing));
@@ -128,7 +129,8 @@ pub(super) fn borders_stay_unless_removing_them_is_allowed_and_pays(seed: u64) {
         |model| model.clients.crossing_percent = 0,
         |model| model.reads.clear(),
         |model| model.reads[0].2 = HEAVY,
-        |model| model.data = vec![Spread(Slots, 0..KEYS, 200 * MIB)],
+        // One shard would soon be split for its size.
+        |model| model.data = vec![Spread(Slots, 0..KEYS, 3_500 * MIB)],
         // A burst of crossing commands within a lasting load.
         |model| {
             for (percent, seconds) in [(0, 20), (100, 2), (0, 0)] {

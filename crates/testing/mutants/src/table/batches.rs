@@ -310,7 +310,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/store/src/store/handover.rs",
-        original: "&& `now_us < until_us`",
+        original: "if `times.mono_us < until_us`",
         replacement: "false",
     },
     Mutant {

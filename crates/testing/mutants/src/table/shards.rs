@@ -182,7 +182,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "splits",
         check: "a process stops only for what its disks do",
         file: "crates/cluster/store/src/membership/split.rs",
-        original: "campaigns, } = `new_replica`;", replacement: "NewReplica { batch: quorate_storage::engine::BatchSeq(0), ..new_replica }",
+        original: "watches, } = `new_replica`;", replacement: "NewReplica { batch: quorate_storage::engine::BatchSeq(0), ..new_replica }",
     },
     Mutant {
         area: "time",
