@@ -7,19 +7,12 @@
 //!
 //! Codes such as C21 name rules in `docs/internals/rules.md`.
 
-use std::collections::BTreeMap;
-
 use quorate_proto::WatchTable;
 use quorate_raft::Message;
-use quorate_storage::ShardId;
 
 use super::Store;
 use crate::error::StoreError;
 use crate::time::Times;
-
-/// The `TimeoutNow` messages that are not sent yet, each with the time at which it is sent in any case. To Raft that is only
-/// a slow network.
-pub(super) type Handovers = BTreeMap<ShardId, (Message, u64)>;
 
 impl Store {
     /// Sends a `TimeoutNow` of the Raft core, now or later.

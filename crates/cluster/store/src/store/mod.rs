@@ -78,10 +78,11 @@ pub use may_stop::obstacles_to_stop;
 pub use status::ReplicaStatus;
 pub use under_replicated::replicas_wanted;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_proto::{ControlCommand, KeyEvents, PeerMessage, UnknownReason};
-use quorate_raft::Buffers;
+use quorate_raft::{Buffers, Message};
 use quorate_storage::ShardId;
 use quorate_storage::engine::EngineError;
 
@@ -115,7 +116,6 @@ use crate::store::apply_queue::ApplyQueue;
 use crate::store::archive_hold::ArchiveHold;
 use crate::store::ended_logs::EndedLogs;
 use crate::store::follower_reads::FollowerReads;
-use crate::store::handover::Handovers;
 use crate::store::hibernation::Hibernation;
 use crate::store::in_doubt::InDoubt;
 use crate::store::marks::OnePhaseCommits;
@@ -143,7 +143,9 @@ pub struct Store {
     ended_logs: EndedLogs,
     control: Control,
     coordinator: Coordinators,
-    handovers: Handovers,
+    /// The `TimeoutNow` messages that are not sent yet, each with the time at which it is sent in any case. To Raft that is
+    /// only a slow network.
+    handovers: BTreeMap<ShardId, (Message, u64)>,
     users: UserCopy,
     services: Services,
     unknown_shards: UnknownShards,

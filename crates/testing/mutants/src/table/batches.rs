@@ -320,7 +320,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "batches",
         check: "a coordinator hands over",
         file: "crates/cluster/store/src/store/handover.rs",
-        original: "now_us + `election_us / 2`",
+        original: "times.mono_us + `self.host.options.election_timeout_us() / 2`",
         replacement: "u64::MAX / 2",
     },
     Mutant {

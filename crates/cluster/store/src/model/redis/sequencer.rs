@@ -26,7 +26,7 @@ use quorate_model_redis::cross_shard::locks::may_use_undeclared_keys;
 use quorate_model_redis::scripts::scripted;
 use quorate_model_redis::watches::Watches;
 use quorate_model_redis::{key_of_query, slots_of_query};
-use quorate_proto::{Answer, Delay, LockSlots, Op, Outcome, Query, Unsplittable};
+use quorate_proto::{Answer, Delay, IntactWatch, LockSlots, Op, Outcome, Query, Unsplittable};
 use quorate_raft::{Index, Term};
 use quorate_storage::engine::EngineError;
 
@@ -38,7 +38,6 @@ use super::participant::written_slots::WrittenSlots;
 use super::queue::Queue;
 use super::script_reads::ScriptReads;
 use super::waits::Waits;
-use super::watch_handover::Inheritance;
 use super::written_keys::WrittenKeys;
 use super::yield_queue::YieldQueue;
 use crate::model::context::ShardState;
@@ -69,6 +68,20 @@ pub(crate) struct Sequencer {
     pub(super) logged_slots: WrittenSlots,
     /// The store drains this after each call that may end a request.
     pub(crate) output: Output,
+}
+
+/// Watches of an earlier leader, on a replica that does not lead with them yet.
+#[derive(Debug)]
+pub(super) struct Inheritance {
+    /// The watches and the index at which they are intact, until the replica has applied that.
+    pub(super) pending: Option<(Index, Vec<IntactWatch>)>,
+    pub(super) received_us: u64,
+}
+
+impl Inheritance {
+    pub(super) fn is_adopted(&self) -> bool {
+        self.pending.is_none()
+    }
 }
 
 /// The requests that have ended in the sequencer.

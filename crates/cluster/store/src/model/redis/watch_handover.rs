@@ -12,25 +12,11 @@ use quorate_proto::IntactWatch;
 use quorate_raft::Index;
 use quorate_request::Span;
 
-use super::sequencer::Sequencer;
+use super::sequencer::{Inheritance, Sequencer};
 use crate::model::context::ShardState;
 
 /// A replica that is not elected within this time drops the watches, since they cost it a lookup for each write.
 const KEPT_US: u64 = 10_000_000;
-
-/// Watches of an earlier leader, on a replica that does not lead with them yet.
-#[derive(Debug)]
-pub(super) struct Inheritance {
-    /// The watches and the index at which they are intact, until the replica has applied that.
-    pending: Option<(Index, Vec<IntactWatch>)>,
-    received_us: u64,
-}
-
-impl Inheritance {
-    pub(super) fn is_adopted(&self) -> bool {
-        self.pending.is_none()
-    }
-}
 
 impl Sequencer {
     pub(crate) fn has_watches(&self) -> bool {

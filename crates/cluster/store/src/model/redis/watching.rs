@@ -8,8 +8,7 @@
 use quorate_model_redis::watches::{self, BYTES_MAX, Origin, Watches};
 use quorate_proto::{Answer, Op, Query};
 
-use super::sequencer::Sequencer;
-use super::watch_handover::Inheritance;
+use super::sequencer::{Inheritance, Sequencer};
 use crate::model::context::ShardState;
 use crate::time::Times;
 
