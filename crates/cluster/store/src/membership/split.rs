@@ -339,6 +339,10 @@ pub(crate) fn campaign_for_child(host: &mut Host, shards: &mut Shards, at: usize
         replica.reconfiguration.campaign_for(0);
         return Ok(());
     }
+    // A majority has answered the pre-vote, so it exists. Another term would void the votes that slow disks are still syncing.
+    if replica.raft.role() == Role::Candidate {
+        return Ok(());
+    }
     let shard = replica.descriptor().shard;
     replica.raft.campaign().map_err(StoreError::raft(shard))?;
     replica.mark_dirty(host);

@@ -205,4 +205,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         replacement: "let behind_ms = command.behind_ms.filter(|_| self.shard.descriptor.replica.0 % 2 == 0);
             self.shard.apply(state, &Command { behind_ms, ..command.clone() })",
     },
+    Mutant {
+        area: "split",
+        name: "campaign-voids-its-votes",
+        breaks: "a new shard's candidate begins a term at each tick, so slow votes never count",
+        suite: "batches",
+        check: "the first campaign succeeds",
+        file: "crates/cluster/store/src/membership/split.rs",
+        original: "if `replica.raft.role() == Role::Candidate`",
+        replacement: "false",
+    },
 ];

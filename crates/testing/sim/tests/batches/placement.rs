@@ -18,6 +18,7 @@ scenes! {
     keys_goes_on_where_it_began_while_leaders_change
     a_chosen_leader_stays_and_others_return
     a_merge_does_not_wait_for_a_transaction_that_waits_for_it
+    a_new_shard_waits_for_votes_that_take_longer_than_a_tick
 }
 
 const SPLIT: Manage = Manage::Split {
@@ -249,5 +250,21 @@ fn a_merge_does_not_wait_for_a_transaction_that_waits_for_it(seed: u64) -> Playe
             world.replica(A, 2).is_none_or(|right| right.frozen)
         })?;
     expect(&stage.reply(transaction)?, "[2 2]")?;
+    stage.end()
+}
+
+fn a_new_shard_waits_for_votes_that_take_longer_than_a_tick(seed: u64) -> Played {
+    let mut stage = filled(seed)?;
+    stage.world.filter(|passing| match passing.kind() {
+        MessageKind::VoteResponse => Verdict::Delay(70 * MILLISECOND),
+        _ => Verdict::Pass,
+    });
+    stage.world.wish(B, SHARD_B, SPLIT);
+    stage
+        .world
+        .wait_until("the first campaign succeeds", SECOND, |world| {
+            let child = *world.shards().last().unwrap();
+            child > stage.decider && world.leader_of(child) == Some(B)
+        })?;
     stage.end()
 }
