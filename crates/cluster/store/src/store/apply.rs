@@ -283,7 +283,7 @@ impl Store {
         }
         if replica.model.sequencer().is_some_and(Sequencer::has_inheritance) {
             replica.with_sequencer(&mut self.host, |sequencer, shard, _| {
-                sequencer.adopt_watches(shard)
+                sequencer.adopt_watches(shard, times.mono_us)
             });
         }
         if replica.model.has_sweep_backlog() {

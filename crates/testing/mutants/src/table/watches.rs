@@ -120,8 +120,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/store/src/model/redis/watch_handover.rs",
-        original: "``if shard.applied.index <= index && !intact.is_empty() {",
-        replacement: "let index = index.max(shard.applied.index);",
+        original: "|(index, _)| `*index == shard.applied.index`",
+        replacement: "*index <= shard.applied.index",
     },
     Mutant {
         area: "transactions",

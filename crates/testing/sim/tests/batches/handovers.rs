@@ -16,6 +16,7 @@ scenes! {
     a_write_between_a_split_and_a_merge_breaks_the_watch
     a_write_behind_the_handover_breaks_the_watch
     a_lost_handover_breaks_the_watch
+    a_leader_that_returns_knows_what_became_of_its_watches
     a_watch_that_comes_too_late_is_not_adopted
 }
 
@@ -168,12 +169,30 @@ fn a_write_behind_the_handover_breaks_the_watch(seed: u64) -> Played {
     exec_after(stage(seed)?, meanwhile, "nil")
 }
 
+/// No watches are handed over, so only the first leader has the watch. It applies the other one's write as a follower.
+fn a_leader_that_returns_knows_what_became_of_its_watches(seed: u64) -> Played {
+    for (command, expected) in [("set f 1", "[1]"), (WRITE, "nil")] {
+        let meanwhile = |stage: &mut Stage| {
+            lose_watches(stage);
+            transfer(stage)?;
+            stage.check(A, command, "OK")?;
+            stage.world.transfer_leader(SHARD_B, B).map(drop)
+        };
+        exec_after(stage(seed)?, meanwhile, expected)?;
+    }
+    Ok(())
+}
+
+fn lose_watches(stage: &mut Stage) {
+    stage.world.filter(|passing| match passing.kind() {
+        MessageKind::Watches => Verdict::Drop,
+        _ => Verdict::Pass,
+    });
+}
+
 fn a_lost_handover_breaks_the_watch(seed: u64) -> Played {
     let meanwhile = |stage: &mut Stage| {
-        stage.world.filter(|passing| match passing.kind() {
-            MessageKind::Watches => Verdict::Drop,
-            _ => Verdict::Pass,
-        });
+        lose_watches(stage);
         transfer(stage)
     };
     exec_after(stage(seed)?, meanwhile, "nil")

@@ -109,8 +109,8 @@ impl Sequencer {
         // Raft may have refused the split, which is then beyond the end of the log.
         (self.queue.awaited_split)
             .take_if(|split| *split <= shard.applied.index || *split > shard.last_taken());
-        if self.has_inheritance() {
-            // V5: the inherited watches are in doubt up to the end of this term's log.
+        if self.has_watches() {
+            // V4: watches from before this term are in doubt up to the end of the log.
             self.own_watches(shard);
         }
         let first = self

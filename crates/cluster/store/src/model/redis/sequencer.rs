@@ -60,28 +60,17 @@ pub(crate) struct Sequencer {
     pub(super) yielding: YieldQueue,
     pub(super) optimistic_reads: OptimisticReads,
     pub(super) watches: Watches,
-    /// The term in which this replica led when `watches` was created.
+    /// The term in which this replica led when `watches` was last used.
     pub(super) watches_term: Option<Term>,
-    pub(super) inheritance: Option<Inheritance>,
+    /// Another leader's watches and the index at which they are intact, until the replica has applied that.
+    pub(super) inheritance: Option<(Index, Vec<IntactWatch>)>,
+    /// Since when the replica has had watches without leading.
+    pub(super) watches_unused_since_us: Option<u64>,
     /// The keys of the writes in the Raft log, with their indexes.
     pub(super) logged: WrittenKeys,
     pub(super) logged_slots: WrittenSlots,
     /// The store drains this after each call that may end a request.
     pub(crate) output: Output,
-}
-
-/// Watches of an earlier leader, on a replica that does not lead with them yet.
-#[derive(Debug)]
-pub(super) struct Inheritance {
-    /// The watches and the index at which they are intact, until the replica has applied that.
-    pub(super) pending: Option<(Index, Vec<IntactWatch>)>,
-    pub(super) received_us: u64,
-}
-
-impl Inheritance {
-    pub(super) fn is_adopted(&self) -> bool {
-        self.pending.is_none()
-    }
 }
 
 /// The requests that have ended in the sequencer.
@@ -223,7 +212,7 @@ impl Sequencer {
     pub(crate) fn tick(&mut self, shard: &ShardState<'_>, times: Times, timeouts: Timeouts) {
         self.tick_locks(shard, timeouts);
         self.optimistic_reads.tick();
-        self.tick_inheritance(shard, times.mono_us);
+        self.expire_unused_watches(shard, times.mono_us);
         self.drop_applied_overlay(shard.applied.index);
         self.script_reads.forget_ended();
         self.function_leases.follow_term(shard, times.mono_us);

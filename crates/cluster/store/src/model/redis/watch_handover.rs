@@ -12,10 +12,10 @@ use quorate_proto::IntactWatch;
 use quorate_raft::Index;
 use quorate_request::Span;
 
-use super::sequencer::{Inheritance, Sequencer};
+use super::sequencer::Sequencer;
 use crate::model::context::ShardState;
 
-/// A replica that is not elected within this time drops the watches, since they cost it a lookup for each write.
+/// A replica that does not lead for this long drops its watches, since they cost it a lookup for each write.
 const KEPT_US: u64 = 10_000_000;
 
 impl Sequencer {
@@ -25,13 +25,13 @@ impl Sequencer {
 
     /// The intact watches on the keys of `span`. A table may still have keys that a split has given away, and has not seen
     /// their writes since.
-    pub(crate) fn intact_watches(&mut self, shard: &ShardState<'_>, span: &Span) -> Vec<IntactWatch> {
+    pub(crate) fn intact_watches(&self, shard: &ShardState<'_>, span: &Span) -> Vec<IntactWatch> {
         let slots = span.slots();
         let is_in_span = |watch: &IntactWatch| match watch.database {
             0 => slots.contains(&slot_of(&watch.key)),
             _ => *span == shard.descriptor.span,
         };
-        self.own_watches(shard).intact().filter(is_in_span).collect()
+        self.watches.intact().filter(is_in_span).collect()
     }
 
     /// Takes watches that are intact at `index`.
@@ -41,14 +41,9 @@ impl Sequencer {
         (index, intact): (Index, Vec<IntactWatch>),
         now_us: u64,
     ) {
-        if shard.applied.index <= index && !intact.is_empty() {
-            self.own_watches(shard);
-            self.forget_watches();
-            self.inheritance = Some(Inheritance {
-                pending: Some((index, intact)),
-                received_us: now_us,
-            });
-            self.adopt_watches(shard);
+        if !intact.is_empty() {
+            (self.inheritance, self.watches_unused_since_us) = (Some((index, intact)), None);
+            self.adopt_watches(shard, now_us);
         }
     }
 
@@ -59,36 +54,22 @@ impl Sequencer {
 
     /// Adopts the inherited watches if the replica has reached their index. Called whenever it has applied entries.
     #[cold]
-    pub(crate) fn adopt_watches(&mut self, shard: &ShardState<'_>) {
-        self.own_watches(shard);
-        let Some(Inheritance { pending, received_us }) = &mut self.inheritance else {
-            return;
-        };
-        let Some((index, intact)) = pending.take_if(|(index, _)| *index <= shard.applied.index) else {
-            return;
-        };
+    pub(crate) fn adopt_watches(&mut self, shard: &ShardState<'_>, now_us: u64) {
+        let reached = self
+            .inheritance
+            .take_if(|(index, _)| *index <= shard.applied.index);
         // Entries after the index may have broken the watches unseen.
-        if index < shard.applied.index {
-            self.inheritance = None;
-            return;
-        }
-        self.watches.adopt(intact, *received_us);
-        if shard.serves() {
-            self.lead_with_inherited_watches(shard);
+        if let Some((_, intact)) = reached.filter(|(index, _)| *index == shard.applied.index) {
+            self.watches.adopt(intact, now_us);
+            self.watches_term = None;
         }
     }
 
-    pub(super) fn lead_with_inherited_watches(&mut self, shard: &ShardState<'_>) {
-        self.inheritance = None;
-        self.watches.doubt_all(shard.last_taken().0);
-    }
-
-    pub(super) fn tick_inheritance(&mut self, shard: &ShardState<'_>, now_us: u64) {
-        if (self.inheritance.as_ref()).is_some_and(|kept| now_us > kept.received_us + KEPT_US) {
-            self.own_watches(shard);
-            if self.inheritance.take().is_some_and(|kept| kept.is_adopted()) {
-                self.watches = Watches::default();
-            }
+    pub(super) fn expire_unused_watches(&mut self, shard: &ShardState<'_>, now_us: u64) {
+        if shard.serves() || !self.has_watches() && !self.has_inheritance() {
+            self.watches_unused_since_us = None;
+        } else if now_us > *self.watches_unused_since_us.get_or_insert(now_us) + KEPT_US {
+            self.forget_watches();
         }
     }
 

@@ -8,7 +8,7 @@
 use quorate_model_redis::watches::{self, BYTES_MAX, Origin, Watches};
 use quorate_proto::{Answer, Op, Query};
 
-use super::sequencer::{Inheritance, Sequencer};
+use super::sequencer::Sequencer;
 use crate::model::context::ShardState;
 use crate::time::Times;
 
@@ -34,16 +34,12 @@ pub(super) fn origin_of(shard: &ShardState<'_>, times: Times) -> Origin {
 }
 
 impl Sequencer {
-    /// The table of watches. It is reset when this replica begins or ceases to lead (V4), unless it was inherited for that
-    /// purpose (V5).
+    /// The table of watches. Applied entries break them whoever leads, but only a leader knows which keys the unapplied
+    /// entries write, and only for those of its own term (V4).
     pub(super) fn own_watches(&mut self, shard: &ShardState<'_>) -> &mut Watches {
         let leads_in = shard.serves().then(|| shard.raft.term());
-        if std::mem::replace(&mut self.watches_term, leads_in) != leads_in {
-            if leads_in.is_some() && self.inheritance.as_ref().is_some_and(Inheritance::is_adopted) {
-                self.lead_with_inherited_watches(shard);
-            } else {
-                self.watches = Watches::default();
-            }
+        if std::mem::replace(&mut self.watches_term, leads_in) != leads_in && leads_in.is_some() {
+            self.watches.doubt_all(shard.last_taken().0);
         }
         &mut self.watches
     }
