@@ -409,7 +409,7 @@ fn one_huge_batch_is_no_congestion_and_two_are() {
     };
     let mut engine = LsmEngine::from(Threads::none(&scratch.0, options).unwrap());
     for is_congested in [false, true] {
-        let changes = vec![(key(0), Some(vec![0; 2 << 20].into()))];
+        let changes = vec![(key(0), Some(vec![0; 8 << 20].into()))];
         let huge = PreparedBatch::new(WriteBatch { changes }).unwrap();
         engine.write_prepared(huge, WriteBatch::default()).unwrap();
         assert_eq!(engine.is_congested(), is_congested);
