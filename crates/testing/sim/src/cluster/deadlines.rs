@@ -1,5 +1,6 @@
 //! Checks that a worker answers each client request exactly once, and by its deadline. A request's timeout may start
-//! anew whenever an earlier request of its connection and target succeeds, or the worker hears of long work (O8).
+//! anew whenever an earlier request of its connection and target succeeds, or the worker hears of long work
+//! (O8 in `docs/internals/rules.md`).
 
 use std::collections::BTreeMap;
 
