@@ -153,6 +153,14 @@ impl Copies {
         neighbor: &Descriptor,
     ) -> Result<MergeBody, EngineError> {
         let to = neighbor.space;
+        // A shard has one copy. If merges with both of its neighbors asked in turns, each would begin it anew for ever.
+        let is_recent =
+            |asked: &LastRequest| host.ticks() < asked.tick + u64::from(host.options.election_ticks);
+        if (self.0.get(&of.shard))
+            .is_some_and(|(_, asked)| asked.neighbor != neighbor.shard && is_recent(asked))
+        {
+            return Ok(MergeBody::Refused);
+        }
         let mut copy = match self.0.remove(&of.shard) {
             Some((copy, _)) if copy.rows.is_of(of) && copy.target() == to => copy,
             outdated => {

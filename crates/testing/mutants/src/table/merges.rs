@@ -203,4 +203,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         original: "`host.spaces.undeleted.is_contested(to, of.shard)`",
         replacement: "false",
     },
+    Mutant {
+        area: "merges",
+        name: "copy-for-both-neighbors",
+        breaks: "F8: two merges begin one shard's copy anew in turns",
+        suite: "merges",
+        check: "both merges are answered",
+        file: "crates/cluster/store/src/membership/copying.rs",
+        original: "`asked.neighbor != neighbor.shard` && is_recent(asked)",
+        replacement: "false",
+    },
 ];

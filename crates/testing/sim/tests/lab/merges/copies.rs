@@ -140,3 +140,35 @@ pub(super) fn two_copies_into_one_space_do_not_wait_for_each_other(seed: u64) ->
     assert_all_are(&mut world, "a")?;
     close(world)
 }
+
+/// Regression test (seed 1798818555472167 of `everything`): the middle shard is the narrowest, so both merges copy it.
+pub(super) fn a_shard_is_copied_for_one_neighbor_at_a_time(seed: u64) -> Result<(), Violation> {
+    let mut setup = Setup::new(3).shards(3).seed(seed);
+    (
+        setup.plan.store.frozen_copy_bytes_max,
+        setup.plan.store.work_rows_max,
+    ) = (0, 2);
+    let mut world = ready(setup)?;
+    world.wait_until("the keys are converted", PATIENCE_US, World::is_converted)?;
+    let middle = split(&mut world, 2, 6_000)?;
+    merge(&mut world, 1, 2)?;
+    let left = *world.shards().last().unwrap();
+    for shard in [left, middle, 3] {
+        let key = format!("{{{}}}set", key_in(&world, shard));
+        fill_set(&mut world, &key, MEMBERS)?;
+    }
+    append_to_all(&mut world, "a")?;
+    for shard in [left, middle] {
+        world.transfer_leader(shard, 0)?;
+    }
+    world.run_for(2 * SECOND)?;
+    let requests = [(left, middle), (middle, 3)].map(|(left, right)| {
+        let (right, is_automatic) = (ShardId(right), false);
+        world.wish(0, left, Manage::Merge { right, is_automatic })
+    });
+    world.wait_until("both merges are answered", 10 * SECOND, |world| {
+        requests.iter().all(|id| world.told(*id).is_some())
+    })?;
+    assert_all_are(&mut world, "a")?;
+    close(world)
+}

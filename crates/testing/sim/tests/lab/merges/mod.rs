@@ -12,7 +12,8 @@ use quorate_store::ClientOutcome;
 
 use self::copies::{
     a_copy_that_a_crash_has_ended_leaves_no_rows, a_flush_during_a_copy_brings_no_key_back,
-    two_copies_into_one_space_do_not_wait_for_each_other, writes_during_a_copy_reach_the_merged_shard,
+    a_shard_is_copied_for_one_neighbor_at_a_time, two_copies_into_one_space_do_not_wait_for_each_other,
+    writes_during_a_copy_reach_the_merged_shard,
 };
 use self::races::{
     a_backup_gets_one_view_of_a_merged_shard, a_frozen_leader_serves_no_read_under_its_lease,
@@ -477,6 +478,7 @@ scenes! {
     a_flush_during_a_copy_brings_no_key_back,
     a_copy_that_a_crash_has_ended_leaves_no_rows,
     two_copies_into_one_space_do_not_wait_for_each_other,
+    a_shard_is_copied_for_one_neighbor_at_a_time,
     a_backup_gets_one_view_of_a_merged_shard,
     replicas_without_state_learn_of_their_merge,
     a_request_for_a_frozen_shard_is_refused_when_the_shard_ends,
