@@ -148,10 +148,11 @@ pub(crate) fn next_step(
     let Some(old) = conf.learners.iter().find(|id| !has(wanted, **id)) else {
         return MembershipStep::Nothing;
     };
-    // M2: the old replicas stay until the new voters have caught up.
+    // M2: the old replicas stay until the new voters have caught up, if going back to them would give more copies.
     let wanted_ids = wanted.iter().map(|(id, _)| *id);
     let late = behind(&mut wanted_ids.filter(|id| !has(&membership.before, *id)));
-    if !late.is_empty() && can_roll_back(conf, membership) {
+    let had_more = wanted.len() - late.len() < membership.before.len();
+    if !late.is_empty() && had_more && can_roll_back(conf, membership) {
         return MembershipStep::Wait(late);
     }
     change(

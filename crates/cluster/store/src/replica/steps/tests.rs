@@ -162,6 +162,27 @@ fn m2_a_change_is_rolled_back_by_the_same_steps() {
     assert!(membership.has_removed(ReplicaId(4)));
 }
 
+/// Regression test (seed 1798818555472669 of `everything`): the shard went back from two working voters to one.
+#[test]
+fn m2_a_shard_that_has_grown_does_not_go_back_to_fewer_copies() {
+    let (mut conf, mut membership) = three();
+    set_wanted(&conf, &mut membership, places(&[(1, 1)])).unwrap();
+    walk(&mut conf, &mut membership);
+    set_wanted(&conf, &mut membership, places(&[(4, 4), (5, 5), (6, 6)])).unwrap();
+    let own = ReplicaId(4);
+    while conf.learners != ids(&[1]) {
+        match next_step(&conf, &membership, own, |_| true) {
+            MembershipStep::Propose(change) => apply(&mut conf, &mut membership, &change),
+            other => panic!("{other:?}"),
+        }
+    }
+    let removal = vec![single(ConfChangeKind::Remove, ReplicaId(1))];
+    assert_eq!(
+        next_step(&conf, &membership, own, |id| id != ReplicaId(6)),
+        change(ConfChangeTransition::Auto, removal)
+    );
+}
+
 #[test]
 fn x_05_a_replica_id_is_not_used_again() {
     let (mut conf, mut membership) = three();
