@@ -369,6 +369,8 @@ fn work_is_not_announced_behind_a_write_that_failed() {
     for failure in [
         ClientOutcome::NotApplied(Refusal::Busy),
         ClientOutcome::Unknown(UnknownReason::Timeout),
+        // Seed 1798818555472419 of the profile `everything`.
+        ClientOutcome::NotApplied(Refusal::SessionFromFuture),
     ] {
         let mut node = session(PipelineOrder::Work);
         send(&mut node, "HSET a f 1; LPUSH q a; LLEN q; PUBLISH news a");

@@ -40,9 +40,9 @@ impl Failures {
 
     /// Records a write that has ended with another outcome than an answer.
     pub(super) fn add(&mut self, mut entry_id: u32, mut footprint: Footprint, outcome: &ClientOutcome) {
-        use Refusal::{KeyTooLong, OtherCommand, SessionFromFuture};
-        // As in Redis, a pipeline continues after an error that the client itself has caused.
-        if let ClientOutcome::NotApplied(KeyTooLong | OtherCommand | SessionFromFuture) = outcome {
+        // As in Redis, a pipeline continues after an error that the client itself has caused. A session from the future is
+        // no such error: a node's wrong clock causes it, and other shards may accept the session.
+        if let ClientOutcome::NotApplied(Refusal::KeyTooLong | Refusal::OtherCommand) = outcome {
             return;
         }
         if let Some(other) = self.0 {
