@@ -34,7 +34,7 @@ use crate::violation::Violation;
 
 /// Iterations within one turn after which the store counts as stuck in a loop.
 pub(super) const ROUNDS_MAX: usize = 1000;
-/// The limit for consecutive steps of log housekeeping. Simulated logs only have a few dozen segments.
+/// The limit for consecutive steps of log housekeeping that do not make the log smaller.
 const MAINTAIN_STEPS: usize = 3_000;
 
 /// Picks reads that are deferred once, as if their answers were too long. Scripted clients and operators have higher
@@ -399,12 +399,21 @@ impl Worker {
 
     /// Housekeeping of the log. As in the server, it waits while a large batch is written.
     pub(super) fn maintain(&mut self) -> Result<(), Stop> {
-        for _ in 0..=MAINTAIN_STEPS {
-            if self.queue.is_busy() || !self.log.maintain()? {
-                return Ok(());
+        // A log of large entries may have a thousand segments to free, so only steps without progress count.
+        let mut bytes = u64::MAX;
+        loop {
+            for _ in 0..MAINTAIN_STEPS {
+                if self.queue.is_busy() || !self.log.maintain()? {
+                    return Ok(());
+                }
+            }
+            let before = std::mem::replace(&mut bytes, self.log.bytes_on_disk());
+            if bytes >= before {
+                return Err(Stop::Endless(format!(
+                    "{MAINTAIN_STEPS} steps have freed nothing"
+                )));
             }
         }
-        Err(Stop::Endless(format!("{MAINTAIN_STEPS} steps and no end")))
     }
 }
 
