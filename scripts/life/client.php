@@ -50,6 +50,11 @@ function answer(&$link, $op, $args)
             $pipe->del("$key:$n");
         }
         $replies = checked($link, $pipe->exec());
+        if ($replies === false) {
+            // The node has closed the connection during the send, which phpredis reports only by a notice.
+            $link->close();
+            throw new RedisException('the connection is closed');
+        }
         $found = [];
         for ($n = 1; $n < count($replies); $n += 3) {
             $found[judge($replies[$n], $text, (int) $size)] = true;
