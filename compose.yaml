@@ -121,6 +121,7 @@ services:
     volumes: [s6:/data]
 
   # Once: stores s4 to s6 become group 2. Done again, it changes nothing.
+  # A store that registers once there are two groups joins neither, so all six must be there first.
   groups:
     <<: *node
     restart: "no"
@@ -131,7 +132,8 @@ services:
     command:
       - |
         for attempt in {1..60}; do
-          quorate ctl group remove 1 s4:7001 s5:7001 s6:7001 &&
+          quorate ctl group add 1 s1:7001 s2:7001 s3:7001 &&
+            quorate ctl group remove 1 s4:7001 s5:7001 s6:7001 &&
             quorate ctl join 2=s4:7001,s5:7001,s6:7001 && exit 0
           sleep 1
         done
