@@ -124,7 +124,9 @@ fn a_default_cluster_follows_its_clients_and_gives_a_new_group_its_share() {
     let is_shared = |shards: &[Value]| {
         let in_new_group = shards.iter().filter(|row| row["leader"].as_u64() > Some(3));
         let leaders = BTreeSet::from_iter(shards.iter().map(|row| row["leader"].as_u64()));
-        shards.len() == 8 && leaders.len() >= 5 && (3..=6).contains(&in_new_group.count())
+        // Under the first load, some of the eight shards may have been halved before they were merged.
+        let has_first_borders = (0..8).all(|n| shards.iter().any(|row| row["first-slot"] == n * 2048));
+        has_first_borders && leaders.len() >= 5 && (3..=6).contains(&(in_new_group.count() * 8 / shards.len()))
     };
     assert!(
         reaches(&cluster, is_shared),
