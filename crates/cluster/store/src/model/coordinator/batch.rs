@@ -39,7 +39,7 @@ const LONG_BYTES_MIN: usize = 1 << 20;
 
 /// Tree pages have a limit apart from that of other rows, because each member of a sorted set is fetched with its whole leaf.
 const FETCHED_PAGE_BYTES_MAX: usize = 1 << 30;
-const READS_TOO_MUCH: &str = "ERR the transaction over slots reads more than its coordinator may hold; read less at a time, or give its keys one hash tag; it has changed nothing";
+const READS_TOO_MUCH: &str = "ERR the transaction over slots reads more than its coordinator may hold, which is at most clients_bytes_max; read less at a time, or give its keys one hash tag; it has changed nothing";
 
 /// The lock timeout doubles for each failed batch of a transaction, at most this many times.
 const DOUBLINGS_MAX: u32 = 3;
