@@ -126,7 +126,9 @@ fn a_default_cluster_follows_its_clients_and_gives_a_new_group_its_share() {
         let leaders = BTreeSet::from_iter(shards.iter().map(|row| row["leader"].as_u64()));
         // Under the first load, some of the eight shards may have been halved before they were merged.
         let has_first_borders = (0..8).all(|n| shards.iter().any(|row| row["first-slot"] == n * 2048));
-        has_first_borders && leaders.len() >= 5 && (3..=6).contains(&(in_new_group.count() * 8 / shards.len()))
+        has_first_borders
+            && leaders.len() >= 5
+            && (3..=6).contains(&(in_new_group.count() * 8 / shards.len()))
     };
     assert!(
         reaches(&cluster, is_shared),

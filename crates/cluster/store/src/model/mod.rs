@@ -83,8 +83,8 @@ pub(crate) use redis::sequencer::Sequencer;
 pub(crate) use redis::summary::Summary;
 pub(crate) use requests::{
     add_prefetches, address_of_body, address_of_op, feature_of, fingerprint, frees_space, has_too_long_key,
-    is_on_keys, is_step_of_batch, may_be_limited, moved_address, moved_address_of_op, named_store,
-    needs_quorum, needs_session, prepare_retry, question_about, slot_of_answer, slot_of_query,
+    has_watches, is_on_keys, is_step_of_batch, may_be_limited, moved_address, moved_address_of_op,
+    named_store, needs_quorum, needs_session, question_about, slot_of_answer, slot_of_query,
     weight_in_shared_entry,
 };
 pub use rounds::{Round, RoundResult};

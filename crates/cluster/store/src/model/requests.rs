@@ -195,12 +195,10 @@ pub(crate) fn question_about(op: &Op) -> Option<Op> {
     key.map(|key| Op::Settle { key })
 }
 
-/// Readies a write that was proposed, and did not run, for another attempt.
-pub(crate) fn prepare_retry(op: &mut Op) {
-    // V3: the verdicts were for its old place in the log, and its marks mean nothing to another leader.
-    op.watched_mut()
-        .iter_mut()
-        .for_each(|(_, verdict)| *verdict = kv::watches::BROKEN);
+/// Whether a write cannot be retried from its log entry, because that has verdicts in place of its watches' marks (V3).
+#[inline]
+pub(crate) fn has_watches(body: &ForwardBody) -> bool {
+    matches!(body, ForwardBody::Write(op) if !op.watched().is_empty())
 }
 
 /// The feature that the cluster version must have before this request is accepted.

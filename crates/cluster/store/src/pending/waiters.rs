@@ -13,8 +13,8 @@ use super::routed::{OrderingQueueKey, Routed, Ticket};
 pub(crate) enum Waiter {
     /// A client of this node.
     Client(Ticket),
-    /// A client of this node whose request may be tried again: a write with an exactly-once session, or see
-    /// [`Waiter::retrying`].
+    /// A client of this node whose request may be tried again: a write with an exactly-once session or with watches,
+    /// or see [`Waiter::retrying`].
     Session(Box<Routed>),
     /// Clients of this node whose SETs are one `Op::Sets`, in their order.
     SetBatch(Vec<Ticket>),

@@ -57,7 +57,7 @@ impl ForLeader {
         let (deadline_us, session) = (routed.deadline_us, routed.request.session);
         let body = routed.request.body.clone();
         let bytes_max = routed.room.bytes_max();
-        let (waiter, request) = if ticket.write && session.is_some() {
+        let (waiter, request) = if ticket.write && session.is_some() || model::has_watches(&body) {
             (Waiter::Session(routed), None)
         } else {
             (Waiter::Client(ticket), Some(routed))

@@ -17,7 +17,7 @@ use super::Store;
 use crate::api::ClientOutcome;
 use crate::error::StoreError;
 use crate::membership::split::{apply_split, begin_split};
-use crate::model::{self, Lookups, Notifications, Sequencer, Written, garbage};
+use crate::model::{Lookups, Notifications, Sequencer, Written, garbage};
 use crate::pending::routed::Routed;
 use crate::pending::search::Searcher;
 use crate::pending::waiters::Waiter;
@@ -302,14 +302,14 @@ impl Store {
             outcome,
             retry,
         } = ended;
-        let (outcome, mut op) = match retry.map(|retry| *retry) {
+        let (outcome, op) = match retry.map(|retry| *retry) {
             None => return self.answer_write(replica_index, waiter, outcome, deadline_us),
             Some(Retry::Moved(address, op)) => (self.shards.stale_epoch(replica_index, Some(address)), op),
             Some(Retry::Superseded(op)) => (outcome, op),
         };
         match waiter {
             Waiter::Client(ticket) => {
-                model::prepare_retry(&mut op);
+                debug_assert!(op.watched().is_empty(), "a retry has its original marks (V3)");
                 let routed = Routed::again(ticket, ForwardBody::Write(op), deadline_us);
                 self.requests.attempt_ended_here(&mut self.host, routed, outcome);
             }

@@ -102,7 +102,8 @@ impl Store {
             return false;
         };
         let is_accepted = model::feature_of(body).is_none_or(|feature| self.host.knows(feature))
-            && !model::needs_session(body);
+            && !model::needs_session(body)
+            && !model::has_watches(body);
         let target = Target::Slot(slot);
         if let ForwardBody::Write(op) = body
             && is_accepted

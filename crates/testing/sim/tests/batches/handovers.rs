@@ -12,6 +12,7 @@ scenes! {
     a_watch_outlasts_each_change
     a_watch_outlasts_a_merge_whose_leader_is_not_elected
     a_watch_outlasts_a_merge_that_is_rolled_back
+    a_transaction_that_is_proposed_behind_a_split_keeps_its_watch
     a_write_before_or_after_a_change_breaks_the_watch
     a_write_between_a_split_and_a_merge_breaks_the_watch
     a_write_behind_the_handover_breaks_the_watch
@@ -127,6 +128,28 @@ fn a_watch_outlasts_a_merge_that_is_rolled_back(seed: u64) -> Played {
         Ok(())
     };
     exec_after(stage(seed)?, meanwhile, "[1]")
+}
+
+/// Regression test (seed 10 of `routes`): the client is at the leader, whose retry had only the entry's verdicts.
+fn a_transaction_that_is_proposed_behind_a_split_keeps_its_watch(seed: u64) -> Played {
+    let mut stage = stage(seed)?;
+    let client = stage.send(B, "watch b");
+    expect(&stage.reply(client)?, "OK")?;
+    let uncommitted = stage.world.filter(|passing| {
+        if is_raft_of(passing, SHARD_B) {
+            Verdict::Drop
+        } else {
+            Verdict::Pass
+        }
+    });
+    let (slot, ids) = (Some(1_000), None);
+    stage.world.wish(B, SHARD_B, Manage::Split { slot, ids });
+    stage.pass(50)?;
+    let client = stage.send_more(client, "multi; incr b; exec");
+    stage.pass(10)?;
+    stage.world.unfilter(uncommitted);
+    expect(&stage.reply(client)?, "[2]")?;
+    stage.end()
 }
 
 fn a_write_before_or_after_a_change_breaks_the_watch(seed: u64) -> Played {
