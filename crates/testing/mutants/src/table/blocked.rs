@@ -151,7 +151,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "wait-keeps-keys-after-a-split",
         breaks: "W4: a wait stays at a shard that has given some of its keys away",
         suite: "batches",
-        check: "a command ends in time",
+        check: "a command has the reply that the scene expects",
         file: "crates/cluster/store/src/model/redis/waking.rs",
         original: "`wait.database == 0` && !slots_of_run",
         replacement: "false",

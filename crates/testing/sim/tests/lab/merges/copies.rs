@@ -151,23 +151,23 @@ pub(super) fn a_shard_is_copied_for_one_neighbor_at_a_time(seed: u64) -> Result<
     let mut world = ready(setup)?;
     world.wait_until("the keys are converted", PATIENCE_US, World::is_converted)?;
     let middle = split(&mut world, 2, 6_000)?;
-    merge(&mut world, 1, 2)?;
-    let left = *world.shards().last().unwrap();
-    for shard in [left, middle, 3] {
+    for shard in [1, middle, 3] {
         let key = format!("{{{}}}set", key_in(&world, shard));
         fill_set(&mut world, &key, MEMBERS)?;
     }
+    // Shard 2 is empty, so the merged shard keeps the space of shard 1, and shares none with the middle one.
+    let left = merge(&mut world, 1, 2)?;
     append_to_all(&mut world, "a")?;
     for shard in [left, middle] {
         world.transfer_leader(shard, 0)?;
     }
     world.run_for(2 * SECOND)?;
-    let requests = [(left, middle), (middle, 3)].map(|(left, right)| {
+    for (left, right) in [(left, middle), (middle, 3)] {
         let (right, is_automatic) = (ShardId(right), false);
-        world.wish(0, left, Manage::Merge { right, is_automatic })
-    });
-    world.wait_until("both merges are answered", 10 * SECOND, |world| {
-        requests.iter().all(|id| world.told(*id).is_some())
+        world.wish(0, left, Manage::Merge { right, is_automatic });
+    }
+    world.wait_until("one of the merges succeeds", 10 * SECOND, |world| {
+        !world.shards().contains(&middle)
     })?;
     assert_all_are(&mut world, "a")?;
     close(world)
