@@ -23,7 +23,7 @@ jobs:
           # scripts/package tells a release from other commits by its tag.
           fetch-depth: 0
           persist-credentials: false
-      - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends musl-tools binutils
+      - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends musl-tools binutils redis-tools python3
       - run: scripts/package
       - uses: actions/upload-artifact@v4
         with:
