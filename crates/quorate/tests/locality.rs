@@ -128,7 +128,7 @@ fn a_default_cluster_follows_its_clients_and_gives_a_new_group_its_share() {
         let has_first_borders = (0..8).all(|n| shards.iter().any(|row| row["first-slot"] == n * 2048));
         has_first_borders
             && leaders.len() >= 5
-            && (3..=6).contains(&(in_new_group.count() * 8 / shards.len()))
+            && (3 * shards.len()..=6 * shards.len()).contains(&(8 * in_new_group.count()))
     };
     assert!(
         reaches(&cluster, is_shared),
