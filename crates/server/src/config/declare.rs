@@ -4,10 +4,13 @@
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 
+use clap::Arg;
+use clap::builder::ValueParser;
+
 use super::{ConfigError, invalid};
 
 /// The headings that `-h` shows: what a first start needs.
-pub(super) const SHORT_HELP: [&str; 3] = ["Identity", "First start", "Addresses"];
+const SHORT_HELP: [&str; 3] = ["Identity", "First start", "Addresses"];
 
 /// Declares settings, under the headings that `--help` and `docs/reference/configuration.md` give them.
 ///
@@ -28,6 +31,7 @@ pub(super) const SHORT_HELP: [&str; 3] = ["Identity", "First start", "Addresses"
 ///
 /// - `Milliseconds` is the type that a value is parsed into. Operators see its name, so the name gives the unit.
 /// - `-h` shows the first paragraph; `--help` and the manual show all of them.
+/// - `#[arg(method = value)]` calls further methods of the flag's [`Arg`].
 /// - Default and range may refer to earlier settings. A text after `=>` describes a default that depends on the
 ///   machine, or explains the lower bound of a range.
 /// - Without `as`, the setting is only a field of [`ConfigLayer`](super::ConfigLayer), and `resolve.rs` interprets it:
@@ -35,7 +39,7 @@ pub(super) const SHORT_HELP: [&str; 3] = ["Identity", "First start", "Addresses"
 macro_rules! settings {
     ($($heading:literal { $(
         $(#[doc = $text:literal])+
-        $(#[arg($($arg:tt)+)])?
+        $(#[arg($($method:ident = $argument:expr),+)])?
         $key:ident: $given:ty
             $(= $told_default:literal $(, in $told_range:literal)?)?
             $(
@@ -46,23 +50,37 @@ macro_rules! settings {
     )+ })+) => {
         /// The settings from one source: flags and environment, or the file. An absent value falls through to the layer
         /// below.
-        #[derive(clap::Args, serde::Deserialize, Clone, Default, Debug)]
+        #[derive(serde::Deserialize, Clone, Default, Debug)]
         #[serde(deny_unknown_fields)]
         pub struct ConfigLayer {
-            $($(
-                #[arg(
-                    long,
-                    env = &*SETTINGS[stringify!($key)].variable,
-                    value_name = &*SETTINGS[stringify!($key)].value_name,
-                    help = SETTINGS[stringify!($key)].help(),
-                    long_help = SETTINGS[stringify!($key)].long_help(),
-                    help_heading = $heading,
-                    hide_short_help = !$crate::config::declare::SHORT_HELP.contains(&$heading),
-                    ignore_case = true,
-                    $($($arg)+)?
-                )]
-                pub(crate) $key: Option<$given>,
-            )+)+
+            $($(pub(crate) $key: Option<$given>,)+)+
+        }
+
+        // Deriving this trait would build all flags in one function, which takes a minute to optimize.
+        impl clap::Args for ConfigLayer {
+            fn augment_args(command: clap::Command) -> clap::Command {
+                let flags: &[fn() -> clap::Arg] = &[$($(|| {
+                    SETTINGS[stringify!($key)]
+                        .flag($heading, clap::value_parser!($given).into())
+                        $($(.$method($argument))+)?
+                },)+)+];
+                command.args(flags.iter().map(|flag| flag()))
+            }
+
+            fn augment_args_for_update(command: clap::Command) -> clap::Command {
+                Self::augment_args(command)
+            }
+        }
+
+        impl clap::FromArgMatches for ConfigLayer {
+            fn from_arg_matches(matches: &clap::ArgMatches) -> Result<Self, clap::Error> {
+                Ok(Self { $($($key: matches.get_one(stringify!($key)).cloned(),)+)+ })
+            }
+
+            fn update_from_arg_matches(&mut self, matches: &clap::ArgMatches) -> Result<(), clap::Error> {
+                *self = Self::from_arg_matches(matches)?.over(std::mem::take(self));
+                Ok(())
+            }
         }
 
         impl ConfigLayer {
@@ -138,8 +156,11 @@ pub(super) use settings;
 
 /// The user documentation of a setting.
 pub(super) struct Setting {
+    key: &'static str,
+    /// The flag, without its leading dashes.
+    long: String,
     /// The environment variable.
-    pub(super) variable: String,
+    variable: String,
     /// The placeholder for the value in `--help`, such as `MILLISECONDS`.
     pub(super) value_name: String,
     /// In Markdown, like `range` and `paragraphs`.
@@ -150,10 +171,12 @@ pub(super) struct Setting {
 
 impl Setting {
     /// `given` is the name of the value's type, which may have a parameter. `text` is the lines of the doc comment.
-    pub(super) fn new(key: &str, given: &str, text: &[&str]) -> Self {
+    pub(super) fn new(key: &'static str, given: &str, text: &[&str]) -> Self {
         let unit = given.split('<').next().unwrap_or_default();
         let paragraph = |lines: &[&str]| lines.iter().map(|line| line.trim()).collect::<Vec<_>>().join(" ");
         Self {
+            key,
+            long: key.replace('_', "-"),
             variable: format!("QUORATE_{}", key.to_uppercase()),
             value_name: unit.trim().to_uppercase(),
             default: None,
@@ -172,14 +195,18 @@ impl Setting {
         Self { range, ..self }
     }
 
-    /// For `-h`.
-    pub(super) fn help(&self) -> String {
-        self.on_terminal(&self.paragraphs[0])
-    }
-
-    /// For `--help`.
-    pub(super) fn long_help(&self) -> String {
-        self.on_terminal(&self.paragraphs.join(" "))
+    /// The flag and environment variable of this setting, with its help.
+    pub(super) fn flag(&'static self, heading: &'static str, parser: ValueParser) -> Arg {
+        Arg::new(self.key)
+            .long(&*self.long)
+            .env(&*self.variable)
+            .value_name(&*self.value_name)
+            .value_parser(parser)
+            .ignore_case(true)
+            .help(self.on_terminal(&self.paragraphs[0]))
+            .long_help(self.on_terminal(&self.paragraphs.join(" ")))
+            .help_heading(heading)
+            .hide_short_help(!SHORT_HELP.contains(&heading))
     }
 
     fn on_terminal(&self, text: &str) -> String {
