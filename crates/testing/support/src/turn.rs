@@ -1,6 +1,6 @@
 //! Limits how many tests with running nodes execute at once, by a first-come, first-served semaphore.
 //!
-//! Such tests mostly wait, so two of them run for each core. With more, nodes miss their heartbeats. A test holds its
+//! Such tests mostly wait, so three of them run for each core. With more, nodes miss their heartbeats. A test holds its
 //! permits ("places") until its thread ends.
 
 use std::cell::OnceCell;
@@ -29,7 +29,7 @@ pub fn alone() {
 }
 
 fn all_places() -> usize {
-    2 * std::thread::available_parallelism().map_or(1, usize::from)
+    3 * std::thread::available_parallelism().map_or(1, usize::from)
 }
 
 fn take(places: usize) -> usize {
