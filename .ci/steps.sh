@@ -1,8 +1,8 @@
 # What .ci/run and .ci/full share. A step is a function step_NAME, and installs what it needs.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-# One build from nothing gains nothing by incremental compilation. A developer's builds are left as they are.
-[ -z "${CI:-}" ] || export CARGO_INCREMENTAL=0 CARGO_TERM_COLOR=never
+# CI builds once, so it optimizes each crate as a whole, which gives faster tests. A developer's builds stay incremental.
+[ -z "${CI:-}" ] || export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=1 CARGO_TERM_COLOR=never
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 tools=$target/tools
 QUORATE_SHARED=$(realpath -m "${QUORATE_SHARED:-../shared}")

@@ -56,7 +56,7 @@ macro_rules! settings {
             $($(pub(crate) $key: Option<$given>,)+)+
         }
 
-        // Deriving this trait would build all flags in one function, which takes a minute to optimize.
+        // Deriving this trait would build all flags in one function, which is very slow to optimize.
         impl clap::Args for ConfigLayer {
             fn augment_args(command: clap::Command) -> clap::Command {
                 let flags: &[fn() -> clap::Arg] = &[$($(|| {
