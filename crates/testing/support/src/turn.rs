@@ -1,6 +1,6 @@
 //! Limits how many tests with running nodes execute at once, by a first-come, first-served semaphore.
 //!
-//! Such tests mostly wait, so three of them run for each core. With more, nodes miss their heartbeats. A test holds its
+//! Such tests mostly wait, so three of them run for each core. With too many, nodes miss heartbeats. A test holds its
 //! permits ("places") until its thread ends.
 
 use std::cell::OnceCell;
