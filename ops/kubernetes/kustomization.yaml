@@ -11,4 +11,4 @@ images:
   # No image is published: push yours, and name it here.
   - name: quorate
     newName: registry.example/quorate
-    newTag: 0.1.4
+    newTag: 0.1.5

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Programs written against a release keep working with this checkout.
 
-    programs.py BINARY [COMMIT]        from the project's root; COMMIT is 69b3bda (the default), 9b53e9f or a50b9c5
+    programs.py BINARY [COMMIT]        from the project's root; COMMIT is 69b3bda (the default), a50b9c5, 9b53e9f or ea5057e3
 
 1. The release's own examples and integration tests of the public libraries compile, unchanged, against today's libraries.
 2. Every flag that the release's manual names is still in BINARY's help, and every metric is still in the manual.
@@ -66,10 +66,14 @@ def all_help(binary: str, *words: str) -> str:
 
 
 def lost_names(binary: str, commit: str) -> tuple[int, list[str]]:
-    flags = set(
-        re.findall(r"`(--[a-z][\w-]+)", output("git", "show", f"{commit}:docs/configuration.md", f"{commit}:docs/cli.md"))
-    )
-    metrics = set(re.findall(r"`(quorate_\w+)", output("git", "show", f"{commit}:docs/monitoring.md")))
+    pages = output("git", "ls-tree", "-r", "--name-only", commit, "docs").split()
+
+    def released(*names: str) -> str:
+        """The pages with these names, in whichever folder the release has them."""
+        return output("git", "show", *(f"{commit}:{page}" for page in pages if Path(page).name in names))
+
+    flags = set(re.findall(r"`(--[a-z][\w-]+)", released("configuration.md", "cli.md")))
+    metrics = set(re.findall(r"`(quorate_\w+)", released("monitoring.md", "metrics.md")))
     manual = "".join(page.read_text() for page in Path("docs").rglob("*.md"))
     lost = flags - set(re.findall(r"--[a-z][\w-]+", all_help(binary))) | metrics - set(re.findall(r"quorate_\w+", manual))
     return len(flags | metrics), sorted(lost)

@@ -11,7 +11,7 @@ pub const CLUSTER_VERSION_MIN: u16 = 1;
 
 /// The newest cluster version that this build supports. It is also its newest peer protocol version, which is how other
 /// nodes learn what it supports.
-pub const CLUSTER_VERSION_MAX: u16 = 17;
+pub const CLUSTER_VERSION_MAX: u16 = 18;
 
 /// A feature that requires a minimum cluster version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -143,6 +143,9 @@ pub enum Feature {
     LargeMerges,
     /// A leader passes its watched keys on to its successor.
     WatchHandover,
+    /// Forwarded requests name their client and how long it waits, and followers report how far they are behind. Used
+    /// between any two stores that support it.
+    Admission,
 }
 
 impl Feature {
@@ -212,6 +215,7 @@ impl Feature {
             | Feature::LargeMerges
             | Feature::WatchHandover
             | Feature::RefusalReasons => 17,
+            Feature::Admission => 18,
         }
     }
 }

@@ -102,7 +102,8 @@ pub(super) fn check_rows(cluster: &Cluster, node: usize) -> Result<(), Violation
 fn version_of_row(key: &[u8], value: &Bytes) -> u16 {
     match (key, key.len()) {
         (b"vc" | [b'c', _, _, _, _, b'p'], _) => return Feature::Archives.since(),
-        ([b'l', ..], 9) => return Feature::ArchiveTracking.since(),
+        ([b'l', ..], 9) | ([b'c', _, _, _, _, b'q'], _) => return Feature::ArchiveTracking.since(),
+        ([b'c', _, _, _, _, b'm'], _) => return Feature::TrafficReports.since(),
         ([b'p', ..], 14) => return Feature::Coordinators.since(),
         _ => {}
     }
