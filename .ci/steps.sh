@@ -64,6 +64,12 @@ run_ignored() {
   cargo test --workspace --locked --tests --no-fail-fast -- --ignored --exact "${names[@]}"
 }
 
+# c_libraries: the `links` names of the crates that compile C. A build that links nothing can override their build scripts.
+c_libraries() {
+  cargo metadata --locked --format-version 1 | grep -o '"links":"ring_core[^"]*' | cut -d'"' -f4
+  echo mimalloc quorate-lua
+}
+
 # debian PROGRAM[:PACKAGE]...
 debian() {
   local pair missing=() sudo=

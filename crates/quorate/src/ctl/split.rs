@@ -44,7 +44,7 @@ pub(super) fn by_id(target: &Target, shard: u64, slot: Option<u16>, json: bool) 
 
 /// Makes a key the first one of a shard.
 pub(super) fn at_key(target: &Target, space: KeySpace, key: &[u8], json: bool) -> Result<(), Failure> {
-    request(target, &[b"SPLIT", space.name().as_bytes(), key])?;
+    request(target, &[&b"SPLIT"[..], space.name().as_bytes(), key])?;
     let listed = key.escape_ascii().to_string();
     let new = await_shard(target, |map| beginning_at(map, space.name(), &listed));
     if json {
