@@ -7,36 +7,112 @@ target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 tools=$target/tools
 QUORATE_SHARED=$(realpath -m "${QUORATE_SHARED:-../shared}")
 export QUORATE_SHARED PYTHONDONTWRITEBYTECODE=1
-not_run=()
+# Each step's last result is kept here, as a line "RESULT SECONDS COMMIT". STEP.not-run lists the checks that it had to leave out.
+results=$target/ci/${0##*/}
+# A script may change these before it calls `main`. Without a limit a step may take any time.
+goes_on_after_failure=false
+declare -A minutes_max=()
 
 fail() { echo "$*" >&2; exit 1; }
 
-# main "ALL STEPS" [STEP...]
+# main "ALL STEPS" [--resume] [STEP...]
 main() {
-  local all=$1 step began
+  local all=$1 resumes=false step
   shift
-  for step; do [[ " $all " == *" $step "* ]] || fail "usage: $0 [STEP...]; the steps are: $all"; done
-  for step in ${*:-$all}; do
-    printf '\n== %s\n' "$step"
-    began=$SECONDS
-    "step_$step"
-    printf '== %s took %s s\n' "$step" $((SECONDS - began))
+  [ "${1:-}" != --resume ] || { resumes=true && shift; }
+  for step; do [[ " $all " == *" $step "* ]] || fail "usage: $0 [--resume] [STEP...]; the steps are: $all"; done
+  local steps=${*:-$all}
+  mkdir -p "$results"
+  for step in $steps; do
+    { $resumes && has_result "$step" passed; } || rm -f "$results/$step" "$results/$step".*
   done
-  printf '\n== done after %s s\n' "$SECONDS"
-  [ ${#not_run[@]} -eq 0 ] || printf 'DID NOT RUN: %s\n' "${not_run[@]}"
+  trap 'print_results $steps; exit 130' INT
+  for step in $steps; do
+    has_result "$step" passed && continue
+    run_step "$step"
+    $goes_on_after_failure || has_result "$step" passed incomplete || break
+  done
+  print_results $steps
+  for step in $steps; do has_result "$step" passed incomplete || exit 1; done
 }
+
+# has_result STEP RESULT...
+has_result() { [ -e "$results/$1" ] && [[ " ${*:2} " == *" $(cut -d' ' -f1 "$results/$1") "* ]]; }
+
+# run_step STEP: runs it in a subshell, so that a failure or an `exit` ends only that step, and records the result.
+run_step() {
+  local step=$1 began=$SECONDS status result=passed commit
+  local minutes=${QUORATE_STEP_MINUTES:-${minutes_max[$step]:-${minutes_max[default]:-}}}
+  commit=$(git describe --always --dirty --exclude '*' 2>/dev/null || echo unknown)
+  printf '\n== %s\n' "$step"
+  # Not `( … ) || status=$?`, which would switch `set -e` off inside the step.
+  set +e
+  (
+    set -e
+    shell=$BASHPID
+    [ -z "$minutes" ] || (end_when_late "$shell" "$minutes" "$results/$step.late" >/dev/null 2>&1 &)
+    "step_$step"
+  )
+  status=$?
+  set -e
+  [ ! -e "$results/$step.not-run" ] || result=incomplete
+  [ "$status" -eq 0 ] || result=FAILED
+  [ ! -e "$results/$step.late" ] || result=TIMED-OUT
+  # Its processes must be gone before the next step needs their ports and locks.
+  while [ -s "$results/$step.late" ]; do sleep 1; done
+  echo "$result $((SECONDS - began)) $commit" >"$results/$step"
+  printf '== %s: %s after %s s\n' "$step" "$result" $((SECONDS - began))
+}
+
+# end_when_late PID MINUTES FILE: ends a process and its descendants, unless it ends in time. FILE lists them until they are gone.
+# `timeout` would move the step out of the terminal's process group, where neither Ctrl-C nor sudo's prompt works.
+end_when_late() {
+  local end=$((SECONDS + $2 * 60)) pids
+  while [ "$SECONDS" -lt "$end" ]; do
+    sleep 1
+    kill -0 "$1" || return 0
+  done
+  pids=$(process_tree "$1")
+  echo "$pids" >"$3"
+  # Scripts get ten seconds to stop their servers and remove their mounts.
+  kill $pids || true
+  sleep 10
+  kill -KILL $pids || true
+  : >"$3"
+}
+
+process_tree() {
+  local child
+  echo "$1"
+  for child in $(pgrep -P "$1"); do process_tree "$child"; done
+}
+
+# print_results STEP...
+print_results() {
+  local step result seconds commit
+  printf '\n== done after %s s\n%-14s %-11s %7s  %s\n' "$SECONDS" step result seconds commit
+  for step; do
+    result=not-reached seconds=- commit=-
+    [ ! -e "$results/$step" ] || read -r result seconds commit <"$results/$step"
+    printf '%-14s %-11s %7s  %s\n' "$step" "$result" "$seconds" "$commit"
+  done
+  for step; do [ ! -e "$results/$step.not-run" ] || sed 's/^/DID NOT RUN: /' "$results/$step.not-run"; done
+}
+
+# not_run WHAT: a line at the end.
+not_run() { echo "$1" >>"$results/$step.not-run"; }
 
 # cannot_run WHAT: a failure in CI, and elsewhere a line at the end.
 cannot_run() {
   [ -z "${CI:-}" ] || fail "cannot run: $1"
-  not_run+=("$1")
+  not_run "$1"
 }
 
 # has_shared WHAT_NEEDS_IT: whether other projects' test data is there. Only a CI machine with ../shared must have it.
 has_shared() {
   [ ! -d "$QUORATE_SHARED/conformance" ] || return 0
   local reason="$1, because $QUORATE_SHARED/conformance is missing (set QUORATE_SHARED)"
-  if [ -d ../shared ]; then cannot_run "$reason"; else not_run+=("$reason"); fi
+  if [ -d ../shared ]; then cannot_run "$reason"; else not_run "$reason"; fi
   return 1
 }
 
@@ -50,7 +126,7 @@ has_release() {
 # has_program VARIABLE: whether the variable names an optional program, which no step can install.
 has_program() {
   [ -z "${!1:-}" ] || return 0
-  not_run+=("the check of the program that $1 would name")
+  not_run "the check of the program that $1 would name"
   return 1
 }
 
