@@ -16,9 +16,7 @@ use crate::model::Round;
 use crate::model::rsm::Policy;
 use crate::pending::jobs::Job;
 
-/// The driver (the server or the simulator) may send responses of at least this size over a separate connection. All
-/// other messages keep their order.
-pub const BULK_ANSWER_BYTES_MIN: usize = 256 << 10;
+pub use quorate_proto::BULK_ANSWER_BYTES_MIN;
 
 /// Ticks between two heartbeats to the controller's leader: one second at default settings.
 pub const HEARTBEAT_EVERY_TICKS: u64 = 20;

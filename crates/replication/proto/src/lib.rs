@@ -79,7 +79,7 @@ pub use clients::{
     Subject,
 };
 pub use coalesced_heartbeat::CoalescedHeartbeat;
-pub use codec::{DecodeError, DecodeProblem};
+pub use codec::{DecodeError, DecodeProblem, LeftOut};
 pub use command::{COMMAND_VERSION, Command, feature_of, is_split, stamp_of};
 pub use control::{
     ControlCommand, ControlQuery, FirstState, IDS_MAX, ShardLookup, TIMESTAMP_COUNT_BITS, TIMESTAMPS_MAX,
@@ -116,9 +116,9 @@ pub use op::{ExpireCondition, Op, Ran, Run, RunIn, Split};
 pub use operations::{OperationRow, OperationState, Reason, Task};
 pub use oracle::{OracleAnswer, OracleQuery};
 pub use peer::{
-    CoordinatorReason, Delay, ForwardBody, Outcome, PeerMessage, RaftEnvelope, Request, Response,
-    SessionRefusal, SnapshotAck, SnapshotChunk, SnapshotHeader, SnapshotReport, SnapshotRequest,
-    SnapshotState, StoreHealth, TermAnswer, TermQuery, UnknownReason,
+    BULK_ANSWER_BYTES_MIN, CoordinatorReason, Delay, ForwardBody, Outcome, PeerMessage, RaftEnvelope,
+    Request, Response, SessionRefusal, SnapshotAck, SnapshotChunk, SnapshotHeader, SnapshotReport,
+    SnapshotRequest, SnapshotState, StoreHealth, TermAnswer, TermQuery, UnknownReason, Unsent,
 };
 pub use placement::{Config, Delta, GroupId, Groups, MoveRow, Place, PlacementCommand, PlannedMove};
 pub use probes::{ChangedKeys, Echo, EntryMark, Probe, ShardProgress};

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use crate::codec::{DecodeError, Reader, Wire, only, put_bytes};
+use crate::codec::{DecodeError, LeftOut, Reader, Sharing, Wire, only, put_bytes};
 use crate::{NodeMessage, PeerMessage};
 
 /// A cursor over consecutive encoded values.
@@ -36,6 +36,19 @@ macro_rules! messages {
             /// Appends the message's bytes.
             pub fn encode(&self, out: &mut Vec<u8>) {
                 self.put(out);
+            }
+
+            /// Like [`encode`](Self::encode), but does not copy the long byte strings that would take `out` to
+            /// `copy_below` bytes or more. It returns those.
+            pub fn encode_sharing(&self, out: &mut Vec<u8>, copy_below: usize) -> LeftOut {
+                let mut sink = Sharing {
+                    buffer: std::mem::take(out),
+                    left_out: LeftOut::new(),
+                    copy_below,
+                };
+                self.put(&mut sink);
+                *out = sink.buffer;
+                sink.left_out
             }
 
             /// Reads a message; its byte strings are slices of `source`.

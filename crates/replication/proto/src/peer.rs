@@ -4,7 +4,7 @@
 //! Codes such as P3 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
-use quorate_raft::{Index, Message, ReplicaId, SnapshotMeta};
+use quorate_raft::{Index, Message, MessageBody, ReplicaId, SnapshotMeta};
 use quorate_request::Span;
 use quorate_storage::{ShardId, StoreId};
 
@@ -16,6 +16,45 @@ use crate::{
     Membership, MergeMessage, MergeState, Op, PubSubMessage, Query, Recovery, SURVIVORS_MAX, SentinelHello,
     Session, ShardInfo, Survivor, UsersMessage,
 };
+
+/// Answers of at least this size travel on the bulk connection, where they may overtake any other message.
+pub const BULK_ANSWER_BYTES_MIN: usize = 256 << 10;
+
+/// Identifies a message that is still waiting for its link, so that its delay is not mistaken for a failure.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Unsent {
+    /// The forwarded request with this id.
+    Request(u64),
+    /// The final response to the request with this id.
+    Response(u64),
+    /// A Raft append of this shard.
+    Append(ShardId),
+}
+
+impl PeerMessage {
+    /// The forwarded request, in any of its forms.
+    #[must_use]
+    #[inline]
+    pub fn request(&self) -> Option<&Request> {
+        match self {
+            Self::Request(request) | Self::LimitedRead { request, .. } => Some(request),
+            _ => None,
+        }
+    }
+
+    /// How the message is reported while it waits for its link. `None` if no request's timeout depends on it.
+    #[must_use]
+    pub fn unsent(&self) -> Option<Unsent> {
+        match self {
+            Self::Raft(envelope) => matches!(envelope.message.body, MessageBody::Append { .. })
+                .then_some(Unsent::Append(envelope.shard)),
+            Self::Response(Response { id, outcome }) => {
+                (!matches!(outcome, Outcome::Working(_))).then_some(Unsent::Response(*id))
+            }
+            _ => self.request().map(|request| Unsent::Request(request.id)),
+        }
+    }
+}
 
 wire! {
     /// A message on a peer connection.

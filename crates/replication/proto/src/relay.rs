@@ -60,8 +60,8 @@ wire! {
         pub settings: Bytes,
     }
 
-    /// Which earlier messages on the same connection a message must not overtake. Overtaking happens because a long
-    /// message is sent in pieces, with others in between. The number is an ordering key.
+    /// Which earlier messages on the same connection a message must not overtake. Overtaking happens because long
+    /// messages take turns on a link that has a backlog, and short ones go ahead. The number is an ordering key.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum SendOrder {
         /// The message may overtake any other.

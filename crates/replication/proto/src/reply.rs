@@ -9,7 +9,7 @@ use bytes::{BufMut, Bytes};
 use crate::DecodeError;
 #[cfg(test)]
 use crate::codec::Page;
-use crate::codec::{Fixed, Reader, Wire, put_bytes, wire};
+use crate::codec::{Fixed, Reader, Sink, Wire, put_bytes, wire};
 use crate::double::double;
 
 const BULK: u8 = 4;
@@ -86,7 +86,7 @@ pub struct Reply(Bytes);
 impl Wire for Reply {
     const BYTES_MIN: usize = <Bytes as Wire>::BYTES_MIN;
 
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut impl Sink) {
         self.0.put(out);
     }
 

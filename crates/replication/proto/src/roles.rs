@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 #[cfg(test)]
 use crate::codec::Page;
-use crate::codec::{DecodeError, Reader, Wire};
+use crate::codec::{DecodeError, Reader, Sink, Wire};
 
 /// The roles that the operator gave a node, at least one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -72,7 +72,7 @@ const STORE: u8 = 2;
 impl Wire for Roles {
     const BYTES_MIN: usize = 1;
 
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut impl Sink) {
         let bit = |has: bool, role: u8| if has { role } else { 0 };
         out.push(bit(self.controller, CONTROLLER) | bit(self.store, STORE));
     }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use crate::Answer;
 #[cfg(test)]
 use crate::codec::Page;
-use crate::codec::{DecodeError, Fixed, Reader, Wire, only, put_varint, wire};
+use crate::codec::{DecodeError, Fixed, Reader, Sink, Wire, only, put_varint, wire};
 
 wire! {
     /// A client's identity for one exactly-once write.
@@ -142,7 +142,7 @@ row!(SessionTotals, "session totals", |_| 24);
 impl Wire for SessionRow {
     const BYTES_MIN: usize = 2;
 
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut impl Sink) {
         put_varint(out, self.lowest);
         put_varint(out, self.held.len() as u64);
         let mut before = self.lowest;
@@ -175,7 +175,7 @@ impl Wire for SessionRow {
 impl Wire for Kept {
     const BYTES_MIN: usize = 1;
 
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut impl Sink) {
         match self {
             Kept::Here(answer) => {
                 out.push(0);

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use crate::codec::{DecodeError, Reader, put_bytes, wire};
+use crate::codec::{DecodeError, Reader, Sink, Wire, wire};
 
 wire! {
     /// A point in time for a deadline, in milliseconds.
@@ -66,7 +66,7 @@ pub(crate) const DRAWN: &str = "flags; key: bytes; value: bytes";
 
 #[inline]
 pub(crate) fn put(
-    out: &mut Vec<u8>,
+    out: &mut impl Sink,
     key: &Bytes,
     value: &Bytes,
     expiry: &SetExpiry,
@@ -79,8 +79,8 @@ pub(crate) fn put(
         SetCondition::IfPresent => IF_PRESENT,
     };
     put_flags(out, condition | if *get { GET } else { 0 }, *expiry);
-    put_bytes(out, key);
-    put_bytes(out, value);
+    key.put(out);
+    value.put(out);
 }
 
 #[inline]
@@ -98,7 +98,7 @@ pub(crate) fn take(
 }
 
 #[inline]
-fn put_flags(out: &mut Vec<u8>, flags: u8, expiry: SetExpiry) {
+fn put_flags(out: &mut impl Sink, flags: u8, expiry: SetExpiry) {
     let (kind, ms) = match expiry {
         SetExpiry::Clear => (0, None),
         SetExpiry::Keep => (KEEP, None),
@@ -130,15 +130,15 @@ fn take_flags(reader: &mut Reader<'_>, others: u8) -> Result<(u8, SetExpiry), De
 
 /// The bytes of a compare-and-set: the same flags, of which only the deadline's may be set.
 pub(crate) mod compare_and_set {
-    use super::{Bytes, DecodeError, Reader, SetExpiry, put_bytes, put_flags, take_flags};
+    use super::{Bytes, DecodeError, Reader, SetExpiry, Sink, Wire, put_flags, take_flags};
 
     #[cfg(test)]
     pub(crate) const DRAWN: &str = "flags; key: bytes; expected: bytes; value: bytes";
 
-    pub(crate) fn put(out: &mut Vec<u8>, key: &Bytes, expected: &Bytes, value: &Bytes, expiry: &SetExpiry) {
+    pub(crate) fn put(out: &mut impl Sink, key: &Bytes, expected: &Bytes, value: &Bytes, expiry: &SetExpiry) {
         put_flags(out, 0, *expiry);
         for bytes in [key, expected, value] {
-            put_bytes(out, bytes);
+            bytes.put(out);
         }
     }
 

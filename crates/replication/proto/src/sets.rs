@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use crate::codec::{DecodeError, Reader, put_bytes, put_varint};
+use crate::codec::{DecodeError, Reader, Sink, Wire, put_varint};
 use crate::{Expiry, Op, SetCondition, SetExpiry};
 
 /// The most bytes of key and value together.
@@ -119,9 +119,9 @@ impl Sets {
 #[cfg(test)]
 pub(crate) const DRAWN: &str = "last_slot: varint; sets: bytes";
 
-pub(crate) fn put(out: &mut Vec<u8>, last_slot: &u16, sets: &Sets) {
+pub(crate) fn put(out: &mut impl Sink, last_slot: &u16, sets: &Sets) {
     put_varint(out, (*last_slot).into());
-    put_bytes(out, &sets.0);
+    sets.0.put(out);
 }
 
 pub(crate) fn take(reader: &mut Reader<'_>) -> Result<(u16, Sets), DecodeError> {

@@ -6,7 +6,7 @@
 
 #[cfg(test)]
 use super::Page;
-use super::{DecodeError, Reader, Wire};
+use super::{DecodeError, Reader, Sink, Wire};
 use crate::ordered::{Assertion, LockOptions};
 
 /// Selects this encoding.
@@ -19,7 +19,7 @@ macro_rules! added {
         impl Wire<Added> for $type {
             const BYTES_MIN: usize = 0;
 
-            fn put(&self, out: &mut Vec<u8>) {
+            fn put(&self, out: &mut impl Sink) {
                 if *self != Self::default() {
                     out.extend_from_slice(&MARKER);
                     <Self as Wire>::put(self, out);

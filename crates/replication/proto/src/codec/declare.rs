@@ -5,6 +5,7 @@ use super::error::DecodeError;
 #[cfg(test)]
 use super::page::Page;
 use super::reader::Reader;
+use super::sink::Sink;
 
 /// Selects a type's default encoding.
 pub(crate) struct Usual;
@@ -17,7 +18,7 @@ pub(crate) trait Wire<Encoding = Usual>: Sized {
     const BYTES_MIN: usize;
 
     /// Appends the value.
-    fn put(&self, out: &mut Vec<u8>);
+    fn put(&self, out: &mut impl Sink);
 
     /// Decodes one value and advances the reader. `what` names the value in errors, unless it has named fields.
     fn take(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError>;
@@ -139,7 +140,7 @@ macro_rules! wire {
         impl $crate::codec::Wire for $name {
             const BYTES_MIN: usize = 0 $(+ <$type as $crate::codec::Wire<$($form)?>>::BYTES_MIN)+;
 
-            fn put(&self, out: &mut Vec<u8>) {
+            fn put(&self, out: &mut impl $crate::codec::Sink) {
                 let Self { $($field),+ } = self;
                 $(<$type as $crate::codec::Wire<$($form)?>>::put($field, out);)+
             }
@@ -199,7 +200,7 @@ macro_rules! wire {
                 $($crate::codec::wire!(@bytes_min $($by)?; $($type $(as $form)?),*)),+
             ]);
 
-            fn put(&self, out: &mut Vec<u8>) {
+            fn put(&self, out: &mut impl $crate::codec::Sink) {
                 match self {
                     $(Self::$variant { $($key: $field),* } => {
                         out.push($tag);

@@ -11,6 +11,7 @@ use super::error::DecodeError;
 #[cfg(test)]
 use super::page::Page;
 use super::reader::Reader;
+use super::sink::Sink;
 
 /// Selects the fixed-size little-endian encoding, for numbers that are large anyway, such as times and checksums.
 pub(crate) struct Fixed;
@@ -19,7 +20,7 @@ pub(crate) struct Fixed;
 pub(crate) struct AtMost<const MAX: usize>;
 
 #[inline]
-pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
+pub(crate) fn put_varint(out: &mut impl Sink, mut value: u64) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
         value >>= 7;
@@ -35,7 +36,7 @@ pub(crate) const fn varint_len(value: u64) -> usize {
 }
 
 #[inline]
-pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+pub(crate) fn put_bytes(out: &mut impl Sink, bytes: &[u8]) {
     put_varint(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
 }
@@ -51,7 +52,7 @@ macro_rules! varints {
         impl Wire for $type {
             const BYTES_MIN: usize = 1;
             #[inline]
-            fn put(&self, out: &mut Vec<u8>) {
+            fn put(&self, out: &mut impl Sink) {
                 put_varint(out, u64::from(*self));
             }
             #[inline]
@@ -73,7 +74,7 @@ macro_rules! little_endian {
         impl Wire<$form> for $type {
             const BYTES_MIN: usize = size_of::<$type>();
             #[inline]
-            fn put(&self, out: &mut Vec<u8>) {
+            fn put(&self, out: &mut impl Sink) {
                 out.extend_from_slice(&self.to_le_bytes());
             }
             #[inline]
@@ -103,7 +104,7 @@ macro_rules! ids {
         impl $crate::codec::Wire for $type {
             const BYTES_MIN: usize = <$inner as $crate::codec::Wire>::BYTES_MIN;
             #[inline]
-            fn put(&self, out: &mut Vec<u8>) {
+            fn put(&self, out: &mut impl $crate::codec::Sink) {
                 <$inner as $crate::codec::Wire>::put(&self.0, out);
             }
             #[inline]
@@ -136,7 +137,7 @@ ids!(
 impl Wire for bool {
     const BYTES_MIN: usize = 1;
     #[inline]
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut impl Sink) {
         out.push(u8::from(*self));
     }
     #[inline]
@@ -157,8 +158,9 @@ impl Wire for bool {
 impl Wire for Bytes {
     const BYTES_MIN: usize = 1;
     #[inline]
-    fn put(&self, out: &mut Vec<u8>) {
-        put_bytes(out, self);
+    fn put(&self, out: &mut impl Sink) {
+        put_varint(out, self.len() as u64);
+        out.share(self);
     }
     #[inline]
     fn take(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
@@ -172,7 +174,7 @@ impl Wire for Bytes {
 
 impl<T: Wire> Wire for Box<T> {
     const BYTES_MIN: usize = T::BYTES_MIN;
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut impl Sink) {
         T::put(self, out);
     }
     fn take(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
@@ -186,7 +188,7 @@ impl<T: Wire> Wire for Box<T> {
 
 impl<T: Wire> Wire for Option<T> {
     const BYTES_MIN: usize = 1;
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut impl Sink) {
         out.push(u8::from(self.is_some()));
         if let Some(value) = self {
             value.put(out);
@@ -205,7 +207,7 @@ impl<T: Wire> Wire for Option<T> {
 impl<A: Wire, B: Wire> Wire for (A, B) {
     const BYTES_MIN: usize = A::BYTES_MIN + B::BYTES_MIN;
     #[inline]
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut impl Sink) {
         self.0.put(out);
         self.1.put(out);
     }
@@ -224,7 +226,7 @@ impl<A: Wire, B: Wire> Wire for (A, B) {
 const RESERVED_MAX: usize = 1024;
 
 pub(crate) fn put_list<'a, T: Wire<Encoding> + 'a, Encoding>(
-    out: &mut Vec<u8>,
+    out: &mut impl Sink,
     items: impl ExactSizeIterator<Item = &'a T>,
 ) {
     put_varint(out, items.len() as u64);
@@ -245,7 +247,7 @@ fn take_list<T: Wire<Encoding>, Encoding>(
 
 impl<T: Wire> Wire for Vec<T> {
     const BYTES_MIN: usize = 1;
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut impl Sink) {
         put_list(out, self.iter());
     }
     fn take(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
@@ -259,7 +261,7 @@ impl<T: Wire> Wire for Vec<T> {
 
 impl<T: Wire, const MAX: usize> Wire<AtMost<MAX>> for Vec<T> {
     const BYTES_MIN: usize = 1;
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut impl Sink) {
         debug_assert!(self.len() <= MAX, "{} of at most {MAX}", self.len());
         put_list(out, self.iter());
     }
@@ -275,7 +277,7 @@ impl<T: Wire, const MAX: usize> Wire<AtMost<MAX>> for Vec<T> {
 /// A list of pairs whose first element has the fixed-size encoding.
 impl<T: Wire> Wire<Fixed> for Vec<(u64, T)> {
     const BYTES_MIN: usize = 1;
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut impl Sink) {
         put_list::<_, Fixed>(out, self.iter());
     }
     fn take(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
@@ -289,7 +291,7 @@ impl<T: Wire> Wire<Fixed> for Vec<(u64, T)> {
 
 impl<T: Wire> Wire<Fixed> for (u64, T) {
     const BYTES_MIN: usize = 8 + T::BYTES_MIN;
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut impl Sink) {
         <u64 as Wire<Fixed>>::put(&self.0, out);
         self.1.put(out);
     }
@@ -305,7 +307,7 @@ impl<T: Wire> Wire<Fixed> for (u64, T) {
 /// Encoded in ascending order, so that the encoding is canonical.
 impl<T: Wire + Ord> Wire for BTreeSet<T> {
     const BYTES_MIN: usize = 1;
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut impl Sink) {
         put_list(out, self.iter());
     }
     fn take(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
@@ -322,7 +324,7 @@ impl<T: Wire + Ord> Wire for BTreeSet<T> {
 /// In ascending order of the keys.
 impl<K: Wire + Ord, V: Wire> Wire for BTreeMap<K, V> {
     const BYTES_MIN: usize = 1;
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut impl Sink) {
         put_varint(out, self.len() as u64);
         for (key, value) in self {
             key.put(out);

@@ -22,6 +22,7 @@ mod error;
 pub(crate) mod page;
 mod raft;
 mod reader;
+mod sink;
 mod span;
 
 pub(crate) use added::Added;
@@ -31,3 +32,5 @@ pub use error::{DecodeError, DecodeProblem};
 #[cfg(test)]
 pub(crate) use page::Page;
 pub(crate) use reader::Reader;
+pub use sink::LeftOut;
+pub(crate) use sink::{Sharing, Sink};

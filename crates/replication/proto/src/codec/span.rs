@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_request::{Address, KeySpace, OnDemand, Span, Unsplittable};
 
-use super::{DecodeError, DecodeProblem, Reader, Wire, put_varint, wire};
+use super::{DecodeError, DecodeProblem, Reader, Sink, Wire, put_varint, wire};
 
 /// Written in place of a slot, this marks an address in an ordered key space.
 const ORDERED: u64 = 1 << 16;
@@ -17,7 +17,7 @@ wire! {
 impl Wire for OnDemand {
     const BYTES_MIN: usize = 1;
 
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut impl Sink) {
         match self {
             Self::Ordered(space) => space.put(out),
             Self::Unsplittable(unsplittable) => put_varint(out, unsplittable.slot().into()),
@@ -46,7 +46,7 @@ impl Wire for OnDemand {
 impl Wire for Address {
     const BYTES_MIN: usize = 1;
 
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut impl Sink) {
         let Some(space) = self.key_space() else {
             return put_varint(out, self.slot().into());
         };
@@ -87,7 +87,7 @@ impl Wire for Address {
 impl Wire for Span {
     const BYTES_MIN: usize = 2 * Address::BYTES_MIN;
 
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut impl Sink) {
         self.start().put(out);
         self.end().put(out);
     }
