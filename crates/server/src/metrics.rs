@@ -400,6 +400,12 @@ impl Exposition {
             "Shards that the loss of this zone would stop; only at the controller's leader.",
             zones.map(|(zone, shards)| (format!("{{zone=\"{zone}\"}}"), *shards as f64)),
         );
+        let peers = status.peers.iter();
+        self.family(
+            "quorate_peer_backlog_bytes",
+            "Messages that wait for the connections to this store, because the link is slower than their senders.",
+            peers.map(|peer| (format!("{{store=\"{}\"}}", peer.store), peer.backlog_bytes as f64)),
+        );
         self.value(
             "quorate_peer_disagreements",
             "Settings of numbering and timing in which the nodes that are connected here differ.",

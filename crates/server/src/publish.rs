@@ -80,6 +80,8 @@ pub(crate) struct Report {
     sync_times: Histogram,
     shards_behind: u64,
     engine_stalled_us: Option<u64>,
+    /// The bytes that wait for each connection, with the id of its store.
+    backlogs: Vec<(u64, u64)>,
 }
 
 impl Report {
@@ -99,6 +101,7 @@ impl Report {
         self.counters.sweep_backlog_us = backlog_us;
         self.latencies.add(&other.latencies);
         self.sync_times = self.sync_times.plus(&other.sync_times);
+        self.backlogs.extend_from_slice(&other.backlogs);
         self.shards_behind += other.shards_behind;
         self.engine_stalled_us = self.engine_stalled_us.max(other.engine_stalled_us);
     }
@@ -192,6 +195,7 @@ impl Publisher {
             sync_times: from.log.sync_times(),
             shards_behind: from.store.shards_behind(),
             engine_stalled_us: from.store.engine_stalled_us(),
+            backlogs: backlogs(from),
         };
         if !worker.is_first() {
             return Some(report);
@@ -224,7 +228,7 @@ impl Publisher {
                 peer: config.advertise_peer.to_string(),
                 http: config.advertise_http.to_string(),
             },
-            peers: peers(from.view),
+            peers: peers(from.view, &report.backlogs),
             disagreements: view.settings.faults.clone(),
             warnings: [
                 &view.settings.warnings[..],
@@ -287,18 +291,26 @@ impl Publisher {
     }
 }
 
-fn peers(keeper: &ViewKeeper) -> Vec<PeerRow> {
+fn backlogs(from: &Sources<'_>) -> Vec<(u64, u64)> {
+    let channels = from.peers.into_iter().flat_map(Peers::backlogs);
+    let all = channels.chain(from.worker_links.backlogs());
+    all.map(|(store, bytes)| (store.0, bytes as u64)).collect()
+}
+
+fn peers(keeper: &ViewKeeper, backlogs: &[(u64, u64)]) -> Vec<PeerRow> {
     let view = keeper.view();
     let others = view.stores.iter().filter(|info| info.id != view.store);
     let rows = others.map(|info| {
         let (host, port) = (info.client_host.clone(), info.client_port);
         let disk = view.disks.get(&info.id).filter(|report| report.is_slow());
+        let backlogs = backlogs.iter().filter(|(store, _)| *store == info.id.0);
         PeerRow {
             store: info.id.0,
             client: (port != 0).then(|| HostPort { host, port }.to_string()),
             connected: info.up,
             version: keeper.release(info.id).filter(|_| info.up).cloned(),
             disk: disk.map(|report| (*report).into()),
+            backlog_bytes: backlogs.map(|(_, bytes)| bytes).sum(),
         }
     });
     rows.collect()
@@ -365,10 +377,14 @@ fn copy_counters(counters: &mut Counters, from: &Sources<'_>, replicas: &[Replic
     if from.store.worker().is_first() {
         counters.error_replies = quorate_resp::error_replies();
     }
-    (counters.peer_read_bytes, counters.peer_written_bytes) = from.worker_links.bytes();
-    if let Some(peers) = from.peers.map(Peers::stats) {
-        counters.peer_read_bytes += peers.bytes_in;
-        counters.peer_written_bytes += peers.bytes_out;
+    let links = [
+        from.worker_links.stats(),
+        from.peers.map(Peers::stats).unwrap_or_default(),
+    ];
+    counters.peer_read_bytes = links.iter().map(|stats| stats.bytes_in).sum();
+    counters.peer_written_bytes = links.iter().map(|stats| stats.bytes_out).sum();
+    counters.peer_dropped_messages = links.iter().map(|stats| stats.messages_shed).sum();
+    if from.peers.is_some() {
         counters.peers_connected = from.view.peers_connected();
     }
     if let Some(circuits) = from.circuits {

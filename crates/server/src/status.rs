@@ -117,6 +117,7 @@ counters! {
             peers_connected as "quorate_peer_connected": "Other nodes connected now.",
             peers_relayed as "quorate_peer_relayed": "Other nodes connected through a third one now, because the direct link is cut.",
             peer_relayed_messages: "Messages that this node has passed on between two others whose link is cut.",
+            peer_dropped_messages: "Messages that a link with a backlog has dropped, because they repeated one that still waited, or too many waited.",
             certificate_expires_us as "quorate_certificate_expiry_timestamp_seconds": "When the node's certificate expires; 0 without one.",
             log_syncs: "Syncs of the Raft log.",
             log_sync_us as "quorate_log_sync_seconds_total": "Spent in syncs of the Raft log.",
@@ -179,6 +180,9 @@ pub struct PeerRow {
     /// The speed of its disk, if that is slow or hangs.
     #[serde(flatten)]
     pub disk: Option<DiskSpeed>,
+    /// The bytes that wait for this node's connections to it.
+    #[serde(skip)]
+    pub backlog_bytes: u64,
 }
 
 /// How fast a node's disk is.

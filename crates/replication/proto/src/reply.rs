@@ -120,11 +120,6 @@ impl Reply {
         &self.0
     }
 
-    /// The tokens' bytes, for a transport that takes them out to send them without copying.
-    pub fn as_bytes_mut(&mut self) -> &mut Bytes {
-        &mut self.0
-    }
-
     /// Whether the reply is a null.
     #[must_use]
     pub fn is_nil(&self) -> bool {

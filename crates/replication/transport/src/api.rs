@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use quorate_proto::{DecodeError, NodeMessage, PeerMessage};
+use quorate_proto::{DecodeError, LeftOut, NodeMessage, PeerMessage};
 use quorate_storage::{Identity, Incarnation, StoreId};
 
 use crate::entries::detach;
-use crate::order::{Order, encode_node, encode_peer, order_of_node, order_of_peer};
+use crate::order::{self, Class, Handling, Order};
 
 /// A good value for [`PeerConfig::frame_bytes_max`].
 pub const FRAME_BYTES_MAX_DEFAULT: usize = 64 << 20;
@@ -45,15 +45,15 @@ pub trait PeerCodec: Sized {
     fn encode(&self, out: &mut Vec<u8>);
     /// Reads the messages of a frame, in order; the first error ends it. Byte strings may be slices of `frame`.
     fn decode_all(frame: Bytes) -> impl Iterator<Item = Result<Self, DecodeError>>;
-    /// Which earlier messages this one must not overtake. By default it overtakes none.
-    fn order(&self) -> Order {
-        Order::Behind(0)
+    /// How the message is treated on a link that has a backlog. By default it overtakes none, and is never dropped.
+    fn handling(&self) -> Handling {
+        Handling::new(Order::Behind(0), Class::Windowed)
     }
-    /// Zero-copy encoding: if the message ends with a byte string of at least 64 KiB, appends everything before it and
-    /// returns the string. Otherwise appends the whole message and returns an empty string.
-    fn encode_in_parts(&self, out: &mut Vec<u8>) -> Bytes {
+    /// Like [`encode`](Self::encode), but may leave out long byte strings that would take `out` to `copy_below` bytes or
+    /// more. It returns those, so that a message that must wait is not copied.
+    fn encode_sharing(&self, out: &mut Vec<u8>, _copy_below: usize) -> LeftOut {
         self.encode(out);
-        Bytes::new()
+        LeftOut::new()
     }
 }
 
@@ -69,11 +69,11 @@ impl PeerCodec for PeerMessage {
             message
         })
     }
-    fn order(&self) -> Order {
-        order_of_peer(self)
+    fn handling(&self) -> Handling {
+        order::of_peer(self)
     }
-    fn encode_in_parts(&self, out: &mut Vec<u8>) -> Bytes {
-        encode_peer(self, out)
+    fn encode_sharing(&self, out: &mut Vec<u8>, copy_below: usize) -> LeftOut {
+        PeerMessage::encode_sharing(self, out, copy_below)
     }
 }
 
@@ -89,11 +89,11 @@ impl PeerCodec for NodeMessage {
             message
         })
     }
-    fn order(&self) -> Order {
-        order_of_node(self)
+    fn handling(&self) -> Handling {
+        order::of_node(self)
     }
-    fn encode_in_parts(&self, out: &mut Vec<u8>) -> Bytes {
-        encode_node(self, out)
+    fn encode_sharing(&self, out: &mut Vec<u8>, copy_below: usize) -> LeftOut {
+        NodeMessage::encode_sharing(self, out, copy_below)
     }
 }
 
@@ -102,7 +102,7 @@ impl PeerCodec for NodeMessage {
 pub enum Channel {
     /// Consensus and forwarded requests.
     Raft,
-    /// Snapshots, which would delay heartbeats on the Raft channel.
+    /// Snapshots, long responses and lines for `MONITOR`, which would take the turns of appends on the Raft channel.
     Bulk,
 }
 
@@ -182,6 +182,8 @@ pub struct PeerStats {
     pub bytes_out: u64,
     /// Frames received, pings included.
     pub frames_in: u64,
+    /// Those of them that were pieces of long messages.
+    pub pieces_in: u64,
     /// Frames sent, pings included.
     pub frames_out: u64,
     /// Messages received.
@@ -190,6 +192,8 @@ pub struct PeerStats {
     pub messages_out: u64,
     /// Messages not accepted for sending: no connection, or too long.
     pub messages_dropped: u64,
+    /// Messages that a connection with a backlog accepted and dropped: see [`Pushed::Dropped`](crate::Pushed::Dropped).
+    pub messages_shed: u64,
     /// Connections that became ready for a store and channel that had one before.
     pub reconnects: u64,
 }

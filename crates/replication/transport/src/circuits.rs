@@ -12,7 +12,7 @@
 //!
 //! To the layers above, a circuit is a connection like any other. It begins with [`PeerEvent::Up`], delivers each
 //! message at most once and in its [`Order`](crate::Order), and ends with [`PeerEvent::Down`] if a message may have
-//! been lost. It ends when either hop breaks, and when the direct connection is back. So traffic never changes its path
+//! been lost that a direct connection would not drop. It ends when either hop breaks, and when the direct connection is back. So traffic never changes its path
 //! within a connection, and no higher protocol has to know about relays.
 //!
 //! [`Circuits`] uses no socket and no clock, so the simulator runs it too.
@@ -162,7 +162,7 @@ impl Circuits {
         let mut bytes = Vec::new();
         message.encode(&mut bytes);
         let body = CircuitBody::Data {
-            order: message.order(),
+            order: message.handling().order,
             is_bulk: channel == Channel::Bulk,
             message: bytes.into(),
         };

@@ -22,8 +22,8 @@ pub(crate) enum Close {
     Deadline,
     #[error("nothing was heard from the peer for too long")]
     Silent,
-    #[error("more than {0} bytes wait for the peer to take them")]
-    Overflow(usize),
+    #[error("the peer has taken none of the bytes that wait for it for too long")]
+    Stalled,
     #[error("a newer connection took its place")]
     Replaced,
     #[error("this node's settings changed, which requires a new handshake")]

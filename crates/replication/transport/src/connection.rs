@@ -7,30 +7,27 @@ use std::collections::BTreeMap;
 use std::io::{self, Write as _};
 use std::net::{Shutdown, SocketAddr};
 
-use bytes::Bytes;
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
+use quorate_proto::Unsent;
 use quorate_storage::StoreId;
 use quorate_tls::Stream;
 
 use crate::close::Close;
-use crate::frame::FrameError;
 use crate::greeting::{Greeting, Hello};
 use crate::inbox::{Inbox, ReadEnd};
-use crate::outbox::{MessageTooLong, Outbox};
-use crate::pieces::{Incoming, PIECES_FROM};
-use crate::{Channel, PeerCodec, PeerStats};
+use crate::outbox::{Outbox, Pushed};
+use crate::pieces::PIECES_FROM;
+use crate::{Channel, PeerCodec, PeerStats, QueueLimits};
 
-/// A connection with more than this waiting to be sent is closed. The peer does not keep up, and Raft can bring it up
-/// to date from the log or by a snapshot with less memory.
-pub(crate) const PENDING_BYTES_MAX: usize = 256 << 20;
 /// After reading this many bytes from one connection, the event loop moves on to the others.
 pub(crate) const READ_BYTES_MAX: usize = 1 << 20;
 /// The handshake's timeout, including the time to connect.
 const HANDSHAKE_US_MAX: u64 = 2_000_000;
 /// After this long without sending, a ping is sent.
 const IDLE_US_MAX: u64 = 500_000;
-/// After this long without any input, pings included, the connection is closed.
+/// The connection is closed after this long without any input, pings included, or in which the peer has taken none of
+/// the bytes that wait for it.
 const SILENCE_US_MAX: u64 = 3_000_000;
 /// A longer gap between two timer calls means that this process was paused or busy. It could not read then, so the gap
 /// does not count as silence of the peers.
@@ -84,8 +81,6 @@ pub(crate) struct Connection {
     /// For a channel that is not up yet: its worker links that are ready, by number.
     pub(crate) worker_links: BTreeMap<u8, Box<Connection>>,
     pub(crate) inbox: Inbox,
-    /// Long messages that are coming in.
-    pub(crate) incoming: Incoming,
     outbox: Outbox,
     /// When it was opened, or when this process resumed after a pause.
     pub(crate) opened_us: u64,
@@ -93,9 +88,19 @@ pub(crate) struct Connection {
     pub(crate) heard_us: u64,
     /// When something last went out.
     pub(crate) sent_us: u64,
-    /// Too many bytes are pending. The connection accepts no more messages, and is closed at the next flush.
-    pub(crate) overflowed: bool,
 }
+
+/// Keeps a backlog out of the kernel, whose send buffer holds several MiB and lets no heartbeat pass. The bytes in flight
+/// are not limited, so a long fast link stays full.
+#[cfg(target_os = "linux")]
+fn limit_unsent_bytes(socket: &TcpStream) {
+    let bytes = QueueLimits::default().socket_bytes() as u32;
+    // Some sandboxes lack the option. The connection works without it.
+    let _ = socket2::SockRef::from(socket).set_tcp_notsent_lowat(bytes);
+}
+
+#[cfg(not(target_os = "linux"))]
+fn limit_unsent_bytes(_: &TcpStream) {}
 
 impl Connection {
     /// Takes a socket and registers it.
@@ -103,9 +108,11 @@ impl Connection {
         mut stream: Stream<TcpStream>,
         token: Token,
         dialed: Option<(StoreId, Channel)>,
+        frame_bytes_max: usize,
         registry: &Registry,
         now_us: u64,
     ) -> io::Result<Connection> {
+        limit_unsent_bytes(stream.socket());
         registry.register(stream.socket(), token, Interest::READABLE | Interest::WRITABLE)?;
         let phase = if dialed.is_some() {
             Phase::Connecting
@@ -120,12 +127,10 @@ impl Connection {
             worker_link_of: None,
             worker_links: BTreeMap::new(),
             inbox: Inbox::default(),
-            incoming: Incoming::default(),
-            outbox: Outbox::default(),
+            outbox: Outbox::new(frame_bytes_max, QueueLimits::default()),
             opened_us: now_us,
             heard_us: now_us,
             sent_us: now_us,
-            overflowed: false,
         })
     }
 
@@ -226,22 +231,18 @@ impl Connection {
         self.outbox.push_raw(|out| greeting.encode(out));
     }
 
-    /// Queues a message.
-    pub(crate) fn push(
-        &mut self,
-        frame_bytes_max: usize,
-        message: &impl PeerCodec,
-    ) -> Result<(), MessageTooLong> {
-        // If long messages travel in pieces, others can overtake them, so the outbox needs to know which ones must not
-        // (`order`). `encode_in_parts` returns a long trailing value instead of copying it.
-        let order = self.takes_pieces().then(|| message.order());
-        self.outbox.push_message(frame_bytes_max, order, |out| {
-            if order.is_some() {
-                return message.encode_in_parts(out);
+    /// Queues a message. Returns false if it is too long for a frame.
+    pub(crate) fn push(&mut self, to: StoreId, message: &impl PeerCodec, stats: &mut PeerStats) -> bool {
+        match self.outbox.push(message, self.takes_pieces()) {
+            Pushed::Framed | Pushed::Queued => stats.messages_out += 1,
+            Pushed::Dropped => stats.messages_shed += 1,
+            Pushed::TooLong(bytes) => {
+                stats.messages_dropped += 1;
+                tracing::error!(%to, bytes, "message too long for a frame, dropped");
+                return false;
             }
-            message.encode(out);
-            Bytes::new()
-        })
+        }
+        true
     }
 
     /// Queues a ping if one is due, and fails if a deadline has passed.
@@ -256,16 +257,23 @@ impl Connection {
         } else if up && now_us.saturating_sub(self.heard_us) >= SILENCE_US_MAX {
             return Err(Close::Silent);
         } else if up && now_us.saturating_sub(self.sent_us) >= IDLE_US_MAX {
-            self.ping();
+            return self.probe(now_us);
         }
         Ok(())
     }
 
-    /// Queues a ping, unless something else is waiting to be sent.
-    fn ping(&mut self) {
+    /// Makes the next write find out whether the connection works, after a while in which nothing went out.
+    fn probe(&mut self, now_us: u64) -> Result<(), Close> {
         if self.outbox.pending() == 0 {
             self.outbox.push_ping();
+        } else if self.outbox.blocked() {
+            if now_us.saturating_sub(self.sent_us.max(self.opened_us)) >= SILENCE_US_MAX {
+                return Err(Close::Stalled);
+            }
+            // A socket reports only when it is half empty, which on a slow link takes longer than its first free byte.
+            self.outbox.unblock();
         }
+        Ok(())
     }
 
     /// Bytes that wait for the socket.
@@ -273,15 +281,19 @@ impl Connection {
         self.outbox.pending()
     }
 
-    /// Whether more than `bytes_max` wait to be sent, besides the longest message.
-    pub(crate) fn exceeds(&self, bytes_max: usize) -> bool {
-        self.outbox.exceeds(bytes_max)
+    pub(crate) fn is_full_for_circuits(&self) -> bool {
+        self.outbox.is_full_for_circuits()
+    }
+
+    /// See [`Outbox::take_unsent`].
+    pub(crate) fn take_unsent(&mut self, out: &mut Vec<(StoreId, Unsent)>) {
+        if let Phase::Up { store, .. } = self.phase {
+            self.outbox.take_unsent(store, out);
+        }
     }
 
     pub(crate) fn free_buffers(&mut self) {
-        if self.inbox.data().is_empty() {
-            self.inbox = Inbox::default();
-        }
+        self.inbox.free_buffer();
         self.outbox.free_buffer();
     }
 
@@ -302,23 +314,10 @@ impl Connection {
         &mut self,
         length_max: usize,
         stats: &mut PeerStats,
-        mut take: impl FnMut(M),
+        take: impl FnMut(M),
     ) -> Result<(), Close> {
         let pieces = self.takes_pieces();
-        while let Some((mut frame, is_piece)) = self.inbox.take_frame(length_max, pieces)? {
-            stats.frames_in += 1;
-            if is_piece {
-                let Some(whole) = self.incoming.take(frame, length_max)? else {
-                    continue;
-                };
-                frame = whole;
-            }
-            for message in M::decode_all(frame) {
-                take(message.map_err(FrameError::from)?);
-                stats.messages_in += 1;
-            }
-        }
-        Ok(())
+        Ok(self.inbox.take_messages(length_max, pieces, stats, take)?)
     }
 
     /// Takes the next handshake message.

@@ -28,7 +28,8 @@ pub(crate) struct Header {
 
 /// What is wrong with a frame. The connection must be closed after any of these.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum FrameError {
+#[allow(missing_docs, reason = "each variant has its text")]
+pub enum FrameError {
     #[error("checksum of the frame header is wrong")]
     HeaderChecksum,
     #[error("frame of {length} bytes, the limit is {max}")]

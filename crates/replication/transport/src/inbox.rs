@@ -1,10 +1,12 @@
-//! The receive buffer of a connection.
+//! The receiving side of a connection: its buffer, and the messages in it. It uses no socket, so the simulator runs it too.
 
 use std::io::{self, ErrorKind, Read};
 
 use bytes::{Buf, Bytes, BytesMut};
 
 use crate::frame::{FrameError, HEADER_BYTES, Header};
+use crate::pieces::Incoming;
+use crate::{PeerCodec, PeerStats};
 
 /// How much the buffer grows when it is full.
 const READ_BYTES: usize = 64 << 10;
@@ -16,14 +18,16 @@ const SPARE_BYTES_MIN: usize = 8 << 10;
 /// Invariant: `filled <= buffer.len()`. The bytes after `filled` are zeroed or stale, and never read. Keeping them
 /// within the length means that each byte is zeroed once per allocation instead of once per read.
 #[derive(Default)]
-pub(crate) struct Inbox {
+pub struct Inbox {
     buffer: BytesMut,
     filled: usize,
+    /// Long messages that are coming in.
+    incoming: Incoming,
 }
 
 /// How a read ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum ReadEnd {
+pub enum ReadEnd {
     /// There may be more.
     Full(usize),
     /// The socket is empty, and will report when more comes.
@@ -36,7 +40,10 @@ pub(crate) enum ReadEnd {
 
 impl Inbox {
     /// Reads from `source` once. `wanted` is the total number of bytes that the caller is known to need.
-    pub(crate) fn read_from(&mut self, source: &mut impl Read, wanted: usize) -> io::Result<ReadEnd> {
+    ///
+    /// # Errors
+    /// Those of `source`, except that it would block.
+    pub fn read_from(&mut self, source: &mut impl Read, wanted: usize) -> io::Result<ReadEnd> {
         self.ensure_space(wanted);
         let free = &mut self.buffer[self.filled..];
         let length = free.len();
@@ -75,12 +82,44 @@ impl Inbox {
         self.filled = 0;
     }
 
-    /// Takes the payload of the next frame, and says whether it is a piece. `None` if the frame is not complete.
-    pub(crate) fn take_frame(
+    /// Frees the buffer if it is empty.
+    pub(crate) fn free_buffer(&mut self) {
+        if self.filled == 0 {
+            self.buffer = BytesMut::new();
+        }
+    }
+
+    /// Decodes the messages of all complete frames, and passes them to `take`. `pieces` says whether the protocol version
+    /// has pieces.
+    ///
+    /// # Errors
+    /// The bytes are damaged, or a message is longer than `length_max`.
+    pub fn take_messages<M: PeerCodec>(
         &mut self,
         length_max: usize,
         pieces: bool,
-    ) -> Result<Option<(Bytes, bool)>, FrameError> {
+        stats: &mut PeerStats,
+        mut take: impl FnMut(M),
+    ) -> Result<(), FrameError> {
+        while let Some((mut frame, is_piece)) = self.take_frame(length_max, pieces)? {
+            stats.frames_in += 1;
+            if is_piece {
+                stats.pieces_in += 1;
+                let Some(whole) = self.incoming.take(frame, length_max)? else {
+                    continue;
+                };
+                frame = whole;
+            }
+            for message in M::decode_all(frame) {
+                take(message?);
+                stats.messages_in += 1;
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes the payload of the next frame, and says whether it is a piece. `None` if the frame is not complete.
+    fn take_frame(&mut self, length_max: usize, pieces: bool) -> Result<Option<(Bytes, bool)>, FrameError> {
         let Some(header) = Header::parse(self.data(), length_max, pieces)? else {
             return Ok(None);
         };

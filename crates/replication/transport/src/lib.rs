@@ -10,8 +10,10 @@
 //! in flight when a connection breaks may or may not have arrived; Raft, snapshot transfers and forwarded requests each
 //! recover from that themselves.
 //!
-//! To avoid head-of-line blocking, a long message is sent in pieces, interleaved with heartbeats, votes, responses and
-//! the messages of other shards. Peers of protocol version 1 get it in one frame.
+//! A connection is never closed for being full while its peer reads. Messages wait in its [`Outbox`], where votes,
+//! heartbeats and short messages go first, and the bulk data of different shards takes turns. A long message is sent in
+//! pieces; peers of protocol version 1 get it in one frame. Senders must bound what they have under way, except for the
+//! messages whose [`Class`] lets a link drop them.
 //!
 //! On a node with several workers, each worker but the first has its own connection to each peer, a [`WorkerLink`], and
 //! drives these through [`WorkerLinks`]. While the network between two stores is cut, [`Circuits`] relays their
@@ -28,12 +30,15 @@
 
 mod admission;
 mod api;
+mod backlog;
 mod backoff;
 mod circuits;
 mod close;
 mod connection;
+mod encoded;
 mod entries;
 mod frame;
+mod frame_buffer;
 mod greeting;
 mod inbox;
 mod inquiry;
@@ -46,10 +51,14 @@ mod resolve;
 mod worker_links;
 
 pub use api::{Channel, FRAME_BYTES_MAX_DEFAULT, PeerCodec, PeerConfig, PeerEvent, PeerStats};
+pub use backlog::QueueLimits;
 pub use circuits::{Circuits, DirectLinks};
+pub use frame::FrameError;
 pub use greeting::{PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN};
+pub use inbox::{Inbox, ReadEnd};
 pub use inquiry::{Inquiry, inquire_with};
-pub use order::Order;
+pub use order::{Class, Handling, Order};
+pub use outbox::{Outbox, Pushed};
 pub use peers::Peers;
 pub use resolve::{Resolve, SystemResolver};
 pub use worker_links::{WorkerLink, WorkerLinkEvent, WorkerLinks};

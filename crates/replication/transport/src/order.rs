@@ -1,15 +1,76 @@
-//! Per-message sending rules: which earlier messages a message must not overtake when long ones are sent in pieces, and
-//! which trailing byte string can be sent without copying it.
+//! What a link with a backlog must know of each kind of message: which earlier messages it must not overtake, how urgent
+//! it is, and what bounds the memory that such messages take.
+//!
+//! Codes such as E5 name rules in `docs/internals/rules.md`.
 
-use bytes::Bytes;
 pub use quorate_proto::SendOrder as Order;
 use quorate_proto::{
-    Answer, CircuitBody, ClientsMessage, ForwardBody, NodeMessage, Op, Outcome, PeerMessage,
+    BULK_ANSWER_BYTES_MIN, CircuitBody, ClientsMessage, NodeMessage, Outcome, PeerMessage, PubSubMessage,
+    Publication, Response, Unsent,
 };
-use quorate_raft::{Message, MessageBody, Payload};
+use quorate_raft::{Message, MessageBody};
+use quorate_storage::StoreId;
 
-/// Byte strings from this length on are not copied.
-const TAIL_BYTES_MIN: usize = 64 << 10;
+use crate::Channel;
+
+/// A message's urgency, and whether a link may drop it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Class {
+    /// Votes, heartbeats, acknowledgements and the cluster's own management. They go ahead of everything else. Their
+    /// senders repeat them or give up, so they are dropped if even they pile up.
+    Control,
+    /// A response without data, such as a refusal, or a table of watched keys. It is never dropped, and counts as short up
+    /// to 64 KiB, so that no data overtakes it: a request that was returned cannot be retried once a later one of its
+    /// pipeline has been answered.
+    Short,
+    /// Data that is never dropped. Its sender has a window, or waits for an answer.
+    Windowed,
+    /// Data whose loss is noticed and repaired. It is dropped if the link holds too much of it.
+    Recoverable,
+    /// Lines for `MONITOR`. Nothing slows their source, and they are dropped sooner than other data.
+    Feed,
+}
+
+impl Class {
+    pub(crate) fn is_droppable(self) -> bool {
+        matches!(self, Class::Control | Class::Recoverable | Class::Feed)
+    }
+}
+
+/// How a message is treated while it waits for its link.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Handling {
+    /// Which earlier messages it must not overtake.
+    pub order: Order,
+    /// Its urgency, and whether it may be dropped.
+    pub class: Class,
+    /// Equal for a message and its retransmissions, which are dropped while it still waits. Senders retransmit after a
+    /// time, however slow the link is, and would otherwise fill it with copies.
+    pub identity: Option<[u64; 3]>,
+    /// How it is reported to its sender.
+    pub unsent: Option<Unsent>,
+    /// If it travels on a circuit, the end that it is for.
+    pub circuit_end: Option<StoreId>,
+}
+
+impl Handling {
+    /// A message that is neither retransmitted nor reported.
+    #[must_use]
+    pub const fn new(order: Order, class: Class) -> Self {
+        Self {
+            order,
+            class,
+            identity: None,
+            unsent: None,
+            circuit_end: None,
+        }
+    }
+}
+
+const CONTROL: Handling = Handling::new(Order::Free, Class::Control);
+const PUBSUB_KEY: u64 = u64::MAX;
+const FEED_KEY: u64 = u64::MAX - 1;
+const COALESCED_HEARTBEAT_KEY: u64 = u64::MAX - 2;
 
 /// The ordering key for a shard's appends and snapshots, or for the requests forwarded to its leader.
 const fn key(shard: u64, forwarded: bool) -> u64 {
@@ -19,238 +80,118 @@ const fn key(shard: u64, forwarded: bool) -> u64 {
 /// Appends must arrive in order: a leader sends the next one before the last is answered, and a follower refuses one
 /// that comes too early. A transfer of the leadership follows the watched keys. Heartbeats, votes and answers need no
 /// order.
-fn order_of_raft(shard: u64, message: &Message) -> Order {
-    match message.body {
-        MessageBody::Append { .. } | MessageBody::Snapshot(_) | MessageBody::TimeoutNow => {
-            Order::Behind(key(shard, false))
-        }
-        _ => Order::Free,
+fn of_raft(shard: u64, message: &Message) -> Handling {
+    let order = Order::Behind(key(shard, false));
+    match &message.body {
+        MessageBody::Append { entries, .. } => Handling {
+            // A repeated probe may have more entries than the first. Those are sent again once the first is answered.
+            identity: (entries.first()).map(|first| [message.to.0, message.term.0, first.index.0]),
+            ..Handling::new(order, Class::Recoverable)
+        },
+        MessageBody::Snapshot(_) | MessageBody::TimeoutNow => Handling::new(order, Class::Windowed),
+        _ => CONTROL,
     }
 }
 
-pub(crate) fn order_of_peer(message: &PeerMessage) -> Order {
+fn of_snapshot_chunk(shard: u64, snapshot: u64, position: u64) -> Handling {
+    Handling {
+        // No replica has the id 0, so this is the identity of no append.
+        identity: Some([0, snapshot, position]),
+        ..Handling::new(Order::Behind(key(shard, false)), Class::Recoverable)
+    }
+}
+
+/// A store that misses an entry's messages closes its subscribers (E5), and one that misses a report of changed keys
+/// empties its clients' caches (E7). Nothing would reveal the loss of anything else on a connection that lasts.
+fn class_of_pubsub(message: &PubSubMessage) -> Class {
+    let is_for_caches_or_leases =
+        |publication: &Publication| matches!(publication, Publication::Read { .. } | Publication::Overdue(_));
     match message {
-        PeerMessage::Raft(envelope) => order_of_raft(envelope.shard.0, &envelope.message),
-        // `in_order` says that earlier requests of the same client connection and slot are in flight.
-        PeerMessage::Request(request) | PeerMessage::LimitedRead { request, .. } if request.in_order => {
-            Order::Behind(key(request.shard.0, true))
+        PubSubMessage::Chained { published, .. } | PubSubMessage::Ordered { published, .. }
+            if !published.publications.iter().any(is_for_caches_or_leases) =>
+        {
+            Class::Recoverable
         }
-        PeerMessage::Request(request) | PeerMessage::LimitedRead { request, .. } => {
-            Order::Before(key(request.shard.0, true))
-        }
-        PeerMessage::SnapshotChunk(chunk) => Order::Behind(key(chunk.shard.0, false)),
-        PeerMessage::Watches(table) => Order::Behind(key(table.shard.0, false)),
+        PubSubMessage::Changed { .. } => Class::Recoverable,
+        _ => Class::Windowed,
+    }
+}
+
+/// The handling of a message, without a look into those of circuits.
+fn of_direct(message: &PeerMessage) -> Handling {
+    let handling = match message {
+        PeerMessage::Raft(envelope) => of_raft(envelope.shard.0, &envelope.message),
+        PeerMessage::Response(response) => match &response.outcome {
+            Outcome::Done(answer) if answer.bytes() > 0 => Handling::new(Order::Free, Class::Windowed),
+            Outcome::Working(_) => CONTROL,
+            _ => Handling::new(Order::Free, Class::Short),
+        },
+        PeerMessage::SnapshotChunk(chunk) => of_snapshot_chunk(chunk.shard.0, chunk.id, chunk.seq.into()),
+        PeerMessage::Watches(table) => Handling::new(Order::Behind(key(table.shard.0, false)), Class::Short),
         // The later of two subscriber counts wins, and a published message that arrives after a later one is dropped.
-        PeerMessage::PubSub(_) => Order::Behind(u64::MAX),
+        PeerMessage::PubSub(message) => Handling::new(Order::Behind(PUBSUB_KEY), class_of_pubsub(message)),
         PeerMessage::Clients(message) if matches!(**message, ClientsMessage::Feed(_)) => {
-            Order::Behind(u64::MAX - 1)
+            Handling::new(Order::Behind(FEED_KEY), Class::Feed)
         }
         // A heartbeat that is overtaken counts as lost, which wakes hibernating shards.
-        PeerMessage::CoalescedHeartbeat(_) => Order::Behind(u64::MAX - 2),
-        PeerMessage::Circuit(message) => match message.body {
-            CircuitBody::Data { order, .. } => order,
-            _ => Order::Free,
-        },
-        _ => Order::Free,
-    }
-}
-
-pub(crate) fn order_of_node(message: &NodeMessage) -> Order {
-    match message {
-        NodeMessage::Raft(message) => order_of_raft(0, message),
-        NodeMessage::SnapshotChunk(_) => Order::Behind(key(0, false)),
-        NodeMessage::SnapshotAck(_) | NodeMessage::Removed => Order::Free,
-    }
-}
-
-/// Generates the functions that find the byte string at the end of a message, for shared or for mutable references.
-macro_rules! tails {
-    ($of_raft:ident, $of_peer:ident, $of_node:ident, $bytes:ident $(, $mutable:tt)?) => {
-        fn $of_raft(message: &$($mutable)? Message) -> Option<&$($mutable)? Bytes> {
-            let MessageBody::Append { entries, .. } = &$($mutable)? message.body else {
-                return None;
+        PeerMessage::CoalescedHeartbeat(_) => {
+            Handling::new(Order::Behind(COALESCED_HEARTBEAT_KEY), Class::Control)
+        }
+        _ => message.request().map_or(CONTROL, |request| {
+            // `in_order` says that earlier requests of the same client connection and slot are in flight.
+            let order = if request.in_order {
+                Order::Behind
+            } else {
+                Order::Before
             };
-            match &$($mutable)? entries[..] {
-                [.., last] => match &$($mutable)? last.payload {
-                    Payload::Normal(data) => Some(data),
-                    Payload::ConfChange(_) => None,
-                },
-                [] => None,
-            }
-        }
-
-        fn $of_peer(message: &$($mutable)? PeerMessage) -> Option<&$($mutable)? Bytes> {
-            match message {
-                PeerMessage::Raft(envelope) => $of_raft(&$($mutable)? envelope.message),
-                PeerMessage::Request(request) => match &$($mutable)? request.body {
-                    ForwardBody::Write(
-                        Op::Set { value, .. } | Op::Append { value, .. } | Op::SetRange { value, .. },
-                    ) => Some(value),
-                    _ => None,
-                },
-                PeerMessage::Circuit(message) => match &$($mutable)? message.body {
-                    CircuitBody::Data { message, .. } => Some(message),
-                    _ => None,
-                },
-                PeerMessage::Response(response) => match &$($mutable)? response.outcome {
-                    Outcome::Done(Answer::Bulk(value)) => Some(value),
-                    Outcome::Done(Answer::Reply(reply)) => Some(reply.$bytes()),
-                    _ => None,
-                },
-                _ => None,
-            }
-        }
-
-        fn $of_node(message: &$($mutable)? NodeMessage) -> Option<&$($mutable)? Bytes> {
-            match message {
-                NodeMessage::Raft(message) => $of_raft(message),
-                _ => None,
-            }
-        }
+            Handling::new(order(key(request.shard.0, true)), Class::Windowed)
+        }),
     };
-}
-
-tails!(tail_of_raft, tail_of_peer, tail_of_node, as_bytes);
-tails!(
-    tail_of_raft_mut,
-    tail_of_peer_mut,
-    tail_of_node_mut,
-    as_bytes_mut,
-    mut
-);
-
-/// Encodes a message without the long byte string at its end, and returns that. Empty if the message has none.
-fn encode_without_tail<M: Clone>(
-    message: &M,
-    tail: impl Fn(&M) -> Option<&Bytes>,
-    tail_mut: impl Fn(&mut M) -> Option<&mut Bytes>,
-    encode: impl Fn(&M, &mut Vec<u8>),
-    out: &mut Vec<u8>,
-) -> Bytes {
-    if tail(message).is_none_or(|tail| tail.len() < TAIL_BYTES_MIN) {
-        encode(message, out);
-        return Bytes::new();
+    Handling {
+        unsent: message.unsent(),
+        ..handling
     }
-    // Cheap, since the byte string is shared and not copied.
-    let mut rest = message.clone();
-    let tail = tail_mut(&mut rest).map(std::mem::take).unwrap_or_default();
-    encode(&rest, out);
-    // The encoding ends with the length of the byte string, which is zero here. The true length replaces it.
-    let empty = out.pop();
-    debug_assert_eq!(empty, Some(0), "the byte string is not the last of the message");
-    let mut length = tail.len();
-    while length >= 0x80 {
-        out.push(length as u8 | 0x80);
-        length >>= 7;
-    }
-    out.push(length as u8);
-    tail
 }
 
-pub(crate) fn encode_peer(message: &PeerMessage, out: &mut Vec<u8>) -> Bytes {
-    encode_without_tail(message, tail_of_peer, tail_of_peer_mut, PeerMessage::encode, out)
-}
-
-pub(crate) fn encode_node(message: &NodeMessage, out: &mut Vec<u8>) -> Bytes {
-    encode_without_tail(message, tail_of_node, tail_of_node_mut, NodeMessage::encode, out)
-}
-
-#[cfg(test)]
-mod tests {
-    use quorate_proto::{Epoch, RaftEnvelope, Request, Response, SetCondition, SetExpiry};
-    use quorate_raft::{Entry, Index, ReplicaId, Term};
-    use quorate_storage::ShardId;
-
-    use super::*;
-
-    fn append(length: usize) -> Message {
-        let entry = |index, length| Entry {
-            term: Term(300),
-            index: Index(index),
-            payload: Payload::Normal(vec![7; length].into()),
+/// A message on a circuit is treated on both hops as it would be on a direct connection.
+pub(crate) fn of_peer(message: &PeerMessage) -> Handling {
+    if let PeerMessage::Circuit(circuit) = message
+        && let CircuitBody::Data { order, message, .. } = &circuit.body
+        && !message.is_empty()
+    {
+        // Decoding copies no byte strings. A message that this release cannot read is passed on all the same.
+        let inner = PeerMessage::decode(message.clone());
+        return Handling {
+            order: *order,
+            circuit_end: Some(circuit.to),
+            ..inner.map_or(Handling::new(*order, Class::Windowed), |inner| of_direct(&inner))
         };
-        Message {
-            from: ReplicaId(1),
-            to: ReplicaId(2),
-            term: Term(300),
-            body: MessageBody::Append {
-                prev_index: Index(8),
-                prev_term: Term(1),
-                commit: Index(8),
-                entries: vec![entry(9, 100), entry(10, length)],
-            },
-        }
     }
+    of_direct(message)
+}
 
-    fn request(op: Op) -> PeerMessage {
-        PeerMessage::Request(Request {
-            id: 1,
-            shard: ShardId(2),
-            epoch: Epoch::default(),
-            timeout_ms: 5,
-            in_order: false,
-            session: None,
-            body: ForwardBody::Write(op),
-        })
+pub(crate) fn of_node(message: &NodeMessage) -> Handling {
+    match message {
+        NodeMessage::Raft(message) => of_raft(0, message),
+        NodeMessage::SnapshotChunk(chunk) => of_snapshot_chunk(0, chunk.id, chunk.offset),
+        NodeMessage::SnapshotAck(_) | NodeMessage::Removed => CONTROL,
     }
+}
 
-    /// The result equals the ordinary encoding byte for byte.
-    #[test]
-    fn a_message_in_parts_has_the_same_bytes() {
-        for length in [0, 1, TAIL_BYTES_MIN - 1, TAIL_BYTES_MIN, 3 << 20] {
-            let (key, value) = (Bytes::from_static(b"k"), Bytes::from(vec![1; length]));
-            let set = Op::Set {
-                key: key.clone(),
-                value: value.clone(),
-                expiry: SetExpiry::Keep,
-                condition: SetCondition::Always,
-                get: true,
-            };
-            let messages = [
-                request(set),
-                request(Op::Append {
-                    key: key.clone(),
-                    value: value.clone(),
-                }),
-                request(Op::SetRange {
-                    key,
-                    offset: 300,
-                    value: value.clone(),
-                }),
-                PeerMessage::Response(Response {
-                    id: 3,
-                    outcome: Outcome::Done(Answer::Bulk(value)),
-                }),
-                PeerMessage::Raft(RaftEnvelope {
-                    shard: ShardId(4),
-                    sent_at_us: 5,
-                    message: append(length),
-                }),
-                PeerMessage::Circuit(Box::new(quorate_proto::CircuitMessage {
-                    from: quorate_storage::StoreId(1),
-                    to: quorate_storage::StoreId(2),
-                    circuit: 3,
-                    body: CircuitBody::Data {
-                        order: Order::Behind(4),
-                        is_bulk: false,
-                        message: vec![1; length].into(),
-                    },
-                })),
-            ];
-            let is_long = length >= TAIL_BYTES_MIN;
-            for message in &messages {
-                let (mut whole, mut parts) = (vec![], vec![]);
-                message.encode(&mut whole);
-                let tail = encode_peer(message, &mut parts);
-                assert_eq!(tail.len(), if is_long { length } else { 0 });
-                parts.extend_from_slice(&tail);
-                assert!(parts == whole, "{length}");
-            }
-            let (message, mut whole, mut parts) = (NodeMessage::Raft(append(length)), vec![], vec![]);
-            message.encode(&mut whole);
-            let tail = encode_node(&message, &mut parts);
-            parts.extend_from_slice(&tail);
-            assert!(parts == whole, "{length}");
-        }
+impl Channel {
+    /// The connection that a message of the first worker takes, unless that is the bulk connection and it is down.
+    #[must_use]
+    #[inline]
+    pub fn of(message: &PeerMessage) -> Self {
+        let is_bulk = match message {
+            PeerMessage::SnapshotChunk(_) | PeerMessage::SnapshotAck(_) => true,
+            PeerMessage::Response(Response {
+                outcome: Outcome::Done(answer),
+                ..
+            }) => answer.bytes() >= BULK_ANSWER_BYTES_MIN,
+            PeerMessage::Clients(message) => matches!(**message, ClientsMessage::Feed(_)),
+            _ => false,
+        };
+        if is_bulk { Channel::Bulk } else { Channel::Raft }
     }
 }

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 
 use mio::event::Event;
 use mio::{Registry, Token};
-use quorate_proto::PeerMessage;
+use quorate_proto::{PeerMessage, Unsent};
 use quorate_storage::StoreId;
 
 use crate::PeerStats;
 use crate::close::Close;
-use crate::connection::{Connection, PAUSE_US_MIN, PENDING_BYTES_MAX, READ_BYTES_MAX};
+use crate::connection::{Connection, PAUSE_US_MIN, READ_BYTES_MAX};
 use crate::inbox::ReadEnd;
 
 /// An extra connection to a store besides the Raft channel, to be handed to the worker that drives it.
@@ -72,9 +72,6 @@ impl WorkerLink {
     }
 
     fn write(&mut self, context: &mut Context) -> Result<(), Close> {
-        if self.connection.overflowed {
-            return Err(Close::Overflow(PENDING_BYTES_MAX));
-        }
         Ok(self
             .connection
             .write(&context.registry, context.now_us, &mut context.stats)?)
@@ -193,13 +190,8 @@ impl WorkerLinks {
     /// link are dropped.
     pub fn send(&mut self, number: usize, messages: impl Iterator<Item = (StoreId, PeerMessage)>) {
         for (to, message) in messages {
-            if let Some((_, link)) = self.all.get_mut(&(to, number))
-                && !link.connection.overflowed
-            {
-                if let Err(too_long) = link.connection.push(link.frame_bytes_max, &message) {
-                    tracing::error!(%to, bytes = too_long.0, "message too long for a frame, dropped");
-                }
-                link.connection.overflowed = link.connection.exceeds(PENDING_BYTES_MAX);
+            if let Some((_, link)) = self.all.get_mut(&(to, number)) {
+                link.connection.push(to, &message, &mut self.context.stats);
             }
         }
         self.all.retain(|_, (id, link)| {
@@ -214,10 +206,24 @@ impl WorkerLinks {
         &mut self.context.events
     }
 
-    /// Bytes read and written since the start.
+    /// Counters since the start.
     #[must_use]
-    pub fn bytes(&self) -> (u64, u64) {
-        (self.context.stats.bytes_in, self.context.stats.bytes_out)
+    pub fn stats(&self) -> PeerStats {
+        self.context.stats
+    }
+
+    /// The bytes that wait for each worker link, with its store.
+    pub fn backlogs(&self) -> impl Iterator<Item = (StoreId, usize)> {
+        self.all
+            .values()
+            .map(|(_, link)| (link.store, link.connection.pending()))
+    }
+
+    /// As [`Peers::take_unsent`](crate::Peers::take_unsent).
+    pub fn take_unsent(&mut self, out: &mut Vec<(StoreId, Unsent)>) {
+        for (_, link) in self.all.values_mut() {
+            link.connection.take_unsent(out);
+        }
     }
 
     /// Frees the buffers that are empty.

@@ -7,7 +7,7 @@ use quorate_raft::{Index, Message, MessageBody, ReplicaId, Term};
 use quorate_storage::{ShardId, StoreId};
 use quorate_transport::{Channel, PeerConfig, PeerEvent};
 
-use crate::common::{Net, config, identity, response};
+use crate::common::{Net, by_hand, config, frame, heartbeat, identity, response, set};
 
 #[test]
 fn three_stores_find_each_other_and_say_who_they_are() {
@@ -228,6 +228,62 @@ fn a_burst_beyond_all_socket_buffers_arrives_whole() {
     });
     assert_eq!(net.node(1).peers.pending_bytes(StoreId(2), Channel::Raft), 0);
     assert_eq!(net.node(2).downs(1), 0);
+}
+
+/// Regression test: a connection was closed once 256 MiB waited for it.
+#[test]
+fn a_connection_stays_open_however_much_waits_while_its_peer_reads() {
+    let mut net = Net::default();
+    net.add(1);
+    net.add(2);
+    net.until_up(&[1, 2]);
+    let message = response(1, 8 << 20);
+    assert!((0..100).all(|_| net.node(1).send(2, Channel::Raft, &message)));
+    let (until_us, mut got) = (net.now_us + 4_000_000, 0);
+    net.until("longer than the limit of silence", |net| {
+        got += net.node(2).messages().len();
+        got > 0 && net.now_us > until_us
+    });
+    assert!(net.node(1).peers.pending_bytes(StoreId(2), Channel::Raft) > 256 << 20);
+    assert_eq!((net.node(1).downs(2), net.node(2).downs(1)), (0, 0));
+}
+
+#[test]
+fn a_peer_that_sends_but_takes_nothing_is_dropped() {
+    let mut net = Net::default();
+    let mut peer = by_hand(&mut net, (1, 2));
+    assert!(net.node(1).send(2, Channel::Raft, &response(1, 60 << 20)));
+    let began_us = net.now_us;
+    net.until("the end of the connection", |net| {
+        let is_down = net.node(1).downs(2) == 1;
+        if !is_down {
+            peer.write(&frame(&[]));
+        }
+        is_down
+    });
+    assert!(net.now_us - began_us >= 3_000_000);
+}
+
+/// The kernel's send buffer would otherwise hold up to 4 MiB, which no heartbeat can pass.
+#[test]
+#[cfg(target_os = "linux")]
+fn a_heartbeat_passes_medium_messages_that_the_peer_has_no_room_for() {
+    let mut net = Net::default();
+    net.add(1);
+    net.add(2);
+    net.until_up(&[1, 2]);
+    net.node(2).asleep = true;
+    assert!((0..1_000).all(|id| net.node(1).send(2, Channel::Raft, &set(id, 1, true, 30_000))));
+    net.rounds(20);
+    assert!(net.node(1).send(2, Channel::Raft, &heartbeat(1)));
+    net.node(2).asleep = false;
+    let mut got = vec![];
+    net.until("the heartbeat", |net| {
+        got.extend(net.node(2).messages());
+        got.contains(&(1, heartbeat(1)))
+    });
+    let ahead = got.iter().position(|(_, message)| *message == heartbeat(1));
+    assert!(ahead < Some(50), "behind {ahead:?} messages");
 }
 
 #[test]

@@ -1,72 +1,13 @@
 //! Long messages: other messages are interleaved with their pieces, required orders are kept, and older peers get them
 //! in one frame.
 
-use quorate_proto::{Epoch, ForwardBody, Op, PeerMessage, RaftEnvelope, Request, SetCondition, SetExpiry};
-use quorate_raft::{Entry, Index, Message, MessageBody, Payload, ReplicaId, Term};
-use quorate_storage::{ShardId, StoreId};
+use quorate_proto::PeerMessage;
+use quorate_storage::StoreId;
 use quorate_transport::Channel;
 
-use crate::common::{ByHand, Net, config, frame, greeting, hello, identity, response};
+use crate::common::{Net, append, by_hand, frame, heartbeat, response, set};
 
 const LONG: usize = 24 << 20;
-
-fn raft(shard: u64, body: MessageBody) -> PeerMessage {
-    PeerMessage::Raft(RaftEnvelope {
-        shard: ShardId(shard),
-        sent_at_us: 5,
-        message: Message {
-            from: ReplicaId(1),
-            to: ReplicaId(2),
-            term: Term(3),
-            body,
-        },
-    })
-}
-
-fn append(shard: u64, index: u64, length: usize) -> PeerMessage {
-    let entry = Entry {
-        term: Term(3),
-        index: Index(index),
-        payload: Payload::Normal(vec![index as u8; length].into()),
-    };
-    raft(
-        shard,
-        MessageBody::Append {
-            prev_index: Index(index - 1),
-            prev_term: Term(3),
-            commit: Index(0),
-            entries: vec![entry],
-        },
-    )
-}
-
-fn heartbeat(shard: u64) -> PeerMessage {
-    raft(
-        shard,
-        MessageBody::Heartbeat {
-            commit: Index(0),
-            context: None,
-        },
-    )
-}
-
-fn set(id: u64, shard: u64, in_order: bool, length: usize) -> PeerMessage {
-    PeerMessage::Request(Request {
-        id,
-        shard: ShardId(shard),
-        epoch: Epoch::default(),
-        timeout_ms: 1000,
-        in_order,
-        session: None,
-        body: ForwardBody::Write(Op::Set {
-            key: b"k"[..].into(),
-            value: vec![id as u8; length].into(),
-            expiry: SetExpiry::Clear,
-            condition: SetCondition::Always,
-            get: false,
-        }),
-    })
-}
 
 /// Sends all of them in one turn; the numbers of the messages as they arrive.
 fn arrivals(sent: &[PeerMessage]) -> Vec<usize> {
@@ -143,21 +84,6 @@ fn a_heartbeat_overtakes_what_is_under_way() {
     });
     assert!(got[0].1 == heartbeat(1), "behind 60 MiB");
     assert_eq!(net.node(2).downs(1), 0);
-}
-
-/// A connected fake peer that speaks these versions.
-fn by_hand(net: &mut Net, versions: (u16, u16)) -> ByHand {
-    let address = net.add_with(config(1, &[]), std::collections::BTreeMap::new());
-    let mut peer = ByHand::connect(address);
-    peer.write(&greeting(1, versions, &hello(identity(2), 1)));
-    let mut answer = vec![];
-    net.until("an answer", |_| {
-        peer.read(&mut answer);
-        answer.len() > 17
-    });
-    peer.write(&greeting(2, versions, &[]));
-    net.until("up", |net| net.node(1).peers.is_up(StoreId(2)));
-    peer
 }
 
 #[test]

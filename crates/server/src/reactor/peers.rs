@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use mio::event::Event;
-use quorate_proto::{CLUSTER_VERSION_MIN, ClientsMessage, Outcome, PeerMessage, Response};
+use quorate_proto::{CLUSTER_VERSION_MIN, PeerMessage, Unsent};
 use quorate_resp::Election;
 use quorate_storage::StoreId;
-use quorate_store::{BULK_ANSWER_BYTES_MIN, Input, JobKind};
+use quorate_store::{Input, JobKind};
 use quorate_tls::node::NodeTls;
-use quorate_transport::{Channel, Circuits, PeerEvent, Peers, WorkerLink};
+use quorate_transport::{Circuits, PeerEvent, Peers, WorkerLink};
 
 use super::Reactor;
 use super::settings::Comparison;
@@ -21,12 +21,6 @@ use crate::config::ServerConfig;
 use crate::jobs::Ended;
 use crate::run::RunError;
 use crate::view::ViewKeeper;
-
-/// MONITOR lines are dropped if the connection to their peer stays congested for this long.
-const FEED_WAIT_US: u64 = 1_000_000;
-/// Large responses are held back while a connection has more than this queued. The transport closes a connection with
-/// too much queued, and many clients would then lose their answers.
-const BULK_BYTES_WAITING_MAX: usize = 64 << 20;
 
 /// The connections to the other nodes, direct and relayed. Only the first worker has them; it hands the worker links to
 /// the other workers.
@@ -46,8 +40,6 @@ pub(crate) struct Links {
     unbound: BTreeMap<StoreId, Vec<PeerEvent>>,
     /// The worker links of each [`PeerEvent::Up`] that is held in `unbound`.
     held_links: BTreeMap<StoreId, VecDeque<Vec<WorkerLink>>>,
-    /// Large responses that wait for their connection to drain, each with the time when its request expires.
-    bulk_responses: Vec<(u64, StoreId, PeerMessage)>,
 }
 
 impl Reactor {
@@ -237,16 +229,24 @@ impl Reactor {
     pub(super) fn send(&mut self) {
         self.send_to_workers();
         if let Some(links) = &mut self.links {
-            links.send(
-                &mut self.store.effects().sends,
-                self.times.mono_us,
-                self.config.request_timeout_ms,
-            );
+            links.send(&mut self.store.effects().sends);
         } else if !self.store.effects().sends.is_empty() {
             let number = self.worker().number;
             self.worker_links
                 .send(number, self.store.effects().sends.drain(..));
         }
+    }
+
+    /// This worker's messages that still wait for a link which has sent bytes since the last call, each with the store that
+    /// it is for. The first worker's include those that it sends for the others (K5).
+    #[expect(dead_code, reason = "the store does not ask for them yet")]
+    pub(super) fn take_unsent(&mut self) -> Vec<(StoreId, Unsent)> {
+        let mut unsent = Vec::new();
+        if let Some(links) = &mut self.links {
+            links.peers.take_unsent(&mut unsent);
+        }
+        self.worker_links.take_unsent(&mut unsent);
+        unsent
     }
 }
 
@@ -269,7 +269,6 @@ impl Links {
             events: Vec::new(),
             unbound: BTreeMap::new(),
             held_links: BTreeMap::new(),
-            bulk_responses: Vec::new(),
         }
     }
 
@@ -380,81 +379,14 @@ impl Links {
         Ok(())
     }
 
-    fn send(&mut self, sends: &mut Vec<(StoreId, PeerMessage)>, now_us: u64, request_timeout_ms: u32) {
-        if sends.is_empty() && self.bulk_responses.is_empty() {
+    fn send(&mut self, sends: &mut Vec<(StoreId, PeerMessage)>) {
+        if sends.is_empty() {
             return;
         }
         for (to, message) in sends.drain(..) {
-            let mut send = |channel| self.peers.send_routed(&self.circuits, to, channel, &message);
             // A message that cannot be sent counts as lost: Raft repeats its messages, and requests have deadlines.
-            let _ = match message {
-                // If the bulk connection is down, a snapshot uses the other one. A heartbeat that waits for a chunk
-                // does less harm than a lost chunk, which is noticed only after seconds.
-                PeerMessage::SnapshotChunk(_) | PeerMessage::SnapshotAck(_) => {
-                    send(Channel::Bulk) || send(Channel::Raft)
-                }
-                // Large values use the bulk connection too, because many at once would delay the heartbeats.
-                PeerMessage::Response(Response {
-                    outcome: Outcome::Done(ref answer),
-                    ..
-                }) if answer.bytes() >= BULK_ANSWER_BYTES_MIN => {
-                    let until_us = now_us + u64::from(request_timeout_ms) * 1000;
-                    self.bulk_responses.push((until_us, to, message));
-                    continue;
-                }
-                PeerMessage::Clients(ref about) if matches!(**about, ClientsMessage::Feed(_)) => {
-                    self.bulk_responses.push((now_us + FEED_WAIT_US, to, message));
-                    continue;
-                }
-                PeerMessage::Raft(_)
-                | PeerMessage::Request(_)
-                | PeerMessage::LimitedRead { .. }
-                | PeerMessage::Response(_)
-                | PeerMessage::SnapshotRequest(_)
-                | PeerMessage::SnapshotReport(_)
-                | PeerMessage::TermQuery(_)
-                | PeerMessage::TermAnswer(_)
-                | PeerMessage::ShardInfo(_)
-                | PeerMessage::ShardQuery { .. }
-                | PeerMessage::StoreHealth(_)
-                | PeerMessage::DiskReport(_)
-                | PeerMessage::Heartbeat(_)
-                | PeerMessage::HeartbeatAnswer(_)
-                | PeerMessage::Clients(_)
-                | PeerMessage::Survivors(_)
-                | PeerMessage::Users(_)
-                | PeerMessage::PubSub(_)
-                | PeerMessage::FirstRegion(_)
-                | PeerMessage::Merge(_)
-                | PeerMessage::Watches(_)
-                | PeerMessage::Atomic(_)
-                | PeerMessage::Copies(_)
-                | PeerMessage::CoalescedHeartbeat(_)
-                | PeerMessage::RecoverWithout { .. }
-                | PeerMessage::Circuit(_)
-                | PeerMessage::Sentinel(_)
-                | PeerMessage::SentinelReport(_)
-                | PeerMessage::Recover(_) => send(Channel::Raft),
-            };
+            self.peers.send_routed(&self.circuits, to, &message);
         }
-        self.send_bulk_responses(now_us);
         self.peers.flush(&mut self.direct_events);
-    }
-
-    /// Sends the large responses whose connections have capacity, oldest first. Drops the expired ones that must still
-    /// wait.
-    fn send_bulk_responses(&mut self, now_us: u64) {
-        let (peers, circuits) = (&mut self.peers, &self.circuits);
-        self.bulk_responses.retain(|(until_us, to, message)| {
-            let hop = circuits.relay_to(*to).unwrap_or(*to);
-            let waiting = [Channel::Bulk, Channel::Raft].map(|channel| peers.pending_bytes(hop, channel));
-            if waiting.iter().any(|bytes| *bytes > BULK_BYTES_WAITING_MAX) {
-                return now_us < *until_us;
-            }
-            // A response that cannot be sent counts as lost.
-            let mut send = |channel| peers.send_routed(circuits, *to, channel, message);
-            let _ = send(Channel::Bulk) || send(Channel::Raft);
-            false
-        });
     }
 }

@@ -310,7 +310,14 @@ impl<M: PeerCodec> Peers<M> {
         };
         let token = self.next_token;
         self.next_token += 1;
-        let connection = Connection::open(stream, Token(token), dialed, &self.registry, self.now_us)?;
+        let connection = Connection::open(
+            stream,
+            Token(token),
+            dialed,
+            self.config.frame_bytes_max,
+            &self.registry,
+            self.now_us,
+        )?;
         self.connections.insert(token, Box::new(connection));
         Ok(())
     }

@@ -17,7 +17,7 @@ use std::net::SocketAddr;
 use mio::event::Event;
 use mio::net::TcpListener;
 use mio::{Interest, Registry, Token};
-use quorate_proto::PeerMessage;
+use quorate_proto::{PeerMessage, Unsent};
 use quorate_random::SplitMix64;
 use quorate_storage::{Incarnation, StoreId};
 use quorate_tls::PeerTls;
@@ -25,7 +25,7 @@ use quorate_tls::PeerTls;
 use crate::admission::Bindings;
 use crate::backoff::GOOD_US;
 use crate::close::Close;
-use crate::connection::{Connection, PENDING_BYTES_MAX, Phase, READ_BYTES_MAX};
+use crate::connection::{Connection, Phase, READ_BYTES_MAX};
 use crate::greeting::{ADDRESS_BYTES_MAX, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN};
 use crate::repeats::Repeats;
 use crate::resolve::{Resolve, SystemResolver};
@@ -63,8 +63,7 @@ pub struct Peers<M = PeerMessage> {
     links: BTreeMap<StoreId, [Link; 2]>,
     now_us: u64,
     timer_us: Option<u64>,
-    /// [`PENDING_BYTES_MAX`] and [`READ_BYTES_MAX`], except in tests.
-    pending_bytes_max: usize,
+    /// [`READ_BYTES_MAX`], except in tests.
     read_bytes_max: usize,
     stats: PeerStats,
     /// Problems that were logged already.
@@ -177,7 +176,6 @@ impl<M: PeerCodec> Peers<M> {
             links,
             now_us: 0,
             timer_us: None,
-            pending_bytes_max: PENDING_BYTES_MAX,
             read_bytes_max: READ_BYTES_MAX,
             stats: PeerStats::default(),
             repeats: Repeats::default(),
@@ -283,35 +281,23 @@ impl<M: PeerCodec> Peers<M> {
     }
 
     /// Queues a message for the next [`Peers::flush`]. Returns false, and drops the message, if there is no connection
-    /// or the message is too long for a frame.
+    /// or the message is too long for a frame. A connection with a backlog may also drop a message whose
+    /// [`Class`](crate::Class) allows it; that counts as sent and lost.
     pub fn send(&mut self, to: StoreId, channel: Channel, message: &M) -> bool {
-        let pushed = match self.up_mut(to, channel) {
-            None => None,
-            Some((connection, frame_bytes_max, pending_bytes_max)) => {
-                let pushed = connection.push(frame_bytes_max, message);
-                connection.overflowed |= connection.exceeds(pending_bytes_max);
-                Some(pushed)
-            }
+        let token = self.links.get(&to).and_then(|links| links[channel.position()].up);
+        let Some(connection) = token.and_then(|token| self.connections.get_mut(&token)) else {
+            self.stats.messages_dropped += 1;
+            return false;
         };
-        match pushed {
-            Some(Ok(())) => self.stats.messages_out += 1,
-            Some(Err(too_long)) => {
-                self.stats.messages_dropped += 1;
-                tracing::error!(%to, ?channel, bytes = too_long.0, "message too long for a frame, dropped");
-            }
-            None => self.stats.messages_dropped += 1,
-        }
-        matches!(pushed, Some(Ok(())))
+        connection.push(to, message, &mut self.stats)
     }
 
-    /// Sends the queued messages, with one write per socket. Long messages take several writes; after about a MiB the
+    /// Sends the queued messages, with one write per socket. A backlog takes several writes; after about a MiB the
     /// socket yields to other work, and raises a new readiness event.
     pub fn flush(&mut self, out: &mut Vec<PeerEvent<M>>) {
         let mut broken = vec![];
         for connection in self.connections.values_mut() {
-            if connection.overflowed {
-                broken.push((connection.token.0, Close::Overflow(self.pending_bytes_max)));
-            } else if let Err(error) = connection.write(&self.registry, self.now_us, &mut self.stats) {
+            if let Err(error) = connection.write(&self.registry, self.now_us, &mut self.stats) {
                 broken.push((connection.token.0, error.into()));
             }
         }
@@ -321,13 +307,31 @@ impl<M: PeerCodec> Peers<M> {
     /// Whether the Raft channel to a store is ready.
     #[must_use]
     pub fn is_up(&self, store: StoreId) -> bool {
-        self.up(store, Channel::Raft).is_some_and(|c| !c.overflowed)
+        self.up(store, Channel::Raft).is_some()
     }
 
     /// Bytes that wait for the socket of a channel; zero if it is not connected.
     #[must_use]
     pub fn pending_bytes(&self, to: StoreId, channel: Channel) -> usize {
         self.up(to, channel).map_or(0, Connection::pending)
+    }
+
+    /// The bytes that wait for each channel that is up, with its store.
+    pub fn backlogs(&self) -> impl Iterator<Item = (StoreId, usize)> {
+        self.connections
+            .values()
+            .filter_map(|connection| match connection.phase {
+                Phase::Up { store, .. } => Some((store, connection.pending())),
+                _ => None,
+            })
+    }
+
+    /// Lists the messages that still wait for a connection which has sent bytes since the last call, each with the store
+    /// that it is for. Such messages are late, but not lost.
+    pub fn take_unsent(&mut self, out: &mut Vec<(StoreId, Unsent)>) {
+        for connection in self.connections.values_mut() {
+            connection.take_unsent(out);
+        }
     }
 
     /// Counters since the start.
@@ -339,13 +343,6 @@ impl<M: PeerCodec> Peers<M> {
     fn up(&self, store: StoreId, channel: Channel) -> Option<&Connection> {
         let token = self.links.get(&store)?[channel.position()].up?;
         self.connections.get(&token).map(Box::as_ref)
-    }
-
-    /// The connection, if it accepts messages, with its limits on frame length and pending bytes.
-    fn up_mut(&mut self, store: StoreId, channel: Channel) -> Option<(&mut Connection, usize, usize)> {
-        let token = self.links.get(&store)?[channel.position()].up?;
-        let connection = self.connections.get_mut(&token).filter(|c| !c.overflowed)?;
-        Some((connection, self.config.frame_bytes_max, self.pending_bytes_max))
     }
 
     fn close_all(&mut self, broken: Vec<(usize, Close)>, out: &mut Vec<PeerEvent<M>>) {

@@ -57,19 +57,16 @@ impl Peers {
         }
     }
 
-    /// [`Peers::send`] to a store that is connected directly or by a circuit.
+    /// [`Peers::send`] to a store that is connected directly or by a circuit, on the [channel](Channel::of) that suits
+    /// the message.
     #[inline]
-    pub fn send_routed(
-        &mut self,
-        circuits: &Circuits,
-        to: StoreId,
-        channel: Channel,
-        message: &PeerMessage,
-    ) -> bool {
-        match circuits.wrap(to, channel, message) {
+    pub fn send_routed(&mut self, circuits: &Circuits, to: StoreId, message: &PeerMessage) -> bool {
+        let mut send = |channel| match circuits.wrap(to, channel, message) {
             Some((relay, wrapped)) => self.send(relay, channel, &wrapped),
             None => self.send(to, channel, message),
-        }
+        };
+        // While the bulk connection is down, its messages take the other one. A lost one is noticed only after seconds.
+        Channel::of(message) == Channel::Bulk && send(Channel::Bulk) || send(Channel::Raft)
     }
 }
 
@@ -123,9 +120,9 @@ impl DirectLinks for Peers {
         // Both hops must be encrypted, or neither. Otherwise a store without a certificate could reach one that
         // requires it, or secrets could leave TLS.
         let is_encrypted = |store| self.up(store, Channel::Raft).map(Connection::is_encrypted);
-        // A circuit ends well before it would overflow the relay's own connection, which would then be closed.
-        let has_capacity =
-            |channel| !(self.up(to, channel)).is_some_and(|hop| hop.exceeds(self.pending_bytes_max / 2));
+        // The ends cannot see what waits here. They take their requests for lost and repeat them, so their windows do not
+        // bound it, and a relay could only slow them down together with everything else on their connections.
+        let has_capacity = |channel| !self.up(to, channel).is_some_and(Connection::is_full_for_circuits);
         is_encrypted(from) == is_encrypted(to) && Channel::ALL.into_iter().all(has_capacity)
     }
 }

@@ -102,30 +102,6 @@ fn what_a_turn_leaves_unread_is_read_in_the_next() {
     }
 }
 
-#[test]
-fn a_peer_that_takes_nothing_is_dropped_before_memory_runs_out() {
-    let mut now_us = 0;
-    let mut nodes = pair(&mut now_us);
-    let (peers, _) = &mut nodes[0];
-    peers.pending_bytes_max = 1 << 20;
-    let (mut out, mut sent) = (vec![], 0);
-    while peers.send(StoreId(2), Channel::Raft, &message(100_000)) {
-        assert!(out.is_empty());
-        peers.flush(&mut out);
-        sent += 1;
-        assert!(sent < 10_000, "no bound");
-    }
-    assert!(
-        !peers.is_up(StoreId(2)),
-        "refuses at once, before the flush says so"
-    );
-    peers.flush(&mut out);
-    assert_eq!(out, [PeerEvent::Down { store: StoreId(2) }]);
-    until(&mut nodes, &mut now_us, |n| {
-        n[0].0.is_up(StoreId(2)) && n[1].0.is_up(StoreId(1))
-    });
-}
-
 /// A resolver whose successive answers are: pending, an error, a wrong address, the right one.
 struct Steps(u32, SocketAddr, SocketAddr);
 

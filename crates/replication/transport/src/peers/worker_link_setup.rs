@@ -58,7 +58,14 @@ impl<M: PeerCodec> Peers<M> {
             let stream = Stream::dialed(TcpStream::connect(address)?, tls.map(PeerTls::dial).transpose()?);
             let token = Token(self.next_token);
             self.next_token += 1;
-            let mut link = Connection::open(stream, token, channel.dialed, &self.registry, self.now_us)?;
+            let mut link = Connection::open(
+                stream,
+                token,
+                channel.dialed,
+                self.config.frame_bytes_max,
+                &self.registry,
+                self.now_us,
+            )?;
             link.worker_link_of = Some((channel.token.0, number));
             self.connections.insert(token.0, Box::new(link));
         }

@@ -7,8 +7,12 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use mio::{Events, Poll};
-use quorate_proto::{Answer, Outcome, PeerMessage, Response};
-use quorate_storage::{ClusterId, Identity, Incarnation, StoreId};
+use quorate_proto::{
+    Answer, Epoch, ForwardBody, Op, Outcome, PeerMessage, RaftEnvelope, Request, Response, SetCondition,
+    SetExpiry,
+};
+use quorate_raft::{Entry, Index, Message, MessageBody, Payload, ReplicaId, Term};
+use quorate_storage::{ClusterId, Identity, Incarnation, ShardId, StoreId};
 use quorate_transport::{Channel, FRAME_BYTES_MAX_DEFAULT, PeerConfig, PeerEvent, Peers};
 
 pub(crate) const FIRST_TOKEN: usize = 1000;
@@ -61,6 +65,64 @@ pub(crate) fn response(id: u64, length: usize) -> PeerMessage {
     PeerMessage::Response(Response {
         id,
         outcome: Outcome::Done(Answer::Bulk(value)),
+    })
+}
+
+fn raft(shard: u64, body: MessageBody) -> PeerMessage {
+    PeerMessage::Raft(RaftEnvelope {
+        shard: ShardId(shard),
+        sent_at_us: 5,
+        message: Message {
+            from: ReplicaId(1),
+            to: ReplicaId(2),
+            term: Term(3),
+            body,
+        },
+    })
+}
+
+pub(crate) fn append(shard: u64, index: u64, length: usize) -> PeerMessage {
+    let entry = Entry {
+        term: Term(3),
+        index: Index(index),
+        payload: Payload::Normal(vec![index as u8; length].into()),
+    };
+    raft(
+        shard,
+        MessageBody::Append {
+            prev_index: Index(index - 1),
+            prev_term: Term(3),
+            commit: Index(0),
+            entries: vec![entry],
+        },
+    )
+}
+
+pub(crate) fn heartbeat(shard: u64) -> PeerMessage {
+    raft(
+        shard,
+        MessageBody::Heartbeat {
+            commit: Index(0),
+            context: None,
+        },
+    )
+}
+
+pub(crate) fn set(id: u64, shard: u64, in_order: bool, length: usize) -> PeerMessage {
+    PeerMessage::Request(Request {
+        id,
+        shard: ShardId(shard),
+        epoch: Epoch::default(),
+        timeout_ms: 1000,
+        in_order,
+        session: None,
+        body: ForwardBody::Write(Op::Set {
+            key: b"k"[..].into(),
+            value: vec![id as u8; length].into(),
+            expiry: SetExpiry::Clear,
+            condition: SetCondition::Always,
+            get: false,
+        }),
     })
 }
 
@@ -215,6 +277,21 @@ impl ByHand {
             }
         }
     }
+}
+
+/// A connected fake peer that speaks these versions.
+pub(crate) fn by_hand(net: &mut Net, versions: (u16, u16)) -> ByHand {
+    let address = net.add_with(config(1, &[]), BTreeMap::new());
+    let mut peer = ByHand::connect(address);
+    peer.write(&greeting(1, versions, &hello(identity(2), 1)));
+    let mut answer = vec![];
+    net.until("an answer", |_| {
+        peer.read(&mut answer);
+        answer.len() > 17
+    });
+    peer.write(&greeting(2, versions, &[]));
+    net.until("up", |net| net.node(1).peers.is_up(StoreId(2)));
+    peer
 }
 
 /// A handshake message: magic, kind, versions, length, checksum, body.
