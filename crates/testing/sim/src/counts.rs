@@ -64,7 +64,7 @@ counts! {
         coverage: Coverage,
         /// Damage to stored data, and its repair.
         damage: DamageCounts,
-        /// What happened while links were cut.
+        /// What happened on links that were cut or slow.
         links: LinkCounts,
         /// What the archiver has recorded, and the checked restores.
         archive: ArchiveCounts,
@@ -164,7 +164,7 @@ counts! {
 }
 
 counts! {
-    /// Counters of what happened while links were cut.
+    /// Counters of what happened on links that were cut or slow.
     LinkCounts {
         /// Links that stayed cut during the whole liveness phase.
         lasting_cuts: u64,
@@ -174,6 +174,14 @@ counts! {
         relayed: u64,
         /// Nodes that served cross-shard commands during a lasting cut.
         nodes_served: u64,
+        /// Connections between nodes that have broken.
+        broken: u64,
+        /// Messages that had to wait for a link with limited bandwidth.
+        queued: u64,
+        /// Messages that such a link has dropped.
+        dropped: u64,
+        /// Pieces of long messages that have crossed such a link.
+        pieces: u64,
     }
 }
 

@@ -194,6 +194,9 @@ impl World {
                 number,
                 message,
             } => self.deliver((from, sender), to, number, *message),
+            Event::PacketSent { from, to, number } => {
+                cluster.network.packet_sent(&mut cluster.sim, from, to, number);
+            }
             Event::Start { node } => {
                 if cluster.start(node)? {
                     oracles.started(cluster, node)?;
@@ -257,7 +260,7 @@ impl World {
     /// injector.
     fn turn(&mut self, node: usize) -> Result<(), Violation> {
         let cluster = &mut self.cluster;
-        let Some(mut turn) = cluster.nodes[node].turn(&mut cluster.sim) else {
+        let Some(mut turn) = cluster.nodes[node].turn(&mut cluster.sim, &mut cluster.network) else {
             return Ok(());
         };
         if cluster.sim.plan.has_oracles {

@@ -14,6 +14,7 @@ mod scenarios;
 mod script;
 mod seeds;
 mod sizes;
+mod slow_links;
 mod snapshots;
 mod throughput;
 mod timing;

@@ -56,6 +56,8 @@ fn assert_everything_is_reached(summary: &Summary) {
         seen.deferred_reads,
         seen.log_overtakes,
         seen.mixed_messages,
+        summary.counts.links.queued,
+        summary.counts.links.pieces,
     ];
     assert!(common.iter().all(|count| *count > summary.runs), "{seen:?}");
     let gathered = [summary.counts.groups.gathered, summary.counts.queues.gathered];

@@ -26,6 +26,8 @@ pub(crate) enum Event {
         number: u64,
         message: Box<PeerMessage>,
     },
+    /// A packet has left a link with limited bandwidth, unless its connection has broken.
+    PacketSent { from: usize, to: usize, number: u64 },
     /// A process starts.
     Start { node: usize },
     /// A node gets the newest release, and is restarted.

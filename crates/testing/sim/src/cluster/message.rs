@@ -3,7 +3,6 @@
 
 use quorate_proto::{CircuitBody, ForwardBody, Outcome, PeerMessage, PubSubMessage, ShardHeartbeat};
 use quorate_raft::{Message, MessageBody};
-use quorate_storage::ShardId;
 
 /// The ordering domain of a message. Different channels may overtake each other.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -238,16 +237,6 @@ pub(crate) fn encoded_len(message: &PeerMessage) -> u64 {
     let mut bytes = Vec::new();
     message.encode(&mut bytes);
     bytes.len() as u64
-}
-
-/// The shard, if the message is a Raft append.
-pub(crate) fn appends_to(message: &PeerMessage) -> Option<ShardId> {
-    match message {
-        PeerMessage::Raft(envelope) if matches!(envelope.message.body, MessageBody::Append { .. }) => {
-            Some(envelope.shard)
-        }
-        _ => None,
-    }
 }
 
 /// Encodes and decodes a message, and asserts that it is unchanged.

@@ -5,7 +5,7 @@
 //! | `sim`, `event`, `queue` | shared state: the plan, virtual time, the event queue, randomness, the trace |
 //! | `node`, `disks`, `damage`, `clock`, `process`, `worker`, `turn`, `scripts`, `jobs` | a machine and the process on it |
 //! | `meter` | the processor time of a worker, if work has prices |
-//! | `network`, `relaying`, `message`, `filter`, `batch_step` | connections and messages between nodes |
+//! | `network`, `slow_link`, `relaying`, `message`, `filter`, `batch_step` | connections and messages between nodes |
 //! | `clients`, `connections`, `sessions` | connections of Redis clients, and the server's sessions at their other end |
 //! | `listeners` | which connections subscribe, and which track keys |
 //! | `requests`, `translation`, `gathered` | requests as Redis commands, replies as outcomes, and how their writes are found in the logs |
@@ -38,6 +38,7 @@ mod requests;
 mod scripts;
 mod sessions;
 mod sim;
+mod slow_link;
 mod translation;
 mod turn;
 mod upgrades;
@@ -48,6 +49,7 @@ use quorate_proto::{CircuitBody, PeerMessage, Service, SnapshotState};
 use quorate_raft::ReplicaId;
 use quorate_storage::ShardId;
 use quorate_store::{Bootstrap, Input};
+use quorate_transport::Channel;
 
 use crate::violation::Violation;
 
@@ -246,7 +248,6 @@ impl Cluster {
         self.sim.record(&[12], || "faults end".into());
         self.sim.is_healing = true;
         self.network.recover();
-        self.network.break_congested(&mut self.sim);
         for node in 0..self.nodes.len() {
             if self.sim.plan.upgrade.is_some() {
                 self.upgrade(node);
@@ -356,20 +357,22 @@ impl Cluster {
         let Some(Process { relaying, .. }) = &mut self.nodes[node].process else {
             return;
         };
-        for (to, _, message) in relaying.circuits.take_sends() {
-            self.network.send(&mut self.sim, (node, 0), node_of(to), message);
+        for (to, channel, message) in relaying.circuits.take_sends() {
+            self.network
+                .send(&mut self.sim, (node, 0), (node_of(to), channel), message);
         }
         for ((to, message), sender) in turn.sends.drain(..).zip(turn.senders.drain(..)) {
             let Some(sender) = sender else { continue };
-            // Only the first worker has circuits.
-            let (to, message) = if sender == 0 {
+            // Only the first worker has circuits and bulk connections.
+            let (to, channel, message) = if sender == 0 {
                 relaying.route(to, message)
             } else {
-                (to, message)
+                (to, Channel::Raft, message)
             };
             self.network
-                .send(&mut self.sim, (node, sender), node_of(to), message);
+                .send(&mut self.sim, (node, sender), (node_of(to), channel), message);
         }
+        self.network.flush(&mut self.sim, node);
     }
 
     /// Whether an arriving message is delivered, which needs its connection to be open at the receiver.

@@ -8,25 +8,27 @@
 //! Raft messages may be duplicated and reordered. Requests, responses and snapshot chunks keep their order within their
 //! channel, as on a TCP stream. Order only holds per sending worker, because each worker has its own link to the peer.
 //!
+//! On a link with limited bandwidth, a message first waits in the transport's queues (`slow_link`), and all of this happens
+//! when its last byte has been sent. Without a limit nothing would ever wait, so the queues are left out.
+//!
 //! Most messages may be lost while their connection lasts, which is harsher than TCP. A count of subscribers is
 //! retransmitted instead, because the receiver relies on having all that were sent on the connection (E13 in
 //! `docs/internals/rules.md`).
 
 use std::collections::BTreeMap;
 
-use quorate_proto::{PeerMessage, PubSubMessage};
-use quorate_storage::ShardId;
+use quorate_proto::{PeerMessage, PubSubMessage, Unsent};
+use quorate_storage::StoreId;
+use quorate_transport::Pushed;
 
 use super::event::Event;
 use super::filter::{Filters, Passing, Verdict};
 use super::message::{self, Channel};
 use super::node::node_of;
 use super::sim::Sim;
+use super::slow_link::SlowLink;
 use crate::plan::{Delays, NetPlan};
 use crate::rng::Rng;
-
-/// Messages of at least this size are sent in pieces, and smaller messages can pass between them.
-const PIECE_BYTES: u64 = 8_000;
 
 /// How long the transport keeps a connection on which nothing arrives.
 const SILENCE_US: u64 = 3_000_000;
@@ -52,7 +54,7 @@ pub(crate) struct Severed {
 }
 
 /// One direction between two nodes, as the sender sees it.
-#[derive(Clone, Debug, Default)]
+#[derive(Default)]
 struct Link {
     /// The number of the connection that the sender considers open.
     open: Option<u64>,
@@ -64,14 +66,24 @@ struct Link {
     slow: (u64, u64),
     /// The latest delivery time on each ordered channel of each worker.
     last_us: BTreeMap<(usize, Channel), u64>,
-    /// The time until which large messages occupy the link's bandwidth.
-    filled_until_us: u64,
-    /// The latest delivery time of each shard's appends, so that a small append does not overtake a large one.
-    appends_us: BTreeMap<ShardId, u64>,
+    /// The bandwidth per virtual millisecond. Zero for unlimited.
+    bytes_per_ms: u64,
+    /// What waits for that bandwidth.
+    waiting: SlowLink,
     /// Lost counts of subscribers, each with its connection and worker. They arrive ahead of the next message on their
     /// channel.
     retransmissions: Vec<(u64, usize, PeerMessage)>,
     traffic: Traffic,
+}
+
+impl Link {
+    /// For how long so many bytes occupy the link.
+    fn takes_us(&self, bytes: usize) -> u64 {
+        match self.bytes_per_ms {
+            0 => 0,
+            rate => (bytes as u64 * 1_000).div_ceil(rate),
+        }
+    }
 }
 
 /// What was sent in one direction.
@@ -108,13 +120,17 @@ pub(crate) struct Network {
 
 impl Network {
     pub(crate) fn new(plan: NetPlan, rng: Rng, nodes: usize) -> Self {
+        let link = |_| Link {
+            bytes_per_ms: plan.bytes_per_ms,
+            ..Link::default()
+        };
         Self {
+            links: (0..nodes * nodes).map(link).collect(),
             filters: Filters::default(),
             counts_bytes: false,
             plan,
             rng,
             nodes,
-            links: vec![Link::default(); nodes * nodes],
             connections: vec![Connection::default(); nodes * nodes],
             severed: None,
         }
@@ -158,24 +174,35 @@ impl Network {
         }
     }
 
-    /// Breaks the connections whose backlog of large messages exceeds an election timeout. Each lost or reordered
-    /// append makes a leader resend all later ones, so faults can leave a backlog that a real stream would not have.
-    pub(crate) fn break_congested(&mut self, sim: &mut Sim) {
-        let until_us = sim.now_us + sim.plan.store.election_timeout_us();
-        for at in 0..self.links.len() {
-            if self.links[at].filled_until_us > until_us {
-                self.break_connection(sim, at / self.nodes, at % self.nodes, 1_000);
-            }
-        }
+    /// About the time by which all ordered messages sent so far will have arrived.
+    pub(crate) fn arrived_us(&self, now_us: u64) -> u64 {
+        let arrived_us = |link: &Link| {
+            let sent_us = now_us + link.takes_us(link.waiting.pending());
+            link.last_us.values().copied().fold(sent_us, u64::max)
+        };
+        self.links.iter().map(arrived_us).max().unwrap_or(now_us)
     }
 
-    /// The time by which all ordered messages sent so far will have arrived.
-    pub(crate) fn arrived_us(&self) -> u64 {
-        self.links
-            .iter()
-            .flat_map(|link| link.last_us.values().copied())
-            .max()
-            .unwrap_or(0)
+    /// Limits the bandwidth of one direction.
+    pub(crate) fn limit(&mut self, from: usize, to: usize, bytes_per_ms: u64) {
+        assert!(bytes_per_ms > 0, "a link without bandwidth is cut");
+        self.link_mut(from, to).bytes_per_ms = bytes_per_ms;
+    }
+
+    /// The bytes that wait for the bandwidth of one direction.
+    pub(crate) fn backlog_bytes(&self, from: usize, to: usize) -> usize {
+        self.link(from, to).waiting.pending()
+    }
+
+    /// A worker's messages that still wait for a link which has sent bytes since the last call, each with the store that it
+    /// is for. The first worker's include those that it sends for the others (K5).
+    pub(crate) fn take_unsent(&mut self, node: usize, worker: usize) -> Vec<(StoreId, Unsent)> {
+        let mut unsent = Vec::new();
+        for to in 0..self.nodes {
+            let waiting = &mut self.link_mut(node, to).waiting;
+            waiting.take_unsent(worker, StoreId(to as u64 + 1), &mut unsent);
+        }
+        unsent
     }
 
     /// Blocks one direction. Blocks are counted, because faults may overlap.
@@ -241,10 +268,7 @@ impl Network {
     /// Begins a new connection; the sides learn of it by [`Network::opened`].
     pub(crate) fn connect(&mut self, a: usize, b: usize) -> u64 {
         for link in [(a, b), (b, a)] {
-            let link = self.link_mut(link.0, link.1);
-            link.last_us.clear();
-            link.filled_until_us = 0;
-            link.appends_us.clear();
+            self.link_mut(link.0, link.1).last_us.clear();
         }
         let connection = self.connection_mut(a, b);
         connection.number += 1;
@@ -252,13 +276,15 @@ impl Network {
         connection.number
     }
 
-    /// Breaks a connection and schedules a reconnect. Each side notices within `notice_us`. New messages are lost at
-    /// once, and messages in flight once the receiver has noticed.
+    /// Breaks a connection and schedules a reconnect. Each side notices within `notice_us`. New messages and those that
+    /// wait for bandwidth are lost at once, and messages in flight once the receiver has noticed.
     pub(crate) fn break_connection(&mut self, sim: &mut Sim, a: usize, b: usize, notice_us: u64) {
         if !std::mem::take(&mut self.connection_mut(a, b).works) {
             return;
         }
+        sim.counts.links.broken += 1;
         for (side, other) in [(a, b), (b, a)] {
+            self.link_mut(side, other).waiting = SlowLink::default();
             if let Some(number) = self.open_number(side, other) {
                 let noticed_us = sim.rng.below(notice_us);
                 sim.after(noticed_us, Event::Closed { side, other, number });
@@ -297,14 +323,72 @@ impl Network {
         }
     }
 
-    /// Sends a message, and schedules zero, one or two deliveries.
+    /// The connection on which a node's messages to another can travel.
+    fn usable_number(&self, from: usize, to: usize) -> Option<u64> {
+        self.open_number(from, to)
+            .filter(|number| self.is_current(from, to, *number))
+    }
+
+    /// Sends a message on one of a worker's connections. [`Network::flush`] must follow.
     pub(crate) fn send(
         &mut self,
         sim: &mut Sim,
         (from, sender): (usize, usize),
-        to: usize,
+        (to, channel): (usize, quorate_transport::Channel),
         message: PeerMessage,
     ) {
+        if self.link(from, to).bytes_per_ms == 0 || self.usable_number(from, to).is_none() {
+            return self.travel(sim, (from, sender), to, message);
+        }
+        let limits = self.plan.queues;
+        let waiting = &mut self.link_mut(from, to).waiting;
+        let pushed = waiting.push((sender, channel), &message, limits, &mut sim.counts.links);
+        if pushed != Pushed::Framed {
+            let is_dropped = pushed == Pushed::Dropped;
+            sim.record(&[161, from as u64, to as u64, is_dropped.into()], || {
+                let fate = if is_dropped { "dropped" } else { "waits" };
+                format!(
+                    "n{} -> n{} {} ({fate})",
+                    from + 1,
+                    to + 1,
+                    message::text(&message)
+                )
+            });
+        }
+    }
+
+    /// Writes a node's messages to its sockets, as the end of a turn does.
+    pub(crate) fn flush(&mut self, sim: &mut Sim, from: usize) {
+        (0..self.nodes).for_each(|to| self.flush_link(sim, from, to));
+    }
+
+    fn flush_link(&mut self, sim: &mut Sim, from: usize, to: usize) {
+        if self.link(from, to).bytes_per_ms == 0 {
+            return;
+        }
+        let (limits, number) = (self.plan.queues, self.connection(from, to).number);
+        let link = self.link_mut(from, to);
+        match link.waiting.flush(limits) {
+            Ok(None) => {}
+            Ok(Some(bytes)) => sim.after(link.takes_us(bytes), Event::PacketSent { from, to, number }),
+            Err(_) => self.break_connection(sim, from, to, 1_000),
+        }
+    }
+
+    /// Sends on the messages that a packet completes, and begins the next packet.
+    pub(crate) fn packet_sent(&mut self, sim: &mut Sim, from: usize, to: usize, number: u64) {
+        if !self.is_current(from, to, number) {
+            return;
+        }
+        let (sender, messages) = self.link_mut(from, to).waiting.end_packet(&mut sim.counts.links);
+        for message in messages {
+            self.travel(sim, (from, sender), to, message);
+        }
+        self.flush_link(sim, from, to);
+    }
+
+    /// Schedules zero, one or two deliveries of a message that has left its node.
+    fn travel(&mut self, sim: &mut Sim, (from, sender): (usize, usize), to: usize, message: PeerMessage) {
         if let PeerMessage::Circuit(circuit) = &message
             && self.link(node_of(circuit.from), node_of(circuit.to)).is_cut
         {
@@ -312,8 +396,7 @@ impl Network {
         }
         let carried = message::carried(&message);
         let content = carried.as_ref().unwrap_or(&message);
-        let bulk = &sim.plan.bulk;
-        let bytes = if self.counts_bytes || bulk.bytes_per_ms > 0 {
+        let bytes = if self.counts_bytes {
             message::encoded_len(&message)
         } else {
             0
@@ -322,12 +405,6 @@ impl Network {
             sender,
             channel: Channel::of(content),
             is_answer: message::is_answer(content),
-            takes_us: if bytes >= PIECE_BYTES {
-                bulk.takes_us(bytes)
-            } else {
-                0
-            },
-            appends_to: message::appends_to(content),
         };
         let now_us = sim.now_us;
         let mut arrivals = self.arrivals(now_us, from, to, sent);
@@ -412,8 +489,8 @@ impl Network {
     /// Draws the delivery times of a message.
     fn arrivals(&mut self, now_us: u64, from: usize, to: usize, sent: Sent) -> Arrivals {
         let Some(number) = self
-            .open_number(from, to)
-            .filter(|number| self.is_current(from, to, *number) && !self.is_severed(from, to))
+            .usable_number(from, to)
+            .filter(|_| !self.is_severed(from, to))
         else {
             return Arrivals::lost();
         };
@@ -442,22 +519,11 @@ impl Network {
         } else if rng.chance(plan.drop_ppm) {
             return Arrivals::lost();
         }
-        if sent.takes_us > 0 {
-            link.filled_until_us = link.filled_until_us.max(now_us) + sent.takes_us;
-            delay += link.filled_until_us - now_us;
-        }
         let mut at = now_us + delay;
         if sent.channel != Channel::Consensus || !(plan.reorder || plan.late_answers) {
-            if sent.channel != Channel::Consensus || sent.takes_us == 0 {
-                let last = link.last_us.entry((sent.sender, sent.channel)).or_default();
-                at = at.max(*last);
-                *last = at;
-            }
-            if let Some(shard) = sent.appends_to {
-                let last = link.appends_us.entry(shard).or_default();
-                at = at.max(*last);
-                *last = at;
-            }
+            let last = link.last_us.entry((sent.sender, sent.channel)).or_default();
+            at = at.max(*last);
+            *last = at;
         }
         let again = (sent.channel == Channel::Consensus && rng.chance(plan.duplicate_ppm))
             .then(|| at + rng.below(plan.delay_us_max * 4));
@@ -475,10 +541,6 @@ struct Sent {
     sender: usize,
     channel: Channel,
     is_answer: bool,
-    /// The transmission time. Zero unless the message is large.
-    takes_us: u64,
-    /// The shard, if the message is a Raft append.
-    appends_to: Option<ShardId>,
 }
 
 /// The deliveries of a message.
@@ -521,8 +583,6 @@ mod tests {
         sender: 0,
         channel: Channel::Consensus,
         is_answer: false,
-        takes_us: 0,
-        appends_to: None,
     };
 
     fn network() -> Network {
@@ -538,6 +598,8 @@ mod tests {
             late_answers: false,
             held_one_in: 8,
             wire: false,
+            bytes_per_ms: 0,
+            queues: Default::default(),
         };
         Network::new(plan, Rng::new(1), 2)
     }
@@ -568,37 +630,12 @@ mod tests {
                     sender: 0,
                     channel: Channel::Requests,
                     is_answer: false,
-                    takes_us: 0,
-                    appends_to: None,
                 };
                 let at = network.arrivals(now, 0, 1, sent).at_us[0].unwrap();
                 assert!(at >= last && at <= now + 1000);
                 last = at;
             }
         }
-    }
-
-    #[test]
-    fn small_messages_go_between_the_pieces_of_large_ones() {
-        let mut network = network();
-        let number = network.connect(0, 1);
-        network.opened(0, 1, number);
-        let append = |takes_us| Sent {
-            takes_us,
-            appends_to: Some(ShardId(1)),
-            ..CONSENSUS
-        };
-        let large = network.arrivals(0, 0, 1, append(50_000)).at_us[0].unwrap();
-        assert!(large >= 50_000);
-        assert!(network.arrivals(1, 0, 1, append(50_000)).at_us[0] >= Some(100_000));
-        assert!(
-            network.arrivals(2, 0, 1, CONSENSUS).at_us[0] <= Some(1_002),
-            "a heartbeat"
-        );
-        assert!(
-            network.arrivals(3, 0, 1, append(0)).at_us[0] >= Some(100_000),
-            "what follows"
-        );
     }
 
     #[test]

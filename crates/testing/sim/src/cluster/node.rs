@@ -12,6 +12,7 @@ use super::clock::Clock;
 use super::damage::Damage;
 use super::disks::{Death, Disks};
 use super::event::{Due, Event};
+use super::network::Network;
 use super::process::{Process, Startup};
 use super::sim::Sim;
 use super::turn::{Stop, Turn};
@@ -312,7 +313,7 @@ impl Node {
     }
 
     /// Runs one iteration of the process's event loop, unless it is paused or busy.
-    pub(crate) fn turn(&mut self, sim: &mut Sim) -> Option<Turn> {
+    pub(crate) fn turn(&mut self, sim: &mut Sim, network: &mut Network) -> Option<Turn> {
         self.turn_planned = false;
         if !self.may_run(sim.now_us) {
             return None;
@@ -320,6 +321,11 @@ impl Node {
         sim.counts.turns += 1;
         let times = self.clock.times(sim.now_us);
         let process = self.process.as_mut()?;
+        if times.mono_us >= process.next_tick_us {
+            for (number, worker) in process.workers.iter_mut().enumerate() {
+                worker.unsent = network.take_unsent(self.at, number);
+            }
+        }
         let options_of = |store| sim.plan.store_of(node_of(store));
         let turn = match process.run_circuits(times, &self.disks.engine, options_of) {
             Ok(()) => process.turn(times, sim.plan.timing_of(self.at).tick_us),

@@ -18,7 +18,7 @@ pub(crate) struct Relaying {
     arrived: Vec<(StoreId, CircuitMessage)>,
 }
 
-/// The [`DirectLinks`] of a simulated process. Its connections have no certificates and no buffers.
+/// The [`DirectLinks`] of a simulated process. Its connections have no certificates, and its relay always has room.
 struct Links<F> {
     identity: Identity,
     process: u64,
@@ -115,9 +115,10 @@ impl Relaying {
         events
     }
 
-    /// The next hop for a message to a store, and the message, wrapped if it is relayed.
-    pub(crate) fn route(&self, to: StoreId, message: PeerMessage) -> (StoreId, PeerMessage) {
-        let wrapped = self.circuits.wrap(to, Channel::Raft, &message);
-        wrapped.unwrap_or((to, message))
+    /// The next hop and the channel for a message to a store, and the message, wrapped if it is relayed.
+    pub(crate) fn route(&self, to: StoreId, message: PeerMessage) -> (StoreId, Channel, PeerMessage) {
+        let channel = Channel::of(&message);
+        let (hop, message) = self.circuits.wrap(to, channel, &message).unwrap_or((to, message));
+        (hop, channel, message)
     }
 }

@@ -11,12 +11,12 @@ use std::collections::VecDeque;
 
 use quorate_member::{Durable, LogQueue};
 use quorate_proto::{Answer, ForwardBody, Query};
-use quorate_proto::{PeerMessage, PubSubMessage};
+use quorate_proto::{PeerMessage, PubSubMessage, Unsent};
 use quorate_raft::Entry;
-use quorate_storage::ShardId;
 use quorate_storage::disk::{PrefixedDisk, SimDisk};
 use quorate_storage::engine::{BatchSeq, ModelDisk};
 use quorate_storage::log::RaftLog;
+use quorate_storage::{ShardId, StoreId};
 use quorate_store::{
     ClientOutcome, ClientRequest, FastPath, Input, LogToken, ReadFrom, RequestId, Store, Target, Times,
     WorkerMessage,
@@ -61,6 +61,8 @@ pub(crate) struct Worker {
     pub(super) mail: VecDeque<WorkerMessage>,
     pub(super) sessions: Sessions,
     pub(super) deadlines: Deadlines,
+    /// Its messages that were waiting for a moving link when the latest tick became due, each with its store.
+    pub(crate) unsent: Vec<(StoreId, Unsent)>,
     /// Coverage counts since the last turn.
     coverage: Coverage,
     pub(super) rounds: Rounds,
@@ -90,6 +92,7 @@ impl Worker {
             mail: VecDeque::new(),
             sessions,
             deadlines: Deadlines::default(),
+            unsent: Vec::new(),
             coverage: Coverage::default(),
             rounds: Rounds::default(),
             jobs: Jobs::default(),

@@ -12,7 +12,7 @@ use crate::rng::Rng;
 pub struct BulkPlan {
     /// The size of the largest values. Zero if there are no large values.
     pub value_bytes: u64,
-    /// The bandwidth of links and disks per virtual millisecond. Zero for unlimited.
+    /// The bandwidth of disks per virtual millisecond, and what links have for the large values. Zero for unlimited.
     pub bytes_per_ms: u64,
     /// The capacity that log and state engine share. Zero for unlimited.
     pub disk_bytes: u64,

@@ -5,6 +5,7 @@ use quorate_resp::{ClientLimits, PipelineOrder};
 use quorate_storage::log::LogOptions;
 use quorate_store::StoreOptions;
 use quorate_store::rsm::{Limits, Policy};
+use quorate_transport::QueueLimits;
 
 use super::fault::is_used;
 use super::workloads::Workloads;
@@ -66,7 +67,8 @@ impl Plan {
         faults.extend(UpgradePlan::is_drawn(seed, profile).then_some((Fault::Upgrade, 0)));
         let uses = |fault| is_used(&faults, options.faults.as_ref(), fault);
         let bulk = BulkPlan::derive(seed, uses, &mut store, &log);
-        let net = net_plan(profile, &store, uses, rng);
+        let mut net = net_plan(profile, &store, uses, rng);
+        slow_links(seed, profile, &bulk, &mut net);
         let mut disk = disk_plan(seed, profile, rng);
         // The log sets 1 MiB aside for each large batch. If small batches counted as large, four would use up the reserve of
         // a small disk.
@@ -523,6 +525,23 @@ fn net_plan(profile: Profile, store: &StoreOptions, uses: impl Fn(Fault) -> bool
             *rng.pick(&[8, 8, 3, 1])
         },
         wire: rng.one_in(4),
+        bytes_per_ms: 0,
+        queues: QueueLimits::default(),
+    }
+}
+
+/// Limits the links' bandwidth in the seeds with large values, and in a sixth of the others. There the transport's
+/// thresholds are so low that ordinary messages wait, take turns and travel in pieces.
+fn slow_links(seed: u64, profile: Profile, bulk: &BulkPlan, net: &mut NetPlan) {
+    let mut rng = Rng::new(seed ^ 0x510E_114C);
+    // Enough for all that a run sends besides its large values.
+    let bytes_per_ms = rng.range_log(300, 3_000);
+    if bulk.bytes_per_ms > 0 {
+        net.limit_bandwidth(bytes_per_ms + bulk.bytes_per_ms);
+    } else if profile != Profile::Calm && rng.one_in(6) {
+        net.limit_bandwidth(bytes_per_ms);
+        net.queues.piece_bytes = rng.range_log(48, 256) as usize;
+        net.queues.short_bytes = rng.range_log(16, net.queues.piece_bytes as u64 / 2) as usize;
     }
 }
 

@@ -19,6 +19,7 @@ use quorate_proto::{Labels, ZONE};
 use quorate_resp::ClientLimits;
 use quorate_storage::log::LogOptions;
 use quorate_store::{LeaseTiming, StoreOptions};
+use quorate_transport::QueueLimits;
 
 use crate::prices::Prices;
 
@@ -64,6 +65,27 @@ pub struct NetPlan {
     pub held_one_in: u64,
     /// Messages go through their wire encoding.
     pub wire: bool,
+    /// The bandwidth of each direction of each link, per virtual millisecond. Zero for unlimited.
+    pub bytes_per_ms: u64,
+    /// The thresholds of the transport's queues, in which messages wait for that bandwidth.
+    pub queues: QueueLimits,
+}
+
+impl NetPlan {
+    /// Limits the bandwidth of all links. The transport's thresholds shrink with it, so that a piece takes about a
+    /// millisecond, as it does on a real link of 1 Gbit/s.
+    pub fn limit_bandwidth(&mut self, bytes_per_ms: u64) {
+        let usual = QueueLimits::default();
+        let piece_bytes = (bytes_per_ms as usize).clamp(128, usual.piece_bytes);
+        let shrunk = |bytes: usize| bytes / usual.piece_bytes * piece_bytes;
+        self.bytes_per_ms = bytes_per_ms;
+        self.queues = QueueLimits {
+            // Keys and headers do not shrink, and a request with a small value should still be short.
+            short_bytes: (piece_bytes / 8).clamp(48, usual.short_bytes),
+            piece_bytes,
+            backlog_bytes: shrunk(usual.backlog_bytes),
+        };
+    }
 }
 
 /// The network between the clients of scripted tests and the nodes.

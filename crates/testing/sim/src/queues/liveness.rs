@@ -28,7 +28,7 @@ impl World {
         };
         self.end_jobs()?;
         // A late message holds up those after it, and a long round of scripts holds up all writes of its shard.
-        self.run_until(self.cluster.network.arrived_us())?;
+        self.run_until(self.cluster.network.arrived_us(self.now_us()))?;
         let until_us = self.now_us() + ENDED_US;
         self.wait("rounds end once faults have ended", until_us, 5_000, |world| {
             let mut processes = world

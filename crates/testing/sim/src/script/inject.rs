@@ -241,6 +241,11 @@ impl World {
         self.cluster.network.mend();
     }
 
+    /// Gives one direction its own bandwidth, which outlasts [`World::heal_and_check`].
+    pub fn limit_link(&mut self, from: usize, to: usize, bytes_per_ms: u64) {
+        self.cluster.network.limit(from, to, bytes_per_ms);
+    }
+
     /// Restores the link between two nodes.
     pub fn heal(&mut self, a: usize, b: usize) {
         self.cluster.network.cut(a, b, false);

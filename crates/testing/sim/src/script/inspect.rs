@@ -1,5 +1,6 @@
 //! The [`World`] methods with which a scripted test inspects the cluster and waits for conditions.
 
+use quorate_proto::Unsent;
 use quorate_raft::{Role, Term};
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::{Counters, ReplicaStatus, kv};
@@ -303,6 +304,22 @@ impl World {
     #[must_use]
     pub fn traffic(&self, from: usize, to: usize) -> Traffic {
         self.cluster.network.traffic(from, to)
+    }
+
+    /// The bytes that wait for the bandwidth of one direction.
+    #[must_use]
+    pub fn backlog_bytes(&self, from: usize, to: usize) -> usize {
+        self.cluster.network.backlog_bytes(from, to)
+    }
+
+    /// The messages of a node that were waiting for a moving link at its latest tick, each with the store that it is for.
+    #[must_use]
+    pub fn unsent(&self, node: usize) -> Vec<(StoreId, Unsent)> {
+        let workers = self.cluster.nodes[node]
+            .process
+            .iter()
+            .flat_map(|process| &process.workers);
+        workers.flat_map(|worker| worker.unsent.clone()).collect()
     }
 
     /// From now on the bytes of messages are counted as well.

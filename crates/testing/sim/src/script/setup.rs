@@ -170,6 +170,13 @@ impl Setup {
         self
     }
 
+    /// Limits the bandwidth of all links: see [`NetPlan::limit_bandwidth`](crate::NetPlan::limit_bandwidth).
+    #[must_use]
+    pub fn slow_links(mut self, bytes_per_ms: u64) -> Self {
+        self.plan.net.limit_bandwidth(bytes_per_ms);
+        self
+    }
+
     /// Sends a line for each event to `sink`.
     #[must_use]
     pub fn trace(mut self, sink: Sink) -> Self {
