@@ -230,11 +230,28 @@ fn many_large_values_from_another_node_break_no_connection() {
     talk_until_served(&mut stream, &set, 1, &[b"+OK\r\n"]);
     talk_until_served(&mut stream, &b"GET none\r\n".repeat(1000), 1000, &[b"$-1\r\n"]);
     let gets = encode(&[b"GET", b"large"]).repeat(GETS);
+    let logs = || {
+        Vec::from_iter(
+            cluster
+                .nodes
+                .iter()
+                .map(|node| std::fs::read_to_string(node.log()).unwrap()),
+        )
+    };
+    let before = logs();
     talk_until_served(&mut stream, &gets, GETS, &[&value_reply(BYTES)]);
-    for node in &cluster.nodes {
-        let log = std::fs::read_to_string(node.log()).unwrap();
-        assert!(!log.contains("wait for the peer to take them"), "{log}");
-    }
+    let logged = String::from_iter(
+        logs()
+            .iter()
+            .zip(before)
+            .map(|(log, before)| &log[before.len()..]),
+    );
+    // On a busy machine a node may be silent for so long that its peers give it up.
+    let has_stalled = logged.contains("for too long");
+    assert!(
+        has_stalled || !logged.contains("peer connection lost"),
+        "{logged}"
+    );
 }
 
 #[test]

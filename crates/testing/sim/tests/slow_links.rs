@@ -1,10 +1,10 @@
 //! Scripted tests of links that are slower than what is sent over them (N4 to N6 in `docs/internals/rules.md`).
 
-use quorate_proto::Unsent;
+use quorate_proto::{Topic, TopicKind, Unsent};
 use quorate_sim::script::{CallId, LinkFailure, MILLISECOND};
 use quorate_sim::{Call, Retry, SECOND, Setup, Violation, World};
 use quorate_storage::{ShardId, StoreId};
-use quorate_store::kv;
+use quorate_store::{Notice, kv};
 
 type Played = Result<(), Violation>;
 
@@ -32,6 +32,7 @@ scenes! {
     the_backlog_for_a_slow_follower_is_bounded
     a_pipeline_of_short_and_long_writes_keeps_its_order
     a_relay_with_a_slow_hop_keeps_its_circuit
+    a_subscriber_behind_a_slow_link_is_told_of_its_loss
 }
 
 /// The bandwidth of all links. A piece then has as many bytes, and the limit of a backlog is [`BACKLOG_BYTES`].
@@ -262,4 +263,51 @@ fn a_relay_with_a_slow_hop_keeps_its_circuit(seed: u64) -> Played {
     }
     (1..=4).try_for_each(|shard| world.await_equal(shard, 10 * SECOND).map(drop))?;
     finish(&mut world, &calls, before)
+}
+
+/// The publisher goes at the pace of the majority, and publishes several times as much as the third node's link may hold.
+fn a_subscriber_behind_a_slow_link_is_told_of_its_loss(seed: u64) -> Played {
+    const COUNT: usize = 300;
+    let mut setup = setup(seed, 1);
+    setup.plan.store.append_bytes_max = 8_000;
+    let limits = &mut setup.plan.transactions.get_or_insert_default().limits;
+    limits.request_timeout_ms = TIMEOUT_MS;
+    let mut world = start(setup)?;
+    world.limit_link(0, 1, 100_000);
+    let topic = Topic {
+        kind: TopicKind::Channel,
+        name: "news".into(),
+    };
+    world.subscribe(2, topic, 1);
+    world.confirm(2);
+    world.run_for(SECOND)?;
+    let (before, connection) = (disturbances(&world), world.connect(0).unwrap());
+    let publish = |nth| vec!["publish".into(), "news".into(), format!("{nth:06000}")];
+    world.say(connection, &Vec::from_iter((0..COUNT).map(publish)));
+    let longest = longest_backlog(&mut world, (0, 2), 5 * SECOND)?;
+    expect(
+        "the backlog for a slow follower is bounded",
+        longest < 2 * BACKLOG_BYTES,
+        longest,
+    )?;
+    let replies = world.replies(connection);
+    expect(
+        "writes over a slow link succeed",
+        replies == ["1"; COUNT],
+        replies,
+    )?;
+    world.limit_link(0, 2, 5_000);
+    world.await_equal(1, 10 * SECOND)?;
+    world.run_for(SECOND)?;
+    let (delivered, notices) = (world.delivered(2).len(), world.take_notices(2));
+    assert!(
+        (1..COUNT).contains(&delivered),
+        "{delivered} entries were delivered"
+    );
+    expect(
+        "a lost message is noticed",
+        notices.contains(&Notice::MessagesLost),
+        notices,
+    )?;
+    finish(&mut world, &[], before)
 }

@@ -102,6 +102,37 @@ fn what_a_turn_leaves_unread_is_read_in_the_next() {
     }
 }
 
+#[test]
+fn a_relay_refuses_only_when_messages_that_it_may_not_drop_fill_its_hop() {
+    use quorate_proto::{CircuitBody, CircuitMessage};
+
+    use crate::{DirectLinks, Order};
+
+    let mut nodes = pair(&mut 0);
+    let (peers, _) = &mut nodes[0];
+    let (own, mut bytes) = (message(50 << 20), Vec::new());
+    own.encode(&mut bytes);
+    let relayed = PeerMessage::Circuit(Box::new(CircuitMessage {
+        from: StoreId(3),
+        to: StoreId(2),
+        circuit: 1,
+        body: CircuitBody::Data {
+            order: Order::Free,
+            is_bulk: false,
+            message: bytes.into(),
+        },
+    }));
+    // The sender matters only for its encryption, so store 2 stands in for it.
+    for _ in 0..6 {
+        assert!(peers.may_relay(StoreId(2), StoreId(2)));
+        assert!(peers.send(StoreId(2), Channel::Raft, &own));
+        assert!(peers.send(StoreId(2), Channel::Raft, &relayed));
+    }
+    assert!(!peers.may_relay(StoreId(2), StoreId(2)));
+    peers.flush(&mut vec![]);
+    assert!(peers.is_up(StoreId(2)));
+}
+
 /// A resolver whose successive answers are: pending, an error, a wrong address, the right one.
 struct Steps(u32, SocketAddr, SocketAddr);
 
