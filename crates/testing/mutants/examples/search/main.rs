@@ -126,6 +126,8 @@ mod sentinel_election;
 mod session_streams;
 #[path = "../../../sim/tests/sizes.rs"]
 mod sizes;
+#[path = "../../../sim/tests/slow_links.rs"]
+mod slow_links;
 #[path = "../../../../cluster/store/tests/store"]
 #[allow(dead_code, reason = "other tests use the rest")]
 mod store {
@@ -247,8 +249,8 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
             _ => log_set::crash_at_each_step(),
         }),
         "archives" | "bad-disks" | "batches" | "databases" | "key-spaces" | "locks" | "merges"
-        | "one-phase" | "recovery" | "repairs" | "routes" | "scenes" | "schedulers" | "sizes" | "timing"
-        | "zones" => {
+        | "one-phase" | "recovery" | "repairs" | "routes" | "scenes" | "schedulers" | "sizes"
+        | "slow-links" | "timing" | "zones" => {
             let mut result = Ok(());
             component(&mut || {
                 result = match seed % 4 {
@@ -264,6 +266,10 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
                         // Each scene gets odd and even seeds, which have different numbers of workers.
                         let count = sizes::SCENES.len();
                         sizes::SCENES[seed as usize % count](seed.div_ceil(count as u64))
+                    }
+                    _ if suite == "slow-links" => {
+                        let count = slow_links::SCENES.len();
+                        slow_links::SCENES[seed as usize % count](seed.div_ceil(count as u64))
                     }
                     _ if suite == "timing" => timing::cut_off_a_patient_leader(seed),
                     _ if suite == "key-spaces" => key_spaces::run(seed),
@@ -326,6 +332,7 @@ fn seeds(options: &Options, suite: &str) -> u64 {
         "controller" => 1,
         "follower-scenes" | "repairs" => 2,
         "health" => store::health::SCENES.len() as u64,
+        "slow-links" => 2 * slow_links::SCENES.len() as u64,
         "timing" => 3,
         "bad-disks" => bad_disks::SCENES.len() as u64,
         "workers" => 5,

@@ -74,11 +74,12 @@ mod zones;
 /// - `sessions`: clients' sessions without sockets, `crates/frontends/resp/tests/session_streams.rs`, `cross_shard.rs`, `own_answers.rs` and `unblocking.rs`
 /// - `routes`: one random program by every route, `crates/testing/sim/tests/routes`
 /// - `sizes`: sizes, loads and the pace of snapshots, `crates/testing/sim/tests/sizes.rs`
+/// - `slow-links`: links that are slower than their senders, `crates/testing/sim/tests/slow_links.rs`
 /// - `timing`: a node with other timing than the rest, `crates/testing/sim/tests/timing.rs`
 /// - `usage`: loads, sizes and disks on a model of a cluster, `crates/cluster/controller/tests/usage`
 /// - `workers`: a store's workers and their logs, `crates/testing/sim/tests/workers.rs` and `crates/replication/storage/tests/log_set.rs`
 /// - `zones`: stores in zones join, drain and die, `crates/testing/sim/tests/lab/zones.rs`
-pub const COMPONENT_SUITES: [&str; 28] = [
+pub const COMPONENT_SUITES: [&str; 29] = [
     "bad-disks",
     "archiver",
     "archives",
@@ -103,6 +104,7 @@ pub const COMPONENT_SUITES: [&str; 28] = [
     "sentinel",
     "sessions",
     "sizes",
+    "slow-links",
     "timing",
     "usage",
     "workers",
