@@ -504,6 +504,7 @@ impl Exposition {
 mod tests {
     use super::*;
     use crate::health::{ClusterHealth, Lists, Reports};
+    use crate::status::PeerRow;
     use crate::status::tests::row;
 
     /// The row of a family in `docs/reference/metrics.md`, up to its help text.
@@ -527,6 +528,14 @@ mod tests {
         shared.publish(NodeStatus {
             shards: vec![row(1, None)],
             shards_depending_on_zone: [("a".to_owned(), 0)].into(),
+            peers: vec![PeerRow {
+                store: 2,
+                client: None,
+                connected: true,
+                version: None,
+                disk: None,
+                backlog_bytes: 0,
+            }],
             ..NodeStatus::default()
         });
         let mut health = ClusterHealth::new(Lists::default(), |_| Reports::new());
