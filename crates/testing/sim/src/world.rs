@@ -260,7 +260,8 @@ impl World {
     /// injector.
     fn turn(&mut self, node: usize) -> Result<(), Violation> {
         let cluster = &mut self.cluster;
-        let Some(mut turn) = cluster.nodes[node].turn(&mut cluster.sim, &mut cluster.network) else {
+        let take_unsent = |worker| cluster.network.take_unsent(node, worker);
+        let Some(mut turn) = cluster.nodes[node].turn(&mut cluster.sim, take_unsent) else {
             return Ok(());
         };
         if cluster.sim.plan.has_oracles {

@@ -2,7 +2,7 @@
 //!
 //! Codes such as P7 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{CLUSTER_VERSION_MAX, Feature, Service, SessionTotals};
+use quorate_proto::{CLUSTER_VERSION_MAX, Feature, Service, SessionTotals, Unsent};
 use quorate_storage::disk::SimDisk;
 use quorate_storage::engine::ModelDisk;
 use quorate_storage::{Identity, Incarnation, ShardId, StoreId};
@@ -12,7 +12,6 @@ use super::clock::Clock;
 use super::damage::Damage;
 use super::disks::{Death, Disks};
 use super::event::{Due, Event};
-use super::network::Network;
 use super::process::{Process, Startup};
 use super::sim::Sim;
 use super::turn::{Stop, Turn};
@@ -312,8 +311,13 @@ impl Node {
         !self.is_paused(now_us) && !self.process.as_ref().is_some_and(is_busy)
     }
 
-    /// Runs one iteration of the process's event loop, unless it is paused or busy.
-    pub(crate) fn turn(&mut self, sim: &mut Sim, network: &mut Network) -> Option<Turn> {
+    /// Runs one iteration of the process's event loop, unless it is paused or busy. `take_unsent` lists the messages of
+    /// a worker that wait for a moving link.
+    pub(crate) fn turn(
+        &mut self,
+        sim: &mut Sim,
+        mut take_unsent: impl FnMut(usize) -> Vec<(StoreId, Unsent)>,
+    ) -> Option<Turn> {
         self.turn_planned = false;
         if !self.may_run(sim.now_us) {
             return None;
@@ -323,7 +327,7 @@ impl Node {
         let process = self.process.as_mut()?;
         if times.mono_us >= process.next_tick_us {
             for (number, worker) in process.workers.iter_mut().enumerate() {
-                worker.unsent = network.take_unsent(self.at, number);
+                worker.unsent = take_unsent(number);
             }
         }
         let options_of = |store| sim.plan.store_of(node_of(store));
