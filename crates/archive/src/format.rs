@@ -13,6 +13,7 @@ use crate::Error;
 pub const PIECE_BYTES: usize = 8 << 20;
 /// The limit of a piece's contents. It leaves room for the largest log entry.
 const CONTENTS_BYTES_MAX: usize = 3 << 29;
+const _: () = assert!(PIECE_BYTES + quorate_proto::limits::DEFAULT.message <= CONTENTS_BYTES_MAX);
 /// No valid object is larger, even if compression has made it grow.
 pub(crate) const OBJECT_BYTES_MAX: u64 = 2 << 30;
 /// LZ4 cannot compress by a larger factor.

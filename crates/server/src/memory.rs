@@ -1,7 +1,7 @@
 //! Finds out how much memory the node may use, and divides it among scripts, the Raft log and the engine.
 
+use quorate_proto::limits;
 use quorate_storage::engine::LsmOptions;
-use quorate_store::kv::scripts::SIZE_LIMITS;
 
 use crate::platform;
 
@@ -28,7 +28,7 @@ pub(crate) fn for_effects() -> u64 {
 /// The most bytes that a script may get from one command, and that it may write.
 pub(crate) fn for_one_script() -> usize {
     let bytes = usize::try_from(usable_bytes() / 32).unwrap_or(usize::MAX);
-    bytes.clamp(*SIZE_LIMITS.start(), *SIZE_LIMITS.end())
+    bytes.clamp(limits::DEFAULT.value, limits::DEFAULT.effects)
 }
 
 /// MiB of entries that the Raft log keeps by default. They are in memory, too.

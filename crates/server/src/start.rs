@@ -187,7 +187,7 @@ impl Node {
             addresses,
             client_address: config.advertise_listen.to_string(),
             http_address: config.advertise_http.to_string(),
-            frame_bytes_max: quorate_store::kv::scripts::ENTRY_BYTES_MAX + (8 << 20),
+            frame_bytes_max: quorate_proto::limits::DEFAULT.message,
             first_token: FIRST_PEER_TOKEN,
         };
         let registry = poll.registry().try_clone().map_err(RunError::os("epoll"))?;

@@ -46,7 +46,7 @@ pub struct Exported {
 }
 
 /// The longest key that a client may use. Together with its prefix it must fit the engine's limit.
-pub const KEY_BYTES_MAX: usize = 65_000;
+pub const KEY_BYTES_MAX: usize = quorate_proto::limits::DEFAULT.key;
 const _: () = assert!(KEY_BYTES_MAX + 24 <= quorate_storage::engine::KEY_BYTES_MAX);
 
 /// First byte of a session's row, and of the totals.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_model_common::txn::Order;
 use quorate_proto::ordered::{
-    ANSWER_BYTES_MAX, Found, KeyRange, Limit, OrderedAnswer, OrderedError, Scan, ScanPage, Stop,
+    Found, KeyRange, Limit, OrderedAnswer, OrderedError, Scan, ScanPage, Stop,
 };
 use quorate_storage::engine::{EngineError, Pair, View};
 
@@ -46,7 +46,7 @@ pub(crate) fn scan(
     } else {
         Order::Ascending
     };
-    let bytes_max = (scan.bytes_max as usize).min(ANSWER_BYTES_MAX);
+    let bytes_max = (scan.bytes_max as usize).min(quorate_proto::limits::current().ordered_answer);
     let mut rows = family.pairs(view, shard.within(&scan.range), order);
     let (mut pairs, mut bytes, mut passed) = (Vec::new(), 0, None);
     let stop = loop {

@@ -10,6 +10,7 @@
 //! | [`ControlCommand`], [`ControlQuery`] | writes and reads of the controller (shard 0), the counterpart of TiKV's PD |
 //! | [`ordered`] | requests on the ordered key spaces, modelled on TiKV's raw and transactional APIs |
 //! | [`Feature`] | from which cluster version on a format may be written |
+//! | [`limits`] | how long keys, values, replies, entries and messages may be |
 //!
 //! The types are plain data. Most are declared with `wire!` (in `codec`), which also generates their encoding: the
 //! fields in the order of the declaration. `docs/internals/formats-wire.md` draws them. Codes such as (P7) refer to
@@ -35,6 +36,7 @@ mod feature;
 mod heartbeat;
 mod key_events;
 mod library;
+pub mod limits;
 mod locks;
 mod membership;
 mod merge;

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use quorate_store::WORKERS_MAX;
+use quorate_store::kv::VALUE_BYTES_MAX;
 
 use super::declare::settings;
 use super::security::{Nodes, Secret};
@@ -208,7 +209,7 @@ settings! {
         /// It has 1 to 64 letters, digits and `-_.:`. See [failover.md](../failover.md#sentinel-settings).
         sentinel_name: Text as String = String::from("mymaster");
         /// Maximum size of a command.
-        frame_bytes_max: Size as usize = ByteSize::mib(64), in ByteSize::kib(64)..=ByteSize::mib(64);
+        frame_bytes_max: Size as usize = ByteSize(VALUE_BYTES_MAX), in ByteSize::kib(64)..=ByteSize(VALUE_BYTES_MAX);
         /// Maximum number of client connections.
         ///
         /// The node accepts fewer if the [open file limit](node.md#files-and-clients) is low.

@@ -132,7 +132,7 @@ pub(crate) fn named_store(body: &ForwardBody) -> Option<StoreId> {
 /// Whether a request has a key that is too long for the engine.
 #[inline]
 pub(crate) fn has_too_long_key(body: &ForwardBody) -> bool {
-    kv::longest_key(body) > kv::KEY_BYTES_MAX
+    kv::longest_key(body) > quorate_proto::limits::current().key
 }
 
 /// Whether a write needs a session even if its leader is local, because it may be sent back without its operation.

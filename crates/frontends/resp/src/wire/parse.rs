@@ -1,6 +1,7 @@
 //! The incremental request parser.
 
 use bytes::{Buf, Bytes, BytesMut};
+use quorate_proto::limits;
 
 use super::skip::{SKIPPED_BYTES_MAX, Skip};
 use super::{Protocol, Writer, inline};
@@ -18,7 +19,7 @@ impl Default for Limits {
     fn default() -> Self {
         Limits {
             bulk_bytes_max: 512 << 20,
-            frame_bytes_max: 64 << 20,
+            frame_bytes_max: limits::current().value,
         }
     }
 }
@@ -418,7 +419,7 @@ impl Parser {
                     let max = limits.argument_bytes_max();
                     let why = if length > max {
                         Some(ProtocolError::LongArgument { bytes: length, max })
-                    } else if self.at + length > limits.frame_bytes_max + LINE_BYTES_MAX {
+                    } else if self.at + length > limits.frame_bytes_max + limits::current().command_excess {
                         let max = limits.frame_bytes_max;
                         Some(ProtocolError::LongRequest { max })
                     } else {

@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use quorate_proto::{Content, Field, PAGE_ROWS_MAX, Record, ScanPosition};
+use quorate_proto::{Content, Field, PAGE_ROWS_MAX, Record, ScanPosition, limits};
 use quorate_request::SLOTS;
 use quorate_storage::engine::{EngineError, View};
 
@@ -20,9 +20,8 @@ use crate::layout::{
 };
 use crate::txn::{Order, Txn};
 
-/// The limits of a page. Only a single oversized item can exceed them.
+/// The rows at which a page ends.
 const PAGE_ROWS: usize = PAGE_ROWS_MAX / 4;
-const PAGE_BYTES: usize = 256 << 10;
 
 /// Where a page begins.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -76,9 +75,9 @@ pub(super) struct Taken {
 }
 
 impl Taken {
-    /// Adds an item's size if the item fits into the page. Returns whether it does.
+    /// Adds an item's size if the item fits into the page, as the first always does. Returns whether it does.
     fn admit(&mut self, rows: usize, bytes: usize) -> bool {
-        let fits = self.rows == 0 || self.rows + rows <= PAGE_ROWS && self.bytes + bytes <= PAGE_BYTES;
+        let fits = self.rows == 0 || self.rows + rows <= PAGE_ROWS && self.bytes + bytes <= limits::current().backup_page_target;
         if fits {
             self.rows += rows;
             self.bytes += bytes;

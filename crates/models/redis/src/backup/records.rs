@@ -1,12 +1,12 @@
 //! Decodes and validates the records of a backup.
 
 use bytes::Bytes;
-use quorate_proto::{Content, PAGE_ROWS_MAX, Record};
+use quorate_proto::{Content, PAGE_ROWS_MAX, Record, limits};
 
 use crate::bloom::Header;
 use crate::collections::FIELD_DEADLINE_MS_MAX;
 use crate::collections::stream::Piece;
-use crate::layout::{DATABASES, DATABASES_SLOT, KEY_BYTES_MAX, VALUE_BYTES_MAX, slot_of};
+use crate::layout::{DATABASES, DATABASES_SLOT, fits_value, slot_of};
 
 /// The slot whose shard has the record's key.
 #[must_use]
@@ -41,7 +41,7 @@ pub fn decode(page: &Bytes) -> Result<Vec<Record>, String> {
 fn flaw_of(record: &Record) -> Option<&'static str> {
     Some(match &record.content {
         _ if record.database >= DATABASES => "a database that does not exist",
-        _ if record.key.len() > KEY_BYTES_MAX => "a key that is too long",
+        _ if record.key.len() > limits::current().key => "a key that is too long",
         _ if record.deadline_ms > Some(i64::MAX as u64) => "a deadline that is out of range",
         Content::TimedHash(fields) => {
             let is_in_range = |at_ms| (1..=FIELD_DEADLINE_MS_MAX).contains(&at_ms);
@@ -55,7 +55,7 @@ fn flaw_of(record: &Record) -> Option<&'static str> {
         }
         content if content.rows() == 0 => "no elements",
         Content::String(_) if !(record.is_first && record.is_last) => "a part of a string",
-        Content::String(value) if value.len() as u64 > VALUE_BYTES_MAX => "a string that is too long",
+        Content::String(value) if !fits_value(value.len() as u64) => "a string that is too long",
         Content::Json(_) if !(record.is_first && record.is_last) => "a part of a document",
         Content::Bloom(chunks)
             if record.is_first

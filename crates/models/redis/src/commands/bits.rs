@@ -9,7 +9,7 @@ use quorate_proto::ReplyWriter;
 use super::{Args, Done, Failure, Function, Stop, Words, commands, limits};
 use crate::keys::strings::value;
 use crate::keys::{Class, Edit, Keys};
-use crate::layout::{Stored, VALUE_BYTES_MAX};
+use crate::layout::{Stored, fits_value};
 use crate::text::integer;
 
 commands! {
@@ -68,7 +68,7 @@ fn edit<'a>(
     old: Option<&'a Stored>,
     bytes_min: usize,
 ) -> Result<Edit<'a>, Stop> {
-    if bytes_min as u64 > VALUE_BYTES_MAX {
+    if !fits_value(bytes_min as u64) {
         return Err(Failure::TOO_LONG.into());
     }
     Ok(Edit::begin(keys, key, old, bytes_min)?)

@@ -3,17 +3,12 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use quorate_proto::{Reply, ReplyWriter, Token};
+use quorate_proto::{Reply, ReplyWriter, Token, limits};
 use quorate_storage::engine::EngineError;
 
 use super::Failure;
 use crate::keys::Keys;
-use crate::layout::VALUE_BYTES_MAX;
 use crate::meter::Meter;
-
-/// The longest value plus its framing. A reply must fit into one message between nodes.
-const REPLY_BYTES_MAX: usize = VALUE_BYTES_MAX as usize + FRAMING_BYTES;
-const FRAMING_BYTES: usize = 32 << 10;
 
 pub(super) const REPLY_TOO_LONG: Failure =
     Failure::new("ERR the reply would be longer than 64 MiB; ask for less at a time");
@@ -31,13 +26,16 @@ pub(super) struct ReplyLimit(usize);
 
 impl ReplyLimit {
     /// For a reply that goes to a client. Replicas must agree on it, since a command that exceeds it changes nothing.
-    pub(super) const OF_CLIENT: Self = Self(REPLY_BYTES_MAX);
+    pub(super) fn of_client() -> Self {
+        Self(limits::current().reply)
+    }
 
     /// A reply that only a script sees may have a limit that depends on the node, because replicas get only the script's
     /// effects.
     #[inline]
     pub(super) fn of(reply: &ReplyWriter) -> Self {
-        Self(REPLY_BYTES_MAX.max(reply.allowance() + FRAMING_BYTES))
+        let limits = limits::current();
+        Self(limits.reply.max(reply.allowance() + limits.framing))
     }
 
     pub(super) fn bytes(self) -> usize {
@@ -45,7 +43,7 @@ impl ReplyLimit {
     }
 
     pub(super) fn failure(self) -> Failure {
-        if self.0 == REPLY_BYTES_MAX {
+        if self.0 == limits::current().reply {
             REPLY_TOO_LONG
         } else {
             TOO_LONG_FOR_SCRIPT
@@ -69,24 +67,20 @@ pub(super) fn check_reply(reply: &ReplyWriter) -> Result<(), Failure> {
     ReplyLimit::of(reply).check(reply.len())
 }
 
-/// The limit on a log entry's changes, which are all in memory at once.
-pub(super) const WRITTEN_BYTES_MAX: usize = 256 << 20;
-/// The same limit with the new encodings of large keys: they have longer headers, chunks have keys, and the
-/// rows of rehashed members are up to a quarter longer.
-const WRITTEN_IN_NEW_ENCODINGS_BYTES_MAX: usize = 384 << 20;
 pub(super) const WRITTEN_TOO_MUCH: Failure =
     Failure::new("ERR the transaction has written more than 256 MiB; this command was not run");
 
-/// Whether the transaction has reached its write limit.
+/// Whether the transaction has reached its write limit. All changes of a log entry are in memory at once.
 pub(super) fn has_written_too_much(keys: &mut Keys<'_, '_>) -> Result<bool, EngineError> {
     let bytes = keys.txn.meter.as_ref().map_or(0, Meter::bytes);
-    Ok(bytes > WRITTEN_BYTES_MAX
-        && (bytes > WRITTEN_IN_NEW_ENCODINGS_BYTES_MAX || !keys.has_new_encodings()?))
+    let limits = limits::current();
+    Ok(bytes > limits.written_in_old_encodings
+        && (bytes > limits.written || !keys.has_new_encodings()?))
 }
 
 /// BITOP and SORT BY keep a string in memory once for each time that it is named.
 pub(super) fn check_sources(bytes: usize) -> Result<(), Failure> {
-    if bytes > 1 << 30 {
+    if bytes > limits::current().sources {
         return Err(Failure::new(
             "ERR the source strings are longer than 1 GiB together",
         ));

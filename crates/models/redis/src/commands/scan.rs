@@ -170,7 +170,7 @@ fn pick_any(
     let mut add = |(member, value): (Bytes, Bytes)| {
         bytes += member.len() + value.len();
         picked.push((member, value));
-        ReplyLimit::OF_CLIENT.check(bytes)
+        ReplyLimit::of_client().check(bytes)
     };
     if is_few {
         for _ in 0..wanted {

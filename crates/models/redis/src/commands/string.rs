@@ -14,7 +14,7 @@ use super::time::Unit;
 use super::{Args, Compact, Done, Failure, Function, Parsed, Stop, Words, commands, short};
 use crate::keys::Keys;
 use crate::keys::strings::value;
-use crate::layout::VALUE_BYTES_MAX;
+use crate::layout::fits_value;
 use crate::ops;
 use crate::text::decimal;
 
@@ -433,7 +433,7 @@ fn parse_set_range(args: &dyn Words, now_ms: u64) -> Parsed {
 fn set_range(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let request = parse_set_range(args, keys.now_ms())?;
     if let Compact::Write(Op::SetRange { key, offset, value }) = &request
-        && offset.saturating_add(value.len() as u64) > VALUE_BYTES_MAX
+        && !fits_value(offset.saturating_add(value.len() as u64))
     {
         keys.string(key)?;
         return Err(Failure::TOO_LONG.into());

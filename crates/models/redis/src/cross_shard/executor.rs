@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use quorate_model_common::panics;
-use quorate_proto::{BatchId, Feature, LockToken, Outcome, Prepare, Publication, RowRange, Work};
+use quorate_proto::{BatchId, Feature, LockToken, Outcome, Prepare, Publication, RowRange, Work, limits};
 use quorate_request::{Address, SLOTS};
 use quorate_storage::engine::EngineError;
 
@@ -36,12 +36,6 @@ use crate::scripts::awaited::Awaited;
 use crate::scripts::effects::{SizeLimit, pack};
 use crate::scripts::{Runner, Setting};
 use crate::txn::Txn;
-
-/// A batch ends after the transaction that takes its writes and replies beyond this size.
-const FULL_BYTES: usize = 1 << 20;
-/// A transaction that would take a batch beyond this size waits for the next batch, because together they
-/// might not fit into a log entry.
-const LARGE_BYTES: usize = 32 << 20;
 
 /// After this many passes with misses, a transaction also gets the neighbors of missed elements fetched and its
 /// chains of keys followed, and every second pass speculates on missing keys.
@@ -227,12 +221,13 @@ impl BatchExecutor {
                 }
                 bytes += attempt.bytes;
                 // The watches of later transactions could not be checked after a flush or a swap.
-                is_last = bytes > FULL_BYTES || attempt.writes(FLUSHED) || attempt.writes(unsharded::TABLE);
+                is_last = bytes > limits::current().batch_target || attempt.writes(FLUSHED) || attempt.writes(unsharded::TABLE);
                 self.is_full = is_last && counts;
                 for (row, value) in attempt.changes.iter().filter(|_| !is_last) {
                     txn.change(row.clone(), value.clone());
                 }
-                if counts && (bytes <= LARGE_BYTES || self.written.ran.is_empty()) {
+                // A large transaction waits for the next batch, because together they might not fit into a log entry.
+                if counts && (bytes <= limits::current().batch || self.written.ran.is_empty()) {
                     self.written.add(attempt);
                     self.awaits_new_time = false;
                     (self.written.bytes, self.stalls, self.refusal) = (bytes, 0, None);
@@ -422,7 +417,7 @@ impl Attempt {
         let bytes = rows.sum::<usize>() + effects.bytes();
         // Only a batch's sole writer can use patches: shards apply them to the fetched pages, and no later
         // transaction can run on top of them.
-        let is_alone = earlier.is_empty() && bytes > FULL_BYTES;
+        let is_alone = earlier.is_empty() && bytes > limits::current().batch_target;
         if is_alone && !view.has_needs() && matches!(transaction.work(), Work::Run { .. }) {
             let Ok(()) =
                 pack::<Infallible>(&mut changes, |row| Ok(view.fetched.element(&without_space(row))));

@@ -327,7 +327,7 @@ impl Transaction {
         let mut keys = Keys::for_write(txn, FETCHED, setting.time, &mut generations, 0);
         keys.key_events = setting.key_events;
         keys.clock = Some(&view.clock);
-        keys.upkeep_left = scripts::effects::UPKEEP_BYTES_MAX;
+        keys.upkeep_left = quorate_proto::limits::current().effects_upkeep;
         let mut answers = Vec::new();
         let outcome = known.complete(|nth| {
             apply_to(&mut keys, &Op::of_each(&pairs[nth]))

@@ -7,7 +7,7 @@ use super::node::Node;
 use super::number::Number;
 use super::work::Work;
 use crate::error::{Failure, Stop};
-use crate::layout::VALUE_BYTES_MAX;
+use crate::layout::fits_value;
 
 /// The most arrays and objects within each other. It bounds every recursion over a document.
 pub(crate) const DEPTH_MAX: usize = 128;
@@ -55,7 +55,7 @@ impl Canonical {
 }
 
 pub(super) fn check_length(bytes: usize) -> Result<(), Failure> {
-    if bytes as u64 > VALUE_BYTES_MAX {
+    if !fits_value(bytes as u64) {
         return Err(Failure::new("ERR the document would be longer than 64 MiB"));
     }
     Ok(())

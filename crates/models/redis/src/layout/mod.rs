@@ -94,9 +94,14 @@ pub(crate) const SMALL: u8 = 0;
 pub(crate) const LARGE: u8 = 1;
 pub(crate) const WITH_DEADLINES: u8 = 2;
 
-/// The longest value. Redis allows 512 MiB, but here a value travels between nodes in one message, which is kept in
-/// memory.
-pub const VALUE_BYTES_MAX: u64 = 64 << 20;
+/// The longest value of a real node. Commands enforce [the limit in force](quorate_proto::limits::current).
+pub const VALUE_BYTES_MAX: u64 = quorate_proto::limits::DEFAULT.value as u64;
+
+/// Whether a string, a document or an element may be this long.
+#[inline]
+pub(crate) fn fits_value(bytes: u64) -> bool {
+    bytes <= quorate_proto::limits::current().value as u64
+}
 
 /// The space in which the cross-shard coordinator presents the rows of all shards. Each flush of database 0
 /// moves on to the next space, which is empty.

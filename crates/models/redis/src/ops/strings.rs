@@ -6,7 +6,7 @@ use quorate_storage::engine::EngineError;
 
 use super::{WRONG_TYPE, bulk_or_nil};
 use crate::keys::{Class, Edit, Keys};
-use crate::layout::{Kind, Stored, VALUE_BYTES_MAX, WHOLE_BYTES_MAX};
+use crate::layout::{Kind, Stored, WHOLE_BYTES_MAX, fits_value};
 
 const TOO_LONG: Answer = Answer::Error(CommandError::TooLong);
 
@@ -24,7 +24,7 @@ impl Keys<'_, '_> {
         expiry: Option<Expiry>,
     ) -> Result<Answer, EngineError> {
         let is_long =
-            value.len() > WHOLE_BYTES_MAX && (!fits(value.len() as u64) || self.has_new_encodings()?);
+            !fits_value(value.len() as u64) || value.len() > WHOLE_BYTES_MAX && self.has_new_encodings()?;
         if is_long || self.generations.any(self.txn)? {
             let expiry = expiry.map_or(SetExpiry::Clear, SetExpiry::Set);
             return self.set(key, &within.slice_ref(value), expiry, SetCondition::Always);
@@ -59,7 +59,7 @@ impl Keys<'_, '_> {
         expiry: SetExpiry,
         condition: SetCondition,
     ) -> Result<Answer, EngineError> {
-        if !fits(value.len() as u64) {
+        if !fits_value(value.len() as u64) {
             return Ok(TOO_LONG);
         }
         let at = self.at(key);
@@ -156,7 +156,7 @@ impl Keys<'_, '_> {
         value: &Bytes,
         expiry: SetExpiry,
     ) -> Result<Answer, EngineError> {
-        if !fits(value.len() as u64) {
+        if !fits_value(value.len() as u64) {
             return Ok(TOO_LONG);
         }
         let at = self.at(key);
@@ -200,7 +200,7 @@ impl Keys<'_, '_> {
         }
         let offset = offset.unwrap_or(length);
         let end = offset.saturating_add(value.len() as u64);
-        if !fits(end) {
+        if !fits_value(end) {
             return Ok(TOO_LONG);
         }
         let mut edit = Edit::begin(self, key, old.as_ref(), end as usize)?;
@@ -211,7 +211,7 @@ impl Keys<'_, '_> {
     }
 
     pub(super) fn set_all_if_absent(&mut self, pairs: &[(Bytes, Bytes)]) -> Result<Answer, EngineError> {
-        if pairs.iter().any(|(_, value)| !fits(value.len() as u64)) {
+        if pairs.iter().any(|(_, value)| !fits_value(value.len() as u64)) {
             return Ok(TOO_LONG);
         }
         for (key, _) in pairs {
@@ -226,8 +226,4 @@ impl Keys<'_, '_> {
         }
         Ok(Answer::Int(1))
     }
-}
-
-fn fits(value_bytes: u64) -> bool {
-    value_bytes <= VALUE_BYTES_MAX
 }

@@ -6,35 +6,20 @@
 //! (docs/adr/0025).
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use quorate_proto::{Answer, Feature, Ran};
+use quorate_proto::{Answer, Feature, Ran, limits};
 use quorate_storage::engine::EngineError;
 
 use crate::collections::{Tree, patch};
-use crate::layout::{self, HEADER_BYTES, Spaces, VALUE_BYTES_MAX, malformed, unsharded};
+use crate::layout::{self, HEADER_BYTES, Spaces, malformed, unsharded};
 use crate::txn::Txn;
 
-/// The range of the limit on what a script changes, publishes and replies. Within it, the limit depends on the memory of the
-/// node that runs the script. Replicas apply whatever that has proposed.
-pub const SIZE_LIMITS: RangeInclusive<usize> = SENT_BYTES_MAX..=256 << 20;
-/// The usual limit on messages and replies, which other nodes must hold for their clients.
-const SENT_BYTES_MAX: usize = VALUE_BYTES_MAX as usize;
 /// This much of each row is not counted: the whole key of a chunk. That also makes up for longer headers and
 /// member names.
 const FREE_ROW_BYTES: usize = layout::element_prefix_len() + size_of::<u32>();
-/// By this much the whole log entry, with all overhead and with patches, may exceed the limit.
-const OVERHEAD_BYTES_MAX: usize = 56 << 20;
-/// The longest log entry. A message between nodes must be able to hold this much.
-pub const ENTRY_BYTES_MAX: usize = *SIZE_LIMITS.end() + OVERHEAD_BYTES_MAX;
 /// The most overhead per row in a log entry.
 const ROW_BYTES: usize = 16;
-/// The limit on the changes in memory, where pages are whole. It allows one leaf for each change that fitted
-/// with the old encodings.
-const HELD_BYTES_MAX: usize = 1 << 30;
-/// The budget for deferrable work; see `Keys::affords_upkeep`.
-pub(crate) const UPKEEP_BYTES_MAX: usize = 4 << 20;
 /// Fewer pages than this are logged whole, which saves the replicas from reading the old ones.
 const PATCHED_PAGES_MIN: usize = 32;
 
@@ -46,9 +31,10 @@ type Change = (Bytes, Option<Bytes>);
 /// Checks the changes of a transaction against the size limits.
 #[derive(Clone, Copy)]
 pub(crate) struct SizeLimit {
-    /// Within [`SIZE_LIMITS`].
+    /// The limit on what a script changes, publishes and replies. It depends on the memory of the node that runs the script.
+    /// Replicas apply whatever that has proposed.
     pub(super) bytes_max: usize,
-    /// The part of that which messages and replies may take.
+    /// The part of that which messages and replies may take. Other nodes must hold those for their clients.
     sent_max: usize,
     held_max: usize,
     /// Counting reads all changes, so it is repeated only when they have grown to this size.
@@ -60,13 +46,14 @@ impl SizeLimit {
     pub(crate) fn new(cluster_version: u16, bytes_max: usize) -> Self {
         // Older nodes may not accept a longer entry.
         let knows = |feature: Feature| cluster_version >= feature.since();
-        let (least, most) = SIZE_LIMITS.into_inner();
-        let most = if knows(Feature::LargeEffects) { most } else { least };
+        let limits = limits::current();
+        let least = limits.value;
+        let most = if knows(Feature::LargeEffects) { limits.effects } else { least };
         Self {
             bytes_max: bytes_max.clamp(least, most),
-            sent_max: SENT_BYTES_MAX,
+            sent_max: least,
             held_max: if knows(Feature::LargeKeys) {
-                HELD_BYTES_MAX
+                limits.effects_in_memory
             } else {
                 least
             },
@@ -85,8 +72,8 @@ impl SizeLimit {
 
     /// Whether the changes fit, together with `sent` bytes of messages and replies.
     pub(super) fn fits(&self, txn: &Txn<'_>, sent: usize, upkeep_left: usize) -> bool {
-        let held = held_bytes(txn) + sent;
-        if held <= SENT_BYTES_MAX {
+        let (held, limits) = (held_bytes(txn) + sent, limits::current());
+        if held <= limits.value {
             return true;
         }
         let (mut counted, mut entry) = (sent, sent);
@@ -94,17 +81,17 @@ impl SizeLimit {
             counted += bytes_of(change).saturating_sub(FREE_ROW_BYTES);
             entry += bytes_of(change) + ROW_BYTES;
         }
-        let upkeep = UPKEEP_BYTES_MAX - upkeep_left;
+        let upkeep = limits.effects_upkeep - upkeep_left;
         sent <= self.sent_max + upkeep
             && counted <= self.bytes_max + upkeep
-            && entry <= self.bytes_max + OVERHEAD_BYTES_MAX
+            && entry <= self.bytes_max + limits.effects_overhead
             && held <= self.held_max
     }
 
     /// A cheaper [`Self::fits`] for use between two commands. It may notice an excess a little late.
     pub(super) fn may_go_on(&mut self, txn: &Txn<'_>, sent: usize, upkeep_left: usize) -> bool {
         let held = held_bytes(txn) + sent;
-        if held <= self.recount_from.max(SENT_BYTES_MAX) {
+        if held <= self.recount_from.max(limits::current().value) {
             return true;
         }
         self.recount_from = self.held_max.min(held + held / 8);
@@ -114,7 +101,7 @@ impl SizeLimit {
     /// Whether [packed](pack) changes and `sent` bytes of messages and replies fit into a log entry.
     pub(crate) fn admits_entry(&self, changes: &[Change], sent: usize) -> bool {
         let rows = changes.iter().map(bytes_of).sum::<usize>() + changes.len() * ROW_BYTES;
-        rows + sent <= self.bytes_max + OVERHEAD_BYTES_MAX
+        rows + sent <= self.bytes_max + limits::current().effects_overhead
     }
 }
 

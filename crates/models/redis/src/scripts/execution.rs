@@ -221,7 +221,7 @@ fn run_steps(
             scratch.bytes() + published_bytes(sent) + reply.as_bytes().len()
         };
         let fits =
-            |ran: &(Reply, _)| at == 0 || size(ran) <= gathered::BYTES_MAX && !commands::is_too_long(&ran.0);
+            |ran: &(Reply, _)| at == 0 || size(ran) <= gathered::bytes_max() && !commands::is_too_long(&ran.0);
         let Some(ran) = ran.filter(fits) else {
             if at == 0 {
                 return Ok(None);
@@ -238,7 +238,7 @@ fn run_steps(
         }
         replies.push(ran.0);
         publications.extend(ran.1);
-        if bytes > gathered::BYTES_MAX || !runner.has_time() {
+        if bytes > gathered::bytes_max() || !runner.has_time() {
             break;
         }
     }

@@ -18,7 +18,10 @@ pub use crate::request::wire::gathered_steps as steps;
 
 /// A pipeline ends with the step that takes its writes, messages and replies beyond this size, and before a step that
 /// is larger by itself. So the replies that its session stores stay small, and a long reply can be sent in parts.
-pub const BYTES_MAX: usize = 1 << 20;
+#[must_use]
+pub fn bytes_max() -> usize {
+    quorate_proto::limits::current().batch_target
+}
 
 /// The answer to a gathered pipeline.
 #[derive(Debug)]

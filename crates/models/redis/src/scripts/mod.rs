@@ -23,7 +23,7 @@ mod shard;
 
 pub use crate::request::wire::{scripted, scripted_read};
 pub use crate::request::{ScriptCall, ScriptMode};
-pub use effects::{ENTRY_BYTES_MAX, SIZE_LIMITS, apply};
+pub use effects::apply;
 pub(crate) use execution::run_on;
 pub use execution::{nothing, read, run};
 pub use scope::{FreeSlots, Scope};

@@ -3,11 +3,11 @@
 use std::cell::{Cell, OnceCell, RefCell};
 
 use bytes::Bytes;
-use quorate_proto::{Feature, KeyEvents, Library, Publication, Reply, ReplyWriter};
+use quorate_proto::{Feature, KeyEvents, Library, Publication, Reply, ReplyWriter, limits};
 use quorate_storage::engine::EngineError;
 
 use super::awaited::Awaited;
-use super::effects::{self, SizeLimit, UPKEEP_BYTES_MAX};
+use super::effects::{self, SizeLimit};
 use super::misses::MissedCommands;
 use super::scope::Scope;
 use crate::commands::{self, Receivers};
@@ -56,8 +56,8 @@ pub trait Runner {
     /// Whether there is time for another script before those that have run are proposed.
     fn has_time(&self) -> bool;
 
-    /// How many bytes this node's memory allows a script to get from one command, and to write. It counts only within
-    /// [`SIZE_LIMITS`](super::SIZE_LIMITS).
+    /// How many bytes this node's memory allows a script to get from one command, and to write. It counts only between
+    /// the limits on a [value](limits::SizeLimits::value) and on [effects](limits::SizeLimits::effects).
     fn bytes_max(&self) -> usize {
         0
     }
@@ -147,7 +147,7 @@ impl<'c> Place<'c> {
             reading: None,
             is_left: false,
             own_strings_from: u64::MAX,
-            upkeep_left: UPKEEP_BYTES_MAX,
+            upkeep_left: limits::current().effects_upkeep,
             size_limit,
         }
     }

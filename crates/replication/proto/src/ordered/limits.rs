@@ -1,5 +1,5 @@
-//! Size limits of requests and answers. Replicas check log entries against these numbers, so changing one needs a
-//! `Feature`.
+//! Checks requests and answers against the [size limits](crate::limits). Replicas check log entries against these
+//! numbers, so changing one needs a `Feature`.
 
 use std::fmt;
 
@@ -7,17 +7,18 @@ use bytes::Bytes;
 
 use super::{KeyRange, OnePhase, OrderedError, OrderedRead, OrderedWrite};
 use crate::codec::wire;
+use crate::limits::{self, DEFAULT};
 
 /// The longest key. A range bound may have one byte more, so that it can be the successor of any key.
-pub const KEY_BYTES_MAX: usize = 8 << 10;
+pub const KEY_BYTES_MAX: usize = DEFAULT.ordered_key;
 /// The longest value.
-pub const VALUE_BYTES_MAX: usize = 10 << 20;
+pub const VALUE_BYTES_MAX: usize = DEFAULT.ordered_value;
 /// The most keys, or transactions, that a call may name.
 pub const BATCH_KEYS_MAX: usize = 16_384;
 /// The most bytes of keys and values in a call. A primary key counts once for each lock that will name it.
-pub const BATCH_BYTES_MAX: usize = 24 << 20;
+pub const BATCH_BYTES_MAX: usize = DEFAULT.ordered_call;
 /// The most bytes of keys and values in an answer.
-pub const ANSWER_BYTES_MAX: usize = 32 << 20;
+pub const ANSWER_BYTES_MAX: usize = DEFAULT.ordered_answer;
 
 wire! {
     /// What can be too large.
@@ -38,12 +39,13 @@ wire! {
 
 impl Limit {
     fn most(self) -> usize {
+        let limits = limits::current();
         match self {
-            Self::Key => KEY_BYTES_MAX,
-            Self::Value => VALUE_BYTES_MAX,
+            Self::Key => limits.ordered_key,
+            Self::Value => limits.ordered_value,
             Self::BatchKeys => BATCH_KEYS_MAX,
-            Self::BatchBytes => BATCH_BYTES_MAX,
-            Self::Answer => ANSWER_BYTES_MAX,
+            Self::BatchBytes => limits.ordered_call,
+            Self::Answer => limits.ordered_answer,
         }
     }
 

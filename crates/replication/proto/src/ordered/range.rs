@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 
-use super::KEY_BYTES_MAX;
 use crate::codec::wire;
 
 wire! {
@@ -68,7 +67,7 @@ impl KeyRange {
             Some(last) => key.push(last - 1),
             None => {}
         }
-        key.resize(KEY_BYTES_MAX, u8::MAX);
+        key.resize(crate::limits::current().ordered_key, u8::MAX);
         key.into()
     }
 }

@@ -31,7 +31,7 @@ impl Services {
         else {
             return None;
         };
-        if key.len() > kv::KEY_BYTES_MAX {
+        if key.len() > quorate_proto::limits::current().key {
             return None;
         }
         let time = ReadTime {
@@ -61,7 +61,7 @@ impl Services {
             return None;
         };
         let needs_leader = watches::asked(query).is_some() || scripted_read(query).is_some();
-        if needs_leader || run.keys.iter().any(|key| key.len() > kv::KEY_BYTES_MAX) {
+        if needs_leader || run.keys.iter().any(|key| key.len() > quorate_proto::limits::current().key) {
             return None;
         }
         let (spaces, mut counts) = (shard.descriptor.spaces(), KeyCounts::default());

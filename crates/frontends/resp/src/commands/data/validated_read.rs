@@ -187,7 +187,7 @@ impl<R: MultiStep> ValidatedRead<R> {
         if !self.unread.is_empty() {
             return self.read_unread(node);
         }
-        if self.has_fallback && self.bytes > quorate_model_redis::VALUE_BYTES_MAX as usize {
+        if self.has_fallback && self.bytes > quorate_proto::limits::current().value {
             return Vec::new();
         }
         if std::mem::take(&mut self.has_changed) {

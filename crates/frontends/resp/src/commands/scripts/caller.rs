@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use quorate_acl::{Denial, Login, Table};
 use quorate_model_redis::scripts::{READ_ONLY, ScriptCall, Shard};
-use quorate_model_redis::{KEY_BYTES_MAX, commands};
-use quorate_proto::{Feature, RedisVersion, Reply, Token};
+use quorate_model_redis::commands;
+use quorate_proto::{Feature, RedisVersion, Reply, Token, limits};
 
 use super::node_calls::ScriptNode;
 use crate::command_stats::Counter;
@@ -207,8 +207,8 @@ impl Caller {
         }
         let mut checked = Ok(spec);
         spec.each_key(args, |at, _| {
-            if args.get(at).len() > KEY_BYTES_MAX {
-                checked = Err("ERR the key is longer than 65000 bytes".into());
+            if args.get(at).len() > limits::current().key {
+                checked = Err(format!("ERR {}", quorate_store::Refusal::KeyTooLong));
             }
         });
         checked

@@ -134,7 +134,7 @@ impl Pipeline {
             keys += request.keys().count().max(1);
             bytes += request.work().steps().iter().map(Step::word_bytes).sum::<usize>();
             if keys > KEYS_MAX
-                || bytes > gathered::BYTES_MAX
+                || bytes > gathered::bytes_max()
                 || self.failures.affect(entry_id, footprint, self.rules.order)
             {
                 break;

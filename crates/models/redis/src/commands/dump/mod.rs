@@ -21,7 +21,7 @@ pub mod timed_hash;
 mod writer;
 
 use bytes::Bytes;
-use quorate_proto::{Expiry, ReplyWriter};
+use quorate_proto::{Expiry, ReplyWriter, limits};
 
 use self::cursor::Cursor;
 use self::payload::{BAD_FORMAT, VERSION, checked, is_newer};
@@ -31,7 +31,7 @@ use crate::collections::stream::Stream;
 use crate::collections::{Bulk, End, Hash, List, Members, Set, SortedSet};
 use crate::json::{Allowance, Canonical, Document};
 use crate::keys::{Class, Keys};
-use crate::layout::{Clock, Kind, Stored, VALUE_BYTES_MAX, slot_of};
+use crate::layout::{Clock, Kind, Stored, slot_of};
 
 pub use checksum::extend as checksum;
 pub use cursor::Input;
@@ -178,7 +178,7 @@ fn restore(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) ->
     let restored = if args.is(0, Internal::RestoreStream.name()) || is_stream && keys.follows_redis_8() {
         Restored::Stream(Box::new(restored_stream::read(keys, payload)?))
     } else if keys.is_extended() && module::is_one(&payload.0) {
-        let value = module::read(&mut Reader::new(Cursor(payload.0.slice(1..))), VALUE_BYTES_MAX);
+        let value = module::read(&mut Reader::new(Cursor(payload.0.slice(1..))), limits::current().value as u64);
         Restored::Value(value.and_then(Result::ok).ok_or(BAD_FORMAT)?)
     } else if is_timed {
         Restored::Value(timed_hash::read_timed(payload)?.ok_or(BAD_FORMAT)?)

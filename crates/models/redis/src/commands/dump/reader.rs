@@ -8,12 +8,8 @@ use super::lzf;
 use super::packed::{self, Count};
 use crate::bloom::Chunk;
 use crate::commands::{Failure, limits};
-use crate::layout::{Kind, VALUE_BYTES_MAX};
+use crate::layout::{Kind, fits_value};
 use crate::text::decimal;
-
-/// The limit on the decompressed strings of one value. They can be 88 times as long as what the client has
-/// sent.
-const UNPACKED_BYTES_MAX: u64 = 4 * VALUE_BYTES_MAX;
 
 /// The last of these encodings that Redis 7.0 has.
 const OLD_ENCODING_MAX: u8 = 18;
@@ -148,7 +144,7 @@ impl<I: Input> Reader<I> {
     pub fn new(from: I) -> Self {
         Self {
             from,
-            may_unpack: UNPACKED_BYTES_MAX,
+            may_unpack: quorate_proto::limits::current().unpacked as u64,
             count: Count::default(),
             has_passed: false,
         }
@@ -156,7 +152,7 @@ impl<I: Input> Reader<I> {
 
     /// Resets the limits on how much may be read. For callers that have dropped what they read so far.
     pub fn renew(&mut self) {
-        (self.may_unpack, self.count, self.has_passed) = (UNPACKED_BYTES_MAX, Count::default(), false);
+        (self.may_unpack, self.count, self.has_passed) = (quorate_proto::limits::current().unpacked as u64, Count::default(), false);
     }
 
     /// The number and total size of the strings read since the last [`Self::renew`]. `None` if one was
@@ -235,7 +231,7 @@ impl<I: Input> Reader<I> {
     /// Reads a string in any encoding. A skipped one is returned as empty.
     pub fn string(&mut self) -> Option<Bytes> {
         let string = match self.length()? {
-            Length::Count(length) if length <= VALUE_BYTES_MAX => self.from.take_long(length),
+            Length::Count(length) if fits_value(length) => self.from.take_long(length),
             Length::Count(length) => self.pass(length),
             Length::Special(0) => self.from.integer(1),
             Length::Special(1) => self.from.integer(2),
@@ -278,7 +274,7 @@ impl<I: Input> Reader<I> {
 
     fn compressed(&mut self) -> Option<Bytes> {
         let (packed, length) = (self.number()?, self.number()?);
-        if length > VALUE_BYTES_MAX {
+        if !fits_value(length) {
             return self.pass(packed);
         }
         self.may_unpack = self.may_unpack.checked_sub(length)?;

@@ -1,13 +1,15 @@
 //! Builds a stream from the payload of a RESTORE.
 
+use quorate_proto::limits;
+
 use super::cursor::{Cursor, Input as _};
 use super::payload::BAD_FORMAT;
 use super::reader::Reader;
 use super::stream::OLD_ENCODING;
 use super::stream_reader::{StreamItem, StreamReader};
 use crate::collections::stream::{History, Id, NAME_BYTES_MAX, Piece, Stream};
+use crate::commands::Stop;
 use crate::commands::stream::fields_of;
-use crate::commands::{Stop, limits};
 use crate::keys::Keys;
 
 /// What a piece counts towards the limit, besides its bytes. All replicas must refuse the same payloads, so this must not
@@ -67,7 +69,7 @@ fn parse(from: &mut Reader<Cursor>, encoding: u8) -> Option<(History, Vec<Piece>
             };
             // The pieces can far exceed the payload, which has a field name once per node and not once per entry.
             bytes += PIECE_BYTES + piece.encode().len();
-            (bytes <= limits::WRITTEN_BYTES_MAX).then_some(())?;
+            (bytes <= limits::current().written_in_old_encodings).then_some(())?;
             pieces.push((place, piece));
         }
     }

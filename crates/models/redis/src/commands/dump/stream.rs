@@ -42,13 +42,13 @@ pub(super) fn write(keys: &Keys<'_, '_>, stream: &Stream, out: &mut Vec<u8>) -> 
         if node.len() == NODE_ENTRIES || bytes >= NODE_BYTES || Some(id) == stream.entries.last() {
             put_stream_node(&mut nodes, &std::mem::take(&mut node));
             (count, bytes) = (count + 1, 0);
-            ReplyLimit::OF_CLIENT.check(nodes.len())?;
+            ReplyLimit::of_client().check(nodes.len())?;
         }
     }
     put_length(out, count);
     out.append(&mut nodes);
     put_rest(keys, stream, out, &mut |out| {
-        Ok(ReplyLimit::OF_CLIENT.check(out.len())?)
+        Ok(ReplyLimit::of_client().check(out.len())?)
     })
 }
 

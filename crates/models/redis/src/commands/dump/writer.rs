@@ -19,7 +19,7 @@ pub(super) fn write(keys: &Keys<'_, '_>, key: &[u8], stored: &Stored) -> Result<
     if stored.kind == Kind::Bloom {
         // An empty filter has no rows, but its payload has all its zeros.
         let bytes = Filter::decode(key, stored)?.header.bytes();
-        ReplyLimit::OF_CLIENT.check(bytes as usize)?;
+        ReplyLimit::of_client().check(bytes as usize)?;
         keys.txn.charge(bytes / 256)?;
     }
     let encoding = stored

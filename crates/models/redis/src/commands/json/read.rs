@@ -77,7 +77,7 @@ fn get(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
                 put_string(&mut object, path.text());
                 object.push(b':');
                 object.extend_from_slice(&text_at(path)?);
-                ReplyLimit::OF_CLIENT.check(object.len())?;
+                ReplyLimit::of_client().check(object.len())?;
             }
             object.push(b'}');
             object.into()
@@ -124,7 +124,7 @@ fn matches_as_json<'a>(
         return Ok(matches.first().map(|node| node.text.into()));
     }
     let bytes: usize = matches.iter().map(|node| node.text.len() + 1).sum();
-    ReplyLimit::OF_CLIENT.check(bytes)?;
+    ReplyLimit::of_client().check(bytes)?;
     work.spend(bytes / 4)?;
     let mut array = Vec::with_capacity(bytes + 2);
     array.push(b'[');

@@ -247,7 +247,7 @@ impl Params {
                 let value = pattern.value(keys, &element)?;
                 // Patterns multiply the elements, and even a nil result takes memory.
                 bytes += size_of_val(&value) + value.as_ref().map_or(0, Bytes::len);
-                ReplyLimit::OF_CLIENT.check(bytes)?;
+                ReplyLimit::of_client().check(bytes)?;
                 results.push(value);
             }
         }

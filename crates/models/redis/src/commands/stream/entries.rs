@@ -10,7 +10,7 @@ use super::{at_most, put_entries, put_id};
 use crate::collections::stream::{Id, Stream};
 use crate::commands::{Args, Done, Failure, Function, commands};
 use crate::keys::{Class, Keys};
-use crate::layout::VALUE_BYTES_MAX;
+use crate::layout::fits_value;
 use crate::txn::Order;
 
 commands! {
@@ -132,7 +132,7 @@ fn add(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
 /// refused.
 pub(in crate::commands) fn fields_of(strings: &[Bytes]) -> Result<Vec<u8>, Failure> {
     let bytes: usize = strings.iter().map(|string| string.len() + AROUND_BYTES).sum();
-    if bytes as u64 > VALUE_BYTES_MAX {
+    if !fits_value(bytes as u64) {
         return Err(Failure::new("ERR Elements are too large to be stored"));
     }
     let mut fields = Vec::with_capacity(bytes);

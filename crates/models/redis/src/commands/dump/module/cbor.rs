@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Buf as _;
 
 use crate::json::{DEPTH_MAX, Number, put_string};
-use crate::layout::VALUE_BYTES_MAX;
+use crate::layout::fits_value;
 
 const BYTE_STRING: u8 = 2;
 const TEXT: u8 = 3;
@@ -71,7 +71,7 @@ fn put_list(
     out.push(open);
     for nth in 0..count {
         out.extend((nth > 0).then_some(b','));
-        put(out).filter(|()| out.len() as u64 <= VALUE_BYTES_MAX)?;
+        put(out).filter(|()| fits_value(out.len() as u64))?;
     }
     out.push(close);
     Some(())
