@@ -2,9 +2,7 @@
 
 use bytes::Bytes;
 use quorate_model_common::txn::Order;
-use quorate_proto::ordered::{
-    Found, KeyRange, Limit, OrderedAnswer, OrderedError, Scan, ScanPage, Stop,
-};
+use quorate_proto::ordered::{Found, KeyRange, Limit, OrderedAnswer, OrderedError, Scan, ScanPage, Stop};
 use quorate_storage::engine::{EngineError, Pair, View};
 
 use crate::Shard;

@@ -8,6 +8,7 @@ mod differential;
 mod effects;
 mod key_events;
 mod key_stats;
+mod long_elements;
 mod long_strings;
 mod model;
 mod module_types;

@@ -146,6 +146,9 @@ pub enum Feature {
     /// Forwarded requests name their client and how long it waits, and followers report how far they are behind. Used
     /// between any two stores that support it.
     Admission,
+    /// Pops reply with an element however long it is, HSCAN and XREAD have room for a field or key besides the longest
+    /// value, and RESTORE refuses a field that is too long together with its value.
+    LongElements,
 }
 
 impl Feature {
@@ -215,7 +218,7 @@ impl Feature {
             | Feature::LargeMerges
             | Feature::WatchHandover
             | Feature::RefusalReasons => 17,
-            Feature::Admission => 18,
+            Feature::Admission | Feature::LongElements => 18,
         }
     }
 }

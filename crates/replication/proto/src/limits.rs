@@ -193,11 +193,25 @@ mod tests {
             (65_000, 64 << 10, (64 << 20) + (32 << 10), 8 << 10)
         );
         assert_eq!(
-            [of.value, of.written_in_old_encodings, of.written, of.sources, of.unpacked].map(mib),
+            [
+                of.value,
+                of.written_in_old_encodings,
+                of.written,
+                of.sources,
+                of.unpacked
+            ]
+            .map(mib),
             [64, 256, 384, 1024, 256].map(Some)
         );
         assert_eq!(
-            [of.ordered_value, of.ordered_call, of.ordered_answer, of.entry, of.message].map(mib),
+            [
+                of.ordered_value,
+                of.ordered_call,
+                of.ordered_answer,
+                of.entry,
+                of.message
+            ]
+            .map(mib),
             [10, 24, 32, 312, 320].map(Some)
         );
     }

@@ -382,6 +382,12 @@ impl ReplyWriter {
         self.allowance
     }
 
+    /// Changes the allowance for what is written from now on.
+    #[inline]
+    pub fn set_allowance(&mut self, allowance: usize) {
+        self.allowance = allowance;
+    }
+
     /// A status: OK and other fixed words.
     pub fn status(&mut self, text: &'static str) {
         self.token(&Token::Status(Bytes::from_static(text.as_bytes())));

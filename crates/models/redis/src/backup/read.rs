@@ -77,7 +77,8 @@ pub(super) struct Taken {
 impl Taken {
     /// Adds an item's size if the item fits into the page, as the first always does. Returns whether it does.
     fn admit(&mut self, rows: usize, bytes: usize) -> bool {
-        let fits = self.rows == 0 || self.rows + rows <= PAGE_ROWS && self.bytes + bytes <= limits::current().backup_page_target;
+        let fits = self.rows == 0
+            || self.rows + rows <= PAGE_ROWS && self.bytes + bytes <= limits::current().backup_page_target;
         if fits {
             self.rows += rows;
             self.bytes += bytes;

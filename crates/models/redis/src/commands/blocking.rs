@@ -7,6 +7,7 @@
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
+use super::limits::reply_popped;
 use super::{Args, Done, Failure, Function, commands, list, sorted_set};
 use crate::collections::{End, List};
 use crate::keys::{Class, Keys};
@@ -20,6 +21,7 @@ commands! {
     "blpop" "key... timeout:float" => pop_element {
         arity: -3, flags: "write blocking", keys: &[key_range(1, -2, 1, "RW access delete")], frees: Always,
         order: Plain,
+        corrections: &[LongElements],
         feature: Queues, since: "2.0.0",
         complexity: "O(N+M), N being the number of keys and M that of the elements returned",
     }
@@ -28,6 +30,7 @@ commands! {
     "brpop" "key... timeout:float" => pop_element {
         arity: -3, flags: "write blocking", keys: &[key_range(1, -2, 1, "RW access delete")], frees: Always,
         order: Plain,
+        corrections: &[LongElements],
         feature: Queues, since: "2.0.0",
         complexity: "O(N+M), N being the number of keys and M that of the elements returned",
     }
@@ -36,6 +39,7 @@ commands! {
     "blmove" "source:key destination:key#1 wherefrom(LEFT | RIGHT) whereto(LEFT | RIGHT) timeout:float" => move_between {
         arity: 6, flags: "write denyoom blocking", keys: &[key(1, "RW access delete"), key(2, "RW insert")],
         order: Announces,
+        corrections: &[LongElements],
         feature: Queues, since: "6.2.0", complexity: "O(1)",
     }
 
@@ -43,6 +47,7 @@ commands! {
     "brpoplpush" "source:key destination:key#1 timeout:float" => move_right_to_left {
         arity: 4, flags: "write denyoom blocking", keys: &[key(1, "RW access delete"), key(2, "RW insert")],
         order: Announces,
+        corrections: &[LongElements],
         feature: Queues, since: "2.2.0", complexity: "O(1)",
     }
 
@@ -50,6 +55,7 @@ commands! {
     "blmpop" "timeout:float numkeys:int key... where(LEFT | RIGHT) [COUNT count:int]" => pop_elements {
         arity: -5, flags: "write blocking movablekeys", keys: &[counted(2, "RW access delete")], frees: Always,
         order: Plain,
+        corrections: &[LongElements],
         feature: Queues, since: "7.0.0",
         complexity: "O(N+M), N being the number of keys and M that of the elements returned",
     }
@@ -57,7 +63,7 @@ commands! {
     /// Remove and return the member with the lowest score from one or more sorted sets, or block until one is available
     "bzpopmin" "key... timeout:float" => pop_member {
         arity: -3, flags: "write blocking fast", group: "sorted-set", acl: "sortedset",
-        keys: &[key_range(1, -2, 1, "RW access delete")], frees: Always, corrections: &[Corrections], order: Plain,
+        keys: &[key_range(1, -2, 1, "RW access delete")], frees: Always, corrections: &[Corrections, LongElements], order: Plain,
         feature: Queues, since: "5.0.0",
         complexity: "O(N+M), N being the number of keys and M that of the elements returned",
     }
@@ -66,7 +72,7 @@ commands! {
     /// available
     "bzpopmax" "key... timeout:float" => pop_member {
         arity: -3, flags: "write blocking fast", group: "sorted-set", acl: "sortedset",
-        keys: &[key_range(1, -2, 1, "RW access delete")], frees: Always, corrections: &[Corrections], order: Plain,
+        keys: &[key_range(1, -2, 1, "RW access delete")], frees: Always, corrections: &[Corrections, LongElements], order: Plain,
         feature: Queues, since: "5.0.0",
         complexity: "O(N+M), N being the number of keys and M that of the elements returned",
     }
@@ -74,7 +80,7 @@ commands! {
     /// Remove and return members with scores in a sorted set or block until one is available
     "bzmpop" "timeout:float numkeys:int key... where(MIN | MAX) [COUNT count:int]" => pop_members {
         arity: -5, flags: "write blocking movablekeys", group: "sorted-set", acl: "sortedset",
-        keys: &[counted(2, "RW access delete")], frees: Always, corrections: &[Corrections], order: Plain,
+        keys: &[counted(2, "RW access delete")], frees: Always, corrections: &[Corrections, LongElements], order: Plain,
         feature: Queues, since: "7.0.0",
         complexity: "O(N+M), N being the number of keys and M that of the elements returned",
     }
@@ -145,7 +151,7 @@ fn pop_element(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter
         if list.was_there() {
             reply.array(2);
             reply.bulk(key);
-            reply.bulk(&list.value.pop(keys, end)?);
+            list::pop_one(keys, &mut list.value, end, reply)?;
             keys.close_with(key, list, Class::List, list::pop_event(end));
             return Ok(());
         }
@@ -181,7 +187,7 @@ fn pop_member(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter)
         if let Some((member, score)) = sorted_set::pop_from(keys, key, order, 1)?.pop() {
             reply.array(3);
             reply.bulk(key);
-            reply.bulk(&member);
+            reply_popped(keys, reply, &member);
             reply.double(score);
             return Ok(());
         }

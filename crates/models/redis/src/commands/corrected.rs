@@ -9,6 +9,7 @@
 //! | `Corrected` | OBJECT reports no idle time, XINFO and XREADGROUP leave trimmed entries out of the lag, and sorted set commands order long members with a common prefix by their bytes. |
 //! | `Redis8` | They follow Redis 8 where that differs from Redis 7.0: in the times of consumers, the digits of scores and coordinates, the order of small collections, encodings and errors. |
 //! | `Extended` | They take Valkey's options, and RESTORE takes documents and Bloom filters. |
+//! | `LongElements` | Pops, HSCAN and XREAD can reply with any one stored element, and RESTORE limits a field together with its value. |
 //!
 //! Each revision also refuses the options that were added after it.
 
@@ -18,10 +19,11 @@ use quorate_proto::Feature;
 pub(super) use crate::keys::Revision;
 
 /// The revisions that have a mark, each with the feature that a cluster needs to run it.
-pub(super) const MARKS: [(Revision, &[u8], Feature); 3] = [
+pub(super) const MARKS: [(Revision, &[u8], Feature); 4] = [
     (Revision::Corrected, b" 2", Feature::Corrections),
     (Revision::Redis8, b" 3", Feature::Redis8Behavior),
     (Revision::Extended, b" 4", Feature::ValkeyOptions),
+    (Revision::LongElements, b" 5", Feature::LongElements),
 ];
 
 /// Splits a name into the one that the client has sent, and the revision that its mark requests.

@@ -88,6 +88,8 @@ pub fn run(keys: &mut Keys<'_, '_>, args: &[Bytes], reply: &mut ReplyWriter) -> 
         keys.use_clock_of(key);
     }
     keys.counts_lookups = !spec.writes && !spec.is_inner;
+    let allowance = reply.allowance();
+    limits::allow_key_and_field(keys, reply);
     let done = spec.call(keys, &Args(&args), reply).and_then(|()| {
         // Late in a transaction, refusing a reply that is shorter than the refusal would save nothing.
         if reply.len() - written > limits::REPLY_TOO_LONG.text().len() {
@@ -95,8 +97,9 @@ pub fn run(keys: &mut Keys<'_, '_>, args: &[Bytes], reply: &mut ReplyWriter) -> 
         }
         Ok(())
     });
+    reply.set_allowance(allowance);
     let refusal = match done {
-        Err(Stop::Refused(failure)) => Ok(failure),
+        Err(Stop::Refused(failure)) => Ok(limits::for_allowance(failure, allowance)),
         Err(Stop::Engine(error)) if is_missed_element(&error) => Err(error),
         done => return done,
     };
@@ -112,12 +115,15 @@ pub fn run(keys: &mut Keys<'_, '_>, args: &[Bytes], reply: &mut ReplyWriter) -> 
     Ok(())
 }
 
-/// The error for a command, corrected or not, that needs a later cluster version.
-pub(crate) fn too_new(args: &[Bytes], cluster_version: u16) -> Option<Failure> {
+/// The error for a script's command, corrected or not, that a node would not have taken from a client: it needs a later
+/// cluster version, or its arguments are too long.
+pub(crate) fn refusal_for_script(args: &[Bytes], cluster_version: u16) -> Option<Failure> {
+    let spec = find(unmarked(args.first()?))?;
     // Scripts could list keys and ask for the time before transactions could, so those commands are exempt.
-    find(unmarked(args.first()?))
-        .filter(|spec| spec.feature != Feature::CrossShard)?
-        .too_new(&Args(args), cluster_version)
+    let too_new = Some(spec)
+        .filter(|spec| spec.feature != Feature::CrossShard)
+        .and_then(|spec| spec.too_new(&Args(args), cluster_version));
+    too_new.or_else(|| limits::check_script_arguments(spec, args).err())
 }
 
 /// The arguments of a command that are database numbers.
@@ -155,7 +161,7 @@ pub fn feature_of(run: &Run) -> Feature {
 pub fn frees_space(commands: &[Vec<Bytes>]) -> bool {
     commands.iter().all(|args| {
         let spec = args.first().and_then(|name| find(name));
-        spec.is_none_or(|spec| !spec.writes || spec.frees.holds(&Args(args)))
+        spec.is_none_or(|spec| !spec.adds_data(&Args(args)))
     })
 }
 

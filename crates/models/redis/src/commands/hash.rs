@@ -123,7 +123,7 @@ commands! {
     "hscan" "key cursor:int [MATCH pattern] [COUNT count:int] [NOVALUES@7.4.0]" => scan_fields {
         later_options: &[(NewerCommands, |args| (3..args.count()).step_by(2).any(|at| args.is(at, "novalues")))],
         arity: -3, flags: "readonly", keys: &[key(1, "RO access")], tips: "nondeterministic_output",
-        corrections: &[Redis8Behavior],
+        corrections: &[Redis8Behavior, LongElements],
         feature: DataTypes, since: "2.8.0",
         complexity: "O(1) for every call. O(N) for a complete iteration, including enough command calls for the \
                      cursor to return back to 0. N is the number of elements inside the collection",

@@ -6,14 +6,23 @@ use bytes::Bytes;
 use quorate_proto::{Reply, ReplyWriter, Token, limits};
 use quorate_storage::engine::EngineError;
 
-use super::Failure;
-use crate::keys::Keys;
+use super::{Failure, Spec};
+use crate::keys::{Keys, Revision};
 use crate::meter::Meter;
 
 pub(super) const REPLY_TOO_LONG: Failure =
     Failure::new("ERR the reply would be longer than 64 MiB; ask for less at a time");
 const TOO_LONG_FOR_SCRIPT: Failure =
     Failure::new("ERR the reply would be longer than a script may read on this node; ask for less at a time");
+
+/// Rewords the refusal of a long reply if the limit was not that for clients, but this allowance of a script.
+pub(super) fn for_allowance(failure: Failure, allowance: usize) -> Failure {
+    if allowance > limits::current().value && failure == REPLY_TOO_LONG {
+        TOO_LONG_FOR_SCRIPT
+    } else {
+        failure
+    }
+}
 
 /// Whether a command was refused for the length of its reply.
 pub(crate) fn is_too_long(reply: &Reply) -> bool {
@@ -42,20 +51,12 @@ impl ReplyLimit {
         self.0
     }
 
-    pub(super) fn failure(self) -> Failure {
-        if self.0 == limits::current().reply {
-            REPLY_TOO_LONG
-        } else {
-            TOO_LONG_FOR_SCRIPT
-        }
-    }
-
     /// Fails if a reply of this size is too long. Every command is checked when it ends. Commands that can repeat
     /// a value, or stop early, also check as they go.
     #[inline]
     pub(super) fn check(self, bytes: usize) -> Result<(), Failure> {
         if bytes > self.0 {
-            return Err(self.failure());
+            return Err(REPLY_TOO_LONG);
         }
         Ok(())
     }
@@ -70,12 +71,64 @@ pub(super) fn check_reply(reply: &ReplyWriter) -> Result<(), Failure> {
 pub(super) const WRITTEN_TOO_MUCH: Failure =
     Failure::new("ERR the transaction has written more than 256 MiB; this command was not run");
 
+/// Gives the reply of the current command room for a key and a field besides the longest value, if its revision has that.
+#[inline]
+pub(super) fn allow_key_and_field(keys: &Keys<'_, '_>, reply: &mut ReplyWriter) {
+    if keys.revision >= Revision::LongElements {
+        let limits = limits::current();
+        reply.set_allowance(reply.allowance().max(limits.element_reply - limits.framing));
+    }
+}
+
+/// Replies with an element that a command has popped. One that release 0.1.4 has stored may be longer than a value. It gets
+/// room of its own, because nobody could reach the elements behind it otherwise.
+#[inline]
+pub(super) fn reply_popped(keys: &Keys<'_, '_>, reply: &mut ReplyWriter, element: &[u8]) {
+    let limits = limits::current();
+    if element.len() > limits.value && keys.revision >= Revision::LongElements {
+        reply.set_allowance(reply.allowance().max(limits.key + element.len()));
+    }
+    reply.bulk(element);
+}
+
+/// Refuses a script's command that could store more than a client's command can carry. Removals may name longer elements.
+pub(super) fn check_script_arguments(spec: &Spec, args: &[Bytes]) -> Result<(), Failure> {
+    let value_max = limits::current().value;
+    // The payload of RESTORE may hold many elements, which are checked when it is read.
+    if args.iter().map(Bytes::len).sum::<usize>() <= value_max
+        || spec.name.starts_with("restore")
+        || !spec.adds_data(&super::Args(args))
+    {
+        return Ok(());
+    }
+    if args.iter().any(|argument| argument.len() > value_max) {
+        return Err(Failure::TOO_LONG);
+    }
+    if spec.group == "hash" {
+        // Every command that sets fields ends with them, each followed by its value.
+        let (_, pairs) = args.as_rchunks();
+        pairs
+            .iter()
+            .try_for_each(|[field, value]| check_field(field, value))?;
+    }
+    Ok(())
+}
+
+/// A field travels together with its value, in replies and in backups.
+pub(super) fn check_field(field: &[u8], value: &[u8]) -> Result<(), Failure> {
+    if field.len() + value.len() > limits::current().field_and_value {
+        return Err(Failure::new(
+            "ERR a field and its value are longer than 64 MiB together",
+        ));
+    }
+    Ok(())
+}
+
 /// Whether the transaction has reached its write limit. All changes of a log entry are in memory at once.
 pub(super) fn has_written_too_much(keys: &mut Keys<'_, '_>) -> Result<bool, EngineError> {
     let bytes = keys.txn.meter.as_ref().map_or(0, Meter::bytes);
     let limits = limits::current();
-    Ok(bytes > limits.written_in_old_encodings
-        && (bytes > limits.written || !keys.has_new_encodings()?))
+    Ok(bytes > limits.written_in_old_encodings && (bytes > limits.written || !keys.has_new_encodings()?))
 }
 
 /// BITOP and SORT BY keep a string in memory once for each time that it is named.

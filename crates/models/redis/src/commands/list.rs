@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
 use super::args::span;
-use super::limits::check_reply;
+use super::limits::{check_reply, reply_popped};
 use super::read_all::whole;
 use super::{Args, Done, Failure, Function, Stop, commands};
 use crate::collections::{End, List};
@@ -53,6 +53,7 @@ commands! {
     "lpop" "key [count:int@6.2.0]" => pop {
         arity: -2, flags: "write fast", keys: &[key(1, "RW access delete")], frees: Always, returns_data: Always,
         order: Plain,
+        corrections: &[LongElements],
         feature: DataTypes, since: "1.0.0", complexity: "O(N) where N is the number of elements returned",
     }
 
@@ -60,6 +61,7 @@ commands! {
     "rpop" "key [count:int@6.2.0]" => pop {
         arity: -2, flags: "write fast", keys: &[key(1, "RW access delete")], frees: Always, returns_data: Always,
         order: Plain,
+        corrections: &[LongElements],
         feature: DataTypes, since: "1.0.0", complexity: "O(N) where N is the number of elements returned",
     }
 
@@ -67,6 +69,7 @@ commands! {
     "lmpop" "numkeys:int key... where(LEFT | RIGHT) [COUNT count:int]" => pop_first {
         arity: -4, flags: "write movablekeys", keys: &[counted(1, "RW access delete")], frees: Always,
         returns_data: Always, order: Plain,
+        corrections: &[LongElements],
         feature: DataTypes, since: "7.0.0",
         complexity: "O(N+M) where N is the number of provided keys and M is the number of elements returned",
     }
@@ -75,6 +78,7 @@ commands! {
     "lmove" "source:key destination:key#1 wherefrom(LEFT | RIGHT) whereto(LEFT | RIGHT)" => move_between {
         arity: 5, flags: "write denyoom", keys: &[key(1, "RW access delete"), key(2, "RW insert")],
         returns_data: Always, order: Announces,
+        corrections: &[LongElements],
         feature: DataTypes, since: "6.2.0", complexity: "O(1)",
     }
 
@@ -82,6 +86,7 @@ commands! {
     "rpoplpush" "source:key destination:key#1" => move_right_to_left {
         arity: 3, flags: "write denyoom", keys: &[key(1, "RW access delete"), key(2, "RW insert")],
         returns_data: Always, order: Announces,
+        corrections: &[LongElements],
         feature: DataTypes, since: "1.2.0", complexity: "O(1)",
     }
 
@@ -222,12 +227,19 @@ fn pop(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
         return Ok(());
     }
     match count {
-        None => reply.bulk(&list.value.pop(keys, end_of(args))?),
+        None => pop_one(keys, &mut list.value, end_of(args), reply)?,
         Some(count) => pop_many(keys, &mut list.value, end_of(args), count, reply)?,
     }
     if count != Some(0) {
         keys.close_with(key, list, Class::List, pop_event(end_of(args)));
     }
+    Ok(())
+}
+
+/// Pops an element and replies with it.
+pub(super) fn pop_one(keys: &mut Keys<'_, '_>, list: &mut List, end: End, reply: &mut ReplyWriter) -> Done {
+    let element = list.pop(keys, end)?;
+    reply_popped(keys, reply, &element);
     Ok(())
 }
 
@@ -242,7 +254,7 @@ fn pop_many(
     let count = count.min(list.len());
     reply.array(count as usize);
     for _ in 0..count {
-        reply.bulk(&list.pop(keys, end)?);
+        pop_one(keys, list, end, reply)?;
         check_reply(reply)?;
     }
     Ok(())
@@ -293,7 +305,7 @@ fn move_element(
         return Ok(());
     }
     let element = source.value.pop(keys, from_end)?;
-    reply.bulk(&element);
+    reply_popped(keys, reply, &element);
     if from == to {
         source.value.push(keys, slot_of(to), to_end, element)?;
         keys.notify(Class::List, push_event(to_end), to);

@@ -52,7 +52,7 @@ pub(crate) use corrected::unmark;
 pub use corrected::unmarked;
 pub use database::STORED_SPREAD;
 pub(crate) use dispatch::pair_of_databases;
-pub(crate) use dispatch::too_new;
+pub(crate) use dispatch::refusal_for_script;
 pub use dispatch::{correct, databases_of, feature_of, frees_space, reaches_further, run, run_all};
 pub(crate) use handler::Function;
 pub(crate) use limits::is_too_long;

@@ -7,7 +7,7 @@ use quorate_proto::ReplyWriter;
 use quorate_storage::engine::EngineError;
 
 use super::args::span;
-use super::limits::ReplyLimit;
+use super::limits::{REPLY_TOO_LONG, ReplyLimit};
 use super::{Args, Done, Stop};
 use crate::collections::{Hash, List, Set};
 use crate::keys::Keys;
@@ -33,7 +33,7 @@ pub(super) fn whole(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyW
     let limit = ReplyLimit::of(reply);
     match write(keys, args, None, limit.bytes(), reply)? {
         None => Ok(()),
-        Some(_) => Err(limit.failure().into()),
+        Some(_) => Err(REPLY_TOO_LONG.into()),
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
+use super::limits::reply_popped;
 use super::read_all::whole;
 use super::{Args, Done, Failure, Function, Stop, commands, scan};
 use crate::collections::{Lookups, Set};
@@ -39,6 +40,7 @@ commands! {
     "spop" "key [count:int@3.2.0]" => pop {
         arity: -2, flags: "write fast", keys: &[key(1, "RW access delete")], tips: "nondeterministic_output",
         frees: Always, returns_data: Always, order: Plain,
+        corrections: &[LongElements],
         feature: DataTypes, since: "1.0.0",
         complexity: "Without the count argument O(1), otherwise O(N) where N is the value of the passed count",
     }
@@ -213,11 +215,13 @@ fn pop(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
     };
     let mut set = keys.open::<Set>(key)?;
     let Some(wanted) = wanted else {
-        let member = set.value.0.random(keys)?.map(|(member, _)| member);
-        reply.bulk_or_nil(member.as_deref());
-        if let Some(member) = member {
-            set.value.0.remove(keys, &member)?;
-            keys.close_with(key, set, Class::Set, "spop");
+        match set.value.0.random(keys)? {
+            Some((member, _)) => {
+                reply_popped(keys, reply, &member);
+                set.value.0.remove(keys, &member)?;
+                keys.close_with(key, set, Class::Set, "spop");
+            }
+            None => reply.nil(),
         }
         return Ok(());
     };
@@ -228,7 +232,7 @@ fn pop(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
     )?;
     reply.set(picked.len());
     for (member, _) in &picked {
-        reply.bulk(member);
+        reply_popped(keys, reply, member);
         set.value.0.remove(keys, member)?;
     }
     if !picked.is_empty() {

@@ -119,7 +119,7 @@ pub fn announcer_number(name: &[u8]) -> Option<u8> {
 /// The command of this name, with its function.
 pub(super) fn command(name: &[u8]) -> Option<&'static Command<Function>> {
     static INDEXES: LazyLock<[Index<&Command<Function>>; 1 + MARKS.len()]> = LazyLock::new(|| {
-        [&*COMMANDS, &MARKED[0], &MARKED[1], &MARKED[2]].map(|commands| {
+        [&*COMMANDS, &MARKED[0], &MARKED[1], &MARKED[2], &MARKED[3]].map(|commands| {
             let named = commands.iter().map(|command| (command.name, command));
             Index::new(named.filter(|(name, _)| !name.contains('|')))
         })

@@ -221,7 +221,9 @@ impl BatchExecutor {
                 }
                 bytes += attempt.bytes;
                 // The watches of later transactions could not be checked after a flush or a swap.
-                is_last = bytes > limits::current().batch_target || attempt.writes(FLUSHED) || attempt.writes(unsharded::TABLE);
+                is_last = bytes > limits::current().batch_target
+                    || attempt.writes(FLUSHED)
+                    || attempt.writes(unsharded::TABLE);
                 self.is_full = is_last && counts;
                 for (row, value) in attempt.changes.iter().filter(|_| !is_last) {
                     txn.change(row.clone(), value.clone());

@@ -49,6 +49,7 @@ pub(crate) enum Revision {
     Corrected,
     Redis8,
     Extended,
+    LongElements,
 }
 
 /// The keys of a shard, as one log entry or one read sees them.

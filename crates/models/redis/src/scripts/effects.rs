@@ -48,7 +48,11 @@ impl SizeLimit {
         let knows = |feature: Feature| cluster_version >= feature.since();
         let limits = limits::current();
         let least = limits.value;
-        let most = if knows(Feature::LargeEffects) { limits.effects } else { least };
+        let most = if knows(Feature::LargeEffects) {
+            limits.effects
+        } else {
+            least
+        };
         Self {
             bytes_max: bytes_max.clamp(least, most),
             sent_max: least,

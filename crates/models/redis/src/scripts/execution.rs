@@ -220,8 +220,9 @@ fn run_steps(
         let size = |(reply, sent): &(Reply, Vec<Publication>)| {
             scratch.bytes() + published_bytes(sent) + reply.as_bytes().len()
         };
-        let fits =
-            |ran: &(Reply, _)| at == 0 || size(ran) <= gathered::bytes_max() && !commands::is_too_long(&ran.0);
+        let fits = |ran: &(Reply, _)| {
+            at == 0 || size(ran) <= gathered::bytes_max() && !commands::is_too_long(&ran.0)
+        };
         let Some(ran) = ran.filter(fits) else {
             if at == 0 {
                 return Ok(None);

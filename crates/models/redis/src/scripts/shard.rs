@@ -157,8 +157,8 @@ impl Shard<'_, '_> {
     /// Runs a command for the script. `None` means that the script must be aborted.
     pub fn call(&mut self, args: Vec<Bytes>) -> Option<Reply> {
         self.keys.is_in_script = true;
-        // Old replicas could apply its effects, but the script would work only while this node leads.
-        match commands::too_new(&args, self.setting.cluster_version) {
+        // Old replicas could apply the effects of a newer command, but the script would work only while this node leads.
+        match commands::refusal_for_script(&args, self.setting.cluster_version) {
             Some(failure) => Some(Reply::of(|reply| reply.error(failure.text()))),
             // The database may have moved after the script was sent, so this does not depend on what its node expects.
             None if self.setting.cluster_version >= Feature::MovableDatabases.since()

@@ -52,6 +52,7 @@ impl OrderedPiece {
 
 // A restore writes a piece in one call, in which the primary key counts once for each pair.
 const _: () = assert!(
-    OrderedPiece::BYTES_MAX as usize + OrderedPiece::PAIRS_MAX as usize * super::KEY_BYTES_MAX <= super::BATCH_BYTES_MAX
+    OrderedPiece::BYTES_MAX as usize + OrderedPiece::PAIRS_MAX as usize * super::KEY_BYTES_MAX
+        <= super::BATCH_BYTES_MAX
         && OrderedPiece::PAIRS_MAX as usize <= super::BATCH_KEYS_MAX
 );

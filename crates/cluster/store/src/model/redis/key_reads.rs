@@ -61,7 +61,12 @@ impl Services {
             return None;
         };
         let needs_leader = watches::asked(query).is_some() || scripted_read(query).is_some();
-        if needs_leader || run.keys.iter().any(|key| key.len() > quorate_proto::limits::current().key) {
+        if needs_leader
+            || run
+                .keys
+                .iter()
+                .any(|key| key.len() > quorate_proto::limits::current().key)
+        {
             return None;
         }
         let (spaces, mut counts) = (shard.descriptor.spaces(), KeyCounts::default());

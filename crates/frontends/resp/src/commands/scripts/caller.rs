@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use quorate_acl::{Denial, Login, Table};
-use quorate_model_redis::scripts::{READ_ONLY, ScriptCall, Shard};
 use quorate_model_redis::commands;
+use quorate_model_redis::scripts::{READ_ONLY, ScriptCall, Shard};
 use quorate_proto::{Feature, RedisVersion, Reply, Token, limits};
 
 use super::node_calls::ScriptNode;

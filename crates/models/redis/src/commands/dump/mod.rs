@@ -25,12 +25,13 @@ use quorate_proto::{Expiry, ReplyWriter, limits};
 
 use self::cursor::Cursor;
 use self::payload::{BAD_FORMAT, VERSION, checked, is_newer};
+use super::limits::check_field;
 use super::{Args, Done, Failure, Function, Internal, Stop, commands};
 use crate::bloom::Filter;
 use crate::collections::stream::Stream;
 use crate::collections::{Bulk, End, Hash, List, Members, Set, SortedSet};
 use crate::json::{Allowance, Canonical, Document};
-use crate::keys::{Class, Keys};
+use crate::keys::{Class, Keys, Revision};
 use crate::layout::{Clock, Kind, Stored, slot_of};
 
 pub use checksum::extend as checksum;
@@ -63,6 +64,7 @@ commands! {
             (ModuleTypes, |args| args.count() > 3 && module::is_one(args.word(3))),
         ],
         order: Announces,
+        corrections: &[LongElements],
         feature: Databases, since: "2.6.0",
         complexity: "O(1) to create the new key and additional O(N*M) to reconstruct the serialized value, where N \
                      is the number of Redis objects composing the value and M their average size. For small string \
@@ -75,7 +77,7 @@ commands! {
     "restore-asking" "key ttl:int serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds:int] [FREQ frequency:int]" => restore {
         arity: -4, flags: "write denyoom asking", acl: "keyspace dangerous", keys: &[key(1, "OW update")],
         later_options: &[(ModuleTypes, |args| args.count() > 3 && module::is_one(args.word(3)))],
-        corrections: &[Redis8Behavior], order: Announces,
+        corrections: &[Redis8Behavior, LongElements], order: Announces,
         feature: Redis8Behavior, since: "3.0.0", complexity: "O(N*M*log(N)) for N elements of M bytes",
     }
 
@@ -101,6 +103,20 @@ pub fn name_restore(args: &mut [Bytes]) {
 enum Restored {
     Value(Value),
     Stream(Box<Stream>),
+}
+
+impl Restored {
+    fn check_fields(&self) -> Result<(), Failure> {
+        match self {
+            Self::Value(Value::Hash(fields)) => fields
+                .iter()
+                .try_for_each(|(name, value)| check_field(name, value)),
+            Self::Value(Value::TimedHash(fields)) => fields
+                .iter()
+                .try_for_each(|field| check_field(&field.name, &field.value)),
+            _ => Ok(()),
+        }
+    }
 }
 
 fn dump(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
@@ -178,13 +194,20 @@ fn restore(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) ->
     let restored = if args.is(0, Internal::RestoreStream.name()) || is_stream && keys.follows_redis_8() {
         Restored::Stream(Box::new(restored_stream::read(keys, payload)?))
     } else if keys.is_extended() && module::is_one(&payload.0) {
-        let value = module::read(&mut Reader::new(Cursor(payload.0.slice(1..))), limits::current().value as u64);
+        let value = module::read(
+            &mut Reader::new(Cursor(payload.0.slice(1..))),
+            limits::current().value as u64,
+        );
         Restored::Value(value.and_then(Result::ok).ok_or(BAD_FORMAT)?)
     } else if is_timed {
         Restored::Value(timed_hash::read_timed(payload)?.ok_or(BAD_FORMAT)?)
     } else {
         Restored::Value(reader::read(payload, is_newer)?.ok_or(BAD_FORMAT)?)
     };
+    // Compression, or a script, can put more into a payload than a client's command carries.
+    if keys.revision >= Revision::LongElements || keys.is_in_script {
+        restored.check_fields()?;
+    }
     let expiry = match time_ms {
         0 => None,
         at_ms if options.is_absolute => Some(Expiry::At(at_ms)),

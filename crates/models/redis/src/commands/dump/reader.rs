@@ -152,7 +152,11 @@ impl<I: Input> Reader<I> {
 
     /// Resets the limits on how much may be read. For callers that have dropped what they read so far.
     pub fn renew(&mut self) {
-        (self.may_unpack, self.count, self.has_passed) = (quorate_proto::limits::current().unpacked as u64, Count::default(), false);
+        (self.may_unpack, self.count, self.has_passed) = (
+            quorate_proto::limits::current().unpacked as u64,
+            Count::default(),
+            false,
+        );
     }
 
     /// The number and total size of the strings read since the last [`Self::renew`]. `None` if one was

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use quorate_proto::{ReplyWriter, double};
 use quorate_storage::engine::EngineError;
 
+use super::limits::reply_popped;
 use super::{Args, Done, Failure, Function, Stop, commands, scan};
 use crate::collections::{Bulk, Scored, SortedSet, score_of};
 use crate::keys::{Class, Keys};
@@ -46,7 +47,7 @@ commands! {
     /// Remove and return members with the lowest scores in a sorted set
     "zpopmin" "key [count:int]" => pop_lowest {
         arity: -2, flags: "write fast", keys: &[key(1, "RW access delete")], frees: Always, returns_data: Always,
-        corrections: &[Corrections], order: Plain,
+        corrections: &[Corrections, LongElements], order: Plain,
         feature: DataTypes, since: "5.0.0",
         complexity: "O(log(N)*M) with N being the number of elements in the sorted set, and M being the number of \
                      elements popped",
@@ -55,7 +56,7 @@ commands! {
     /// Remove and return members with the highest scores in a sorted set
     "zpopmax" "key [count:int]" => pop_highest {
         arity: -2, flags: "write fast", keys: &[key(1, "RW access delete")], frees: Always, returns_data: Always,
-        corrections: &[Corrections], order: Plain,
+        corrections: &[Corrections, LongElements], order: Plain,
         feature: DataTypes, since: "5.0.0",
         complexity: "O(log(N)*M) with N being the number of elements in the sorted set, and M being the number of \
                      elements popped",
@@ -64,7 +65,7 @@ commands! {
     /// Remove and return members with scores in a sorted set
     "zmpop" "numkeys:int key... where(MIN | MAX) [COUNT count:int]" => pop_first {
         arity: -4, flags: "write movablekeys", keys: &[counted(1, "RW access delete")], frees: Always,
-        returns_data: Always, corrections: &[Corrections], order: Plain,
+        returns_data: Always, corrections: &[Corrections, LongElements], order: Plain,
         feature: DataTypes, since: "7.0.0",
         complexity: "O(K) + O(M*log(N)) where K is the number of provided keys, N being the number of elements in \
                      the sorted set, and M being the number of elements popped",
@@ -298,7 +299,7 @@ fn pop(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter, order:
         None => reply.array(2 * popped.len()),
     }
     for (member, score) in popped {
-        reply.bulk(&member);
+        reply_popped(keys, reply, &member);
         reply.double(score);
     }
     Ok(())
@@ -352,7 +353,7 @@ pub(super) fn pop_first(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut Re
             reply.array(popped.len());
             for (member, score) in popped {
                 reply.array(2);
-                reply.bulk(&member);
+                reply_popped(keys, reply, &member);
                 reply.double(score);
             }
             return Ok(());

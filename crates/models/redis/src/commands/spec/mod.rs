@@ -330,6 +330,12 @@ impl Spec {
         by_flags || self.acl.split_whitespace().any(|of| of == category)
     }
 
+    /// Whether a request may add data, so that a full disk refuses it.
+    #[must_use]
+    pub fn adds_data(&self, args: &dyn Words) -> bool {
+        self.writes && !self.frees.holds(args)
+    }
+
     /// Whether a request may have this many arguments.
     #[inline]
     #[must_use]

@@ -26,7 +26,7 @@ commands! {
     /// stream. Can block.
     "xread" "[COUNT count:int] [BLOCK milliseconds:int] STREAMS streams(key... id...)" => read {
         arity: -4, flags: "readonly blocking movablekeys", keys: &[streams(1, "RO access")],
-        later_options: &[(NewerCommands, asks_for_last)], corrections: &[Redis8Behavior],
+        later_options: &[(NewerCommands, asks_for_last)], corrections: &[Redis8Behavior, LongElements],
         feature: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
     }
 
@@ -35,7 +35,7 @@ commands! {
     "xreadgroup" "GROUP group_consumer(group consumer) [COUNT count:int] [BLOCK milliseconds:int] \
                   [CLAIM min-idle-time:int@8.4.0] [NOACK] STREAMS streams(key... id...)" => read {
         arity: -7, flags: "write blocking movablekeys", keys: &[streams(4, "RO access")], returns_data: Always,
-        later_options: &[(Redis8Behavior, has_claim)], corrections: &[Corrections, Redis8Behavior], order: Plain,
+        later_options: &[(Redis8Behavior, has_claim)], corrections: &[Corrections, Redis8Behavior, LongElements], order: Plain,
         feature: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
     }
 
@@ -320,7 +320,9 @@ impl<'a> Params<'a> {
             let is_next = match keys.revision {
                 Revision::First => !stream.has_holes_from(id),
                 Revision::Corrected => stream.is_whole_after(group.last_id),
-                Revision::Redis8 | Revision::Extended => stream.is_unbroken_from(group.last_id),
+                Revision::Redis8 | Revision::Extended | Revision::LongElements => {
+                    stream.is_unbroken_from(group.last_id)
+                }
             };
             group.last_id = id;
             group.read = match group.read {

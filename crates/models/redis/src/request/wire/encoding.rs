@@ -114,11 +114,11 @@ fn add_step(run: &mut Run, step: Step, revised_for: Option<u16>) {
     match action {
         Action::Command(mut words) => {
             if let Some(cluster_version) = revised_for {
-                if !keys.is_empty() || cluster_version >= Feature::Redis8Behavior.since() {
-                    commands::correct(&mut words, cluster_version);
-                }
                 if cluster_version >= Feature::Queues.since() {
                     commands::dump::name_restore(&mut words);
+                }
+                if !keys.is_empty() || cluster_version >= Feature::Redis8Behavior.since() {
+                    commands::correct(&mut words, cluster_version);
                 }
             }
             run.commands.push(words);
