@@ -7,9 +7,9 @@ use std::os::unix::fs::FileExt as _;
 
 use bytes::Bytes;
 use quorate_proto::ordered::OrderedPiece;
-use quorate_proto::{BACKUP_MAGIC as MAGIC, Moment, Record, decode_moment, encode_moment};
+use quorate_proto::{BACKUP_MAGIC as MAGIC, Moment, Record, decode_moment, encode_moment, limits};
 use quorate_request::KeySpace;
-use quorate_store::kv::{VALUE_BYTES_MAX, backup};
+use quorate_store::kv::backup;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::contents::{Contents, Sum};
@@ -40,8 +40,8 @@ const ORDERED: u8 = 6;
 
 /// The size of a frame's header: its kind and length.
 const HEAD_BYTES: usize = 5;
-/// The largest frame body: a page with the longest possible value or element.
-const BODY_BYTES_MAX: u64 = VALUE_BYTES_MAX + (1 << 20);
+/// The largest frame body: a page with the longest element that a shard may hold.
+const BODY_BYTES_MAX: u64 = limits::DEFAULT.backup_page as u64;
 
 /// Why a backup is refused.
 #[derive(Debug, thiserror::Error)]

@@ -32,7 +32,7 @@ use crate::migrate::Existing;
 /// The most pages in flight, and the most bytes. A single page may be larger.
 const PAGES_MAX: usize = 8;
 const BYTES_MAX: usize = 4 << 20;
-/// A longer page is sent as several arguments.
+/// A longer page is sent as several arguments, because releases up to 0.1.4 limit their length for a restore too.
 const ARGUMENT_BYTES_MAX: usize = 32 << 20;
 /// The final comparison covers only keys that live at least this much longer, because the nodes' clocks differ.
 const MARGIN_MS: u64 = 10_000;

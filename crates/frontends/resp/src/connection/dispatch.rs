@@ -20,6 +20,7 @@ use super::reply_queue::Entry;
 use super::statistics::{ReplyStart, count_error_at};
 use super::{ClientContext, ClientSession, CommandContext};
 use crate::command_stats::Counter;
+use crate::commands::admin::backup;
 use crate::commands::blocking::Blocking;
 use crate::commands::cluster::sentinel::{forgery, port};
 use crate::commands::scripts::code;
@@ -92,7 +93,9 @@ impl ClientSession {
             if self.ended() {
                 return;
             }
-            match self.input.next(&ctx.node.config.wire) {
+            let is_restore =
+                |words: &Args| backup::is_permitted_restore(words, self.client.auth.login(), ctx.node);
+            match self.input.next(&ctx.node.config.wire, &is_restore) {
                 Ok(None) if !self.input.buffer().is_empty() && self.lacks_memory_for_rest() => {
                     if self.input.is_receiving("watch") {
                         self.client.transaction.note_refused_watch();

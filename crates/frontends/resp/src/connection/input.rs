@@ -147,10 +147,14 @@ impl Input {
         fed > 0
     }
 
-    /// The next command, if all of it has arrived.
+    /// The next command, if all of it has arrived. See [`Parser::next_or_restore`].
     #[inline]
-    pub(crate) fn next(&mut self, limits: &Limits) -> Result<Option<Args>, ProtocolError> {
-        self.parser.next(&mut self.buffer, limits)
+    pub(crate) fn next(
+        &mut self,
+        limits: &Limits,
+        is_restore: &dyn Fn(&Args) -> bool,
+    ) -> Result<Option<Args>, ProtocolError> {
+        self.parser.next_or_restore(&mut self.buffer, limits, is_restore)
     }
 
     /// Parses a copy of the first `bytes_max` bytes, up to the first command that is incomplete or invalid.

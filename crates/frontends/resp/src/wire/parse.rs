@@ -42,6 +42,9 @@ pub(super) const LINE_BYTES_MAX: usize = 64 * 1024;
 const UNAUTHENTICATED_ARGUMENTS_MAX: i64 = 10;
 /// The longest argument of a client that has not logged in.
 pub const UNAUTHENTICATED_BYTES_MAX: usize = 16 << 10;
+/// The words by which a request of a restore is recognized: `ONCE session seq ACK lowest QUORATE RESTORE step`.
+const LEADING_WORDS_MAX: usize = 8;
+const LEADING_WORD_BYTES_MAX: u32 = 64;
 /// Argument tables up to this size are kept for the next request.
 const RANGES_KEPT_MAX: usize = 1024;
 
@@ -169,7 +172,11 @@ impl Args {
             bulk_bytes_max: frame.len(),
             frame_bytes_max: frame.len(),
         };
-        matches!(parser.arguments(frame, &limits), Ok(Progress::Complete)).then(|| Self {
+        matches!(
+            parser.arguments(frame, &limits, &|_| false),
+            Ok(Progress::Complete)
+        )
+        .then(|| Self {
             frame: frame.clone(),
             ranges: parser.ranges,
         })
@@ -283,7 +290,19 @@ pub struct Parser {
 impl Parser {
     /// The next request, or `None` if not all of it has arrived. After an error that [ends](ProtocolError::ends) the
     /// stream, the parser cannot be used any more.
+    #[inline]
     pub fn next(&mut self, input: &mut BytesMut, limits: &Limits) -> Result<Option<Args>, ProtocolError> {
+        self.next_or_restore(input, limits, &|_| false)
+    }
+
+    /// Like [`Self::next`]. A request that exceeds `limits` is still read if `is_restore` accepts its first words, as far as
+    /// it can be a page of a backup. What a cluster holds must be restorable whatever the limits for clients are.
+    pub(crate) fn next_or_restore(
+        &mut self,
+        input: &mut BytesMut,
+        limits: &Limits,
+        is_restore: &dyn Fn(&Args) -> bool,
+    ) -> Result<Option<Args>, ProtocolError> {
         loop {
             if let Some(skip) = &mut self.skipping {
                 let why = skip.skip(input)?;
@@ -326,7 +345,7 @@ impl Parser {
                     },
                 }
             }
-            match self.arguments(input, limits)? {
+            match self.arguments(input, limits, is_restore)? {
                 Progress::Waits => return Ok(None),
                 Progress::TooLarge(skip) => {
                     self.skip(input, skip);
@@ -401,7 +420,12 @@ impl Parser {
 
     /// Reads arguments until the last one or the end of the input.
     #[inline(always)]
-    fn arguments(&mut self, input: &[u8], limits: &Limits) -> Result<Progress, ProtocolError> {
+    fn arguments(
+        &mut self,
+        input: &[u8],
+        limits: &Limits,
+        is_restore: &dyn Fn(&Args) -> bool,
+    ) -> Result<Progress, ProtocolError> {
         self.short_arguments(input, limits);
         while let Some(missing) = self.missing.filter(|missing| *missing > 0) {
             let length = match self.bulk {
@@ -425,7 +449,7 @@ impl Parser {
                     } else {
                         None
                     };
-                    if let Some(why) = why {
+                    if let Some(why) = why.filter(|_| !self.is_page_of_restore(input, length, is_restore)) {
                         return Ok(Progress::TooLarge(Skip::arguments(why, missing - 1, length + 2)));
                     }
                     self.bulk = Some(length);
@@ -444,6 +468,19 @@ impl Parser {
             self.missing = Some(missing - 1);
         }
         Ok(Progress::Complete)
+    }
+
+    /// Whether the request is one of a restore, and within the limit for those with a further argument of this length.
+    #[cold]
+    fn is_page_of_restore(&self, input: &[u8], length: usize, is_restore: &dyn Fn(&Args) -> bool) -> bool {
+        let (short, limits) = (self.ranges.iter().take(LEADING_WORDS_MAX), limits::current());
+        let words = short
+            .take_while(|(_, length)| *length <= LEADING_WORD_BYTES_MAX)
+            .map(|&(start, length)| Bytes::copy_from_slice(&input[start as usize..][..length as usize]));
+        let words = Vec::from_iter(words);
+        self.at + length <= limits.backup_page + limits.command_excess
+            && !words.is_empty()
+            && is_restore(&Args::of(&words))
     }
 
     /// A fast path: reads the arguments that are short, complete and within all limits, without saving the parser's

@@ -23,6 +23,9 @@ pub fn slot_of_record(record: &Record) -> u16 {
 ///
 /// Returns a description if the page is malformed or has something that a shard could not store.
 pub fn decode(page: &Bytes) -> Result<Vec<Record>, String> {
+    if page.len() > limits::current().backup_page {
+        return Err("a page is too long".into());
+    }
     let (mut records, mut rows) = (Vec::new(), 0);
     for record in Record::decode_all(page.clone()) {
         let record = record.map_err(|error| error.to_string())?;

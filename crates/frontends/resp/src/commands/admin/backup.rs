@@ -3,7 +3,7 @@
 //! A backup opens a view (a consistent snapshot) of each shard and reads it page by page. A step that names a slot goes
 //! to the shard of that slot.
 
-use quorate_acl::{Change, Existing, Restored};
+use quorate_acl::{Change, Existing, Login, Restored};
 use quorate_api::arguments;
 use quorate_model_redis::request::{Internal, Work};
 use quorate_proto::{BackupQuery, BackupStep, CopyReport, Feature, ForwardBody, Op, Query, Unsplittable};
@@ -11,11 +11,11 @@ use quorate_request::SLOTS;
 use quorate_store::RouteMode;
 
 use super::{archive, shards};
-use crate::commands::integer;
 use crate::commands::scripts::functions;
+use crate::commands::{integer, once, permissions, table};
 use crate::connection::auth::Success;
 use crate::connection::reply::Shape;
-use crate::connection::{CommandContext, Part};
+use crate::connection::{CommandContext, NodeView, Part};
 use crate::failure::{Failure, Handled};
 use crate::wire::Args;
 
@@ -123,7 +123,7 @@ pub(crate) fn restore(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
             slot,
             records: args.bytes(4),
         },
-        // A page that contains a value of the maximum size is longer than one argument may be.
+        // Releases up to 0.1.4 need a long page in several arguments.
         (b"load", 6..) => Op::Load {
             slot,
             records: args.iter().skip(4).collect::<Vec<_>>().concat().into(),
@@ -198,6 +198,21 @@ pub(crate) fn is_load(args: &Args) -> bool {
         args.len() > words.len() && words.iter().enumerate().all(|(at, word)| args.is(at, word))
     };
     begins_with(&["quorate", "restore", "load"]) || begins_with(&["quorate", "restore", "ordered", "write"])
+}
+
+/// Whether a request that begins with these words is a step of a restore that this login may send. Such a request may exceed
+/// `frame_bytes_max`, once all nodes take messages of that length.
+#[cold]
+pub(crate) fn is_permitted_restore(words: &Args, login: Option<&Login>, node: &NodeView) -> bool {
+    let unwrapped = words.is(0, "once").then(|| once::inner(words)).flatten();
+    let words = unwrapped.as_ref().map_or(words, |(_, inner)| inner);
+    let is_permitted = |login: &Login| {
+        table::look_up(words).is_ok_and(|spec| permissions::check(login.user(), spec, words).is_ok())
+    };
+    words.is(0, "quorate")
+        && (words.is(1, "restore") || words.is(1, "users"))
+        && node.knows(Feature::LargeEffects)
+        && login.is_some_and(is_permitted)
 }
 
 fn step_and_slot(args: &Args, ctx: &CommandContext<'_>, usage: Failure) -> Result<(Vec<u8>, u16), Failure> {
