@@ -268,7 +268,8 @@ pub struct StoreOptions {
     pub session_ttl_ms: u64,
     /// Sessions that a shard remembers. If there are more, the oldest are forgotten (S3).
     pub sessions_max: u64,
-    /// Bytes that a shard's session table may take. If it takes more, the oldest sessions are forgotten (S3).
+    /// Bytes that a shard's session table may take. If it takes more, oversized answers are dropped, and then the oldest
+    /// sessions are forgotten (S3).
     pub session_bytes_max: u64,
     /// Bytes of snapshots that are sent in a second, to all followers together; 0 means no limit. The limit applies per
     /// tick, and a chunk is never cut. With `None` it adapts to what disks, links and clients bear.

@@ -25,13 +25,16 @@
 //!
 //! The table is bounded in three ways (S3). A client acknowledges answers by raising `lowest`. A session keeps at most
 //! [`HELD_MAX`] answers. And the leader proposes to [`expire`] sessions that are too old or too many.
+//! If the table has too many bytes, it first proposes to [drop](drop_answers) the [`oversized`] answers: one long reply
+//! must not end other sessions, nor the other writes of a session that a node uses for all its clients.
 //!
 //! A write whose answer may have been dropped is refused as forgotten, and never executed. If the session has a row,
-//! `lowest` shows this. If not, the opening time in the session's id is compared with `expired_through_ms` of the
+//! `lowest` or an [`Answer::Dropped`] shows this. If not, the opening time in the session's id is compared with `expired_through_ms` of the
 //! totals. A session that was opened later cannot have expired, so it is new to this shard, and needs no registration.
 //!
 //! Codes such as S2 name rules in `docs/internals/rules.md`.
 
+mod oversized;
 mod splits;
 
 use bytes::Bytes;
@@ -42,6 +45,7 @@ use quorate_proto::{
 use quorate_request::{Address, HELD_MAX, opened_ms};
 use quorate_storage::engine::{EngineError, View};
 
+pub use self::oversized::{drop_answers, has_dropped_answer, oversized};
 pub use self::splits::{copy, divide, unite};
 use crate::layout::{Space, answer_key, client_of, malformed, session_key, session_range, totals_key};
 use crate::txn::{Order, Txn};
@@ -200,6 +204,9 @@ impl OpenSession {
                 AnswerRow::decode(&bytes).map_err(|_| malformed("answer row"))?
             }
         };
+        if answer.answer == Answer::Dropped {
+            return forgotten;
+        }
         let is_status = matches!(op, Op::Settle { .. } | Op::SettleAt(_));
         if answer.answer == Answer::NeverRuns && !is_status {
             return Ok(Some(Outcome::Session(SessionRefusal::NeverRuns)));
@@ -289,6 +296,19 @@ fn drop_answer(txn: &mut Txn<'_>, space: Space, totals: &mut SessionTotals, clie
 /// Bytes of a session's row, the key included.
 fn row_bytes(value: usize) -> u64 {
     (session_key(Space(0), 0).len() + value) as u64
+}
+
+/// Bytes of an answer's own row; 0 if it has none.
+fn own_row_bytes(held: &HeldAnswer) -> u64 {
+    match held.kept {
+        Kept::Here(_) => 0,
+        Kept::OwnRow { bytes } => bytes.into(),
+    }
+}
+
+/// Bytes of a session's row, whose value has this length, and of its answers' rows.
+fn session_bytes(row: &SessionRow, value: usize) -> u64 {
+    row_bytes(value) + row.held.iter().map(own_row_bytes).sum::<u64>()
 }
 
 /// Forgets sessions (S3). Returns how many of them had a row; the others were forgotten before.
@@ -391,14 +411,9 @@ pub fn oldest(
         }
         let row = SessionRow::decode(&value).map_err(|_| malformed("session row"))?;
         answers += row.held.len();
-        let apart = |held: &HeldAnswer| match held.kept {
-            Kept::Here(_) => 0,
-            Kept::OwnRow { bytes } => u64::from(bytes),
-        };
-        let held: u64 = row.held.iter().map(apart).sum();
         found.push(Oldest {
             client,
-            bytes: row_bytes(value.len()) + held,
+            bytes: session_bytes(&row, value.len()),
         });
     }
     Ok(found)

@@ -21,7 +21,7 @@ use crate::{commands, ops};
 ///
 /// The caller handles the operations that concern more than keys: [`Op::Flush`] switches the shard to an
 /// empty space (row prefix), [`Op::Load`] depends on the shard's slots, and [`Op::Each`], [`Op::ExpireSessions`],
-/// [`Op::ForgetSessions`], [`Op::Control`] and [`Op::Split`] change the session table (which deduplicates retried
+/// [`Op::DropAnswers`], [`Op::ForgetSessions`], [`Op::Control`] and [`Op::Split`] change the session table (which deduplicates retried
 /// writes), the controller or two shards. Here they do nothing and answer Ok.
 ///
 /// # Errors
@@ -106,6 +106,7 @@ pub fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, EngineError
         | Op::MoveDatabase { .. }
         | Op::Noop
         | Op::ExpireSessions { .. }
+        | Op::DropAnswers(_)
         | Op::Control(_)
         | Op::Load { .. }
         | Op::ForgetSessions { .. }

@@ -165,7 +165,12 @@ impl Model {
                     Answer::Int(1)
                 }
             },
-            Op::Noop | Op::Flush | Op::ExpireSessions { .. } | Op::Control(_) | Op::Split(_) => Answer::Ok,
+            Op::Noop
+            | Op::Flush
+            | Op::ExpireSessions { .. }
+            | Op::DropAnswers(_)
+            | Op::Control(_)
+            | Op::Split(_) => Answer::Ok,
             Op::IncrementFloat { .. }
             | Op::Sweep { .. }
             | Op::SweepElements { .. }

@@ -2,11 +2,14 @@
 //! refused, and the size totals are exact.
 
 use quorate_model_redis::sessions::{
-    FUTURE_MS_MAX, Standing, count, expire, fingerprint, oldest, put_totals, record, standing, totals,
+    FUTURE_MS_MAX, Standing, count, drop_answers, expire, fingerprint, oldest, oversized, put_totals, record,
+    standing, totals,
 };
-use quorate_model_redis::{Exported, Generations, Space, Txn, apply, digest, export, import_key, resolve};
+use quorate_model_redis::{
+    Exported, Generations, Space, Txn, apply, digest, export, feature_of_pair, import_key, resolve,
+};
 use quorate_proto::{
-    Answer, Expiry, Op, Outcome, Run, RunIn, Session, SessionRefusal, SessionTotals, SessionWrite,
+    Answer, Expiry, Feature, Op, Outcome, Run, RunIn, Session, SessionRefusal, SessionTotals, SessionWrite,
     SetCondition, SetExpiry, UnknownReason,
 };
 use quorate_request::{HELD_MAX, opened_ms, session_id};
@@ -385,4 +388,50 @@ fn damaged_rows_are_errors_not_answers() {
         let get = |key: &[u8]| Ok(view.pairs.get(key).cloned());
         assert!(standing(get, SPACE, &shard.totals, NOW_MS, &write, &append("x")).is_err());
     }
+}
+
+#[test]
+fn an_oversized_answer_is_dropped_alone_and_its_write_never_runs_again() {
+    use quorate_storage::engine::View as _;
+    let (mut shard, node, other) = (Shard::new(), id(2), id(1));
+    let get_delete = || Op::GetDelete { key: "k".into() };
+    let mut answer = |client, seq: u64, bytes: usize| {
+        let fill = Op::Append {
+            key: "k".into(),
+            value: vec![b'v'; bytes].into(),
+        };
+        shard.run(session(client, 2 * seq, 0), fill);
+        shard.run(session(client, 2 * seq + 1, 0), get_delete())
+    };
+    let kept = [(other, 3, answer(other, 1, 900)), (node, 3, answer(node, 1, 500))];
+    answer(node, 2, 20_000);
+    answer(node, 3, 700);
+    // A share is 1,000 bytes, so the node's session also loses the longer of its two short answers.
+    let found = oversized(&shard.view, SPACE, 16_000).unwrap();
+    let places = Vec::from_iter(found.iter().map(|(id, _)| (id.client, id.seq)));
+    assert_eq!(places[0], (node, 5));
+    assert!(
+        places.contains(&(node, 7)) && !places.contains(&(node, 3)),
+        "{places:?}"
+    );
+
+    let (mut txn, before) = (Txn::new(&shard.view), shard.totals);
+    assert_eq!(
+        drop_answers(&mut txn, SPACE, &mut shard.totals, &[found[0].0; 2]).unwrap(),
+        1
+    );
+    put_totals(&mut txn, SPACE, &shard.totals);
+    let batch = txn.into_batch();
+    shard.view.write(batch);
+    shard.check();
+    assert!(shard.totals.bytes < before.bytes - 20_000 && shard.totals.sessions == 2);
+    for op in [get_delete(), status()] {
+        assert_eq!(shard.run(session(node, 5, 0), op), FORGOTTEN);
+    }
+    for (client, seq, answer) in kept {
+        assert_eq!(shard.run(session(client, seq, 0), get_delete()), answer);
+    }
+    let rows = shard.view.scan(&[0], &[255]).map(Result::unwrap);
+    let needing = rows.filter(|(key, value)| feature_of_pair(key, value) == Some(Feature::DroppedAnswers));
+    assert_eq!(needing.count(), 1, "older releases must refuse the node's row");
 }

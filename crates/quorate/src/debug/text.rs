@@ -399,6 +399,12 @@ fn op(of: &Op) -> String {
             let clients: Vec<String> = clients.iter().map(|client| format!("{client:032x}")).collect();
             format!("(sessions are forgotten: {})", clients.join(" "))
         }
+        Op::DropAnswers(answers) => {
+            let ids = answers
+                .iter()
+                .map(|id| format!("{:032x}/{}/{}", id.client, id.seq, id.position));
+            format!("(answers are dropped: {})", Vec::from_iter(ids).join(" "))
+        }
         Op::Sweep { due } => {
             let keys: Vec<String> = due.iter().map(|(_, key)| shown(key)).collect();
             format!("(expired keys are removed: {})", keys.join(" "))

@@ -45,6 +45,8 @@ wire! {
         /// Stored in a session table (which deduplicates retried writes) in place of an answer: the write was settled
         /// before it ran, so it never will run.
         NeverRuns = 7,
+        /// Stored in a session table in place of an oversized answer. The write has run, and a retry is refused as forgotten.
+        Dropped = 10,
         /// The result of a request on ordered keys.
         Ordered(Box<OrderedAnswer>) = 48,
         /// The leader's answer to [`Query::ReadIndex`](crate::Query::ReadIndex).
@@ -79,6 +81,7 @@ impl Answer {
             | Answer::Int(_)
             | Answer::Error(_)
             | Answer::NeverRuns
+            | Answer::Dropped
             | Answer::ReadIndex(_) => 0,
         }
     }

@@ -47,7 +47,7 @@ impl Command {
 }
 
 /// The newest version of a command's bytes that this build reads.
-pub const COMMAND_VERSION: u8 = WITH_ARCHIVE_TRACKING;
+pub const COMMAND_VERSION: u8 = WITH_DROPPED_ANSWERS;
 
 /// The versions of an entry's encoding. An entry has the cluster version that introduced its operation, and that also
 /// decides how it is applied. Version 1 lacks the wall clock.
@@ -68,6 +68,7 @@ pub(crate) const WITH_SHARED_ENTRIES: u8 = 14;
 const WITH_ARCHIVES: u8 = 15;
 const WITH_MERGES: u8 = 16;
 const WITH_ARCHIVE_TRACKING: u8 = 17;
+const WITH_DROPPED_ANSWERS: u8 = 18;
 
 /// Set in the flags byte when a session follows the time.
 pub(crate) const FLAG_SESSION: u8 = 1;
@@ -187,6 +188,7 @@ pub fn feature_of(source: &[u8]) -> Option<Feature> {
         Some(&WITH_ARCHIVES) => Some(Feature::Archives),
         Some(&WITH_MERGES) => Some(Feature::Merges),
         Some(&WITH_ARCHIVE_TRACKING) => Some(Feature::ArchiveTracking),
+        Some(&WITH_DROPPED_ANSWERS) => Some(Feature::DroppedAnswers),
         _ => None,
     }
 }

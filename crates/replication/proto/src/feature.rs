@@ -149,6 +149,8 @@ pub enum Feature {
     /// Pops reply with an element however long it is, HSCAN and XREAD have room for a field or key besides the longest
     /// value, and RESTORE refuses a field that is too long together with its value.
     LongElements,
+    /// A session table that is too large drops oversized answers, before it forgets whole sessions.
+    DroppedAnswers,
 }
 
 impl Feature {
@@ -218,7 +220,7 @@ impl Feature {
             | Feature::LargeMerges
             | Feature::WatchHandover
             | Feature::RefusalReasons => 17,
-            Feature::Admission | Feature::LongElements => 18,
+            Feature::Admission | Feature::LongElements | Feature::DroppedAnswers => 18,
         }
     }
 }

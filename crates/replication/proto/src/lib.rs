@@ -141,7 +141,7 @@ pub use reply::{Elements, OpenArray, Reply, ReplyCursor, ReplyWriter, Resp, Toke
 pub use roles::Roles;
 pub use safe_point::{SafePoint, SafePointCommand, SafePointHold};
 pub use sentinel::{MasterClaim, SentinelHello, SentinelReport};
-pub use session::{AnswerRow, HeldAnswer, Kept, Session, SessionRow, SessionTotals, SessionWrite};
+pub use session::{AnswerId, AnswerRow, HeldAnswer, Kept, Session, SessionRow, SessionTotals, SessionWrite};
 pub use set::{Expiry, SetCondition, SetExpiry};
 pub use sets::{PlainSet, Sets};
 pub use shared_entry::{Commands, EntryWriter};

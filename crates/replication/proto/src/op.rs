@@ -17,8 +17,8 @@ use crate::ordered::OrderedWrite;
 use crate::set::{self, compare_and_set};
 use crate::sets::{self, Sets};
 use crate::{
-    ControlCommand, CrossShard, Decide, Epoch, Expiry, Feature, ForwardBody, MergeStep, Publication, Query,
-    Reply, SetCondition, SetExpiry,
+    AnswerId, ControlCommand, CrossShard, Decide, Epoch, Expiry, Feature, ForwardBody, MergeStep,
+    Publication, Query, Reply, SetCondition, SetExpiry,
 };
 
 /// The tag byte of [`Op::Split`].
@@ -159,6 +159,9 @@ wire! {
             /// The sessions' ids.
             clients: Vec<u128>,
         } = 15,
+        /// The leader drops oversized answers from the session table, and keeps their sessions (S3). Answers how many there
+        /// were.
+        DropAnswers(Vec<AnswerId>) = 27,
         /// A command of the controller, for shard 0 only.
         Control(Box<ControlCommand>) = 32,
         /// A write on ordered keys.
@@ -400,6 +403,7 @@ impl Op {
     pub fn feature(&self) -> Option<Feature> {
         match self {
             Op::CountKeys => Some(Feature::LargeKeys),
+            Op::DropAnswers(_) => Some(Feature::DroppedAnswers),
             Op::MoveDatabase { .. } => Some(Feature::MovableDatabases),
             Op::Ordered(write) => Some(write.feature()),
             Op::Run(_) | Op::SweepElements { .. } => Some(Feature::DataTypes),
@@ -456,6 +460,7 @@ impl Op {
             | Op::Noop
             | Op::SettleAt(_)
             | Op::ExpireSessions { .. }
+            | Op::DropAnswers(_)
             | Op::Control(_)
             | Op::Ordered(_)
             | Op::Run(_)

@@ -36,6 +36,17 @@ wire! {
         /// another command under the same number (S4).
         pub fingerprint: u64 as Fixed,
     }
+
+    /// Names an answer in a shard's session table. The fields are those of its write's [`Session`].
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+    pub struct AnswerId {
+        /// The session's id.
+        pub client: u128,
+        /// The write's number.
+        pub seq: u64,
+        /// Its position in a multi-key write.
+        pub position: u32,
+    }
 }
 
 /// A session in a shard's session table (S2).

@@ -1025,3 +1025,46 @@ fn an_archivers_requests_and_records() {
         |bytes| decode_tracked_archives(&bytes).map(|archives| format!("{archives:?}")),
     );
 }
+
+#[test]
+fn dropped_answers() {
+    let id = AnswerId {
+        client: 7 << 80,
+        seq: 300,
+        position: 2,
+    };
+    let command = Command {
+        behind_ms: Some(0),
+        ..Command::new(1_000, None, Op::DropAnswers(vec![id]))
+    };
+    let cases = [Case {
+        name: "drop".into(),
+        bytes: command.encode_to_bytes().to_vec(),
+        shown: format!("{command:?}"),
+    }];
+    check("drop_answers.hex", &cases, |bytes| {
+        Command::decode(&bytes).map(|command| format!("{command:?}"))
+    });
+    let answer = AnswerRow {
+        fingerprint: 5,
+        slot: Some(9),
+        answer: Answer::Dropped,
+    };
+    let row = SessionRow {
+        lowest: 299,
+        held: vec![HeldAnswer {
+            seq: id.seq,
+            position: id.position,
+            kept: Kept::Here(answer),
+        }],
+    };
+    check(
+        "dropped_answer.hex",
+        &[Case {
+            name: "row".into(),
+            bytes: row.encode(),
+            shown: format!("{row:?}"),
+        }],
+        |bytes| SessionRow::decode(&bytes).map(|row| format!("{row:?}")),
+    );
+}

@@ -260,7 +260,7 @@ settings! {
         session_ttl_s: Seconds as u32 = 86_400, in 600..=2_592_000;
         /// Maximum number of sessions that a shard remembers; beyond it, the oldest are forgotten.
         sessions_max_per_shard: Count as u32 = 100_000, in 100..=10_000_000;
-        /// Maximum size of a shard's sessions and their answers; beyond it, the oldest are forgotten.
+        /// Maximum size of a shard's sessions and their answers; beyond it, oversized answers and then the oldest sessions are forgotten.
         session_bytes_max_per_shard: Size as u64 = ByteSize::mib(64), in ByteSize::mib(1)..=ByteSize::gib(16);
     }
 

@@ -233,6 +233,7 @@ pub(crate) fn frees_space(op: &Op) -> bool {
         | Op::FlushDatabases
         | Op::SweepDatabases { .. }
         | Op::ExpireSessions { .. }
+        | Op::DropAnswers(_)
         | Op::ForgetSessions { .. }
         | Op::ForgetSessionsAt(_)
         | Op::Split(_) | Op::Merge(_)

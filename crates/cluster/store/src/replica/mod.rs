@@ -74,7 +74,7 @@ use std::collections::{BTreeMap, VecDeque};
 use quorate_member::Member;
 use quorate_model_common::Space;
 use quorate_model_common::sessions::OpenSession;
-use quorate_proto::{Membership, SessionTotals, ShardInfo, SnapshotHeader, UnsplittableSet};
+use quorate_proto::{AnswerId, Membership, SessionTotals, ShardInfo, SnapshotHeader, UnsplittableSet};
 use quorate_raft::{Index, ReplicaId, Role, Term};
 use quorate_storage::StoreId;
 use quorate_storage::engine::BatchSeq;
@@ -121,11 +121,25 @@ struct SessionExpiry {
     /// How often the number of such entries per tick has doubled, because the table stayed too large.
     doublings: u32,
     none_due: Option<NothingDue>,
-    /// The search for expired sessions. Yields the applied index, when the oldest session expires, the sessions to
-    /// remove, and whether the table is within its limits without them.
-    search: Search<(Index, u64, Vec<u128>, bool)>,
+    search: Search<SessionsToExpire>,
+    /// Until this time the table counts as full of small sessions, because a search has found no oversized answer.
+    crowded_until_ms: u64,
     /// The applied index of the last search that found nothing, and when the oldest session expires.
     first_end: Option<(Index, u64)>,
+}
+
+/// The result of a search for what to remove from the session table.
+struct SessionsToExpire {
+    /// The applied index at which it began.
+    index: Index,
+    /// When the oldest session expires.
+    end_ms: u64,
+    /// The answers to drop, if it has looked for any.
+    answers: Option<Vec<AnswerId>>,
+    /// The sessions to forget.
+    clients: Vec<u128>,
+    /// Whether the table is within its limits without them.
+    is_enough: bool,
 }
 
 /// How much of the applied log is durable in the engine, and can therefore be compacted.

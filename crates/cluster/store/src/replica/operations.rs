@@ -53,6 +53,7 @@ impl<'a> WorkingShard<'a> {
             }
             Op::Finish(finish) => return self.finish_batch(state, finish),
             Op::ExpireSessions { clients } => return state.expire_sessions(clients).map(Answer::Int),
+            Op::DropAnswers(answers) => return state.drop_answers(answers).map(Answer::Int),
             // The next two answer with the address at which their sender is to continue.
             Op::ForgetSessions { slot } => {
                 let are_left = state.forget_sessions()?;

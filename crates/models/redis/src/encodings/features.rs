@@ -5,6 +5,7 @@
 //! cross-shard transactions do not, and may arrive before the store has heard of the switch.
 
 use bytes::Bytes;
+use quorate_model_common::sessions::has_dropped_answer;
 use quorate_proto::{Feature, Prepare, Publication};
 
 use super::is_new;
@@ -19,6 +20,9 @@ use crate::layout::{
 #[must_use]
 pub fn feature_of_pair(key: &[u8], value: &Bytes) -> Option<Feature> {
     let kind = *key.first()?;
+    if has_dropped_answer(key, value) {
+        return Some(Feature::DroppedAnswers);
+    }
     if has_module_type(kind, value) {
         return Some(Feature::ModuleTypes);
     }

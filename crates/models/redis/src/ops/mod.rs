@@ -60,6 +60,7 @@ pub fn resolve(mut op: Op, now_ms: u64) -> Op {
         | Op::MoveDatabase { .. }
         | Op::Noop
         | Op::ExpireSessions { .. }
+        | Op::DropAnswers(_)
         | Op::Control(_)
         | Op::Run(_)
         | Op::SweepElements { .. }

@@ -108,6 +108,7 @@ pub(crate) fn meaning(body: &ForwardBody) -> Meaning {
         | Op::Convert { .. }
         | Op::SweepDatabases { .. }
         | Op::ExpireSessions { .. }
+        | Op::DropAnswers(_)
         | Op::ForgetSessions { .. }
         | Op::ForgetSessionsAt(_)
         | Op::Ordered(_)
@@ -163,6 +164,7 @@ pub(crate) fn told(body: &ForwardBody, answer: &Answer) -> linearizability::Answ
             | Answer::Reply(_)
             | Answer::Part { .. }
             | Answer::NeverRuns
+            | Answer::Dropped
             | Answer::ReadIndex(_)
             | Answer::Ordered(_),
         ) => Told::Done,

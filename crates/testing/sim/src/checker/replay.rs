@@ -135,6 +135,9 @@ impl State {
             Op::ExpireSessions { clients } => {
                 proto::Answer::Int(sessions::expire(&mut txn, space, totals, clients)?)
             }
+            Op::DropAnswers(answers) => {
+                proto::Answer::Int(sessions::drop_answers(&mut txn, space, totals, answers)?)
+            }
             Op::Sweep { due } => {
                 // Keys that a split has moved to another shard are not swept.
                 let own = due

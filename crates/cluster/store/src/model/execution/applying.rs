@@ -4,7 +4,9 @@
 
 use quorate_model_common::{Spaces, Txn};
 use quorate_model_redis::dedicated::MoveState;
-use quorate_proto::{Answer, EntryMark, KeyEvents, Op, Outcome, PreparedAnswer, Publication, SessionWrite};
+use quorate_proto::{
+    Answer, AnswerId, EntryMark, KeyEvents, Op, Outcome, PreparedAnswer, Publication, SessionWrite,
+};
 use quorate_request::Address;
 use quorate_storage::engine::{EngineError, View};
 
@@ -118,6 +120,12 @@ impl<'a> Applying<'a> {
     pub(crate) fn expire_sessions(&mut self, clients: &[u128]) -> Result<i64, EngineError> {
         self.notes.push(Note::ExpiredSessions);
         self.sessions.expire(&mut self.txn, clients)
+    }
+
+    /// Drops these answers, and keeps their sessions (S3). Returns how many of them the table had.
+    pub(crate) fn drop_answers(&mut self, answers: &[AnswerId]) -> Result<i64, EngineError> {
+        self.notes.push(Note::ExpiredSessions);
+        self.sessions.drop_answers(&mut self.txn, answers)
     }
 
     /// Forgets sessions that were opened before the command. Returns whether some are left for another command.

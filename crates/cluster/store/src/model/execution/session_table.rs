@@ -6,7 +6,7 @@
 
 use quorate_model_common::sessions::{self, OpenSession};
 use quorate_model_common::{Space, Txn};
-use quorate_proto::{Answer, Op, Outcome, SessionTotals, SessionWrite};
+use quorate_proto::{Answer, AnswerId, Op, Outcome, SessionTotals, SessionWrite};
 use quorate_request::Address;
 use quorate_storage::engine::EngineError;
 
@@ -66,6 +66,16 @@ impl SessionTable {
     pub(super) fn expire(&mut self, txn: &mut Txn<'_>, clients: &[u128]) -> Result<i64, EngineError> {
         let (space, totals) = self.uncached(txn);
         sessions::expire(txn, space, totals, clients)
+    }
+
+    /// See [`sessions::drop_answers`].
+    pub(super) fn drop_answers(
+        &mut self,
+        txn: &mut Txn<'_>,
+        answers: &[AnswerId],
+    ) -> Result<i64, EngineError> {
+        let (space, totals) = self.uncached(txn);
+        sessions::drop_answers(txn, space, totals, answers)
     }
 
     /// See [`sessions::forget_through`].

@@ -132,7 +132,14 @@ impl Shape {
             }
             (Shape::Watched, Answer::Reply(_)) => writer.ok(),
             (_, Answer::Reply(reply)) => writer.reworded_reply(reply, failure::reworded),
-            (_, Answer::Page { .. } | Answer::Part { .. } | Answer::NeverRuns | Answer::ReadIndex(_)) => {
+            (
+                _,
+                Answer::Page { .. }
+                | Answer::Part { .. }
+                | Answer::NeverRuns
+                | Answer::Dropped
+                | Answer::ReadIndex(_),
+            ) => {
                 debug_assert!(
                     false,
                     "pages belong to walks, parts to long replies, settled writes to ONCE STATUS"
