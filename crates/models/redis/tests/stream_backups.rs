@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_model_redis::backup::{self, Cursor};
+use quorate_model_redis::backup::{self, Cursor, DryRun};
 use quorate_model_redis::commands::{self, dump};
 use quorate_model_redis::{Generations, Keys, ReadTime, Space, Txn, feature_of_pair};
 use quorate_proto::{
@@ -16,7 +16,7 @@ const SPACE: Space = Space(0);
 const SLOTS: std::ops::Range<u16> = 0..16384;
 
 #[derive(Default)]
-struct Shard(BTreeMap<Bytes, Bytes>);
+pub(crate) struct Shard(BTreeMap<Bytes, Bytes>);
 
 impl View for Shard {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
@@ -48,14 +48,14 @@ impl Shard {
         result
     }
 
-    fn ask(&mut self, args: &[Bytes]) -> Vec<Token> {
+    pub(crate) fn ask(&mut self, args: &[Bytes]) -> Vec<Token> {
         let mut reply = ReplyWriter::default();
         self.change(|keys| commands::run(keys, args, &mut reply).unwrap());
         reply.finish().tokens().collect()
     }
 
     /// Runs the first revision of a command.
-    fn run(&mut self, line: &str) -> Vec<Token> {
+    pub(crate) fn run(&mut self, line: &str) -> Vec<Token> {
         self.run_in(CLUSTER_VERSION_MIN, line)
     }
 
@@ -67,7 +67,7 @@ impl Shard {
         reply
     }
 
-    fn pages(&self) -> Vec<Bytes> {
+    pub(crate) fn pages(&self) -> Vec<Bytes> {
         let time = ReadTime {
             shard_ms: 1000,
             wall_ms: 1000,
@@ -81,7 +81,7 @@ impl Shard {
         pages
     }
 
-    fn load(&mut self, page: &Bytes) -> Answer {
+    pub(crate) fn load(&mut self, page: &Bytes) -> Answer {
         self.change(|keys| backup::load(keys, &SLOTS, page).unwrap())
     }
 }
@@ -128,6 +128,7 @@ fn a_backup_has_all_of_a_stream() {
         }
     }
     assert!(to.pages() == pages);
+    assert_eq!(dry_run(&pages), Ok(()));
     let heads =
         to.0.iter()
             .filter(|(key, value)| feature_of_pair(key, value) == Some(Feature::Queues));
@@ -235,4 +236,49 @@ fn restore_takes_a_stream_only_under_a_name_that_needs_the_feature() {
     dump::name_restore(&mut args);
     assert_eq!(commands::find(&args[0]).unwrap().feature, Feature::Queues);
     assert_eq!(shard.ask(&args), [Token::Status("OK".into())]);
+}
+
+fn dry_run(pages: &[Bytes]) -> Result<(), String> {
+    let mut dry_run = DryRun::new().unwrap();
+    let mut records = pages.iter().flat_map(|page| backup::decode(page).unwrap());
+    records.try_for_each(|record| dry_run.check(&record))
+}
+
+/// Each piece gets a record of its own, so that the dry run must remember what it refers to.
+#[test]
+fn a_dry_run_refuses_the_same_streams_as_a_shard() {
+    let mut from = Shard::default();
+    for line in [
+        "xadd s 1 f v",
+        "xadd s 2 f v",
+        "xgroup create s g 0",
+        "xreadgroup group g one count 1 streams s >",
+        "xreadgroup group g two count 1 streams s >",
+    ] {
+        from.run(line);
+    }
+    let whole = backup::decode(&from.pages()[0]).unwrap().remove(0);
+    let Content::Stream(pieces) = &whole.content else {
+        panic!("{whole:?}")
+    };
+    let mut refused = 0;
+    for (one, other) in (0..pieces.len()).flat_map(|one| (0..=one).map(move |other| (one, other))) {
+        let mut pieces = pieces.clone();
+        pieces.swap(one, other);
+        let pages = Vec::from_iter(pieces.into_iter().enumerate().map(|(at, piece)| {
+            let mut page = Vec::new();
+            let record = Record {
+                is_first: at == 0,
+                content: Content::Stream(vec![piece]),
+                ..whole.clone()
+            };
+            record.encode(&mut page);
+            Bytes::from(page)
+        }));
+        let mut to = Shard::default();
+        let is_loaded = pages.iter().all(|page| to.load(page) == Answer::Int(1));
+        assert_eq!(dry_run(&pages).is_ok(), is_loaded, "{one} and {other} swapped");
+        refused += usize::from(!is_loaded);
+    }
+    assert!(refused > pieces.len(), "{refused}");
 }

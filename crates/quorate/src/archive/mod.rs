@@ -28,7 +28,7 @@ use crate::credentials::with_advice;
 use crate::kv::{Target, is_single};
 use crate::serve::{init_logs, watch_signals};
 pub(crate) use s3::{S3Args, Source};
-pub(crate) use verify::verify;
+pub(crate) use verify::{Checks, verify};
 
 /// How long a stopping archiver tries to archive the last writes, and then to write its closing piece. Together that is
 /// less than the 30 s after which Kubernetes and our systemd unit kill it.

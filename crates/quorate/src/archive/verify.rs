@@ -14,8 +14,16 @@ use crate::cli::Failure;
 /// A newest time that is this far ahead of this machine's clock gets a warning.
 const AHEAD_MAX: Duration = Duration::from_secs(10);
 
+/// What is checked besides the archive's objects.
+#[derive(Clone, Copy)]
+pub(crate) struct Checks {
+    pub(crate) fail_on_holes: bool,
+    /// Whether the newest time is replayed. Only that shows whether the entries apply, and yield keys that a restore takes.
+    pub(crate) replay: bool,
+}
+
 /// Checks the archive and lists its times. It fails if anything is damaged, or if no time can be restored.
-pub(crate) fn verify(archive: &Archive, is_json: bool, fails_on_holes: bool) -> Result<(), Failure> {
+pub(crate) fn verify(archive: &Archive, checks: Checks, is_json: bool) -> Result<(), Failure> {
     let begun = Instant::now();
     let verdict = block_on(async {
         let bar = ProgressBar::no_length().with_finish(ProgressFinish::AndClear);
@@ -29,6 +37,14 @@ pub(crate) fn verify(archive: &Archive, is_json: bool, fails_on_holes: bool) -> 
             .await
             .map_err(|error| about(archive, error))
     })?;
+    if checks.replay && verdict.problems.is_empty() && !verdict.times.is_empty() {
+        crate::backup::check_newest_time(archive).map_err(|failure| {
+            about(
+                archive,
+                format!("its newest time cannot be restored: {}", failure.message),
+            )
+        })?;
+    }
     let seconds = begun.elapsed().as_secs_f64();
     if is_json {
         println!("{}", json(&verdict, seconds));
@@ -58,7 +74,7 @@ pub(crate) fn verify(archive: &Archive, is_json: bool, fails_on_holes: bool) -> 
             format!("{problem}; only the listed times can be restored"),
         )),
         None if verdict.times.is_empty() => Err(about(archive, "no time can be restored yet")),
-        None if fails_on_holes && !holes.is_empty() => Err(about(archive, "its times have holes")),
+        None if checks.fail_on_holes && !holes.is_empty() => Err(about(archive, "its times have holes")),
         None => Ok(()),
     }
 }

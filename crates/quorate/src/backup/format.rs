@@ -9,7 +9,8 @@ use bytes::Bytes;
 use quorate_proto::ordered::OrderedPiece;
 use quorate_proto::{BACKUP_MAGIC as MAGIC, Moment, Record, decode_moment, encode_moment, limits};
 use quorate_request::KeySpace;
-use quorate_store::kv::backup;
+use quorate_store::kv::backup::{self, DryRun};
+use quorate_store::kv::commands::dump::libraries;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::contents::{Contents, Sum};
@@ -164,6 +165,7 @@ pub(super) struct Reader<R> {
     at: u64,
     checksum: u64,
     contents: Contents,
+    dry_run: DryRun,
     pub(super) ordered: Option<Tally>,
     users: Option<Bytes>,
     pub(super) functions: Option<Bytes>,
@@ -177,6 +179,7 @@ impl<R: Read> Reader<R> {
             at: 0,
             checksum: 0,
             contents: Contents::new(since_ms),
+            dry_run: DryRun::new().map_err(io::Error::other)?,
             ordered: None,
             users: None,
             functions: None,
@@ -198,7 +201,10 @@ impl<R: Read> Reader<R> {
             reader.users = Some(reader.frame_of(USERS, "users")?);
         }
         if (version - ONLY_KEYS) & WITH_FUNCTIONS != 0 {
-            reader.functions = Some(reader.frame_of(FUNCTIONS, "functions")?);
+            let (at, dump) = (reader.at, reader.frame_of(FUNCTIONS, "functions")?);
+            let why = "the libraries of functions cannot be read".into();
+            libraries::read(&dump).map_err(|_| Refusal::Damaged { at, why })?;
+            reader.functions = Some(dump);
         }
         reader.ordered = ((version - ONLY_KEYS) & WITH_ORDERED != 0).then(Tally::default);
         Ok(reader)
@@ -263,6 +269,7 @@ impl<R: Read> Reader<R> {
             PAGE => {
                 let records = backup::decode(&body)?;
                 self.contents.add(&records)?;
+                records.iter().try_for_each(|record| self.dry_run.check(record))?;
                 Ok(Piece::Page(records, body))
             }
             END if body == end_of(self.contents.end()?) => Ok(Piece::End),

@@ -44,7 +44,7 @@ use std::time::Instant;
 use clap::{Args, Subcommand};
 use quorate_server::config::ByteSize;
 
-use crate::archive::{S3Args, Source};
+use crate::archive::{Checks, S3Args, Source};
 use crate::cli::{Failure, UNKNOWN};
 use crate::kv::Target;
 use crate::migrate::Existing;
@@ -52,6 +52,7 @@ use cluster::Cluster;
 use destination::Destination;
 use format::{Piece, Reader};
 use pace::Pace;
+pub(crate) use replayed::check_newest_time;
 use report::Report;
 pub(crate) use snapshot::snapshot;
 use walk::Timing;
@@ -90,6 +91,9 @@ enum BackupCommand {
         /// Exit with 1 if an archive lacks some times between its first and its last
         #[arg(long)]
         fail_on_holes: bool,
+        /// Only check that an archive is whole. Otherwise its newest time is replayed too, which needs room for the data in TMPDIR
+        #[arg(long)]
+        no_replay: bool,
     },
 }
 
@@ -154,9 +158,25 @@ pub fn backup(args: BackupArgs) -> Result<(), Failure> {
     let (begun, Common { rate, json, target }) = (Instant::now(), args.common);
     let path = match (args.command, args.file) {
         (None, Some(path)) => path,
-        (Some(BackupCommand::Verify { file, fail_on_holes }), None) => {
+        (
+            Some(BackupCommand::Verify {
+                file,
+                fail_on_holes,
+                no_replay,
+            }),
+            None,
+        ) => {
             let report = match args.s3.open(&file, open)? {
-                Source::Archive(archive) => return crate::archive::verify(&archive, json, fail_on_holes),
+                Source::Archive(archive) => {
+                    return crate::archive::verify(
+                        &archive,
+                        Checks {
+                            fail_on_holes,
+                            replay: !no_replay,
+                        },
+                        json,
+                    );
+                }
                 Source::Backup(backup) => verify(&backup, &file)?,
             };
             println!("{}", report.text("verified", begun, json));

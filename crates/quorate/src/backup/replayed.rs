@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 use indicatif::ProgressBar;
 use quorate_archive::Archive;
 use quorate_archive::replay::{self, Fault, Part, State, Users, When, format_time};
+use quorate_proto::Record;
 use quorate_proto::ordered::OrderedPiece;
 use quorate_storage::engine::LsmEngine;
-use quorate_store::kv::backup::decode;
+use quorate_store::kv::backup::{DryRun, decode};
 
 use super::contents::Contents;
 use super::format::Writer;
@@ -44,30 +45,13 @@ pub(super) fn backup(archive: &Archive, args: &RestoreArgs) -> Result<File, Fail
         Some(time_ms) => When::At(time_ms),
     };
     let begun = Instant::now();
-    let failed =
-        |error: &dyn std::fmt::Display| Failure::new(format!("{archive}: {error}; nothing was written"));
-    let directory = tempfile::Builder::new()
-        .prefix("quorate-replay")
-        .permissions(Permissions::from_mode(0o700))
-        .tempdir();
-    let directory = directory.map_err(|error| failed(&Error::Io(error)))?;
-    let engine = LsmEngine::open(directory.path()).map_err(|error| failed(&error))?;
-    let spinner = ProgressBar::new_spinner().with_message("replaying the archive");
-    spinner.enable_steady_tick(Duration::from_millis(200));
-    let replayed = block_on(async {
-        let state = replay::replay(archive, when, Box::new(engine)).await;
-        let state = state.map_err(|error| failed(&error))?;
+    let (file, time_ms, settings) = with_replay(archive, when, |state| {
         if let (&Users::Unknown { from_ms, to_ms }, true) = (state.users(), args.users) {
-            return Err(failed(&Error::Users { from_ms, to_ms }));
+            return Err(Error::Users { from_ms, to_ms });
         }
-        Ok((
-            file_of(&state).map_err(|error| failed(&error))?,
-            state.time_ms(),
-            state.settings(),
-        ))
-    });
-    spinner.finish_and_clear();
-    let (file, time_ms, settings) = replayed?;
+        Ok((file_of(state)?, state.time_ms(), state.settings()))
+    })
+    .map_err(|failure| Failure::new(format!("{archive}: {}; nothing was written", failure.message)))?;
     let line = format!(
         "replayed the archive up to {} in {:.1} s",
         format_time(time_ms),
@@ -82,6 +66,37 @@ pub(super) fn backup(archive: &Archive, args: &RestoreArgs) -> Result<File, Fail
         warn_of_other_mode(settings.is_single_mode, &args.common.target);
     }
     Ok(file)
+}
+
+/// Does all that a restore of the archive's newest time does before it writes to a cluster.
+pub(crate) fn check_newest_time(archive: &Archive) -> Result<(), Failure> {
+    let mut dry_run = DryRun::new().map_err(|error| Failure::new(error.to_string()))?;
+    with_replay(archive, When::Newest, |state| {
+        write(state, &mut io::sink(), |record| dry_run.check(record))
+    })
+}
+
+/// Replays an archive into a temporary directory, and passes the result to `work`.
+fn with_replay<T>(
+    archive: &Archive,
+    when: When,
+    work: impl FnOnce(&State) -> Result<T, Error>,
+) -> Result<T, Failure> {
+    let failed = |error: &dyn std::fmt::Display| Failure::new(error.to_string());
+    let directory = tempfile::Builder::new()
+        .prefix("quorate-replay")
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir();
+    let directory = directory.map_err(|error| failed(&Error::Io(error)))?;
+    let engine = LsmEngine::open(directory.path()).map_err(|error| failed(&error))?;
+    let spinner = ProgressBar::new_spinner().with_message("replaying the archive");
+    spinner.enable_steady_tick(Duration::from_millis(200));
+    let done = block_on(async {
+        let state = replay::replay(archive, when, Box::new(engine)).await;
+        work(&state.map_err(|error| failed(&error))?).map_err(|error| failed(&error))
+    });
+    spinner.finish_and_clear();
+    done
 }
 
 /// Keys keep the cluster's database numbers, so in another mode applications look for them in the wrong database.
@@ -99,13 +114,19 @@ fn warn_of_other_mode(was_single: bool, target: &Target) {
 
 fn file_of(state: &State) -> Result<File, Error> {
     let mut out = BufWriter::new(tempfile::tempfile()?);
-    write(state, &mut out)?;
+    // The records are checked when the file is read.
+    write(state, &mut out, |_| Ok(()))?;
     let mut file = out.into_inner().map_err(io::IntoInnerError::into_error)?;
     file.rewind()?;
     Ok(file)
 }
 
-fn write(state: &State, out: &mut impl Write) -> Result<(), Error> {
+/// Writes the state as a backup. `check` may refuse a record.
+fn write(
+    state: &State,
+    out: &mut impl Write,
+    mut check: impl FnMut(&Record) -> Result<(), String>,
+) -> Result<(), Error> {
     let (spaces, functions) = (state.key_spaces()?, state.functions()?);
     let users = match state.users() {
         Users::Known(dump) => Some(&dump[..]),
@@ -134,7 +155,11 @@ fn write(state: &State, out: &mut impl Write) -> Result<(), Error> {
             Part::Page(page) if page.is_empty() => {}
             Part::Page(page) => {
                 decode(&page)
-                    .and_then(|records| contents.add(&records))
+                    .and_then(|records| {
+                        contents
+                            .add(&records)
+                            .and_then(|()| records.iter().try_for_each(&mut check))
+                    })
                     .map_err(Error::Keys)?;
                 writer.page(out, &page)?;
             }

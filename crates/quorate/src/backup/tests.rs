@@ -172,6 +172,10 @@ fn right_checksums_do_not_make_a_backup() {
         ),
         (vec![all(), page(&[string(16, "foo")])], "database"),
         (vec![all(), page(&[nan])], "not a number"),
+        (
+            vec![all(), page(&[record(0, "d", Content::Json("[1,".into()))])],
+            "the document \"d\" is not valid",
+        ),
         (vec![all(), page(&[list(&[], true, true)])], "no elements"),
         (vec![all(), page(&[list(&["1"], true, false)])], "lacks its last"),
         (vec![all(), page(&[list(&["1"], false, true)])], "do not follow"),
@@ -183,6 +187,17 @@ fn right_checksums_do_not_make_a_backup() {
         let refusal = read(&file(&frames)).unwrap_err().to_string();
         assert!(refusal.contains(why), "{refusal}, and not: {why}");
     }
+}
+
+#[test]
+fn libraries_that_a_cluster_would_refuse_are_refused() {
+    let mut out = Vec::new();
+    let writer = Writer::begin(&mut out, None, Some(b"no dump"), &[]).unwrap();
+    let refusal = read(&finished(out, writer, &sample())).unwrap_err().to_string();
+    assert!(
+        refusal.contains("libraries of functions cannot be read"),
+        "{refusal}"
+    );
 }
 
 #[test]

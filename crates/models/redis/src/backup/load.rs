@@ -49,7 +49,7 @@ pub fn load(keys: &mut Keys<'_, '_>, slots: &Range<u16>, page: &Bytes) -> Result
     Ok(Answer::Int(count))
 }
 
-fn put(keys: &mut Keys<'_, '_>, record: Record) -> Result<(), Stop> {
+pub(super) fn put(keys: &mut Keys<'_, '_>, record: Record) -> Result<(), Stop> {
     let key = record.key;
     let expiry = record.deadline_ms.map(|at_ms| Expiry::At(at_ms as i64));
     let place = (&key, record.is_first);

@@ -4,11 +4,13 @@
 //! A backup reads records from a view ([`page`]), and a restore writes them into any other shard ([`load`]).
 //! Both work a page at a time, which bounds the work of each step.
 
+mod dry_run;
 mod load;
 mod read;
 mod records;
 mod values;
 
+pub use dry_run::DryRun;
 pub use load::load;
 pub use read::{Cursor, Page, page};
 pub use records::{decode, slot_of_record};
