@@ -58,6 +58,11 @@ impl Shape {
     pub(crate) fn shown(&self, database: u8) -> u64 {
         (u64::from(database) + self.spread) % u64::from(DATABASES)
     }
+
+    /// The inverse of [`Self::shown`].
+    pub(crate) fn internal(&self, shown: u64) -> u8 {
+        ((shown + u64::from(DATABASES) - self.spread) % u64::from(DATABASES)) as u8
+    }
 }
 
 impl Default for Shape {

@@ -38,7 +38,7 @@ pub(crate) enum Item {
     LeftOut(LeftOut),
 }
 
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Key {
     pub(crate) database: u64,
     pub(crate) name: Bytes,

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use quorate_client::resp::Reply;
 use quorate_client::slots::{SLOTS, slot_of};
 use quorate_model_redis::DATABASES;
+use quorate_model_redis::Kind;
 use quorate_model_redis::commands;
 use serde::{Deserialize, Serialize};
 
@@ -297,7 +298,7 @@ impl Planner {
         }
         let mut writes = self.grow(database, part);
         if part.is_last {
-            writes.extend(self.finish(database, part));
+            writes.extend(self.finish(database, part, part.value.kind()));
         }
         writes
     }
@@ -311,12 +312,12 @@ impl Planner {
     }
 
     /// Sets the deadline of a completed collection, and renames it to its final name.
-    pub(crate) fn finish(&self, database: u64, part: &Part<impl Content>) -> Vec<Write> {
+    pub(crate) fn finish<V>(&self, database: u64, part: &Part<V>, kind: Kind) -> Vec<Write> {
         let (name, unfinished) = (&part.key.name, self.unfinished(&part.key.name));
         let deadline = part.deadline_ms.map(|at_ms| expire(&unfinished, at_ms));
         let mut writes = Vec::from_iter(deadline.map(|words| self.write(database, Purpose::Step, words)));
         let rename = if self.replaces() { "RENAME" } else { "RENAMENX" };
-        let counted = Purpose::Key(part.value.kind().into());
+        let counted = Purpose::Key(kind.into());
         writes.push(self.write(database, counted, vec![rename.into(), unfinished, name.clone()]));
         writes.push(self.drop_parts(database, name));
         writes

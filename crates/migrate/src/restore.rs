@@ -6,6 +6,9 @@
 //! A client may flush the database while a large collection is being built under its temporary name. To detect that,
 //! the temporary key has a deadline, and each step begins with PERSIST: if there was no deadline to remove, the earlier
 //! parts are gone. The deadline also cleans up after an abandoned run.
+//!
+//! Keys are written by Redis's commands, so that the user needs no further permission. If those cannot carry a key, because
+//! an element is near or beyond the limit on their length, its records are sent as in a restore of the whole backup.
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, RandomState};
@@ -13,8 +16,9 @@ use std::num::NonZeroU32;
 
 use bytes::Bytes;
 use quorate_client::resp::Reply;
+use quorate_model_redis::backup::{kind_of_record, slot_of_record};
 use quorate_model_redis::commands::dump::checksum;
-use quorate_model_redis::{DATABASES, glob_match};
+use quorate_model_redis::{DATABASES, Kind, glob_match};
 use quorate_proto::Record;
 
 use crate::cluster::{Cluster, Nodes, Shape};
@@ -22,7 +26,7 @@ use crate::content::Content;
 use crate::failure::{Cause, Failure};
 use crate::import::batch::{BYTES_MAX, ITEMS_MAX};
 use crate::import::once::{self, Sessions};
-use crate::item::{Item, Key, Part, has_passed};
+use crate::item::{Item, Key, Part, Reason, has_passed};
 use crate::observer::{Observer, Progress};
 use crate::pace::Pace;
 use crate::placeholders::Placeholders;
@@ -55,6 +59,17 @@ pub struct Survey {
     cluster: Cluster,
     /// The cluster's databases that get a collection of several parts.
     with_parts: BTreeSet<u64>,
+    /// The keys that commands cannot carry.
+    too_large: BTreeSet<Key>,
+}
+
+/// What a pass over a backup finds of a chosen key.
+enum Chosen {
+    Item(Item),
+    /// The key turns out to be too large for commands. Its other records are skipped.
+    TooLarge(Key, Kind),
+    /// A record of a key that is known to be too large for commands.
+    Record(Key, Record),
 }
 
 impl Restore<'_> {
@@ -79,7 +94,18 @@ impl Restore<'_> {
             self.observer
                 .progress(Progress::default(), "checking the backup".to_owned());
         });
-        tally.expired = self.each_item(&cluster.shape, pages, |item| {
+        let mut too_large = BTreeSet::new();
+        tally.expired = self.each_chosen(&cluster.shape, pages, &BTreeSet::new(), |chosen| {
+            let item = match chosen {
+                Chosen::Item(item) => item,
+                Chosen::TooLarge(key, kind) => {
+                    tally.count(Outcome::Key(kind.into()));
+                    with_parts.insert(self.choices.into.unwrap_or(key.database));
+                    too_large.insert(key);
+                    return Ok(());
+                }
+                Chosen::Record(..) => unreachable!("no key is known to be too large yet"),
+            };
             if let Item::Part(Part {
                 key, is_last: false, ..
             })
@@ -110,6 +136,7 @@ impl Restore<'_> {
             tally,
             cluster,
             with_parts,
+            too_large,
         })
     }
 
@@ -143,9 +170,10 @@ impl Restore<'_> {
             pace: Pace::new(self.rate),
             tally: Tally::default(),
             keys: survey.tally.keys,
+            is_skipping: false,
             observer: self.observer,
         };
-        match self.copy(&mut writer, &survey.with_parts, pages) {
+        match self.copy(&mut writer, (&survey.with_parts, &survey.too_large), pages) {
             Ok(()) => Ok(writer.tally),
             Err(failure) => {
                 let moved = writer.tally.moved();
@@ -159,14 +187,19 @@ impl Restore<'_> {
     fn copy(
         &self,
         writer: &mut Writer<'_>,
-        with_parts: &BTreeSet<u64>,
+        (with_parts, too_large): (&BTreeSet<u64>, &BTreeSet<Key>),
         pages: impl Iterator<Item = Page>,
     ) -> Result<(), Failure> {
         with_parts
             .iter()
             .try_for_each(|database| writer.remove_unfinished(*database))?;
         let (shape, mut placeholders) = (writer.cluster.shape.clone(), Placeholders::default());
-        let expired = self.each_item(&shape, pages, |item| {
+        let expired = self.each_chosen(&shape, pages, too_large, |chosen| {
+            let item = match chosen {
+                Chosen::Item(item) => item,
+                Chosen::Record(key, record) => return writer.load(key, record),
+                Chosen::TooLarge(..) => return Err(Failure::new("the backup has changed while it was read")),
+            };
             placeholders
                 .push(item)?
                 .map_or(Ok(()), |item| writer.take(item))?;
@@ -176,36 +209,42 @@ impl Restore<'_> {
             Ok(())
         })?;
         writer.tally.expired += expired;
-        while !writer.batch.is_empty() {
-            writer.send()?;
-        }
-        Ok(())
+        writer.send_all()
     }
 
-    /// Passes the items of the selected keys to `take`. Returns the number of selected keys that were skipped as
-    /// expired.
-    fn each_item(
+    /// Passes the selected keys to `take`. Returns the number of those that were skipped as expired.
+    fn each_chosen(
         &self,
         shape: &Shape,
         pages: impl Iterator<Item = Page>,
-        mut take: impl FnMut(Item) -> Result<(), Failure>,
+        too_large: &BTreeSet<Key>,
+        mut take: impl FnMut(Chosen) -> Result<(), Failure>,
     ) -> Result<u64, Failure> {
         let (mut current, mut expired) = (None, 0);
         for page in pages {
             for record in page.map_err(Failure::new)? {
+                let key = Key {
+                    database: shape.shown(record.database),
+                    name: record.key.clone(),
+                };
                 if record.is_first {
-                    let key = Key {
-                        database: shape.shown(record.database),
-                        name: record.key.clone(),
-                    };
                     let deadline_ms = record.deadline_ms.map(u64::cast_signed);
                     current = self
                         .is_chosen(&key)
-                        .then(|| Records::new(key, deadline_ms, shape.bytes_max));
+                        .then(|| Records::new(key.clone(), deadline_ms, shape.bytes_max));
                     expired += u64::from(current.take_if(|_| has_passed(deadline_ms)).is_some());
                 }
-                if let Some(records) = &mut current {
-                    records.take(record)?.into_iter().try_for_each(&mut take)?;
+                let Some(records) = &mut current else { continue };
+                if too_large.contains(&key) {
+                    take(Chosen::Record(key, record))?;
+                    continue;
+                }
+                let kind = kind_of_record(&record);
+                for item in records.take(record)? {
+                    take(match item {
+                        Item::LeftOut(_) if records.has_room_for_key() => Chosen::TooLarge(key.clone(), kind),
+                        item => Chosen::Item(item),
+                    })?;
                 }
             }
         }
@@ -219,7 +258,7 @@ impl Restore<'_> {
     }
 }
 
-/// Sends items in batches. Any refusal ends it.
+/// Sends items in batches. Any refusal of a command ends it.
 struct Writer<'a> {
     cluster: Cluster,
     planner: Planner,
@@ -237,6 +276,8 @@ struct Writer<'a> {
     tally: Tally,
     /// The number of keys to restore, for the progress display.
     keys: u64,
+    /// Whether the cluster has refused a record of the key that is being [loaded](Self::load).
+    is_skipping: bool,
     observer: &'a dyn Observer,
 }
 
@@ -286,9 +327,80 @@ impl Writer<'_> {
 
     fn part(&mut self, part: &Part<impl Content>) -> Result<(), Failure> {
         let database = self.planner.choices.into.unwrap_or(part.key.database);
+        self.continue_unfinished(
+            database,
+            part,
+            part.value.kind(),
+            self.planner.grow(database, part),
+        )
+    }
+
+    /// Adds a record to the key's temporary name with QUORATE RESTORE LOAD. The key is left out if the cluster refuses that,
+    /// as it does for a user without that permission, and up to release 0.1.4 for a long record.
+    fn load(&mut self, key: Key, record: Record) -> Result<(), Failure> {
+        self.is_skipping &= !record.is_first;
+        if self.is_skipping {
+            return Ok(());
+        }
+        let (database, kind) = (
+            self.planner.choices.into.unwrap_or(key.database),
+            kind_of_record(&record),
+        );
+        let part = Part {
+            deadline_ms: record.deadline_ms.map(u64::cast_signed),
+            value: (),
+            is_first: record.is_first,
+            is_last: record.is_last,
+            key,
+        };
+        let record = Record {
+            database: self.cluster.shape.internal(database),
+            key: self.planner.unfinished(&part.key.name),
+            deadline_ms: None,
+            ..record
+        };
+        let (slot, mut page) = (slot_of_record(&record), Vec::new());
+        record.encode(&mut page);
+        let words = [
+            "QUORATE".into(),
+            "RESTORE".into(),
+            "LOAD".into(),
+            slot.to_string().into(),
+            page.into(),
+        ];
+        // It cannot be part of a transaction, so it is a batch of its own. A flush in between still shows in the next
+        // PERSIST, because a key that this creates has no deadline.
+        self.send_all()?;
+        self.batch.push(Write {
+            slot,
+            ..self.planner.write(database, Purpose::Step, words.into())
+        });
+        match self.send() {
+            Ok(()) => self.continue_unfinished(database, &part, kind, Vec::new()),
+            Err(failure) if failure.cause == Cause::Other => {
+                self.is_skipping = true;
+                let item = part.key.left_out(Reason::TooLarge);
+                if let Item::LeftOut(left_out) = &item {
+                    self.observer.left_out(&format!("{left_out} ({failure})"));
+                }
+                self.take(item)
+            }
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Sends the writes that `grow` an unfinished key, between the check and the renewal of its deadline. After the last part
+    /// the key gets its name.
+    fn continue_unfinished<V>(
+        &mut self,
+        database: u64,
+        part: &Part<V>,
+        kind: Kind,
+        grow: Vec<Write>,
+    ) -> Result<(), Failure> {
         let name = self.planner.unfinished(&part.key.name);
         // A hash disappears if all its fields expire, so add a field without a deadline until it is complete.
-        let is_hash = part.value.kind() == quorate_model_redis::Kind::Hash;
+        let is_hash = kind == Kind::Hash;
         let [anchor, release] = [
             vec!["HSET".into(), name.clone(), name.clone(), Bytes::new()],
             vec!["HDEL".into(), name.clone(), name.clone()],
@@ -304,11 +416,11 @@ impl Writer<'_> {
         } else {
             Some(check.clone())
         });
-        writes.extend(self.planner.grow(database, part));
+        writes.extend(grow);
         writes.push(renew);
         self.push(writes)?;
         if part.is_last {
-            let finish = self.planner.finish(database, part);
+            let finish = self.planner.finish(database, part, kind);
             for write in [check].into_iter().chain(release).chain(finish) {
                 self.bytes += write.bytes();
                 self.renames.push(write);
@@ -333,6 +445,13 @@ impl Writer<'_> {
         }
         self.batch.extend(writes);
         self.bytes += bytes;
+        Ok(())
+    }
+
+    fn send_all(&mut self) -> Result<(), Failure> {
+        while !self.batch.is_empty() {
+            self.send()?;
+        }
         Ok(())
     }
 

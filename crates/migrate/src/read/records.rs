@@ -68,6 +68,11 @@ impl Records {
         Ok(self.items(values, record.is_last, fits, Item::Part))
     }
 
+    /// Whether commands can at least rename something to this key.
+    pub(crate) fn has_room_for_key(&self) -> bool {
+        pieces_fit(&self.key.name, &[], self.bytes_max)
+    }
+
     fn items<V>(
         &mut self,
         values: Vec<V>,

@@ -5,8 +5,8 @@
 
 use quorate_proto::{Content, Field, Moment, Record};
 use quorate_request::SLOTS;
-use quorate_store::kv::backup::slot_of_record;
-use quorate_store::kv::{DATABASES, Kind};
+use quorate_store::kv::DATABASES;
+use quorate_store::kv::backup::{kind_of_record, slot_of_record};
 use xxhash_rust::xxh3::xxh3_64_with_seed as hash;
 
 /// A number of keys, and a digest of their names, values and deadlines. It does not depend on their order, or on how they are
@@ -179,16 +179,7 @@ fn wrapping_sum(numbers: impl Iterator<Item = u64>) -> u64 {
 
 /// A hash of what all records of a key have in common.
 fn hash_of_key(record: &Record) -> u64 {
-    let kind = match record.content {
-        Content::String(_) => Kind::String,
-        Content::List(_) => Kind::List,
-        Content::Set(_) => Kind::Set,
-        Content::SortedSet(_) => Kind::SortedSet,
-        Content::Hash(_) | Content::TimedHash(_) => Kind::Hash,
-        Content::Stream(_) => Kind::Stream,
-        Content::Json(_) => Kind::Json,
-        Content::Bloom(_) => Kind::Bloom,
-    };
+    let kind = kind_of_record(record);
     let deadline_ms = record.deadline_ms.unwrap_or(u64::MAX);
     hash(&record.key, hash(&[record.database, kind as u8], deadline_ms))
 }

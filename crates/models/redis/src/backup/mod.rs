@@ -13,7 +13,7 @@ mod values;
 pub use dry_run::DryRun;
 pub use load::load;
 pub use read::{Cursor, Page, page};
-pub use records::{decode, slot_of_record};
+pub use records::{decode, kind_of_record, slot_of_record};
 pub use values::{ElementRows, KeyPrefix, KeyValue, MemberTable, StreamHead};
 
 pub use crate::collections::stream::Piece;

@@ -6,7 +6,7 @@ use quorate_proto::{Content, PAGE_ROWS_MAX, Record, limits};
 use crate::bloom::Header;
 use crate::collections::FIELD_DEADLINE_MS_MAX;
 use crate::collections::stream::Piece;
-use crate::layout::{DATABASES, DATABASES_SLOT, fits_value, slot_of};
+use crate::layout::{DATABASES, DATABASES_SLOT, Kind, fits_value, slot_of};
 
 /// The slot whose shard has the record's key.
 #[must_use]
@@ -14,6 +14,21 @@ pub fn slot_of_record(record: &Record) -> u16 {
     match record.database {
         0 => slot_of(&record.key),
         _ => DATABASES_SLOT,
+    }
+}
+
+/// The type of the record's key.
+#[must_use]
+pub fn kind_of_record(record: &Record) -> Kind {
+    match record.content {
+        Content::String(_) => Kind::String,
+        Content::List(_) => Kind::List,
+        Content::Set(_) => Kind::Set,
+        Content::SortedSet(_) => Kind::SortedSet,
+        Content::Hash(_) | Content::TimedHash(_) => Kind::Hash,
+        Content::Stream(_) => Kind::Stream,
+        Content::Json(_) => Kind::Json,
+        Content::Bloom(_) => Kind::Bloom,
     }
 }
 
