@@ -241,7 +241,12 @@ fn example(spec: &Spec) -> String {
         "blmpop" => "1 1 1 LEFT".into(),
         "bzmpop" => "1 1 1 MIN".into(),
         "xreadgroup" => "GROUP g c BLOCK 1 STREAMS 1 >".into(),
+        // Without these options they would be reads.
         "getex" => "1 PERSIST".into(),
+        "bitfield" => "1 SET u1 1 1".into(),
+        "sort" => "1 STORE 1".into(),
+        "georadius" => "1 1 1 1 m STORE 1".into(),
+        "georadiusbymember" => "1 1 1 m STORE 1".into(),
         name => "1 ".repeat(spec.arity.unsigned_abs() as usize - name.split('|').count()),
     };
     format!("{} {arguments}", spec.name.replace('|', " "))

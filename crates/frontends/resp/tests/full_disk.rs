@@ -46,6 +46,10 @@ fn what_redis_takes_without_memory_frees_space_or_is_known_to_write_rows() {
         }
         let frees = match name.strip_prefix("function|") {
             Some(subcommand) => function_frees(subcommand),
+            // Without STORE these are reads.
+            None if name == "sort" || name.starts_with("georadius") => {
+                frees(&format!("{name} k 0 0 0 m STORE k"))
+            }
             None => frees(&format!("{name} k 0")),
         };
         if flags.contains(&"denyoom") {

@@ -151,6 +151,8 @@ pub enum Feature {
     LongElements,
     /// A session table that is too large drops oversized answers, before it forgets whole sessions.
     DroppedAnswers,
+    /// A command with the flag `write` is served as a read if its arguments let it change nothing, as SORT without STORE.
+    ReadOnlyForms,
 }
 
 impl Feature {
@@ -220,7 +222,9 @@ impl Feature {
             | Feature::LargeMerges
             | Feature::WatchHandover
             | Feature::RefusalReasons => 17,
-            Feature::Admission | Feature::LongElements | Feature::DroppedAnswers => 18,
+            Feature::Admission | Feature::LongElements | Feature::DroppedAnswers | Feature::ReadOnlyForms => {
+                18
+            }
         }
     }
 }

@@ -6,9 +6,11 @@ use std::sync::LazyLock;
 use quorate_model_redis::commands;
 use quorate_model_redis::commands::Spec;
 use quorate_model_redis::commands::spec::{Command, Index};
+use quorate_proto::Feature;
 
 use super::Handler;
 use crate::command_stats::CommandCounters;
+use crate::connection::NodeView;
 use crate::failure::{self, Failure, Text};
 use crate::latency::{Access, Class};
 use crate::wire::Args;
@@ -108,6 +110,13 @@ impl CommandSpec {
     /// Whether the command may change data or publish a message.
     pub(crate) fn may_write(&self) -> bool {
         self.writes || self.has_flag("write")
+    }
+
+    /// Whether this request is served as a read, although the command is a write for permissions and CLIENT PAUSE. Older
+    /// releases would refuse it in a read-only transaction that also has a script.
+    #[inline]
+    pub(crate) fn is_read_only_form(&self, args: &Args, node: &NodeView) -> bool {
+        self.only_reads.holds(args) && node.knows(Feature::ReadOnlyForms)
     }
 
     /// The counters of the command's calls.

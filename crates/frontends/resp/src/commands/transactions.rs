@@ -405,7 +405,7 @@ fn prepare_for_exec(
     } else if (spec.is_for_node || is_cluster_select || covers_node) && ctx.node.has_queues() {
         (None, Some(args.clone()))
     } else if data::is_known(spec, ctx) && !is_out_of_reach && !is_cluster_select {
-        (Some(data::step_of(spec, args)), None)
+        (Some(data::step_of(spec, args, ctx.node)), None)
     } else {
         return Err(format!("ERR {} is not allowed in transactions", spec.name.to_uppercase()).into());
     };
@@ -424,7 +424,10 @@ fn check_slot(ctx: &CommandContext<'_>, spec: &CommandSpec, args: &Args) -> Resu
     if slots.any(|other| other != slot) {
         return Err(Failure::CrossSlot.to_string().into());
     }
-    let (node, writes) = (ctx.node, spec.may_write());
+    let (node, writes) = (
+        ctx.node,
+        spec.may_write() && !spec.is_read_only_form(args, ctx.node),
+    );
     let Some(route) = node.route_of(slot) else {
         return Ok(());
     };

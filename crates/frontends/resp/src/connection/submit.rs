@@ -163,7 +163,7 @@ impl ClientSession {
         let payload = if has_same_answer && ctx.node.knows(Feature::GatheredPipelines) {
             let work = Work::Compact {
                 body: Box::new(body),
-                command: data::step_of(spec, args),
+                command: data::step_of(spec, args, ctx.node),
             };
             Payload::Typed(self.request(ctx, 0, work), Destination::Shard(slot))
         } else {

@@ -14,6 +14,8 @@ fn a_pause_holds_back_what_redis_holds_back() {
         (false, "GET k", false),
         (false, "SET k 1", true),
         (false, "PUBLISH c m", true),
+        (false, "SORT k", true),
+        (false, "MULTI\r\nBITFIELD k GET u8 0\r\nEXEC", true),
         (false, "RAW PUT k v", true),
         (false, "MULTI\r\nGET k\r\nEXEC", false),
         (false, "MULTI\r\nSET k 1\r\nEXEC", true),

@@ -87,7 +87,7 @@ pub fn run(keys: &mut Keys<'_, '_>, args: &[Bytes], reply: &mut ReplyWriter) -> 
     {
         keys.use_clock_of(key);
     }
-    keys.counts_lookups = !spec.writes && !spec.is_inner;
+    keys.counts_lookups = !spec.may_change(&Args(&args)) && !spec.is_inner;
     let allowance = reply.allowance();
     limits::allow_key_and_field(keys, reply);
     let done = spec.call(keys, &Args(&args), reply).and_then(|()| {
@@ -153,6 +153,13 @@ pub fn feature_of(run: &Run) -> Feature {
     features
         .max_by_key(|feature| feature.since())
         .unwrap_or(Feature::DataTypes)
+}
+
+/// Whether a command must not run in a request that is served as a read. As in Redis, a read-only script cannot even call
+/// those forms of a write that change nothing.
+pub(crate) fn is_refused_in_read(args: &[Bytes], is_in_script: bool) -> bool {
+    let spec = args.first().and_then(|name| find(unmarked(name)));
+    spec.is_some_and(|spec| spec.writes && (is_in_script || spec.may_change(&Args(args))))
 }
 
 /// Whether these commands add no data, so that they are allowed on a full disk. Scripts pass: they are judged by the

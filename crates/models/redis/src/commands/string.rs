@@ -72,7 +72,8 @@ commands! {
              PXAT unix-time-milliseconds:time | PERSIST)]" => get_expire {
         arity: -2, flags: "write fast",
         keys: &[key(1, "RW access update").notes("RW and UPDATE because it changes the TTL")],
-        route: Short(parse_get_expire), frees: Always, returns_data: Always, order: Plain,
+        route: Short(parse_get_expire), only_reads: If(|args| args.count() == 2), frees: Always, returns_data: Always,
+        order: Plain,
         feature: DataTypes, since: "6.2.0", complexity: "O(1)",
     }
 

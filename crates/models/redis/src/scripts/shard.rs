@@ -172,9 +172,7 @@ impl Shard<'_, '_> {
     }
 
     pub(super) fn run(&mut self, mut args: Vec<Bytes>) -> Option<Reply> {
-        if self.reading.is_some()
-            && commands::find(commands::unmarked(args.first()?)).is_some_and(|spec| spec.writes)
-        {
+        if self.reading.is_some() && commands::is_refused_in_read(&args, self.keys.is_in_script) {
             return Some(Reply::of(|reply| reply.error(READ_ONLY.as_bytes())));
         }
         self.adds_data = self.adds_data || !commands::frees_space(std::slice::from_ref(&args));

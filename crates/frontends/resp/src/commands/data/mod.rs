@@ -26,8 +26,8 @@ use quorate_store::Blocked;
 
 use super::table::CommandSpec;
 use super::{Handler, blocking, commands};
-use crate::connection::CommandContext;
 use crate::connection::reply::Shape;
+use crate::connection::{CommandContext, NodeView};
 use crate::failure::{self, Failure, Handled};
 use crate::wire::Args;
 
@@ -42,13 +42,13 @@ commands! {
 
 /// A client's command with its keys identified.
 #[inline]
-pub(crate) fn step_of(spec: &CommandSpec, args: &Args) -> Step {
+pub(crate) fn step_of(spec: &CommandSpec, args: &Args, node: &NodeView) -> Step {
     let (mut keys, words) = (Vec::with_capacity(1), args.bytes_from(0).collect());
     match spec.each_key(args, |at, _| keys.push(args.bytes(at))) {
         Some(()) => Step::command(
             keys,
             words,
-            Access::of(spec.in_shard.is_none_or(|spec| spec.writes)),
+            Access::of(spec.in_shard.is_none_or(|spec| spec.writes) && !spec.is_read_only_form(args, node)),
         ),
         // The command is malformed, and a shard replies with the error. That changes nothing, so it is sent as a read.
         None => Step::command(Vec::new(), words, Access::Read),
@@ -141,7 +141,7 @@ pub(crate) fn send_whole(ctx: &mut CommandContext<'_>, spec: &CommandSpec, args:
     if !is_known(spec, ctx) {
         return unknown(ctx, args);
     }
-    let step = step_of(spec, args);
+    let step = step_of(spec, args, ctx.node);
     let words = step.view().command().unwrap_or_default();
     if spec.databases.is_some()
         && let Some(text) = dedicated_shards::refusal_between_databases(ctx, words)

@@ -57,7 +57,7 @@ pub(super) fn describe(
         first_slot: *slots.iter().min()?,
         last_slot: *slots.iter().max()?,
         keys,
-        is_write: spec.may_write(),
+        is_write: spec.may_write() && !spec.only_reads.holds(args),
         is_script: spec.name.starts_with("eval") || spec.name.starts_with("fcall"),
         follows_leader: routing.mode == RouteMode::Redirect,
     })

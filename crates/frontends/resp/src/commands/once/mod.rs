@@ -135,6 +135,10 @@ fn write(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
         return Err(OTHER_KEY_SPACE);
     }
     let identity = session_ids::identity(client, seq, lowest, owner(ctx)?)?;
+    // Libraries wrap whatever has the flag `write`. What cannot change anything is safe to repeat, and needs no session.
+    if spec.is_read_only_form(&inner, ctx.node) {
+        return ctx.dispatch(spec, &inner);
+    }
     ctx.under_once(identity, |ctx| ctx.dispatch(spec, &inner))
 }
 

@@ -19,7 +19,7 @@ commands! {
             key(1, "RW access update variable_flags")
                 .notes("This command allows both access and modification of the key"),
         ],
-        key_flags: Some(key_flags), order: Plain,
+        key_flags: Some(key_flags), only_reads: If(only_gets), order: Plain,
         feature: Databases, since: "3.2.0", complexity: "O(1) for each subcommand specified",
     }
 
@@ -32,6 +32,15 @@ commands! {
 
 /// A BITFIELD that only reads needs no write permission.
 fn key_flags(args: &dyn Words) -> &'static str {
+    if only_gets(args) {
+        "RO access"
+    } else {
+        "RW access update"
+    }
+}
+
+/// Whether a BITFIELD has neither SET nor INCRBY.
+fn only_gets(args: &dyn Words) -> bool {
     let mut at = 2;
     while let Some((_, words)) = [("get", 3), ("overflow", 2)]
         .into_iter()
@@ -39,11 +48,7 @@ fn key_flags(args: &dyn Words) -> &'static str {
     {
         at += words;
     }
-    if at == args.count() {
-        "RO access"
-    } else {
-        "RW access update"
-    }
+    at == args.count()
 }
 
 /// The type of a field: up to 64 bits signed or 63 bits unsigned, so that every value fits an integer reply.

@@ -9,7 +9,7 @@ use super::distance::metres;
 use super::params::{Params, Syntax, place_of};
 use super::{place, polygon, put_distance, put_place};
 use crate::collections::{Bulk, Collection as _, SortedSet};
-use crate::commands::{Args, Done, Function, Stop, commands};
+use crate::commands::{Args, Done, Function, Stop, Words, commands};
 use crate::keys::{Class, Keys};
 use crate::layout::slot_of;
 use crate::txn::Order;
@@ -24,7 +24,7 @@ commands! {
     => around_place {
         arity: -6, flags: "write denyoom movablekeys",
         keys: &[key(1, "RO access"), after("STORE", 6, "OW update"), after("STOREDIST", 6, "OW update")],
-        returns_data: Always, order: Announces,
+        only_reads: If(|args| lacks_store(args, 6)), returns_data: Always, order: Announces,
         corrections: &[Redis8Behavior],
         feature: Databases, since: "3.2.0",
         complexity: "O(N+log(M)) where N is the number of elements inside the bounding box of the circular area \
@@ -38,7 +38,7 @@ commands! {
     => around_member {
         arity: -5, flags: "write denyoom movablekeys",
         keys: &[key(1, "RO access"), after("STORE", 5, "OW update"), after("STOREDIST", 5, "OW update")],
-        returns_data: Always, order: Announces,
+        only_reads: If(|args| lacks_store(args, 5)), returns_data: Always, order: Announces,
         corrections: &[Redis8Behavior],
         feature: Databases, since: "3.2.0",
         complexity: "O(N+log(M)) where N is the number of elements inside the bounding box of the circular area \
@@ -90,6 +90,11 @@ commands! {
         complexity: "O(N+log(M)) where N is the number of elements in the grid-aligned bounding box area around the \
                      shape provided as the filter and M is the number of items inside the shape",
     }
+}
+
+/// Whether none of the options, which begin at `from`, stores the result.
+fn lacks_store(args: &dyn Words, from: usize) -> bool {
+    !(from..args.count()).any(|at| args.is(at, "store") || args.is(at, "storedist"))
 }
 
 /// A place that was found.

@@ -8,7 +8,7 @@ use super::options::{Change, Options, condition_and_fields, has_key_condition, o
 use crate::collections::Hash;
 use crate::commands::limits::check_reply;
 use crate::commands::time::Unit;
-use crate::commands::{Args, Done, Function, commands};
+use crate::commands::{Args, Done, Function, Words, commands};
 use crate::keys::Keys;
 use crate::layout::slot_of;
 use crate::ops::allows;
@@ -77,6 +77,7 @@ commands! {
               PXAT unix-time-milliseconds:time | PERSIST)] FIELDS fields(numfields:int field...)" => get {
         arity: -5, flags: "write fast", frees: Always, returns_data: Always, since: "8.0.0",
         keys: &[key(1, "RW access update").notes("RW and UPDATE because it changes the TTL")], order: Plain,
+        only_reads: If(has_only_fields),
     }
 
     /// Set the values of hash fields, and their deadline
@@ -86,6 +87,14 @@ commands! {
         later_options: &[(ValkeyOptions, has_key_condition)],
         arity: -6, flags: "write denyoom fast", keys: &[key(1, "RW update")], since: "8.0.0", order: Plain,
     }
+}
+
+/// Whether an HGETEX has no option, neither before its fields nor after them.
+fn has_only_fields(args: &dyn Words) -> bool {
+    args.is(2, "fields")
+        && args
+            .int(3)
+            .is_ok_and(|fields| fields.checked_add(4) == Some(args.count() as i64))
 }
 
 /// The status codes that are replied for each field.

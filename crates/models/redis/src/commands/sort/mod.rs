@@ -10,7 +10,7 @@ use quorate_proto::ReplyWriter;
 use self::pattern::Pattern;
 use super::limits::{ReplyLimit, check_sources};
 use super::spec::Reach;
-use super::{Args, Done, Failure, Function, Stop, commands};
+use super::{Args, Done, Failure, Function, Stop, Words, commands};
 use crate::collections::{End, List, Set, SortedSet};
 use crate::keys::{Class, Keys};
 use crate::layout::{Kind, slot_of};
@@ -34,6 +34,7 @@ commands! {
                         anywhere in the argument array"),
         ],
         returns_data: Always, corrections: &[Corrections, Redis8Behavior], order: Announces, reach: Some(reach),
+        only_reads: If(lacks_store),
         feature: Databases, since: "1.0.0",
         complexity: "O(N+M*log(M)) where N is the number of elements in the list or set to sort, and M the number of \
                      returned elements. When the elements are not sorted, complexity is O(N).",
@@ -101,6 +102,19 @@ fn sort(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
             Ok(())
         }
     }
+}
+
+/// Whether a SORT has no STORE. A pattern may be that word too.
+fn lacks_store(args: &dyn Words) -> bool {
+    let mut at = 2;
+    while at < args.count() && !args.is(at, "store") {
+        at += if args.is(at, "by") || args.is(at, "get") {
+            2
+        } else {
+            1
+        };
+    }
+    at >= args.count()
 }
 
 /// A pattern may name keys outside the slot of the sorted key.

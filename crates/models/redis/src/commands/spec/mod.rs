@@ -148,6 +148,9 @@ pub struct Spec {
     pub corrections: &'static [Feature],
     /// Whether it goes through the log. For a command on keys that follows from the flag `write`.
     pub writes: bool,
+    /// When a command that [`writes`](Self::writes) can change nothing, so that it is served as a read. Its flags, and with
+    /// them its permissions, stay those of Redis.
+    pub only_reads: When,
     /// When the command adds no data, so that it is allowed on a full disk.
     pub frees: When,
     /// Which keys a request may use, if it can be more than those that it names.
@@ -271,6 +274,7 @@ impl Spec {
         later_options: &[],
         corrections: &[],
         writes: false,
+        only_reads: When::Never,
         frees: When::Never,
         reach: None,
         replaces_databases: false,
@@ -330,10 +334,17 @@ impl Spec {
         by_flags || self.acl.split_whitespace().any(|of| of == category)
     }
 
+    /// Whether a request may change anything.
+    #[inline]
+    #[must_use]
+    pub fn may_change(&self, args: &dyn Words) -> bool {
+        self.writes && !self.only_reads.holds(args)
+    }
+
     /// Whether a request may add data, so that a full disk refuses it.
     #[must_use]
     pub fn adds_data(&self, args: &dyn Words) -> bool {
-        self.writes && !self.frees.holds(args)
+        self.may_change(args) && !self.frees.holds(args)
     }
 
     /// Whether a request may have this many arguments.
