@@ -11,8 +11,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use clap::{Args, Subcommand};
 use quorate_linearizability::{History, ModelKind, write_history};
 use quorate_sim::{
-    Batch, Counts, Fault, Options, PlacementCounts, Profile, Report, Sink, Size, Summary, TransactionCounts,
-    run_recorded, shrink,
+    Batch, Counts, Fault, LimitCounts, Options, PlacementCounts, Profile, Report, Sink, Size, Summary,
+    TransactionCounts, run_recorded, shrink,
 };
 
 use rustix::time::{ClockId, clock_gettime};
@@ -41,6 +41,7 @@ const SHRINK_ATTEMPTS: u64 = 200;
   queues        all faults, splits and moves, with more scripts, waits, streams and messages
   ordered       all faults, splits and moves, with ordered keys and clients that die in transactions
   transactions  all faults, also aimed at the steps of transactions over shards
+  limits        all faults, splits and moves, with elements and replies around size limits that are shrunk to a few KiB
 
 The seed decides everything that happens in a run. If a run fails, the command prints how to repeat it with a trace of all \
                   events. See docs/internals/testing.md.")]
@@ -235,6 +236,7 @@ fn print_run(report: &Report) {
         );
     }
     print_transactions(&counts.transactions);
+    print_limits(&counts.limits);
     print_placement(&counts.placement);
     println!("  digest {:016x}", report.digest);
 }
@@ -348,6 +350,7 @@ fn print(summary: &Summary, threads: usize, cpu_s: f64) {
         ms(summary.convergence_us_max)
     );
     print_transactions(&counts.transactions);
+    print_limits(&counts.limits);
     print_placement(&counts.placement);
     println!(
         "  {cpu_s:.1} s of processor time; for each of them {:.0} virtual seconds, {:.0} operations, {:.0} events",
@@ -358,6 +361,16 @@ fn print(summary: &Summary, threads: usize, cpu_s: f64) {
     println!("  digest {:016x}", summary.digest);
     for failure in &summary.failures {
         println!("  failed: seed {}: {}", failure.seed, failure.violation.property);
+    }
+}
+
+/// Prints nothing unless the size limits were shrunk.
+fn print_limits(of: &LimitCounts) {
+    if *of != LimitCounts::default() {
+        println!(
+            "  around the size limits: {} elements refused, {} stored, {} restored, {} popped; {} long replies, {} dropped answers",
+            of.refused, of.stored, of.restored, of.popped, of.long_replies, of.dropped_answers
+        );
     }
 }
 

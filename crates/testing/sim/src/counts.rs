@@ -52,6 +52,8 @@ counts! {
         ordered: OrderedCounts,
         /// Checked cross-shard transactions.
         transactions: TransactionCounts,
+        /// Checked elements and replies around the size limits.
+        limits: LimitCounts,
         /// Times that a disk was found to be nearly full.
         filled: u64,
         /// Periodic checks at which a store considered its disk slow.
@@ -68,6 +70,26 @@ counts! {
         links: LinkCounts,
         /// What the archiver has recorded, and the checked restores.
         archive: ArchiveCounts,
+    }
+}
+
+counts! {
+    /// Counters of the workload around the size limits.
+    LimitCounts {
+        /// Elements that a limit has refused.
+        refused: u64,
+        /// Elements that were stored and read back.
+        stored: u64,
+        /// Those that were also backed up and restored.
+        restored: u64,
+        /// Those that were then popped.
+        popped: u64,
+        /// Replies that were longer than a session table may be.
+        long_replies: u64,
+        /// Retries that found such an answer dropped.
+        dropped_answers: u64,
+        /// Retries in another session that got their answer.
+        retried: u64,
     }
 }
 

@@ -24,6 +24,7 @@
 //! | `queues` | workload and checkers for scripts, blocking commands, streams and pub/sub |
 //! | `ordered` | workload and checkers for ordered (TiKV) keys |
 //! | `transactions` | workload and checkers for cross-shard transactions |
+//! | `limits` | workload and checks for the size limits |
 //! | `archiver` | an archiver, and the checks of what it can restore |
 //! | `operators` | administrative requests |
 //! | `oracle` | invariants that are checked after every step |
@@ -42,6 +43,7 @@ mod cluster;
 mod counts;
 mod faults;
 mod heal;
+mod limits;
 mod load;
 mod operators;
 mod oracle;
@@ -66,8 +68,8 @@ use quorate_random as rng;
 pub use batch::{Batch, Summary};
 pub use cluster::Traffic;
 pub use counts::{
-    ArchiveCounts, Counts, Coverage, DamageCounts, GroupCounts, LinkCounts, OrderedCounts, PlacementCounts,
-    QueueCounts, TransactionCounts,
+    ArchiveCounts, Counts, Coverage, DamageCounts, GroupCounts, LimitCounts, LinkCounts, OrderedCounts,
+    PlacementCounts, QueueCounts, TransactionCounts,
 };
 pub use heal::Recovery;
 pub use plan::{

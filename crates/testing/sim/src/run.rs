@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use quorate_proto::limits;
+
 use crate::counts::Counts;
 use crate::heal::Recovery;
 use crate::linearizability::History;
@@ -121,6 +123,17 @@ pub fn run_recorded(
     let mut plan = Plan::derive(seed, profile, options);
     plan.add_archiver(seed);
     plan.store.automatic_first_borders = seed.is_multiple_of(3);
+    plan.shrink_limits(seed, profile, options);
+    let limits = plan.shrunk_limits.unwrap_or(&limits::DEFAULT);
+    limits::with(limits, || run_plan(seed, profile, options, plan))
+}
+
+fn run_plan(
+    seed: u64,
+    profile: Profile,
+    options: &Options,
+    plan: Plan,
+) -> (Result<Report, Box<Failure>>, History) {
     // The world is created outside of the closure, so that its state can still be reported after a panic.
     let mut world = World::new(seed, plan.clone(), options.trace.clone());
     world.stop_at(options.until_us);

@@ -9,6 +9,7 @@ use crate::archiver::Archiver;
 use crate::cluster::{Clock, Cluster, Event, Network, Node, Sim, Turn};
 use crate::counts::Counts;
 use crate::faults::Faults;
+use crate::limits::{self, Limits};
 use crate::load::Load;
 use crate::operators::{self, Operators};
 use crate::oracle::Oracles;
@@ -33,6 +34,7 @@ pub struct World {
     pub(crate) queues: Queues,
     pub(crate) ordered: Ordered,
     pub(crate) transactions: Transactions,
+    limits: Limits,
     pub(crate) archiver: Archiver,
     pub(crate) operators: Operators,
     pub(crate) faults: Faults,
@@ -66,10 +68,13 @@ impl World {
         operators.placement.plan_growth(&mut cluster);
         operators.users.plan(&mut cluster);
         faults.plan_next(&mut cluster);
+        let (queues, ordered) = (Queues::new(seed, &mut cluster), Ordered::new(seed, &mut cluster));
+        let mut transactions = Transactions::new(seed, &mut cluster);
         Self {
-            queues: Queues::new(seed, &mut cluster),
-            ordered: Ordered::new(seed, &mut cluster),
-            transactions: Transactions::new(seed, &mut cluster),
+            queues,
+            ordered,
+            limits: Limits::new(&mut cluster, &mut transactions),
+            transactions,
             archiver: Archiver::new(seed, &mut cluster),
             cluster,
             oracles,
@@ -96,6 +101,7 @@ impl World {
             transactions,
             elections: self.oracles.elections(),
             ordered: self.ordered.counts(),
+            limits: self.limits.counts(),
             ..self.cluster.sim.counts
         }
     }
@@ -271,6 +277,7 @@ impl World {
         self.faults
             .turned(cluster, node, &turn, self.oracles.configs.newest().num);
         self.archiver.logged(node, &turn.log);
+        limits::check_entries(&turn.log)?;
         self.queues.turned(cluster, node, &mut turn)?;
         let ended = cluster.nodes[node].hold(&mut cluster.sim, turn);
         ended.map_or(Ok(()), |turn| self.end_turn(node, turn))

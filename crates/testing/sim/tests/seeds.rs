@@ -22,6 +22,7 @@ fn simulate(profile: Profile, seeds: std::ops::Range<u64>, options: &Options) {
     }
     match profile {
         Profile::Transactions => assert_transactions_are_judged(&summary, summary.runs),
+        Profile::Limits => assert_limits_are_met(&summary, summary.runs),
         Profile::Ordered => assert_ordered_keys_are_judged(&summary, summary.runs),
         Profile::Followers => assert_followers_serve(&summary, 100),
         Profile::Everything => assert_everything_is_reached(&summary),
@@ -39,6 +40,7 @@ fn assert_everything_is_reached(summary: &Summary) {
     assert_queues_are_judged(summary, summary.runs / 4);
     assert_transactions_are_judged(summary, summary.runs / 4);
     assert_ordered_keys_are_judged(summary, summary.runs / 6);
+    assert_limits_are_met(summary, summary.runs / 12);
     assert_followers_serve(summary, 500);
     assert_restores_are_compared(summary);
     let seen = summary.counts.coverage;
@@ -159,6 +161,21 @@ fn assert_ordered_keys_are_judged(summary: &Summary, runs: u64) {
     assert!(rare.iter().all(|count| *count >= runs / 8), "{seen:?}");
 }
 
+/// Elements lie on both sides of the limits, and long replies overfill the session tables.
+fn assert_limits_are_met(summary: &Summary, runs: u64) {
+    let seen = summary.counts.limits;
+    println!("{seen:?}");
+    let kinds = [
+        seen.refused,
+        seen.restored,
+        seen.popped,
+        seen.long_replies,
+        seen.dropped_answers,
+        seen.retried,
+    ];
+    assert!(kinds.iter().all(|count| *count >= runs), "{seen:?}");
+}
+
 /// Nor that all transactions over shards are refused.
 fn assert_transactions_are_judged(summary: &Summary, runs: u64) {
     let seen = summary.counts.transactions;
@@ -272,6 +289,12 @@ fn transactions_seeds() {
 
 #[test]
 #[ignore = "long"]
+fn limits_seeds() {
+    simulate(Profile::Limits, 0..20, &Options::short());
+}
+
+#[test]
+#[ignore = "long"]
 fn queues_seeds() {
     simulate(Profile::Queues, 0..8, &Options::short());
 }
@@ -309,4 +332,5 @@ whole_seeds! {
     followers_whole_seeds Followers
     ordered_whole_seeds Ordered
     transactions_whole_seeds Transactions
+    limits_whole_seeds Limits
 }

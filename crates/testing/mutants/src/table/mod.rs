@@ -20,6 +20,7 @@ mod followers;
 mod health;
 mod holds;
 mod key_spaces;
+mod limits;
 mod links;
 mod listeners;
 mod merges;
@@ -182,6 +183,7 @@ pub fn mutants() -> Vec<Mutant> {
         sizes::MUTANTS,
         sleep::MUTANTS,
         zones::MUTANTS,
+        limits::MUTANTS,
         links::MUTANTS,
         restores::MUTANTS,
         scripts::MUTANTS,

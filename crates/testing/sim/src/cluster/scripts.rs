@@ -113,4 +113,9 @@ impl Runner for Worker {
     fn has_time(&self) -> bool {
         self.scripts_left > 0
     }
+
+    /// As on a server with much memory, scripts get the highest limit.
+    fn bytes_max(&self) -> usize {
+        quorate_proto::limits::current().effects
+    }
 }

@@ -88,6 +88,10 @@ impl World {
 
         // Transactions finish first, because their flushes could delete the other workloads' final writes.
         self.finish_transactions()?;
+        let property = "the clients around the size limits end once faults have ended";
+        self.wait(property, self.now_us() + TRANSACTIONS_US, 20_000, |world| {
+            Ok(world.transactions.lacks())
+        })?;
         self.serve_across_cut()?;
         let began_us = self.now_us();
         let cluster = &self.cluster;

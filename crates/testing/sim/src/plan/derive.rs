@@ -144,6 +144,7 @@ impl Plan {
             queues,
             ordered,
             transactions: None,
+            shrunk_limits: None,
             upgrade: None,
             round_us: None,
             job_us: None,
@@ -292,7 +293,7 @@ fn workers(seed: u64, profile: Profile) -> Vec<usize> {
 /// The cluster sizes to pick from.
 fn sizes(profile: Profile, is_full: bool) -> &'static [u64] {
     match profile {
-        Profile::Followers | Profile::Transactions => &[3, 3, 3, 4, 5],
+        Profile::Followers | Profile::Transactions | Profile::Limits => &[3, 3, 3, 4, 5],
         _ if !is_full => &[1, 2, 3, 3, 3, 3, 3, 3, 4, 5],
         Profile::Everything | Profile::Moves | Profile::Splits | Profile::Queues => {
             &[3, 3, 3, 3, 4, 5, 5, 5, 6, 7]
@@ -482,7 +483,7 @@ fn operations_of(
         }
         // These seeds have no moves, so that their disks may rot.
         Profile::Transactions if extra_rng.one_in(4) => {}
-        Profile::Queues | Profile::Transactions => used.extend([
+        Profile::Queues | Profile::Transactions | Profile::Limits => used.extend([
             (Fault::Split, extra_rng.range(2, 8)),
             (Fault::Members, extra_rng.range(2, 8)),
         ]),

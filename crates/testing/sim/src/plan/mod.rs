@@ -8,6 +8,7 @@ mod bulk;
 mod damage;
 mod derive;
 mod fault;
+mod limits;
 mod options;
 mod profile;
 mod schedule;
@@ -15,6 +16,7 @@ mod upgrade;
 mod workloads;
 
 use bytes::Bytes;
+use quorate_proto::limits::SizeLimits;
 use quorate_proto::{Labels, ZONE};
 use quorate_resp::ClientLimits;
 use quorate_storage::log::LogOptions;
@@ -234,6 +236,8 @@ pub struct Plan {
     pub ordered: Option<OrderedPlan>,
     /// The cross-shard transaction workload. It flushes the database, so it replaces all other Redis workloads.
     pub transactions: Option<TransactionPlan>,
+    /// Shrunk size limits, with the workload that runs into them. It replaces the other workloads.
+    pub shrunk_limits: Option<&'static SizeLimits>,
     /// A rolling upgrade, in some seeds.
     pub upgrade: Option<UpgradePlan>,
     /// A fixed duration for every round of scripts, in virtual microseconds. `None` for random durations.

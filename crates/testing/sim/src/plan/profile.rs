@@ -39,6 +39,8 @@ pub enum Profile {
     Ordered,
     /// Cross-shard transactions under all faults, including faults aimed at their steps.
     Transactions,
+    /// Elements and replies around shrunk size limits, under all faults, while shards split and move.
+    Limits,
 }
 
 const NETWORK: &[Fault] = &[
@@ -175,7 +177,7 @@ const PLACEMENT: &[Fault] = &[
 
 impl Profile {
     /// All profiles.
-    pub const ALL: [Profile; 14] = [
+    pub const ALL: [Profile; 15] = [
         Profile::Calm,
         Profile::Lossy,
         Profile::Crashy,
@@ -190,6 +192,7 @@ impl Profile {
         Profile::Followers,
         Profile::Ordered,
         Profile::Transactions,
+        Profile::Limits,
     ];
 
     /// The profile's name on the command line.
@@ -210,6 +213,7 @@ impl Profile {
             Profile::Followers => "followers",
             Profile::Ordered => "ordered",
             Profile::Transactions => "transactions",
+            Profile::Limits => "limits",
         }
     }
 
@@ -232,7 +236,11 @@ impl Profile {
                 all.dedup();
                 all
             }
-            Profile::Everything | Profile::Queues | Profile::Followers | Profile::Ordered => {
+            Profile::Everything
+            | Profile::Queues
+            | Profile::Followers
+            | Profile::Ordered
+            | Profile::Limits => {
                 let mut all = [
                     NETWORK,
                     DEATH,

@@ -39,20 +39,13 @@ impl Client {
             } else {
                 "readwrite"
             })];
-            self.is_connected = !self
-                .harness
-                .wait(Action::Ask {
-                    lines,
-                    timeout_us: None,
-                })
-                .await
-                .is_empty();
+            self.is_connected = !self.harness.wait(Action::ask(lines, None)).await.is_empty();
             if !self.is_connected {
                 self.harness.think(40_000).await;
             }
         }
         let count = lines.len();
-        let replies = self.harness.wait(Action::Ask { lines, timeout_us }).await;
+        let replies = self.harness.wait(Action::ask(lines, timeout_us)).await;
         let has_failed = replies.iter().any(|(_, reply)| matches!(reply, Reply::Error(_)));
         self.is_connected = replies.len() == count && !has_failed;
         if !self.is_connected && timeout_us.is_none() {

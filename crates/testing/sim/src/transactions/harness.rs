@@ -21,21 +21,33 @@ const UNKNOWN_MAX: usize = 3;
 const COMMANDS_MAX: usize = 120;
 
 /// What a program waits for.
-pub(super) enum Action {
+pub(crate) enum Action {
     Sleep {
         us: u64,
     },
     /// A connection to a random node, replacing the current one.
     Connect,
+    /// The same, but there is no connection unless the node has the newest cluster version in force, and all members have had
+    /// it. Every simulated cluster begins below that version.
+    ConnectAtNewestVersion,
     /// The clock of this slot's leader, in [`Shared::leader_clock`].
     ReadClock {
         slot: u16,
     },
     /// The replies to these commands. There are fewer if the connection breaks or `timeout_us` passes.
     Ask {
-        lines: Vec<Words>,
+        lines: Vec<Vec<Vec<u8>>>,
         timeout_us: Option<u64>,
     },
+}
+
+impl Action {
+    /// [`Action::Ask`], for commands that are text.
+    pub(super) fn ask(lines: Vec<Words>, timeout_us: Option<u64>) -> Self {
+        let bytes = |line: Words| line.into_iter().map(String::into_bytes).collect();
+        let lines = lines.into_iter().map(bytes).collect();
+        Self::Ask { lines, timeout_us }
+    }
 }
 
 pub(super) struct Shared {
@@ -54,7 +66,7 @@ pub(super) struct Shared {
 }
 
 #[derive(Clone)]
-pub(super) struct Harness {
+pub(crate) struct Harness {
     shared: Rc<RefCell<Shared>>,
     pub(super) plan: TransactionPlan,
 }
@@ -99,22 +111,22 @@ impl Harness {
         draw(&mut self.shared().draw)
     }
 
-    pub(super) fn below(&self, end: u64) -> u64 {
+    pub(crate) fn below(&self, end: u64) -> u64 {
         self.draw(|draw| draw.rng.below(end))
     }
 
-    pub(super) fn one_in(&self, count: u64) -> bool {
+    pub(crate) fn one_in(&self, count: u64) -> bool {
         self.below(count) == 0
     }
 
-    pub(super) async fn wait(&self, action: Action) -> Vec<(u64, Reply)> {
+    pub(crate) async fn wait(&self, action: Action) -> Vec<(u64, Reply)> {
         self.shared().replies = None;
         self.shared().action = Some(action);
         std::future::poll_fn(|_| self.shared().replies.take().map_or(Poll::Pending, Poll::Ready)).await
     }
 
     /// Sleeps for up to `us_max`. Returns whether the safety phase is still running.
-    pub(super) async fn think(&self, us_max: u64) -> bool {
+    pub(crate) async fn think(&self, us_max: u64) -> bool {
         let us = 1 + self.below(us_max);
         self.wait(Action::Sleep { us }).await;
         !self.shared().is_healing

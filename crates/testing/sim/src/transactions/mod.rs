@@ -21,11 +21,13 @@ mod serial;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
+use quorate_proto::CLUSTER_VERSION_MAX;
+
 use crate::cluster::{Cluster, Connection, Event};
 use crate::counts::TransactionCounts;
 use crate::violation::Violation;
 pub(crate) use commands::text;
-use harness::{Action, Harness};
+pub(crate) use harness::{Action, Harness};
 
 struct Program {
     future: Pin<Box<dyn Future<Output = Result<(), Violation>>>>,
@@ -47,11 +49,13 @@ impl Program {
     }
 }
 
-/// An executor for the client programs.
+/// An executor for the client programs, also for those of the workload `limits`.
 pub(crate) struct Transactions {
     harness: Harness,
     /// The programs that have not ended.
     programs: Vec<Program>,
+    /// Whether all members were once seen with the newest cluster version.
+    has_switched: bool,
 }
 
 impl Transactions {
@@ -60,6 +64,7 @@ impl Transactions {
         let mut all = Self {
             harness: harness.clone(),
             programs: Vec::new(),
+            has_switched: false,
         };
         for _ in 0..harness.plan.writers {
             all.begin(cluster, programs::writer(harness.clone()));
@@ -73,7 +78,12 @@ impl Transactions {
         all
     }
 
-    fn begin(
+    pub(crate) fn harness(&self) -> Harness {
+        self.harness.clone()
+    }
+
+    /// Starts a program, which waits only through the [`Harness`].
+    pub(crate) fn begin(
         &mut self,
         cluster: &mut Cluster,
         future: impl Future<Output = Result<(), Violation>> + 'static,
@@ -144,12 +154,18 @@ impl Transactions {
                 self.harness.shared().leader_clock = leader_clock::LeaderClock::read(cluster, slot);
                 Some(0)
             }
-            Some(Action::Connect) => {
+            Some(action @ (Action::Connect | Action::ConnectAtNewestVersion)) => {
                 if let Some(old) = program.connection {
                     cluster.close_connection(old);
                 }
                 let node = self.harness.below(cluster.nodes.len() as u64) as usize;
-                program.connection = cluster.open_connection(node);
+                let is_newest =
+                    |node: usize| cluster.nodes[node].cluster_version() == Some(CLUSTER_VERSION_MAX);
+                let may_connect = matches!(action, Action::Connect) || {
+                    self.has_switched |= cluster.members().into_iter().all(is_newest);
+                    self.has_switched && is_newest(node)
+                };
+                program.connection = may_connect.then(|| cluster.open_connection(node)).flatten();
                 Some(0)
             }
             Some(Action::Ask { lines, timeout_us }) => {
