@@ -9,7 +9,7 @@ use quorate::client::Reply;
 use super::{assert_refused, done, everything, patient, say, start, tool};
 use crate::support::{Cluster, ask, bulk, ok, quorate, until};
 
-struct Archiver(Child);
+pub(super) struct Archiver(pub(super) Child);
 
 impl Drop for Archiver {
     fn drop(&mut self) {

@@ -4,6 +4,7 @@ mod apart;
 mod at_a_time;
 pub(crate) mod following;
 mod key_space;
+mod limits;
 mod merges;
 mod ordered;
 mod partial;
