@@ -97,6 +97,22 @@ fn a_reply_has_room_for_a_key_or_field_besides_the_longest_value() {
 }
 
 #[test]
+fn xinfo_has_room_for_the_first_and_the_last_entry() {
+    limits::with(LIMITS, || {
+        let (mut shard, value) = (Shard::default(), repeated(b'v', LIMITS.value - 100));
+        for id in ["1", "2"] {
+            let words = vec!["xadd".into(), "k".into(), id.into(), "f".into(), value.clone()];
+            ask(&mut shard, NEW, words).unwrap();
+        }
+        let words = Vec::from(["xinfo", "stream", "k"].map(Bytes::from));
+        let refusal = ask(&mut shard, RELEASED, words.clone()).unwrap_err();
+        assert!(refusal.starts_with(b"ERR the reply would be longer than 64 MiB"));
+        let (reply, value) = (ask(&mut shard, NEW, words).unwrap(), Token::Bulk(value));
+        assert_eq!(reply.iter().filter(|token| **token == value).count(), 2);
+    });
+}
+
+#[test]
 fn two_long_elements_are_still_too_many_for_one_reply() {
     limits::with(LIMITS, || {
         let (mut shard, value) = (Shard::default(), repeated(b'v', LIMITS.value));

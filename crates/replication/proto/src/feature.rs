@@ -146,8 +146,8 @@ pub enum Feature {
     /// Forwarded requests name their client and how long it waits, and followers report how far they are behind. Used
     /// between any two stores that support it.
     Admission,
-    /// Pops reply with an element however long it is, HSCAN and XREAD have room for a field or key besides the longest
-    /// value, and RESTORE refuses a field that is too long together with its value.
+    /// Pops reply with an element however long it is, HSCAN, XREAD and XINFO STREAM have room for what they add to
+    /// the longest value, and RESTORE refuses a field that is too long together with its value.
     LongElements,
     /// A session table that is too large drops oversized answers, before it forgets whole sessions.
     DroppedAnswers,

@@ -31,6 +31,8 @@ pub struct SizeLimits {
     pub reply: usize,
     /// The reply of a command that adds a key or a field to an element, and cannot be asked for less.
     pub element_reply: usize,
+    /// The reply of XINFO STREAM, which has the first and the last entry.
+    pub stream_info_reply: usize,
 
     /// What a transaction writes in a shard that has only the encodings of releases up to 0.1.1.
     pub written_in_old_encodings: usize,
@@ -88,7 +90,8 @@ pub static SHRUNK: [SizeLimits; 2] = [
 
 impl SizeLimits {
     const fn derive(key: usize, value: usize, framing: usize) -> Self {
-        /// Room for a command's name, its options, the words of ONCE, and the headers of RESP.
+        /// Room for a command's name, its options, the words of ONCE, and the headers of RESP. The names of
+        /// the fields of XINFO fit too.
         const WORDS: usize = 536;
         let (command_excess, effects, effects_overhead) = (key + WORDS, 4 * value, value / 8 * 7);
         let entry = effects + effects_overhead;
@@ -100,6 +103,7 @@ impl SizeLimits {
             framing,
             reply: value + framing,
             element_reply: value + command_excess + key + framing,
+            stream_info_reply: 2 * value + WORDS + framing,
             written_in_old_encodings: 4 * value,
             written: 6 * value,
             sources: 16 * value,
@@ -139,6 +143,7 @@ impl SizeLimits {
         assert!(self.value + self.framing <= self.reply);
         assert!(self.key + self.field_and_value + self.framing <= self.element_reply);
         assert!(self.key + self.longest_stored() + self.framing <= self.message);
+        assert!(self.stream_info_reply + self.framing <= self.message);
         // It can be backed up. That includes a field and a value that RESTORE has unpacked, before it checked their sum.
         assert!(self.field_and_value <= self.longest_stored() && 2 * self.value <= self.longest_stored());
         assert!(self.key + self.longest_stored() + self.framing <= self.backup_page);

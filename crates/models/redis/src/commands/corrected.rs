@@ -9,7 +9,7 @@
 //! | `Corrected` | OBJECT reports no idle time, XINFO and XREADGROUP leave trimmed entries out of the lag, and sorted set commands order long members with a common prefix by their bytes. |
 //! | `Redis8` | They follow Redis 8 where that differs from Redis 7.0: in the times of consumers, the digits of scores and coordinates, the order of small collections, encodings and errors. |
 //! | `Extended` | They take Valkey's options, and RESTORE takes documents and Bloom filters. |
-//! | `LongElements` | Pops, HSCAN and XREAD can reply with any one stored element, and RESTORE limits a field together with its value. |
+//! | `LongElements` | Pops, HSCAN, XREAD and XINFO STREAM have room for any element that they must reply with, and RESTORE limits a field together with its value. |
 //!
 //! Each revision also refuses the options that were added after it.
 

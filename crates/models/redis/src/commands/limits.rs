@@ -80,6 +80,15 @@ pub(super) fn allow_key_and_field(keys: &Keys<'_, '_>, reply: &mut ReplyWriter) 
     }
 }
 
+/// Gives XINFO STREAM room for the first and the last entry, if its revision has that. No other command tells a stream's
+/// counters, which an export needs.
+pub(super) fn allow_two_entries(keys: &Keys<'_, '_>, reply: &mut ReplyWriter) {
+    if keys.revision >= Revision::LongElements {
+        let limits = limits::current();
+        reply.set_allowance(reply.allowance().max(limits.stream_info_reply - limits.framing));
+    }
+}
+
 /// Replies with an element that a command has popped. One that release 0.1.4 has stored may be longer than a value. It gets
 /// room of its own, because nobody could reach the elements behind it otherwise.
 #[inline]

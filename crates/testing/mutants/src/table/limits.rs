@@ -45,6 +45,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         area: "limits",
+        name: "stream-info-holds-one-entry",
+        breaks: "B4: XINFO STREAM, which an export needs, has no room for both the first and the last entry",
+        suite: "limits",
+        check: "what is stored can be",
+        file: "crates/models/redis/src/commands/stream/info.rs",
+        original: "`allow_two_entries(keys, reply);`",
+        replacement: "",
+    },
+    Mutant {
+        area: "limits",
         name: "old-long-element-is-stuck",
         breaks: "B4: a pop refuses an element beyond the limit, which an older release has stored",
         suite: "limits",

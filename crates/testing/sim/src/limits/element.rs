@@ -251,6 +251,7 @@ impl Element {
             (Kind::Set, _) => words!["SSCAN", key, "0"],
             (Kind::SortedSet, _) => words!["ZRANGE", key, "0", "-1", "WITHSCORES"],
             (Kind::Hash, _) => words!["HSCAN", key, "0"],
+            (Kind::Stream, _) if self.value_bytes.is_multiple_of(2) => words!["XINFO", "STREAM", key],
             (Kind::Stream, _) => words!["XREAD", "STREAMS", key, "0"],
             (Kind::Raw, _) => words!["RAW", "GET", key],
         })

@@ -6,6 +6,7 @@ use super::{
     at_most, bad_options, named_group, put_all, put_entries, put_entry, put_help, put_id, subcommand,
 };
 use crate::collections::stream::{Consumer, Group, Id, Stream};
+use crate::commands::limits::allow_two_entries;
 use crate::commands::{Args, Done, Failure, Function, commands};
 use crate::keys::Keys;
 use crate::txn::Order;
@@ -15,7 +16,7 @@ commands! {
 
     /// A container for stream introspection commands
     "xinfo" => run {
-        arity: -2, acl: "", corrections: &[Corrections, Redis8Behavior],
+        arity: -2, acl: "", corrections: &[Corrections, Redis8Behavior, LongElements],
         feature: Queues, since: "5.0.0", complexity: "Depends on subcommand.",
     }
 
@@ -140,6 +141,7 @@ fn put_progress(keys: &Keys<'_, '_>, stream: &Stream, group: &Group, reply: &mut
 }
 
 fn brief(keys: &Keys<'_, '_>, stream: &Stream, reply: &mut ReplyWriter) -> Done {
+    allow_two_entries(keys, reply);
     put_counts(keys, stream, 3, reply)?;
     field(reply, "groups").length(stream.group_count());
     for (name, order) in [
