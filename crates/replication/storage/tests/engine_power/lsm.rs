@@ -325,8 +325,10 @@ fn failed_sync(seed: u64, nth: u64) -> bool {
 
 #[test]
 fn nothing_depends_on_a_sync_that_failed() {
-    let failed = (1..=120).step_by(5).filter(|nth| failed_sync(2, *nth)).count();
-    assert!(failed > 10, "{failed} syncs failed");
+    // The first ones are those of the start.
+    let syncs = (1..16).chain((16..=120).step_by(5));
+    let failed = syncs.filter(|nth| failed_sync(2, *nth)).count();
+    assert!(failed > 20, "{failed} syncs failed");
 }
 
 #[test]

@@ -54,9 +54,10 @@ pub(super) fn open(path: &Path, options: &LsmOptions, space: &Arc<DiskSpace>) ->
             open_tree(&new)?;
             new
         };
-        let moved = fs::rename(&new, &tree).and_then(|()| sync_folder(path));
-        moved.map_err(io)?;
+        fs::rename(&new, &tree).map_err(io)?;
     }
+    // Also if the tree was there: the last process may have died between the rename and this sync.
+    sync_folder(path).map_err(io)?;
     fjall_upgrade::remove_rest(path).map_err(io)?;
     rewrite_manifest(&tree).map_err(io)?;
     open_tree(&tree)
