@@ -8,7 +8,7 @@ use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
 use super::limits::reply_popped;
-use super::{Args, Done, Failure, Function, commands, list, sorted_set};
+use super::{Args, Done, Failure, Function, commands, list, sorted_set, unmark, unmarked};
 use crate::collections::{End, List};
 use crate::keys::{Class, Keys};
 use crate::text::decimal;
@@ -90,6 +90,12 @@ commands! {
 /// `None` for any other command, and if the arguments are invalid.
 #[must_use]
 pub fn timeout_ms(args: &[Bytes]) -> Option<u64> {
+    // A leader sees the command as it will be logged, with the mark of its revision.
+    if args.first().is_some_and(|name| unmarked(name).len() < name.len()) {
+        let mut sent = args.to_vec();
+        unmark(&mut sent);
+        return timeout_ms(&sent);
+    }
     let args = Args(args);
     let spec = COMMANDS.iter().find(|spec| args.is(0, spec.name))?;
     if !spec.arity_fits(args.len()) {

@@ -1,7 +1,7 @@
 //! Blocking commands, compared with Redis inside a transaction, where they do not block.
 
 use bytes::Bytes;
-use quorate_model_redis::commands::{feature_of, timeout_ms};
+use quorate_model_redis::commands::{correct, feature_of, timeout_ms};
 use quorate_proto::{Feature, Run};
 use quorate_random::Rng;
 
@@ -127,7 +127,10 @@ fn timeouts_are_read_from_commands_that_can_wait() {
         ("bzmpop 1 1 a left", None),
         ("lpop a 1", None),
     ] {
-        assert_eq!(timeout_ms(&line(text)), wanted, "{text}");
+        let mut words = line(text);
+        assert_eq!(timeout_ms(&words), wanted, "{text}");
+        correct(&mut words, u16::MAX);
+        assert_eq!(timeout_ms(&words), wanted, "{text}, as it is logged");
     }
     assert_eq!(timeout_ms(&[]), None);
 }
