@@ -40,7 +40,10 @@ const READ_BYTES: usize = 64 << 10;
 const SCARCE_READ_BYTES: usize = 2 << 10;
 /// Reads per connection and turn, so that a fast client does not starve the others.
 const READS_PER_TURN: usize = 4;
-/// Bytes that are written to a connection at a time, for the same reason.
+/// After reading this many bytes in a turn, the connections with a backlog wait for the next turn, in which they are first.
+/// Otherwise a hundred of them would make each turn so long that replication and other clients fall behind.
+const READ_BYTES_PER_TURN: u64 = 1 << 20;
+/// Bytes that are written to a connection at a time, so that a long reply does not starve the others.
 const WRITE_BYTES: usize = 1 << 20;
 /// The low bits of a connection's id encode its place and its worker. The high bits count how many times the place was
 /// reused.
@@ -68,6 +71,8 @@ pub(crate) struct Connection {
     number: u64,
     /// There may be more to read.
     readable: bool,
+    /// Its socket had more to read at the end of its last turn.
+    has_backlog: bool,
     /// An EOF or error follows the readable data. The kernel reports it only once, together with the last data, so
     /// reading must continue until it is reached.
     ending: bool,
@@ -107,6 +112,8 @@ pub(crate) struct Connections {
     newcomers: BTreeMap<u64, (usize, Option<u64>)>,
     /// Reads in this turn that may have worked on a TLS handshake.
     handshakes: usize,
+    /// The value of `bytes_in` at the start of this turn.
+    bytes_in_before: u64,
     pub(crate) handshakes_failed: u64,
     /// Connections that wait in a blocking command.
     blocked_clients: usize,
@@ -145,6 +152,7 @@ impl Connections {
             watched: Vec::new(),
             newcomers: BTreeMap::new(),
             handshakes: 0,
+            bytes_in_before: 0,
             handshakes_failed: 0,
             blocked_clients: 0,
             unsubscribed: Vec::new(),
@@ -189,6 +197,7 @@ impl Connections {
             id,
             number,
             readable: false,
+            has_backlog: false,
             ending: false,
             ended: false,
             broken: false,
@@ -355,7 +364,7 @@ impl Connections {
 
     /// Takes the places of the connections that may have input.
     pub(crate) fn take_queued(&mut self, into: &mut Vec<usize>) {
-        self.handshakes = 0;
+        (self.handshakes, self.bytes_in_before) = (0, self.bytes_in);
         for at in self.queued.drain(..) {
             if let Some(Some(connection)) = self.places.get_mut(at) {
                 connection.queued = false;
@@ -379,7 +388,9 @@ impl Connections {
         };
         let shakes_hands = connection.socket.may_shake_hands();
         self.handshakes += usize::from(shakes_hands);
-        if shakes_hands && self.handshakes > unauthenticated::HANDSHAKES_PER_TURN {
+        if shakes_hands && self.handshakes > unauthenticated::HANDSHAKES_PER_TURN
+            || connection.has_backlog && self.bytes_in - self.bytes_in_before >= READ_BYTES_PER_TURN
+        {
             self.queue(at);
             return false;
         }
@@ -423,6 +434,9 @@ impl Connections {
                     break;
                 }
             }
+        }
+        if let Some(connection) = self.get(at) {
+            connection.has_backlog = connection.readable;
         }
         // Flushing decides whether the connection is closed, read again, or left alone.
         self.touch(at);

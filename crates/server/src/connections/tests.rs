@@ -551,3 +551,27 @@ fn places_are_used_again_late_and_under_other_ids() {
     }
     assert_eq!(node.connections.places.len(), FREE_PLACES_MIN);
 }
+
+#[test]
+fn connections_with_a_backlog_share_the_bytes_of_a_turn() {
+    const SENT: usize = 32 << 10;
+    let mut node = Node::new(ClientLimits::default());
+    let mut clients = Vec::from_iter((0..=50).map(|_| node.connect()));
+    for (at, client) in clients[..50].iter_mut().enumerate() {
+        let mut bytes = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1000000\r\n".to_vec();
+        bytes.resize(SENT, b'v');
+        client.write_all(&bytes).unwrap();
+        node.connections.get(at).unwrap().has_backlog = true;
+    }
+    clients[50].write_all(b"GET a\r\n").unwrap();
+    let mut most = 0;
+    while node.connections.bytes_in < 50 * SENT as u64 || node.requests.is_empty() {
+        let before = node.connections.bytes_in;
+        node.turn(Duration::from_secs(20));
+        most = most.max(node.connections.bytes_in - before);
+    }
+    assert!(
+        most <= READ_BYTES_PER_TURN + SENT as u64,
+        "{most} bytes in one turn"
+    );
+}
