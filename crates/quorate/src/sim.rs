@@ -42,6 +42,7 @@ const SHRINK_ATTEMPTS: u64 = 200;
   ordered       all faults, splits and moves, with ordered keys and clients that die in transactions
   transactions  all faults, also aimed at the steps of transactions over shards
   limits        all faults, splits and moves, with elements and replies around size limits that are shrunk to a few KiB
+  overload      more work than the cluster finishes in time; without faults, no command may fail
 
 The seed decides everything that happens in a run. If a run fails, the command prints how to repeat it with a trace of all \
                   events. See docs/internals/testing.md.")]

@@ -24,7 +24,7 @@ const STORE_LAYERS: &str = "time api error error_replies counters shared records
 
 /// The folders and files of the Redis model. Each imports only those before it.
 const REDIS_LAYERS: &str = "text error layout routing keys collections json bloom encodings key_stats gc ops commands apply query \
-                            waits request scripts sessions dedicated watches changed_keys cross_shard backup snapshot";
+                            waits sizes request scripts sessions dedicated watches changed_keys cross_shard backup snapshot";
 
 /// Structs whose fields are counted, with their crates.
 const STRUCTS: &[(&str, &str)] = &[

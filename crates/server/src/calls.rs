@@ -25,7 +25,7 @@ use quorate_api::{Failed, Fault, Outcome, Request};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 
-pub(crate) use self::worker::{CallContext, Calls, FIRST_ID, Step, worker_of};
+pub(crate) use self::worker::{CallContext, Calls, FIRST_ID, Step, TIMEOUTS_MAX, worker_of};
 use crate::users::logins::Credentials;
 
 /// The client on whose behalf a call is made. The worker authenticates and authorizes it.

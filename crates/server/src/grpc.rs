@@ -26,6 +26,7 @@ use tokio_rustls::TlsAcceptor;
 
 pub(crate) use self::map::MapKeeper;
 pub(crate) use self::metrics::Metrics;
+use crate::calls::TIMEOUTS_MAX;
 use crate::calls::{CallSender, Caller, Dispatcher, Proof};
 use crate::certificates::Certificates;
 use crate::config::ServerConfig;
@@ -76,8 +77,8 @@ pub(crate) fn spawn(
     certificates: &Arc<Certificates>,
     diagnosis: &Arc<Diagnosis>,
 ) -> Result<Threads, RunError> {
-    // The store gives a large write up to twice its timeout.
-    let wait_max = Duration::from_millis(2 * u64::from(config.request_timeout_ms) + 1000);
+    let wait_max =
+        Duration::from_millis(u64::from(TIMEOUTS_MAX) * u64::from(config.request_timeout_ms) + 1000);
     let server = Arc::new(Server {
         dispatcher: Dispatcher::new(workers.to_vec(), UNDER_WAY_MAX * workers.len(), wait_max),
         map: keeper.subscribe(),

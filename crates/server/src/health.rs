@@ -8,7 +8,7 @@
 //! | `facts` | what the verdict is made from |
 //! | `cluster` | merges those facts |
 //! | `verdict` | the rules |
-//! | [`replicas`], `capacity`, `zones`, [`disks`], `copies` | the rules on one subject each |
+//! | [`replicas`], `capacity`, `zones`, [`disks`], `copies`, `saturation` | the rules on one subject each |
 //! | `document` | the verdict as JSON |
 //! | [`rows`], [`phrases`] | read lists; write sentences |
 
@@ -22,6 +22,7 @@ mod cluster;
 mod copies;
 mod document;
 mod facts;
+mod saturation;
 #[cfg(test)]
 mod tests;
 mod verdict;
@@ -31,5 +32,6 @@ pub use capacity::Capacity;
 pub use cluster::{ClusterHealth, all_stores};
 pub(crate) use copies::Copies;
 pub use facts::{ControllerLists, Lists, NodeReport, Reports};
+pub use saturation::{Saturation, WaitingClient};
 pub use verdict::{Finding, Level, Verdict};
 pub use zones::zone_of;

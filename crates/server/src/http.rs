@@ -157,6 +157,7 @@ mod tests {
                 catching_up: false,
                 held_ms: 0,
                 sweep_backlog_ms: 0,
+                saturation: None,
             }],
             ..NodeStatus::default()
         });

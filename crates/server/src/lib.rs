@@ -59,6 +59,7 @@ mod address_book;
 mod allocator;
 mod calls;
 mod certificates;
+mod client_numbers;
 mod clock;
 mod connections;
 mod data_dir;

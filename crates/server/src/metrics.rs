@@ -10,6 +10,7 @@ use quorate_storage::engine::EngineFigures;
 use quorate_store::Counter;
 
 use crate::grpc;
+use crate::health::{Saturation, WaitingClient};
 use crate::process::Usage;
 use crate::status::{NodeStatus, ShardRole, ShardRow, Shared};
 
@@ -59,6 +60,7 @@ pub fn prometheus(shared: &Shared) -> String {
         out.engine(&status.engine);
         out.cluster(&status);
         out.health(shared);
+        out.saturation(&status.shards);
         out.shards(&status.shards);
     }
     out.text
@@ -462,6 +464,57 @@ impl Exposition {
         );
     }
 
+    /// Only saturated shards have samples of their own.
+    fn saturation(&mut self, rows: &[ShardRow]) {
+        let saturated = Vec::from_iter(
+            rows.iter()
+                .filter_map(|row| Some((row.shard, row.saturation.as_ref()?))),
+        );
+        let waited_ms = saturated.iter().map(|(_, of)| of.waited_ms).max();
+        self.value(
+            "quorate_store_longest_wait_seconds",
+            "How long the oldest request has waited for its turn at a saturated shard here; 0 without one.",
+            waited_ms.unwrap_or(0) as f64 / 1e3,
+        );
+        type Column = (&'static str, &'static str, fn(&Saturation) -> f64);
+        let columns: [Column; 3] = [
+            (
+                "duration_seconds",
+                "For how long this shard has been saturated.",
+                |of| of.for_ms as f64 / 1e3,
+            ),
+            (
+                "waiting_requests",
+                "The requests that wait for their turn at it.",
+                |of| of.requests as f64,
+            ),
+            ("wait_seconds", "How long the oldest of them has waited.", |of| {
+                of.waited_ms as f64 / 1e3
+            }),
+        ];
+        for (name, help, value) in columns {
+            let rows = (saturated.iter()).map(|(shard, of)| (format!("{{shard=\"{shard}\"}}"), value(of)));
+            self.family(&format!("quorate_saturation_{name}"), help, rows);
+        }
+        let clients = saturated.iter().flat_map(|(shard, of)| {
+            of.clients.iter().map(
+                move |WaitingClient {
+                          store,
+                          client,
+                          percent,
+                      }| {
+                    let labels = format!("{{shard=\"{shard}\",store=\"{store}\",client=\"{client}\"}}");
+                    (labels, *percent as f64 / 100.0)
+                },
+            )
+        });
+        self.family(
+            "quorate_saturation_client_ratio",
+            "The part of the waiting work that is from this client, for the three with the most.",
+            clients,
+        );
+    }
+
     fn shards(&mut self, rows: &[ShardRow]) {
         type Column = (&'static str, &'static str, fn(&ShardRow) -> f64);
         let columns: [Column; 9] = [
@@ -526,7 +579,13 @@ mod tests {
     fn the_page_has_what_is_declared() {
         let shared = Shared::new();
         shared.publish(NodeStatus {
-            shards: vec![row(1, None)],
+            shards: vec![ShardRow {
+                saturation: Some(Saturation {
+                    clients: vec![WaitingClient::default()],
+                    ..Saturation::default()
+                }),
+                ..row(1, None)
+            }],
             shards_depending_on_zone: [("a".to_owned(), 0)].into(),
             peers: vec![PeerRow {
                 store: 2,

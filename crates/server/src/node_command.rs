@@ -6,6 +6,8 @@ use quorate_resp::{NodeCommand, QUORATE_SUBCOMMANDS};
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::{Applied, ReplicaStatus, UpgradeObstacles};
 
+use crate::health::{Saturation, WaitingClient};
+
 /// A parsed command.
 pub(crate) enum Question {
     Compact,
@@ -69,13 +71,12 @@ pub(crate) fn finish_upgrade(version: u16, obstacles: Option<UpgradeObstacles>) 
     let is_leader = obstacles.is_some();
     let UpgradeObstacles { older, absent } = obstacles.unwrap_or_default();
     let list = |stores: Vec<StoreId>| RespValue::Array(stores.iter().map(|store| number(store.0)).collect());
-    let fields = [
+    map([
         ("cluster-version", number(version.into())),
         ("leads-controller", number(is_leader.into())),
         ("older", list(older)),
         ("absent", list(absent)),
-    ];
-    RespValue::Map(fields.map(|(name, value)| (RespValue::text(name), value)).into())
+    ])
 }
 
 /// QUORATE STATUS: one map for each replica of this store.
@@ -90,7 +91,19 @@ fn row(status: &ReplicaStatus) -> RespValue {
         Role::Candidate => "candidate",
         Role::PreCandidate => "pre-candidate",
     };
-    let fields = [
+    let saturation = status
+        .saturation
+        .as_ref()
+        .map(Saturation::from)
+        .unwrap_or_default();
+    let client = |client: WaitingClient| {
+        map([
+            ("store", number(client.store)),
+            ("client", RespValue::text(client.client)),
+            ("percent", number(client.percent)),
+        ])
+    };
+    map([
         ("shard", number(status.shard.0)),
         ("replica", number(status.replica.0)),
         ("role", RespValue::text(role)),
@@ -115,13 +128,18 @@ fn row(status: &ReplicaStatus) -> RespValue {
         ("catching-up", RespValue::Bool(status.catching_up)),
         ("held-ms", number(status.held_ms)),
         ("sweep-backlog-ms", number(status.sweep_backlog_ms)),
-    ];
-    RespValue::Map(
-        fields
-            .into_iter()
-            .map(|(name, value)| (RespValue::text(name), value))
-            .collect(),
-    )
+        ("saturated-ms", number(saturation.for_ms)),
+        ("waiting-requests", number(saturation.requests)),
+        ("waited-ms", number(saturation.waited_ms)),
+        (
+            "waiting-clients",
+            RespValue::Array(saturation.clients.into_iter().map(client).collect()),
+        ),
+    ])
+}
+
+fn map<const N: usize>(fields: [(&'static str, RespValue); N]) -> RespValue {
+    RespValue::Map(fields.map(|(name, value)| (RespValue::text(name), value)).into())
 }
 
 /// Redis's integers are signed. Ours stay far below their limit.

@@ -140,6 +140,7 @@ impl Publisher {
         };
         let unconnected = view.stores.iter().filter(|store| !store.up || store.is_relayed);
         let rebuilding = status.shards.iter().filter(|row| row.rebuild.is_some());
+        let saturated = (status.shards.iter()).filter_map(|row| Some((row.shard, row.saturation.clone()?)));
         Some(NodeReport {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             cluster_versions: Some((status.cluster_version.into(), CLUSTER_VERSION_MAX.into())),
@@ -149,6 +150,7 @@ impl Publisher {
             rebuilding: rebuilding.map(|row| row.shard).collect(),
             held_ms: by_shard(|row| row.held_ms),
             sweep_backlog_ms: by_shard(|row| row.sweep_backlog_ms),
+            saturated: saturated.collect(),
             wall_ms: Some(wall_ms),
             archive_age_s: status.archive_age_s,
             is_archive_restorable: view
@@ -351,6 +353,7 @@ fn shard(row: &ReplicaStatus) -> ShardRow {
         catching_up: row.catching_up,
         held_ms: row.held_ms,
         sweep_backlog_ms: row.sweep_backlog_ms,
+        saturation: row.saturation.as_ref().map(Into::into),
     }
 }
 

@@ -492,6 +492,9 @@ impl Reactor {
             processors: self.processors.read(self.times.mono_us),
             ..self.view.view().diagnosis.take_traffic()
         });
+        for (to, unsent) in self.take_unsent() {
+            self.store.still_sending(self.times, to, unsent);
+        }
         self.store.handle(self.times, Input::Tick)?;
         self.expire_client_lists()?;
         self.monitors_tick()?;

@@ -340,6 +340,10 @@ impl Runner for ScriptRunner {
             .set(self.round_began + ROUND + self.limits.time);
     }
 
+    fn elapsed_us(&self) -> u64 {
+        self.round_began.elapsed().as_micros() as u64
+    }
+
     fn has_time(&self) -> bool {
         self.round_began.elapsed() < ROUND
     }

@@ -19,7 +19,7 @@ use serde::{Serialize, Serializer};
 use tokio::sync::{Notify, watch};
 
 use crate::grpc;
-use crate::health::{Copies, Verdict};
+use crate::health::{Copies, Saturation, Verdict};
 use crate::rates::History;
 pub use quorate_resp::histogram::Histogram;
 pub use quorate_resp::latency::Latencies;
@@ -83,6 +83,9 @@ pub struct ShardRow {
     /// For how long the leader has had expired or deleted data to remove.
     #[serde(skip)]
     pub sweep_backlog_ms: u64,
+    /// The work that waits here, if the shard is saturated.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub saturation: Option<Saturation>,
 }
 
 counters! {
@@ -462,6 +465,7 @@ pub(crate) mod tests {
             catching_up: false,
             held_ms: 0,
             sweep_backlog_ms: 0,
+            saturation: None,
         }
     }
 

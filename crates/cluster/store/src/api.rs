@@ -131,12 +131,17 @@ pub struct ClientRequest {
     pub mode: RouteMode,
     /// Which replica may answer, if it is a read.
     pub read_from: ReadFrom,
-    /// Milliseconds until the client must have its answer.
+    /// Milliseconds for which the client waits while nothing that the request waits for makes progress (O5).
     pub timeout_ms: u32,
+    /// Milliseconds after which the request ends despite progress, for a client that has a deadline of its own.
+    pub limit_ms: Option<u32>,
+    /// Who takes turns with other clients (A6), if that is not the stream. It must be the same for a stream's requests.
+    pub client: Option<u64>,
 }
 
 impl ClientRequest {
-    /// A request that the store itself makes of a shard's leader. It has its own stream, and no session.
+    /// A request that the store itself makes of a shard's leader. It has its own stream, and no session. Its deadline is
+    /// fixed, because it drives the store's retries.
     pub(crate) fn own(id: RequestId, target: Target, body: ForwardBody, timeout_ms: u32) -> Self {
         Self {
             id,
@@ -147,7 +152,15 @@ impl ClientRequest {
             mode: RouteMode::Proxy,
             read_from: ReadFrom::Leader,
             timeout_ms,
+            limit_ms: Some(timeout_ms),
+            client: None,
         }
+    }
+
+    /// The number under which the request takes turns. The store's own requests take none.
+    #[inline]
+    pub(crate) fn client_number(&self) -> Option<u64> {
+        (!self.id.is_own()).then(|| self.client.unwrap_or(self.stream))
     }
 }
 
@@ -170,6 +183,10 @@ pub trait FastPath {
         body: &mut ForwardBody,
         timeout_ms: u32,
     ) -> bool;
+    /// Whether so many requests are under way that connections should leave their pipelines in their sockets.
+    fn is_crowded(&self) -> bool {
+        false
+    }
 }
 
 impl std::fmt::Debug for dyn FastPath {
@@ -228,8 +245,8 @@ pub enum Refusal {
     /// The request was not proposed, and meanwhile a later request of its stream took effect.
     #[error("a later command of the connection took effect first")]
     Overtaken,
-    /// The deadline passed while the request waited for earlier ones.
-    #[error("it timed out behind earlier commands; lower the load, or raise request_timeout_ms")]
+    /// The deadline passed while the request waited for earlier ones, or for its turn.
+    #[error("it timed out behind earlier commands that made no progress; see `quorate ctl status`")]
     Behind,
     /// The deadline passed while the request waited for this.
     #[error(transparent)]
@@ -240,7 +257,7 @@ pub enum Refusal {
     /// The request needs more than its shard has: keys or a database. The coordinator can run it (Q3).
     #[error("the request needs data of another shard")]
     NeedsCoordinator(CoordinatorReason),
-    /// Too many requests under way.
+    /// Too many requests are under way for another with a deadline of its own, or the request cannot run yet.
     #[error("too many requests under way")]
     Busy,
     /// The disk of this store, or one that the quorum needs, has too little space left (H1).

@@ -280,8 +280,15 @@ pub struct StoreOptions {
     pub frozen_copy_bytes_max: u64,
     /// Milliseconds for which old versions of transactional keys stay readable. 0 leaves the safe point to clients.
     pub txn_retention_ms: u64,
-    /// Requests of this node's clients that may be under way at a time. More are refused as busy.
+    /// Requests of this node's clients that should be under way at a time. From half as many on the store is
+    /// [crowded](crate::FastPath::is_crowded). Beyond all, requests with a [limit](ClientRequest::limit_ms) are refused.
     pub requests_max: usize,
+    /// The largest window of a shard, in rows: the cost that its leader admits before any of it is applied (A6).
+    pub admitted_rows_max: u64,
+    /// Bytes of writes that a worker has in flight to another store (A10).
+    pub forwarded_bytes_max: usize,
+    /// Read jobs of each kind that a worker always has at the threads. Further ones wait for their client's turn (A11).
+    pub read_jobs_min: usize,
     /// Settings of the controller's schedulers, for the time in which this store leads the controller. `None` switches
     /// them off.
     pub schedule: Option<Policy>,
@@ -329,6 +336,9 @@ impl Default for StoreOptions {
             frozen_copy_bytes_max: 1 << 20,
             txn_retention_ms: 3 * 3_600_000,
             requests_max: 200_000,
+            admitted_rows_max: 1 << 20,
+            forwarded_bytes_max: 32 << 20,
+            read_jobs_min: 8,
             schedule: Some(Policy::default()),
             automatic_first_borders: false,
             hold_upgrades: false,

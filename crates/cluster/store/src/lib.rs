@@ -84,6 +84,7 @@ pub use repair::rebuild::RebuildStatus;
 pub use repair::{inspect, recovery_offline};
 pub use snapshots::log_held_max;
 pub use start::bootstrap::{Bootstrap, first_span};
+pub use store::saturation::{Saturation, WaitingClient};
 pub use store::{ReplicaStatus, Store, obstacles_to_stop, replicas_wanted};
 pub use time::Times;
 pub use users::{Standing, UserCopy};

@@ -6,7 +6,6 @@
 //! outage has lasted for a while, new requests fail immediately.
 
 use crate::io::StoreOptions;
-use crate::pending::deadlines::Deadlines;
 
 /// Election timeouts that a request waits for a majority: 1.5 s at default settings. Common clients give up after 2 s.
 const MAJORITY_TIMEOUTS: u64 = 3;
@@ -19,6 +18,8 @@ pub(crate) struct Outage {
     since_us: u64,
     /// Whether a majority is reachable, so that an election can succeed.
     has_majority: bool,
+    /// When a member was last seen to get ready for the election.
+    progress_us: u64,
 }
 
 impl Outage {
@@ -31,19 +32,33 @@ impl Outage {
                 .filter(|before| !is_back(before))
                 .map_or(now_us, |before| before.since_us),
             has_majority,
+            progress_us: 0,
         }
+    }
+
+    /// O5: an election is not late while a member's disk is busy with what must precede its vote.
+    pub(crate) fn follow(self, progress_us: u64) -> Self {
+        if !self.has_majority {
+            return self;
+        }
+        Self {
+            since_us: self.since_us.max(progress_us),
+            progress_us,
+            ..self
+        }
+    }
+
+    pub(crate) fn progress_us(&self) -> u64 {
+        self.progress_us
     }
 
     /// The outage of a shard that this store does not hold, and whose members know no leader or cannot be reached. Its
     /// beginning is not known, so each request waits for its full time.
     pub(crate) fn elsewhere(has_majority: bool, options: &StoreOptions, now_us: u64) -> Self {
-        let began_now = Self {
-            since_us: now_us,
-            has_majority,
-        };
+        let began_now = Self::update(None, has_majority, now_us);
         Self {
             since_us: now_us.saturating_sub(began_now.wait_us_max(options)),
-            has_majority,
+            ..began_now
         }
     }
 
@@ -60,17 +75,8 @@ impl Outage {
         options.election_timeout_us() * timeouts
     }
 
-    /// Whether a request that arrived at `came_us` should stop waiting.
-    pub(crate) fn ends_wait_of(
-        &self,
-        came_us: u64,
-        options: &StoreOptions,
-        deadlines: &Deadlines,
-        now_us: u64,
-    ) -> bool {
-        if self.has_majority && deadlines.is_held_up(now_us) {
-            return false;
-        }
+    /// Whether a request that arrived, or last saw progress, at `came_us` should stop waiting.
+    pub(crate) fn ends_wait_of(&self, came_us: u64, options: &StoreOptions, now_us: u64) -> bool {
         let wait_us_max = self.wait_us_max(options);
         let lasted_us = now_us.saturating_sub(self.since_us);
         let waited_us = now_us.saturating_sub(came_us);
@@ -86,12 +92,7 @@ mod tests {
     const MS: u64 = 1000;
 
     fn is_over(outage: Outage, came_ms: u64, now_ms: u64) -> bool {
-        outage.ends_wait_of(
-            came_ms * MS,
-            &StoreOptions::default(),
-            &Deadlines::default(),
-            now_ms * MS,
-        )
+        outage.ends_wait_of(came_ms * MS, &StoreOptions::default(), now_ms * MS)
     }
 
     #[test]

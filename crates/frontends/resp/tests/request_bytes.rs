@@ -176,6 +176,7 @@ fn describe(request: &ClientRequest) -> String {
         },
         timeout_ms,
         in_order: false,
+        sender: None,
         session,
         body: request.body.clone(),
     };

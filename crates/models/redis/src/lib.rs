@@ -26,6 +26,7 @@
 //! | `commands` | the declaration and the implementation of each command |
 //! | `apply`, `query` | the entry points for writes and reads |
 //! | `waits` | the leader's part of blocking commands |
+//! | `sizes` | how large a request's values are, for admission control |
 //! | `request` | what a node asks for, where that runs, and how it is encoded |
 //! | `scripts`, `sessions`, `dedicated` | Lua scripts; exactly-once writes; databases with a shard of their own |
 //! | `watches`, `changed_keys` | the leader's part of WATCH and client-side caching |
@@ -92,6 +93,7 @@ pub mod request;
 mod routing;
 pub mod scripts;
 pub mod sessions;
+pub mod sizes;
 mod snapshot;
 mod text;
 pub mod waits;

@@ -2,7 +2,9 @@
 
 use std::time::UNIX_EPOCH;
 
-use quorate_server::health::{ClusterHealth, ControllerLists, Level, Lists, NodeReport, Reports, Verdict};
+use quorate_server::health::{
+    ClusterHealth, ControllerLists, Level, Lists, NodeReport, Reports, Saturation, Verdict,
+};
 use quorate_server::json;
 
 use super::rows::{self, Fields as _, Row, ids, rows};
@@ -165,6 +167,7 @@ fn ask_node(target: &Target, address: &str) -> Result<NodeReport, String> {
         rebuilding: ids(&replicas, "shard", |row| !row.text("rebuild").is_empty()),
         held_ms: by_shard("held-ms"),
         sweep_backlog_ms: by_shard("sweep-backlog-ms"),
+        saturated: replicas.iter().filter_map(Saturation::of_row).collect(),
         wall_ms: number("server_time_usec:").map(|us| us / 1000),
         archive_age_s: number("archive_age_seconds:"),
         is_archive_restorable: number("archive_restorable:") == Some(1),

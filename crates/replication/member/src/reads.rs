@@ -135,11 +135,11 @@ impl<R> Reads<R> {
         !(self.new.is_empty() && self.rounds.is_empty())
     }
 
-    /// Takes the reads that are late, wherever they wait.
-    pub fn take_late(&mut self, is_late: impl Fn(&R) -> bool) -> Vec<R> {
+    /// Takes the reads that are late, wherever they wait. `is_late` may give a read more time instead.
+    pub fn take_late(&mut self, mut is_late: impl FnMut(&mut R) -> bool) -> Vec<R> {
         let mut late = Vec::new();
         for reads in self.rounds.values_mut().chain([&mut self.new]) {
-            let some = reads.extract_if(.., |waiting| is_late(&waiting.read));
+            let some = reads.extract_if(.., |waiting| is_late(&mut waiting.read));
             late.extend(some.map(|waiting| waiting.read));
         }
         self.rounds.retain(|_, reads| !reads.is_empty());

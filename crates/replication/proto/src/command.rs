@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::codec::{DecodeError, Reader, Wire, bytes_len, only, put_varint, varint_len};
 use crate::op::TAG_SPLIT;
-use crate::{Feature, Op, Publication, Ran, Run, SessionWrite, SetExpiry};
+use crate::{Feature, Op, Publication, Run, SessionWrite, SetExpiry, Work};
 
 /// What a log entry carries: one write, and the times that applying it needs, so that every replica gets the same
 /// result.
@@ -254,13 +254,12 @@ fn op_len_hint(op: &Op) -> usize {
         Op::CompareAndSet { expected, value, .. } => expected.len() + value.len(),
         Op::SetAllIfAbsent { pairs } => pairs.iter().map(|(_, value)| value.len() + 4).sum(),
         Op::Sets { sets, .. } => sets.bytes().len(),
-        Op::Each(pairs) => pairs
-            .iter()
-            .map(|(_, value)| value.as_ref().map_or(0, Bytes::len) + 4)
-            .sum(),
+        Op::Each(pairs) => values_len(pairs),
+        Op::Prepare(prepare) => changes_len(&prepare.changes, &prepare.publications),
+        Op::CrossShard(request) => request.work.bytes(),
         Op::Load { records, .. } => records.len(),
         Op::Ordered(write) => write.bytes(),
-        Op::Ran(ran) => effects_len(ran),
+        Op::Ran(ran) => changes_len(&ran.changes, &ran.publications) + ran.reply.as_bytes().len(),
         Op::Run(run) => arguments_len(run),
         Op::RunIn(run_in) => arguments_len(&run_in.run),
         _ => 0,
@@ -268,11 +267,28 @@ fn op_len_hint(op: &Op) -> usize {
     16 + op.keys().map(Bytes::len).sum::<usize>() + values
 }
 
-fn effects_len(ran: &Ran) -> usize {
-    let row_len =
-        |(row, value): &(Bytes, Option<Bytes>)| row.len() + value.as_ref().map_or(0, Bytes::len) + 4;
-    let rows: usize = ran.changes.iter().map(row_len).sum();
-    rows + ran.publications.iter().map(Publication::bytes).sum::<usize>() + ran.reply.as_bytes().len()
+impl Work {
+    /// About how many bytes its arguments have.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        match self {
+            Work::Run { run, .. } => arguments_len(run),
+            Work::Each(pairs) => changes_len(pairs, &[]),
+            Work::Settle { .. } | Work::Moment { .. } => 0,
+        }
+    }
+}
+
+fn values_len(pairs: &[(Bytes, Option<Bytes>)]) -> usize {
+    let values = pairs
+        .iter()
+        .map(|(_, value)| value.as_ref().map_or(0, Bytes::len) + 4);
+    values.sum()
+}
+
+fn changes_len(rows: &[(Bytes, Option<Bytes>)], publications: &[Publication]) -> usize {
+    let keys: usize = rows.iter().map(|(row, _)| row.len()).sum();
+    keys + values_len(rows) + publications.iter().map(Publication::bytes).sum::<usize>()
 }
 
 fn arguments_len(run: &Run) -> usize {

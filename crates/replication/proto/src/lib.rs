@@ -118,9 +118,10 @@ pub use op::{ExpireCondition, Op, Ran, Run, RunIn, Split};
 pub use operations::{OperationRow, OperationState, Reason, Task};
 pub use oracle::{OracleAnswer, OracleQuery};
 pub use peer::{
-    BULK_ANSWER_BYTES_MIN, CoordinatorReason, Delay, ForwardBody, Outcome, PeerMessage, RaftEnvelope,
-    Request, Response, SessionRefusal, SnapshotAck, SnapshotChunk, SnapshotHeader, SnapshotReport,
-    SnapshotRequest, SnapshotState, StoreHealth, TermAnswer, TermQuery, UnknownReason, Unsent,
+    BULK_ANSWER_BYTES_MIN, CatchingUp, CoordinatorReason, Delay, ForwardBody, Outcome, PeerMessage,
+    RaftEnvelope, Request, Response, Sender, SessionRefusal, SnapshotAck, SnapshotChunk, SnapshotHeader,
+    SnapshotReport, SnapshotRequest, SnapshotState, StoreHealth, TermAnswer, TermQuery, UnknownReason,
+    Unsent,
 };
 pub use placement::{Config, Delta, GroupId, Groups, MoveRow, Place, PlacementCommand, PlannedMove};
 pub use probes::{ChangedKeys, Echo, EntryMark, Probe, ShardProgress};

@@ -142,6 +142,8 @@ wire! {
         Merge(Box<MergeMessage>) = 212,
         /// A leader passes its watched keys on to the store that is about to lead them.
         Watches(Box<crate::WatchTable>) = 213,
+        /// A follower that has not stored or applied all that it has got tells its leader at each tick how it gets on.
+        CatchingUp(CatchingUp) = 214,
     }
 
     /// A Raft message of one shard.
@@ -165,15 +167,39 @@ wire! {
         pub shard: ShardId,
         /// The shard's epoch as the sender knows it. An outdated one may get [`Outcome::StaleEpoch`].
         pub epoch: Epoch,
-        /// Milliseconds until the client stops waiting.
+        /// Milliseconds until the client stops waiting, unless it hears of progress.
         pub timeout_ms: u32,
         /// Earlier requests of the same client connection are in flight to the receiver. This one must not overtake
         /// them, and if it is a read, they must be answered first.
         pub in_order: bool,
         /// A write's identity for exactly-once execution, which makes it safe to resend.
         pub session: Option<Session>,
+        /// Who asks. Told to peers that know [`Admission`](crate::Feature::Admission).
+        pub sender: Option<Sender> as Added,
         /// What is asked.
         pub body: ForwardBody,
+    }
+
+    /// The client behind a forwarded request, and how long it waits.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct Sender {
+        /// The number by which the client takes turns with others. `None` for a request of the store itself.
+        pub client: Option<u64>,
+        /// Milliseconds for which it waits without progress (O5).
+        pub timeout_ms: u32,
+        /// By how many milliseconds progress may postpone the request's deadline; `None` without a limit.
+        pub spare_ms: Option<u32>,
+    }
+
+    /// How far a follower is with its shard's log (A9). Without a leader: the sender's vote waits for its busy disk (O5).
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct CatchingUp {
+        /// The shard.
+        pub shard: ShardId,
+        /// The last entry that the follower has applied.
+        pub applied: Index,
+        /// Milliseconds since it last made progress.
+        pub idle_ms: u32,
     }
 
     /// The body of a request to a shard's leader.
@@ -237,8 +263,8 @@ wire! {
         } = 73,
         /// Like [`Outcome::Late`], when the cause is known. Sent from [`RefusalReasons`](crate::Feature::RefusalReasons) on.
         Delayed(Delay) = 75,
-        /// Not final: the leader is working on a long command, and another response follows. Extends the request's
-        /// deadline by this many milliseconds (A5).
+        /// Not final: what the request waits for makes progress, and another response follows. The request has this
+        /// many milliseconds left from now on (O5).
         Working(u32) = 127,
     }
 }
@@ -271,10 +297,10 @@ wire! {
         #[error("it timed out behind a script in its shard; find that in SLOWLOG and shorten it, or raise request_timeout_ms")]
         Script = 1,
         /// The locks of a cross-shard transaction.
-        #[error("it timed out on keys that a transaction over shards had locked; give that transaction's keys one hash tag, or raise request_timeout_ms")]
+        #[error("it timed out on keys that a transaction over shards had locked; see `quorate ctl status`")]
         Lock = 2,
         /// Its own turn or end at a coordinator.
-        #[error("the transaction over shards timed out at its coordinator; give its keys one hash tag, or raise request_timeout_ms")]
+        #[error("the transaction over shards timed out at its coordinator; see `quorate ctl status`, or give its keys one hash tag")]
         Coordinator = 3,
         /// The thread that reads its rows.
         #[error("the read timed out waiting for the disk or for a thread; raise cache_bytes or request_timeout_ms")]

@@ -304,6 +304,7 @@ fn queries_have_the_bytes_that_are_documented() {
             },
             timeout_ms: 5,
             in_order: false,
+            sender: None,
             session: None,
             body: ForwardBody::Read(Query::Control(query)),
         });

@@ -32,7 +32,9 @@ fn check(file: &str, cases: &[Case], decode: impl Fn(Bytes) -> Result<String, De
         writeln!(
             text,
             "# {}\n{}: {hex}",
-            shown_with_slots(&case.shown).replace("border: slot ", "slot: "),
+            shown_with_slots(&case.shown)
+                .replace("border: slot ", "slot: ")
+                .replace(" sender: None,", ""),
             case.name
         )
         .expect("a string takes everything");
@@ -270,6 +272,7 @@ fn directed_messages_and_one_phase_commits() {
             epoch: quorate_proto::Epoch::default(),
             timeout_ms: 500,
             in_order: false,
+            sender: None,
             session: None,
             body,
         })
@@ -965,6 +968,7 @@ fn an_archivers_requests_and_records() {
             epoch,
             timeout_ms: 2_000,
             in_order: false,
+            sender: None,
             session: None,
             body,
         })
@@ -1067,4 +1071,43 @@ fn dropped_answers() {
         }],
         |bytes| SessionRow::decode(&bytes).map(|row| format!("{row:?}")),
     );
+}
+
+#[test]
+fn turns_and_progress() {
+    let request = |client, spare_ms| {
+        PeerMessage::Request(Request {
+            id: 1,
+            shard: ShardId(3),
+            epoch: Epoch {
+                conf_ver: 2,
+                version: 5,
+            },
+            timeout_ms: 2_000,
+            in_order: false,
+            session: None,
+            sender: Some(Sender {
+                client,
+                timeout_ms: 2_750,
+                spare_ms,
+            }),
+            body: ForwardBody::Read(Query::Barrier),
+        })
+    };
+    let report = CatchingUp {
+        shard: ShardId(3),
+        applied: Index(300),
+        idle_ms: 40,
+    };
+    let messages = [
+        ("of a client", request(Some(17), None)),
+        ("of the store", request(None, Some(3_000))),
+        ("catching up", PeerMessage::CatchingUp(report)),
+    ];
+    let cases = peer_cases(
+        messages
+            .map(|(name, message)| (name.to_owned(), message))
+            .into_iter(),
+    );
+    check("turns.hex", &cases, decode_peer);
 }

@@ -14,10 +14,11 @@ use quorate_acl::{Login, SlowHash};
 use quorate_api::{
     Access, Admission, Attempt, Audit, Denied, Done, Expected, Fault, Outcome, Refusal, Request, ordered, who,
 };
-use quorate_proto::{KeySpace, Subject};
+use quorate_proto::{ForwardBody, KeySpace, Subject};
 use quorate_store::{ClientOutcome, ClientRequest, ReadFrom, RequestId, RouteMode, ShardRoute};
 
 use super::{Call, CallSender, Proof};
+use crate::client_numbers;
 use crate::users::logins::Credentials;
 
 /// Request ids from this one on belong to no client connection. The id of a call has the worker in its low bits, and a
@@ -28,6 +29,9 @@ const NEW_CLUSTER: &str =
     "LOADING a new cluster serves ordered keys as soon as all its first nodes have connected";
 const WORKER_BITS: u32 = 8;
 const NUMBERS: u64 = 1 << (31 - WORKER_BITS);
+
+/// A call ends after this many timeouts even if it makes progress, because its client has a deadline of its own.
+pub(crate) const TIMEOUTS_MAX: u32 = 2;
 
 /// The worker that owns the call with this id. `None` if the id does not belong to a call.
 pub(crate) fn worker_of(id: RequestId) -> Option<usize> {
@@ -228,7 +232,13 @@ impl Calls {
         if let Some(audit) = &active.audit {
             audit.log("begun");
         }
-        let id = self.next_id();
+        let (id, client) = (
+            self.next_id(),
+            client_numbers::of_caller(active.call.caller.address),
+        );
+        // A change of shards goes on when its caller has stopped waiting.
+        let is_limited = !matches!(prepared.body, ForwardBody::Manage(_));
+        let limit_ms = is_limited.then(|| context.timeout_ms.saturating_mul(TIMEOUTS_MAX));
         self.in_store.insert(id, (active, prepared.expected));
         let request = Box::new(ClientRequest {
             id,
@@ -239,6 +249,8 @@ impl Calls {
             mode: RouteMode::Proxy,
             read_from,
             timeout_ms: context.timeout_ms,
+            limit_ms,
+            client: Some(client),
         });
         Some(match answer_bytes_max {
             Some(bytes_max) => Step::ReadWithin(request, bytes_max),

@@ -231,17 +231,17 @@ settings! {
         clients_bytes_max: Size as u64 = ByteSize(memory::usable_bytes() / 4).max(ByteSize::mib(128))
             => "a quarter of the machine's or the container's memory",
             in ByteSize::mib(128)..=ByteSize::gib(1 << 20);
-        /// Timeout of a command; after it, the client gets an error.
+        /// Time without progress after which a command gets an error.
         ///
         /// The error says whether the command was applied, not applied, or unknown. It comes sooner if [there is no
-        /// leader](../guarantees.md#without-a-leader). A command of more than 1 MiB gets as much again for each 16 MiB.
+        /// leader](../guarantees.md#without-a-leader). A command that [waits for its turn](consistency.md#timeouts) does not time out.
         request_timeout_ms: Milliseconds as u32 = 5000, in 100..=600_000;
     }
 
     "Scripts" {
         /// Timeout after which a script is aborted and rolled back.
         ///
-        /// The writes of its shard wait meanwhile, so keep it well below `request_timeout_ms`.
+        /// The writes of its shard wait meanwhile.
         script_timeout_ms: Milliseconds as u32 = 3000, in 10..=600_000;
         /// Memory that a script may use; if it needs more, it is aborted.
         ///

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::rows::Row;
+use super::saturation::Saturation;
 
 /// The lists of the controller, and of the node that was asked.
 #[derive(Clone, Default)]
@@ -59,6 +60,8 @@ pub struct NodeReport {
     pub held_ms: Vec<(u64, u64)>,
     /// Shards, each with the time for which it has had expired or deleted data to remove.
     pub sweep_backlog_ms: Vec<(u64, u64)>,
+    /// The shards that are saturated there.
+    pub saturated: Vec<(u64, Saturation)>,
     /// Its wall clock.
     pub wall_ms: Option<u64>,
     /// The age of the archive that is furthest behind.

@@ -88,6 +88,32 @@ fn what_only_the_stores_themselves_know_is_a_problem_too() {
 }
 
 #[test]
+fn a_lasting_saturation_is_a_warning_that_names_the_heaviest_clients() {
+    let saturation = |for_ms, waited_ms| Saturation {
+        for_ms,
+        requests: 240,
+        waited_ms,
+        clients: vec![WaitingClient {
+            store: 3,
+            client: "id=17".to_owned(),
+            percent: 98,
+        }],
+    };
+    let mut facts = Facts::new(3, 3);
+    facts.report(1).saturated = vec![(1, saturation(1_999, 9_000))];
+    assert_eq!(facts.verdict().level, Level::Well);
+    facts.report(2).saturated = vec![(2, saturation(12_000, 3_140)), (3, saturation(50_000, 200))];
+    assert_eq!(facts.verdict().headline, "serving, but overloaded");
+    assert_eq!(
+        facts.verdict().warnings(),
+        [
+            "shard 2 has been saturated for 12 s, like 1 other: 240 requests wait for up to 3.1 s, \
+          98 % from id=17 at store 3; see docs/diagnosis.md"
+        ]
+    );
+}
+
+#[test]
 fn a_held_upgrade_is_a_warning_until_one_store_has_switched() {
     let mut facts = Facts::new(3, 3);
     for report in facts.reports.values_mut().flatten() {

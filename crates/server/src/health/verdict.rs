@@ -9,6 +9,7 @@ use super::disks;
 use super::phrases::{counted, named, subject};
 use super::replicas::has_leader;
 use super::rows::unknown_slots;
+use super::saturation;
 use crate::agreement::DISAGREEMENT;
 
 /// The kinds of findings that mean that some writes cannot be restored.
@@ -108,6 +109,7 @@ impl ClusterHealth {
                 "serving, but not all can be restored"
             }
             Level::Warning if has(&["zone"]) => "serving, but not safe from the loss of a zone",
+            Level::Warning if has(&["saturated"]) => "serving, but overloaded",
             Level::Warning => "all is well, but for the warnings",
             Level::Well => "all is well",
         };
@@ -195,6 +197,12 @@ impl ClusterHealth {
 
     fn add_warnings(&self, verdict: &mut Verdict) {
         use Level::Warning;
+        let saturated = self
+            .reports
+            .values()
+            .flatten()
+            .flat_map(|report| &report.saturated);
+        verdict.add(Warning, "saturated", saturation::finding(saturated));
         verdict.add(Warning, "zone", self.zones.warnings.clone());
         verdict.add(Warning, ARCHIVE_LATE, self.copies.late_archives());
         verdict.add(Warning, ARCHIVE_INCOMPLETE, self.copies.incomplete_archives());

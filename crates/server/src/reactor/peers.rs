@@ -239,7 +239,6 @@ impl Reactor {
 
     /// This worker's messages that still wait for a link which has sent bytes since the last call, each with the store that
     /// it is for. The first worker's include those that it sends for the others (K5).
-    #[expect(dead_code, reason = "the store does not ask for them yet")]
     pub(super) fn take_unsent(&mut self) -> Vec<(StoreId, Unsent)> {
         let mut unsent = Vec::new();
         if let Some(links) = &mut self.links {

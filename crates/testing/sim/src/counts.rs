@@ -140,6 +140,8 @@ counts! {
         waits: u64,
         /// Reads that were deferred, and that their session has resumed.
         deferred_reads: u64,
+        /// Commands of an overloading client that succeeded after more than their timeout, in runs without faults.
+        long_waits: u64,
         /// Log batches that became durable before an older, larger one.
         log_overtakes: u64,
         /// Messages between nodes of different releases.

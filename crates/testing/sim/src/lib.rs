@@ -25,6 +25,7 @@
 //! | `ordered` | workload and checkers for ordered (TiKV) keys |
 //! | `transactions` | workload and checkers for cross-shard transactions |
 //! | `limits` | workload and checks for the size limits |
+//! | `crowd` | workload and checks for overload |
 //! | `archiver` | an archiver, and the checks of what it can restore |
 //! | `operators` | administrative requests |
 //! | `oracle` | invariants that are checked after every step |
@@ -41,6 +42,7 @@ mod batch;
 mod checker;
 mod cluster;
 mod counts;
+mod crowd;
 mod faults;
 mod heal;
 mod limits;
@@ -73,8 +75,8 @@ pub use counts::{
 };
 pub use heal::Recovery;
 pub use plan::{
-    BulkPlan, ClientNetPlan, Delays, DiskPlan, Fault, LoadPlan, NetPlan, Options, OrderedPlan, Plan, Profile,
-    QueuePlan, Size, TransactionPlan, UpgradePlan,
+    BulkPlan, ClientNetPlan, CrowdPlan, Delays, DiskPlan, Fault, Heavy, LoadPlan, NetPlan, Options,
+    OrderedPlan, Plan, Profile, QueuePlan, Size, TransactionPlan, UpgradePlan,
 };
 pub use prices::{Item, Prices, real_prices};
 pub use run::{Failure, Report, run, run_recorded};

@@ -8,6 +8,7 @@ use quorate_store::{Bootstrap, ClientOutcome, RequestId, ShardRoute};
 use crate::archiver::Archiver;
 use crate::cluster::{Clock, Cluster, Event, Network, Node, Sim, Turn};
 use crate::counts::Counts;
+use crate::crowd::Crowd;
 use crate::faults::Faults;
 use crate::limits::{self, Limits};
 use crate::load::Load;
@@ -35,6 +36,7 @@ pub struct World {
     pub(crate) ordered: Ordered,
     pub(crate) transactions: Transactions,
     limits: Limits,
+    pub(crate) crowd: Crowd,
     pub(crate) archiver: Archiver,
     pub(crate) operators: Operators,
     pub(crate) faults: Faults,
@@ -75,6 +77,7 @@ impl World {
             ordered,
             limits: Limits::new(&mut cluster, &mut transactions),
             transactions,
+            crowd: Crowd::new(&mut cluster),
             archiver: Archiver::new(seed, &mut cluster),
             cluster,
             oracles,
@@ -239,6 +242,7 @@ impl World {
             Event::Queues(step) => self.queues.go_on(cluster, step),
             Event::Ordered(step) => return self.ordered.go_on(cluster, step),
             Event::Transactions => return self.transactions.go_on(cluster),
+            Event::Crowd => return self.crowd.go_on(cluster),
             Event::Archiver => return self.archiver.go_on(cluster),
             Event::TakeIds => operators.ids.take(cluster),
             Event::ChangeUsers => operators.users.change(cluster),

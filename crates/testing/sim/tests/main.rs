@@ -2,6 +2,10 @@
 
 #![allow(clippy::unwrap_used, reason = "in tests an unwrap is an assertion")]
 
+#[macro_use]
+mod seeded_scenes;
+
+mod admission;
 mod bad_disks;
 mod batches;
 mod damage;

@@ -25,6 +25,7 @@ fn simulate(profile: Profile, seeds: std::ops::Range<u64>, options: &Options) {
         Profile::Limits => assert_limits_are_met(&summary, summary.runs),
         Profile::Ordered => assert_ordered_keys_are_judged(&summary, summary.runs),
         Profile::Followers => assert_followers_serve(&summary, 100),
+        Profile::Overload => assert_clients_wait_long(&summary),
         Profile::Everything => assert_everything_is_reached(&summary),
         Profile::Queues => {
             assert_groups_are_judged(&summary);
@@ -82,6 +83,16 @@ fn assert_restores_are_compared(summary: &Summary) {
     let seen = summary.counts.archive;
     assert!(seen.restores * 8 > summary.runs, "{seen:?}");
     assert!(seen.shards_compared * 2 > seen.shards_restored, "{seen:?}");
+}
+
+/// No property would notice that the crowd is served within its timeout.
+fn assert_clients_wait_long(summary: &Summary) {
+    let waits = summary.counts.coverage.long_waits;
+    assert!(
+        waits > 50 * summary.runs,
+        "{waits} long waits in {} runs",
+        summary.runs
+    );
 }
 
 fn assert_followers_serve(summary: &Summary, one_in: u64) {
@@ -268,6 +279,11 @@ fn splits_seeds() {
 #[ignore = "long"]
 fn placement_seeds() {
     simulate(Profile::Placement, 0..12, &Options::short());
+}
+
+#[test]
+fn overload_seeds() {
+    simulate(Profile::Overload, 0..16, &Options::short());
 }
 
 #[test]

@@ -20,24 +20,7 @@ type Played = Result<(), Violation>;
 /// The time between two heartbeats of a store, with ticks of 20 ms.
 const BEAT_US: u64 = 400 * MILLISECOND;
 
-macro_rules! scenes {
-    ($($scene:ident)+) => {
-        /// All scenes, for the search for mutants.
-        #[allow(dead_code, reason = "the tests call each scene directly")]
-        pub(crate) const SCENES: &[fn(u64) -> Played] = &[$($scene),+];
-
-        #[cfg(test)]
-        mod tests {
-            $(#[test]
-            fn $scene() {
-                // Even seeds have several workers.
-                (1..=quorate_testing::effort(2, 6)).try_for_each(super::$scene).unwrap();
-            })+
-        }
-    };
-}
-
-scenes! {
+seeded_scenes! {
     sizes_follow_whatever_changes_the_keys
     rising_keys_leave_full_regions_whose_sizes_follow_deletes
     a_region_is_split_where_its_load_divides

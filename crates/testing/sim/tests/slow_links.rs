@@ -8,23 +8,7 @@ use quorate_store::{Notice, kv};
 
 type Played = Result<(), Violation>;
 
-macro_rules! scenes {
-    ($($scene:ident)+) => {
-        #[allow(dead_code, reason = "the search for mutants runs them")]
-        pub(crate) const SCENES: &[fn(u64) -> Played] = &[$($scene),+];
-
-        #[cfg(test)]
-        mod tests {
-            $(#[test]
-            fn $scene() {
-                // Even seeds have several workers.
-                (1..=quorate_testing::effort(2, 8)).try_for_each(super::$scene).unwrap();
-            })+
-        }
-    };
-}
-
-scenes! {
+seeded_scenes! {
     large_entries_of_several_shards_wait_for_each_other
     heartbeats_pass_a_backlog_of_medium_messages
     small_appends_pass_the_large_ones_of_many_shards

@@ -40,6 +40,9 @@ pub(crate) struct Health {
     pub(super) peers: BTreeMap<StoreId, (StoreHealth, u64)>,
     /// The last tick in which the engine was durable as far as requested, or became more durable.
     pub(super) durable_tick: u64,
+    /// The engine's progress with its flushes at the last tick, and whether it had risen since the one before.
+    pub(super) flushed: u64,
+    pub(crate) is_flushing: bool,
 }
 
 /// The health of a store, for operators.

@@ -53,6 +53,8 @@ impl Host {
 
     pub(crate) fn health_tick(&mut self) {
         let (ticks, tick_us) = (self.ticks(), self.options.tick_us);
+        let flushed = self.engine.flush_progress();
+        self.health.is_flushing = std::mem::replace(&mut self.health.flushed, flushed) != flushed;
         if !self.durability.is_requested() {
             self.health.durable_tick = ticks;
         }
@@ -135,7 +137,7 @@ impl Host {
                 ops: Vec::new(),
                 sync: true,
             };
-            self.push_log_write((LogToken(self.turn.last_token().0 + 1), probe), 0);
+            self.push_log_write((LogToken(self.turn.last_token().0 + 1), probe), false);
         }
     }
 

@@ -1,16 +1,10 @@
-//! Starts background jobs, which the driver (the server or the simulator) runs on its thread pools, and extends the
-//! deadlines of requests that wait for them.
+//! Starts background jobs, which the driver (the server or the simulator) runs on its thread pools.
 
-use quorate_proto::{Feature, Outcome};
 use quorate_storage::engine::EngineError;
 
 use super::Host;
 use crate::pending::jobs::{Awaited, Job, JobKind, Wake};
 use crate::pending::search::{Rows, Search, Searcher};
-use crate::pending::waiters::Waiter;
-
-/// The time that a request gets while a long job works for it. It is renewed when half is left.
-const PROLONGED_MS: u32 = 4_000;
 
 impl Host {
     /// Queues `work` for another thread. `wake` says whom to resume when it ends.
@@ -20,6 +14,18 @@ impl Host {
         wake: Wake,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Awaited<T> {
+        let (job, awaited) = self.make_job(kind, wake, work);
+        self.out.jobs.push(job);
+        awaited
+    }
+
+    /// Like [`Self::begin_job`], for a job that the caller hands to the driver later.
+    pub(crate) fn make_job<T: Send + 'static>(
+        &mut self,
+        kind: JobKind,
+        wake: Wake,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> (Job, Awaited<T>) {
         *match kind {
             JobKind::Short => &mut self.counters.short_jobs,
             JobKind::Medium => &mut self.counters.medium_jobs,
@@ -28,26 +34,7 @@ impl Host {
             JobKind::Background => &mut self.counters.background_jobs,
         } += 1;
         self.counters.jobs += 1;
-        let (job, awaited) = Job::new(kind, wake, work);
-        self.out.jobs.push(job);
-        awaited
-    }
-
-    /// Moves the deadline of a request that waits for a long job, here and at the store that has forwarded it.
-    pub(crate) fn prolong(&mut self, waiter: &Waiter, deadline_us: &mut u64, now_us: u64) {
-        let more_us = 1_000 * u64::from(PROLONGED_MS);
-        if *deadline_us > now_us + more_us / 2 {
-            return;
-        }
-        if let Waiter::Peer { store, id } = *waiter {
-            if store != self.id() && !self.knows(Feature::LargeKeys) {
-                return;
-            }
-            self.answer(Waiter::Peer { store, id }, Outcome::Working(PROLONGED_MS));
-        } else {
-            self.counters.prolonged += 1;
-        }
-        *deadline_us = now_us + more_us;
+        Job::new(kind, wake, work)
     }
 
     /// Drops a large value on another thread, because freeing it would stall this one.

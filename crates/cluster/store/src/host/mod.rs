@@ -9,6 +9,7 @@
 //! | `turn` | the replicas and log records that wait for the end of the turn |
 //! | `pending_actions` | work that one part leaves for another |
 //! | `jobs` | work for other threads |
+//! | `progress` | tells waiting clients that their requests get on |
 //! | `durability` | steps that wait until something is durable |
 //! | `spaces` | unused key prefixes, and garbage collection of abandoned ones |
 //! | `health`, `health_checks` | full, slow and hung disks (rules H) |
@@ -26,6 +27,7 @@ mod panics;
 mod peers;
 pub(crate) mod pending_actions;
 pub(crate) mod process;
+mod progress;
 mod round_trips;
 mod slow_disk;
 pub(crate) mod spaces;
@@ -38,7 +40,7 @@ use quorate_model_common::Spaces;
 use quorate_proto::{Answer, CommandError, Feature, Outcome, PeerMessage, Response, UnknownReason};
 use quorate_request::Span;
 use quorate_storage::engine::{BatchSeq, Engine, EngineError, WriteBatch};
-use quorate_storage::log::LogOp;
+use quorate_storage::log::{LogBatch, LogOp};
 use quorate_storage::{ShardId, StoreId};
 
 use self::durability::{Durability, Next};
@@ -56,9 +58,8 @@ use crate::error::StoreError;
 use crate::io::{Effects, StoreOptions};
 use crate::model::garbage::{self, Garbage};
 use crate::model::rsm::CONTROLLER;
-use crate::pending::deadlines::Deadlines;
+use crate::pending::cost::Costs;
 use crate::pending::read_budget::ReadBudget;
-use crate::pending::routed::Ticket;
 use crate::pending::waiters::Waiter;
 use crate::pending::waiting::{Interruption, Timeouts, Waiting};
 use crate::records::versions::{self, ClusterVersion};
@@ -82,7 +83,7 @@ pub(crate) struct Host {
     pub(crate) peers: PeerTable,
     pub(crate) round_trips: RoundTrips,
     pub(crate) health: Health,
-    pub(crate) deadlines: Deadlines,
+    pub(crate) costs: Costs,
     pub(crate) version: ClusterVersion,
     pub(crate) counters: Counters,
     pub(crate) durability: Durability,
@@ -114,7 +115,7 @@ impl Host {
             peers: PeerTable::default(),
             round_trips: RoundTrips::default(),
             health: Health::default(),
-            deadlines: Deadlines::default(),
+            costs: Costs::default(),
             counters: Counters::default(),
             durability: Durability::default(),
             has_subscribers: false,
@@ -217,20 +218,21 @@ impl Host {
     }
 
     /// Hands this event-loop iteration's log writes to the driver.
-    pub(crate) fn give_to_log(&mut self, times: Times, writes: LogWrites) {
+    pub(crate) fn give_to_log(&mut self, writes: LogWrites) {
         let (shared, large) = writes.finish();
         if let Some(write) = shared {
-            self.push_log_write(write, 0);
+            self.push_log_write(write, false);
         }
         for write in large {
-            let allowance_us = self.deadlines.large_write(&write.1, times.mono_us);
-            self.push_log_write(write, allowance_us);
+            self.push_log_write(write, true);
         }
     }
 
-    /// Hands one write to the driver. It may take `allowance_us` because of its size, however good the disk is.
-    fn push_log_write(&mut self, write: LogWrite, allowance_us: u64) {
-        self.health.syncs.given(write.0, allowance_us);
+    /// Hands one write to the driver. A large one is slow because of its size, however good the disk is.
+    fn push_log_write(&mut self, write: LogWrite, is_large: bool) {
+        self.health
+            .syncs
+            .given(write.0, appended_bytes(&write.1), is_large);
         self.turn.log_given(write.0);
         self.out.log.push(write);
     }
@@ -292,16 +294,10 @@ impl Host {
 
     pub(crate) fn timeouts(&self, times: Times) -> Timeouts {
         Timeouts {
-            deadlines: self.deadlines,
             now_us: times.mono_us,
+            running_us: if self.health.is_hung() { 0 } else { times.mono_us },
             tick_us: self.options.tick_us,
         }
-    }
-
-    /// Ends a client's request that a leader here had taken.
-    pub(crate) fn finish(&mut self, ticket: Ticket, outcome: ClientOutcome) {
-        self.actions
-            .tell_requests(RequestEvent::Finished(ticket, outcome));
     }
 
     /// Writes records; `None` removes one.
@@ -357,4 +353,12 @@ impl Host {
         let changes = vec![versions::record(*highest)];
         self.engine.write(WriteBatch { changes })
     }
+}
+
+fn appended_bytes(batch: &LogBatch) -> u64 {
+    let appended = batch.ops.iter().flat_map(|op| match op {
+        LogOp::Append { entries, .. } => &entries[..],
+        _ => &[],
+    });
+    appended.map(|entry| entry.payload.len() as u64).sum()
 }

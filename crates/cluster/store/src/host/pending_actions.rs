@@ -34,8 +34,8 @@ pub(crate) enum RequestEvent {
     ForFollower(Box<FollowerRead>),
     /// An attempt at the request has ended.
     AttemptEnded(Waiter, Outcome),
-    /// The request has ended with this outcome.
-    Finished(Ticket, ClientOutcome),
+    /// What the request waits for has made progress at this time.
+    Progressed(Ticket, u64),
     /// The request was not proposed, and can be tried again.
     NotProposed(Box<Routed>),
     /// The slot of a queue's requests belongs to another shard by now. Store `by` has reported these shards.

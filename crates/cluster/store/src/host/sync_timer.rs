@@ -12,12 +12,20 @@ use crate::workers::notes::SyncTimes;
 /// The mean sync time is forgotten after this many microseconds without a sync.
 const STALE_US: u64 = 2_000_000;
 
+/// The slowest disk that counts as healthy takes this long for a MiB, and at most that long for one write.
+const US_PER_MIB: u64 = 390_625;
+const WRITE_US_MAX: u64 = 25_000_000;
+
+fn time_to_write_us(bytes: u64) -> u64 {
+    ((bytes >> 20) * US_PER_MIB).min(WRITE_US_MAX)
+}
+
 /// Turns the log's writes and syncs into [`SyncTimes`].
 #[derive(Debug, Default)]
 pub(crate) struct SyncTimer {
     times: SyncTimes,
-    /// The writes that may not be durable yet, each with the microseconds that it may take because of its size.
-    pending: VecDeque<(LogToken, u64)>,
+    /// The writes that may not be durable yet, each with its bytes and whether it is one large entry.
+    pending: VecDeque<(LogToken, u64, bool)>,
     /// Microseconds since the log completed a write, or got one while it was idle.
     quiet_us: u64,
     /// Microseconds since the last sync or probe.
@@ -33,17 +41,22 @@ impl SyncTimer {
         self.times
     }
 
-    /// The log got a write. The first `allowance_us` of waiting for it say nothing about the disk.
-    pub(crate) fn given(&mut self, token: LogToken, allowance_us: u64) {
+    /// The log got a write. If it is a large one, the time that its size takes says nothing about the disk.
+    pub(crate) fn given(&mut self, token: LogToken, bytes: u64, is_large: bool) {
         if self.pending.is_empty() {
             self.quiet_us = 0;
         }
-        self.pending.push_back((token, allowance_us));
+        self.pending.push_back((token, bytes, is_large));
+    }
+
+    /// Whether the log has so much to write that a healthy disk may still be at it. A sync shows no progress before it ends.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.quiet_us < time_to_write_us(self.pending.iter().map(|(_, bytes, _)| bytes).sum())
     }
 
     /// All writes up to `token` are durable.
     pub(crate) fn written(&mut self, token: LogToken) {
-        while self.pending.front().is_some_and(|(first, _)| *first <= token) {
+        while self.pending.front().is_some_and(|(first, ..)| *first <= token) {
             self.pending.pop_front();
         }
         self.quiet_us = 0;
@@ -51,7 +64,7 @@ impl SyncTimer {
 
     /// The write `token` has become durable before a larger one.
     pub(crate) fn overtaken(&mut self, token: LogToken) {
-        self.pending.retain(|(other, _)| *other != token);
+        self.pending.retain(|(other, ..)| *other != token);
         self.quiet_us = 0;
     }
 
@@ -61,7 +74,8 @@ impl SyncTimer {
 
     /// Updates the figures. A sync of `stall_us` or more shows in them at once, any other at the end of its round.
     pub(super) fn tick(&mut self, tick_us: u64, stall_us: u64, ends_round: bool) {
-        let allowance_us = self.pending.front().map(|(_, us)| *us);
+        let allowance_us = (self.pending.front())
+            .map(|&(_, bytes, is_large)| if is_large { time_to_write_us(bytes) } else { 0 });
         self.times.waited_us = allowance_us.map_or(0, |us| self.quiet_us.saturating_sub(us));
         self.quiet_us += tick_us;
         self.unmeasured_us += tick_us;
@@ -128,14 +142,16 @@ mod tests {
     fn the_wait_begins_anew_with_each_completed_write_and_allows_for_large_ones() {
         let mut timer = SyncTimer::default();
         assert_eq!(tick(&mut timer, 100).waited_us, 0);
-        timer.given(LogToken(1), 0);
-        timer.given(LogToken(2), 1_000 * MS);
-        timer.given(LogToken(3), 0);
+        timer.given(LogToken(1), 0, false);
+        timer.given(LogToken(2), 4 << 20, true);
+        timer.given(LogToken(3), 0, false);
         assert_eq!(tick(&mut timer, 7).waited_us, 300 * MS);
         timer.written(LogToken(1));
-        assert_eq!(tick(&mut timer, 21).waited_us, 0);
+        assert_eq!(tick(&mut timer, 31).waited_us, 0);
+        assert!(timer.is_busy());
         timer.overtaken(LogToken(3));
-        assert_eq!(tick(&mut timer, 23).waited_us, 100 * MS);
+        assert_eq!(tick(&mut timer, 35).waited_us, 1_700 * MS - 4 * US_PER_MIB);
+        assert!(!timer.is_busy());
         assert!(!timer.take_probe(500 * MS), "a write is pending");
         timer.written(LogToken(3));
         assert_eq!(tick(&mut timer, 1).waited_us, 0);

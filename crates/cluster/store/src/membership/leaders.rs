@@ -20,6 +20,8 @@ const SPREAD_TICKS: u64 = 10;
 const SETTLED_US: u64 = 2_000_000;
 /// The most entries that a replica may lag behind when it gets the leadership.
 pub(crate) const TRANSFER_LAG: u64 = 256;
+/// Ticks after which a stopping store is no longer particular about who takes over.
+const STOPPING_TICKS: u32 = 10;
 
 /// Transfers all leaderships away if this store is stopping or unhealthy. Otherwise balances them.
 pub(crate) fn tick(host: &mut Host, shards: &mut Shards, times: Times) -> Result<(), StoreError> {
@@ -52,6 +54,7 @@ pub(crate) fn keep_at(host: &mut Host, replica: &mut Replica, to: StoreId) {
             timeout_ms: 0,
             in_order: false,
             session: None,
+            sender: None,
             body: ForwardBody::Manage(Manage::Transfer { to }),
         };
         host.send((to, PeerMessage::Request(request)));
@@ -226,10 +229,16 @@ pub(crate) fn transfer(
     // Writes pause until the target has caught up, so it should lag only a little. Under heavy load no replica may ever
     // be that close. But stopping without a transfer pauses writes for a whole election, so a stopping node doubles the
     // accepted lag with each tick.
-    let lag = TRANSFER_LAG << host.process.stopping().unwrap_or_default().min(10);
-    let ready = replica.raft.progress(target).is_some_and(|progress| {
-        progress.state == ProgressState::Replicate && !progress.is_learner && progress.matched.0 + lag >= last
-    });
+    let stopping_ticks = host.process.stopping().unwrap_or_default().min(STOPPING_TICKS);
+    let lag = TRANSFER_LAG << stopping_ticks;
+    // A9: a new leader serves only when it has applied its backlog.
+    let keeps_up = !replica.lags(host, target) || stopping_ticks == STOPPING_TICKS;
+    let ready = keeps_up
+        && replica.raft.progress(target).is_some_and(|progress| {
+            progress.state == ProgressState::Replicate
+                && !progress.is_learner
+                && progress.matched.0 + lag >= last
+        });
     if ready {
         let shard = replica.descriptor().shard;
         replica

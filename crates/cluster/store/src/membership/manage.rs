@@ -226,7 +226,7 @@ pub(crate) fn membership_tick(
                 let deadline_us = shards[at]
                     .reconfiguration
                     .removal_deadline_us(times.mono_us + wait_us);
-                if !host.deadlines.is_late(deadline_us, times.mono_us) {
+                if times.mono_us < deadline_us {
                     return Ok(());
                 }
             }

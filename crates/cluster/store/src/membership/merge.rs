@@ -157,7 +157,7 @@ pub(crate) fn plan_tick(host: &mut Host, replica: &mut Replica, times: Times) ->
     };
     match plan {
         MergePlan::Checking(_, write) | MergePlan::AwaitingIds(_, write) | MergePlan::Copying(_, write)
-            if !still_leads || write.deadline_us <= times.mono_us =>
+            if !still_leads || write.deadline.has_passed(times.mono_us) =>
         {
             host.answer(write.waiter.retrying(write.request), Outcome::Busy);
         }
@@ -189,7 +189,7 @@ pub(crate) fn plan_tick(host: &mut Host, replica: &mut Replica, times: Times) ->
             {
                 freeze(host, replica, times, copying.merge, write);
             } else {
-                host.prolong(&write.waiter, &mut write.deadline_us, times.mono_us);
+                host.renew(&write.waiter, &mut write.deadline, times.mono_us, times.mono_us);
                 replica.plan_merge(MergePlan::Copying(copying, write));
             }
         }

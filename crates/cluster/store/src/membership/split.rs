@@ -325,6 +325,7 @@ pub(crate) fn start_new_replica(
     shards.refresh();
     host.registry().lock().set_awaiting_start(shard, false);
     host.routes_changed();
+    shards.tell_non_members(host, empty.unwrap_or(shards.len() - 1));
     Ok(())
 }
 

@@ -20,6 +20,7 @@ use crate::host::pending_actions::{Purpose, RequestEvent};
 use crate::io::HEARTBEAT_EVERY_TICKS;
 use crate::model::Measurement;
 use crate::model::unsplittables;
+use crate::pending::deadline::Deadline;
 use crate::pending::search::{Rows, Search};
 use crate::pending::waiters::{NewWrite, Waiter};
 use crate::replica::Replica;
@@ -28,8 +29,8 @@ use crate::replica::steps::is_settled;
 use crate::shards::Shards;
 use crate::time::Times;
 
-/// Microseconds that an automatic split may take from the moment its border is known. After that it is abandoned.
-const OWN_TIMEOUT_US: u64 = 30_000_000;
+/// Milliseconds that an automatic split may take from the moment its border is known. After that it is abandoned.
+const OWN_TIMEOUT_MS: u32 = 30_000;
 
 /// Takes a request to split a shard that this store leads.
 pub(crate) fn request_split(
@@ -135,7 +136,7 @@ pub(crate) fn split_tick(
 ) -> Result<(), StoreError> {
     let replica = &shards[at];
     if let Some(plan) = replica.reconfiguration.plan() {
-        let is_over = plan.write.deadline_us <= times.mono_us || plan.term != replica.raft.term();
+        let is_over = plan.write.deadline.has_passed(times.mono_us) || plan.term != replica.raft.term();
         if !is_ready(replica) || is_over {
             drop_split_plan(host, shards, at, Outcome::Busy);
             return Ok(());
@@ -220,7 +221,7 @@ pub(crate) fn request_split_ids(
         border: border.clone(),
     };
     if matches!(plan.write.waiter, Waiter::None) {
-        plan.write.deadline_us = times.mono_us.saturating_add(OWN_TIMEOUT_US);
+        plan.write.deadline = Deadline::new(times.mono_us, OWN_TIMEOUT_MS, Some(OWN_TIMEOUT_MS));
     }
     let command = ControlCommand::NameSplit {
         shard,

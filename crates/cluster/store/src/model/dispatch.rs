@@ -115,6 +115,16 @@ impl Model {
             )
     }
 
+    /// Whether a request to its leader is a transaction for the coordinator, which is work whether it writes or not.
+    #[inline]
+    pub(crate) fn is_transaction(&self, body: &ForwardBody) -> bool {
+        matches!(self, Self::Coordinator(_))
+            && matches!(
+                body,
+                ForwardBody::Write(Op::CrossShard(_)) | ForwardBody::Read(Query::CrossShard(_))
+            )
+    }
+
     /// Completes and checks a write with what only the leader knows.
     #[inline]
     pub(crate) fn admit(&mut self, context: &Context<'_>, op: &mut Op) -> Admission {

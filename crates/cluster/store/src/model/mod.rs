@@ -17,6 +17,7 @@
 //! | `archive` | the entries and bases that an archiver reads |
 //! | `reading` | a read that can run on any thread |
 //! | `following` | follower reads |
+//! | `demand` | what admission control needs to know of a request |
 //! | `services`, `worker_io` | state that a worker's models share, and how it reaches other stores |
 //! | `controller`, [`rsm`] | the controller's model, and the interface to its state machine |
 //! | `redis` | the Redis model |
@@ -34,6 +35,7 @@ mod backup_views;
 mod context;
 mod controller;
 pub(crate) mod coordinator;
+pub(crate) mod demand;
 mod dispatch;
 mod execution;
 mod extent;
@@ -78,7 +80,7 @@ pub(crate) use redis::moving::next_step as next_step_of_move;
 pub(crate) use redis::overlay::{Change, Executor, LogState, Overlaid};
 pub(crate) use redis::participant::prepared;
 pub(crate) use redis::pubsub::{Outbox, PubSub, WorkerState};
-pub(crate) use redis::script_reads::{AwaitedScript, ScriptRead, ScriptReadEnd};
+pub(crate) use redis::script_reads::{AwaitedScript, ScriptReadEnd};
 pub(crate) use redis::sequencer::Sequencer;
 pub(crate) use redis::summary::Summary;
 pub(crate) use requests::{

@@ -71,6 +71,12 @@ impl Round {
         matches!(self.0, RoundOf::Read(..))
     }
 
+    /// Whether this is a coordinator's pass over a batch, which reads fetched rows instead of the engine.
+    #[must_use]
+    pub fn is_pass(&self) -> bool {
+        matches!(self.0, RoundOf::Batch(..))
+    }
+
     /// The flag that is set when the running script must be stopped.
     #[must_use]
     pub fn is_killed(&self) -> Arc<AtomicBool> {

@@ -5,12 +5,17 @@
 //! | `routed` | a request of this node's client, and its place among those of its connection |
 //! | `waiters` | a write or a read at a leader, and who waits for it |
 //! | `waiting` | when a waiting request times out, and what it is told if it cannot go on |
-//! | `deadlines` | how large writes extend the deadlines of other requests |
+//! | `deadline` | a request's deadline, which progress renews |
+//! | `fair_queue` | a queue in which clients take turns by cost |
+//! | `cost`, `held` | what a request is expected to cost; the cost of admitted requests that are not in the log |
 //! | `read_budget` | how many rows one event-loop iteration may read |
 //! | `jobs` | work that another thread does, and its result |
 //! | `search` | the store's internal scans, which become jobs if they are slow |
 
-pub(crate) mod deadlines;
+pub(crate) mod cost;
+pub(crate) mod deadline;
+pub(crate) mod fair_queue;
+pub(crate) mod held;
 pub(crate) mod jobs;
 pub(crate) mod read_budget;
 pub(crate) mod routed;

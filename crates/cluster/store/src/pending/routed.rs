@@ -4,8 +4,10 @@
 //! Codes such as S6 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{ForwardBody, Query, UnknownReason};
-use quorate_storage::ShardId;
+use quorate_storage::{ShardId, StoreId};
 
+use super::deadline::Deadline;
+use super::fair_queue::Client;
 use crate::api::{ClientRequest, RequestId, Target};
 
 /// Identifies an ordering queue.
@@ -42,9 +44,7 @@ pub(crate) struct Routed {
     pub(crate) request: ClientRequest,
     /// The number of the request on this node. An ordering queue is sorted by it.
     pub(crate) order: u64,
-    pub(crate) deadline_us: u64,
-    /// When the request arrived.
-    pub(crate) since_us: u64,
+    pub(crate) deadline: Deadline,
     /// Set if the outcome of an attempt at this write is unknown, with the reason. The write may have run.
     pub(crate) unsure: Option<UnknownReason>,
     /// The shard for which this node opened the write's exactly-once session (S6).
@@ -61,7 +61,7 @@ pub(crate) struct Routed {
 
 impl Routed {
     /// Restores a request from its ticket and its body.
-    pub(crate) fn again(ticket: Ticket, body: ForwardBody, deadline_us: u64) -> Self {
+    pub(crate) fn again(ticket: Ticket, body: ForwardBody, deadline: Deadline) -> Self {
         let OrderingQueueKey { stream, target } = ticket.ordering_queue;
         // The timeout is unused, since the deadline is known.
         let mut request = ClientRequest::own(ticket.id, target, body, 0);
@@ -69,8 +69,7 @@ impl Routed {
         Self {
             request,
             order: ticket.order,
-            deadline_us,
-            since_us: deadline_us, // it is given its time
+            deadline,
             unsure: None,
             own_session: None,
             in_question: None,
@@ -93,11 +92,16 @@ impl Routed {
         if !is_write || self.unsure.is_some() || self.request.id.is_own() {
             return 0;
         }
-        match self.request.timeout_ms {
-            // It was restored by `again`.
-            0 => election_timeout_us / 2,
-            timeout_ms => (election_timeout_us / 2).min(u64::from(timeout_ms) * 1000 / 4),
-        }
+        (election_timeout_us / 2).min(self.deadline.timeout_us() / 4)
+    }
+
+    /// Who takes turns for this request at `store`, which is its own node.
+    #[inline]
+    pub(crate) fn client(&self, store: StoreId) -> Option<Client> {
+        self.request.client_number().map(|number| Client {
+            store,
+            number: Some(number),
+        })
     }
 
     pub(crate) fn ticket(&self) -> Ticket {

@@ -2,10 +2,13 @@
 //!
 //! Codes such as T2 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{Op, Query, SessionWrite};
+use quorate_proto::{ForwardBody, Op, Query, Session, SessionWrite};
 use quorate_raft::{Index, Term};
 use quorate_storage::{ShardId, StoreId};
 
+use super::cost::Cost;
+use super::deadline::Deadline;
+use super::fair_queue::Client;
 use super::routed::{OrderingQueueKey, Routed, Ticket};
 
 /// The receiver of an outcome.
@@ -31,6 +34,25 @@ impl Waiter {
     }
 }
 
+/// A request for a leader replica of this worker.
+#[derive(Debug)]
+pub(crate) struct ForLeader {
+    /// The replica's index in `Shards`.
+    pub(crate) at: usize,
+    pub(crate) waiter: Waiter,
+    pub(crate) deadline: Deadline,
+    /// `None` for a store's own request, which takes no turns (A7).
+    pub(crate) client: Option<Client>,
+    /// Whether earlier requests of the connection are in flight, which this one must not overtake.
+    pub(crate) in_order: bool,
+    pub(crate) body: ForwardBody,
+    /// The size limit for a read's answer.
+    pub(crate) bytes_max: Option<u32>,
+    pub(crate) session: Option<Session>,
+    /// The client's request, which is tried elsewhere if the replica no longer leads.
+    pub(crate) request: Option<Box<Routed>>,
+}
+
 /// A write that was proposed and is not yet applied.
 #[derive(Debug)]
 pub(crate) struct PendingWrite {
@@ -38,7 +60,8 @@ pub(crate) struct PendingWrite {
     pub(crate) entry: (Index, Term),
     /// `None` if the write was answered before its entry was applied.
     pub(crate) waiter: Option<Waiter>,
-    pub(crate) deadline_us: u64,
+    pub(crate) deadline: Deadline,
+    pub(crate) cost: Cost,
     /// When the write was proposed.
     pub(crate) since_us: u64,
     /// The operation, kept once another leader's entry has replaced its own in the local log. If that entry is
@@ -50,7 +73,10 @@ pub(crate) struct PendingWrite {
 #[derive(Debug)]
 pub(crate) struct NewWrite {
     pub(crate) waiter: Waiter,
-    pub(crate) deadline_us: u64,
+    pub(crate) deadline: Deadline,
+    pub(crate) client: Option<Client>,
+    /// The cost at which it was admitted; zero if it has taken no turn.
+    pub(crate) cost: Cost,
     /// The client's request, which is tried elsewhere if the core refuses it. A write on the fast path has none.
     pub(crate) request: Option<Box<Routed>>,
 }
@@ -61,7 +87,8 @@ pub(crate) struct PendingRead {
     pub(crate) waiter: Waiter,
     /// When the read arrived at the leader.
     pub(crate) since_us: u64,
-    pub(crate) deadline_us: u64,
+    pub(crate) deadline: Deadline,
+    pub(crate) client: Option<Client>,
     pub(crate) query: Query,
     /// The size limit for the answer.
     pub(crate) bytes_max: Option<u32>,
@@ -102,7 +129,8 @@ pub(crate) struct FollowerRead {
     /// The read's id among that worker's forwarded requests.
     pub(crate) id: u64,
     pub(crate) ordering_queue: OrderingQueueKey,
-    pub(crate) deadline_us: u64,
+    pub(crate) deadline: Deadline,
+    pub(crate) client: Option<Client>,
     pub(crate) shard: ShardId,
     pub(crate) query: Query,
     /// The size limit for the answer.
@@ -132,7 +160,9 @@ impl NewWrite {
     pub(crate) fn own() -> Self {
         Self {
             waiter: Waiter::None,
-            deadline_us: u64::MAX,
+            deadline: Deadline::NEVER,
+            client: None,
+            cost: Cost::default(),
             request: None,
         }
     }

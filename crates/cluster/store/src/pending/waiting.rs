@@ -1,9 +1,10 @@
 //! The rules for requests that wait at a shard: when they time out, and what they are told if they cannot go on.
 //!
-//! A request can wait in six components. Each keeps the order that it needs, but none has rules of its own:
+//! A request can wait in seven components. Each keeps the order that it needs, but none has rules of its own:
 //!
 //! | component | the request waits for |
 //! | --- | --- |
+//! | `replica::admission` | its client's turn, and room in the shard's window |
 //! | `model::Sequencer` | a script, a locked slot, the pop of an earlier client, or an element to pop |
 //! | `quorate_member::Reads` | a quorum to confirm the leader (read index), or an index to be applied |
 //! | `store::read_queue` | a job that reads its rows, or an earlier read of its connection |
@@ -11,7 +12,8 @@
 //! | `store::one_phase` | the timestamp of a one-phase commit |
 //! | `model::coordinator` | a cross-shard batch |
 //!
-//! [`Timeouts`] says when a wait is over, and [`Interruption::outcome`] what the request is told. A request that is not
+//! Each renews its requests' [deadlines](super::deadline) while its work moves. [`Timeouts`] says when a wait is over, and
+//! [`Interruption::outcome`] what the request is told. A request that is not
 //! in the Raft log times out a little *before* its deadline. The client's node gives up at the deadline, and could then
 //! only report an unknown outcome for a write; the early answer tells it that the write was not applied (O3). A write
 //! that may be in the log waits until its deadline, and is never reported as not applied (O1).
@@ -24,7 +26,7 @@
 use quorate_proto::{Delay, Outcome, UnknownReason};
 use quorate_storage::{ShardId, StoreId};
 
-use super::deadlines::Deadlines;
+use super::deadline::Deadline;
 use super::waiters::{PendingRead, QueuedWrite, Waiter};
 
 /// How early a request that is not in the log times out. Timeouts are checked once per tick, so this leaves at least one
@@ -39,8 +41,8 @@ pub(crate) const OPTIONAL_WAIT_US: u64 = 250_000;
 const YIELD_US_MAX: u64 = 1_000_000;
 
 /// When a request stops yielding to blocked clients. It keeps half of its time for itself.
-pub(crate) fn yields_until_us(since_us: u64, deadline_us: u64) -> u64 {
-    since_us + YIELD_US_MAX.min(deadline_us.saturating_sub(since_us) / 2)
+pub(crate) fn yields_until_us(since_us: u64, deadline: Deadline) -> u64 {
+    since_us + YIELD_US_MAX.min(deadline.at_us().saturating_sub(since_us) / 2)
 }
 
 /// A request that waits at a leader. Nothing of it is in the log.
@@ -64,7 +66,7 @@ pub(crate) enum Interruption {
     Split,
     /// The node stops without being drained.
     Shutdown,
-    /// The leader cannot keep the request at the moment, for example because a queue is full.
+    /// The leader cannot keep the request at the moment.
     Busy,
 }
 
@@ -80,10 +82,14 @@ pub(crate) enum Progress {
 /// The clock by which requests time out, at one moment.
 #[derive(Clone, Copy)]
 pub(crate) struct Timeouts {
-    pub(crate) deadlines: Deadlines,
     pub(crate) now_us: u64,
+    /// When work that runs on another thread last made progress: now, unless the disk hangs.
+    pub(crate) running_us: u64,
     pub(crate) tick_us: u64,
 }
+
+/// Renews the deadline of a request whose wait last made progress at the given time, and tells the request's node.
+pub(crate) type Renew<'a> = dyn FnMut(&Waiter, &mut Deadline, u64) + 'a;
 
 impl Interruption {
     /// The outcome of an interrupted request. The client's node tries it again after `NotLeader` and `Busy`, and after
@@ -109,26 +115,26 @@ impl Interruption {
 impl Timeouts {
     /// Whether a request that came at `since_us` and is not in the log has timed out. The margin takes at most a quarter
     /// of its time, so that a short timeout still lets it wait.
-    pub(crate) fn has_expired(self, since_us: u64, deadline_us: u64) -> bool {
-        self.has_passed_in(self.margin_us(since_us, deadline_us), deadline_us)
+    pub(crate) fn has_expired(self, since_us: u64, deadline: Deadline) -> bool {
+        deadline.has_passed(self.now_us + self.margin_us(since_us, deadline))
     }
 
     /// Whether such a request will time out within another margin.
-    pub(crate) fn expires_soon(self, since_us: u64, deadline_us: u64) -> bool {
-        self.has_passed_in(2 * self.margin_us(since_us, deadline_us), deadline_us)
+    pub(crate) fn expires_soon(self, since_us: u64, deadline: Deadline) -> bool {
+        deadline.has_passed(self.now_us + 2 * self.margin_us(since_us, deadline))
     }
 
     /// Whether the deadline itself has passed, which is when a proposed write times out.
-    pub(crate) fn has_passed(self, deadline_us: u64) -> bool {
-        self.has_passed_in(0, deadline_us)
+    pub(crate) fn has_passed(self, deadline: Deadline) -> bool {
+        deadline.has_passed(self.now_us)
     }
 
-    fn has_passed_in(self, us: u64, deadline_us: u64) -> bool {
-        self.deadlines.is_late(deadline_us, self.now_us + us)
-    }
-
-    fn margin_us(self, since_us: u64, deadline_us: u64) -> u64 {
-        (MARGIN_TICKS * self.tick_us).min(deadline_us.saturating_sub(since_us) / 4)
+    fn margin_us(self, since_us: u64, deadline: Deadline) -> u64 {
+        let time_us = deadline
+            .at_us()
+            .saturating_sub(since_us)
+            .min(deadline.timeout_us());
+        (MARGIN_TICKS * self.tick_us).min(time_us / 4)
     }
 }
 
@@ -137,6 +143,14 @@ impl Waiting {
         match self {
             Self::Read(read) => read.has_expired(timeouts),
             Self::Write(queued) => queued.has_expired(timeouts),
+        }
+    }
+
+    /// Who waits for the request, and until when.
+    pub(crate) fn wait_mut(&mut self) -> (&Waiter, &mut Deadline) {
+        match self {
+            Self::Read(read) => (&read.waiter, &mut read.deadline),
+            Self::Write(queued) => (&queued.write.waiter, &mut queued.write.deadline),
         }
     }
 
@@ -152,19 +166,19 @@ impl Waiting {
 
 impl PendingRead {
     pub(crate) fn has_expired(&self, timeouts: Timeouts) -> bool {
-        timeouts.has_expired(self.since_us, self.deadline_us)
+        timeouts.has_expired(self.since_us, self.deadline)
     }
 
     /// Whether the read should be served without the writes that it waits for (R8).
     pub(crate) fn has_waited_enough(&self, timeouts: Timeouts) -> bool {
         self.is_wait_optional
             && (timeouts.now_us >= self.since_us + OPTIONAL_WAIT_US
-                || timeouts.expires_soon(self.since_us, self.deadline_us))
+                || timeouts.expires_soon(self.since_us, self.deadline))
     }
 }
 
 impl QueuedWrite {
     pub(crate) fn has_expired(&self, timeouts: Timeouts) -> bool {
-        timeouts.has_expired(self.since_us, self.write.deadline_us)
+        timeouts.has_expired(self.since_us, self.write.deadline)
     }
 }

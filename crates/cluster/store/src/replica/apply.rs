@@ -28,6 +28,7 @@ use crate::host::Host;
 use crate::host::spaces::FreshSpaces;
 use crate::model::rsm::StateMachine;
 use crate::model::{self, Execution, Note, Notifications, Outbox, Written};
+use crate::pending::deadline::Deadline;
 use crate::pending::waiters::{PendingWrite, Waiter};
 use crate::replica::steps;
 
@@ -39,7 +40,7 @@ pub(crate) struct DecidedWrite {
     /// The index of the write's replica in `Shards`.
     pub(crate) replica_index: usize,
     pub(crate) waiter: Waiter,
-    pub(crate) deadline_us: u64,
+    pub(crate) deadline: Deadline,
     pub(crate) outcome: Outcome,
     /// The operation, if it certainly did not run and can be tried again.
     pub(crate) retry: Option<Box<Retry>>,
@@ -233,7 +234,7 @@ impl Replica {
         if is_tracked || self.has_writes() {
             batch.ended.reserve(run.results.len());
             for result in &mut run.results {
-                self.take_result(result, is_tracked, batch);
+                self.take_result(host, result, is_tracked, batch);
             }
         }
         self.model.note_changes(&self.descriptor, written, has_flushed)
@@ -242,7 +243,19 @@ impl Replica {
     /// Moves the parts of a result that somebody waits for into the batch. The rest may be large, and is freed with the
     /// run.
     #[inline]
-    fn take_result(&mut self, result: &mut CommandResult, is_tracked: bool, batch: &mut Batch) {
+    fn take_result(
+        &mut self,
+        host: &mut Host,
+        result: &mut CommandResult,
+        is_tracked: bool,
+        batch: &mut Batch,
+    ) {
+        if let Some(write) = self.writes.pending.front()
+            && write.entry == result.entry
+            && matches!(result.outcome, Outcome::Done(_))
+        {
+            host.costs.learn(write.cost, result.rows);
+        }
         let outcome = std::mem::replace(&mut result.outcome, Outcome::Busy);
         let is_long = matches!(&outcome, Outcome::Done(answer) if answer.bytes() > SHORT_ANSWER_BYTES);
         let decided = batch.ended.len();
@@ -381,10 +394,10 @@ impl Replica {
             };
             let Some(PendingWrite {
                 waiter: Some(waiter),
-                deadline_us,
+                deadline,
                 replaced,
                 ..
-            }) = self.writes.pending.pop_front()
+            }) = self.writes.pop_pending()
             else {
                 continue;
             };
@@ -401,7 +414,7 @@ impl Replica {
             ended.push(DecidedWrite {
                 replica_index: self.at,
                 waiter,
-                deadline_us,
+                deadline,
                 outcome,
                 retry: retry.map(Box::new),
             });

@@ -23,10 +23,8 @@ use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::spaces::FreshSpaces;
 use crate::model::{self, Execution, Lookups, Model, Notifications, Summary};
-use crate::pending::deadlines::LONG_JOB_US;
 use crate::pending::jobs::{JobKind, Wake};
 use crate::records::descriptor::{Applied, Descriptor};
-use crate::time::Times;
 
 /// A job starts no further entry after this many entries or rows, because the reactor answers all of them in one turn
 /// (event-loop iteration).
@@ -136,7 +134,11 @@ impl Replica {
         };
         let limits = self.limits(entry_rows, ROWS_MAX);
         let (mut entries, mut trials, mut bytes) = (Vec::new(), Vec::new(), 0);
-        for entry in self.backlog.entries.iter().take(ENTRIES_MAX) {
+        // A job answers all its entries at its end, so those before a long one get a job of their own.
+        let long = self.later_long_entry();
+        for entry in
+            (self.backlog.entries.iter().take(ENTRIES_MAX)).take_while(|entry| Some(entry.index) != long)
+        {
             let Some(data) = data_of(entry).filter(|data| limits.admit(data) && bytes < FETCHED_BYTES_MAX)
             else {
                 break;
@@ -193,17 +195,12 @@ impl Replica {
         });
     }
 
-    /// Extends the deadlines of requests that wait for a long job, and updates the backpressure flag (A5).
-    pub(crate) fn backlog_tick(&mut self, host: &mut Host, times: Times) {
+    /// Updates the backpressure flag (A5).
+    pub(crate) fn backlog_tick(&mut self, host: &mut Host) {
         if self.backlog.is_empty() {
             return;
         }
         if let Some(since) = self.backlog.waits_since() {
-            let taken_us = (host.ticks() - since) * host.options.tick_us;
-            host.deadlines.applying(taken_us, times.mono_us);
-            if taken_us > LONG_JOB_US && self.backlog.has_long_job() {
-                self.prolong_committed(host, times);
-            }
             host.durability.note_running_job(since, host.ticks());
         }
         let (applied, commit) = (self.applied.index, self.raft.commit());

@@ -9,7 +9,7 @@ use crate::pending::waiters::PendingRead;
 use crate::records::descriptor::{Applied, Descriptor, FIRST};
 
 /// A leader refuses writes while this many bytes are proposed but not applied, which bounds the memory of a stuck
-/// shard. Ordinary backpressure comes from the connections' limits, so this allows several of the largest values.
+/// shard. Admission keeps clients' writes far below it, so it stops only the store's own, and allows several of the largest.
 const UNAPPLIED_BYTES_MAX: u64 = 512 << 20;
 
 /// Creates the consensus core of a replica with this log.

@@ -62,6 +62,8 @@ pub(crate) struct Executed {
 pub(crate) struct CommandResult {
     pub(super) entry: (Index, Term),
     pub(super) outcome: Outcome,
+    /// The command's work.
+    pub(super) rows: u64,
     /// Set if the command did not run, because a split has moved its address to another shard.
     pub(super) moved: Option<Box<(Address, Op)>>,
     /// The keys that the command changed, if the run is tracked. `None` means all keys.
@@ -209,8 +211,14 @@ impl<'a> Run<'a> {
             view.allow(allowed);
             self.execution.allow(allowed);
             let ended = self.command(position, command);
-            *rows += 1 + (allowed - view.left()) + self.execution.txn().work();
+            let work = 1 + (allowed - view.left()) + self.execution.txn().work();
+            *rows += work;
             ended?;
+            if self.keeps_results
+                && let Some(result) = self.results.last_mut()
+            {
+                result.rows = work;
+            }
             // Writing that many rows to the engine would take as long again. And a command that ignored a would-block
             // error may have behaved differently than on other replicas.
             if self.execution.txn().is_spent() || view.has_postponed() {
@@ -226,6 +234,7 @@ impl<'a> Run<'a> {
         self.results.push(CommandResult {
             entry,
             outcome,
+            rows: 0,
             moved,
             changed: Some(Vec::new()),
         });
@@ -253,6 +262,7 @@ impl<'a> Run<'a> {
             self.results.push(CommandResult {
                 entry,
                 outcome,
+                rows: 0,
                 moved: None,
                 changed,
             });

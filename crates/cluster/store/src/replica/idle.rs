@@ -39,6 +39,7 @@ impl Replica {
             && descriptor.span.coordinator_number() != Some(0)
             && !self.is_guarded()
             && !self.has_writes()
+            && self.admission.is_empty()
             && self
                 .raft
                 .reads()

@@ -1,6 +1,6 @@
 //! A replica: this node's member of one shard's Raft group, together with the state machine that the group replicates.
 //!
-//! A write is taken (`writes`), proposed with the other writes of the same event-loop iteration (a "turn"), and
+//! A write is admitted (`admission`), taken (`writes`), proposed with the other writes of the same event-loop iteration (a "turn"), and
 //! appended to the log (`persist`). Once committed it waits in the `backlog`, is executed against the storage engine
 //! (`execute`), and takes effect and is answered (`apply`). A read skips the log: the leader confirms its leadership by
 //! a lease or a read index (`reads`).
@@ -11,6 +11,8 @@
 //!
 //! | file | duty |
 //! | --- | --- |
+//! | `admission`, `window` | let writes wait before the log, and decide how many may be in it (rules A6 to A11) |
+//! | `progress` | whether the log moves, for timeouts and for the pace of the followers |
 //! | `writes` | takes and proposes writes, until their outcome is known |
 //! | `new_entries` | gathers the writes of a turn into entries |
 //! | `reads` | decides whether a read is served under the lease or needs a read index (rules R) |
@@ -37,6 +39,7 @@
 //!
 //! Codes such as L1 name rules in `docs/internals/rules.md`.
 
+pub(crate) mod admission;
 pub(crate) mod apply;
 pub(crate) mod apply_job;
 pub(crate) mod backlog;
@@ -57,6 +60,7 @@ mod new_entries;
 mod operations;
 mod overheard;
 mod persist;
+mod progress;
 pub(crate) mod reads;
 pub(crate) mod reconfiguration;
 mod sequencing;
@@ -67,6 +71,7 @@ pub(crate) mod stage;
 pub(crate) mod steps;
 mod transitions;
 mod usage;
+mod window;
 mod writes;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -87,14 +92,17 @@ use crate::pending::search::Search;
 use crate::pending::waiters::{PendingRead, PendingWrite, Waiter};
 use crate::records::descriptor::{Applied, Descriptor};
 use crate::records::forced::Forced;
+use crate::replica::admission::AdmissionQueue;
 use crate::replica::backlog::Backlog;
 use crate::replica::lag::Lag;
 use crate::replica::lease::Lease;
 use crate::replica::load::ShardLoad;
 use crate::replica::new_entries::NewEntries;
+use crate::replica::progress::LogProgress;
 use crate::replica::reconfiguration::{MergePlan, Reconfiguration};
 use crate::replica::size::Size;
 use crate::replica::stage::{OverheardLeader, Stage, Untrusted};
+use crate::replica::window::Window;
 use crate::time::NothingDue;
 
 /// Writes that are being proposed or applied.
@@ -106,6 +114,8 @@ struct Writes {
     /// not enough: a replica that lost the end of its log and leads again may propose at an index at which an older write
     /// still waits. An entry has either all of its writes here, or none.
     pending: VecDeque<PendingWrite>,
+    /// Their cost.
+    pending_rows: u64,
     /// The session that was looked up last, and the applied index at that time. A node forwards many writes of one
     /// session in a row.
     last_session: Option<(Index, OpenSession)>,
@@ -207,6 +217,9 @@ pub(crate) struct Replica {
     /// The stores of replicas that this one does not know as members. A configuration takes effect when it is applied,
     /// and messages of new members may come earlier.
     addresses: BTreeMap<ReplicaId, StoreId>,
+    pub(crate) admission: AdmissionQueue,
+    window: Window,
+    progress: LogProgress,
     writes: Writes,
     log: LogDurability,
     pub(crate) reconfiguration: Reconfiguration,
@@ -249,6 +262,9 @@ impl Replica {
                 stamp_ms: applied.stamp_ms,
                 ..Writes::default()
             },
+            admission: AdmissionQueue::default(),
+            window: Window::default(),
+            progress: LogProgress::default(),
             model: Model::of(&descriptor, applied),
             backlog: Backlog::default(),
             session_expiry: SessionExpiry::default(),
@@ -536,6 +552,12 @@ impl Replica {
             self.applied.index,
             self.raft.commit(),
             self.raft.last_index()
+        );
+        let costs = self.writes.pending.iter().map(|write| write.cost.rows());
+        debug_assert_eq!(
+            self.writes.pending_rows,
+            costs.sum(),
+            "each write leaves the window once"
         );
     }
 }

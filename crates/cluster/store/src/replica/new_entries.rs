@@ -11,6 +11,8 @@
 use bytes::Bytes;
 use quorate_proto::{Command, Commands, EntryWriter, Op, PlainSet};
 
+use crate::pending::cost::Cost;
+use crate::pending::deadline::Deadline;
 use crate::pending::routed::Ticket;
 use crate::pending::waiters::{NewWrite, Waiter};
 
@@ -33,6 +35,8 @@ pub(super) struct NewEntries {
     open_weight: usize,
     /// The writes in their order, each with the number of entries before its own.
     writes: Vec<(usize, NewWrite)>,
+    /// Their cost.
+    rows: u64,
 }
 
 impl NewEntries {
@@ -44,6 +48,11 @@ impl NewEntries {
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.writes.is_empty()
+    }
+
+    #[inline]
+    pub(super) fn rows(&self) -> u64 {
+        self.rows
     }
 
     /// Seals the open entry unless a write with these times can join it. `weight` is `None` if the write needs an entry of
@@ -68,15 +77,14 @@ impl NewEntries {
         };
         self.open.add(command.session.as_ref(), &command.op);
         self.open_weight += weight;
+        self.rows += write.cost.rows();
         self.writes.push((self.sealed.len(), write));
     }
 
     /// Whether a SET with this deadline may be packed with the SETs before it, if there are any.
     #[inline]
-    pub(super) fn can_add_set(&self, deadline_us: u64) -> bool {
-        let is_near = |(_, batch): &(usize, NewWrite)| {
-            deadline_us.wrapping_sub(batch.deadline_us) <= DEADLINE_SPREAD_US
-        };
+    pub(super) fn can_add_set(&self, deadline: Deadline) -> bool {
+        let is_near = |(_, batch): &(usize, NewWrite)| deadline.is_within(DEADLINE_SPREAD_US, batch.deadline);
         !self.open.ends_with_sets() || self.writes.last().is_some_and(is_near)
     }
 
@@ -86,27 +94,38 @@ impl NewEntries {
         &mut self,
         (slot, set): (u16, PlainSet<'_>),
         ticket: Ticket,
-        deadline_us: u64,
+        deadline: Deadline,
     ) -> bool {
-        let joins = self.open.ends_with_sets();
+        let (joins, cost) = (
+            self.open.ends_with_sets(),
+            Cost::of_bytes(set.key.len() + set.value.len()),
+        );
+        self.rows += cost.rows();
         self.open.add_set(slot, set);
         self.open_weight += 1;
         if !joins {
-            self.begin_set_batch(deadline_us);
+            self.begin_set_batch(deadline);
         }
-        match self.writes.last_mut().map(|(_, write)| &mut write.waiter) {
-            Some(Waiter::SetBatch(tickets)) => tickets.push(ticket),
+        match self
+            .writes
+            .last_mut()
+            .map(|(_, write)| (&mut write.waiter, &mut write.cost))
+        {
+            Some((Waiter::SetBatch(tickets), batch_cost)) => {
+                tickets.push(ticket);
+                batch_cost.add(cost);
+            }
             _ => unreachable!("the last operation is a SET batch"),
         }
         joins
     }
 
     #[inline(never)]
-    fn begin_set_batch(&mut self, deadline_us: u64) {
+    fn begin_set_batch(&mut self, deadline: Deadline) {
         let batch = NewWrite {
             waiter: Waiter::SetBatch(Vec::with_capacity(8)),
-            deadline_us,
-            request: None,
+            deadline,
+            ..NewWrite::own()
         };
         self.writes.push((self.sealed.len(), batch));
     }
@@ -114,6 +133,7 @@ impl NewEntries {
     /// Adds an encoded entry with one write.
     pub(super) fn add_alone(&mut self, entry: Bytes, write: NewWrite) {
         self.seal();
+        self.rows += write.cost.rows();
         self.writes.push((self.sealed.len(), write));
         self.sealed.push(entry);
     }
@@ -136,6 +156,7 @@ impl NewEntries {
     /// Takes out the writes after they were proposed, each with the number of entries before its own.
     pub(super) fn take_proposed(&mut self) -> impl ExactSizeIterator<Item = (usize, NewWrite)> {
         self.sealed.clear();
+        self.rows = 0;
         self.writes.drain(..)
     }
 
@@ -143,6 +164,7 @@ impl NewEntries {
     #[cold]
     pub(super) fn take_refused(&mut self) -> Vec<(NewWrite, Op)> {
         self.seal();
+        self.rows = 0;
         let entries = std::mem::take(&mut self.sealed);
         let commands = entries.iter().flat_map(Commands::decode);
         let ops = commands.map(|command| command.expect("this store has encoded it").op);

@@ -133,6 +133,10 @@ impl Reconfiguration {
         is_left
     }
 
+    pub(crate) fn is_campaigning(&self) -> bool {
+        self.campaign_ticks > 0
+    }
+
     /// Counts a tick in which new voters are unreachable. Returns the number of such ticks so far.
     pub(crate) fn count_unreachable_tick(&mut self) -> u64 {
         self.unreachable_ticks += 1;

@@ -13,8 +13,9 @@ use quorate_storage::engine::EngineError;
 use super::Replica;
 use crate::host::Host;
 use crate::model::{Model, Sequencer, ShardState, Tick};
+use crate::pending::held::Held;
 use crate::pending::waiters::{NewWrite, QueuedWrite, Waiter};
-use crate::pending::waiting::{Interruption, Waiting};
+use crate::pending::waiting::{Interruption, Progress, Timeouts, Waiting};
 use crate::time::Times;
 
 impl Replica {
@@ -102,6 +103,9 @@ impl Replica {
 
     /// Leaves a request to the sequencer.
     pub(crate) fn enqueue(&mut self, host: &mut Host, request: Waiting) {
+        if let Waiting::Write(queued) = &request {
+            self.admission.held.add_ahead(queued.write.cost);
+        }
         self.with_sequencer(host, |sequencer, shard, _| sequencer.push(shard, request))
             .expect("only a sequencer intercepts requests");
         self.mark_dirty(host);
@@ -209,23 +213,46 @@ impl Replica {
         for read in self.raft.reads_mut().take_all() {
             host.interrupt(Waiting::Read(read), cause);
         }
+        for request in self.admission.take_all() {
+            host.answer(
+                request.waiter.retrying(request.request),
+                cause.outcome(Progress::NotProposed),
+            );
+        }
         self.reset_background_writes();
     }
 
-    /// Ends the requests whose time is over.
+    /// The cost of the writes in the sequencer.
+    pub(crate) fn held_by_sequencer(&self, timeouts: Timeouts) -> Held {
+        let sequencer = self.model.sequencer();
+        sequencer.map_or_else(Held::default, |sequencer| {
+            sequencer.held(self.progress_us(), timeouts)
+        })
+    }
+
+    /// Renews the deadlines of the requests whose waits make progress, and ends the requests whose time is over.
     pub(crate) fn time_out(&mut self, host: &mut Host, times: Times) {
-        let timeouts = host.timeouts(times);
+        let (timeouts, log_us) = (host.timeouts(times), self.progress_us());
         self.end_late_writes(host, timeouts);
-        for read in self.raft.reads_mut().take_late(|read| read.has_expired(timeouts)) {
+        let queue_us = (self.model.sequencer())
+            .map_or(log_us, |sequencer| sequencer.queue_progress_us(log_us, timeouts));
+        if !self.admission.is_empty() {
+            self.admission_tick(host, timeouts, queue_us);
+        }
+        let late = self.raft.reads_mut().take_late(|read| {
+            host.renew(&read.waiter, &mut read.deadline, log_us, times.mono_us);
+            read.has_expired(timeouts)
+        });
+        for read in late {
             host.interrupt(
                 Waiting::Read(read),
                 Interruption::Timeout(Some(self.descriptor.shard)),
             );
         }
         self.with_sequencer(host, |sequencer, shard, host| {
-            if let Some(write) = sequencer.long_script(timeouts.tick_us) {
-                host.prolong(&write.waiter, &mut write.deadline_us, times.mono_us);
-            }
+            sequencer.renew(log_us, timeouts, &mut |waiter, deadline, progress_us| {
+                host.renew(waiter, deadline, progress_us, times.mono_us)
+            });
             sequencer.tick(shard, times, timeouts);
             let counts = sequencer.locks.take_counts();
             host.counters.holds += counts.begun;

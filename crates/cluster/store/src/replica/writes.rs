@@ -8,6 +8,7 @@
 
 use std::collections::VecDeque;
 
+use quorate_model_common::Budgeted;
 use quorate_model_common::sessions::OpenSession;
 use quorate_proto::{
     Command, Commands, Expiry, Feature, ForwardBody, Op, Outcome, PlainSet, SessionWrite, UnknownReason,
@@ -16,12 +17,12 @@ use quorate_raft::{Entry, Index, Payload, ProposeError, StepError, Term};
 use quorate_storage::StoreId;
 use quorate_storage::engine::{Engine, EngineError};
 
-use super::Replica;
-use crate::api::{ClientOutcome, Refusal};
+use super::{Replica, Writes};
 use crate::error::StoreError;
 use crate::host::Host;
-use crate::model::{self, Encoded, Extent};
+use crate::model::{self, Encoded, Extent, demand};
 use crate::outage::Outage;
+use crate::pending::deadline::Deadline;
 use crate::pending::routed::{Routed, Ticket};
 use crate::pending::waiters::{NewWrite, PendingWrite, QueuedWrite, Waiter};
 use crate::pending::waiting::{Interruption, Progress, Timeouts};
@@ -91,14 +92,15 @@ impl Replica {
         times: Times,
         op: Op,
         session: Option<SessionWrite>,
-        write: NewWrite,
+        mut write: NewWrite,
     ) {
+        self.price(host, &op, &mut write);
         let is_own = matches!(write.waiter, Waiter::None);
         if !is_own {
             (self.load).sample_write(|| Extent::of_op(&self.descriptor.span, &op));
         }
-        // The store's own writes are alone, so that it knows their indexes in advance.
-        let may_share = host.knows(Feature::SharedEntries) && !is_own;
+        // The store's own writes are alone, so that it knows their indexes in advance. A long one would delay the others.
+        let may_share = host.knows(Feature::SharedEntries) && !is_own && !write.cost.is_long();
         let weight = model::weight_in_shared_entry(&op).filter(|_| may_share);
         let stamp_ms = self.next_stamp_ms(times);
         self.writes.stamp_ms = stamp_ms;
@@ -116,12 +118,27 @@ impl Replica {
         self.mark_dirty(host);
     }
 
+    /// Gives a cost to a write that has taken no turn, and to the effects of a script, whose own work is done.
+    #[inline]
+    fn price(&self, host: &Host, op: &Op, write: &mut NewWrite) {
+        if write.cost.rows() == 0 || matches!(op, Op::Ran(_)) {
+            let view = Budgeted::new(&*host.engine, host.options.work_rows_max);
+            write.cost = host.costs.estimate(demand::of_write(&view, &self.descriptor, op));
+        }
+    }
+
+    /// The cost of the writes that were taken and are not applied yet.
+    #[inline]
+    pub(crate) fn log_rows(&self) -> u64 {
+        self.writes.pending_rows + self.writes.new.rows()
+    }
+
     /// Whether a plain SET may join a SET batch. Not if a split may be in the log before it: the whole batch would be
     /// refused for one key, and later writes of the other keys would overtake it.
     #[inline]
-    pub(crate) fn can_batch_set(&self, host: &Host, deadline_us: u64) -> bool {
+    pub(crate) fn can_batch_set(&self, host: &Host, deadline: Deadline) -> bool {
         let keeps_slots = self.applied.term == self.raft.term() && !self.is_splitting();
-        keeps_slots && host.knows(Feature::SharedEntries) && self.writes.new.can_add_set(deadline_us)
+        keeps_slots && host.knows(Feature::SharedEntries) && self.writes.new.can_add_set(deadline)
     }
 
     /// Like [`Self::take_write`], for a [`PlainSet`] of a key in `slot`, if [`Self::can_batch_set`] holds.
@@ -132,7 +149,7 @@ impl Replica {
         times: Times,
         (slot, mut set): (u16, PlainSet<'_>),
         ticket: Ticket,
-        deadline_us: u64,
+        deadline: Deadline,
     ) {
         let stamp_ms = self.next_stamp_ms(times);
         self.writes.stamp_ms = stamp_ms;
@@ -145,7 +162,7 @@ impl Replica {
         if let Some(sequencer) = self.model.sequencer_mut() {
             sequencer.set_proposed(slot, set.key, index, self.applied.index);
         }
-        if self.writes.new.add_set((slot, set), ticket, deadline_us) {
+        if self.writes.new.add_set((slot, set), ticket, deadline) {
             // The batch counts as one write when it is proposed.
             self.load.counts.writes += 1;
         }
@@ -159,13 +176,14 @@ impl Replica {
         &mut self,
         host: &mut Host,
         times: Times,
-        queued: QueuedWrite,
+        mut queued: QueuedWrite,
         entry: Encoded,
     ) {
         if entry.stamp_ms != self.next_stamp_ms(times) {
             return self.take_write(host, times, queued.op, queued.session, queued.write);
         }
         self.writes.stamp_ms = entry.stamp_ms;
+        self.price(host, &queued.op, &mut queued.write);
         (self.load).sample_write(|| Extent::of_op(&self.descriptor.span, &queued.op));
         let (model, shard) = self.model_and_state();
         host.discard(model.propose(&shard, queued.op, times.wall_ms));
@@ -226,6 +244,14 @@ impl Replica {
             .partition_point(|write| write.entry.0 <= index)
     }
 
+    /// The first entry after the next to be applied whose write was proposed here, and is expected to take long.
+    pub(super) fn later_long_entry(&self) -> Option<Index> {
+        let mut later = (self.writes.pending).range(self.pending_through(self.applied.index.next())..);
+        later
+            .find(|write| write.cost.is_long())
+            .map(|write| write.entry.0)
+    }
+
     /// Hands the turn's writes to the core, as one proposal.
     pub(crate) fn propose_new(&mut self, host: &mut Host, times: Times) -> Result<(), StoreError> {
         if self.writes.new.is_empty() {
@@ -234,11 +260,23 @@ impl Replica {
         match self.raft.propose_batch(self.writes.new.payloads()) {
             Ok((term, first)) => {
                 host.counters.proposals += self.writes.new.len() as u64;
-                let writes = self.writes.new.take_proposed();
+                // Behind the entries of an earlier leader, whose cost is not known, a proposal would measure too much.
+                if self.applied.term == term {
+                    let last = (term, self.raft.last_index());
+                    self.window.proposed(last, self.log_rows(), times.mono_us);
+                }
+                let Writes {
+                    new,
+                    pending,
+                    pending_rows,
+                    ..
+                } = &mut self.writes;
+                *pending_rows += new.rows();
+                let writes = new.take_proposed();
                 self.load.counts.writes += writes.len() as u64;
                 for (before, write) in writes {
                     let entry = (Index(first.0 + before as u64), term);
-                    add_pending(&mut self.writes.pending, entry, write, times);
+                    add_pending(pending, entry, write, times);
                 }
                 Ok(())
             }
@@ -255,6 +293,7 @@ impl Replica {
 
     /// Lets a proposed write wait for the entry at its index, which decides its outcome.
     pub(crate) fn await_entry(&mut self, entry: (Index, Term), write: NewWrite, times: Times) {
+        self.writes.pending_rows += write.cost.rows();
         add_pending(&mut self.writes.pending, entry, write, times);
     }
 
@@ -271,24 +310,22 @@ impl Replica {
                 }
             };
             for (ticket, op) in tickets.into_iter().zip(op.into_single_writes()) {
-                let request = Routed::again(ticket, ForwardBody::Write(op), write.deadline_us);
+                let request = Routed::again(ticket, ForwardBody::Write(op), write.deadline);
                 let single = NewWrite {
                     waiter: Waiter::Client(ticket),
-                    deadline_us: write.deadline_us,
+                    deadline: write.deadline,
                     request: Some(Box::new(request)),
+                    ..NewWrite::own()
                 };
                 self.refused(host, single, reason);
             }
         }
     }
 
-    /// Answers a write whose proposal the Raft core refused, so that it is retried or reported as not applied.
+    /// Answers a write whose proposal the Raft core refused, so that it is retried.
     pub(crate) fn refused(&mut self, host: &mut Host, write: NewWrite, reason: &ProposeError) {
-        let cause = match (reason, &write.request) {
-            (ProposeError::TooManyUncommittedBytes, Some(request)) => {
-                return host.finish(request.ticket(), ClientOutcome::NotApplied(Refusal::Busy));
-            }
-            (ProposeError::TooManyUncommittedBytes, None) => Interruption::Busy,
+        let cause = match reason {
+            ProposeError::TooManyUncommittedBytes => Interruption::Busy,
             _ => self.not_leader(),
         };
         let waiter = write.waiter.retrying(write.request);
@@ -315,16 +352,13 @@ impl Replica {
     /// Drops the writes up to `index`, which a snapshot skips. Returns their waiters.
     pub(super) fn skip_writes(&mut self, index: Index) -> Vec<Waiter> {
         let count = self.pending_through(index);
-        self.writes
-            .pending
-            .drain(..count)
-            .filter_map(|write| write.waiter)
-            .collect()
+        let skipped = std::iter::from_fn(|| self.writes.pop_pending()).take(count);
+        skipped.filter_map(|write| write.waiter).collect()
     }
 
     /// Answers all proposed writes as unknown: their outcome will not be known here.
     pub(crate) fn give_up_writes(&mut self, host: &mut Host, reason: UnknownReason) {
-        for waiter in self.writes.pending.drain(..).filter_map(|write| write.waiter) {
+        for waiter in std::iter::from_fn(|| self.writes.pop_pending()).filter_map(|write| write.waiter) {
             host.answer(waiter, Outcome::Unknown(reason));
         }
     }
@@ -334,23 +368,16 @@ impl Replica {
         self.refuse_new(host, &ProposeError::NotLeader { leader: None });
     }
 
-    /// Extends the deadlines of writes that are committed and only wait to be applied (A5).
-    pub(super) fn prolong_committed(&mut self, host: &mut Host, times: Times) {
-        let count = self.pending_through(self.raft.commit());
-        for write in self.writes.pending.range_mut(..count) {
-            if let Some(waiter) = &write.waiter {
-                host.prolong(waiter, &mut write.deadline_us, times.mono_us);
-            }
-        }
-    }
-
-    /// Answers the writes whose deadline has passed, or that have waited too long for a leader.
+    /// Renews the deadlines of the proposed writes. Answers those whose deadline has passed, or that have waited too long for
+    /// a leader.
     pub(super) fn end_late_writes(&mut self, host: &mut Host, timeouts: Timeouts) {
+        let progress_us = self.progress_us();
         for write in &mut self.writes.pending {
-            let is_over = |outage: &Outage| {
-                outage.ends_wait_of(write.since_us, &host.options, &host.deadlines, timeouts.now_us)
-            };
-            let outcome = if timeouts.has_passed(write.deadline_us) {
+            let Some(waiter) = &write.waiter else { continue };
+            host.renew(waiter, &mut write.deadline, progress_us, timeouts.now_us);
+            let since_us = write.since_us.max(progress_us);
+            let is_over = |outage: &Outage| outage.ends_wait_of(since_us, &host.options, timeouts.now_us);
+            let outcome = if timeouts.has_passed(write.deadline) {
                 Interruption::Timeout(None).outcome(Progress::Proposed)
             } else if self.outage.as_ref().is_some_and(is_over) {
                 Outcome::Unknown(UnknownReason::NoLeader)
@@ -364,6 +391,16 @@ impl Replica {
     }
 }
 
+impl Writes {
+    /// Takes out the first proposed write, which frees its part of the window.
+    #[inline(always)]
+    pub(super) fn pop_pending(&mut self) -> Option<PendingWrite> {
+        let write = self.pending.pop_front()?;
+        self.pending_rows -= write.cost.rows();
+        Some(write)
+    }
+}
+
 /// Inserts a proposed write after the earlier writes of its entry. That is at the end, unless writes of an earlier term
 /// wait at higher indexes.
 #[inline(always)]
@@ -371,7 +408,8 @@ fn add_pending(pending: &mut VecDeque<PendingWrite>, entry: (Index, Term), write
     let write = PendingWrite {
         entry,
         waiter: Some(write.waiter),
-        deadline_us: write.deadline_us,
+        deadline: write.deadline,
+        cost: write.cost,
         since_us: times.mono_us,
         replaced: None,
     };

@@ -13,6 +13,7 @@ use crate::api::{Deferred, Refusal, RequestId};
 use crate::host::Host;
 use crate::io::BULK_ANSWER_BYTES_MIN;
 use crate::pending::routed::{AnswerLimit, Routed};
+use crate::time::Times;
 
 impl Requests {
     /// Defers a read that was in flight, and tells the driver how large its answer is.
@@ -56,11 +57,11 @@ impl Requests {
     /// Large responses travel on the bulk connection, and may overtake the message that an earlier read was deferred.
     /// That read would then be refused, because a later one has taken effect (rule 2). So a large response is held until
     /// earlier size-limited reads are answered.
-    pub(crate) fn take_response(&mut self, host: &mut Host, from: StoreId, response: Response) {
+    pub(crate) fn take_response(&mut self, host: &mut Host, times: Times, from: StoreId, response: Response) {
         if matches!(&response.outcome, Outcome::Done(answer) if answer.bytes() >= BULK_ANSWER_BYTES_MIN) {
             self.early.insert(response.id, (from, response));
         } else {
-            self.answered(host, from, response);
+            self.answered(host, times, from, response);
         }
         if self.early.is_empty() {
             return;
@@ -69,7 +70,7 @@ impl Requests {
             if self.follows_limited(id) {
                 self.early.insert(id, (from, response));
             } else {
-                self.answered(host, from, response);
+                self.answered(host, times, from, response);
             }
         }
     }

@@ -33,7 +33,8 @@ impl Requests {
             worker: worker.number,
             id,
             ordering_queue: routed.ticket().ordering_queue,
-            deadline_us: routed.deadline_us,
+            deadline: routed.deadline,
+            client: routed.client(host.id()),
             shard,
             query: query.clone(),
             bytes_max: routed.room.bytes_max(),
@@ -49,6 +50,8 @@ impl Requests {
             shard,
             routed: Box::new(routed),
             deposed: None,
+            bytes: 0,
+            unsent: None,
         };
         self.forwards.insert(id, forward);
     }
@@ -56,7 +59,7 @@ impl Requests {
     /// Handles a follower's answer. If `outcome` is `None`, the read is sent to the leader immediately.
     pub(crate) fn follower_answered(&mut self, host: &mut Host, id: u64, outcome: Option<Outcome>) {
         // If it is missing, the request has timed out.
-        let Some(Forward { mut routed, .. }) = self.forwards.remove(&id) else {
+        let Some(Forward { mut routed, .. }) = self.take_forward(id) else {
             return;
         };
         // Reads of a connection keep their order. So if an earlier one has to go to the leader, this answer is dropped, and

@@ -11,13 +11,12 @@
 
 use std::collections::BTreeMap;
 
-use quorate_proto::{
-    CoordinatorReason, Feature, ForwardBody, Outcome, PeerMessage, Request, Response, Session, UnknownReason,
-};
+use quorate_proto::{CoordinatorReason, Epoch, Feature, ForwardBody, Response, UnknownReason};
 use quorate_storage::{ShardId, StoreId};
 
 use super::code_fetches::CodeFetches;
 use super::follower_choice::follower_for;
+use super::forward_windows::ForwardWindows;
 use super::ordering_queues::{OrderingQueues, Verdict, shard_version};
 use super::own_sessions::OwnSessions;
 use super::reply_sources::ReplySources;
@@ -25,36 +24,20 @@ use super::{returned, spread};
 use crate::api::{ClientOutcome, ClientRequest, Refusal, RequestId, RouteMode};
 use crate::host::Host;
 use crate::model::{self, CodeObstacle};
+use crate::pending::deadline::Deadline;
 use crate::pending::routed::{AnswerLimit, OrderingQueueKey, Routed, Ticket};
-use crate::pending::waiters::Waiter;
+use crate::pending::waiters::{ForLeader, Waiter};
 use crate::records::descriptor::Descriptor;
 use crate::shards::Shards;
 use crate::shards::router::Place;
 use crate::time::Times;
 use crate::workers::division::Worker;
 
-/// A request to be handed to a leader replica of this worker.
-#[derive(Debug)]
-pub(crate) struct ForLeader {
-    /// The replica's index in `Shards`.
-    pub(crate) at: usize,
-    pub(crate) waiter: Waiter,
-    pub(crate) deadline_us: u64,
-    /// Whether earlier requests of the connection are in flight, which this one must not overtake.
-    pub(crate) in_order: bool,
-    pub(crate) body: ForwardBody,
-    /// The size limit for a read's answer.
-    pub(crate) bytes_max: Option<u32>,
-    pub(crate) session: Option<Session>,
-    /// The client's request, which is tried elsewhere if the replica no longer leads.
-    pub(crate) request: Option<Box<Routed>>,
-}
-
 impl ForLeader {
     #[inline(always)]
-    fn new(at: usize, in_order: bool, routed: Box<Routed>) -> Self {
+    fn new(at: usize, own: StoreId, in_order: bool, routed: Box<Routed>) -> Self {
         let ticket = routed.ticket();
-        let (deadline_us, session) = (routed.deadline_us, routed.request.session);
+        let (deadline, client, session) = (routed.deadline, routed.client(own), routed.request.session);
         let body = routed.request.body.clone();
         let bytes_max = routed.room.bytes_max();
         let (waiter, request) = if ticket.write && session.is_some() || model::has_watches(&body) {
@@ -65,7 +48,8 @@ impl ForLeader {
         Self {
             at,
             waiter,
-            deadline_us,
+            deadline,
+            client,
             in_order,
             body,
             bytes_max,
@@ -83,6 +67,17 @@ pub(super) struct Forward {
     pub(super) routed: Box<Routed>,
     /// The tick in which `to` was found to have lost the shard's leadership.
     pub(super) deposed: Option<u64>,
+    /// The bytes that it takes of its [window](super::forward_windows) once it is sent.
+    pub(super) bytes: usize,
+    /// Set while it waits for that window: the epoch by which it was routed, and whether it follows others of its connection.
+    pub(super) unsent: Option<(Epoch, bool)>,
+}
+
+impl Forward {
+    /// Whether it is a write that this attempt or an earlier one may have applied.
+    pub(super) fn may_have_run(&self) -> bool {
+        self.routed.ticket().write && (self.unsent.is_none() || self.routed.unsure.is_some())
+    }
 }
 
 /// Requests of this node's clients.
@@ -95,6 +90,7 @@ pub(crate) struct Requests {
     /// The sequence number of the last request, which defines the order within ordering queues.
     last_order: u64,
     pub(super) forwards: BTreeMap<u64, Forward>,
+    pub(super) windows: ForwardWindows,
     /// Large responses that overtook those to earlier reads, by forward id; see `deferring`.
     pub(super) early: BTreeMap<u64, (StoreId, Response)>,
     /// Orders each connection's requests, and holds those that are waiting.
@@ -112,6 +108,7 @@ impl Requests {
             last_forward: worker.first_forward(spread(process)),
             last_order: 0,
             forwards: BTreeMap::new(),
+            windows: ForwardWindows::default(),
             early: BTreeMap::new(),
             queues: OrderingQueues::default(),
             own: OwnSessions::new([seed.wrapping_add(worker.number as u64), process, store.0]),
@@ -127,7 +124,7 @@ impl Requests {
 
     /// Whether a request that waited may be sent now.
     pub(crate) fn has_ready(&self) -> bool {
-        self.queues.has_ready()
+        self.queues.has_ready() || self.windows.has_ready()
     }
 
     pub(crate) fn free_buffers(&mut self) {
@@ -157,16 +154,15 @@ impl Requests {
             self.reply(host, request.id, ClientOutcome::NotApplied(Refusal::KeyTooLong));
             return None;
         }
-        // The store's own requests are exempt from the limit, since client requests may depend on them.
-        if self.under_way > host.options.requests_max && !request.id.is_own() {
+        // Connections leave further requests in their sockets, and clients' requests may depend on the store's own.
+        if self.under_way > host.options.requests_max && request.limit_ms.is_some() && !request.id.is_own() {
             self.reply(host, request.id, ClientOutcome::NotApplied(Refusal::Busy));
             return None;
         }
         self.last_order += 1;
         // Boxed right away: the leader needs a box, and each move on the way there would copy the struct.
         let mut routed = Box::new(Routed {
-            deadline_us: times.mono_us.saturating_add(u64::from(request.timeout_ms) * 1000),
-            since_us: times.mono_us,
+            deadline: Deadline::new(times.mono_us, request.timeout_ms, request.limit_ms),
             order: self.last_order,
             unsure: None,
             own_session: None,
@@ -218,9 +214,7 @@ impl Requests {
             shows_no_data: false,
             shard_version: Some(shard.epoch.version as u32),
         };
-        if self.under_way >= host.options.requests_max
-            || !self.queues.try_write(&ticket, host.id(), shard.span.database())
-        {
+        if !self.queues.try_write(&ticket, host.id(), shard.span.database()) {
             return None;
         }
         self.under_way += 1;
@@ -318,7 +312,7 @@ impl Requests {
             }
             if let Place::Here(at) = place {
                 self.queues.sent(&ticket, to);
-                return Some(ForLeader::new(at, in_order, routed));
+                return Some(ForLeader::new(at, to, in_order, routed));
             }
         } else if follower_for(host, shards, Some(place), Some(to), &routed.request).is_some() {
             self.send_to_follower(host, shards, (place, to), *routed);
@@ -377,73 +371,6 @@ impl Requests {
         self.code_fetches.ended(&mut self.queues, shards, id, outcome);
     }
 
-    /// Forwards a request to another store, or to another worker of this one.
-    fn forward(
-        &mut self,
-        host: &mut Host,
-        shards: &Shards,
-        times: Times,
-        (place, to): (Place, StoreId),
-        in_order: bool,
-        routed: Box<Routed>,
-    ) {
-        let Some((shard, epoch)) = shards.epoch_of(place) else {
-            unreachable!("{place:?} was looked up in this turn")
-        };
-        // A write that is in flight at its deadline has an unknown outcome. Close to the deadline, it is better to fail
-        // now, while the write is known not to be applied (O3).
-        let reserve_us = routed.reserve_us(host.options.election_timeout_us());
-        if reserve_us > 0
-            && host
-                .deadlines
-                .is_late(routed.deadline_us, times.mono_us + reserve_us)
-        {
-            let refusal = if shards.leader_of(shard) == Some(to) {
-                Refusal::Behind
-            } else {
-                self.timeout_refusal(host, shards, &routed)
-            };
-            self.end_waiting(host, &routed, refusal);
-            self.queues.examined(routed.ticket().ordering_queue);
-            return;
-        }
-        let mut timeout_us = routed.deadline_us.saturating_sub(times.mono_us);
-        if to != host.id() {
-            // If the leader proposes the write and then times out, the reserve leaves time to ask for the outcome.
-            timeout_us = timeout_us.saturating_sub(reserve_us);
-            host.counters.forwards += 1;
-        }
-        self.queues.sent(&routed.ticket(), to);
-        let id = self.next_forward(routed.ticket().ordering_queue);
-        // Use the epoch that the other worker has. Other stores may have reported a split that it has not applied, and
-        // it would keep refusing the newer epoch.
-        let neighbor = shards.neighbor(shard).filter(|_| to == host.id());
-        let epoch = neighbor.map_or(epoch, |neighbor| neighbor.descriptor.epoch);
-        let request = Request {
-            id,
-            shard,
-            epoch,
-            timeout_ms: (timeout_us / 1000) as u32,
-            in_order,
-            session: routed.request.session,
-            body: routed.request.body.clone(),
-        };
-        let message = match routed.room.bytes_max() {
-            Some(bytes_max) if to == host.id() || host.knows(Feature::LimitedReads) => {
-                PeerMessage::LimitedRead { bytes_max, request }
-            }
-            _ => PeerMessage::Request(request),
-        };
-        host.pass(to, message);
-        let forward = Forward {
-            to,
-            shard,
-            routed,
-            deposed: None,
-        };
-        self.forwards.insert(id, forward);
-    }
-
     /// Allocates the id of a forwarded request.
     pub(super) fn next_forward(&mut self, queue: OrderingQueueKey) -> u64 {
         self.last_forward = returned::next_id(self.last_forward, queue);
@@ -495,9 +422,10 @@ impl Requests {
         times: Times,
     ) -> Vec<ForLeader> {
         let mut here = Vec::new();
+        self.send_waiting_forwards(host, times);
         while self.queues.has_ready() {
             for ordering_queue in self.queues.take_ready() {
-                self.queues.restart_timeouts(ordering_queue, times.mono_us);
+                self.queues.date_success(ordering_queue, times.mono_us);
                 loop {
                     self.queues.choose_route_of_first(host, shards, ordering_queue);
                     self.queues.choose_database_of_first(shards, ordering_queue);
@@ -526,7 +454,7 @@ impl Requests {
     pub(crate) fn finish(&mut self, host: &mut Host, ticket: &Ticket, outcome: ClientOutcome) {
         let effect = matches!(outcome, ClientOutcome::Done(_) | ClientOutcome::Unknown(_));
         if matches!(outcome, ClientOutcome::Done(_)) {
-            self.queues.note_progress(ticket);
+            self.queues.note_success(ticket);
         }
         self.queues.ended(ticket, effect);
         self.reply(host, ticket.id, outcome);
@@ -538,44 +466,9 @@ impl Requests {
         host.reply(id, outcome);
     }
 
-    /// Takes a peer's response to a forward.
-    pub(super) fn answered(&mut self, host: &mut Host, from: StoreId, response: Response) {
-        // The request has already timed out.
-        let Some(forward) = self.forwards.remove(&response.id) else {
-            return;
-        };
-        debug_assert_eq!(forward.to, from, "answers come from where the request went");
-        self.reply_sources.note(&forward.routed, from, &response.outcome);
-        self.attempt_ended(host, forward.routed, from, response.outcome);
-    }
-
-    /// Extends the deadline of a forwarded request, because the leader is still working on it. The store's own requests
-    /// keep their deadlines, which drive their retries.
-    pub(crate) fn prolong(&mut self, id: u64, until_us: u64) {
-        if let Some(Forward { routed, .. }) = self.forwards.get_mut(&id)
-            && !routed.request.id.is_own()
-        {
-            routed.deadline_us = routed.deadline_us.max(until_us);
-        }
-    }
-
-    /// Ends the attempts at a store whose connection broke.
-    pub(crate) fn peer_down(&mut self, host: &mut Host, store: StoreId) {
-        for forward in self.take_forwards(|forward| forward.to == store) {
-            // A write may have been proposed.
-            let outcome = Outcome::Unknown(UnknownReason::ConnectionLost);
-            self.attempt_ended(host, forward.routed, store, outcome);
-        }
-    }
-
-    pub(super) fn take_forwards(&mut self, which: impl Fn(&Forward) -> bool) -> Vec<Forward> {
-        let forwards = &mut self.forwards;
-        let ids: Vec<u64> = forwards
-            .iter()
-            .filter(|(_, forward)| which(forward))
-            .map(|(id, _)| *id)
-            .collect();
-        ids.iter().filter_map(|id| forwards.remove(id)).collect()
+    /// Notes that what a request waits for at a leader has made progress, which the requests behind it share.
+    pub(crate) fn progressed(&mut self, ticket: &Ticket, at_us: u64) {
+        self.queues.note_progress(ticket.ordering_queue, at_us);
     }
 
     /// The client request behind a forward id, while it is unanswered.
@@ -591,8 +484,7 @@ impl Requests {
             }
         }
         for forward in self.take_forwards(|_| true) {
-            let ticket = forward.routed.ticket();
-            let outcome = if ticket.write {
+            let outcome = if forward.may_have_run() {
                 ClientOutcome::Unknown(UnknownReason::ShuttingDown)
             } else {
                 ClientOutcome::NotApplied(Refusal::ShuttingDown)

@@ -4,6 +4,7 @@
 //! | file | purpose |
 //! | --- | --- |
 //! | `gateway` | routes a request to a local or remote leader, or refuses it |
+//! | `forwarding`, `forward_windows` | keep track of forwarded requests, and hold large writes back until the leader has taken earlier ones |
 //! | `ordering_queues` | keeps the requests of a connection in order |
 //! | `returned` | lets the receiver of forwarded requests return a pipeline as a whole |
 //! | `attempts` | answers or retries a request when an attempt ends |
@@ -21,6 +22,8 @@ mod code_fetches;
 mod deferring;
 mod follower_choice;
 mod followers;
+mod forward_windows;
+mod forwarding;
 mod gateway;
 pub(crate) mod ordering_queues;
 pub(crate) mod own_sessions;
@@ -28,7 +31,7 @@ mod reply_sources;
 mod returned;
 mod waiting;
 
-pub(crate) use gateway::{ForLeader, Requests};
+pub(crate) use gateway::Requests;
 pub(crate) use returned::ReturnedQueues;
 
 /// The starting point of a process's ids. Multiplicative hashing puts them far apart even for consecutive process

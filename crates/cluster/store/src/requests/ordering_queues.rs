@@ -19,8 +19,8 @@
 //! 6. A read whose answer is too large for its client comes back and is **deferred**: it keeps its position, but waits
 //!    until the driver resumes it (see `deferring`).
 //!
-//! Time that a request spends waiting for earlier ones does not count against its timeout, as long as these succeed: each
-//! success restarts the timeouts of those that wait after it (O5). If the first request is stuck, all fail in time.
+//! The requests that wait share the progress of those in flight (O5): a success, or a renewal by the leader. If the first
+//! request is stuck, all fail in time.
 //!
 //! If a leader is lost with several writes in flight, rule 2 alone would allow only the last to be retried. So each
 //! write under one of this node's sessions is turned into a **question**: the shard says whether the write was applied,
@@ -115,8 +115,9 @@ pub(crate) struct OrderingQueue {
     held: bool,
     /// The order of the earliest read that has been deferred since [`OrderingQueues::renew`].
     deferred_from: Option<u64>,
-    /// The order of the earliest request that has succeeded since [`OrderingQueues::restart_timeouts`].
-    succeeded_from: Option<u64>,
+    /// When a request in flight last made progress, and whether one has succeeded since.
+    progress_us: u64,
+    has_succeeded: bool,
     /// Set while no further request may join those in flight; see `cross_shard` and `databases`.
     is_exclusive: bool,
     /// The number of the coordinator to which the requests in flight were sent; see `cross_shard`.
@@ -143,7 +144,8 @@ impl OrderingQueue {
             hint: None,
             held: false,
             deferred_from: None,
-            succeeded_from: None,
+            progress_us: 0,
+            has_succeeded: false,
             is_exclusive: false,
             coordinator: 0,
             has_met_conflict: false,
@@ -291,7 +293,8 @@ impl OrderingQueues {
         if verdict == Verdict::Wait {
             return None;
         }
-        let first = queue.waiting.pop_front()?;
+        let mut first = queue.waiting.pop_front()?;
+        first.deadline.follow(queue.progress_us);
         Some((first, verdict))
     }
 
@@ -333,26 +336,38 @@ impl OrderingQueues {
         }
     }
 
-    /// Records that a request has succeeded, for [`OrderingQueues::restart_timeouts`].
+    /// Records that a request has succeeded. The time follows by [`OrderingQueues::date_success`].
     #[inline]
-    pub(crate) fn note_progress(&mut self, ticket: &Ticket) {
+    pub(crate) fn note_success(&mut self, ticket: &Ticket) {
         if !self.with_waiting.is_empty()
             && let Some(queue) = self.queues.get_mut(&ticket.ordering_queue)
-            && !queue.waiting.is_empty()
         {
-            queue.succeeded_from = Some(ticket.order.min(queue.succeeded_from.unwrap_or(u64::MAX)));
+            queue.has_succeeded |= !queue.waiting.is_empty();
         }
     }
 
-    /// O5: restarts the timeouts of the requests that wait after one that has succeeded.
-    pub(crate) fn restart_timeouts(&mut self, key: OrderingQueueKey, now_us: u64) {
+    pub(crate) fn date_success(&mut self, key: OrderingQueueKey, now_us: u64) {
         if let Some(queue) = self.queues.get_mut(&key)
-            && let Some(succeeded) = queue.succeeded_from.take()
+            && std::mem::take(&mut queue.has_succeeded)
         {
-            for routed in queue.waiting.iter_mut().filter(|routed| routed.order > succeeded) {
-                let deadline_us = now_us.saturating_add(u64::from(routed.request.timeout_ms) * 1000);
-                routed.since_us = routed.since_us.max(now_us);
-                routed.deadline_us = routed.deadline_us.max(deadline_us);
+            queue.progress_us = now_us;
+        }
+    }
+
+    /// Returns whether this progress is the queue's latest.
+    pub(crate) fn note_progress(&mut self, key: OrderingQueueKey, at_us: u64) -> bool {
+        let queue = self
+            .queues
+            .get_mut(&key)
+            .filter(|queue| queue.progress_us < at_us);
+        queue.map(|queue| queue.progress_us = at_us).is_some()
+    }
+
+    /// O5: renews the deadlines of the waiting requests.
+    pub(crate) fn follow_progress(&mut self, key: OrderingQueueKey) {
+        if let Some(queue) = self.queues.get_mut(&key) {
+            for routed in &mut queue.waiting {
+                routed.deadline.follow(queue.progress_us);
             }
         }
     }
@@ -431,8 +446,7 @@ impl OrderingQueues {
             return false;
         };
         for routed in queue.waiting.iter_mut().filter(|routed| routed.order >= from) {
-            routed.since_us = now_us;
-            routed.deadline_us = now_us.saturating_add(u64::from(routed.request.timeout_ms) * 1000);
+            routed.deadline.follow(now_us);
             if routed.room == AnswerLimit::Deferred {
                 queue.deferred_from.get_or_insert(routed.order);
             }

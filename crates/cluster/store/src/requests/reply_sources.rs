@@ -19,7 +19,7 @@ impl ReplySources {
     /// Takes a store's response to a forwarded request.
     #[inline]
     pub(super) fn note(&mut self, routed: &Routed, from: StoreId, outcome: &Outcome) {
-        let source = || (from, routed.deadline_us.saturating_add(REPLY_IDLE_US_MAX));
+        let source = || (from, routed.deadline.at_us().saturating_add(REPLY_IDLE_US_MAX));
         match (outcome, &routed.request.body) {
             (Outcome::Done(Answer::Part { rest: Some(rest), .. }), _) => {
                 self.0.insert((rest.slot, rest.number), source());

@@ -6,24 +6,28 @@
 //! ordering queue:
 //!
 //! ```text
-//! | 47 bits: a counter | 12 bits: a hash of the ordering queue | 5 bits: the sender's worker |
+//! | 35 bits: a counter | 24 bits: a hash of the ordering queue | 5 bits: the sender's worker |
 //! ```
 //!
-//! Order does not depend on the hash. If two queues collide, the sender at worst fails the request that was overtaken.
+//! Order does not depend on the hash. If two queues collide, the sender at worst fails the request that was overtaken. Under
+//! load, thousands of requests lie between two of one queue, so the hash must be long. Releases before cluster version 18
+//! send and read only its lowest 12 bits.
 
 use std::hash::BuildHasher as _;
 
-use quorate_proto::Request;
+use quorate_proto::{Feature, Request};
 use quorate_storage::StoreId;
 use rustc_hash::{FxBuildHasher, FxHashSet};
 
+use crate::host::Host;
 use crate::pending::routed::OrderingQueueKey;
 use crate::workers::division::WORKERS_MAX;
 
-const QUEUE_HASHES: u64 = 1 << 12;
+const QUEUE_HASHES: u64 = 1 << 24;
+const LEGACY_QUEUE_HASHES: u64 = 1 << 12;
 /// What one step of the counter adds to an id.
 const ID_STEP: u64 = QUEUE_HASHES * WORKERS_MAX as u64;
-/// All queues are forgotten at this number. Most have long gone on at another store.
+/// The older half of the queues is forgotten at this number. They have long gone on at another store.
 const QUEUES_MAX: usize = 1 << 16;
 
 /// The id of a worker's next forwarded request.
@@ -36,28 +40,42 @@ pub(super) fn next_id(last: u64, queue: OrderingQueueKey) -> u64 {
     (last - last % ID_STEP).wrapping_add(ID_STEP) + hash * WORKERS_MAX as u64 + worker
 }
 
+/// The sender's ordering queue, as far as the id of its request tells.
+fn queue_of(host: &Host, from: StoreId, id: u64) -> (StoreId, u64) {
+    let hashes = if from == host.id() || host.peers.version(from) >= Some(Feature::Admission.since()) {
+        QUEUE_HASHES
+    } else {
+        LEGACY_QUEUE_HASHES
+    };
+    (from, id % (hashes * WORKERS_MAX as u64))
+}
+
 /// The other workers' ordering queues of which this worker has returned a request.
 #[derive(Debug, Default)]
-pub(crate) struct ReturnedQueues(FxHashSet<(StoreId, u64)>);
+pub(crate) struct ReturnedQueues {
+    newer: FxHashSet<(StoreId, u64)>,
+    older: FxHashSet<(StoreId, u64)>,
+}
 
 impl ReturnedQueues {
-    pub(crate) fn insert(&mut self, from: StoreId, request: &Request) {
-        if self.0.len() >= QUEUES_MAX {
-            self.0.clear();
+    pub(crate) fn insert(&mut self, host: &Host, from: StoreId, id: u64) {
+        if self.newer.len() >= QUEUES_MAX / 2 {
+            self.older = std::mem::take(&mut self.newer);
         }
-        self.0.insert((from, request.id % ID_STEP));
+        self.newer.insert(queue_of(host, from, id));
     }
 
     /// Whether a request follows one that was returned. A request that follows none in flight starts its queue afresh.
     #[inline]
-    pub(crate) fn would_overtake(&mut self, from: StoreId, request: &Request) -> bool {
-        if self.0.is_empty() {
+    pub(crate) fn would_overtake(&mut self, host: &Host, from: StoreId, request: &Request) -> bool {
+        if self.newer.is_empty() && self.older.is_empty() {
             return false;
         }
-        let queue = (from, request.id % ID_STEP);
+        let queue = queue_of(host, from, request.id);
         if !request.in_order {
-            self.0.remove(&queue);
+            self.newer.remove(&queue);
+            self.older.remove(&queue);
         }
-        request.in_order && self.0.contains(&queue)
+        request.in_order && (self.newer.contains(&queue) || self.older.contains(&queue))
     }
 }

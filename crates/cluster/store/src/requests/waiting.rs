@@ -3,12 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use quorate_proto::{COORDINATOR_SLOT, OnDemand, Outcome, UnknownReason, Unsplittable};
+use quorate_proto::{COORDINATOR_SLOT, OnDemand, UnknownReason, Unsplittable};
 use quorate_storage::ShardId;
 
 use super::gateway::{Forward, Requests};
 use crate::api::{ClientOutcome, Refusal, Target};
 use crate::host::Host;
+use crate::host::pending_actions::RequestEvent;
 use crate::model::routing;
 use crate::outage::Outage;
 use crate::pending::routed::{OrderingQueueKey, Routed};
@@ -40,8 +41,9 @@ impl Requests {
                 forward.deposed.or(Some(host.ticks()))
             };
         }
-        self.retry_elsewhere(host, |forward| {
-            forward.shard == shard && forward.deposed.is_some() && !forward.routed.ticket().write
+        self.give_up_forwards(host, UnknownReason::LeaderChanged, |forward| {
+            let is_harmless = !forward.routed.ticket().write || forward.unsent.is_some();
+            forward.shard == shard && forward.deposed.is_some() && is_harmless
         });
         for queue in self.queues.waiting_keys() {
             let waits = self
@@ -51,14 +53,6 @@ impl Requests {
             if waits {
                 self.queues.release(queue);
             }
-        }
-    }
-
-    /// Gives up waiting for former leaders, and sends their requests to the new ones.
-    fn retry_elsewhere(&mut self, host: &mut Host, which: impl Fn(&Forward) -> bool) {
-        for forward in self.take_forwards(which) {
-            let outcome = Outcome::Unknown(UnknownReason::LeaderChanged);
-            self.attempt_ended(host, forward.routed, forward.to, outcome);
         }
     }
 
@@ -93,10 +87,26 @@ impl Requests {
         self.end_late_forwards(host, shards, times);
         self.reply_sources.forget_expired(times.mono_us);
         for queue in self.queues.waiting_keys() {
-            self.queues.restart_timeouts(queue, times.mono_us);
+            self.queues.date_success(queue, times.mono_us);
             let outage = self.outage_of_queue(host, shards, times, queue);
+            let progress_us = match self
+                .queues
+                .first(queue)
+                .and_then(|first| shards.place_for(&first.request))
+            {
+                Some(Place::Here(at)) => shards[at].resumption_progress_us(),
+                _ => outage.map_or(0, |outage| outage.progress_us()),
+            };
+            if self.queues.note_progress(queue, progress_us)
+                && let Some(first) = self.queues.first(queue)
+            {
+                host.counters.prolonged += 1;
+                // A coordinator passes it on to its clients.
+                (host.actions).tell_requests(RequestEvent::Progressed(first.ticket(), progress_us));
+            }
+            self.queues.follow_progress(queue);
             let is_late = |routed: &Routed| {
-                host.deadlines.is_late(routed.deadline_us, times.mono_us)
+                routed.deadline.has_passed(times.mono_us)
                     || host.is_stopping() && routed.request.id.is_own()
                     || has_ended(shards, routed)
                     || self.has_waited_too_long(host, times, outage, routed)
@@ -124,11 +134,22 @@ impl Requests {
         let before = host
             .ticks()
             .saturating_sub(u64::from(host.options.election_ticks));
-        self.retry_elsewhere(host, |forward| {
+        self.give_up_forwards(host, UnknownReason::LeaderChanged, |forward| {
             forward.deposed.is_some_and(|since| since <= before)
         });
+        for forward in self
+            .forwards
+            .values_mut()
+            .filter(|forward| forward.unsent.is_some())
+        {
+            let progress_us = self.windows.progress_us((forward.to, forward.shard));
+            if forward.routed.deadline.follow(progress_us) {
+                self.queues
+                    .note_progress(forward.routed.ticket().ordering_queue, progress_us);
+            }
+        }
         let late = |forward: &&Forward| {
-            host.deadlines.is_late(forward.routed.deadline_us, times.mono_us)
+            forward.routed.deadline.has_passed(times.mono_us)
                 || self.has_waited_too_long(host, times, shards.outage_of(forward.shard), &forward.routed)
         };
         let forwards = self.forwards.iter();
@@ -137,12 +158,12 @@ impl Requests {
             .map(|(id, _)| *id)
             .collect();
         for id in late {
-            let Some(forward) = self.forwards.remove(&id) else {
+            let Some(forward) = self.take_forward(id) else {
                 continue;
             };
-            let outcome = if !forward.routed.ticket().write {
+            let outcome = if !forward.may_have_run() {
                 ClientOutcome::NotApplied(self.timeout_refusal(host, shards, &forward.routed))
-            } else if host.deadlines.is_late(forward.routed.deadline_us, times.mono_us) {
+            } else if forward.routed.deadline.has_passed(times.mono_us) {
                 ClientOutcome::Unknown(UnknownReason::Timeout)
             } else {
                 ClientOutcome::Unknown(UnknownReason::NoLeader)
@@ -163,7 +184,7 @@ impl Requests {
         !routed.request.id.is_own()
             && self.reply_sources.store_for(host, &routed.request.body).is_none()
             && outage.is_some_and(|outage| {
-                outage.ends_wait_of(routed.since_us, &host.options, &host.deadlines, times.mono_us)
+                outage.ends_wait_of(routed.deadline.since_us(), &host.options, times.mono_us)
             })
     }
 

@@ -20,8 +20,8 @@ impl Shards {
             None => false,
         };
         let outage = (!is_led).then(|| {
-            let has_majority = self.reaches_majority(host, at);
-            Outage::update(replica.outage(), has_majority, times.mono_us)
+            Outage::update(replica.outage(), self.reaches_majority(host, at), times.mono_us)
+                .follow(replica.election_progress_us())
         });
         self[at].note_outage(outage);
     }

@@ -55,9 +55,12 @@ impl Shards {
         }
     }
 
-    /// Reports a shard to the stores without a replica, if it is led here.
+    /// Reports a shard to the stores without a replica, if it is led here. So is the child of a split that campaigns here,
+    /// because its first election may take long.
     pub(crate) fn tell_non_members(&self, host: &mut Host, at: usize) {
-        let Some(info) = self[at].info().filter(|_| self[at].serves()) else {
+        let replica = &self[at];
+        let is_led = replica.serves() || replica.reconfiguration.is_campaigning();
+        let Some(info) = replica.info().filter(|_| is_led) else {
             return;
         };
         let is_member = |store: StoreId| info.membership.members.iter().any(|(_, on)| *on == store);

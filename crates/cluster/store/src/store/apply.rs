@@ -18,6 +18,7 @@ use crate::api::ClientOutcome;
 use crate::error::StoreError;
 use crate::membership::split::{apply_split, begin_split};
 use crate::model::{Lookups, Notifications, Sequencer, Written, garbage};
+use crate::pending::deadline::Deadline;
 use crate::pending::routed::Routed;
 use crate::pending::search::Searcher;
 use crate::pending::waiters::Waiter;
@@ -269,6 +270,7 @@ impl Store {
         {
             return Ok(());
         }
+        replica.note_applied(times.mono_us);
         self.to_apply.offer(replica);
         self.coordinator.applied(shard);
         replica
@@ -278,7 +280,11 @@ impl Store {
         self.collect_log(replica_index);
         // Usually nothing follows, and scheduling the replica again would be wasted.
         let replica = &mut self.shards[replica_index];
-        if replica.needs_turn() || replica.may_release() || replica.has_blocked() {
+        if replica.needs_turn()
+            || replica.may_release()
+            || replica.has_blocked()
+            || !replica.admission.is_empty()
+        {
             replica.mark_dirty(&mut self.host);
         }
         if replica.model.sequencer().is_some_and(Sequencer::has_inheritance) {
@@ -298,24 +304,24 @@ impl Store {
         let DecidedWrite {
             replica_index,
             waiter,
-            deadline_us,
+            deadline,
             outcome,
             retry,
         } = ended;
         let (outcome, op) = match retry.map(|retry| *retry) {
-            None => return self.answer_write(replica_index, waiter, outcome, deadline_us),
+            None => return self.answer_write(replica_index, waiter, outcome, deadline),
             Some(Retry::Moved(address, op)) => (self.shards.stale_epoch(replica_index, Some(address)), op),
             Some(Retry::Superseded(op)) => (outcome, op),
         };
         match waiter {
             Waiter::Client(ticket) => {
                 debug_assert!(op.watched().is_empty(), "a retry has its original marks (V3)");
-                let routed = Routed::again(ticket, ForwardBody::Write(op), deadline_us);
+                let routed = Routed::again(ticket, ForwardBody::Write(op), deadline);
                 self.requests.attempt_ended_here(&mut self.host, routed, outcome);
             }
             Waiter::SetBatch(tickets) => {
                 for (ticket, op) in tickets.into_iter().zip(op.into_single_writes()) {
-                    let routed = Routed::again(ticket, ForwardBody::Write(op), deadline_us);
+                    let routed = Routed::again(ticket, ForwardBody::Write(op), deadline);
                     self.requests
                         .attempt_ended_here(&mut self.host, routed, outcome.clone());
                 }
@@ -325,7 +331,7 @@ impl Store {
     }
 
     #[inline]
-    fn answer_write(&mut self, replica_index: usize, waiter: Waiter, outcome: Outcome, deadline_us: u64) {
+    fn answer_write(&mut self, replica_index: usize, waiter: Waiter, outcome: Outcome, deadline: Deadline) {
         // A local client's answer skips the queue of pending actions, unless it would overtake something there.
         let is_next = self.host.actions.is_empty() && self.services.pubsub.receipts.is_idle();
         match (waiter, outcome) {
@@ -337,7 +343,7 @@ impl Store {
                 let shard = self.shards[replica_index].descriptor().shard;
                 self.read_context()
                     .0
-                    .answer_after_delivery(shard, waiter, outcome, deadline_us);
+                    .answer_after_delivery(shard, waiter, outcome, deadline);
             }
         }
     }

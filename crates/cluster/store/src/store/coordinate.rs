@@ -12,9 +12,14 @@ use crate::model::coordinator::io::Environment;
 use crate::model::coordinator::member::Member;
 use crate::model::coordinator::{decisions, growth};
 use crate::model::{Round, RoundOf};
+use crate::pending::cost::Cost;
+use crate::pending::waiters::ForLeader;
 use crate::pending::waiting::Interruption;
-use crate::requests::ForLeader;
+use crate::replica::Replica;
 use crate::time::Times;
+
+/// A batch that has made no progress for this many election timeouts is no longer reported as pending.
+const STALLED_TIMEOUTS: u64 = 2;
 
 impl Store {
     /// Tells the coordinator of a shard whether its replica leads. Returns the replica's index if it does.
@@ -32,7 +37,7 @@ impl Store {
 
     /// Takes a request that the coordinator answers from its memory, or through a batch.
     #[inline(never)]
-    pub(super) fn ask_coordinator(&mut self, times: Times, request: ForLeader) {
+    pub(super) fn ask_coordinator(&mut self, times: Times, request: ForLeader, cost: Cost) {
         // Keep the request with the waiter, so that a local client's read can be retried like a forwarded one.
         let waiter = request.waiter.retrying(request.request);
         let shard = self.shards[request.at].descriptor().shard;
@@ -51,12 +56,25 @@ impl Store {
                 if replica.is_asleep() {
                     replica.mark_dirty(&mut self.host);
                 }
-                let time = (times.mono_us, request.deadline_us);
-                let member = Member::new(*across, session, waiter, time, request.bytes_max);
+                replica
+                    .admission
+                    .held
+                    .add_aside(request.client, cost, times.mono_us);
+                let (time, charge) = ((times.mono_us, request.deadline), (request.client, cost));
+                let member = Member::new(*across, session, waiter, time, charge, request.bytes_max);
                 self.coordinator.take(shard, member, request.in_order);
                 return;
             }
-            ForwardBody::Read(Query::Decision(batch)) => self.coordinator.decision(batch).into(),
+            ForwardBody::Read(Query::Decision(batch)) => {
+                // O5: the requests that wait for the batch's locks take an answer for progress.
+                let since_us = times
+                    .mono_us
+                    .saturating_sub(STALLED_TIMEOUTS * self.host.options.election_timeout_us());
+                if self.coordinator.is_stalled(batch, since_us) {
+                    return self.host.answer(waiter, Outcome::Late { silent: None });
+                }
+                self.coordinator.decision(batch).into()
+            }
             ForwardBody::Read(Query::KillScript) => {
                 Answer::Int(self.coordinator.kill_script(shard, times.mono_us).into())
             }
@@ -75,6 +93,9 @@ impl Store {
                 // heard of.
                 self.host.note_version(Feature::CrossShard.since())?;
                 self.step_coordinator(times, replica_index)?;
+                if !self.shards[replica_index].admission.is_empty() && self.coordinator.has_answers() {
+                    self.shards[replica_index].mark_dirty(&mut self.host);
+                }
             }
         }
         let output = self.coordinator.take_output();
@@ -85,6 +106,9 @@ impl Store {
         counters.batch_conflicts += output.conflicts;
         counters.batch_passes += output.passes.len() as u64;
         self.services.key_counts += output.key_counts;
+        for (estimate, rows) in output.costs {
+            self.host.costs.learn(estimate, rows);
+        }
         for (shard, decide) in output.proposals {
             let replica_index = self.shards.find(shard).expect("only a leader decides");
             self.shards[replica_index].take_own_write(&mut self.host, times, decide);
@@ -132,8 +156,9 @@ impl Store {
             shard_of: &|slot| shards.shard_at(slot).unwrap_or(ShardId(u64::MAX)),
             outage: &|shard, since_us| {
                 let outage = shards.outage_of(shard)?;
-                Some(outage.ends_wait_of(since_us, &host.options, &host.deadlines, times.mono_us))
+                Some(outage.ends_wait_of(since_us, &host.options, times.mono_us))
             },
+            election_progress_us: &|shard| shards.outage_of(shard).map_or(0, |outage| outage.progress_us()),
         });
         Ok(())
     }
@@ -150,8 +175,11 @@ impl Store {
             }
         }
         let timeouts = self.host.timeouts(times);
-        for (waiter, deadline_us) in self.coordinator.long_transactions(timeouts) {
-            self.host.prolong(waiter, deadline_us, times.mono_us);
+        for shard in self.coordinator.shards() {
+            let log_us = self.shards.get(shard).map_or(0, Replica::progress_us);
+            (self.coordinator).renew(shard, log_us, timeouts, &mut |waiter, deadline, progress_us| {
+                self.host.renew(waiter, deadline, progress_us, times.mono_us)
+            });
         }
         self.coordinator.tick(timeouts);
         self.answer_transactions();

@@ -11,6 +11,7 @@ use quorate_request::DATABASES_SLOT;
 use super::Store;
 use crate::api::{FastPath, RequestId, Target};
 use crate::model::{self, Admission, unsplittables};
+use crate::pending::deadline::Deadline;
 use crate::pending::routed::OrderingQueueKey;
 use crate::pending::waiters::{NewWrite, Waiter};
 use crate::replica::reads::ReadPolicy;
@@ -68,7 +69,10 @@ impl Store {
     /// Whether nothing keeps the leader at `at` from putting a write into its log now.
     #[inline(always)]
     fn may_write(&self, at: usize, op: &Op) -> bool {
-        let must_wait = self.host.health.may_lack_space() || self.shards[at].intercepts_write(op);
+        let replica = &self.shards[at];
+        let must_wait = self.host.health.may_lack_space()
+            || replica.intercepts_write(op)
+            || !replica.admits_all(&self.host);
         !must_wait
     }
 
@@ -93,7 +97,7 @@ impl Store {
         stream: u64,
         slot: u16,
         body: &mut ForwardBody,
-        timeout_ms: u32,
+        deadline: Deadline,
     ) -> bool {
         let dedicated = (slot == DATABASES_SLOT)
             .then(|| self.shards.dedicated_place(body))
@@ -119,8 +123,8 @@ impl Store {
             self.services.complete(op);
             let write = NewWrite {
                 waiter: Waiter::Client(ticket),
-                deadline_us: times.mono_us.saturating_add(u64::from(timeout_ms) * 1000),
-                request: None,
+                deadline,
+                ..NewWrite::own()
             };
             self.shards[at].take_write(
                 &mut self.host,
@@ -209,12 +213,12 @@ impl FastPath for Store {
         timeout_ms: u32,
     ) -> bool {
         let target = Target::Slot(slot);
-        let deadline_us = times.mono_us.saturating_add(u64::from(timeout_ms) * 1000);
+        let deadline = Deadline::new(times.mono_us, timeout_ms, None);
         if let ForwardBody::Write(op) = body
             && let Some(set) = PlainSet::of(op)
             && let Some(at) = self.leader_at(self.shards.place_of_slot(slot))
             && self.shards[at].descriptor().has_slot(slot)
-            && self.shards[at].can_batch_set(&self.host, deadline_us)
+            && self.shards[at].can_batch_set(&self.host, deadline)
             && self.may_write(at, op)
             && let Some(ticket) = self.requests.write_here(
                 &self.host,
@@ -223,9 +227,13 @@ impl FastPath for Store {
                 self.shards[at].descriptor(),
             )
         {
-            self.shards[at].take_set(&mut self.host, times, (slot, set), ticket, deadline_us);
+            self.shards[at].take_set(&mut self.host, times, (slot, set), ticket, deadline);
             return true;
         }
-        self.write_at_leader(times, id, stream, slot, body, timeout_ms)
+        self.write_at_leader(times, id, stream, slot, body, deadline)
+    }
+
+    fn is_crowded(&self) -> bool {
+        2 * self.under_way() >= self.host.options.requests_max
     }
 }

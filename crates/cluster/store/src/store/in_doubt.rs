@@ -59,7 +59,12 @@ impl InDoubt {
         let commits = match Decision::from(answer) {
             Decision::Commit => true,
             Decision::Abort => false,
-            Decision::Pending => return,
+            Decision::Pending => {
+                let sequencers = shards
+                    .awake_mut()
+                    .filter_map(|replica| replica.model.sequencer_mut());
+                return sequencers.for_each(|sequencer| sequencer.locks.note_pending(batch, times.mono_us));
+            }
         };
         for replica in shards.awake_mut() {
             if replica.serves() && in_doubt(replica).any(|other| other == batch) {

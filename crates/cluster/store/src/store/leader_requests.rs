@@ -1,6 +1,6 @@
 //! The entry point of requests at a shard's leader.
 //!
-//! A write is checked against its exactly-once session, the model's admission rules and the free disk space, and then
+//! Once it is admitted (see `admission`), a write is checked against its exactly-once session, the model's admission rules and the free disk space, and then
 //! goes to the replica to be proposed. A read is confirmed by the lease or a read index, and then served. Either may
 //! first have to wait in the sequencer.
 //!
@@ -14,15 +14,17 @@ use crate::api::{ClientOutcome, ClientRequest, Target};
 use crate::error::StoreError;
 use crate::membership::manage::manage;
 use crate::model::{self, Admission, Served};
+use crate::pending::cost::Cost;
+use crate::pending::deadline::Deadline;
 use crate::pending::routed::AnswerLimit;
-use crate::pending::waiters::{NewWrite, PendingRead, QueuedWrite};
+use crate::pending::waiters::{ForLeader, NewWrite, PendingRead, QueuedWrite};
 use crate::pending::waiting::Waiting;
-use crate::requests::ForLeader;
 use crate::time::Times;
 
 impl Store {
     /// Takes a request of a client of this node.
     pub(super) fn client(&mut self, times: Times, mut request: ClientRequest) -> Result<(), StoreError> {
+        let deadline = Deadline::new(times.mono_us, request.timeout_ms, request.limit_ms);
         if let (Target::Slot(slot), ForwardBody::Write(_), None) =
             (request.target, &request.body, request.session)
             && self.write_at_leader(
@@ -31,7 +33,7 @@ impl Store {
                 request.stream,
                 slot,
                 &mut request.body,
-                request.timeout_ms,
+                deadline,
             )
         {
             return Ok(());
@@ -49,7 +51,7 @@ impl Store {
             return Ok(());
         }
         if let Some(served) = self.services.serve_here(&request.body, times.mono_us) {
-            self.serve_unrouted(times, Sender::Client(request.id), request.timeout_ms, served);
+            self.serve_unrouted(times, Sender::Client(request.id), deadline, served);
             return Ok(());
         }
         match self
@@ -63,26 +65,38 @@ impl Store {
 
     /// Answers a request that needs no replica, after its job if it has one.
     #[cold]
-    pub(super) fn serve_unrouted(&mut self, times: Times, sender: Sender, timeout_ms: u32, served: Served) {
+    pub(super) fn serve_unrouted(
+        &mut self,
+        times: Times,
+        sender: Sender,
+        deadline: Deadline,
+        served: Served,
+    ) {
         let reader = Reader::Unrouted {
             sender,
             since_us: times.mono_us,
-            deadline_us: times.mono_us.saturating_add(u64::from(timeout_ms) * 1000),
+            deadline,
         };
         let (mut context, queue, _) = self.read_context();
         queue.submit(&mut context, times, reader, served);
     }
 
-    /// Takes a request for a shard that this store leads.
-    pub(super) fn take_as_leader(&mut self, times: Times, request: ForLeader) -> Result<(), StoreError> {
+    /// Takes a request that was admitted at `cost`.
+    pub(super) fn take_admitted(
+        &mut self,
+        times: Times,
+        request: ForLeader,
+        cost: Cost,
+    ) -> Result<(), StoreError> {
         if self.shards[request.at].model.coordinates(&request.body) {
-            self.ask_coordinator(times, request);
+            self.ask_coordinator(times, request, cost);
             return Ok(());
         }
         let ForLeader {
             at,
             waiter,
-            deadline_us,
+            deadline,
+            client,
             in_order,
             body,
             bytes_max,
@@ -91,7 +105,9 @@ impl Store {
         } = request;
         let write = |waiter, request| NewWrite {
             waiter,
-            deadline_us,
+            deadline,
+            client,
+            cost,
             request,
         };
         match body {
@@ -106,7 +122,8 @@ impl Store {
                 let mut read = PendingRead {
                     waiter,
                     since_us: times.mono_us,
-                    deadline_us,
+                    deadline,
+                    client,
                     query,
                     bytes_max,
                     in_order,
@@ -179,7 +196,7 @@ impl Store {
             }
             self.read_context()
                 .0
-                .answer_after_delivery(shard, write.waiter, outcome, write.deadline_us);
+                .answer_after_delivery(shard, write.waiter, outcome, write.deadline);
             return Ok(());
         }
         let (mut read_context, ..) = self.read_context();

@@ -14,10 +14,11 @@
 //! | `open` | creates the replicas from what the engine and the log hold |
 //! | `peers` | handles messages of other nodes |
 //! | `workers`, `worker_sync` | exchange messages with the other workers of the store |
+//! | `admission` | lets requests wait for their turn at a leader |
 //! | `leader_requests` | takes requests as a leader |
 //! | `fast_path` | serves requests that have nothing to wait for, without routing them |
 //! | `follower_reads` | serves reads as a follower |
-//! | `read_queue` | serves confirmed reads, long and cold ones by jobs |
+//! | `read_queue`, `read_turns` | serve confirmed reads, long and cold ones by jobs for which clients take turns |
 //! | `one_phase`, `marks` | commit transactions on ordered keys in one phase |
 //! | `oracle` | fetches and offers transaction timestamps |
 //! | `read_context` | the components that serving a read borrows from the store |
@@ -40,6 +41,7 @@
 //!
 //! Codes such as U3 name rules in `docs/internals/rules.md`.
 
+mod admission;
 mod apply;
 mod apply_queue;
 mod archive_hold;
@@ -65,8 +67,10 @@ mod peers;
 mod pubsub;
 mod read_context;
 mod read_queue;
+mod read_turns;
 mod regions;
 mod rounds;
+pub(crate) mod saturation;
 mod status;
 mod tick;
 mod turn;
@@ -135,6 +139,7 @@ pub struct Store {
     returned: ReturnedQueues,
     follower_reads: FollowerReads,
     read_queue: ReadQueue,
+    saturations: saturation::Saturations,
     in_doubt: InDoubt,
     one_phase: OnePhaseCommits,
     timestamps: Timestamps,
@@ -330,7 +335,12 @@ impl Store {
         let (host, shards) = (&mut self.host, &mut self.shards);
         match event {
             RequestEvent::AttemptEnded(waiter, outcome) => self.requests.ended(host, waiter, outcome),
-            RequestEvent::Finished(ticket, outcome) => self.requests.finish(host, &ticket, outcome),
+            RequestEvent::Progressed(ticket, at_us) => {
+                self.requests.progressed(&ticket, at_us);
+                if ticket.id.is_own() && Requester::of(ticket.id) == Requester::Coordinator {
+                    self.coordinator.progressed(ticket.id, at_us);
+                }
+            }
             RequestEvent::ForFollower(read) => self.follower_reads.add(*read),
             RequestEvent::NotProposed(routed) => self.requests.not_proposed(*routed),
             RequestEvent::Moved { queue, reported, by } => {

@@ -72,6 +72,7 @@ impl Store {
         for key in keys {
             commits.marks.entry(key).or_default().queued += 1;
         }
+        replica.admission.held.add_ahead(write.write.cost);
         let request = Waiting::Write(write);
         commits.queue.push_back(Queued { request, awaits });
         let Some(id) = awaits else { return Ok(()) };

@@ -176,6 +176,7 @@ impl Store {
                 handovers: Default::default(),
                 follower_reads: FollowerReads::default(),
                 read_queue: Default::default(),
+                saturations: super::saturation::Saturations::default(),
                 in_doubt: InDoubt::default(),
                 returned: ReturnedQueues::default(),
                 one_phase: OnePhaseCommits::default(),

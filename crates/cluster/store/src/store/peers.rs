@@ -4,8 +4,8 @@
 //! Codes such as K3 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{
-    Answer, Feature, ForwardBody, Manage, Outcome, PeerMessage, Query, RaftEnvelope, Request,
-    UnsplittableSet, UsersMessage,
+    Answer, ForwardBody, Manage, Outcome, PeerMessage, Query, RaftEnvelope, Request, UnsplittableSet,
+    UsersMessage,
 };
 use quorate_raft::{Index, MessageBody};
 use quorate_storage::StoreId;
@@ -19,12 +19,17 @@ use crate::io::LeaseTiming;
 use crate::membership::leaders;
 use crate::membership::lifecycle::misdirected;
 use crate::model::{self, Served};
-use crate::pending::waiters::Waiter;
+use crate::pending::deadline::Deadline;
+use crate::pending::fair_queue::Client;
+use crate::pending::waiters::{ForLeader, Waiter};
 use crate::repair::rebuild::{answer_term, term_answer};
 use crate::replica::Replica;
-use crate::requests::ForLeader;
 use crate::time::Times;
 use crate::workers::notes::{Note, Path};
+use quorate_proto::Unsent;
+
+/// Election timeouts for which a request is told to wait when its response is still being sent.
+const SENDING_TIMEOUTS: u64 = 8;
 
 impl Store {
     /// Handles a new connection, and tells the other workers of it.
@@ -92,6 +97,7 @@ impl Store {
         self.requests.peer_down(&mut self.host, store);
         self.services.pubsub.peer_down(&mut self.host, store);
         for replica in self.shards.iter_mut() {
+            replica.admission.forget(store);
             if let Some(sequencer) = replica.model.sequencer_mut() {
                 sequencer.peer_down(store);
             }
@@ -219,12 +225,8 @@ impl Store {
                 return self.forwarded(times, from, request, Some(bytes_max));
             }
             PeerMessage::Response(response) => match response.outcome {
-                Outcome::Working(ms) => {
-                    host.counters.prolonged += 1;
-                    self.requests
-                        .prolong(response.id, times.mono_us + 1_000 * u64::from(ms));
-                }
-                _ => self.requests.take_response(host, from, response),
+                Outcome::Working(ms) => self.requests.prolong(host, response.id, times.mono_us, ms),
+                _ => self.requests.take_response(host, times, from, response),
             },
             PeerMessage::SnapshotChunk(chunk) => self.snapshots.chunk(host, shards, times, from, chunk)?,
             PeerMessage::SnapshotAck(ack) => self.snapshots.ack(host, shards, times, from, ack)?,
@@ -247,6 +249,11 @@ impl Store {
             }
             PeerMessage::Merge(message) => self.take_merge_message(times, from, *message)?,
             PeerMessage::Watches(table) => self.take_watches(times, *table)?,
+            PeerMessage::CatchingUp(report) => {
+                if let Some(at) = shards.find(report.shard) {
+                    shards[at].take_report(host, from, report, times.mono_us);
+                }
+            }
             PeerMessage::ShardQuery { shard } => shards.tell(host, from, shard),
             PeerMessage::StoreHealth(health) => host.health.peer_reported(from, health, host.ticks()),
             PeerMessage::DiskReport(report) => host.disk_reported(from, report),
@@ -289,7 +296,8 @@ impl Store {
             store: from,
             id: request.id,
         };
-        let would_overtake = self.returned.would_overtake(from, &request);
+        let mut deadline = Deadline::of_forwarded(times.mono_us, request.timeout_ms, request.sender);
+        let would_overtake = self.returned.would_overtake(&self.host, from, &request);
         if let Some(answer) = self.read_kept_log(&request.body) {
             self.host.answer(waiter, Outcome::Done(answer));
             return Ok(());
@@ -301,12 +309,12 @@ impl Store {
             _ => None,
         };
         if let Some(served) = unrouted {
-            self.serve_unrouted(times, Sender::Peer(waiter), request.timeout_ms, served);
+            self.serve_unrouted(times, Sender::Peer(waiter), deadline, served);
             return Ok(());
         }
         let Some(at) = self.shards.find(request.shard) else {
             let leader = self.shards.leader_of(request.shard);
-            self.return_request(from, &request, Outcome::NotLeader { leader });
+            self.return_request(waiter, Outcome::NotLeader { leader });
             if from != self.host.id() && self.shards.has_ended(request.shard) {
                 self.shards.tell(&mut self.host, from, request.shard);
             }
@@ -318,23 +326,36 @@ impl Store {
         let replica = &self.shards[at];
         if request.epoch.version != replica.descriptor().epoch.version && replica.is_initialized() {
             let outcome = self.shards.stale_epoch(at, model::address_of_body(&request.body));
-            self.return_request(from, &request, outcome);
+            self.return_request(waiter, outcome);
             return Ok(());
         }
         let cannot_lead = !replica.takes_requests();
         if cannot_lead && model::named_store(&request.body).is_none() {
             let leader = replica.leader_for_requests().filter(|_| !replica.is_leader());
-            self.return_request(from, &request, Outcome::NotLeader { leader });
+            // O5: the sender waits for this shard to take requests again, and learns only here that this gets on.
+            (self.host).renew(
+                &waiter,
+                &mut deadline,
+                replica.resumption_progress_us(),
+                times.mono_us,
+            );
+            self.return_request(waiter, Outcome::NotLeader { leader });
             return Ok(());
         }
         if would_overtake {
             self.host.answer(waiter, Outcome::Busy);
             return Ok(());
         }
+        let client = match request.sender {
+            Some(sender) => sender.client.map(Some),
+            None => Some(None),
+        };
+        let client = client.map(|number| Client { store: from, number });
         let request = ForLeader {
             at,
             waiter,
-            deadline_us: times.mono_us.saturating_add(u64::from(request.timeout_ms) * 1000),
+            deadline,
+            client,
             in_order: request.in_order,
             body: request.body,
             bytes_max,
@@ -344,20 +365,33 @@ impl Store {
         self.take_as_leader(times, request)
     }
 
-    /// Returns a forwarded request for a retry. The rest of its pipeline is then returned too (O7).
-    #[cold]
-    fn return_request(&mut self, from: StoreId, request: &Request, outcome: Outcome) {
-        // The ids of older releases do not tell the ordering queue.
-        if self.host.knows(Feature::RefusalReasons) {
-            self.returned.insert(from, request);
+    /// Tells the store that one of its messages has not left this node yet, and that its link is moving. The driver calls
+    /// it for each such message before a tick. To the requests that wait for the message, that is progress (O5).
+    pub fn still_sending(&mut self, times: Times, to: StoreId, unsent: Unsent) {
+        let worker = self.host.worker();
+        let owner = match unsent {
+            Unsent::Request(id) => worker.of_forward(id),
+            Unsent::Response(_) => worker.number,
+            Unsent::Append(shard) => worker.of(shard),
+        };
+        match unsent {
+            // K5: the first worker sends some messages for the others.
+            _ if owner != worker.number => self.host.team.tell(owner, Note::StillSending(to, unsent)),
+            Unsent::Request(id) => self
+                .requests
+                .forward_progressed(&mut self.host, id, times.mono_us),
+            Unsent::Response(id) => {
+                // The request is no longer known here. A link that stands still for this long is closed.
+                let wait_ms = (SENDING_TIMEOUTS * self.host.options.election_timeout_us() / 1000) as u32;
+                let deadline = Deadline::new(times.mono_us, wait_ms, None);
+                (self.host).tell_of_progress(&Waiter::Peer { store: to, id }, deadline, times.mono_us);
+            }
+            Unsent::Append(shard) => {
+                if let Some(at) = self.shards.find(shard) {
+                    self.shards[at].note_progress(times.mono_us);
+                }
+            }
         }
-        self.host.answer(
-            Waiter::Peer {
-                store: from,
-                id: request.id,
-            },
-            outcome,
-        );
     }
 
     /// Steps a message into the core of the replica that it is for.

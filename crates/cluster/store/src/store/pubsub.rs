@@ -9,6 +9,8 @@ use quorate_request::Span;
 use super::Store;
 use crate::host::Host;
 use crate::model::{PubSub, WorkerState};
+use crate::pending::deadline::Deadline;
+use crate::pending::waiters::Waiter;
 use crate::replica::Replica;
 use crate::time::Times;
 
@@ -52,7 +54,12 @@ impl Store {
 
     /// Ends the requests whose answers are still withheld at their deadline.
     pub(super) fn end_late_withheld_answers(&mut self, times: Times) {
-        let has_passed = |deadline_us| self.host.deadlines.is_late(deadline_us, times.mono_us);
+        let has_passed = |shard, waiter: &Waiter, deadline: &mut Deadline| {
+            // A store that sends no receipt is given up through the log.
+            let progress_us = self.shards.get(shard).map_or(0, Replica::progress_us);
+            self.host.renew(waiter, deadline, progress_us, times.mono_us);
+            deadline.has_passed(times.mono_us)
+        };
         self.services
             .pubsub
             .receipts
@@ -62,7 +69,7 @@ impl Store {
 
     pub(super) fn abandon_withheld_answers(&mut self) {
         let receipts = &mut self.services.pubsub.receipts;
-        receipts.end_answers(UnknownReason::ShuttingDown, |_| true);
+        receipts.end_answers(UnknownReason::ShuttingDown, |_, _, _| true);
         for (waiter, outcome) in receipts.take_answers() {
             self.host.answer(waiter, outcome);
         }

@@ -11,6 +11,7 @@ use quorate_storage::engine::EngineError;
 use crate::control::Control;
 use crate::host::Host;
 use crate::model::{Context, Found, Model, Reading, Served, Services};
+use crate::pending::deadline::Deadline;
 use crate::pending::jobs::JobKind;
 use crate::pending::waiters::{PendingRead, Waiter};
 use crate::requests::Requests;
@@ -129,13 +130,13 @@ impl ReadContext<'_> {
         shard: ShardId,
         waiter: Waiter,
         outcome: Outcome,
-        deadline_us: u64,
+        deadline: Deadline,
     ) {
         let receipts = &mut self.services.pubsub.receipts;
         if receipts.is_idle() {
             return self.host.answer(waiter, outcome);
         }
-        if let Some((waiter, outcome)) = receipts.withhold(shard, waiter, outcome, deadline_us) {
+        if let Some((waiter, outcome)) = receipts.withhold(shard, waiter, outcome, deadline) {
             self.host.answer(waiter, outcome);
         }
     }

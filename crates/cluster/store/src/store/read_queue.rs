@@ -19,20 +19,19 @@ use quorate_storage::ShardId;
 use quorate_storage::engine::EngineError;
 
 use super::read_context::ReadContext;
+use super::read_turns::{Pool, Task, Turns};
 use crate::api::{ClientOutcome, Refusal, RequestId};
 use crate::host::Host;
 use crate::model::rsm::CONTROLLER;
-use crate::model::{self, AwaitedScript, Found, Reading, Round, RoundOf, ScriptRead, ScriptReadEnd, Served};
-use crate::pending::deadlines::LONG_JOB_US;
+use crate::model::{self, AwaitedScript, Found, Reading, Round, RoundOf, ScriptReadEnd, Served};
+use crate::pending::deadline::Deadline;
+use crate::pending::fair_queue::{Backlog, Client};
 use crate::pending::jobs::{Awaited, JobKind, Wake};
 use crate::pending::waiters::{FollowerRead, PendingRead, ReadGroup, ReadPlace, Waiter};
 use crate::pending::waiting::{Interruption, Progress, Timeouts, Waiting};
 use crate::replica::Replica;
 use crate::time::Times;
 use crate::workers::notes::Note;
-
-/// Jobs of one kind that a worker's reads may have. Further reads go back, and come again with the next tick.
-const JOBS_MAX: usize = 4096;
 
 /// The budget of a medium job, as a multiple of the reactor's.
 const MEDIUM_FACTOR: u64 = 128;
@@ -43,10 +42,7 @@ pub(super) struct ReadQueue {
     reads: BTreeMap<ReadPlace, (Reader, State)>,
     /// The places of the reads in [`State::AwaitsWrite`]. Some of them may have moved on since.
     awaiting_write: BTreeSet<ReadPlace>,
-    /// How many jobs the driver (the server or the simulator) has, including those whose read has timed out.
-    jobs: BTreeMap<JobKind, usize>,
-    /// The same for read-only scripts.
-    scripts: usize,
+    turns: BTreeMap<Pool, Turns>,
     /// The number in the newest place.
     last_number: u64,
 }
@@ -62,7 +58,7 @@ pub(super) enum Reader {
     Unrouted {
         sender: Sender,
         since_us: u64,
-        deadline_us: u64,
+        deadline: Deadline,
     },
 }
 
@@ -81,8 +77,8 @@ pub(super) struct Leadership {
 }
 
 enum State {
-    /// A job reads the rows. If it is not a short one, the tick in which it began is kept.
-    Job(Awaited<(Box<Reading>, Result<Found, EngineError>)>, Option<u64>),
+    /// A job reads the rows.
+    Job(Awaited<(Box<Reading>, Result<Found, EngineError>)>, JobKind),
     /// A script thread runs the read's script.
     Script(AwaitedScript),
     /// The read is served again once `index` is applied, or at `tick` if that comes first.
@@ -160,11 +156,14 @@ impl ReadQueue {
         let host = &mut *context.host;
         let (place, reader, state) = match (served, place, reader, leader) {
             (Served::Job(reading, kind), Some(place), reader, _) => {
-                let state = self.begin_job(host, place, reading, kind, reader.bytes_max());
+                let state = self.begin_job(host, times, (place, &reader), reading, kind);
                 (place, reader, state)
             }
             (Served::Script(script), Some(place), reader, _) => {
-                (place, reader, self.begin_script(host, place, script))
+                let state = State::Script(AwaitedScript::of(&script));
+                let task = Task::Script(Round(RoundOf::Read(script, place)));
+                (self.turns(host, Pool::Scripts)).add(host, reader.client(), (place, task), times.mono_us);
+                (place, reader, state)
             }
             (served @ (Served::Done(_) | Served::ForSequencer), Some(place), reader, _) => {
                 (place, reader, State::Ready(served))
@@ -231,39 +230,35 @@ impl ReadQueue {
         self.reads.insert(place, (reader, state));
     }
 
+    fn turns(&mut self, host: &Host, pool: Pool) -> &mut Turns {
+        self.turns.entry(pool).or_insert_with(|| Turns::new(host, pool))
+    }
+
     fn begin_job(
         &mut self,
         host: &mut Host,
-        place: ReadPlace,
+        times: Times,
+        (place, reader): (ReadPlace, &Reader),
         reading: Box<Reading>,
         kind: JobKind,
-        bytes_max: Option<u32>,
     ) -> State {
-        let jobs = self.jobs.entry(kind).or_default();
-        if *jobs >= JOBS_MAX {
-            return State::Ready(Served::ELSEWHERE);
-        }
-        *jobs += 1;
+        let bytes_max = reader.bytes_max();
         let rows = match kind {
             JobKind::Short => host.options.work_rows_max,
             JobKind::Medium => host.options.work_rows_max.saturating_mul(MEDIUM_FACTOR),
             JobKind::Long | JobKind::Apply | JobKind::Background => u64::MAX,
         };
-        let job = host.begin_job(kind, Wake::Read(place, kind), move || {
+        let (job, awaited) = host.make_job(kind, Wake::Read(place, kind), move || {
             let found = reading.run(&Budgeted::waiting(reading.view(), rows));
             (reading, found.map(|found| found.within(bytes_max)))
         });
-        State::Job(job, (kind != JobKind::Short).then(|| host.ticks()))
-    }
-
-    fn begin_script(&mut self, host: &mut Host, place: ReadPlace, script: Box<ScriptRead>) -> State {
-        if self.scripts >= JOBS_MAX {
-            return State::Ready(Served::ELSEWHERE);
-        }
-        self.scripts += 1;
-        let awaited = AwaitedScript::of(&script);
-        host.out.rounds.push(Round(RoundOf::Read(script, place)));
-        State::Script(awaited)
+        (self.turns(host, Pool::Jobs(kind))).add(
+            host,
+            reader.client(),
+            (place, Task::Job(job)),
+            times.mono_us,
+        );
+        State::Job(awaited, kind)
     }
 
     /// Takes the result of a read-only script.
@@ -273,8 +268,8 @@ impl ReadQueue {
         times: Times,
         ended: ScriptReadEnd,
     ) -> Result<(), EngineError> {
-        self.scripts -= 1;
         let place = ended.place;
+        (self.turns(context.host, Pool::Scripts)).ended(context.host, place, times.mono_us);
         // Otherwise the read has ended, or was served again.
         if let Some((_, State::Script(awaited))) = self.reads.get(&place)
             && awaited.is_for(&ended)
@@ -307,7 +302,7 @@ impl ReadQueue {
         place: ReadPlace,
         kind: JobKind,
     ) -> Result<(), EngineError> {
-        *self.jobs.entry(kind).or_default() -= 1;
+        (self.turns(context.host, Pool::Jobs(kind))).ended(context.host, place, times.mono_us);
         // Otherwise the read has ended, or was served again.
         if let Some((_, State::Job(job, _))) = self.reads.get(&place)
             && let Some((reading, found)) = job.take()
@@ -404,16 +399,30 @@ impl ReadQueue {
         }
     }
 
-    /// Ends the reads whose time is over, and retries those that have waited long enough for a write.
+    /// Renews the deadlines of the reads whose waits make progress, ends those whose time is over, and retries those that have
+    /// waited long enough for a write.
     pub(super) fn tick(&mut self, context: &mut ReadContext<'_>, times: Times) -> Result<(), EngineError> {
         let (timeouts, mut expired) = (context.host.timeouts(times), Vec::new());
+        let short = self.turns.get(&Pool::Jobs(JobKind::Short));
+        let (at_disk, disk_us) =
+            short.map_or_else(Default::default, |turns| (turns.running(), turns.ended_us));
+        let mut before = (ReadGroup::None, 0);
         for (place, (reader, state)) in &mut self.reads {
-            // A read that is slow because it is large gets more time: another attempt would only begin anew.
-            if let State::Job(_, Some(since)) = state
-                && (context.host.ticks() - *since) * timeouts.tick_us > LONG_JOB_US
-            {
-                reader.prolong(context.host, times.mono_us);
+            let own_us = match state {
+                // A short job is slow only if the disk is.
+                State::Job(_, JobKind::Short) if at_disk.contains(place) => 0,
+                State::Job(_, JobKind::Short) => disk_us,
+                State::Job(..) | State::Script(_) => timeouts.running_us,
+                State::AwaitsWrite { .. } => {
+                    (reader.leader(context)).map_or(0, |(at, _)| context.shards[at].progress_us())
+                }
+                State::Ready(_) if before.0 == place.0 => before.1,
+                State::Ready(_) => 0,
+            };
+            if before.0 != place.0 || !matches!(state, State::Ready(_)) {
+                before = (place.0, own_us);
             }
+            reader.renew(context, own_us, times.mono_us);
             if reader.has_expired(timeouts) {
                 expired.push(*place);
             }
@@ -427,6 +436,17 @@ impl ReadQueue {
             }
         }
         self.serve_again(context, times)
+    }
+
+    /// The reads that wait for their turn at a thread, for each client with the shard of its first.
+    pub(super) fn backlogs(&self, host: &Host) -> impl Iterator<Item = (ShardId, Backlog)> {
+        let rows = host.options.work_rows_max.max(1);
+        let all = self.turns.values().flat_map(move |turns| turns.backlogs(rows));
+        all.filter_map(|(place, backlog)| match &self.reads.get(&place)?.0 {
+            Reader::Leader(_, leadership) => Some((leadership.shard, backlog)),
+            Reader::Follower { read, .. } => Some((read.shard, backlog)),
+            Reader::Unrouted { .. } => None,
+        })
     }
 
     /// Ends all reads. Lost leadership and splits need no such call: a view that was taken before them is still valid.
@@ -492,28 +512,46 @@ impl Reader {
         }
     }
 
-    fn prolong(&mut self, host: &mut Host, now_us: u64) {
+    fn client(&self) -> Option<Client> {
         match self {
-            Self::Leader(read, _) => host.prolong(&read.waiter, &mut read.deadline_us, now_us),
+            Self::Leader(read, _) => read.client,
+            Self::Follower { read, .. } => read.client,
+            Self::Unrouted { .. } => None,
+        }
+    }
+
+    fn renew(&mut self, context: &mut ReadContext<'_>, progress_us: u64, now_us: u64) {
+        let host = &mut *context.host;
+        match self {
+            Self::Leader(read, _) => host.renew(&read.waiter, &mut read.deadline, progress_us, now_us),
             Self::Unrouted {
                 sender: Sender::Peer(waiter),
-                deadline_us,
+                deadline,
                 ..
-            } => host.prolong(waiter, deadline_us, now_us),
-            Self::Unrouted { deadline_us, .. } => host.prolong(&Waiter::None, deadline_us, now_us),
-            Self::Follower { .. } => {}
+            } => host.renew(waiter, deadline, progress_us, now_us),
+            Self::Unrouted { deadline, .. } => host.renew(&Waiter::None, deadline, progress_us, now_us),
+            // Its worker keeps it like a forwarded request.
+            Self::Follower { read, .. } => {
+                let store = host.id();
+                if read.deadline.renew(progress_us, now_us) {
+                    let (id, left_ms) = (read.id, read.deadline.left_ms(now_us));
+                    if read.worker == host.worker().number {
+                        context.requests.prolong(host, id, now_us, left_ms);
+                    } else {
+                        host.tell_of_progress(&Waiter::Peer { store, id }, read.deadline, now_us);
+                    }
+                }
+            }
         }
     }
 
     fn has_expired(&self, timeouts: Timeouts) -> bool {
         match self {
             Self::Leader(read, _) => read.has_expired(timeouts),
-            Self::Follower { read, since_us } => timeouts.has_expired(*since_us, read.deadline_us),
+            Self::Follower { read, since_us } => timeouts.has_expired(*since_us, read.deadline),
             Self::Unrouted {
-                since_us,
-                deadline_us,
-                ..
-            } => timeouts.has_expired(*since_us, *deadline_us),
+                since_us, deadline, ..
+            } => timeouts.has_expired(*since_us, *deadline),
         }
     }
 
@@ -579,7 +617,7 @@ fn answer_at_leader(context: &mut ReadContext<'_>, shard: ShardId, read: Pending
         }
         // The removal of an expired key may have published an event.
         (outcome @ Outcome::Done(_), _) if read.has_awaited_write => {
-            context.answer_after_delivery(shard, read.waiter, outcome, read.deadline_us);
+            context.answer_after_delivery(shard, read.waiter, outcome, read.deadline);
         }
         // The return of an earlier write may still be among the pending actions, so rule 5 of `ordering_queues` is checked
         // again after those.

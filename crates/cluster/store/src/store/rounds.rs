@@ -16,6 +16,10 @@ use crate::replica::execute::ENTRY_BYTES_PER_ROW;
 use crate::replica::execute_ahead;
 use crate::time::Times;
 
+/// No round begins while the log holds more cost than this, which is about 128 MiB. Scripts are admitted before anybody knows
+/// how large their effects are, and Raft refuses a leader that is too far ahead.
+const LOG_ROWS_MAX: u64 = 2 << 20;
+
 impl Store {
     /// Takes all requests that a replica's sequencer lets go now. Returns whether scripts are next: see
     /// [`Store::begin_round`].
@@ -61,6 +65,9 @@ impl Store {
     /// Begins a round. Called at the end of the replica's turn, when the writes before the scripts are in the log.
     pub(super) fn begin_round(&mut self, times: Times, replica_index: usize) -> Result<(), StoreError> {
         let replica = &mut self.shards[replica_index];
+        if replica.log_rows() > LOG_ROWS_MAX {
+            return Ok(());
+        }
         let log = replica.raft.log();
         // A read that was served in this turn may have taken a write.
         if !replica.serves() || log.base().0.0 + log.len() != replica.last_taken().0 {
@@ -159,8 +166,8 @@ impl Store {
         };
         let replica = &mut self.shards[replica_index];
         let counts = result.counts;
-        let ended = replica.with_sequencer(&mut self.host, |sequencer, shard, _| {
-            sequencer.round_ended(shard, result)
+        let ended = replica.with_sequencer(&mut self.host, |sequencer, shard, host| {
+            sequencer.round_ended(shard, result, &mut host.costs)
         });
         let Some((mut proposals, changes)) = ended.transpose()?.flatten() else {
             return Ok(());

@@ -13,6 +13,7 @@ use quorate_storage::engine::{Engine, EngineError, Pair};
 use quorate_storage::{ClusterId, Incarnation, ShardId, StoreId};
 
 use super::Store;
+use super::saturation::Saturation;
 use super::under_replicated::voters;
 use crate::api::ShardRoute;
 use crate::control::UpgradeObstacles;
@@ -84,6 +85,8 @@ pub struct ReplicaStatus {
     pub held_ms: u64,
     /// For how long the leader has had expired or deleted data left to remove, in whole ticks; 0 at a follower.
     pub sweep_backlog_ms: u64,
+    /// The work that waits here, if the shard is saturated.
+    pub saturation: Option<Saturation>,
 }
 
 fn stores_of(membership: &Membership) -> Vec<StoreId> {
@@ -176,6 +179,7 @@ impl Store {
                     catching_up: self.is_catching_up(replica),
                     held_ms: self.held_ms(replica),
                     sweep_backlog_ms: replica.model.sweep_backlog_ticks() * self.host.options.tick_us / 1000,
+                    saturation: self.saturations.of(replica.descriptor().shard).cloned(),
                 }
             })
             .collect()

@@ -39,13 +39,17 @@ impl Store {
         for nth in 0..self.shards.awake_indexes().len() {
             let at = self.shards.awake_indexes()[nth];
             self.tick_core(times, at)?;
+            if !self.shards[at].admission.held.is_empty() {
+                self.survey_held(times, at);
+            }
             if self.shards[at].serves() {
                 self.shards[at].give_up_optional_waits(&mut self.host, times);
                 self.serve_applied(times, at)?;
             }
             let (host, shards) = (&mut self.host, &mut self.shards);
             shards[at].lag_tick(host.options.election_ticks, |store| host.peers.is_up(store));
-            shards[at].backlog_tick(host, times);
+            shards[at].backlog_tick(host);
+            shards[at].progress_tick(host, host.timeouts(times));
             shards[at].forget_silent_leader(host);
             shards.outage_tick(host, times, at);
             shards[at].time_out(host, times);
@@ -72,6 +76,7 @@ impl Store {
         self.assemble(times)?;
         let (mut context, queue, _) = self.read_context();
         queue.tick(&mut context, times)?;
+        self.saturation_tick(times.mono_us);
         self.tick_one_phase(times)?;
         self.tick_coordinator(times);
         self.finish_handovers(times)?;

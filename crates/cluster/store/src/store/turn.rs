@@ -1,6 +1,6 @@
 //! The Raft "ready" loop, which runs at the end of each event-loop iteration (a "turn").
 //!
-//! For every replica with work it proposes the new writes, sends the messages, adds the new entries to one shared log
+//! For every replica with work it admits waiting writes, proposes the new ones, sends the messages, adds the new entries to one shared log
 //! write, and queues the committed entries to be applied. Responses that acknowledge entries or votes are sent only
 //! when the driver (the server or the simulator) reports that log write as durable.
 //!
@@ -45,8 +45,12 @@ impl Store {
         let turn = self.host.turn.take_list();
         for &at in &turn {
             let shard = self.shards[at].descriptor().shard;
+            let may_admit_more = !self.shards[at].admission.is_empty() && self.admit_waiting(times, at)?;
             let are_scripts_next = self.shards[at].may_release() && self.release_waiting(times, at)?;
             self.shards[at].set_dirty(false);
+            if may_admit_more {
+                self.shards[at].mark_dirty(&mut self.host);
+            }
             self.reset_log(times, at, &mut writes)?;
             self.shards[at].propose_new(&mut self.host, times)?;
             let started = self.shards[at].raft.start_round(self.host.turn.rounds());
@@ -79,7 +83,7 @@ impl Store {
         self.host.turn.reuse_list(turn);
         self.follow_pubsub(times);
         if !writes.is_empty() {
-            self.host.give_to_log(times, writes);
+            self.host.give_to_log(writes);
         }
         self.run_queues(times)
     }

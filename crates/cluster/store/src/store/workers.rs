@@ -31,7 +31,6 @@ impl Store {
                 version: host.version.in_force(),
                 sync_times: host.health.syncs.times(),
                 sends_snapshots: self.snapshots.is_sending(),
-                held_up_until_us: host.deadlines.held_up_until_us(),
                 is_full: host.health.is_full(),
                 disk: host.health.disk(),
                 replicas: self.control.replicas(),
@@ -75,10 +74,10 @@ impl Store {
                 version,
                 timing,
             } => self.peer_up(times, store, path, version, timing)?,
+            Note::StillSending(to, unsent) => self.still_sending(times, to, unsent),
             Note::PeerDown { store } => self.peer_down(store),
             Note::Condition(condition) => {
                 host.version.note(condition.version);
-                host.deadlines.hold_up_until(condition.held_up_until_us);
                 if message.from == FIRST_WORKER {
                     host.health.adopt(condition.is_full, condition.disk);
                     host.version.phase = condition.version_phase;

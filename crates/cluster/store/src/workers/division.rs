@@ -92,6 +92,11 @@ impl Worker {
         near - near % WORKERS_MAX as u64 + self.number as u64
     }
 
+    /// The worker that has forwarded the request with this id.
+    pub(crate) fn of_forward(self, id: u64) -> usize {
+        (id % WORKERS_MAX as u64) as usize % self.count
+    }
+
     /// The worker that a message is for; `None` if it is for all.
     pub(crate) fn addressee(self, message: &PeerMessage) -> Option<usize> {
         let shard = match message {
@@ -106,9 +111,10 @@ impl Worker {
             PeerMessage::FirstRegion(first) => first.shard,
             PeerMessage::Merge(message) => message.to,
             PeerMessage::Watches(table) => table.shard,
+            PeerMessage::CatchingUp(report) => report.shard,
             PeerMessage::ShardQuery { shard } => *shard,
             PeerMessage::Response(response) => {
-                return Some((response.id % WORKERS_MAX as u64) as usize % self.count);
+                return Some(self.of_forward(response.id));
             }
             PeerMessage::Heartbeat(_)
             | PeerMessage::HeartbeatAnswer(_)

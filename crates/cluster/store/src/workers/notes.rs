@@ -7,7 +7,7 @@ use std::sync::Arc;
 use quorate_model_common::Space;
 use quorate_proto::{
     Answer, DiskReport, Epoch, IntactWatch, Order, Outcome, PeerMessage, Recovery, SessionTotals,
-    ShardHeartbeat, ShardUsage, Survivor, Topic, UnsplittableSet, Users,
+    ShardHeartbeat, ShardUsage, Survivor, Topic, Unsent, UnsplittableSet, Users,
 };
 use quorate_raft::{ReplicaId, Term};
 use quorate_storage::engine::BatchSeq;
@@ -51,6 +51,8 @@ pub(crate) enum Note {
         link: u64,
         message: PeerMessage,
     },
+    /// A message that the first worker sends for the receiver still waits for a moving link.
+    StillSending(StoreId, Unsent),
     PeerUp {
         store: StoreId,
         path: Path,
@@ -99,8 +101,6 @@ pub(crate) struct Condition {
     /// The first worker judges the disk by these (H2).
     pub(crate) sync_times: SyncTimes,
     pub(crate) sends_snapshots: bool,
-    /// Until this time, large writes may delay other requests.
-    pub(crate) held_up_until_us: u64,
     /// Whether the disk is full (H1). This field and the following ones are set only by the first worker.
     pub(crate) is_full: bool,
     pub(crate) disk: DiskReport,

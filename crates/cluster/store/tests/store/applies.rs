@@ -200,13 +200,13 @@ fn a_long_entry_and_those_behind_it_are_answered_however_late() {
 }
 
 #[test]
-fn a_disk_that_hangs_and_a_gateway_of_version_10_get_25_seconds_more_than_the_timeout() {
+fn a_disk_that_hangs_is_no_progress_and_a_gateway_of_version_10_hears_of_none() {
     for (version, cold, bytes) in [(CLUSTER_VERSION_MAX, 1, 1), (10, 0, 70_000)] {
         let mut cluster = cluster_of(version);
         let leader = cluster.wait_leader();
         let gateway = (leader + 1) % 3;
         cluster.nodes.iter().for_each(|node| node.disk.set_cold(cold, 0));
-        for (seconds, outcome) in [(29, OK), (31, ClientOutcome::Unknown(UnknownReason::Timeout))] {
+        for (seconds, outcome) in [(4, OK), (6, ClientOutcome::Unknown(UnknownReason::Timeout))] {
             cluster.nodes.iter_mut().for_each(|node| node.holds_jobs = true);
             cluster.ask(gateway, 0, put("k", &"v".repeat(bytes)));
             cluster.tick(20 * seconds);

@@ -151,6 +151,8 @@ fn the_controller_is_not_archived(scene: &mut Scene) {
             mode: RouteMode::Proxy,
             read_from: ReadFrom::Leader,
             timeout_ms: 1_000,
+            limit_ms: None,
+            client: None,
         }));
         assert_eq!(scene.outcomes_at(scene.leader), [ClientOutcome::Done(NIL)]);
     }

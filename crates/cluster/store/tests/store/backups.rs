@@ -53,6 +53,8 @@ fn ask(cluster: &mut Cluster, node: usize, step: BackupStep) -> Option<Answer> {
         mode: RouteMode::Redirect,
         read_from: ReadFrom::Leader,
         timeout_ms: 1000,
+        limit_ms: None,
+        client: None,
     };
     let store = &mut cluster.nodes[node].store;
     store.handle(cluster.times, Input::Client(request)).unwrap();

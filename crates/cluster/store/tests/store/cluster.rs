@@ -225,6 +225,7 @@ impl Cluster {
             }
             if let PeerMessage::Response(response) = &message
                 && !self.delivers_responses
+                && !matches!(response.outcome, Outcome::Working(_))
             {
                 self.nodes[to].answers.push(response.outcome.clone());
                 continue;
@@ -308,6 +309,7 @@ impl Cluster {
             epoch,
             timeout_ms: 5_000,
             in_order: false,
+            sender: None,
             session: None,
             body,
         };
@@ -332,6 +334,8 @@ impl Cluster {
             mode: RouteMode::Proxy,
             read_from,
             timeout_ms: 5_000,
+            limit_ms: None,
+            client: None,
         };
         let store = &mut self.nodes[node].store;
         store.handle(self.times, Input::Client(request)).unwrap();

@@ -1,6 +1,6 @@
-//! Deadlines are extended for requests that are delayed by a large write.
+//! A log that stores a large write counts as making progress for as long as a slow disk would need (O5).
 
-use quorate_proto::{Answer, Outcome, UnknownReason};
+use quorate_proto::{Answer, CLUSTER_VERSION_MAX, Outcome, UnknownReason};
 use quorate_store::{ClientOutcome, StoreOptions};
 
 use crate::cluster::{Cluster, put};
@@ -15,7 +15,7 @@ fn stalled_behind(mib: usize) -> (Cluster, usize) {
         low_space_bytes: 0,
         ..StoreOptions::default()
     };
-    let mut cluster = Cluster::new(3, &options);
+    let mut cluster = Cluster::with_versions(&[CLUSTER_VERSION_MAX; 3], &options);
     let leader = cluster.wait_leader();
     let other = (leader + 1) % 3;
     stall(&mut cluster, true);
@@ -62,11 +62,12 @@ fn an_election_behind_a_large_write_is_waited_for_and_a_lost_majority_is_not() {
 
 #[test]
 fn a_disk_that_stands_still_ends_the_wait_all_the_same() {
-    for (mib, seconds) in [(1, 5), (32, 13)] {
+    // Behind 32 MiB, the small write is not admitted.
+    for (mib, seconds, answer) in [(1, 6, LATE), (32, 18, Outcome::Late { silent: None })] {
         let (mut cluster, other) = stalled_behind(mib);
-        cluster.tick((seconds - 1) * SECOND);
+        cluster.tick((seconds - 2) * SECOND);
         assert_eq!(cluster.nodes[other].answers, [], "{mib} MiB");
-        cluster.tick(SECOND);
-        assert_eq!(cluster.nodes[other].answers, [LATE], "{mib} MiB");
+        cluster.tick(2 * SECOND);
+        assert_eq!(cluster.nodes[other].answers, [answer], "{mib} MiB");
     }
 }

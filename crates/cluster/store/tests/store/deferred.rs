@@ -24,6 +24,8 @@ fn read_both(cluster: &mut Cluster, node: usize, bytes_max: u32) {
             mode: RouteMode::Proxy,
             read_from: ReadFrom::Leader,
             timeout_ms: 5_000,
+            limit_ms: None,
+            client: None,
         };
         cluster.nodes[node]
             .store

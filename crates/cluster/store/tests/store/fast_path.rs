@@ -187,6 +187,8 @@ fn a_repeated_write_does_not_overtake_one_that_raft_refuses(scene: &mut Scene) {
         mode: RouteMode::Proxy,
         read_from: ReadFrom::Leader,
         timeout_ms: 60_000,
+        limit_ms: None,
+        client: None,
     }));
     let to = StoreId(scene.followers()[0] as u64 + 1);
     scene.input(Input::TransferLeader { shard: SHARD, to });
@@ -290,6 +292,8 @@ fn send_write_read_write(scene: &mut Scene, last_timeout_ms: u32) {
             mode: RouteMode::Proxy,
             read_from: ReadFrom::Leader,
             timeout_ms,
+            limit_ms: None,
+            client: None,
         }));
     }
 }

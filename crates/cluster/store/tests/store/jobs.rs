@@ -324,9 +324,9 @@ fn a_large_entry_of_a_round_is_proposed_only_for_its_own_script(scene: &mut Scen
         (60_000, "second", Answer::Bulk(large.clone().into())),
     ] {
         scene.send(set("a", a), None);
-        scene.timeout_ms = timeout_ms;
+        (scene.timeout_ms, scene.limit_ms) = (timeout_ms, Some(timeout_ms));
         scene.send(set("b", &large), None);
-        scene.timeout_ms = 60_000;
+        (scene.timeout_ms, scene.limit_ms) = (60_000, None);
         scene.cluster.run();
         let result = scene.store().effects().rounds.remove(0).run(&mut Caller);
         scene.cluster.tick(10);

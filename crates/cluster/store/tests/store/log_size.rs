@@ -39,11 +39,12 @@ fn a_write_behind_the_largest_value_is_taken() {
 }
 
 #[test]
-fn a_shard_that_is_stuck_refuses_writes_in_the_end() {
+fn a_shard_that_is_stuck_returns_the_writes_of_an_older_release_in_the_end() {
     let (mut cluster, [leader, other, _]) = started();
     stall(&mut cluster, true);
     let large = put("large", &"x".repeat(64 << 20));
-    for _ in 0..8 {
+    // One is in the log, and two wait for admission.
+    for _ in 0..4 {
         cluster.send(other, leader, large.clone(), |_| {});
     }
     assert_eq!(cluster.nodes[other].answers, [Outcome::Busy]);

@@ -54,6 +54,9 @@ pub(crate) struct Scene {
     pub(super) cluster: Cluster,
     pub(super) leader: usize,
     pub(super) timeout_ms: u32,
+    /// The time after which later requests end despite progress, and the client under which they take turns.
+    pub(super) limit_ms: Option<u32>,
+    pub(super) client: Option<u64>,
     requests: u64,
 }
 
@@ -79,6 +82,8 @@ impl Scene {
             cluster,
             leader,
             timeout_ms: 60_000,
+            limit_ms: None,
+            client: None,
             requests: 1_000,
         };
         assert_eq!(scene.ask([put("a", "1"), put("b", "2")]), [OK, OK]);
@@ -111,6 +116,8 @@ impl Scene {
             mode: RouteMode::Proxy,
             read_from: ReadFrom::Leader,
             timeout_ms: self.timeout_ms,
+            limit_ms: self.limit_ms,
+            client: self.client,
         }));
     }
 

@@ -32,6 +32,8 @@ const STREAM: u64 = 7;
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Event {
     Timeout,
+    /// The timeout of a request that ends then whatever the progress, as a call of gRPC does.
+    Limit,
     LostLeadership,
     Split,
     Shutdown,
@@ -46,6 +48,8 @@ enum Told {
     Nil,
     NotApplied(Refusal),
     Unknown(UnknownReason),
+    /// It still waits after its timeout.
+    Nothing,
 }
 
 struct Place {
@@ -56,6 +60,8 @@ struct Place {
     read_from: ReadFrom,
     /// Whether the counters of the client's node, before and after the request came, show that it waits in this place.
     waits_here: fn(&Counters, &Counters) -> bool,
+    /// Whether the obstacle is work in progress, so that only a request with a limit times out (O5).
+    is_at_work: bool,
     /// Removes the obstacle, if it is more than a stalled disk or thread.
     clear: fn(&mut Scene),
     /// After a timeout, lost leadership, a split and a shutdown.
@@ -83,6 +89,7 @@ const USUAL: Place = Place {
     request: || get("a"),
     read_from: ReadFrom::Leader,
     waits_here: |before, after| taken(before) == taken(after),
+    is_at_work: false,
     clear: |_| {},
     told: [LATE, Told::Done, Told::Done, STOPPED],
 };
@@ -92,6 +99,7 @@ const PLACES: &[Place] = &[
         name: "a running script",
         request: || script(&["set", "a", "5"]).into_body(0, true),
         waits_here: |before, after| after.script_rounds > before.script_rounds,
+        is_at_work: true,
         told: behind(Delay::Script),
         ..USUAL
     },
@@ -99,12 +107,14 @@ const PLACES: &[Place] = &[
         name: "a write behind a script",
         obstruct: |scene| _ = scene.ask([script(&["set", "b", "5"]).into_body(0, true)]),
         request: || incr("a"),
+        is_at_work: true,
         told: behind(Delay::Script),
         ..USUAL
     },
     Place {
         name: "a read behind a script of its connection",
         obstruct: |scene| send_before(scene, script(&["set", "a", "5"]).into_body(0, true)),
+        is_at_work: true,
         told: behind(Delay::Script),
         ..USUAL
     },
@@ -114,6 +124,7 @@ const PLACES: &[Place] = &[
         request: || incr("a"),
         waits_here: |before, after| after.requests_parked > before.requests_parked,
         clear: |scene| scene.send(abort(1), None),
+        is_at_work: true,
         told: behind(Delay::Lock),
         ..USUAL
     },
@@ -122,6 +133,7 @@ const PLACES: &[Place] = &[
         obstruct: |scene| _ = scene.hold_a(1),
         waits_here: |before, after| after.requests_parked > before.requests_parked,
         clear: |scene| scene.send(abort(1), None),
+        is_at_work: true,
         told: behind(Delay::Lock),
         ..USUAL
     },
@@ -196,6 +208,7 @@ const PLACES: &[Place] = &[
         obstruct: create_coordinator,
         request: || transaction("a"),
         waits_here: |before, after| after.batch_passes > before.batch_passes,
+        is_at_work: true,
         told: behind(Delay::Coordinator),
         ..USUAL
     },
@@ -210,6 +223,7 @@ const PLACES: &[Place] = &[
             after.commands_across_shards > before.commands_across_shards
                 && after.batch_passes == before.batch_passes
         },
+        is_at_work: true,
         told: behind(Delay::Coordinator),
         ..USUAL
     },
@@ -232,13 +246,16 @@ const PLACES: &[Place] = &[
 fn every_wait_ends_with_one_answer_by_its_deadline(_: &mut Scene) {
     let events = [
         Event::Timeout,
+        Event::Limit,
         Event::LostLeadership,
         Event::Split,
         Event::Shutdown,
     ];
     let mut wrong = Vec::new();
     for place in PLACES {
-        for (event, expected) in events.into_iter().zip(place.told) {
+        let [late, deposed, split, stopped] = place.told;
+        let timed_out = if place.is_at_work { Told::Nothing } else { late };
+        for (event, expected) in events.into_iter().zip([timed_out, late, deposed, split, stopped]) {
             match play(place, event) {
                 Ok(told) if told == expected => {}
                 other => wrong.push(format!(
@@ -269,8 +286,11 @@ fn play(place: &Place, event: Event) -> Result<Told, String> {
         SHARD
     };
     // Locks and reservations end by themselves after half a second, and the request must time out before that.
-    let timeout_ms =
-        if event == Event::Timeout { 400 } else { 1_500 } + if is_blocking { Wait::GRACE_MS } else { 0 };
+    let timeout_ms = if matches!(event, Event::Timeout | Event::Limit) {
+        400
+    } else {
+        1_500
+    } + if is_blocking { Wait::GRACE_MS } else { 0 };
     let deadline = timeout_ms / TICK_MS;
 
     let counters = |scene: &Scene| *scene.cluster.nodes[client].store.counters();
@@ -279,6 +299,7 @@ fn play(place: &Place, event: Event) -> Result<Told, String> {
     let request = ClientRequest {
         id: OBSERVED,
         read_from: place.read_from,
+        limit_ms: (event == Event::Limit).then_some(timeout_ms),
         ..on_stream(body, timeout_ms)
     };
     let times = scene.cluster.times;
@@ -295,7 +316,7 @@ fn play(place: &Place, event: Event) -> Result<Told, String> {
 
     let new_leader = scene.followers()[0];
     match event {
-        Event::Timeout => {}
+        Event::Timeout | Event::Limit => {}
         Event::LostLeadership => {
             let to = scene.cluster.nodes[new_leader].store.id();
             scene.input(Input::TransferLeader { shard, to });
@@ -324,6 +345,7 @@ fn play(place: &Place, event: Event) -> Result<Told, String> {
         Some(ClientOutcome::Done(answer)) if !matches!(answer, Answer::Error(_)) => Told::Done,
         Some(ClientOutcome::NotApplied(refusal)) => Told::NotApplied(*refusal),
         Some(ClientOutcome::Unknown(reason)) => Told::Unknown(*reason),
+        None if event == Event::Timeout => return Ok(Told::Nothing),
         other => return Err(format!("{other:?} at its deadline")),
     };
     let expected_tick = match told {
@@ -331,7 +353,7 @@ fn play(place: &Place, event: Event) -> Result<Told, String> {
         Told::NotApplied(_) => deadline - 2,
         Told::Unknown(_) => deadline,
         Told::Nil => deadline - Wait::GRACE_MS / TICK_MS,
-        Told::Done => tick,
+        Told::Done | Told::Nothing => tick,
     };
     if tick != expected_tick {
         return Err(format!("{told:?} at tick {tick} of {deadline}"));
@@ -348,7 +370,7 @@ fn play(place: &Place, event: Event) -> Result<Told, String> {
     let has_happened = match event {
         Event::LostLeadership => leads(scene, new_leader, shard),
         Event::Split => scene.store().counters().splits == 1,
-        Event::Timeout | Event::Shutdown => true,
+        Event::Timeout | Event::Limit | Event::Shutdown => true,
     };
     let is_refused_write = matches!(
         (told, (place.request)()),
@@ -418,6 +440,8 @@ fn on_stream(body: ForwardBody, timeout_ms: u32) -> ClientRequest {
         mode: RouteMode::Proxy,
         read_from: ReadFrom::Leader,
         timeout_ms,
+        limit_ms: None,
+        client: None,
     }
 }
 

@@ -62,7 +62,7 @@ table! {
         31 keyspace_name, 32 keyspace_id: Harmless("they mean something only with API version 2");
         5 term, 15 applied_index: Harmless("every read is confirmed by the current leader");
         9 sync_log: Harmless("every write is synced");
-        14 max_execution_duration_ms: Harmless("the node's `request_timeout_ms` limits a call");
+        14 max_execution_duration_ms: Harmless("twice the node's `request_timeout_ms` limits a call");
         19 disk_full_opt: Harmless("the node decides which writes a full disk admits");
         20 is_retry_request: Harmless("a repeated call gets the same checks as the first");
         33 buckets_version: BUCKETS;

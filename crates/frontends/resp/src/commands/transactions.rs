@@ -164,12 +164,6 @@ impl TransactionState {
             + self.open.as_ref().map_or(0, |transaction| transaction.memory)
     }
 
-    /// The length of the queued commands and the watched keys in a log entry.
-    pub(crate) fn queued_bytes(&self) -> usize {
-        let queued = self.open.as_ref().map_or(0, |transaction| transaction.size.bytes);
-        queued.max(self.watched.size.bytes)
-    }
-
     /// The error reply to a malformed request. A malformed EXEC also ends the transaction, and its reply says so.
     pub(crate) fn malformed(&mut self, args: &Args, text: Text) -> Text {
         if !args.is(0, "exec") {

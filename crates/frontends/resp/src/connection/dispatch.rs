@@ -41,7 +41,8 @@ const COMMANDS_PER_CALL: usize = 128;
 impl ClientSession {
     /// Parses and runs the commands that have arrived, as far as the limits allow.
     pub fn process(&mut self, ctx: &mut ClientContext<'_>) {
-        self.flow.follow(ctx.node.config);
+        let is_crowded = ctx.fast_path.as_ref().is_some_and(|store| store.is_crowded());
+        self.flow.follow(ctx.node.config, is_crowded);
         if self
             .blocking
             .as_ref()
@@ -243,17 +244,13 @@ impl ClientSession {
             }
             self.order.run_alone();
         }
-        let (entry_id, sent) = (self.replies.next(), ctx.requests.len());
-        let mebibytes = (args.wire_bytes() + self.client.transaction.queued_bytes()) >> 20;
+        let entry_id = self.replies.next();
         let outcome = match spec {
             Ok(spec) => self
                 .dispatch(spec, args, ctx)
                 .map_err(|failure| ctx.node.error_text(failure)),
             Err(text) => Err(text),
         };
-        if mebibytes > 0 {
-            self.allow_time(ctx, entry_id, sent, mebibytes as u32);
-        }
         self.replies.add_bytes(entry_id, args.wire_bytes());
         if args.len() > FEW_ARGUMENTS {
             self.replies.add_parsed(entry_id, parsed_bytes(args));

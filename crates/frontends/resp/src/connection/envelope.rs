@@ -14,6 +14,7 @@ pub(crate) struct Envelope {
     pub(crate) mode: RouteMode,
     pub(crate) read_from: ReadFrom,
     pub(crate) timeout_ms: u32,
+    pub(crate) limit_ms: Option<u32>,
 }
 
 impl Envelope {
@@ -25,6 +26,7 @@ impl Envelope {
             mode,
             read_from,
             timeout_ms,
+            limit_ms,
             ..
         } = *request;
         Self {
@@ -34,6 +36,7 @@ impl Envelope {
             mode,
             read_from,
             timeout_ms,
+            limit_ms,
         }
     }
 
@@ -53,6 +56,7 @@ impl Envelope {
             mode,
             read_from,
             timeout_ms,
+            limit_ms,
         } = self;
         ClientRequest {
             id,
@@ -63,6 +67,8 @@ impl Envelope {
             mode,
             read_from,
             timeout_ms,
+            limit_ms,
+            client: None,
         }
     }
 

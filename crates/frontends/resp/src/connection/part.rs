@@ -86,7 +86,7 @@ impl Part {
         self
     }
 
-    /// Shortens the timeout, if the node's is longer.
+    /// Has the request end after this time at the latest, however busy its shard is.
     pub(crate) fn within(mut self, timeout_ms: u32) -> Self {
         self.timeout = Timeout::AtMost(timeout_ms);
         self
@@ -126,7 +126,9 @@ impl Part {
         };
         match self.timeout {
             Timeout::Configured => {}
-            Timeout::AtMost(ms) => envelope.timeout_ms = envelope.timeout_ms.min(ms),
+            Timeout::AtMost(ms) => {
+                (envelope.timeout_ms, envelope.limit_ms) = (envelope.timeout_ms.min(ms), Some(ms))
+            }
             Timeout::Exactly(ms) => envelope.timeout_ms = ms,
         }
         envelope.wrap(self.target, self.body)

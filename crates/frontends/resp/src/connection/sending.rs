@@ -69,27 +69,10 @@ impl ClientSession {
         }
     }
 
-    /// The id under which the store keeps this connection's requests in order.
+    /// The id under which the store keeps this connection's requests in order. It is that of CLIENT ID, so that a saturated
+    /// shard can name its clients.
     pub(crate) fn stream(&self) -> u64 {
-        u64::from(self.client.identity.id)
-    }
-
-    /// Extends the timeouts of a large command's requests by their own length for each 16 MiB, which a busy disk needs. They
-    /// are those from index `first` on, and the one that the pipeline keeps for `entry_id`.
-    #[cold]
-    pub(crate) fn allow_time(
-        &mut self,
-        ctx: &mut ClientContext<'_>,
-        entry_id: u32,
-        first: usize,
-        mebibytes: u32,
-    ) {
-        let sent = ctx.requests[first..]
-            .iter_mut()
-            .map(|request| &mut request.timeout_ms);
-        for timeout_ms in sent.chain(self.pipeline.timeout_of_newest(entry_id)) {
-            *timeout_ms = timeout_ms.saturating_add((*timeout_ms / 16).saturating_mul(mebibytes));
-        }
+        self.client.identity.number
     }
 
     /// Appends a request for the store. Its entry in the reply queue, if it has one, must exist already.
@@ -125,6 +108,7 @@ impl ClientSession {
                 chosen => chosen,
             },
             timeout_ms: ctx.node.config.request_timeout_ms,
+            limit_ms: None,
         }
     }
 

@@ -255,19 +255,6 @@ fn outcomes_have_their_error_texts() {
 }
 
 #[test]
-fn a_large_write_has_more_time() {
-    use quorate_testing::resp::encode;
-
-    use crate::client_support::{Harness, view};
-    let mut node = Harness::new(view(&[0]), 1);
-    for (bytes, times) in [(1000, 1), (32 << 20, 3)] {
-        node.view.config.request_timeout_ms = 1600;
-        node.send(&encode(&[b"SET", b"k", &vec![0; bytes]]));
-        assert_eq!(node.take()[0].timeout_ms, times * 1600);
-    }
-}
-
-#[test]
 fn the_time_left_goes_by_the_clock_that_ends_the_key() {
     let (mut node, mut store) = harness();
     node.view.cluster_version = quorate_proto::CLUSTER_VERSION_MAX;

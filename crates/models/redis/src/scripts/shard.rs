@@ -53,6 +53,11 @@ pub trait Runner {
     /// Says that the work before a round's first script is done, and does not count towards the limit on its time.
     fn start_clock(&mut self) {}
 
+    /// Microseconds of work since [`Runner::start_clock`]. The leader learns from them what scripts cost.
+    fn elapsed_us(&self) -> u64 {
+        0
+    }
+
     /// Whether there is time for another script before those that have run are proposed.
     fn has_time(&self) -> bool;
 

@@ -47,7 +47,7 @@ macro_rules! added {
 added!(Option<crate::Reason>);
 added!(bool, u64, Assertion, LockOptions);
 added!(Option<crate::ShardUsage>, Option<crate::StoreUsage>);
-added!(crate::MergeState);
+added!(crate::MergeState, Option<crate::Sender>);
 added!(u8, Vec<crate::Lock>);
 added!(crate::BlockedClients);
 added!(crate::Traffic);

@@ -438,6 +438,7 @@ impl Gen {
             epoch: self.epoch(),
             timeout_ms: self.next() as u32,
             in_order: self.bool(),
+            sender: None,
             session: self.option(Gen::session),
             body,
         })

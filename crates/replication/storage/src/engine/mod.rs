@@ -238,6 +238,10 @@ pub trait Engine: View + Send {
     fn is_congested(&self) -> bool {
         false
     }
+    /// A number that rises while a flush is being written. It tells a congested engine from one that hangs.
+    fn flush_progress(&self) -> u64 {
+        0
+    }
     /// Returns a handle with which another thread can make writes durable.
     fn durability(&self) -> Box<dyn Durability>;
     /// Bytes on disk, or in memory for a model; an estimate.

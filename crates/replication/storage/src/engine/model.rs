@@ -53,6 +53,10 @@ struct DiskState {
     /// Simulates cache misses: one in this many non-blocking reads is postponed, chosen by this generator.
     cold: Option<(u64, SplitMix64)>,
     waiting_reads: u64,
+    rows_scanned: u64,
+    /// Whether the flush that has begun makes progress, and how often any was seen to.
+    is_flush_moving: bool,
+    flush_progress: u64,
     /// Reads of keys with this suffix panic.
     poison: Option<&'static [u8]>,
     /// Fails the write at which the countdown reaches zero.
@@ -148,6 +152,11 @@ impl ModelDisk {
         state.begun = Some(state.pending.len());
     }
 
+    /// Sets whether [`Engine::flush_progress`] rises from [`Self::begin_make_durable`] until the writes are durable.
+    pub fn set_flush_moving(&self, is_moving: bool) {
+        self.lock().is_flush_moving = is_moving;
+    }
+
     /// Sets what [`Engine::is_behind`] returns for engines on this disk.
     pub fn set_behind(&self, is_behind: bool) {
         self.lock().is_behind = is_behind;
@@ -167,6 +176,15 @@ impl ModelDisk {
     /// Makes every lookup of a key with this suffix panic, to simulate a bug in the reader. `None` turns that off.
     pub fn panic_at_reads_of(&self, ending: Option<&'static [u8]>) {
         self.lock().poison = ending;
+    }
+
+    /// How many rows the scans of snapshots have returned. The simulator lets background jobs take time for them.
+    pub fn rows_scanned(&self) -> u64 {
+        self.lock().rows_scanned
+    }
+
+    fn count_rows<'a>(&'a self, pairs: impl Iterator<Item = Result<Pair, EngineError>> + 'a) -> Pairs<'a> {
+        Box::new(pairs.inspect(|_| self.lock().rows_scanned += 1))
     }
 
     fn get(&self, map: &Map, key: &[u8]) -> Option<Bytes> {
@@ -463,6 +481,12 @@ impl Engine for ModelEngine {
         self.disk.lock().is_congested
     }
 
+    fn flush_progress(&self) -> u64 {
+        let mut state = self.disk.lock();
+        state.flush_progress += u64::from(state.is_flush_moving && state.begun.is_some());
+        state.flush_progress
+    }
+
     fn durability(&self) -> Box<dyn Durability> {
         Box::new(ModelDurability {
             disk: self.disk.clone(),
@@ -490,12 +514,12 @@ impl View for ModelSnapshot {
 
     fn scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
         self.disk.lock().waiting_reads += 1;
-        Box::new(scan(&self.map, start, end))
+        self.disk.count_rows(scan(&self.map, start, end))
     }
 
     fn scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
         self.disk.lock().waiting_reads += 1;
-        Box::new(scan(&self.map, start, end).rev())
+        self.disk.count_rows(scan(&self.map, start, end).rev())
     }
 
     fn try_get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {

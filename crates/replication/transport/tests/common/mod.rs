@@ -115,6 +115,7 @@ pub(crate) fn set(id: u64, shard: u64, in_order: bool, length: usize) -> PeerMes
         epoch: Epoch::default(),
         timeout_ms: 1000,
         in_order,
+        sender: None,
         session: None,
         body: ForwardBody::Write(Op::Set {
             key: b"k"[..].into(),

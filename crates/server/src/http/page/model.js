@@ -5,6 +5,7 @@ const COLOURS = { well: "good", warning: "warn", problem: "warn", outage: "bad" 
 const ANCHORS = {
   controller: "source", disk: "disk", cleaning: "disk", store: "node", network: "node", leader: "majority", locks: "across", replicas: "replica",
   upgrade: "upgrade", zone: "zone", "archive-late": "archive", "archive-incomplete": "archive", backup: "archive", "safe-point": "hold",
+  saturated: "saturated",
 };
 
 /** `told` has the controller's config and moves, or is null. `registry` is the last list of stores that the controller gave:

@@ -30,7 +30,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "scenes",
         check: "a long entry is left to a job",
         file: "crates/cluster/store/src/replica/execute.rs",
-        original: "self.execution.txn().work(); `ended?;`",
+        original: "*rows += work; `ended?;`",
         replacement: "if ended.is_err() { (self.shard.applied.index, self.shard.applied.term) = position; self.end_unchanged(position, Outcome::Done(Answer::Ok), None); self.execution.allow(u64::MAX); return Ok(()); }",
     },
     Mutant {
@@ -76,12 +76,12 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "applying",
         name: "gateway-gives-no-more-time",
-        breaks: "J1: a forwarded request times out although its leader is at work on it",
+        breaks: "O5: a forwarded request times out although its leader is at work on it",
         suite: "holds",
         check: "a large read at its leader outlasts its deadline",
-        file: "crates/cluster/store/src/requests/gateway.rs",
-        original: "`routed.deadline_us.max(until_us)`",
-        replacement: "routed.deadline_us",
+        file: "crates/cluster/store/src/requests/forwarding.rs",
+        original: "`self.extend(host, id, until_us, now_us);`",
+        replacement: "_ = until_us;",
     },
     Mutant {
         area: "applying",

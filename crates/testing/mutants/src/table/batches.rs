@@ -326,11 +326,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinator",
         name: "long-transaction-times-out",
-        breaks: "O8: a transaction that makes progress gets no more time",
+        breaks: "O5: a transaction that makes progress gets no more time",
         suite: "batches",
         check: "a command has the reply that the scene expects",
-        file: "crates/cluster/store/src/store/coordinate.rs",
-        original: "`self.host.prolong(waiter, deadline_us, times.mono_us);`",
-        replacement: "_ = (waiter, deadline_us);",
+        file: "crates/cluster/store/src/model/coordinator/progress.rs",
+        original: "if `member.failures <= FAILURES_MAX` &&",
+        replacement: "false",
     },
 ];

@@ -105,9 +105,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "everything",
         check: "every outcome is what it says",
         file: "crates/cluster/store/src/replica/writes.rs",
-        original: "``for write in &mut self.writes.pending { let is_over",
+        original: "``let progress_us = self.progress_us();",
         replacement: "if !self.is_leader() {
-                for write in std::mem::take(&mut self.writes.pending) {
+                while let Some(write) = self.writes.pop_pending() {
                     if let Some(waiter) = write.waiter {
                         host.answer(waiter, Outcome::Superseded);
                     }

@@ -70,7 +70,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "a prepared slot closes",
         file: "crates/cluster/store/src/store/fast_path.rs",
-        original: "|| `self.shards[at].intercepts_write(op)`",
+        original: "|| `replica.intercepts_write(op)`",
         replacement: "false",
     },
     Mutant {
@@ -160,8 +160,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "a request that waits for its connection",
         file: "crates/cluster/store/src/requests/ordering_queues.rs",
-        original: "routed.deadline_us = `routed.deadline_us.max(deadline_us)`;",
-        replacement: "routed.deadline_us.min(deadline_us)",
+        original: "queue.has_succeeded |= `!queue.waiting.is_empty()`;",
+        replacement: "false",
     },
     Mutant {
         area: "outcomes",
@@ -170,7 +170,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "a stuck request fails",
         file: "crates/cluster/store/src/requests/gateway.rs",
-        original: "if `matches!(outcome, ClientOutcome::Done(_))` { self.queues.note_progress",
+        original: "if `matches!(outcome, ClientOutcome::Done(_))` { self.queues.note_success",
         replacement: "true",
     },
     Mutant {

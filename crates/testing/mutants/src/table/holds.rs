@@ -150,7 +150,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "silence breaks a ticket",
         file: "crates/cluster/store/src/model/redis/participant/gate.rs",
-        original: "Phase::Locked { until_us } => `timeouts.has_passed(until_us)`",
+        original: "Phase::Locked { until_us } => `until_us <= timeouts.now_us`",
         replacement: "false",
     },
     Mutant {

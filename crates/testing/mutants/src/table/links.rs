@@ -29,9 +29,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "O3: the refusal of a write that was never proposed comes after its deadline",
         suite: "batches",
         check: "a command has the reply that the scene expects",
-        file: "crates/cluster/store/src/requests/gateway.rs",
-        original: "let reserve_us = `routed.reserve_us(host.options.election_timeout_us())`;",
-        replacement: "0",
+        file: "crates/cluster/store/src/requests/forwarding.rs",
+        original: "let reserve_us = if `is_here` { 0 }",
+        replacement: "true",
     },
     Mutant {
         area: "links",

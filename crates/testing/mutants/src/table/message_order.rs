@@ -30,7 +30,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "batches",
         check: "a subscriber gets messages in the order of their commands",
         file: "crates/cluster/store/src/store/leader_requests.rs",
-        original: "`self.read_context().0.answer_after_delivery(shard, write.waiter, outcome, write.deadline_us);`",
+        original: "`self.read_context().0.answer_after_delivery(shard, write.waiter, outcome, write.deadline);`",
         replacement: "self.host.answer(write.waiter, outcome);",
     },
     Mutant {

@@ -79,7 +79,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "a request for another worker names a split that this has not applied, and goes back and forth",
         suite: "splits",
         check: "a process stops only for what its disks do",
-        file: "crates/cluster/store/src/requests/gateway.rs",
+        file: "crates/cluster/store/src/requests/forwarding.rs",
         original: "shards.neighbor(shard).filter(|_| `to == host.id()`)",
         replacement: "false",
     },

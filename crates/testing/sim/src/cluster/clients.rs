@@ -37,7 +37,10 @@ impl Cluster {
 
     /// Sends commands as one pipeline.
     pub(crate) fn send_commands(&mut self, connection: Connection, commands: &[Vec<impl AsRef<[u8]>>]) {
-        let limits = self.sim.plan.transactions.unwrap_or_default().limits;
+        let mut limits = self.sim.plan.transactions.unwrap_or_default().limits;
+        if let Some(crowd) = &self.sim.plan.crowd {
+            limits.request_timeout_ms = crowd.timeout_ms;
+        }
         self.connections
             .send((&mut self.sim, &mut self.nodes), connection, commands, limits);
     }
@@ -58,7 +61,8 @@ impl Cluster {
     /// Sends a request to a running node, as Redis commands on the connection of its stream. A request that has no
     /// Redis command goes straight to the store, like those of the HTTP API.
     pub(crate) fn request(&mut self, node: usize, request: ClientRequest) {
-        let commands = translation::commands_of(&request).filter(|_| !self.may_need_coordinator(&request));
+        let commands = translation::commands_of(&request)
+            .filter(|_| request.limit_ms.is_none() && !self.may_need_coordinator(&request));
         let Some((database, commands)) = commands else {
             return self.input(node, Input::Client(request));
         };

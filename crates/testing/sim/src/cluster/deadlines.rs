@@ -1,6 +1,6 @@
-//! Checks that a worker answers each client request exactly once, and by its deadline. A request's timeout may start
-//! anew whenever an earlier request of its connection and target succeeds, or the worker hears of long work
-//! (O8 in `docs/internals/rules.md`).
+//! Checks that a worker answers each client request exactly once, and within its timeout of the last progress (O5 in
+//! `docs/internals/rules.md`). The check cannot tell what a request waits for. It takes as progress the success of another
+//! request of its connection and target, and any renewal of a deadline that the worker counts.
 
 use std::collections::BTreeMap;
 
@@ -8,9 +8,6 @@ use quorate_store::{RequestId, Target, Times};
 
 use super::turn::Stop;
 use crate::violation::Violation;
-
-/// The time that a request gets whenever its long work is still in progress.
-const PROLONGED_US: u64 = 4_000_000;
 
 /// A connection, and the target of its requests.
 type Queue = (u64, Target);
@@ -22,7 +19,7 @@ pub(super) struct Deadlines {
     requests: BTreeMap<(Queue, u64), Waiting>,
     places: BTreeMap<RequestId, (Queue, u64)>,
     arrivals: u64,
-    /// How often the worker has given a request more time, and until when that may last.
+    /// How often the worker has renewed a deadline, and when it last did.
     prolonged: (u64, u64),
 }
 
@@ -31,6 +28,8 @@ struct Waiting {
     timeout_us: u64,
     /// When the timeout began, by the node's monotonic clock. `None` if it begins at the next tick.
     since_us: Option<u64>,
+    /// When it must end whatever the progress.
+    limit_us: u64,
 }
 
 impl Deadlines {
@@ -40,10 +39,21 @@ impl Deadlines {
             id,
             timeout_us: u64::from(timeout_ms) * 1000,
             since_us: Some(times.mono_us),
+            limit_us: u64::MAX,
         };
         self.answered(id, false);
         self.places.insert(id, (queue, self.arrivals));
         self.requests.insert((queue, self.arrivals), waiting);
+    }
+
+    pub(super) fn limit(&mut self, id: RequestId, limit_us: u64) {
+        if let Some(request) = self
+            .places
+            .get(&id)
+            .and_then(|place| self.requests.get_mut(place))
+        {
+            request.limit_us = limit_us;
+        }
     }
 
     /// Returns whether the request was waiting for an answer.
@@ -53,25 +63,26 @@ impl Deadlines {
         };
         self.requests.remove(&place);
         if has_succeeded {
-            for (_, later) in self.requests.range_mut(place..(place.0, u64::MAX)) {
-                later.since_us = None;
+            for (_, other) in self.requests.range_mut((place.0, 0)..(place.0, u64::MAX)) {
+                other.since_us = None;
             }
         }
         true
     }
 
-    /// Takes the worker's count of the times that it has given a request more time.
+    /// Takes the worker's count of renewed deadlines.
     pub(super) fn note_prolonged(&mut self, count: u64, times: Times) {
         if count != self.prolonged.0 {
-            self.prolonged = (count, times.mono_us + PROLONGED_US);
+            self.prolonged = (count, times.mono_us);
         }
     }
 
     /// Checks, after a tick, that no request is overdue by more than one tick.
     pub(super) fn check(&mut self, times: Times, tick_us: u64) -> Result<(), Stop> {
         for request in self.requests.values_mut() {
-            let due_us = *request.since_us.get_or_insert(times.mono_us) + request.timeout_us;
-            if due_us.max(self.prolonged.1) + tick_us < times.mono_us {
+            let since_us = *request.since_us.get_or_insert(times.mono_us);
+            let due_us = (since_us.max(self.prolonged.1) + request.timeout_us).min(request.limit_us);
+            if due_us + tick_us < times.mono_us {
                 let detail = format!(
                     "request {} was due {} us ago",
                     request.id.0,
@@ -109,12 +120,12 @@ mod tests {
     }
 
     #[test]
-    fn only_the_success_of_an_earlier_request_of_the_same_queue_gives_more_time() {
+    fn only_the_success_of_a_request_of_the_same_queue_gives_more_time() {
         let other = (2, Target::Slot(0));
         for (queue, answered, has_succeeded, is_in_time) in [
             (QUEUE, 1, true, true),
             (QUEUE, 1, false, false),
-            (QUEUE, 2, true, false),
+            (QUEUE, 2, true, true),
             (other, 1, true, false),
         ] {
             let mut deadlines = Deadlines::default();

@@ -42,6 +42,8 @@ pub(crate) struct Disks {
     pub(crate) slow: (u64, u64),
     /// Microseconds that are added to each sync of the log, and the time at which that ends.
     pub(crate) delay: (u64, u64),
+    /// Microseconds that are added to each flush of the engine, as if it had much to write.
+    pub(crate) flush_us: u64,
     /// No I/O completes before this time.
     pub(crate) stalled_until_us: u64,
     /// The time at which the last I/O that was slowed or stalled completes.
@@ -64,6 +66,7 @@ impl Disks {
             is_formatted: false,
             slow: (1, 0),
             delay: (0, 0),
+            flush_us: 0,
             stalled_until_us: 0,
             late_until_us: 0,
             full_until_us: 0,
@@ -185,7 +188,8 @@ impl Disks {
     pub(crate) fn durable_us(&mut self, sim: &mut Sim) -> u64 {
         self.engine.begin_make_durable();
         let slowness = self.slowness(sim.now_us);
-        let takes_us = sim.rng.range(50, sim.plan.disk.durable_us_max) * slowness;
+        let takes_us = sim.rng.range(50, sim.plan.disk.durable_us_max) * slowness + self.flush_us;
+        self.engine.set_flush_moving(slowness == 1);
         if slowness > 1 {
             self.late_until_us = self.late_until_us.max(sim.now_us + takes_us);
         }

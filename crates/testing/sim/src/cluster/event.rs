@@ -69,6 +69,8 @@ pub(crate) enum Event {
     Ordered(OrderedStep),
     /// A timer of the cross-shard `transactions` workload fires.
     Transactions,
+    /// The clients that overload the cluster look for their replies.
+    Crowd,
     /// A timer of the archiver fires.
     Archiver,
     /// A node asks the controller for ids.

@@ -38,6 +38,7 @@ impl Passing<'_> {
             PeerMessage::TermAnswer(answer) => Some(answer.shard),
             PeerMessage::ShardInfo(info) => Some(info.shard),
             PeerMessage::ShardQuery { shard } => Some(*shard),
+            PeerMessage::CatchingUp(report) => Some(report.shard),
             PeerMessage::Response(_)
             | PeerMessage::StoreHealth(_)
             | PeerMessage::DiskReport(_)
@@ -150,6 +151,8 @@ pub enum MessageKind {
     CoalescedHeartbeat,
     /// A message of a connection that is relayed through a third node.
     Circuit,
+    /// A follower's report that it is behind in storing or applying entries.
+    CatchingUp,
 }
 
 impl MessageKind {
@@ -195,6 +198,7 @@ impl MessageKind {
             PeerMessage::Atomic(_) => MessageKind::Atomic,
             PeerMessage::CoalescedHeartbeat(_) => MessageKind::CoalescedHeartbeat,
             PeerMessage::Circuit(_) => MessageKind::Circuit,
+            PeerMessage::CatchingUp(_) => MessageKind::CatchingUp,
             PeerMessage::FirstRegion(_) => MessageKind::FirstRegion,
             PeerMessage::Merge(_) => MessageKind::Merge,
             PeerMessage::Watches(_) => MessageKind::Watches,

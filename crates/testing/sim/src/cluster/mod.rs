@@ -70,7 +70,7 @@ pub(crate) use node::{Node, node_of};
 pub(crate) use process::Process;
 pub(crate) use requests::CONNECTION_LOST;
 use requests::Requests;
-pub(crate) use scripts::CUT_OFF;
+pub(crate) use scripts::{CUT_OFF, POLL_ROWS};
 pub(crate) use sim::Sim;
 pub(crate) use translation::{has_same_commands, is_logged_whole};
 pub use turn::Connection;

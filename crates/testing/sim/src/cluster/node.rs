@@ -73,6 +73,8 @@ pub(crate) struct Node {
     pub(crate) is_gone: bool,
     /// The node's own disks, while empty ones are in their place.
     unmounted: Option<Unmounted>,
+    /// How many times the plan's price of a row its jobs take.
+    pub(crate) job_factor: u64,
     /// A separate random stream for the timing of scripts.
     script_rng: Rng,
     /// A separate random stream for the timing of background jobs.
@@ -110,6 +112,7 @@ impl Node {
             held_down: false,
             is_gone: false,
             unmounted: None,
+            job_factor: 1,
             job_rng: Rng::new(disk_seed ^ 0x10B5),
             script_rng: Rng::new(!disk_seed),
         }
@@ -391,10 +394,20 @@ impl Node {
             } else {
                 (20, 10_000)
             };
-            let takes_us = sim
-                .plan
-                .round_us
-                .unwrap_or(self.script_rng.range_log(least_us, most_us));
+            let drawn_us = self.script_rng.range_log(least_us, most_us);
+            let takes_us = match (&mut self.process, sim.plan.row_us) {
+                (Some(process), Some(row_us)) => {
+                    // Every second command of the crowd is dear.
+                    let step_rows = sim.plan.crowd.as_ref().map_or(0, |crowd| crowd.rows / 2);
+                    process.workers[worker].rounds.price(
+                        number,
+                        (&self.disks.engine, step_rows),
+                        row_us,
+                        sim.now_us,
+                    )
+                }
+                _ => sim.plan.round_us.unwrap_or(drawn_us),
+            };
             self.later(sim, takes_us, Due::Round { worker, number });
         }
         let may_be_slow = !sim.is_healing && !sim.plan.faults.is_empty();
@@ -403,7 +416,13 @@ impl Node {
         }
         for &(worker, number) in &turn.jobs {
             let drawn_us = super::jobs::duration_us(&mut self.job_rng, may_be_slow);
-            let takes_us = sim.plan.job_us.unwrap_or(drawn_us);
+            let takes_us = match (&mut self.process, sim.plan.row_us) {
+                (Some(process), Some(row_us)) => {
+                    let row_us = row_us * self.job_factor;
+                    (process.workers[worker].jobs).price(number, &self.disks.engine, row_us, sim.now_us)
+                }
+                _ => sim.plan.job_us.unwrap_or(drawn_us),
+            };
             self.later(sim, takes_us, Due::Job { worker, number });
         }
         if turn.ticked {

@@ -8,8 +8,11 @@ use std::rc::Rc;
 use quorate_lua::{Interpreter, Script};
 use quorate_proto::Reply;
 use quorate_resp::{Access, Caller};
+use quorate_storage::engine::ModelDisk;
 use quorate_store::kv::scripts::{Runner, ScriptCall, ScriptMode, Shard};
 use quorate_store::{Round, RoundResult};
+
+use super::jobs::Pool;
 
 /// The prefix of the error for a script that exceeded its limits.
 pub(crate) const CUT_OFF: &str = "CUTOFF";
@@ -18,12 +21,20 @@ pub(crate) const CUT_OFF: &str = "CUTOFF";
 const POLLS_MAX: u64 = 64;
 const MEMORY_BYTES: usize = 2 << 20;
 
+/// With prices, the work between two polls takes as long as this many rows.
+pub(crate) const POLL_ROWS: u64 = 10;
+/// With prices, a round begins no further script after this long, as in the server.
+const ROUND_US: u64 = 10_000;
+
 /// A worker's rounds of scripts.
 #[derive(Default)]
 pub(super) struct Rounds {
     /// Created on first use, because most processes run no script.
     worker: Option<Worker>,
     pub(super) running: BTreeMap<u64, Round>,
+    /// The results of priced rounds, until their time is over.
+    done: BTreeMap<u64, RoundResult>,
+    pool: Pool,
     begun: u64,
     /// Results for the worker's next event-loop turn.
     pub(super) ended: Vec<RoundResult>,
@@ -37,6 +48,25 @@ impl Rounds {
         self.begun
     }
 
+    /// Executes a round at once, to learn how long it takes at the price of a row. Returns in how many microseconds it ends.
+    /// The rows of a coordinator's pass cannot be counted, so each of its steps is taken to read `step_rows`.
+    pub(super) fn price(
+        &mut self,
+        number: u64,
+        (engine, step_rows): (&ModelDisk, u64),
+        row_us: u64,
+        now_us: u64,
+    ) -> u64 {
+        let round = self.running.remove(&number).expect("the round has just begun");
+        let worker = self.worker.get_or_insert_with(Worker::new);
+        (worker.scripts_left, worker.row_us, worker.elapsed_us) = (u64::MAX, row_us, 0);
+        worker.step_rows = if round.is_pass() { step_rows } else { 0 };
+        worker.steps.set(0);
+        worker.scanned = Some((engine.clone(), engine.rows_scanned()));
+        self.done.insert(number, round.run(worker));
+        self.pool.take(now_us, row_us + worker.elapsed_us())
+    }
+
     /// Executes a round, with time for `scripts` scripts. Doing this at the round's end makes its view of the engine as
     /// stale as possible.
     pub(super) fn end(&mut self, number: u64, scripts: u64) {
@@ -45,6 +75,7 @@ impl Rounds {
             worker.scripts_left = scripts;
             self.ended.push(round.run(worker));
         }
+        self.ended.extend(self.done.remove(&number));
     }
 }
 
@@ -52,6 +83,14 @@ struct Worker {
     interpreter: Interpreter,
     polls: Rc<Cell<u64>>,
     scripts_left: u64,
+    /// The price of a row, or zero, and the time of this round's scripts at that price.
+    row_us: u64,
+    elapsed_us: u64,
+    /// The engine whose rows have that price too, and its count of them when the round began.
+    scanned: Option<(ModelDisk, u64)>,
+    /// The steps of this round that have ended, and the rows that each counts besides.
+    steps: Cell<u64>,
+    step_rows: u64,
 }
 
 impl Worker {
@@ -63,6 +102,11 @@ impl Worker {
             interpreter: Interpreter::new(MEMORY_BYTES, Rc::new(must_stop)),
             polls,
             scripts_left: 0,
+            row_us: 0,
+            elapsed_us: 0,
+            scanned: None,
+            steps: Cell::new(0),
+            step_rows: 0,
         }
     }
 }
@@ -94,12 +138,14 @@ impl Runner for Worker {
             Some(caller) => caller.call(args, shard),
             None => shard.call(args),
         };
+        let polls = self.polls.get();
         let ran = match call.function {
             Some(name) => self
                 .interpreter
                 .run_function(&script, name, |_| Ok(()), &mut command),
             None => self.interpreter.run(&script, &mut command),
         };
+        self.elapsed_us += (1 + (self.polls.get() - polls) * POLL_ROWS) * self.row_us;
         ran.map_err(|why| format!("{CUT_OFF} {why:?}").into_bytes())
     }
 
@@ -110,8 +156,14 @@ impl Runner for Worker {
             .map_err(|why| format!("{CUT_OFF} {why:?}").into_bytes())?
     }
 
+    fn elapsed_us(&self) -> u64 {
+        let rows = (self.scanned.as_ref()).map_or(0, |(engine, before)| engine.rows_scanned() - before);
+        self.elapsed_us + (rows + self.steps.get() * self.step_rows) * self.row_us
+    }
+
     fn has_time(&self) -> bool {
-        self.scripts_left > 0
+        self.steps.set(self.steps.get() + 1);
+        self.scripts_left > 0 && self.elapsed_us() < ROUND_US
     }
 
     /// As on a server with much memory, scripts get the highest limit.

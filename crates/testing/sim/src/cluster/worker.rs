@@ -136,6 +136,7 @@ impl Worker {
             stream,
             target: Target::Slot(slot),
             session: None,
+            limit_ms: None,
             read_from: ReadFrom::Leader,
             ..
         } = request
@@ -197,7 +198,12 @@ impl Worker {
                     turn.peers.push((store, true))
                 }
                 Input::PeerDown { store } => turn.peers.push((store, false)),
-                Input::Tick => self.store.report_traffic(|| sessions.take_traffic()),
+                Input::Tick => {
+                    self.store.report_traffic(|| sessions.take_traffic());
+                    for (to, unsent) in &self.unsent {
+                        self.store.still_sending(times, *to, *unsent);
+                    }
+                }
                 Input::Shutdown => sessions.stop(self, times, turn)?,
                 // A change of members or a split has no deadline.
                 Input::Client(ref request) if !matches!(request.body, ForwardBody::Manage(_)) => {
@@ -207,6 +213,10 @@ impl Worker {
                         times,
                         request.timeout_ms,
                     );
+                    if let Some(limit_ms) = request.limit_ms {
+                        self.deadlines
+                            .limit(request.id, times.mono_us + 1000 * u64::from(limit_ms));
+                    }
                 }
                 Input::Subscribers { ref topic, count } if topic.name != QUIET_CHANNEL => {
                     turn.subscribers.push(count)
@@ -450,6 +460,10 @@ impl FastPath for Worker {
                 .taken(id, (stream, Target::Slot(slot)), times, timeout_ms);
         }
         is_taken
+    }
+
+    fn is_crowded(&self) -> bool {
+        self.store.is_crowded()
     }
 }
 

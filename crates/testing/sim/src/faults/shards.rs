@@ -169,6 +169,9 @@ impl Faults {
         };
         operators.shards.ask(cluster, node, shard, split);
         self.burst_on_slots(cluster, slot..end);
+        if cluster.sim.plan.is_only_overloaded() {
+            return;
+        }
         if cluster.sim.plan.uses(Fault::PowerLoss) && self.rng.one_in(2) {
             self.triggers.await_new_log(&mut self.rng);
         }

@@ -3,6 +3,7 @@
 //!
 //! | condition | file |
 //! | --- | --- |
+//! | the commands of an overload get their replies | `crowd` |
 //! | cross-shard transactions end, and their keys can be read | `transactions` |
 //! | if one link stays cut: cross-shard commands succeed through every node, and all below holds too | `cut_link` |
 //! | every shard accepts a write through every node, and every request is answered | |
@@ -47,6 +48,8 @@ const IDS_US: u64 = 10_000_000;
 const PLACED_US: u64 = END_US + 6 * REST_US;
 /// Virtual microseconds within which transaction clients must finish. They may pause for seconds.
 const TRANSACTIONS_US: u64 = 60_000_000;
+/// Virtual microseconds within which the backlog of an overload must be worked off. It is planned to be a few timeouts.
+const CROWD_US: u64 = 120_000_000;
 /// Virtual microseconds within which the I/O that began on a slow or stalled disk completes.
 const SLOWED_IO_US: u64 = 60_000_000;
 /// Heartbeats within which the shard map must be correct. A lost heartbeat costs two, and a store starts over when it
@@ -86,6 +89,10 @@ impl World {
         let erased_us = ERASED_TICKS * tick_us + 4 * plan.disk.durable_us_max;
         let is_scheduled = plan.store.schedule.is_some();
 
+        let property = "every command of an overloading client gets its reply";
+        self.wait(property, self.now_us() + CROWD_US, 20_000, |world| {
+            Ok(world.crowd.lacks())
+        })?;
         // Transactions finish first, because their flushes could delete the other workloads' final writes.
         self.finish_transactions()?;
         let property = "the clients around the size limits end once faults have ended";

@@ -216,6 +216,8 @@ impl Ids {
                     mode: RouteMode::Proxy,
                     read_from: ReadFrom::Leader,
                     timeout_ms: TIMEOUT_MS,
+                    limit_ms: None,
+                    client: None,
                 };
                 return cluster.input(node, Input::Client(request));
             }

@@ -72,6 +72,9 @@ impl Shards {
             mode: RouteMode::Proxy,
             read_from: ReadFrom::Leader,
             timeout_ms: TIMEOUT_MS,
+            limit_ms: None,
+            // As with the calls of one connection of gRPC, they keep no order, but take turns together.
+            client: Some(FIRST),
         };
         cluster.input(node, Input::Client(request));
         id

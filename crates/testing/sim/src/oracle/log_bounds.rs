@@ -123,6 +123,7 @@ pub(super) mod tests {
             catching_up: false,
             held_ms: 0,
             sweep_backlog_ms: 0,
+            saturation: None,
         }
     }
 

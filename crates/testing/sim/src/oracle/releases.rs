@@ -145,6 +145,11 @@ fn version_of(message: &PeerMessage) -> u16 {
             });
             features.max_by_key(|feature| feature.since())
         }
+        PeerMessage::Request(request) | PeerMessage::LimitedRead { request, .. }
+            if request.sender.is_some() =>
+        {
+            Some(Feature::Admission)
+        }
         PeerMessage::Request(request) => match &request.body {
             ForwardBody::Write(Op::Run(run)) if has_several_slots(run) => Some(Feature::OneShardCommands),
             ForwardBody::Read(Query::Run(run)) if has_several_slots(run) => Some(Feature::OneShardCommands),
@@ -188,6 +193,7 @@ fn version_of(message: &PeerMessage) -> u16 {
         PeerMessage::SentinelReport(_) => Some(Feature::SentinelProbes),
         PeerMessage::Circuit(_) => Some(Feature::Relays),
         PeerMessage::DiskReport(_) => Some(Feature::DiskHealth),
+        PeerMessage::CatchingUp(_) => Some(Feature::Admission),
         other if is_of_first_release(other) => None,
         _ => return CLUSTER_VERSION_MAX,
     };

@@ -167,10 +167,14 @@ impl Ordered {
                 id.0
             )
         });
+        let (timeout_ms, is_change) = (
+            100 + self.link.below(700) as u32,
+            matches!(body, ForwardBody::Manage(_)),
+        );
         let request = ClientRequest {
             id,
             stream: id.0,
-            target: if matches!(body, ForwardBody::Manage(_)) {
+            target: if is_change {
                 Target::of_ordered(&body)
             } else {
                 target_of(&body)
@@ -183,7 +187,10 @@ impl Ordered {
             } else {
                 ReadFrom::Leader
             },
-            timeout_ms: 100 + self.link.below(700) as u32,
+            timeout_ms,
+            // As with gRPC, a call has a limit, and those of one connection take turns together.
+            limit_ms: (!is_change).then_some(2 * timeout_ms),
+            client: Some(FIRST),
         };
         self.pending.insert(id, (node, program));
         cluster.input(node, Input::Client(request));

@@ -145,9 +145,11 @@ impl Plan {
             ordered,
             transactions: None,
             shrunk_limits: None,
+            crowd: None,
             upgrade: None,
             round_us: None,
             job_us: None,
+            row_us: None,
             prices: None,
             has_oracles: true,
             has_idle_periods,
@@ -163,6 +165,9 @@ impl Plan {
         if workloads.transactions {
             plan.load_with_transactions(options, extra_rng);
         }
+        if profile == Profile::Overload {
+            plan.overload(seed, options);
+        }
         plan.add_merges(seed);
         plan.upgrade = UpgradePlan::derive(seed, &plan).filter(|_| plan.uses(Fault::Upgrade));
         if matches!(profile, Profile::Everything | Profile::Transactions) && seed % 2 == 1 {
@@ -176,7 +181,7 @@ impl Plan {
     pub(crate) fn add_archiver(&mut self, seed: u64) {
         let mut rng = Rng::new(seed ^ 0xA2C4_17E0);
         // An archiver relies on linearizable reads.
-        if rng.one_in(4) && !self.lease_reads_may_be_stale() {
+        if rng.one_in(4) && !self.lease_reads_may_be_stale() && self.crowd.is_none() {
             self.faults.push((Fault::Archiver, 0));
         }
         if self.uses(Fault::Archiver) && !self.uses(Fault::SmallDisk) && !rng.one_in(3) {
@@ -210,7 +215,8 @@ impl Plan {
     /// In two thirds of the seeds that split shards, a quarter of the faults are merges.
     fn add_merges(&mut self, seed: u64) {
         let has_splits = self.faults.iter().any(|(fault, _)| *fault == Fault::Split);
-        if has_splits && !Rng::new(seed ^ 0x3E26_ED00).one_in(3) {
+        // Most merges come with a fault.
+        if has_splits && !self.is_only_overloaded() && !Rng::new(seed ^ 0x3E26_ED00).one_in(3) {
             let striking = self.faults.iter().filter(|(fault, _)| fault.strikes());
             let weight = striking.map(|(_, weight)| weight).sum::<u64>().div_ceil(3);
             self.faults.push((Fault::Merge, weight));
@@ -293,6 +299,7 @@ fn workers(seed: u64, profile: Profile) -> Vec<usize> {
 /// The cluster sizes to pick from.
 fn sizes(profile: Profile, is_full: bool) -> &'static [u64] {
     match profile {
+        Profile::Overload => &[1, 3, 3, 3, 3, 3, 4, 5],
         Profile::Followers | Profile::Transactions | Profile::Limits => &[3, 3, 3, 4, 5],
         _ if !is_full => &[1, 2, 3, 3, 3, 3, 3, 3, 4, 5],
         Profile::Everything | Profile::Moves | Profile::Splits | Profile::Queues => {
@@ -315,6 +322,7 @@ fn store_options(seed: u64, profile: Profile, rng: &mut Rng) -> StoreOptions {
         rng.range_log(low, high)
     };
     let (session_ttl_ms, sessions_max, session_bytes_max) = session_bounds(seed);
+    let (admitted_rows_max, forwarded_bytes_max, read_jobs_min) = admission_bounds(seed);
     StoreOptions {
         tick_us,
         heartbeat_ticks: *rng.pick(&[1, 2, 2, 3]),
@@ -345,6 +353,9 @@ fn store_options(seed: u64, profile: Profile, rng: &mut Rng) -> StoreOptions {
         frozen_copy_bytes_max: *Rng::new(seed ^ 0xF802).pick(&[0, 1 << 20]),
         txn_retention_ms: 0,
         requests_max: if rng.one_in(8) { 2 } else { 1_000 },
+        admitted_rows_max,
+        forwarded_bytes_max,
+        read_jobs_min,
         answers_bytes_max: StoreOptions::default().answers_bytes_max,
         fetched_bytes_max: StoreOptions::default().fetched_bytes_max,
         work_rows_max: *Rng::new(seed ^ 0x10B5).pick(&[0, 2, 8, 32, 1024, 1024]),
@@ -360,19 +371,35 @@ fn store_options(seed: u64, profile: Profile, rng: &mut Rng) -> StoreOptions {
     }
 }
 
+/// Draws a limit between `low` and `high` in a third of the cases, and keeps the `usual` one otherwise.
+fn sometimes_tight(rng: &mut Rng, usual: u64, low: u64, high: u64) -> u64 {
+    let tight = rng.range_log(low, high);
+    if rng.one_in(3) { tight } else { usual }
+}
+
 /// Draws the limits for the lifetime, number and bytes of sessions. Tight limits exercise eviction. Wide limits expose
 /// bugs that eviction would hide.
 fn session_bounds(seed: u64) -> (u64, u64, u64) {
     let mut rng = Rng::new(seed ^ 0x5E55_1045);
     let usual = StoreOptions::default();
-    let mut tight = |usual: u64, low: u64, high: u64| {
-        let tight = rng.range_log(low, high);
-        if rng.one_in(3) { tight } else { usual }
-    };
+    let mut tight = |usual, low, high| sometimes_tight(&mut rng, usual, low, high);
     (
         tight(usual.session_ttl_ms, 500, 60_000),
         tight(usual.sessions_max, 1, 50),
         tight(usual.session_bytes_max, 100, 20_000),
+    )
+}
+
+/// Draws the limits of admission control: a shard's window, the bytes in flight to a leader, and a worker's reads in the
+/// background. In a third of the seeds each is so tight that ordinary load has to wait for it.
+fn admission_bounds(seed: u64) -> (u64, usize, usize) {
+    let mut rng = Rng::new(seed ^ 0xAD31_5510);
+    let usual = StoreOptions::default();
+    let mut tight = |usual, low, high| sometimes_tight(&mut rng, usual, low, high);
+    (
+        tight(usual.admitted_rows_max, 1, 200),
+        tight(usual.forwarded_bytes_max as u64, 16, 4_096) as usize,
+        tight(usual.read_jobs_min as u64, 1, 2) as usize,
     )
 }
 
@@ -487,7 +514,7 @@ fn operations_of(
             (Fault::Split, extra_rng.range(2, 8)),
             (Fault::Members, extra_rng.range(2, 8)),
         ]),
-        Profile::Followers => used.extend([(Fault::Split, 2), (Fault::Members, 2)]),
+        Profile::Followers | Profile::Overload => used.extend([(Fault::Split, 2), (Fault::Members, 2)]),
         Profile::Splits => {
             used.push((Fault::Split, extra_rng.range(4, 12)));
             if extra_rng.one_in(2) {

@@ -5,6 +5,7 @@
 //! cannot mask the bugs that another would find.
 
 mod bulk;
+mod crowd;
 mod damage;
 mod derive;
 mod fault;
@@ -26,6 +27,8 @@ use quorate_transport::QueueLimits;
 use crate::prices::Prices;
 
 pub use bulk::BulkPlan;
+pub(crate) use crowd::ROW_BYTES;
+pub use crowd::{CrowdPlan, Heavy};
 pub use fault::Fault;
 pub use options::{Options, Size};
 pub use profile::Profile;
@@ -238,12 +241,17 @@ pub struct Plan {
     pub transactions: Option<TransactionPlan>,
     /// Shrunk size limits, with the workload that runs into them. It replaces the other workloads.
     pub shrunk_limits: Option<&'static SizeLimits>,
+    /// The clients that overload the cluster, in the profile `overload`.
+    pub crowd: Option<CrowdPlan>,
     /// A rolling upgrade, in some seeds.
     pub upgrade: Option<UpgradePlan>,
     /// A fixed duration for every round of scripts, in virtual microseconds. `None` for random durations.
     pub round_us: Option<u64>,
     /// A fixed duration for every background job, in virtual microseconds. `None` for random durations.
     pub job_us: Option<u64>,
+    /// What a background job takes for each row, in virtual microseconds. Scripts then take time for their steps too, and
+    /// both wait for their threads. `None`: the two durations above apply.
+    pub row_us: Option<u64>,
     /// What workers pay for their work. `None`: it takes no time.
     pub prices: Option<Prices>,
     /// Whether the oracles check each step. They also keep the replicas' status, which faults and scripted tests need.

@@ -41,6 +41,9 @@ pub enum Profile {
     Transactions,
     /// Elements and replies around shrunk size limits, under all faults, while shards split and move.
     Limits,
+    /// Clients send several times the work that the cluster finishes within their timeout (rules A6 to A11). Two thirds of the
+    /// seeds have no faults, and there no command may fail.
+    Overload,
 }
 
 const NETWORK: &[Fault] = &[
@@ -177,7 +180,7 @@ const PLACEMENT: &[Fault] = &[
 
 impl Profile {
     /// All profiles.
-    pub const ALL: [Profile; 15] = [
+    pub const ALL: [Profile; 16] = [
         Profile::Calm,
         Profile::Lossy,
         Profile::Crashy,
@@ -193,6 +196,7 @@ impl Profile {
         Profile::Ordered,
         Profile::Transactions,
         Profile::Limits,
+        Profile::Overload,
     ];
 
     /// The profile's name on the command line.
@@ -214,6 +218,7 @@ impl Profile {
             Profile::Ordered => "ordered",
             Profile::Transactions => "transactions",
             Profile::Limits => "limits",
+            Profile::Overload => "overload",
         }
     }
 
@@ -227,6 +232,7 @@ impl Profile {
             Profile::Disk => DISK.to_vec(),
             Profile::Clock => CLOCK.to_vec(),
             Profile::Moves => MOVES.to_vec(),
+            Profile::Overload => [MOVES, &[Fault::Split, Fault::Merge]].concat(),
             Profile::Splits => SPLITS.to_vec(),
             Profile::Placement => PLACEMENT.to_vec(),
             Profile::Transactions => [Profile::Everything.faults(), vec![Fault::MidBatch]].concat(),

@@ -273,6 +273,7 @@ impl Clients {
             database: group.database,
             run: group.run(at, &job.parts),
             session: job.session,
+            limit_ms: None,
             timeout_ms: if is_calm {
                 2_000
             } else {

@@ -29,6 +29,8 @@ pub struct Commands {
     pub session: Option<Session>,
     /// The timeout in milliseconds, unless the command blocks.
     pub timeout_ms: u32,
+    /// The time after which it ends despite progress. Only calls of gRPC and HTTP have one, so it bypasses the session.
+    pub limit_ms: Option<u32>,
 }
 
 impl Commands {
@@ -145,6 +147,8 @@ impl SentCommands {
             mode: RouteMode::Proxy,
             read_from: ReadFrom::Leader,
             timeout_ms: commands.timeout_ms,
+            limit_ms: commands.limit_ms,
+            client: None,
         };
         (ticket, Some(request))
     }

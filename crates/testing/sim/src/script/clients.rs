@@ -222,6 +222,8 @@ impl Callers {
             mode: state.call.mode,
             read_from: ReadFrom::Leader,
             timeout_ms: state.call.attempt_ms,
+            limit_ms: None,
+            client: None,
         };
         self.next_id += 1;
         self.pending.insert(

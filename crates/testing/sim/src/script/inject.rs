@@ -246,6 +246,16 @@ impl World {
         self.cluster.network.limit(from, to, bytes_per_ms);
     }
 
+    /// Lets a node's jobs take `factor` times the plan's [price of a row](crate::Plan::row_us).
+    pub fn slow_jobs(&mut self, node: usize, factor: u64) {
+        self.cluster.nodes[node].job_factor = factor;
+    }
+
+    /// Adds `by_us` to each flush that a node's engine begins from now on. Unlike a slow disk, it makes progress all the time.
+    pub fn lengthen_flushes(&mut self, node: usize, by_us: u64) {
+        self.cluster.nodes[node].disks.flush_us = by_us;
+    }
+
     /// Restores the link between two nodes.
     pub fn heal(&mut self, a: usize, b: usize) {
         self.cluster.network.cut(a, b, false);

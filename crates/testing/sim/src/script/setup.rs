@@ -39,6 +39,9 @@ impl Setup {
         plan.store.sleep_after_ticks = StoreOptions::default().sleep_after_ticks;
         plan.store.schedule = None;
         plan.store.requests_max = 100_000;
+        plan.store.admitted_rows_max = StoreOptions::default().admitted_rows_max;
+        plan.store.forwarded_bytes_max = StoreOptions::default().forwarded_bytes_max;
+        plan.store.read_jobs_min = StoreOptions::default().read_jobs_min;
         plan.store.session_ttl_ms = 24 * 3_600_000;
         plan.store.sessions_max = 100_000;
         plan.store.session_bytes_max = 64 << 20;

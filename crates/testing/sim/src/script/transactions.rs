@@ -27,6 +27,11 @@ impl World {
         self.cluster.send_commands(connection, commands);
     }
 
+    /// Closes the client's side of a connection.
+    pub fn disconnect(&mut self, connection: Connection) {
+        self.cluster.close_connection(connection);
+    }
+
     /// The replies so far. An array is written `[a b]`, and a null reply `nil`.
     #[must_use]
     pub fn replies(&self, connection: Connection) -> Vec<String> {

@@ -212,6 +212,8 @@ impl Workload {
             mode,
             read_from: ReadFrom::Leader,
             timeout_ms: self.timeout_ms(running.client),
+            limit_ms: None,
+            client: None,
         };
         let command = running.number;
         self.send(node, request, Sender::Library { command });

@@ -143,6 +143,7 @@ struct Ask {
 
 /// An action that the workload needs the event loop to take.
 #[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "most actions are requests")]
 pub(crate) enum Action {
     /// Send a request to a node.
     Issue { node: usize, request: ClientRequest },
@@ -418,6 +419,8 @@ impl Workload {
             mode: ask.mode,
             read_from: ReadFrom::Leader,
             timeout_ms: ask.timeout_ms,
+            limit_ms: None,
+            client: None,
         };
         self.send(ask.node, request, Sender::Plain { operation, stream });
     }

@@ -60,6 +60,8 @@ impl Workload {
             mode: RouteMode::Proxy,
             read_from: ReadFrom::Leader,
             timeout_ms: self.timeout_ms(client),
+            limit_ms: None,
+            client: None,
         };
         let probe = Box::new(probe);
         self.send(node, request, Sender::Probe { client, probe });

@@ -537,6 +537,7 @@ fn a_withheld_answer_ends_at_its_deadline(seed: u64) -> Played {
         _ => Verdict::Pass,
     });
     let commands = Commands {
+        limit_ms: None,
         connection: 1,
         database: 0,
         run: Run {

@@ -14,6 +14,7 @@ scenes! {
     a_script_that_loops_leaves_nothing
     a_deadline_passes_while_the_coordinator_is_paused
     contention_only_delays
+    a_stuck_lock_fails_its_waiters_and_nobody_else
     a_node_fails_at_each_step
 }
 
@@ -93,6 +94,39 @@ fn a_deadline_passes_while_the_coordinator_is_paused(seed: u64) -> Played {
     // Another worker cannot know what the coordinator's has done.
     expect(&stage.reply(sent)?, "NOTAPPLIED… | UNKNOWN…")?;
     stage.check(A, "mget a b", "[nil nil]")?;
+    stage.end()
+}
+
+/// O5 and A8. The waiting writes cost more than the shard's window, and other writes keep its log moving.
+fn a_stuck_lock_fails_its_waiters_and_nobody_else(seed: u64) -> Played {
+    let mut setup = Setup::new(3);
+    setup.plan.store.admitted_rows_max = 50;
+    let limits = &mut setup.plan.transactions.get_or_insert_default().limits;
+    limits.request_timeout_ms = 1_000;
+    let mut stage = Stage::of(setup, seed)?;
+    let finish = stage.leave_prepared(INCREMENT, "[1 1]")?;
+    let waiting = [A, B].map(|node| stage.send(node, &["incr b"; 40].join("; ")));
+    let began_us = stage.world.now_us();
+    // A new connection starts four commands first, so the pipeline takes two timeouts.
+    for count in 1..=25 {
+        stage.check(A, "incr f", &count.to_string())?;
+        stage.pass(100)?;
+    }
+    let took_us = stage.world.now_us() - began_us;
+    assert!(
+        took_us < 3 * SECOND,
+        "a locked key does not close its shard: {took_us} us"
+    );
+    for sent in waiting {
+        assert!(
+            stage.is_answered(sent),
+            "work on other keys is no progress for a stuck lock: {:?}",
+            stage.world.replies(sent.0)
+        );
+        (stage.replies(sent)?.iter()).try_for_each(|reply| expect(reply, "NOTAPPLIED…"))?;
+    }
+    stage.deliver(finish);
+    stage.check(A, "mget a b", "[1 1]")?;
     stage.end()
 }
 

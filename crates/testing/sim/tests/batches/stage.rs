@@ -33,7 +33,7 @@ pub(super) struct Stage {
 
 /// A connection, and how many replies it is to get.
 #[derive(Clone, Copy)]
-pub(super) struct Sent(Connection, usize);
+pub(super) struct Sent(pub(super) Connection, usize);
 
 /// Messages that are held back, each with its sender and receiver.
 pub(super) struct Detained(FilterId, Rc<RefCell<Vec<(usize, usize, PeerMessage)>>>);
@@ -97,6 +97,9 @@ impl Stage {
     pub(super) fn of(mut setup: Setup, seed: u64) -> Result<Self, Violation> {
         setup.plan.transactions.get_or_insert_default();
         setup.plan.round_us = Some(MILLISECOND);
+        if std::env::var_os("QUORATE_TRACE").is_some() {
+            setup = setup.trace(quorate_sim::Sink::new(|line| println!("{line}")));
+        }
         let release = setup.plan.upgrade.as_ref().map(|upgrade| upgrade.from);
         let mut stage = Self {
             world: setup.shards(3).seed(seed).start(),

@@ -8,9 +8,9 @@ use quorate_proto::ordered::{
 use quorate_proto::{Answer, Feature, ForwardBody, Query};
 use quorate_request::KeySpace::Txn;
 use quorate_sim::script::MILLISECOND;
-use quorate_sim::{SECOND, Violation, World};
+use quorate_sim::{SECOND, Setup, Violation, World};
 
-use super::key_spaces::{ask, five, key, split, timestamp};
+use super::key_spaces::{ask, five, key, send, split, timestamp};
 use super::support::{CLUSTER_SEEDS, close, row};
 
 /// The first key of the second region.
@@ -19,7 +19,12 @@ const TTL_MS: u64 = 3_600_000;
 
 #[allow(dead_code, reason = "the search for mutants calls it")]
 pub(crate) fn run(seed: u64) -> Result<(), Violation> {
-    [pushed_commit, rollback_without_keys, deadlock][seed as usize % 3](seed)
+    [
+        pushed_commit,
+        rollback_without_keys,
+        deadlock,
+        commit_under_overload,
+    ][seed as usize % 4](seed)
 }
 
 #[test]
@@ -35,6 +40,41 @@ fn a_rollback_without_keys_takes_only_the_pessimistic_locks_of_its_transaction()
 #[test]
 fn only_a_real_deadlock_is_reported_even_by_a_new_controller() {
     row("only_a_real_deadlock", CLUSTER_SEEDS, deadlock);
+}
+
+#[test]
+fn a_commit_passes_the_backlog_of_its_own_client() {
+    row(
+        "a_commit_passes_the_backlog",
+        CLUSTER_SEEDS,
+        commit_under_overload,
+    );
+}
+
+/// A7. The prewrites that wait may be waiting for the lock that the commit ends.
+fn commit_under_overload(seed: u64) -> Result<(), Violation> {
+    let mut setup = five(seed);
+    setup.plan.store.admitted_rows_max = 1;
+    let mut cluster = two_regions_of(setup)?;
+    let world = &mut cluster;
+    let start_ts = timestamp(world)?;
+    prewrite(world, start_ts, 0)?;
+    let commit_ts = timestamp(world)?;
+    let backlog = (1..=100).map(|nth| send(world, 0, prewrite_of(commit_ts + nth, 0).into()));
+    let backlog = Vec::from_iter(backlog);
+    let commit = OrderedWrite::Commit {
+        start_ts,
+        commit_ts,
+        keys: vec![key(0)],
+    };
+    ask(world, 0, commit.into())?;
+    let passed = backlog.iter().filter(|id| world.told(**id).is_none()).count();
+    assert!(
+        passed > 50,
+        "what ends a lock does not wait for its turn: it has passed {passed}"
+    );
+    world.run_for(2 * SECOND)?;
+    close(cluster)
 }
 
 /// The reader comes after the writer has taken its commit timestamp, and then all nodes lose power.
@@ -188,7 +228,11 @@ fn round(world: &mut World, waiters: &mut [Waiter]) -> Result<Vec<u64>, Violatio
 }
 
 fn two_regions(seed: u64) -> Result<World, Violation> {
-    let mut world = five(seed).start();
+    two_regions_of(five(seed))
+}
+
+fn two_regions_of(setup: Setup) -> Result<World, Violation> {
+    let mut world = setup.start();
     world.wait_until("the newest version", 60 * SECOND, |world| {
         (0..5).all(|node| world.knows(node, Feature::TikvTransactions))
     })?;
@@ -219,8 +263,8 @@ fn get(world: &mut World, at: &ReadAt, n: u64) -> Result<Found, Violation> {
     }
 }
 
-fn prewrite(world: &mut World, start_ts: u64, n: u64) -> Result<(), Violation> {
-    let prewrite = Prewrite {
+fn prewrite_of(start_ts: u64, n: u64) -> OrderedWrite {
+    OrderedWrite::Prewrite(Prewrite {
         start_ts,
         primary: key(0),
         ttl_ms: TTL_MS,
@@ -230,11 +274,11 @@ fn prewrite(world: &mut World, start_ts: u64, n: u64) -> Result<(), Violation> {
             txn_size: 1,
         },
         mutations: vec![Mutation::new(key(n), Change::Put(key(n)))],
-    };
-    assert_eq!(
-        call(world, OrderedWrite::Prewrite(prewrite))?,
-        OrderedAnswer::Done
-    );
+    })
+}
+
+fn prewrite(world: &mut World, start_ts: u64, n: u64) -> Result<(), Violation> {
+    assert_eq!(call(world, prewrite_of(start_ts, n))?, OrderedAnswer::Done);
     Ok(())
 }
 

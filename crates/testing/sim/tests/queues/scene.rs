@@ -80,6 +80,7 @@ impl Scene {
             },
             session: None,
             timeout_ms: 5_000,
+            limit_ms: None,
         }
     }
 

@@ -19,7 +19,7 @@ scenes! {
     the_writes_of_a_round_have_the_time_that_its_scripts_have_seen
     a_watched_key_keeps_a_script_from_running
     scripts_and_commands_give_collections_different_generations
-    a_write_that_waits_too_long_behind_a_round_is_refused
+    a_write_behind_a_long_round_outlasts_its_timeout
     a_write_whose_round_takes_too_long_is_refused
     a_script_tells_its_leader_of_the_version
     effects_outside_the_shard_are_refused
@@ -178,16 +178,19 @@ fn scripts_and_commands_give_collections_different_generations(seed: u64) -> Res
     scene.end()
 }
 
-fn a_write_that_waits_too_long_behind_a_round_is_refused(seed: u64) -> Result<(), Violation> {
+/// O5. Only a write with a limit is refused.
+fn a_write_behind_a_long_round_outlasts_its_timeout(seed: u64) -> Result<(), Violation> {
     let mut scene = Scene::new(seed)?;
     let leader = scene.nodes[0];
     scene.world.set_round_us(2 * SECOND);
     let script = scene.send(leader, COUNT);
     scene.world.run_for(SOON_US)?;
-    let hurried = scene.nodes.map(|node| {
-        let mut write = scene.commands(&["incr {t}n"]);
-        write.timeout_ms = 300;
-        scene.world.send(node, write)
+    let [patient, hurried] = [None, Some(300)].map(|limit_ms| {
+        scene.nodes.map(|node| {
+            let mut write = scene.commands(&["sadd {t}set a"]);
+            (write.timeout_ms, write.limit_ms) = (300, limit_ms);
+            scene.world.send(node, write)
+        })
     });
     scene.world.run_for(400 * MILLISECOND)?;
     for ticket in hurried {
@@ -199,11 +202,18 @@ fn a_write_that_waits_too_long_behind_a_round_is_refused(seed: u64) -> Result<()
         );
     }
     scene.expect(script, ELECTED_US, "1")?;
-    scene.ask(leader, "get {t}n", "1")?;
+    scene.world.run_for(SECOND)?;
+    for ticket in patient {
+        let outcome = scene.world.outcome(ticket);
+        assert!(
+            matches!(outcome, Some(ClientOutcome::Done(_))),
+            "a running script is progress: {outcome:?}"
+        );
+    }
     scene.end()
 }
 
-/// A write must be refused at its deadline, even if its round is still running.
+/// A write must be refused at its limit, even if its round is still running.
 fn a_write_whose_round_takes_too_long_is_refused(seed: u64) -> Result<(), Violation> {
     // With one worker, different connections are served in the order in which they send.
     let mut scene = Scene::new(seed | 1)?;
@@ -213,8 +223,10 @@ fn a_write_whose_round_takes_too_long_is_refused(seed: u64) -> Result<(), Violat
     for hurried in 0..3 {
         let tickets = [0, 1, 2].map(|at| {
             let mut write = scene.commands(&[if at == 1 { "incr {t}n" } else { COUNT }]);
+            // All bypass the sessions, or they would not arrive in order.
+            write.limit_ms = Some(write.timeout_ms);
             if at == hurried {
-                write.timeout_ms = 300;
+                (write.timeout_ms, write.limit_ms) = (300, Some(300));
             }
             scene.world.send(leader, write)
         });

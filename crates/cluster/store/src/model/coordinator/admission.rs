@@ -152,7 +152,7 @@ impl Queue {
             // C10: a retry of a write in this batch waits for a later batch, which finds the recorded answer.
             if next.waits_for.is_some() || next.transaction.sessions().any(|write| unrecorded.affect(write)) {
                 blocked.insert(next.origin);
-            } else if env.timeouts.expires_soon(next.since_us, next.deadline_us) {
+            } else if env.timeouts.expires_soon(next.since_us, next.deadline) {
                 // Admission control: if it timed out in the batch, all transactions of the batch would have to run again.
                 next.time_out(Progress::NotProposed, out);
             } else {

@@ -18,7 +18,7 @@ use quorate_raft::Index;
 
 use super::admitted::Admitted;
 use super::decisions::Decisions;
-use super::io::{Environment, Outbox};
+use super::io::{Environment, Outbox, Timeout};
 use super::member::Member;
 use super::pace::Pace;
 use super::participants::Participants;
@@ -26,6 +26,7 @@ use super::queue::Queue;
 use super::read_ahead::ReadAhead;
 use crate::api::{ClientOutcome, Refusal};
 use crate::model::two_phase::{LockResult, Vote};
+use crate::pending::cost::Cost;
 use crate::time::Times;
 
 /// After this many passes, or fetches that follow the first pass, the transactions that have completed commit
@@ -60,11 +61,15 @@ pub(super) struct Batch {
     pub(super) participants: Participants,
     pub(super) phase: Phase,
     pub(super) created_us: u64,
+    /// When it began, or last made progress.
+    pub(super) progress_us: u64,
     /// When the first pass began, by the monotonic clock.
     began_us: Option<u64>,
     /// When the outstanding `LockSlots` requests were sent. No others are sent until all are answered.
     pub(super) asked_us: u64,
     passes: u32,
+    /// How long they have taken together.
+    passes_us: u64,
     /// How often rows were asked for after the first pass.
     fetches: u32,
     /// Whether the batch will still admit the transactions that arrive while it waits for its first locks.
@@ -143,9 +148,11 @@ impl Batch {
             participants: Participants::new(id, now_us),
             phase: Phase::Locking,
             created_us: now_us,
+            progress_us: now_us,
             began_us: None,
             asked_us: now_us,
             passes: 0,
+            passes_us: 0,
             fetches: 0,
             is_open: true,
             is_killed: false,
@@ -169,6 +176,10 @@ impl Batch {
     /// Whether its decision is proposed, and has messages.
     pub(super) fn is_publishing(&self) -> bool {
         matches!(self.phase, Phase::Deciding { publishes: true, .. })
+    }
+
+    pub(super) fn is_delayed(&self) -> bool {
+        self.members().iter().any(Member::is_delayed)
     }
 
     pub(super) fn waits_for_locks(&self) -> bool {
@@ -295,7 +306,7 @@ impl Batch {
         if ran == self.admitted.members.len() {
             let written =
                 self.participants
-                    .ask_for_votes(env, &self.executor, self.lock_timeout_ms(env), out);
+                    .ask_for_votes(env, &self.executor, self.lock_timeout(env).ms, out);
             self.phase = Phase::Voting(written);
             return;
         }
@@ -373,7 +384,7 @@ impl Batch {
         }
         let needs = self.admitted.members.iter().flat_map(|member| &member.needs);
         self.locks.extend(needs.clone().filter_map(Need::lock));
-        let lock_timeout_ms = self.lock_timeout_ms(env);
+        let timeout = self.lock_timeout(env);
         for (shard, mut lock) in self.participants.lock_requests(env, needs) {
             if lock.lock_token.is_some() || !queue.is_unresponsive(env, shard) {
                 if let Work::Moment { view, .. } = *self.admitted.members[0].transaction.work() {
@@ -381,13 +392,14 @@ impl Batch {
                 }
                 lock.waits = self.waits_for_locks() && self.id.lane > 0;
                 ahead.add_to(&mut lock);
-                self.participants.lock(lock, lock_timeout_ms, out);
+                self.participants.lock(lock, timeout, out);
             }
         }
     }
 
-    /// How long a shard may take to answer a `LockSlots`.
-    fn lock_timeout_ms(&self, env: &Environment<'_>) -> u32 {
+    /// How long a shard may take to answer a `LockSlots`. A first attempt gives way soon, because the batch may have locks in
+    /// other shards. A later one waits while the shard makes progress, or a busy shard would never be in time.
+    fn lock_timeout(&self, env: &Environment<'_>) -> Timeout {
         let failures = self.admitted.members.iter().map(|member| member.failures).max();
         let keys: usize = self
             .admitted
@@ -396,7 +408,10 @@ impl Batch {
             .map(|member| member.transaction.work().keys().count() + member.resumes_with.len())
             .sum();
         let first_ms = (env.election_us / 2_000) as u32 + (keys / KEYS_PER_MS).min(KEYS_MS_MAX) as u32;
-        first_ms.max(1) << failures.unwrap_or(0).min(DOUBLINGS_MAX)
+        Timeout {
+            ms: first_ms.max(1) << failures.unwrap_or(0).min(DOUBLINGS_MAX),
+            is_renewed: self.is_delayed(),
+        }
     }
 
     /// Handles the response to a `LockSlots` that was routed by `slot` and asked for all of `slots`. `None` means all of the
@@ -503,6 +518,12 @@ impl Batch {
         out.output.committed += 1;
         out.output.transactions += self.admitted.members.len() as u64;
         out.output.key_counts += self.executor.key_counts();
+        // Only the whole batch is measured. Its work is shared out in proportion to the estimates.
+        let rows =
+            self.passes_us + Cost::of_bytes(self.executor.fetched.bytes() + self.executor.bytes()).rows();
+        let costs = self.admitted.members.iter().map(|member| member.cost);
+        let estimated = costs.clone().map(Cost::rows).sum::<u64>().max(1);
+        (out.output.costs).extend(costs.map(|cost| (cost, rows.saturating_mul(cost.rows()) / estimated)));
         for (member, outcome) in self.admitted.members.iter_mut().zip(self.executor.outcomes()) {
             member.answer(outcome.clone(), out);
         }

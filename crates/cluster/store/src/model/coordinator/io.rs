@@ -14,12 +14,24 @@ use quorate_storage::ShardId;
 use super::pass::Pass;
 use crate::api::{ClientRequest, RequestId, Requester, Target};
 use crate::model::redis::pubsub::PubSub;
+use crate::pending::cost::Cost;
 use crate::pending::waiters::Waiter;
 use crate::pending::waiting::Timeouts;
 use crate::time::Times;
 
 /// The timeout of a request that no batch waits for.
-pub(super) const BACKGROUND_MS: u32 = 1_000;
+pub(super) const BACKGROUND: Timeout = Timeout {
+    ms: 1_000,
+    is_renewed: false,
+};
+
+/// How long a coordinator waits for a shard.
+#[derive(Clone, Copy)]
+pub(super) struct Timeout {
+    pub(super) ms: u32,
+    /// Whether it begins anew whenever the shard makes progress (O5).
+    pub(super) is_renewed: bool,
+}
 
 /// What the coordinator needs to know about its store and replica during a step.
 pub(crate) struct Environment<'a> {
@@ -50,6 +62,8 @@ pub(crate) struct Environment<'a> {
     /// `None` unless the shard is known to have no leader. Otherwise, whether a request that arrived at the given time
     /// has waited long enough to be refused.
     pub(crate) outage: &'a dyn Fn(ShardId, u64) -> Option<bool>,
+    /// When a member of a shard without a leader was last seen to get ready for its election, or 0.
+    pub(crate) election_progress_us: &'a dyn Fn(ShardId) -> u64,
 }
 
 /// What the store is to do.
@@ -65,6 +79,8 @@ pub(crate) struct Output {
     pub(crate) transactions: u64,
     pub(crate) conflicts: u64,
     pub(crate) key_counts: KeyCounts,
+    /// The estimated cost of each committed transaction, and its work in rows.
+    pub(crate) costs: Vec<(Cost, u64)>,
 }
 
 /// Why a request was sent to a shard, which determines how its response is handled.
@@ -108,13 +124,14 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
-    pub(super) fn ask(&mut self, slot: u16, body: ForwardBody, timeout_ms: u32, purpose: Purpose) {
+    pub(super) fn ask(&mut self, slot: u16, body: ForwardBody, timeout: Timeout, purpose: Purpose) {
         self.sent += 1;
         let id = Requester::Coordinator.id(self.sent);
         self.asked.insert(id, (slot, purpose));
         // Each request has its own stream. In a shared ordering queue, a Finish would wait for the LockSlots that it
         // must end.
-        let request = ClientRequest::own(id, Target::Slot(slot), body, timeout_ms);
+        let mut request = ClientRequest::own(id, Target::Slot(slot), body, timeout.ms);
+        request.limit_ms.take_if(|_| timeout.is_renewed);
         self.output.requests.push(request);
     }
 
@@ -131,6 +148,6 @@ impl Outbox {
     fn finish(&mut self, batch: BatchId, slot: u16, purpose: Purpose) {
         let (at, commits) = (Address::from_slot(slot), matches!(purpose, Purpose::Commit(_)));
         let op = Op::Finish(Box::new(Finish { at, batch, commits }));
-        self.ask(slot, ForwardBody::Write(op), BACKGROUND_MS, purpose);
+        self.ask(slot, ForwardBody::Write(op), BACKGROUND, purpose);
     }
 }

@@ -21,7 +21,6 @@ use super::queue::Queue;
 use super::read_ahead::ReadAhead;
 use crate::api::ClientOutcome;
 use crate::model::two_phase::Decision;
-use crate::pending::waiters::Waiter;
 use crate::pending::waiting::{Interruption, Progress, Timeouts};
 use crate::time::Times;
 
@@ -38,7 +37,10 @@ pub(super) struct Coordinator {
     shard: ShardId,
     pub(super) term: Term,
     pub(super) queue: Queue,
-    batches: VecDeque<Batch>,
+    pub(super) batches: VecDeque<Batch>,
+    /// When a batch last committed, and when there last was evidence that delayed transactions get on; see `progress`.
+    pub(super) committed_us: u64,
+    pub(super) evidence_us: u64,
     last_lane: u8,
     pub(super) decisions: Decisions,
     ahead: ReadAhead,
@@ -62,6 +64,8 @@ impl Coordinator {
             term,
             queue: Queue::default(),
             batches: VecDeque::new(),
+            committed_us: 0,
+            evidence_us: 0,
             last_lane: 0,
             decisions: Decisions::default(),
             ahead: ReadAhead::default(),
@@ -92,24 +96,6 @@ impl Coordinator {
             member.answer(cause.outcome(progress), out);
         }
         self.queue.waiting.clear();
-    }
-
-    /// Called at each tick. Returns the waiters and deadlines of the long transactions that need more time.
-    pub(super) fn long_transactions(
-        &mut self,
-        timeouts: Timeouts,
-    ) -> impl Iterator<Item = (&Waiter, &mut u64)> {
-        let is_at_work = move |batch: &Batch| batch.is_at_long_work(timeouts.now_us);
-        let has_progress = self.batches.iter().any(is_at_work);
-        let in_batches = self.batches.iter_mut().flat_map(move |batch| {
-            let is_long = is_at_work(batch);
-            (batch.admitted.members.iter_mut()).filter(move |member| is_long || member.was_preempted())
-        });
-        let waiting = self.queue.waiting.iter_mut();
-        in_batches
-            .chain(waiting.filter(|member| member.was_preempted()))
-            .take_while(move |_| has_progress)
-            .filter_map(move |member| member.count_long_tick(timeouts.tick_us))
     }
 
     pub(super) fn tick(&mut self, timeouts: Timeouts, out: &mut Outbox) {
@@ -347,6 +333,10 @@ impl Coordinator {
         if end == End::Committed {
             self.ahead.learn(batch.members(), &batch.executor);
             self.rate.add(batch.members().len() as u64);
+            self.committed_us = env.times.mono_us;
+            if batch.is_delayed() {
+                self.evidence_us = self.committed_us;
+            }
             return batch.reply(out);
         }
         if let End::Unresponsive(slot) = end {

@@ -5,16 +5,17 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use quorate_model_redis::cross_shard::locks::LockSet;
 use quorate_model_redis::cross_shard::{Fetched, Need, Transaction};
 use quorate_proto::{CrossShard, Delay, Outcome, Session, Work};
 use quorate_storage::{ShardId, StoreId};
 
 use super::io::{Environment, Outbox};
-use crate::pending::deadlines::LONG_JOB_US;
+use crate::pending::cost::Cost;
+use crate::pending::deadline::Deadline;
+use crate::pending::fair_queue::Client;
 use crate::pending::waiters::Waiter;
-use crate::pending::waiting::{Interruption, Progress, Timeouts};
+use crate::pending::waiting::{Interruption, Progress, Renew, Timeouts};
 
 /// A transaction with more keys or bytes than this has a batch of its own, since it would delay all others in it.
 const SHARED_KEYS_MAX: usize = 1024;
@@ -29,10 +30,6 @@ pub(super) type Origin = (Option<StoreId>, u64);
 /// A transaction's first time slice, its second and all later ones are its whole time divided by these numbers.
 const SLICE_SHARES: [u64; 3] = [32, 8, 3];
 
-/// A long transaction gets no more time after this long, or after so many failed batches.
-const LONG_US_MAX: u64 = 600_000_000;
-const LONG_FAILURES_MAX: u32 = 8;
-
 /// A transaction in the queue or in a batch, with the client that waits for it.
 pub(crate) struct Member {
     pub(super) transaction: Arc<Transaction>,
@@ -40,7 +37,12 @@ pub(crate) struct Member {
     waiter: Option<Waiter>,
     pub(super) origin: Origin,
     pub(super) since_us: u64,
-    pub(super) deadline_us: u64,
+    pub(super) deadline: Deadline,
+    /// When it arrived, or last made progress.
+    pub(super) progress_us: u64,
+    /// Who has sent it, and the cost at which it was admitted.
+    pub(super) client: Option<Client>,
+    pub(super) cost: Cost,
     /// The size limit of a read's answer.
     bytes_max: Option<u32>,
     /// The rows that the batch must still fetch for this transaction.
@@ -54,8 +56,6 @@ pub(crate) struct Member {
     pub(super) resumes_with: Vec<Need>,
     /// How many of its time slices have ended.
     preemptions: usize,
-    /// The ticks for which it has been known to be long; see [`Member::count_long_tick`].
-    long_ticks: u64,
     /// How many batches with this transaction have failed.
     pub(super) failures: u32,
     /// How often it has left a batch because a shard refused one of its locks.
@@ -80,7 +80,8 @@ impl Member {
         cross_shard: CrossShard,
         session: Option<Session>,
         waiter: Waiter,
-        (since_us, deadline_us): (u64, u64),
+        (since_us, deadline): (u64, Deadline),
+        (client, cost): (Option<Client>, Cost),
         bytes_max: Option<u32>,
     ) -> Self {
         let store = if let Waiter::Peer { store, .. } = waiter {
@@ -99,13 +100,15 @@ impl Member {
             waiter: Some(waiter),
             origin: (store, cross_shard.stream),
             since_us,
-            deadline_us,
+            deadline,
+            progress_us: since_us,
+            client,
+            cost,
             bytes_max,
             needs,
             reads_undeclared: false,
             resumes_with: Vec::new(),
             preemptions: 0,
-            long_ticks: 0,
             failures: 0,
             // It would hardly ever find all shards free.
             refusals: if needs_all_shards { REFUSALS_MAX } else { 0 },
@@ -161,7 +164,7 @@ impl Member {
     /// gets through even if its keys change between them.
     pub(super) fn time_slice_us(&self) -> u64 {
         let share = SLICE_SHARES[self.preemptions.min(SLICE_SHARES.len() - 1)];
-        self.deadline_us.saturating_sub(self.since_us) / share
+        self.deadline.at_us().saturating_sub(self.since_us) / share
     }
 
     /// Prepares the transaction to continue in a later batch, which begins by fetching what this one has.
@@ -177,14 +180,16 @@ impl Member {
         self.preemptions > 0
     }
 
-    /// Counts a tick in which its coordinator works on this long transaction, or on another with which it takes turns. Once
-    /// that has lasted, it returns the waiter and the deadline to extend: another attempt would only begin anew (O8).
-    pub(super) fn count_long_tick(&mut self, tick_us: u64) -> Option<(&Waiter, &mut u64)> {
-        self.long_ticks += 1;
-        let is_due = (LONG_JOB_US..LONG_US_MAX).contains(&(self.long_ticks * tick_us))
-            && self.waits_for.is_none()
-            && self.failures <= LONG_FAILURES_MAX;
-        Some((self.waiter.as_ref().filter(|_| is_due)?, &mut self.deadline_us))
+    pub(super) fn renew(&mut self, progress_us: u64, renew: &mut Renew<'_>) {
+        self.progress_us = self.progress_us.max(progress_us);
+        if let Some(waiter) = &self.waiter {
+            renew(waiter, &mut self.deadline, progress_us);
+        }
+    }
+
+    /// Whether a batch with this transaction has failed, or has waited for its locks in vain.
+    pub(super) fn is_delayed(&self) -> bool {
+        self.failures > 0 || self.refusals > REFUSALS_MAX
     }
 
     pub(super) fn must_wait_for_locks(&self) -> bool {
@@ -197,8 +202,8 @@ impl Member {
 
     pub(super) fn has_expired(&self, progress: Progress, timeouts: Timeouts) -> bool {
         match progress {
-            Progress::NotProposed => timeouts.has_expired(self.since_us, self.deadline_us),
-            Progress::Proposed => timeouts.has_passed(self.deadline_us),
+            Progress::NotProposed => timeouts.has_expired(self.since_us, self.deadline),
+            Progress::Proposed => timeouts.has_passed(self.deadline),
         }
     }
 
@@ -212,10 +217,5 @@ impl Member {
 }
 
 fn is_large(work: &Work) -> bool {
-    let bytes: usize = match work {
-        Work::Run { run, .. } => run.commands.iter().flatten().map(Bytes::len).sum(),
-        Work::Each(pairs) => pairs.iter().flat_map(|(_, value)| value).map(Bytes::len).sum(),
-        Work::Settle { .. } | Work::Moment { .. } => 0,
-    };
-    bytes > SHARED_BYTES_MAX || work.keys().count() > SHARED_KEYS_MAX
+    work.bytes() > SHARED_BYTES_MAX || work.keys().count() > SHARED_KEYS_MAX
 }

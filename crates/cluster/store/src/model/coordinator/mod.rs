@@ -24,6 +24,7 @@
 //! | `member`, `queue` | a transaction; the waiting ones, and unresponsive shards |
 //! | `admission`, `admitted`, `pace` | which transactions share a batch, and how long they wait for one |
 //! | `batch`, `conflicts` | the steps of a batch and its limits; what it does about refused locks and slow members |
+//! | `progress` | whether transactions get on, so that they do not time out |
 //! | `participants` | the requests to a batch's shards |
 //! | `read_ahead` | what earlier batches tell about the reads of the next one |
 //! | `pass` | one execution of the transactions, on a script thread |
@@ -45,6 +46,7 @@ pub(crate) mod member;
 mod pace;
 mod participants;
 pub(crate) mod pass;
+mod progress;
 mod queue;
 mod read_ahead;
 
@@ -56,15 +58,15 @@ use quorate_raft::Term;
 use quorate_storage::ShardId;
 use quorate_storage::engine::EngineError;
 
-use self::io::{Environment, Outbox, Output};
+use self::io::{Environment, Outbox, Output, Purpose};
 use self::leader::Coordinator;
 use self::member::Member;
 use self::pass::PassResult;
 use crate::api::{ClientOutcome, RequestId};
 use crate::model::two_phase::Decision;
+use crate::pending::held::Held;
 use crate::pending::search::Searcher;
-use crate::pending::waiters::Waiter;
-use crate::pending::waiting::{Interruption, Timeouts};
+use crate::pending::waiting::{Interruption, Renew, Timeouts};
 use crate::time::Times;
 
 /// The in-memory state of the coordinators whose shards a worker leads.
@@ -136,12 +138,44 @@ impl Coordinators {
         }
     }
 
-    /// Called at each tick. Returns the waiters and deadlines of the long transactions that need more time.
-    pub(crate) fn long_transactions(
-        &mut self,
-        timeouts: Timeouts,
-    ) -> impl Iterator<Item = (&Waiter, &mut u64)> {
-        (self.led.values_mut()).flat_map(move |coordinator| coordinator.long_transactions(timeouts))
+    /// Called at each tick, with the time at which the coordinator's log last made progress.
+    pub(crate) fn renew(&mut self, shard: ShardId, log_us: u64, timeouts: Timeouts, renew: &mut Renew<'_>) {
+        if let Some(coordinator) = self.led.get_mut(&shard) {
+            coordinator.renew(log_us, timeouts, renew);
+        }
+    }
+
+    /// Notes that a shard has made progress with a request of a coordinator.
+    pub(crate) fn progressed(&mut self, id: RequestId, at_us: u64) {
+        let Some((_, purpose)) = self.out.asked.get(&id) else {
+            return;
+        };
+        let Some(coordinator) = purpose.coordinator().and_then(|shard| self.led.get_mut(&shard)) else {
+            return;
+        };
+        if let Purpose::Probe(_, shard) = purpose {
+            coordinator.queue.shard_progressed(*shard, at_us);
+        } else if let Some(batch) = purpose.batch() {
+            coordinator.progressed(batch, at_us);
+        }
+    }
+
+    /// Whether a batch is under way here, and has made no progress since `since_us`.
+    pub(crate) fn is_stalled(&self, batch: BatchId, since_us: u64) -> bool {
+        let coordinator = self.led.get(&batch.coordinator);
+        coordinator.is_some_and(|coordinator| coordinator.is_stalled(batch, since_us))
+    }
+
+    /// Adds the cost of a coordinator's transactions. Batches run side by side, so each counts only against its client.
+    pub(crate) fn add_held(&self, shard: ShardId, held: &mut Held) {
+        for member in self.led.get(&shard).into_iter().flat_map(Coordinator::unanswered) {
+            held.add_aside(member.client, member.cost, member.progress_us);
+        }
+    }
+
+    /// Whether transactions have ended since the output was last taken.
+    pub(crate) fn has_answers(&self) -> bool {
+        !self.out.output.answers.is_empty()
     }
 
     /// Answers the transactions that have timed out. The rest of a tick's work is left to the next step.

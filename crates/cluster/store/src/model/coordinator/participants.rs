@@ -13,16 +13,13 @@ use quorate_proto::{
 use quorate_request::Address;
 use quorate_storage::ShardId;
 
-use super::io::{BACKGROUND_MS, Environment, Outbox, Purpose};
+use super::io::{BACKGROUND, Environment, Outbox, Purpose, Timeout};
 
 /// The approximate size limit of one `LockSlots`. The rest is requested once it is answered.
 const LOCK_REQUEST_BYTES_MAX: usize = 512 << 10;
 
 /// The interval at which locks are renewed.
 const RENEWAL_US: u64 = LockSlots::SILENCE_US_MAX / 4;
-
-/// A Prepare's timeout grows by one millisecond for this many bytes.
-const BYTES_PER_MS: usize = 4 << 10;
 
 pub(super) struct Participants {
     batch: BatchId,
@@ -105,21 +102,21 @@ impl Participants {
         locks.into_iter().map(tidy).collect()
     }
 
-    pub(super) fn lock(&mut self, mut lock: LockSlots, lock_timeout_ms: u32, out: &mut Outbox) {
-        self.silence_us = self.silence_us.max(2_000 * u64::from(lock_timeout_ms));
+    pub(super) fn lock(&mut self, mut lock: LockSlots, timeout: Timeout, out: &mut Outbox) {
+        self.silence_us = self.silence_us.max(2_000 * u64::from(timeout.ms));
         lock.silence_us_max = self.silence_us;
         let (slot, slots) = (lock.at.slot(), (!lock.is_whole).then(|| lock.slots.clone()));
         self.awaited.insert(slot);
         let body = ForwardBody::Read(Query::LockSlots(Box::new(lock)));
-        out.ask(slot, body, lock_timeout_ms, Purpose::LockSlots(self.batch, slots));
+        out.ask(slot, body, timeout, Purpose::LockSlots(self.batch, slots));
     }
 
     /// Reads the clock of each slot's shard, by sending it an empty `LockSlots`.
-    pub(super) fn ask_for_clocks(&mut self, slots: &[u16], lock_timeout_ms: u32, out: &mut Outbox) {
+    pub(super) fn ask_for_clocks(&mut self, slots: &[u16], timeout: Timeout, out: &mut Outbox) {
         for slot in slots {
             let lock_token = self.of(*slot).map(|(_, lock_token)| *lock_token);
             let lock = LockSlots::new(Address::from_slot(*slot), self.batch, lock_token);
-            self.lock(lock, lock_timeout_ms, out);
+            self.lock(lock, timeout, out);
         }
     }
 
@@ -157,7 +154,7 @@ impl Participants {
             let mut lock = LockSlots::new(Address::from_slot(*slot), self.batch, Some(*lock_token));
             lock.silence_us_max = self.silence_us;
             let body = ForwardBody::Read(Query::LockSlots(Box::new(lock)));
-            out.ask(*slot, body, BACKGROUND_MS, Purpose::Notice);
+            out.ask(*slot, body, BACKGROUND, Purpose::Notice);
         }
     }
 
@@ -175,13 +172,11 @@ impl Participants {
             self.have_answered(),
             "C4: {batch:?} lets go of a slot before it holds all"
         );
-        let sending_ms = (executor.bytes() / BYTES_PER_MS) as u32;
-        let timeout_ms = 2 * lock_timeout_ms + sending_ms;
-        if u64::from(sending_ms) * 1_000 > RENEWAL_US {
-            // Renew now, because later renewals would queue behind the large Prepare.
-            self.silence_us += u64::from(sending_ms) * 1_000;
-            self.renew(out);
-        }
+        // A Prepare that was given up would still have to pass through its log before the locks are free.
+        let timeout = Timeout {
+            ms: 2 * lock_timeout_ms,
+            is_renewed: true,
+        };
         // E8: the keys that a script has read are reported by their own shard, so that the report precedes their later
         // changes.
         let is_left = |publication: &Publication| {
@@ -198,7 +193,7 @@ impl Participants {
             if let Some(mut prepare) = executor.prepare(slots, batch, *lock_token) {
                 prepare.publications.retain(|sent| !is_left(sent));
                 let body = ForwardBody::Write(Op::Prepare(Box::new(prepare)));
-                out.ask(slots.start, body, timeout_ms, Purpose::Vote(batch));
+                out.ask(slots.start, body, timeout, Purpose::Vote(batch));
                 written.push(slots.start);
             } else {
                 only_read.push((slots.start, *lock_token));
@@ -212,7 +207,7 @@ impl Participants {
                 batch_writes: !written.is_empty(),
             };
             let body = ForwardBody::Read(Query::Release(Box::new(release)));
-            out.ask(slot, body, timeout_ms, Purpose::Vote(batch));
+            out.ask(slot, body, timeout, Purpose::Vote(batch));
         }
         self.awaited.extend(self.held.keys());
         written

@@ -14,7 +14,7 @@ use quorate_model_redis::cross_shard::Transaction;
 use quorate_proto::{CoordinatorReason, ForwardBody, Outcome, Query};
 use quorate_storage::ShardId;
 
-use super::io::{BACKGROUND_MS, Environment, Outbox, Purpose};
+use super::io::{BACKGROUND, Environment, Outbox, Purpose, Timeout};
 use super::member::{Member, Origin};
 use super::pace::Pace;
 use crate::pending::waiting::Progress;
@@ -33,6 +33,8 @@ pub(super) struct Queue {
     /// The shards that did not answer in time, each with a slot by which to probe it. `None` while a probe is in
     /// flight.
     pub(super) unresponsive: BTreeMap<ShardId, Option<u16>>,
+    /// For each shard that a transaction waits for, when it last got closer to answering (O5).
+    pub(super) awaited_us: BTreeMap<ShardId, u64>,
     /// The connections of which a transaction was sent back to go to the first coordinator, and when.
     sent_back: BTreeMap<Origin, u64>,
 }
@@ -52,6 +54,11 @@ impl Queue {
 
     pub(super) fn is_unresponsive(&self, env: &Environment<'_>, shard: ShardId) -> bool {
         self.unresponsive.contains_key(&shard) || (env.outage)(shard, 0).is_some()
+    }
+
+    pub(super) fn shard_progressed(&mut self, shard: ShardId, at_us: u64) {
+        let known_us = self.awaited_us.entry(shard).or_default();
+        *known_us = at_us.max(*known_us);
     }
 
     /// The waiting transactions that have left a batch to let a blocked client go first (W5).
@@ -116,17 +123,26 @@ impl Queue {
         self.waiting.retain_mut(|member| {
             if member
                 .waits_for
-                .and_then(|shard| (env.outage)(shard, member.since_us))
+                .and_then(|shard| (env.outage)(shard, member.progress_us))
                 == Some(true)
             {
                 member.time_out(Progress::NotProposed, out);
             }
             !member.is_answered()
         });
+        let awaited = BTreeSet::from_iter(self.waiting.iter().filter_map(|member| member.waits_for));
+        self.awaited_us.retain(|shard, _| awaited.contains(shard));
+        for shard in awaited {
+            self.shard_progressed(shard, (env.election_progress_us)(shard));
+        }
         for (shard, slot) in &mut self.unresponsive {
             if let Some(slot) = slot.take() {
                 let body = ForwardBody::Read(Query::Barrier);
-                out.ask(slot, body, BACKGROUND_MS, Purpose::Probe(env.shard, *shard));
+                let timeout = Timeout {
+                    is_renewed: true,
+                    ..BACKGROUND
+                };
+                out.ask(slot, body, timeout, Purpose::Probe(env.shard, *shard));
             }
         }
     }

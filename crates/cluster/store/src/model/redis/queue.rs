@@ -25,8 +25,6 @@ pub(crate) struct Running {
     /// The end of the log when the round began.
     pub(super) log_end: (Term, Index),
     pub(super) began: Times,
-    /// The ticks since it began. Unlike the clock, they do not count a pause of the process.
-    pub(super) ticks: u64,
     pub(super) is_killed: Arc<AtomicBool>,
     pub(super) writes: Vec<QueuedWrite>,
     /// For each write, the verdicts on its watches with which the round runs it. The write keeps its marks, since it may

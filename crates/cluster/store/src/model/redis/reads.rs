@@ -64,7 +64,7 @@ impl Redis {
             Query::Backup(query) => return Ok(serve_backup(context, time, query)),
             Query::LockSlots(ref lock) => {
                 let (sequencer, generations) = (&mut self.sequencer, &self.generations);
-                return Ok(sequencer.serve_lock(context, time, lock, read.deadline_us, generations));
+                return Ok(sequencer.serve_lock(context, time, lock, read.deadline.at_us(), generations));
             }
             Query::OptimisticRead(ref request) => {
                 return Ok(self.serve_optimistic_read(context, time, read, request));

@@ -74,6 +74,8 @@ pub(crate) struct ShardRoundResult {
     pub(super) overlay: Option<Overlay>,
     /// One item for each write that ran: its effects if it has a script. An error was met in the applied state.
     pub(super) effects: Result<Vec<Option<Box<Ran>>>, EngineError>,
+    /// How long each of them has run.
+    pub(super) took_us: Vec<u64>,
     /// What these writes change, and the totals of the session table after them. `None` if the next round
     /// must find that out by executing their entries.
     pub(super) written: Option<(Vec<Change>, SessionTotals)>,
@@ -102,7 +104,7 @@ impl Round {
     pub(crate) fn run(self, mut overlay: Overlay, runner: &mut dyn Runner) -> ShardRoundResult {
         let (counts, mut refusal, mut panic, mut written) = (RefCell::default(), None, None, None);
         let is_speculative = overlay.state.last.index > self.applied || !self.entries.is_empty();
-        let mut has_whole_log = false;
+        let (mut has_whole_log, mut took_us) = (false, Vec::new());
         let effects = panics::contain(|| {
             has_whole_log = self.advance(&mut overlay)?;
             if !has_whole_log {
@@ -115,7 +117,14 @@ impl Round {
                 Execution::new(&view, &self.descriptor, sessions, Notifications::default(), None);
             execution.cache_sessions(CACHED_SESSIONS);
             runner.start_clock();
-            let effects = self.effects(&mut execution, runner, &counts, &mut refusal, &mut panic)?;
+            let effects = self.effects(
+                &mut execution,
+                runner,
+                &counts,
+                &mut refusal,
+                &mut panic,
+                &mut took_us,
+            )?;
             if panic.is_none() && execution.txn().bytes() <= 2 * CHANGED_BYTES_MAX {
                 let output = execution.finish();
                 written = Some((output.rows.changes, output.sessions));
@@ -139,6 +148,7 @@ impl Round {
             number: self.number,
             overlay: (has_whole_log && panic.is_none()).then_some(overlay),
             effects,
+            took_us,
             written,
             last,
             refusal,
@@ -181,6 +191,7 @@ impl Round {
         counts: &RefCell<KeyCounts>,
         refusal: &mut Option<Outcome>,
         panic: &mut Option<EngineError>,
+        took_us: &mut Vec<u64>,
     ) -> Result<Vec<Option<Box<Ran>>>, EngineError> {
         let is_awaited = |key: &[u8]| self.awaited.contains_key(key) || self.ready.contains(key);
         let awaited = scripts::awaited::Awaited {
@@ -198,7 +209,7 @@ impl Round {
             awaited: (!self.awaited.is_empty() || !self.ready.is_empty()).then_some(awaited),
         };
         let (mut effects, mut sent_bytes) = (Vec::new(), 0);
-        let mut checked = 0;
+        let (mut checked, mut elapsed_us) = (0, 0);
         for write in &self.writes {
             let (txn, op) = (execution.txn(), &write.op);
             // W5: the sequencer decides whether this write yields to a client that the last one may have woken.
@@ -217,6 +228,7 @@ impl Round {
                 // A duplicate. When its entry is applied, the exactly-once session table supplies the original outcome.
                 let repeat = |_| Box::new(scripts::nothing(slot, b"ERR the script has run before"));
                 effects.push(scripts::scripted(op).map(repeat));
+                took_us.push(0);
                 continue;
             }
             let ran = match panics::contain(|| self.run_write(execution, setting, (write, slot), runner)) {
@@ -245,6 +257,8 @@ impl Round {
                 .sum::<usize>();
             sent_bytes += ran.as_ref().map_or(0, |ran| ran.reply.as_bytes().len());
             effects.push(ran);
+            let before_us = std::mem::replace(&mut elapsed_us, runner.elapsed_us());
+            took_us.push(elapsed_us.saturating_sub(before_us));
             let is_full = execution.txn().bytes() + sent_bytes > CHANGED_BYTES_MAX;
             if is_full || !runner.has_time() || self.is_killed.load(Ordering::Relaxed) {
                 break;

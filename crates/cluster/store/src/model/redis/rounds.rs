@@ -27,9 +27,9 @@ use super::round::{Round, ShardRoundResult};
 use super::sequencer::Sequencer;
 use crate::model::context::{Context, ShardState};
 use crate::model::verdicts::{Proposals, Released};
-use crate::pending::deadlines::LONG_JOB_US;
+use crate::pending::cost::Costs;
 use crate::pending::search::Searcher;
-use crate::pending::waiters::{NewWrite, QueuedWrite, Waiter};
+use crate::pending::waiters::{QueuedWrite, Waiter};
 use crate::pending::waiting::Waiting;
 use crate::records::descriptor::Applied;
 use crate::time::Times;
@@ -228,7 +228,6 @@ impl Sequencer {
             number: round.number,
             log_end: (shard.raft.term(), shard.last_taken()),
             began: times,
-            ticks: 0,
             is_killed: Arc::clone(&round.is_killed),
             writes,
             verdicts: round
@@ -246,10 +245,16 @@ impl Sequencer {
         &mut self,
         shard: &ShardState<'_>,
         result: ShardRoundResult,
+        costs: &mut Costs,
     ) -> Result<Option<(Proposals, RoundChanges)>, EngineError> {
         let Some(round) = self.queue.running.take_if(|round| round.number == result.number) else {
             return Ok(None);
         };
+        for (queued, took_us) in round.writes.iter().zip(result.took_us) {
+            if scripted(&queued.op).is_some() {
+                costs.learn(queued.write.cost, took_us);
+            }
+        }
         // X2: if the term or the log has changed, the scripts have seen a stale state, and must run again.
         let is_valid = shard.serves() && round.log_end == (shard.raft.term(), shard.last_taken());
         let mut effects = if is_valid { result.effects? } else { Vec::new() };
@@ -317,15 +322,6 @@ impl Sequencer {
         {
             overlay.advance(LogState { last, sessions }, rows);
         }
-    }
-
-    /// Called at each tick. Returns the first write of a round that has run for long. It should not time out, since its
-    /// script has a time limit of its own, and another attempt would only begin anew (O8).
-    pub(crate) fn long_script(&mut self, tick_us: u64) -> Option<&mut NewWrite> {
-        let round = self.queue.running.as_mut()?;
-        round.ticks += 1;
-        let first = round.writes.first_mut()?;
-        (round.ticks * tick_us > LONG_JOB_US).then_some(&mut first.write)
     }
 
     /// Answers SCRIPT KILL.

@@ -41,8 +41,9 @@ use super::waits::Waits;
 use super::written_keys::WrittenKeys;
 use super::yield_queue::YieldQueue;
 use crate::model::context::ShardState;
-use crate::pending::waiters::{PendingRead, Waiter};
-use crate::pending::waiting::{Interruption, Timeouts, Waiting};
+use crate::pending::held::Held;
+use crate::pending::waiters::{PendingRead, QueuedWrite, Waiter};
+use crate::pending::waiting::{Interruption, Renew, Timeouts, Waiting};
 use crate::records::descriptor::Descriptor;
 use crate::time::Times;
 
@@ -206,6 +207,55 @@ impl Sequencer {
     /// Whether it has nothing that needs ticks, so that the shard may hibernate (Z1).
     pub(in crate::model) fn is_idle(&self) -> bool {
         self.queue.is_empty() && !self.has_blocked() && self.watches.is_empty()
+    }
+
+    /// Whether the command with this seed is that of a blocked client which has been woken.
+    pub(in crate::model) fn has_woken(&self, seed: u64) -> bool {
+        self.waits.is_woken(seed)
+    }
+
+    /// When the main queue last made progress, if the log did at `log_us`. A script that runs has a time limit of its own.
+    pub(crate) fn queue_progress_us(&self, log_us: u64, timeouts: Timeouts) -> u64 {
+        match self.queue.running {
+            Some(_) => log_us.max(timeouts.running_us),
+            None => log_us,
+        }
+    }
+
+    /// The cost of the writes that wait here.
+    pub(crate) fn held(&self, log_us: u64, timeouts: Timeouts) -> Held {
+        let mut held = Held::default();
+        let running = self.queue.running.iter().flat_map(|round| &round.writes);
+        for queued in running.chain(&self.queue.writes) {
+            held.add_ahead(queued.write.cost);
+        }
+        let locks_us = self
+            .locks
+            .progress_us(self.queue_progress_us(log_us, timeouts), timeouts);
+        for request in self.locks.parked().chain(&self.yielding.requests) {
+            if let Waiting::Write(QueuedWrite { write, .. }) = request {
+                held.add_aside(write.client, write.cost, locks_us);
+            }
+        }
+        held
+    }
+
+    /// Called at each tick, with the time at which the log last made progress. Blocked clients and their pops wait for a
+    /// bounded time, and need no renewal.
+    pub(crate) fn renew(&mut self, log_us: u64, timeouts: Timeouts, renew: &mut Renew<'_>) {
+        let queue_us = self.queue_progress_us(log_us, timeouts);
+        let locks_us = self.locks.progress_us(queue_us, timeouts);
+        let running = self.queue.running.iter_mut().flat_map(|round| &mut round.writes);
+        for QueuedWrite { write, .. } in running.chain(&mut self.queue.writes) {
+            renew(&write.waiter, &mut write.deadline, queue_us);
+        }
+        for (_, read) in &mut self.queue.reads {
+            renew(&read.waiter, &mut read.deadline, queue_us);
+        }
+        for request in self.locks.parked_mut().chain(&mut self.yielding.requests) {
+            let (waiter, deadline) = request.wait_mut();
+            renew(waiter, deadline, locks_us);
+        }
     }
 
     /// Ends the locks, reservations and requests whose time is over.

@@ -74,7 +74,7 @@ pub(crate) struct Waits {
 
 /// Whether a long poll must be answered now, for the answer to arrive before its deadline.
 pub(super) fn is_over(read: &PendingRead, times: Times) -> bool {
-    times.mono_us + u64::from(Wait::GRACE_MS) * 1000 >= read.deadline_us
+    times.mono_us + u64::from(Wait::GRACE_MS) * 1000 >= read.deadline.at_us()
 }
 
 /// Whether a wait was routed by this slot. A command on several shards has a wait at each, and all have the same seed.

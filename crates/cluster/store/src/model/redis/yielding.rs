@@ -75,7 +75,7 @@ impl Sequencer {
         // X5: a read that is sent through the queue again must come out after all earlier writes.
         let follows = (read.in_order || read.has_awaited_write) && self.yielding.precedes(&read.query);
         // R8: reads go on while writes stall.
-        let until_us = yields_until_us(read.since_us, read.deadline_us).min(read.since_us + OPTIONAL_WAIT_US);
+        let until_us = yields_until_us(read.since_us, read.deadline).min(read.since_us + OPTIONAL_WAIT_US);
         follows
             || (self.first_client_for_read(&read.query)).is_some_and(|first_us| first_us <= read.since_us)
                 && self.yielding.now_us < until_us
@@ -85,7 +85,7 @@ impl Sequencer {
     /// Whether a write yields to a client that has arrived at `first_us`.
     fn yields_to(&self, first_us: Option<u64>, queued: &QueuedWrite) -> bool {
         first_us.is_some_and(|first_us| first_us <= queued.since_us)
-            && self.yielding.now_us < yields_until_us(queued.since_us, queued.write.deadline_us)
+            && self.yielding.now_us < yields_until_us(queued.since_us, queued.write.deadline)
             && !(queued.op.commands()).is_some_and(|(_, run)| self.waits.is_woken(run.seed))
     }
 

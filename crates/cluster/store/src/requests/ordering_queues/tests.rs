@@ -5,6 +5,7 @@ use quorate_proto::{Op, Query, Run, RunIn, UnknownReason};
 use quorate_storage::ShardId;
 
 use super::*;
+use crate::pending::deadline::Deadline;
 use crate::{ClientRequest, RequestId, Target, model};
 
 const HERE: Option<StoreId> = Some(StoreId(1));
@@ -19,8 +20,7 @@ fn routed(order: u64, body: ForwardBody) -> Routed {
             ..ClientRequest::own(RequestId(order), Target::Slot(3), body, 1000)
         },
         order,
-        deadline_us: 1,
-        since_us: 0,
+        deadline: Deadline::new(0, 1, None),
         unsure: None,
         own_session: None,
         in_question: None,

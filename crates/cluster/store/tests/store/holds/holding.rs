@@ -208,14 +208,24 @@ fn parked_requests_are_bounded_in_size_and_time(scene: &mut Scene) {
         value: vec![0; 32 << 20].into(),
     });
     scene.send(get("a"), None);
+    scene.client = Some(1);
     (0..5).for_each(|_| scene.send(large.clone(), None));
+    scene.client = None;
     scene.cluster.tick(3);
-    // The last one is turned away, and asks again at each tick.
-    assert!(scene.store().counters().requests_parked > 6);
+    // The others of its client wait for admission (A8).
+    assert_eq!(scene.store().counters().requests_parked, 2);
     scene.cluster.tick(9);
+    let outcomes = scene.outcomes_at(scene.leader);
+    let count = |refusal| {
+        outcomes
+            .iter()
+            .filter(|told| **told == ClientOutcome::NotApplied(refusal))
+            .count()
+    };
     assert_eq!(
-        scene.outcomes_at(scene.leader),
-        vec![ClientOutcome::NotApplied(Refusal::Delayed(quorate_proto::Delay::Lock)); 6]
+        [Refusal::Delayed(quorate_proto::Delay::Lock), Refusal::Behind].map(count),
+        [2, 4],
+        "{outcomes:?}"
     );
     assert_eq!(scene.ask([commit(1), get("a")]), [OK, value("10")]);
 }

@@ -34,6 +34,9 @@ const UNDER_WAY_BYTES_MAX: usize = 16 << 20;
 /// when its reply turns out long, so at most 128 are in flight.
 const WRITE_REPLY_BYTES_MIN: usize = REPLY_BYTES_EXPECTED_MAX / 128;
 
+/// The commands that a connection has in flight while its store is crowded. The rest waits in its socket.
+const CROWDED_DEPTH_MAX: usize = 16;
+
 /// Why parsing stopped before the end of the input.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stop {
@@ -83,7 +86,11 @@ impl Default for FlowControl {
 }
 
 impl FlowControl {
-    pub(crate) fn follow(&mut self, limits: ClientLimits) {
+    /// Adopts the node's limits. `is_crowded` says that its store has very many requests under way.
+    pub(crate) fn follow(&mut self, mut limits: ClientLimits, is_crowded: bool) {
+        if is_crowded {
+            limits.pipeline_depth_max = limits.pipeline_depth_max.min(CROWDED_DEPTH_MAX);
+        }
         self.limits = limits;
         let Some(account) = &self.account else { return };
         let allowance = account.memory.allowance();

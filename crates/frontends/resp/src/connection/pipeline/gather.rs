@@ -174,11 +174,9 @@ impl Pipeline {
         let conditions = Conditions::new(cluster_version, Allowed::Any);
         let destination =
             router::route(&request, &NoShardMap, conditions).expect("any destination is allowed");
-        let timeouts = steps.iter().map(|step| step.envelope.timeout_ms);
         let envelope = Envelope {
             session: None,
             read_from: ReadFrom::Leader,
-            timeout_ms: timeouts.max().unwrap_or_default(),
             ..steps[0].envelope
         };
         envelope.encode(request, destination, cluster_version)

@@ -280,12 +280,6 @@ impl Pipeline {
         Some(&held.payload)
     }
 
-    /// The timeout of the request that was just admitted under this entry id, if the pipeline has kept it.
-    pub(crate) fn timeout_of_newest(&mut self, entry_id: u32) -> Option<&mut u32> {
-        let newest = self.held.back_mut().or(self.in_flight.last_mut())?;
-        (newest.entry_id() == entry_id).then_some(&mut newest.envelope.timeout_ms)
-    }
-
     /// The nearest earlier entry whose request must end before this one is sent. No earlier request may be held.
     fn blocker(&self, replies: &ReplyQueue, entry_id: u32, footprint: Footprint) -> Option<u32> {
         let mut alike_at = None;

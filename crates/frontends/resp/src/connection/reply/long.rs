@@ -240,7 +240,7 @@ impl ClientSession {
         // The request reads a snapshot, so it needs no ordering. The store keeps the requests of one stream in order, and
         // there it would deadlock with later reads that wait for this reply. The extra bit makes a stream of its own.
         if let Some(request) = ctx.requests.last_mut() {
-            request.stream |= 1 << 32;
+            request.stream |= 1 << 62;
         }
     }
 }

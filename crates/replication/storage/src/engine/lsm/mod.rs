@@ -435,6 +435,10 @@ impl Engine for LsmEngine {
         self.shared.throttle.is_congested()
     }
 
+    fn flush_progress(&self) -> u64 {
+        self.shared.tree.flushes.stretches()
+    }
+
     fn durability(&self) -> Box<dyn Durability> {
         Box::new(LsmDurability(Arc::clone(&self.shared)))
     }

@@ -26,6 +26,7 @@ pub(super) struct Pace {
     sleep_us: AtomicU64,
     sleeps_left: AtomicU64,
     are_writes_slowed: AtomicBool,
+    stretches: AtomicU64,
 }
 
 /// What a background thread does after each `STRETCH_BYTES`.
@@ -55,6 +56,7 @@ impl Pace {
             sleep_us: 0.into(),
             sleeps_left: 0.into(),
             are_writes_slowed: false.into(),
+            stretches: 0.into(),
         }
     }
 
@@ -78,11 +80,17 @@ impl Pace {
         }
     }
 
+    /// How often the thread has got on by [`STRETCH_BYTES`] or more.
+    pub(super) fn stretches(&self) -> u64 {
+        self.stretches.load(Relaxed)
+    }
+
     /// Pauses if this range of processed bytes crosses a multiple of `STRETCH_BYTES`.
     pub(super) fn pause_if_due(&self, bytes: Range<usize>, space: &DiskSpace) {
         if bytes.start / STRETCH_BYTES == bytes.end / STRETCH_BYTES {
             return;
         }
+        self.stretches.fetch_add(1, Relaxed);
         match self.next_pause(space.is_short()) {
             Pause::None => {}
             Pause::Yield => std::thread::yield_now(),

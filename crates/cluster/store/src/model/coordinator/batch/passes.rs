@@ -29,10 +29,8 @@ impl Batch {
         let Times { mono_us, wall_ms } = env.times;
         let unconfirmed = self.executor.choose_times(LocalTime { mono_us, wall_ms });
         if !unconfirmed.is_empty() {
-            let lock_timeout_ms = self.lock_timeout_ms(env);
-            return self
-                .participants
-                .ask_for_clocks(&unconfirmed, lock_timeout_ms, out);
+            let timeout = self.lock_timeout(env);
+            return self.participants.ask_for_clocks(&unconfirmed, timeout, out);
         }
         self.began_us.get_or_insert(mono_us);
         self.passes += 1;
@@ -56,8 +54,7 @@ impl Batch {
     fn run_pass(&mut self, signals: Signals, env: &Environment<'_>, out: &mut Outbox) {
         let left = &self.admitted.members[self.executor.count()..];
         let arrival_us = |member: &Member| {
-            (env.times.mono_us < yields_until_us(member.since_us, member.deadline_us))
-                .then_some(member.since_us)
+            (env.times.mono_us < yields_until_us(member.since_us, member.deadline)).then_some(member.since_us)
         };
         self.executor.precedence.arrivals_us = left.iter().map(arrival_us).collect();
         out.output.passes.push(Pass {
@@ -87,11 +84,10 @@ impl Batch {
         now_us: u64,
         queue: &mut Queue,
     ) {
-        assert!(
-            matches!(self.phase, Phase::Running { .. }),
-            "{:?} has one pass at a time",
-            self.id
-        );
+        let Phase::Running { since_us, .. } = self.phase else {
+            unreachable!("{:?} has one pass at a time", self.id)
+        };
+        self.passes_us += now_us.saturating_sub(since_us);
         (self.executor, self.phase) = (passed.executor, Phase::Locking);
         let ran = self.executor.count();
         for at in std::mem::take(&mut self.executor.precedence.yielding) {

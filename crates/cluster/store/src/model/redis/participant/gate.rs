@@ -101,7 +101,7 @@ impl Sequencer {
         let verdict = match &request {
             _ if self.locks.known_in != shard.raft.term() => Verdict::Wait(Vec::new()),
             Waiting::Read(read) => match &read.query {
-                Query::LockSlots(lock) => self.mark(shard, lock, read.deadline_us),
+                Query::LockSlots(lock) => self.mark(shard, lock, read.deadline.at_us()),
                 // The follower then forwards its reads to this leader, where those of unlocked keys can proceed.
                 Query::ReadIndex if self.locks.has_slow_batch() => Verdict::Answer(Answer::Nil),
                 query => unless(self.locks.blocks_read(query, read.in_order, begun)),
@@ -120,7 +120,7 @@ impl Sequencer {
             }
             (Verdict::Pass, read) => self.queue.push(read),
             (Verdict::Wait(footprint), request) => {
-                self.park((request, begun), footprint);
+                self.locks.queue.push((request, begun), footprint);
                 return true;
             }
             (Verdict::Answer(answer), Waiting::Read(read)) => self.output.answer(read.waiter, answer),
@@ -131,17 +131,14 @@ impl Sequencer {
         false
     }
 
-    fn park(&mut self, parked: Parked, footprint: Vec<Lock>) {
-        let turned_away = self.locks.queue.push(parked, footprint);
-        self.output.interrupt(turned_away, Interruption::Busy);
-    }
-
     /// Moves on the pops that have waited for earlier ones. Their keys may have been locked meanwhile.
     pub(in crate::model::redis) fn queue_due_pops(&mut self) {
         for pop in self.waits.reservations.take_due() {
             if let Some(footprint) = self.locks.blocks_write(&pop.op, pop.session.as_ref()) {
                 self.locks.counts.waited += 1;
-                self.park((Waiting::Write(pop), self.locks.begun), footprint);
+                self.locks
+                    .queue
+                    .push((Waiting::Write(pop), self.locks.begun), footprint);
             } else {
                 self.queue.push(Waiting::Write(pop));
             }
@@ -350,7 +347,7 @@ impl Sequencer {
             .iter()
             .any(|request| is_second_freeze(request, shard));
         let is_silent = |batch: &Batch| match batch.phase {
-            Phase::Locked { until_us } => timeouts.has_passed(until_us) || must_freeze && batch.is_slow(),
+            Phase::Locked { until_us } => until_us <= timeouts.now_us || must_freeze && batch.is_slow(),
             Phase::Prepared | Phase::Finishing(_) => false,
         };
         while let Some(position) = self.locks.batches.iter().position(is_silent) {

@@ -10,18 +10,12 @@ use quorate_proto::{Lock, Op, Query};
 
 use crate::pending::waiting::Waiting;
 
-/// Once a shard's queue has so many bytes, further requests go back to their nodes (backpressure).
-const BYTES_MAX: usize = 128 << 20;
-/// What a request counts besides the data that it writes.
-const REQUEST_BYTES: usize = 1 << 10;
-
 /// A request, with the number of batches that had begun in its shard when it came.
 pub(super) type Parked = (Waiting, u64);
 
 #[derive(Debug, Default)]
 pub(super) struct LockQueue {
     requests: Vec<Parked>,
-    bytes: usize,
     /// What the requests wait to use. No new batch gets these locks, or overlapping batches could starve them (C17).
     pub(super) wanted: LockSet,
     /// What the writes among them will change (R8).
@@ -42,16 +36,15 @@ impl LockQueue {
         self.requests.iter().map(|(request, _)| request)
     }
 
-    /// Adds a request that conflicts with the locks in `footprint`, or returns it if the queue is full.
-    pub(super) fn push(&mut self, (request, arrival): Parked, footprint: Vec<Lock>) -> Option<Waiting> {
-        if self.bytes >= BYTES_MAX {
-            return Some(request);
-        }
-        self.bytes += REQUEST_BYTES;
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Waiting> {
+        self.requests.iter_mut().map(|(request, _)| request)
+    }
+
+    /// Adds a request that conflicts with the locks in `footprint`.
+    pub(super) fn push(&mut self, (request, arrival): Parked, footprint: Vec<Lock>) {
         let is_whole = footprint.contains(&Lock::Shard);
         match &request {
             Waiting::Write(queued) => {
-                self.bytes += queued.op.bytes();
                 if !is_whole {
                     self.slots_of_writes.extend(only(kv::slots_of_op(&queued.op)));
                     self.written.extend(footprint.iter().copied());
@@ -66,7 +59,6 @@ impl LockQueue {
             }
         }
         self.requests.push((request, arrival));
-        None
     }
 
     /// Whether a write may be behind one of its connection that waits here.

@@ -15,7 +15,7 @@ use super::lock_queue::LockQueue;
 use crate::model::context::ShardState;
 use crate::model::redis::ready_keys::UsedKeys;
 use crate::pending::search::Search;
-use crate::pending::waiting::Waiting;
+use crate::pending::waiting::{Timeouts, Waiting};
 use crate::records::descriptor::Descriptor;
 
 /// A batch that has seen this many ticks has lasted a full tick interval, which takes a fault or a long script.
@@ -73,6 +73,8 @@ pub(super) struct Batch {
     /// The index of the last entry by which such an earlier request removes an expired key.
     pub(super) removals_until: Index,
     pub(super) ticks: u64,
+    /// When its coordinator last said that it is at work on the decision.
+    pub(super) pending_us: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -130,6 +132,7 @@ impl Batch {
             written_keys: None,
             removals_until: Index(0),
             ticks: 0,
+            pending_us: 0,
         }
     }
 
@@ -198,6 +201,34 @@ impl SlotLocks {
 
     pub(super) fn has_slow_batch(&self) -> bool {
         self.batches.iter().any(Batch::is_slow)
+    }
+
+    /// O5: when the batch that is slowest to get on last did, if the main queue did at `queue_us`.
+    pub(in crate::model::redis) fn progress_us(&self, queue_us: u64, timeouts: Timeouts) -> u64 {
+        let of_batch = |batch: &Batch| match batch.phase {
+            // It loses its locks as soon as its coordinator stops renewing them.
+            Phase::Locked { .. } => timeouts.now_us,
+            _ if batch.is_decided => queue_us,
+            _ if batch.is_slow() => batch.pending_us,
+            _ => timeouts.now_us,
+        };
+        self.batches.iter().map(of_batch).min().unwrap_or(queue_us)
+    }
+
+    /// Records that the coordinator is at work on a prepared batch.
+    pub(crate) fn note_pending(&mut self, id: BatchId, now_us: u64) {
+        if let Some(position) = self.position(id) {
+            self.batches[position].pending_us = now_us;
+        }
+    }
+
+    /// The requests that wait for locks.
+    pub(in crate::model::redis) fn parked(&self) -> impl Iterator<Item = &Waiting> {
+        self.queue.iter()
+    }
+
+    pub(in crate::model::redis) fn parked_mut(&mut self) -> impl Iterator<Item = &mut Waiting> {
+        self.queue.iter_mut()
     }
 
     /// Whether a slow batch has a lock in this slot. Background work skips it, so as not to delay the other slots.

@@ -16,6 +16,7 @@ use quorate_proto::{Outcome, Receipt, ReceiptRequest, UnknownReason};
 use quorate_raft::{Index, Term};
 use quorate_storage::{ShardId, StoreId};
 
+use crate::pending::deadline::Deadline;
 use crate::pending::waiters::Waiter;
 
 /// Election timeouts after which a store that is connected and does not acknowledge is overdue. Its last lease was granted in
@@ -72,7 +73,7 @@ struct Wait {
     /// The stores that have not acknowledged.
     stores: BTreeSet<StoreId>,
     /// The answers to these entries and to later ones, each with its deadline.
-    answers: Vec<(Waiter, Outcome, u64)>,
+    answers: Vec<(Waiter, Outcome, Deadline)>,
 }
 
 /// The outcome for a request whose withheld answer cannot be released.
@@ -144,12 +145,12 @@ impl Receipts {
         shard: ShardId,
         waiter: Waiter,
         outcome: Outcome,
-        deadline_us: u64,
+        deadline: Deadline,
     ) -> Option<(Waiter, Outcome)> {
         let is_awaited = matches!(outcome, Outcome::Done(_)) && !matches!(waiter, Waiter::None);
         match self.waits.get_mut(&shard).and_then(VecDeque::back_mut) {
             Some(wait) if is_awaited => {
-                wait.answers.push((waiter, outcome, deadline_us));
+                wait.answers.push((waiter, outcome, deadline));
                 None
             }
             _ => Some((waiter, outcome)),
@@ -174,11 +175,17 @@ impl Receipts {
 
     /// Answers the writes whose deadline has passed as unknown. Reporting success would imply an order that is not yet
     /// ensured.
-    pub(crate) fn end_answers(&mut self, reason: UnknownReason, has_passed: impl Fn(u64) -> bool) {
-        for wait in self.waits.values_mut().flatten() {
-            let ended = wait.answers.extract_if(.., |answer| has_passed(answer.2));
-            self.answers
-                .extend(ended.map(|(waiter, ..)| unanswered(waiter, reason)));
+    pub(crate) fn end_answers(
+        &mut self,
+        reason: UnknownReason,
+        mut has_passed: impl FnMut(ShardId, &Waiter, &mut Deadline) -> bool,
+    ) {
+        for (shard, waits) in &mut self.waits {
+            for wait in waits {
+                let ended = (wait.answers)
+                    .extract_if(.., |(waiter, _, deadline)| has_passed(*shard, waiter, deadline));
+                (self.answers).extend(ended.map(|(waiter, ..)| unanswered(waiter, reason)));
+            }
         }
     }
 

@@ -1,0 +1,48 @@
+//! Renews the deadlines of requests that wait here, and tells the nodes of their clients, which keep deadlines too (O5).
+//!
+//! Codes such as O5 name rules in `docs/internals/rules.md`.
+
+use quorate_proto::{Feature, Outcome};
+
+use super::Host;
+use super::pending_actions::RequestEvent;
+use crate::pending::deadline::Deadline;
+use crate::pending::waiters::Waiter;
+
+impl Host {
+    /// Called at each tick for a request whose wait last made progress at `progress_us`.
+    #[inline]
+    pub(crate) fn renew(&mut self, waiter: &Waiter, deadline: &mut Deadline, progress_us: u64, now_us: u64) {
+        if self.can_tell(waiter) && deadline.renew(progress_us, now_us) && !deadline.has_passed(now_us) {
+            self.tell_of_progress(waiter, *deadline, now_us);
+        }
+    }
+
+    /// Whether the request's node understands [`Outcome::Working`].
+    fn can_tell(&self, waiter: &Waiter) -> bool {
+        match waiter {
+            Waiter::Peer { store, .. } if *store != self.id() => {
+                self.peers.version(*store) >= Some(Feature::LargeKeys.since())
+            }
+            _ => true,
+        }
+    }
+
+    /// Tells a request's node that the request now has this deadline.
+    #[cold]
+    pub(crate) fn tell_of_progress(&mut self, waiter: &Waiter, deadline: Deadline, now_us: u64) {
+        self.counters.prolonged += 1;
+        let tickets = match waiter {
+            Waiter::Client(ticket) => std::slice::from_ref(ticket),
+            Waiter::Session(routed) => &[routed.ticket()],
+            Waiter::SetBatch(tickets) => tickets,
+            Waiter::Peer { .. } if self.can_tell(waiter) => {
+                return self.answer(waiter.clone(), Outcome::Working(deadline.left_ms(now_us)));
+            }
+            Waiter::Peer { .. } | Waiter::None => &[],
+        };
+        for ticket in tickets {
+            (self.actions).tell_requests(RequestEvent::Progressed(*ticket, deadline.since_us()));
+        }
+    }
+}

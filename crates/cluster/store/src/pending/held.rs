@@ -1,0 +1,61 @@
+//! The cost of the requests that a leader has admitted, and that wait in its model instead of its log.
+//!
+//! Some hold up every later write, as a script does, and so count against the shard's window. Others wait to one side,
+//! for a lock or in a coordinator, while the shard goes on. Those count only against their own client (A8). Otherwise one
+//! locked key could close the whole shard.
+//!
+//! Codes such as A8 name rules in `docs/internals/rules.md`.
+
+use std::collections::BTreeMap;
+
+use super::cost::Cost;
+use super::fair_queue::Client;
+
+#[derive(Debug, Default)]
+pub(crate) struct Held {
+    ahead_rows: u64,
+    aside: BTreeMap<Client, Aside>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Aside {
+    rows: u64,
+    /// The earliest time at which one of these requests last saw progress.
+    progress_us: u64,
+}
+
+impl Held {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.ahead_rows == 0 && self.aside.is_empty()
+    }
+
+    #[inline]
+    pub(crate) fn has_aside(&self) -> bool {
+        !self.aside.is_empty()
+    }
+
+    /// The cost of the requests that later writes wait behind.
+    #[inline]
+    pub(crate) fn ahead_rows(&self) -> u64 {
+        self.ahead_rows
+    }
+
+    pub(crate) fn add_ahead(&mut self, cost: Cost) {
+        self.ahead_rows += cost.rows();
+    }
+
+    pub(crate) fn add_aside(&mut self, client: Option<Client>, cost: Cost, progress_us: u64) {
+        if let Some(client) = client {
+            let aside = self.aside.entry(client).or_insert(Aside { rows: 0, progress_us });
+            (aside.rows, aside.progress_us) = (aside.rows + cost.rows(), aside.progress_us.min(progress_us));
+        }
+    }
+
+    /// If a client has used up its share of `window_rows`, when the requests that fill it last saw progress.
+    #[inline]
+    pub(crate) fn blocks(&self, client: Client, window_rows: u64) -> Option<u64> {
+        let aside = self.aside.get(&client)?;
+        (aside.rows >= window_rows / self.aside.len() as u64).then_some(aside.progress_us)
+    }
+}

@@ -1,0 +1,238 @@
+//! Admission control at a shard's leader (rules A6 to A11): work waits before the log, and clients take turns by cost.
+//!
+//! A write in the log holds up all later ones, and can only be applied or end as unknown. So the leader admits writes only
+//! while the cost of those that are not applied yet is below its [window](super::window). The others wait here, where they
+//! are certainly not applied, and where a client that asks little passes those with a backlog. `store::admission` passes
+//! the admitted requests on.
+//!
+//! The rules are listed in `docs/internals/rules.md`.
+
+use quorate_model_common::Budgeted;
+use quorate_proto::ForwardBody;
+use quorate_storage::StoreId;
+
+use super::Replica;
+use crate::host::Host;
+use crate::model::demand;
+use crate::pending::cost::Cost;
+use crate::pending::fair_queue::{Backlog, Client, FairQueue, Turn};
+use crate::pending::held::Held;
+use crate::pending::waiters::ForLeader;
+use crate::pending::waiting::{Interruption, Progress, Timeouts};
+use crate::records::descriptor::Descriptor;
+
+/// While a leader waits for its majority, it admits this fraction of its window in each tick. That is enough for clients
+/// that ask little, and far less than a follower applies.
+const PACED_DIVISOR: u64 = 32;
+
+/// What a waiting request takes in memory besides its arguments.
+const REQUEST_BYTES: usize = 512;
+
+/// The requests that wait for admission to a shard.
+#[derive(Debug, Default)]
+pub(crate) struct AdmissionQueue {
+    waiting: FairQueue<Queued>,
+    /// The shard's version by which they were routed.
+    version: u64,
+    /// Whether a request waits whose turn it is. New ones must then not take the room that becomes free.
+    is_contended: bool,
+    /// Set when the model was last surveyed, and raised with each admission since. So it may be too high, but not too low.
+    pub(crate) held: Held,
+    /// The memory of the waiting requests of stores that forward without a window (A10).
+    unpaced_bytes: usize,
+    /// A tick in which the leader waited for its majority, and the cost that it has admitted in it.
+    paced: (u64, u64),
+}
+
+#[derive(Debug)]
+struct Queued {
+    request: ForLeader,
+    since_us: u64,
+}
+
+impl Queued {
+    fn unpaced_bytes(&self) -> usize {
+        match (&self.request.body, self.request.client) {
+            (_, Some(Client { number: Some(_), .. })) => 0,
+            (ForwardBody::Write(op), _) => REQUEST_BYTES + op.bytes(),
+            _ => REQUEST_BYTES,
+        }
+    }
+}
+
+impl AdmissionQueue {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    #[inline]
+    pub(crate) fn has(&self, client: Client) -> bool {
+        self.waiting.has(client)
+    }
+
+    pub(crate) fn unpaced_bytes(&self) -> usize {
+        self.unpaced_bytes
+    }
+
+    /// Takes out all requests, those of each client in order.
+    pub(crate) fn take_all(&mut self) -> impl Iterator<Item = ForLeader> + use<> {
+        (self.is_contended, self.unpaced_bytes) = (false, 0);
+        let all = self.waiting.extract(|_, _| true);
+        all.into_iter().map(|queued| queued.request)
+    }
+
+    /// Drops the requests of a store whose connection has broken. It has ended their attempts, and sends them again.
+    pub(crate) fn forget(&mut self, store: StoreId) {
+        let dropped = self.waiting.extract(|client, _| client.store == store);
+        self.unpaced_bytes -= dropped.iter().map(Queued::unpaced_bytes).sum::<usize>();
+        self.is_contended &= !self.is_empty();
+    }
+
+    pub(crate) fn backlogs(&self) -> impl Iterator<Item = Backlog> {
+        (self.waiting.flows()).map(|(client, items, rows)| Backlog {
+            client,
+            requests: items.len() as u64,
+            rows: items.len() as u64 * rows,
+            since_us: items[0].since_us,
+        })
+    }
+}
+
+/// The cost of a request at this shard; zero for one that only keeps its place in its client's order.
+#[inline]
+pub(crate) fn estimate(host: &Host, shard: &Descriptor, body: &ForwardBody) -> Cost {
+    let view = Budgeted::new(&*host.engine, host.options.work_rows_max);
+    demand::of_body(&view, shard, body).map_or(Cost::default(), |demand| host.costs.estimate(demand))
+}
+
+impl Replica {
+    #[inline]
+    fn window_rows(&self, host: &Host) -> u64 {
+        self.window.rows().min(host.options.admitted_rows_max)
+    }
+
+    /// Whether the window has room. It then admits a request of any cost, so that none is too dear for it.
+    #[inline]
+    fn has_room(&self, host: &Host) -> bool {
+        self.log_rows() + self.admission.held.ahead_rows() < self.window_rows(host)
+    }
+
+    /// Whether a write of any client is admitted at once.
+    #[inline]
+    pub(crate) fn admits_all(&self, host: &Host) -> bool {
+        self.admission.is_empty()
+            && !self.admission.held.has_aside()
+            && self.has_room(host)
+            && !self.progress.is_ahead()
+    }
+
+    /// Whether a request of this client is admitted at once.
+    #[inline]
+    pub(crate) fn admits(&self, host: &Host, client: Client) -> bool {
+        let queue = &self.admission;
+        self.has_room(host)
+            && !self.progress.is_ahead()
+            && !queue.is_contended
+            && !queue.has(client)
+            && queue.held.blocks(client, self.window_rows(host)).is_none()
+    }
+
+    pub(crate) fn queue_for_admission(
+        &mut self,
+        host: &mut Host,
+        client: Client,
+        request: ForLeader,
+        now_us: u64,
+    ) {
+        let is_blocked = self
+            .admission
+            .held
+            .blocks(client, self.window_rows(host))
+            .is_some();
+        let (queue, shard) = (&mut self.admission, &self.descriptor);
+        if queue.is_empty() {
+            queue.version = shard.epoch.version;
+        }
+        let queued = Queued {
+            request,
+            since_us: now_us,
+        };
+        queue.is_contended |= !is_blocked;
+        queue.unpaced_bytes += queued.unpaced_bytes();
+        (queue.waiting).push(client, queued, |first| {
+            estimate(host, shard, &first.request.body).rows()
+        });
+        host.counters.requests_queued += 1;
+        self.mark_dirty(host);
+    }
+
+    /// Whether the waiting requests must go back to their nodes, because they were routed to a leader or a range that is gone.
+    pub(crate) fn must_return_queued(&self) -> bool {
+        !self.takes_requests() || self.admission.version != self.descriptor.epoch.version
+    }
+
+    /// Takes out the request whose turn it is, if the window has room. `passed` is the last turn that an earlier call has
+    /// passed over, because that client has its share, or must wait for the majority.
+    pub(crate) fn next_admitted(
+        &mut self,
+        host: &mut Host,
+        passed: &mut Option<Turn>,
+        now_us: u64,
+    ) -> Option<(ForLeader, Cost)> {
+        let (window_rows, has_room) = (self.window_rows(host), self.has_room(host));
+        let (queue, shard) = (&mut self.admission, &self.descriptor);
+        let is_ahead = self.progress.is_ahead();
+        if queue.paced.0 != host.ticks() {
+            queue.paced = (host.ticks(), 0);
+        }
+        // A9
+        let rows_max = (window_rows / PACED_DIVISOR).saturating_sub(queue.paced.1);
+        let is_cheap = |(first, assumed_rows): (&Queued, u64)| {
+            assumed_rows <= rows_max && estimate(host, shard, &first.request.body).rows() <= rows_max
+        };
+        let next = queue.waiting.turns(*passed).find(|turn| {
+            let is_blocked = queue.held.blocks(turn.1, window_rows).is_some()
+                || is_ahead && !queue.waiting.first(turn.1).is_some_and(is_cheap);
+            *passed = if is_blocked { Some(*turn) } else { *passed };
+            !is_blocked
+        });
+        queue.is_contended = next.is_some() || is_ahead && !queue.is_empty();
+        let (_, client) = next.filter(|_| has_room)?;
+        let mut cost = Cost::default();
+        let queued = queue.waiting.pop(client, |first| {
+            cost = estimate(host, shard, &first.request.body);
+            cost.rows()
+        })?;
+        queue.unpaced_bytes -= queued.unpaced_bytes();
+        queue.paced.1 += if is_ahead { cost.rows() } else { 0 };
+        host.counters.queued_us += now_us.saturating_sub(queued.since_us);
+        // The removal of another replica may have moved this one since the request arrived.
+        Some((
+            ForLeader {
+                at: self.at(),
+                ..queued.request
+            },
+            cost,
+        ))
+    }
+
+    /// Renews the deadlines of the waiting requests, and ends those whose time is over. `progress_us` is when the work in the
+    /// window last moved.
+    pub(super) fn admission_tick(&mut self, host: &mut Host, timeouts: Timeouts, progress_us: u64) {
+        let (window_rows, now_us) = (self.window_rows(host), timeouts.now_us);
+        let queue = &mut self.admission;
+        let expired = queue.waiting.extract(|client, Queued { request, since_us }| {
+            let progress_us = queue.held.blocks(client, window_rows).unwrap_or(progress_us);
+            host.renew(&request.waiter, &mut request.deadline, progress_us, now_us);
+            timeouts.has_expired(*since_us, request.deadline)
+        });
+        for queued in expired {
+            queue.unpaced_bytes -= queued.unpaced_bytes();
+            let ForLeader { waiter, request, .. } = queued.request;
+            let outcome = Interruption::Timeout(None).outcome(Progress::NotProposed);
+            host.answer(waiter.retrying(request), outcome);
+        }
+        queue.is_contended &= !queue.is_empty();
+    }
+}

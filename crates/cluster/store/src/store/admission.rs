@@ -1,0 +1,134 @@
+//! Passes the requests for a leader through its admission control (rules A6 to A11; see `replica::admission`).
+//!
+//! The rules are listed in `docs/internals/rules.md`.
+
+use quorate_proto::{Feature, ForwardBody, Outcome};
+
+use super::Store;
+use crate::error::StoreError;
+use crate::model;
+use crate::pending::cost::Cost;
+use crate::pending::fair_queue::Client;
+use crate::pending::waiters::{ForLeader, Waiter};
+use crate::pending::waiting::Waiting;
+use crate::replica::admission::estimate;
+use crate::time::Times;
+
+/// A shard keeps this many forwarding windows of requests from stores that have no window.
+const UNPACED_WINDOWS: usize = 4;
+
+impl Store {
+    /// Takes a request for a shard that this store leads, now or when it is its turn.
+    #[inline]
+    pub(super) fn take_as_leader(&mut self, times: Times, request: ForLeader) -> Result<(), StoreError> {
+        let replica = &self.shards[request.at];
+        let is_charged =
+            matches!(request.body, ForwardBody::Write(_)) || replica.model.is_transaction(&request.body);
+        match request.client {
+            Some(client) if is_charged && replica.admits(&self.host, client) => {
+                self.admit_now(times, request)
+            }
+            Some(client) if is_charged || request.in_order && replica.admission.has(client) => {
+                self.admit_or_queue(times, client, request)
+            }
+            _ => self.take_admitted(times, request, Cost::default()),
+        }
+    }
+
+    #[inline]
+    fn admit_now(&mut self, times: Times, request: ForLeader) -> Result<(), StoreError> {
+        let cost = estimate(&self.host, self.shards[request.at].descriptor(), &request.body);
+        self.take_admitted(times, request, cost)
+    }
+
+    #[inline(never)]
+    fn admit_or_queue(&mut self, times: Times, client: Client, request: ForLeader) -> Result<(), StoreError> {
+        let (at, replica) = (request.at, &self.shards[request.at]);
+        let follows = replica.admission.has(client);
+        if !(follows && request.in_order) && replica.model.is_urgent(&request.body) {
+            return self.admit_now(times, request);
+        }
+        // What the model held may have moved on since it was last counted.
+        if replica.admission.is_empty() && !replica.admission.held.is_empty() {
+            self.survey_held(times, at);
+            if self.shards[at].admits(&self.host, client) {
+                return self.admit_now(times, request);
+            }
+        }
+        let (host, replica) = (&mut self.host, &mut self.shards[at]);
+        let bytes_max = UNPACED_WINDOWS * host.options.forwarded_bytes_max;
+        if client.number.is_none() && follows && replica.admission.unpaced_bytes() > bytes_max {
+            // A10: the request waits at its node instead, and that wait makes progress too.
+            let mut deadline = request.deadline;
+            if deadline.follow(replica.progress_us()) {
+                host.tell_of_progress(&request.waiter, deadline, times.mono_us);
+            }
+            self.return_request(request.waiter, Outcome::Busy);
+        } else {
+            replica.queue_for_admission(host, client, request, times.mono_us);
+        }
+        Ok(())
+    }
+
+    /// Admits waiting requests while the window has room. Returns whether the next turn may find room for more, because some
+    /// of these may not stay in the window.
+    #[inline(never)]
+    pub(super) fn admit_waiting(&mut self, times: Times, at: usize) -> Result<bool, StoreError> {
+        self.survey_held(times, at);
+        let (mut passed, mut has_admitted) = (None, false);
+        while !self.shards[at].must_return_queued() {
+            let replica = &mut self.shards[at];
+            let Some((request, cost)) = replica.next_admitted(&mut self.host, &mut passed, times.mono_us)
+            else {
+                return Ok(has_admitted
+                    && !replica.admission.is_empty()
+                    && replica.admission.held.ahead_rows() > 0);
+            };
+            self.take_admitted(times, request, cost)?;
+            has_admitted = true;
+        }
+        for request in self.shards[at].admission.take_all() {
+            let replica = &self.shards[at];
+            let outcome = if replica.takes_requests() {
+                self.shards.stale_epoch(at, model::address_of_body(&request.body))
+            } else {
+                let leader = replica.leader_for_requests().filter(|_| !replica.is_leader());
+                Outcome::NotLeader { leader }
+            };
+            self.return_request(request.waiter.retrying(request.request), outcome);
+        }
+        Ok(false)
+    }
+
+    /// Counts the admitted requests of a replica that are not in its log.
+    pub(super) fn survey_held(&mut self, times: Times, at: usize) {
+        let replica = &mut self.shards[at];
+        let shard = replica.descriptor().shard;
+        let mut held = replica.held_by_sequencer(self.host.timeouts(times));
+        self.coordinator.add_held(shard, &mut held);
+        for queued in self
+            .one_phase
+            .shards
+            .get(&shard)
+            .iter()
+            .flat_map(|commits| &commits.queue)
+        {
+            if let Waiting::Write(commit) = &queued.request {
+                held.add_ahead(commit.write.cost);
+            }
+        }
+        replica.admission.held = held;
+    }
+
+    /// Returns a request for a retry. If it was forwarded, the rest of its pipeline is then returned too (O7).
+    #[cold]
+    pub(super) fn return_request(&mut self, waiter: Waiter, outcome: Outcome) {
+        // The ids of older releases do not tell the ordering queue.
+        if let Waiter::Peer { store, id } = waiter
+            && self.host.knows(Feature::RefusalReasons)
+        {
+            self.returned.insert(&self.host, store, id);
+        }
+        self.host.answer(waiter, outcome);
+    }
+}

@@ -1,0 +1,66 @@
+//! How large the values of a request are, so that a leader can estimate its work before it admits it.
+//!
+//! A command of three words, such as COPY, may read and write millions of rows. The head of a value tells how many it
+//! has, at the price of one lookup.
+
+use bytes::Bytes;
+use quorate_model_common::budget::BYTES_PER_ROW;
+use quorate_storage::engine::View;
+
+use crate::collections::Rows;
+use crate::commands;
+use crate::layout::databases::Databases;
+use crate::layout::{FieldTimes, Kind, LARGE, Location, Spaces, Stored};
+use crate::txn::Txn;
+
+/// Only so many keys of a request are looked up, and stand for the others.
+const KEYS_MAX: usize = 16;
+
+/// The bytes of a typical element in a small collection, which has no count in its head.
+const ELEMENT_BYTES: usize = 16;
+
+/// The rows that one chunk of a JSON document is worth, because its text is parsed.
+const ROWS_PER_CHUNK: u64 = 32;
+
+/// Whether the work of the command with this name may grow with the size of its keys' values. Redis marks the commands
+/// whose work does not as `fast`.
+#[must_use]
+#[inline]
+pub fn may_use_whole_values(name: &[u8]) -> bool {
+    commands::find(name).is_some_and(|spec| !spec.keys.is_empty() && !spec.flags.contains("fast"))
+}
+
+/// About how many rows the values of these keys have together. `None` if `view` cannot tell at once.
+#[must_use]
+pub fn rows_of_keys(view: &dyn View, spaces: Spaces, database: u8, keys: &[Bytes]) -> Option<u64> {
+    let location = match database {
+        0 => Location::Sharded(spaces.data),
+        _ => (Databases::load(&Txn::new(view), spaces.sessions).ok()?).location(database),
+    };
+    let (seen, mut rows) = (&keys[..keys.len().min(KEYS_MAX)], 0_u64);
+    for key in seen {
+        if let Some(value) = view.get(&location.data_key(key)).ok()? {
+            rows = rows.saturating_add(rows_of(&Stored::decode(&value).ok()?)?);
+        }
+    }
+    Some(rows.saturating_mul(keys.len() as u64) / seen.len().max(1) as u64)
+}
+
+fn rows_of(stored: &Stored) -> Option<u64> {
+    if stored.kind == Kind::String {
+        return Some((stored.string_len() / BYTES_PER_ROW) as u64);
+    }
+    let with_deadlines = FieldTimes::split(&stored.payload).filter(|_| stored.kind == Kind::Hash);
+    let payload = with_deadlines.map_or(&stored.payload[..], |(_, [fields, _])| fields);
+    let Some(head) = payload.strip_prefix(&[LARGE]) else {
+        return Some((payload.len() / ELEMENT_BYTES) as u64);
+    };
+    // Every type begins its own part of the head with a count, but for a list, which has its two ends there.
+    let (_, own) = Rows::decode(&stored.payload.slice_ref(head), 0).ok()?;
+    let number = |nth: usize| own.as_chunks().0.get(nth).copied().map(u64::from_le_bytes);
+    match stored.kind {
+        Kind::List => Some(number(1)?.wrapping_sub(number(0)?)),
+        Kind::Json => Some(number(0)?.saturating_mul(ROWS_PER_CHUNK)),
+        _ => number(0),
+    }
+}
