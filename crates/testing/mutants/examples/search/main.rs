@@ -24,7 +24,13 @@ macro_rules! rows {
     ($($row:tt)*) => {};
 }
 
+#[macro_use]
+#[path = "../../../sim/tests/seeded_scenes.rs"]
+mod seeded_scenes;
+
 // The suites of the components, as they are; they expect their modules at the root.
+#[path = "../../../sim/tests/admission.rs"]
+mod admission;
 #[path = "../../../../archive/tests/archiver.rs"]
 mod archiver;
 #[path = "../../../sim/tests/lab/archives.rs"]
@@ -248,8 +254,8 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
             4 => log_losses::lose_each_file_at_each_step(),
             _ => log_set::crash_at_each_step(),
         }),
-        "archives" | "bad-disks" | "batches" | "databases" | "key-spaces" | "locks" | "merges"
-        | "one-phase" | "recovery" | "repairs" | "routes" | "scenes" | "schedulers" | "sizes"
+        "admission" | "archives" | "bad-disks" | "batches" | "databases" | "key-spaces" | "locks"
+        | "merges" | "one-phase" | "recovery" | "repairs" | "routes" | "scenes" | "schedulers" | "sizes"
         | "slow-links" | "timing" | "zones" => {
             let mut result = Ok(());
             component(&mut || {
@@ -262,15 +268,9 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
                     _ if suite == "routes" => routes::run(seed),
                     _ if suite == "scenes" => scenes::run(seed),
                     _ if suite == "schedulers" => schedulers::half_look_down(seed),
-                    _ if suite == "sizes" => {
-                        // Each scene gets odd and even seeds, which have different numbers of workers.
-                        let count = sizes::SCENES.len();
-                        sizes::SCENES[seed as usize % count](seed.div_ceil(count as u64))
-                    }
-                    _ if suite == "slow-links" => {
-                        let count = slow_links::SCENES.len();
-                        slow_links::SCENES[seed as usize % count](seed.div_ceil(count as u64))
-                    }
+                    _ if suite == "admission" => play_in_turn(admission::SCENES, seed),
+                    _ if suite == "sizes" => play_in_turn(sizes::SCENES, seed),
+                    _ if suite == "slow-links" => play_in_turn(slow_links::SCENES, seed),
                     _ if suite == "timing" => timing::cut_off_a_patient_leader(seed),
                     _ if suite == "key-spaces" => key_spaces::run(seed),
                     _ if suite == "merges" => merges::SCENES[seed as usize % merges::SCENES.len()](seed),
@@ -324,6 +324,11 @@ fn passes(suite: &str, seed: u64, short: bool) -> bool {
     result.is_ok()
 }
 
+/// Plays each scene with one seed, before it plays any with the next.
+fn play_in_turn<T>(scenes: &[fn(u64) -> T], seed: u64) -> T {
+    scenes[seed as usize % scenes.len()](seed.div_ceil(scenes.len() as u64))
+}
+
 /// After how many seeds of a suite the search is given up.
 fn seeds(options: &Options, suite: &str) -> u64 {
     options.seeds.unwrap_or(match suite {
@@ -332,6 +337,7 @@ fn seeds(options: &Options, suite: &str) -> u64 {
         "controller" => 1,
         "follower-scenes" | "repairs" => 2,
         "health" => store::health::SCENES.len() as u64,
+        "admission" => 2 * admission::SCENES.len() as u64,
         "slow-links" => 2 * slow_links::SCENES.len() as u64,
         "timing" => 3,
         "bad-disks" => bad_disks::SCENES.len() as u64,

@@ -1,6 +1,7 @@
 //! Every mutant: its name, what it breaks, which suite is expected to catch it and by which check, and the text that it
 //! replaces.
 
+mod admission;
 mod applies;
 mod archives;
 mod arrival_order;
@@ -53,6 +54,7 @@ mod zones;
 
 /// The suites that are no profile of the simulator:
 ///
+/// - `admission`: overload, and the rule for timeouts, `crates/testing/sim/tests/admission.rs`
 /// - `bad-disks`: disks that are slow or hang, `crates/testing/sim/tests/bad_disks.rs`
 /// - `archiver`: what an archiver makes of the shards' answers, `crates/archive/tests/archiver.rs`
 /// - `archives`: an archiver returns after writes, merges, moves and restarts, `crates/testing/sim/tests/lab/archives.rs`
@@ -80,7 +82,8 @@ mod zones;
 /// - `usage`: loads, sizes and disks on a model of a cluster, `crates/cluster/controller/tests/usage`
 /// - `workers`: a store's workers and their logs, `crates/testing/sim/tests/workers.rs` and `crates/replication/storage/tests/log_set.rs`
 /// - `zones`: stores in zones join, drain and die, `crates/testing/sim/tests/lab/zones.rs`
-pub const COMPONENT_SUITES: [&str; 29] = [
+pub const COMPONENT_SUITES: [&str; 30] = [
+    "admission",
     "bad-disks",
     "archiver",
     "archives",
@@ -141,6 +144,7 @@ pub fn mutants() -> Vec<Mutant> {
     [
         consensus::MUTANTS,
         persistence::MUTANTS,
+        admission::MUTANTS,
         applies::MUTANTS,
         archives::MUTANTS,
         clients::MUTANTS,
