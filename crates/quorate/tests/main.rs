@@ -55,6 +55,7 @@ mod once;
 mod one_redis;
 mod outage;
 mod output;
+mod overload;
 mod pipelines;
 mod place;
 mod queues;

@@ -1,0 +1,47 @@
+//! A saturated shard on real nodes: its clients wait without an error, and operators see who they are.
+
+use crate::queues::Line;
+use crate::support::control::ctl;
+use crate::support::http::http;
+use crate::support::{Cluster, metric, page, until};
+
+/// A script that only `SCRIPT KILL` ends keeps the backlog waiting for as long as the test needs.
+#[test]
+fn a_backlog_outlasts_its_timeout_and_operators_see_whose_it_is() {
+    let cluster = Cluster::start(3, &["--script-timeout-ms=120000", "--request-timeout-ms=1500"]);
+    let leader = cluster.wait_leader_of(0);
+    let (node, follower) = (&cluster.nodes[leader], (leader + 1) % 3);
+    let (mut looping, mut heavy) = (Line::open(&cluster, leader, 1), Line::open(&cluster, follower, 1));
+    let id = heavy.send("CLIENT ID").read().replace(':', "id=");
+    looping.send("EVAL \"redis.call('set', 'k', 1) while true do end\" 0");
+    until("the script runs", || {
+        metric(node, "store_script_rounds_total") > 0.0
+    });
+    for _ in 0..100 {
+        heavy.send("EVAL \"return redis.call('incr', KEYS[1])\" 1 n");
+    }
+
+    until("requests have waited for two timeouts", || {
+        metric(node, "store_longest_wait_seconds") > 3.0
+    });
+    let named = format!("100 % from {id} at store {}", follower + 1);
+    let (code, status, _) = ctl(&cluster, follower, "status");
+    assert!(code == Some(0) && status.contains(&named), "{status}");
+    until("the status page has it", || {
+        http(&cluster.nodes[follower], "GET", "/v1/health", "")
+            .1
+            .to_string()
+            .contains(&named)
+    });
+    let sample = format!("store=\"{}\",client=\"{id}\"}} 1\n", follower + 1);
+    assert!(page(node, "/metrics").contains(&sample));
+
+    until("it is killed", || {
+        Line::open(&cluster, leader, 0).send("SCRIPT KILL").read() == "+OK"
+    });
+    assert!(looping.read().starts_with("-ERR Script killed"));
+    (1..=100).for_each(|count| assert_eq!(heavy.read(), format!(":{count}")));
+    until("the shard is calm", || {
+        metric(node, "store_longest_wait_seconds") == 0.0
+    });
+}
