@@ -110,6 +110,17 @@ groups:
             If another replica fails, writes wait for it. Look for the node with slow log syncs or a busy CPU. If
             it was down for long, it gets snapshots: wait, or set a high snapshot_bytes_per_second.
 
+      - alert: QuorateShardSaturated
+        expr: quorate_saturation_wait_seconds
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Shard {{ $labels.shard }} on {{ $labels.instance }} is saturated, and requests wait for {{ $value | humanizeDuration }}."
+          description: >-
+            The shard gets more work than it finishes. `quorate ctl status` names the clients that send the most. Slow them
+            down, make their commands cheaper, or spread their keys over more shards and nodes.
+
       - alert: QuorateWritesSlow
         expr: >-
           histogram_quantile(0.99, sum by (job, le) (rate(quorate_client_command_duration_seconds_bucket{access="write"}[5m])))
