@@ -23,7 +23,7 @@ struct Window {
     in_flight_bytes: usize,
     /// The ids and sizes of the waiting requests. Some may have ended since.
     waiting: FairQueue<(u64, usize)>,
-    /// When a write in flight last ended or made progress.
+    /// When a write in flight last succeeded or made progress while others waited.
     progress_us: u64,
 }
 
@@ -126,10 +126,8 @@ impl ForwardWindows {
 
     /// Returns whether requests wait for the window.
     pub(super) fn note_progress(&mut self, route: Route, at_us: u64) -> bool {
-        self.windows.get_mut(&route).is_some_and(|window| {
-            window.progress_us = window.progress_us.max(at_us);
-            !window.waiting.is_empty()
-        })
+        let awaited = (self.windows.get_mut(&route)).filter(|window| !window.waiting.is_empty());
+        (awaited.map(|window| window.progress_us = window.progress_us.max(at_us))).is_some()
     }
 
     pub(super) fn progress_us(&self, route: Route) -> u64 {
