@@ -406,7 +406,8 @@ fn parse_get_expire(args: &dyn Words, now_ms: u64) -> Parsed {
 
 fn get_expire(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let request = parse_get_expire(args, keys.now_ms())?;
-    // As in Redis, an invalid time is an error only if the key exists.
+    // As in Redis, an invalid time is an error only if the key exists. A hit is counted by the second lookup.
+    keys.counts_lookups = false;
     if keys.string(args.get(1)?)?.is_none() {
         keys.counts.look_up(false);
         reply.nil();
