@@ -12,6 +12,10 @@ use quorate_storage::StoreId;
 /// Virtual time has this many steps for one unit of cost, since it advances by a cost divided among the clients.
 const STEPS: u64 = 1 << 12;
 
+/// The ideal server works for at most this many clients for each that really waits. Otherwise a stream of new connections
+/// would pile up there, and slow down virtual time until a dear item starves.
+const CLIENTS_PER_WAITING: usize = 4;
+
 /// A connection at one of the cluster's stores.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Client {
@@ -112,7 +116,7 @@ impl<T> FairQueue<T> {
 
     /// Takes out a client's first item, and charges the client its `cost`.
     pub(crate) fn pop(&mut self, client: Client, cost: impl FnOnce(&T) -> u64) -> Option<T> {
-        let clients = self.flows.len() as u64;
+        let clients = self.flows.len().min(CLIENTS_PER_WAITING * self.waiting.len()) as u64;
         let flow = self.flows.get_mut(&client)?;
         let item = flow.items.pop_front()?;
         self.len -= 1;
