@@ -77,6 +77,7 @@ pub use model::{
     rsm,
 };
 pub use pending::jobs::{Job, JobDone, JobKind};
+pub use pending::saturation::{Saturation, WaitingClient};
 pub use quorate_member::LogToken;
 pub use quorate_request::SLOTS;
 pub use records::descriptor::{Applied, Descriptor, FIRST};
@@ -84,7 +85,6 @@ pub use repair::rebuild::RebuildStatus;
 pub use repair::{inspect, recovery_offline};
 pub use snapshots::log_held_max;
 pub use start::bootstrap::{Bootstrap, first_span};
-pub use store::saturation::{Saturation, WaitingClient};
 pub use store::{ReplicaStatus, Store, obstacles_to_stop, replicas_wanted};
 pub use time::Times;
 pub use users::{Standing, UserCopy};

@@ -36,7 +36,7 @@ impl Outage {
         }
     }
 
-    /// O5: an election is not late while a member's disk is busy with what must precede its vote.
+    /// An election is not late while a member's disk is busy with what must precede its vote.
     pub(crate) fn follow(self, progress_us: u64) -> Self {
         if !self.has_majority {
             return self;

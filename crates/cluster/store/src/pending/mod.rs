@@ -7,6 +7,7 @@
 //! | `waiting` | when a waiting request times out, and what it is told if it cannot go on |
 //! | `deadline` | a request's deadline, which progress renews |
 //! | `fair_queue` | a queue in which clients take turns by cost |
+//! | `saturation` | which shards have a backlog, and whose it is |
 //! | `cost`, `held` | what a request is expected to cost; the cost of admitted requests that are not in the log |
 //! | `read_budget` | how many rows one event-loop iteration may read |
 //! | `jobs` | work that another thread does, and its result |
@@ -19,6 +20,7 @@ pub(crate) mod held;
 pub(crate) mod jobs;
 pub(crate) mod read_budget;
 pub(crate) mod routed;
+pub(crate) mod saturation;
 pub(crate) mod search;
 pub(crate) mod waiters;
 pub(crate) mod waiting;

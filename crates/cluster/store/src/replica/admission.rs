@@ -9,14 +9,13 @@
 
 use quorate_model_common::Budgeted;
 use quorate_proto::ForwardBody;
-use quorate_storage::StoreId;
 
 use super::Replica;
+use super::admission_queue::Queued;
 use crate::host::Host;
 use crate::model::demand;
 use crate::pending::cost::Cost;
-use crate::pending::fair_queue::{Backlog, Client, FairQueue, Turn};
-use crate::pending::held::Held;
+use crate::pending::fair_queue::{Client, Turn};
 use crate::pending::waiters::ForLeader;
 use crate::pending::waiting::{Interruption, Progress, Timeouts};
 use crate::records::descriptor::Descriptor;
@@ -24,80 +23,6 @@ use crate::records::descriptor::Descriptor;
 /// While a leader waits for its majority, it admits this fraction of its window in each tick. That is enough for clients
 /// that ask little, and far less than a follower applies.
 const PACED_DIVISOR: u64 = 32;
-
-/// What a waiting request takes in memory besides its arguments.
-const REQUEST_BYTES: usize = 512;
-
-/// The requests that wait for admission to a shard.
-#[derive(Debug, Default)]
-pub(crate) struct AdmissionQueue {
-    waiting: FairQueue<Queued>,
-    /// The shard's version by which they were routed.
-    version: u64,
-    /// Whether a request waits whose turn it is. New ones must then not take the room that becomes free.
-    is_contended: bool,
-    /// Set when the model was last surveyed, and raised with each admission since. So it may be too high, but not too low.
-    pub(crate) held: Held,
-    /// The memory of the waiting requests of stores that forward without a window (A10).
-    unpaced_bytes: usize,
-    /// A tick in which the leader waited for its majority, and the cost that it has admitted in it.
-    paced: (u64, u64),
-}
-
-#[derive(Debug)]
-struct Queued {
-    request: ForLeader,
-    since_us: u64,
-}
-
-impl Queued {
-    fn unpaced_bytes(&self) -> usize {
-        match (&self.request.body, self.request.client) {
-            (_, Some(Client { number: Some(_), .. })) => 0,
-            (ForwardBody::Write(op), _) => REQUEST_BYTES + op.bytes(),
-            _ => REQUEST_BYTES,
-        }
-    }
-}
-
-impl AdmissionQueue {
-    #[inline]
-    pub(crate) fn is_empty(&self) -> bool {
-        self.waiting.is_empty()
-    }
-
-    #[inline]
-    pub(crate) fn has(&self, client: Client) -> bool {
-        self.waiting.has(client)
-    }
-
-    pub(crate) fn unpaced_bytes(&self) -> usize {
-        self.unpaced_bytes
-    }
-
-    /// Takes out all requests, those of each client in order.
-    pub(crate) fn take_all(&mut self) -> impl Iterator<Item = ForLeader> + use<> {
-        (self.is_contended, self.unpaced_bytes) = (false, 0);
-        let all = self.waiting.extract(|_, _| true);
-        all.into_iter().map(|queued| queued.request)
-    }
-
-    /// Drops the requests of a store whose connection has broken. It has ended their attempts, and sends them again.
-    pub(crate) fn forget(&mut self, store: StoreId) {
-        let dropped = self.waiting.extract(|client, _| client.store == store);
-        self.unpaced_bytes -= dropped.iter().map(Queued::unpaced_bytes).sum::<usize>();
-        self.is_contended &= !self.is_empty();
-    }
-
-    pub(crate) fn backlogs(&self) -> impl Iterator<Item = Backlog> {
-        (self.waiting.flows()).map(|(client, items, rows)| Backlog {
-            client,
-            requests: items.len() as u64,
-            rows: items.len() as u64 * rows,
-            since_us: items[0].since_us,
-        })
-    }
-}
 
 /// The cost of a request at this shard; zero for one that only keeps its place in its client's order.
 #[inline]
@@ -124,7 +49,7 @@ impl Replica {
         self.admission.is_empty()
             && !self.admission.held.has_aside()
             && self.has_room(host)
-            && !self.progress.is_ahead()
+            && !self.progress.is_ahead
     }
 
     /// Whether a request of this client is admitted at once.
@@ -132,7 +57,7 @@ impl Replica {
     pub(crate) fn admits(&self, host: &Host, client: Client) -> bool {
         let queue = &self.admission;
         self.has_room(host)
-            && !self.progress.is_ahead()
+            && !self.progress.is_ahead
             && !queue.is_contended
             && !queue.has(client)
             && queue.held.blocks(client, self.window_rows(host)).is_none()
@@ -182,7 +107,7 @@ impl Replica {
     ) -> Option<(ForLeader, Cost)> {
         let (window_rows, has_room) = (self.window_rows(host), self.has_room(host));
         let (queue, shard) = (&mut self.admission, &self.descriptor);
-        let is_ahead = self.progress.is_ahead();
+        let is_ahead = self.progress.is_ahead;
         if queue.paced.0 != host.ticks() {
             queue.paced = (host.ticks(), 0);
         }

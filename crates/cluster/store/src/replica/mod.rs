@@ -11,8 +11,8 @@
 //!
 //! | file | duty |
 //! | --- | --- |
-//! | `admission`, `window` | let writes wait before the log, and decide how many may be in it (rules A6 to A11) |
-//! | `progress` | whether the log moves, for timeouts and for the pace of the followers |
+//! | `admission`, `admission_queue`, `window` | let writes wait before the log, and decide how many may be in it (rules A6 to A11) |
+//! | `progress`, `log_progress` | whether the log moves, for timeouts and for the pace of the followers |
 //! | `writes` | takes and proposes writes, until their outcome is known |
 //! | `new_entries` | gathers the writes of a turn into entries |
 //! | `reads` | decides whether a read is served under the lease or needs a read index (rules R) |
@@ -40,6 +40,7 @@
 //! Codes such as L1 name rules in `docs/internals/rules.md`.
 
 pub(crate) mod admission;
+mod admission_queue;
 pub(crate) mod apply;
 pub(crate) mod apply_job;
 pub(crate) mod backlog;
@@ -53,6 +54,7 @@ mod lag;
 pub(crate) mod lease;
 pub(crate) mod load;
 mod load_sample;
+mod log_progress;
 pub(crate) mod members;
 pub(crate) mod merge;
 mod merge_plan;
@@ -92,13 +94,13 @@ use crate::pending::search::Search;
 use crate::pending::waiters::{PendingRead, PendingWrite, Waiter};
 use crate::records::descriptor::{Applied, Descriptor};
 use crate::records::forced::Forced;
-use crate::replica::admission::AdmissionQueue;
+use crate::replica::admission_queue::AdmissionQueue;
 use crate::replica::backlog::Backlog;
 use crate::replica::lag::Lag;
 use crate::replica::lease::Lease;
 use crate::replica::load::ShardLoad;
+use crate::replica::log_progress::LogProgress;
 use crate::replica::new_entries::NewEntries;
-use crate::replica::progress::LogProgress;
 use crate::replica::reconfiguration::{MergePlan, Reconfiguration};
 use crate::replica::size::Size;
 use crate::replica::stage::{OverheardLeader, Stage, Untrusted};

@@ -12,13 +12,12 @@
 //!
 //! Codes such as O5 name rules in `docs/internals/rules.md`.
 
-use std::collections::VecDeque;
-
 use quorate_proto::{CatchingUp, Feature, PeerMessage};
-use quorate_raft::{Index, ReplicaId};
+use quorate_raft::ReplicaId;
 use quorate_storage::StoreId;
 
 use super::Replica;
+use super::log_progress::LogProgress;
 use super::stage::Stage;
 use crate::host::Host;
 use crate::pending::waiting::Timeouts;
@@ -31,28 +30,6 @@ const STALLED_TIMEOUTS: u64 = 4;
 
 /// A follower whose last report is older than this many ticks has caught up.
 const REPORT_TICKS: u64 = 3;
-
-#[derive(Debug, Default)]
-pub(super) struct LogProgress {
-    at_us: u64,
-    /// When a member last got on with the writes that precede its vote.
-    election_us: u64,
-    /// The commit index at the last tick. A follower that has not applied it by the next is behind.
-    commit: Index,
-    /// The followers that are behind, each with its applied index and the tick of its report.
-    behind: Vec<(ReplicaId, Index, u64)>,
-    /// The leader's applied index at the last ticks in which it did not wait for them, oldest first.
-    recent: VecDeque<Index>,
-    is_ahead: bool,
-}
-
-impl LogProgress {
-    /// Whether the leader admits only a few cheap writes until a majority has caught up.
-    #[inline]
-    pub(super) fn is_ahead(&self) -> bool {
-        self.is_ahead
-    }
-}
 
 impl Replica {
     /// When the log last made progress.

@@ -120,6 +120,20 @@ impl Store {
         replica.admission.held = held;
     }
 
+    /// Updates what operators are told of the waiting work.
+    pub(super) fn saturation_tick(&mut self, now_us: u64) {
+        let mut backlogs = Vec::from_iter(self.read_queue.backlogs(&self.host));
+        for replica in self
+            .shards
+            .awake()
+            .filter(|replica| !replica.admission.is_empty())
+        {
+            let shard = replica.descriptor().shard;
+            backlogs.extend(replica.admission.backlogs().map(|backlog| (shard, backlog)));
+        }
+        self.saturations.update(backlogs, now_us);
+    }
+
     /// Returns a request for a retry. If it was forwarded, the rest of its pipeline is then returned too (O7).
     #[cold]
     pub(super) fn return_request(&mut self, waiter: Waiter, outcome: Outcome) {

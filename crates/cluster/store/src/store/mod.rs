@@ -70,7 +70,6 @@ mod read_queue;
 mod read_turns;
 mod regions;
 mod rounds;
-pub(crate) mod saturation;
 mod status;
 mod tick;
 mod turn;
@@ -110,6 +109,7 @@ use crate::membership::split::first_records_written;
 use crate::membership::split_checker::ids_for_split;
 use crate::model::coordinator::Coordinators;
 use crate::model::{Audience, Services};
+use crate::pending::saturation::Saturations;
 use crate::pending::waiting::Interruption;
 use crate::repair::{rebuild, recovery};
 use crate::replica::Replica;
@@ -139,7 +139,7 @@ pub struct Store {
     returned: ReturnedQueues,
     follower_reads: FollowerReads,
     read_queue: ReadQueue,
-    saturations: saturation::Saturations,
+    saturations: Saturations,
     in_doubt: InDoubt,
     one_phase: OnePhaseCommits,
     timestamps: Timestamps,

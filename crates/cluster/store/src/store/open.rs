@@ -30,6 +30,7 @@ use crate::model::Services;
 use crate::model::garbage::{self, Garbage};
 use crate::model::rsm::{CONTROLLER, StateMachine};
 use crate::model::unsplittables::allocated_space;
+use crate::pending::saturation::Saturations;
 use crate::records::descriptor::{self, Applied, Descriptor};
 use crate::records::forced::Forced;
 use crate::records::log_end::LogEnd;
@@ -176,7 +177,7 @@ impl Store {
                 handovers: Default::default(),
                 follower_reads: FollowerReads::default(),
                 read_queue: Default::default(),
-                saturations: super::saturation::Saturations::default(),
+                saturations: Saturations::default(),
                 in_doubt: InDoubt::default(),
                 returned: ReturnedQueues::default(),
                 one_phase: OnePhaseCommits::default(),

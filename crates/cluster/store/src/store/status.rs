@@ -13,7 +13,6 @@ use quorate_storage::engine::{Engine, EngineError, Pair};
 use quorate_storage::{ClusterId, Incarnation, ShardId, StoreId};
 
 use super::Store;
-use super::saturation::Saturation;
 use super::under_replicated::voters;
 use crate::api::ShardRoute;
 use crate::control::UpgradeObstacles;
@@ -23,6 +22,7 @@ use crate::error::StoreError;
 use crate::host::health::HealthStatus;
 use crate::model;
 use crate::model::rsm::{CONTROLLER, rows};
+use crate::pending::saturation::Saturation;
 use crate::records::descriptor::{self, Applied, Descriptor};
 use crate::records::versions::Phase;
 use crate::repair::rebuild::RebuildStatus;

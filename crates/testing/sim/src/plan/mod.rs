@@ -28,7 +28,6 @@ use crate::prices::Prices;
 
 pub use bulk::BulkPlan;
 pub(crate) use crowd::ROW_BYTES;
-pub use crowd::{CrowdPlan, Heavy};
 pub use fault::Fault;
 pub use options::{Options, Size};
 pub use profile::Profile;
@@ -181,6 +180,45 @@ pub struct TransactionPlan {
     pub think_us_max: u64,
     /// The settings of their sessions.
     pub limits: ClientLimits,
+}
+
+/// A kind of command that is dear for the cluster.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Heavy {
+    /// `COPY` of a large set: a short entry that takes long to apply, at every replica.
+    Copies,
+    /// `SET` of a long value, which waits for the links.
+    Values,
+    /// A script that computes, at the leader only.
+    Scripts,
+    /// A read of a large set, which waits for the threads of reads.
+    Reads,
+    /// `SUNIONSTORE` into another slot, which may need the coordinator.
+    Unions,
+}
+
+impl Heavy {
+    /// All kinds.
+    pub const ALL: [Self; 5] = [
+        Self::Copies,
+        Self::Values,
+        Self::Scripts,
+        Self::Reads,
+        Self::Unions,
+    ];
+}
+
+/// The clients that overload the cluster.
+#[derive(Clone, Debug)]
+pub struct CrowdPlan {
+    /// What each connection sends.
+    pub connections: Vec<Heavy>,
+    /// The dear commands in each connection's pipeline.
+    pub depth: u64,
+    /// The size of each such command's work, in rows.
+    pub rows: u64,
+    /// The clients' `request_timeout_ms`.
+    pub timeout_ms: u32,
 }
 
 /// The founders of the cluster begin with an older release, and are upgraded one after the other. Machines that join have

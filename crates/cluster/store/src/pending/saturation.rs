@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 
 use quorate_storage::{ShardId, StoreId};
 
-use super::Store;
-use crate::pending::fair_queue::{Backlog, Client};
+use super::fair_queue::{Backlog, Client};
 
 /// A shard is saturated while a request has waited this long for its turn, and for [`CALM_US`] afterwards. So the gaps
 /// between a client's pipelines do not end it.
@@ -42,14 +41,14 @@ pub struct WaitingClient {
 
 /// A worker's saturated shards, each with the time at which it became so.
 #[derive(Default)]
-pub(super) struct Saturations(BTreeMap<ShardId, (u64, Saturation)>);
+pub(crate) struct Saturations(BTreeMap<ShardId, (u64, Saturation)>);
 
 impl Saturations {
-    pub(super) fn of(&self, shard: ShardId) -> Option<&Saturation> {
+    pub(crate) fn of(&self, shard: ShardId) -> Option<&Saturation> {
         self.0.get(&shard).map(|(_, saturation)| saturation)
     }
 
-    fn update(&mut self, mut backlogs: Vec<(ShardId, Backlog)>, now_us: u64) {
+    pub(crate) fn update(&mut self, mut backlogs: Vec<(ShardId, Backlog)>, now_us: u64) {
         (self.0).retain(|_, (since_us, last)| now_us < *since_us + 1000 * last.for_ms + CALM_US);
         backlogs.sort_by_key(|(shard, _)| *shard);
         for backlogs in backlogs.chunk_by(|one, next| one.0 == next.0) {
@@ -83,21 +82,6 @@ fn heaviest<'a>(backlogs: impl Iterator<Item = &'a Backlog>) -> Vec<WaitingClien
         percent: ((100 * rows + all_rows / 2) / all_rows) as u8,
     };
     clients.into_iter().take(CLIENTS_MAX).map(named).collect()
-}
-
-impl Store {
-    pub(super) fn saturation_tick(&mut self, now_us: u64) {
-        let mut backlogs = Vec::from_iter(self.read_queue.backlogs(&self.host));
-        for replica in self
-            .shards
-            .awake()
-            .filter(|replica| !replica.admission.is_empty())
-        {
-            let shard = replica.descriptor().shard;
-            backlogs.extend(replica.admission.backlogs().map(|backlog| (shard, backlog)));
-        }
-        self.saturations.update(backlogs, now_us);
-    }
 }
 
 #[cfg(test)]
