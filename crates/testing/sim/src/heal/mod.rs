@@ -309,7 +309,8 @@ impl World {
             .longest_us(self.now_us())
             .max(load_us)
             .max(commands_us);
-        let patience_us = longest_us + plan.store.election_timeout_us();
+        // The child of a split waits for the flush that is under way, and for its own.
+        let patience_us = longest_us + plan.store.election_timeout_us() + 2 * plan.disk.durable_us_max;
         let property = "every request is answered by its deadline";
         let under_way = |world: &Self| world.load.workload.under_way() + world.callers.under_way();
         // A request that waits behind others of its pipeline gets a new timeout whenever one of them succeeds

@@ -435,13 +435,13 @@ fn has_all_despite(
 
 fn move_to(world: &mut World, region: &Region, nodes: &[usize]) -> Result<(), Violation> {
     let shard = region.shard.0;
+    let leader = world.await_leader(shard)?;
     let (held, wanted) = (
         world.holders(shard),
         Vec::from_iter(nodes.iter().map(|node| StoreId(*node as u64 + 1))),
     );
     let without =
         |all: &[StoreId], not: &[StoreId]| all.iter().filter(|store| !not.contains(store)).copied().collect();
-    let leader = world.await_leader(shard)?;
     world.wish(
         leader,
         shard,
