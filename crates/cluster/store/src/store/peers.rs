@@ -4,8 +4,8 @@
 //! Codes such as K3 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{
-    Answer, ForwardBody, Manage, Outcome, PeerMessage, Query, RaftEnvelope, Request, UnsplittableSet,
-    UsersMessage,
+    Answer, Feature, ForwardBody, Manage, Outcome, PeerMessage, Query, RaftEnvelope, Request,
+    UnsplittableSet, UsersMessage,
 };
 use quorate_raft::{Index, MessageBody};
 use quorate_storage::StoreId;
@@ -380,6 +380,8 @@ impl Store {
             Unsent::Request(id) => self
                 .requests
                 .forward_progressed(&mut self.host, id, times.mono_us),
+            // An older release would wait for all the time that is named below, whatever its timeout.
+            Unsent::Response(_) if self.host.peers.version(to) < Some(Feature::Admission.since()) => {}
             Unsent::Response(id) => {
                 // The request is no longer known here. A link that stands still for this long is closed.
                 let wait_ms = (SENDING_TIMEOUTS * self.host.options.election_timeout_us() / 1000) as u32;
