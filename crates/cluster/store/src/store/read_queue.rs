@@ -435,6 +435,9 @@ impl ReadQueue {
                 self.answer_in_order(context, times, first);
             }
         }
+        for turns in self.turns.values_mut() {
+            turns.drop_ended(|place| !self.reads.contains_key(place));
+        }
         self.serve_again(context, times)
     }
 

@@ -95,6 +95,12 @@ impl Turns {
         }
     }
 
+    /// Drops the waiting tasks whose reads have ended. Each holds a snapshot, and a pool that hangs would collect them
+    /// without bound while their clients retry.
+    pub(super) fn drop_ended(&mut self, has_ended: impl Fn(&ReadPlace) -> bool) {
+        self.waiting.extract(|_, ((place, _), _)| has_ended(place));
+    }
+
     /// What each client has waiting, with the place of its first read. Each task is taken to cost `rows`.
     pub(super) fn backlogs(&self, rows: u64) -> impl Iterator<Item = (ReadPlace, Backlog)> {
         self.waiting.flows().map(move |(client, tasks, _)| {

@@ -15,6 +15,7 @@ scenes! {
     a_write_during_the_job_of_a_first_look_is_a_change
     a_hold_outlasts_the_job_that_fetches_its_rows
     a_read_whose_job_hangs_ends_at_its_deadline
+    reads_that_time_out_before_their_turn_leave_no_jobs
     a_large_read_at_its_leader_outlasts_its_deadline
     a_deadline_that_is_written_during_a_search_is_found
     work_that_touches_no_rows_climbs_to_a_long_job
@@ -136,6 +137,18 @@ fn a_read_whose_job_hangs_ends_at_its_deadline(scene: &mut Scene) {
         scene.end_jobs(scene.leader, jobs);
         assert_eq!(scene.outcomes_at(client), []);
     }
+}
+
+fn reads_that_time_out_before_their_turn_leave_no_jobs(scene: &mut Scene) {
+    let leader = scene.leader;
+    let jobs = scene.while_cold(leader, |scene| {
+        (1..=100).for_each(|stream| scene.cluster.ask(leader, stream, get("a")));
+    });
+    assert!(jobs.len() < 100, "some reads wait for their turn");
+    scene.cluster.tick(101);
+    assert_eq!(scene.outcomes_at(leader).len(), 100);
+    scene.end_jobs(leader, jobs);
+    assert_eq!(scene.store().effects().jobs.len(), 0);
 }
 
 fn a_large_read_at_its_leader_outlasts_its_deadline(scene: &mut Scene) {
