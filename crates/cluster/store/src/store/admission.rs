@@ -6,7 +6,7 @@ use quorate_proto::{Feature, ForwardBody, Outcome};
 
 use super::Store;
 use crate::error::StoreError;
-use crate::model;
+use crate::model::{self, Sequencer};
 use crate::pending::cost::Cost;
 use crate::pending::fair_queue::Client;
 use crate::pending::waiters::{ForLeader, Waiter};
@@ -123,13 +123,15 @@ impl Store {
     /// Updates what operators are told of the waiting work.
     pub(super) fn saturation_tick(&mut self, now_us: u64) {
         let mut backlogs = Vec::from_iter(self.read_queue.backlogs(&self.host));
-        for replica in self
-            .shards
-            .awake()
-            .filter(|replica| !replica.admission.is_empty())
-        {
+        for replica in self.shards.awake() {
             let shard = replica.descriptor().shard;
-            backlogs.extend(replica.admission.backlogs().map(|backlog| (shard, backlog)));
+            let behind_script = replica
+                .model
+                .sequencer()
+                .into_iter()
+                .flat_map(Sequencer::backlogs);
+            let all = replica.admission.backlogs().chain(behind_script);
+            backlogs.extend(all.map(|backlog| (shard, backlog)));
         }
         self.saturations.update(backlogs, now_us);
     }

@@ -233,4 +233,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         original: "None if is_storing || `is_being_created`",
         replacement: "false",
     },
+    Mutant {
+        area: "overload",
+        name: "waiting-for-a-script-is-no-saturation",
+        breaks: "operators see nothing of one connection that pipelines long scripts",
+        suite: "admission",
+        check: "a saturated shard names its clients",
+        file: "crates/cluster/store/src/model/redis/sequencer.rs",
+        original: "_ => `backlogs`, } }",
+        replacement: "Vec::new()",
+    },
 ];

@@ -23,6 +23,7 @@
 //! Codes such as O4 name rules in `docs/internals/rules.md`.
 
 use quorate_model_redis::cross_shard::locks::may_use_undeclared_keys;
+use quorate_model_redis::scripts::gathered;
 use quorate_model_redis::scripts::scripted;
 use quorate_model_redis::watches::Watches;
 use quorate_model_redis::{key_of_query, slots_of_query};
@@ -41,6 +42,7 @@ use super::waits::Waits;
 use super::written_keys::WrittenKeys;
 use super::yield_queue::YieldQueue;
 use crate::model::context::ShardState;
+use crate::pending::fair_queue::Backlog;
 use crate::pending::held::Held;
 use crate::pending::waiters::{PendingRead, QueuedWrite, Waiter};
 use crate::pending::waiting::{Interruption, Renew, Timeouts, Waiting};
@@ -238,6 +240,34 @@ impl Sequencer {
             }
         }
         held
+    }
+
+    /// The writes that wait for a script, with the running one, whose client is the cause. A gathered pipeline counts as its
+    /// steps, because the rest of a connection's backlog stays in that connection. Empty if a script holds up nobody.
+    pub(crate) fn backlogs(&self) -> Vec<Backlog> {
+        let Some(round) = &self.queue.running else {
+            return Vec::new();
+        };
+        let backlog_of = |queued: &QueuedWrite| {
+            let steps = (queued.op.commands()).map_or(0, |(_, run)| gathered::steps(run).count());
+            Some(Backlog {
+                client: queued.write.client?,
+                requests: steps.max(1) as u64,
+                rows: queued.write.cost.rows(),
+                since_us: queued.since_us,
+            })
+        };
+        let backlogs = Vec::from_iter(
+            round
+                .writes
+                .iter()
+                .chain(&self.queue.writes)
+                .filter_map(backlog_of),
+        );
+        match backlogs[..] {
+            [Backlog { requests: 1, .. }] => Vec::new(),
+            _ => backlogs,
+        }
     }
 
     /// Called at each tick, with the time at which the log last made progress. Blocked clients and their pops wait for a
