@@ -10,7 +10,7 @@ macro_rules! seeded_scenes {
         mod tests {
             $(#[test]
             fn $scene() {
-                (1..=quorate_testing::effort(2, 6)).try_for_each(super::$scene).unwrap();
+                (1..=quorate_testing::effort(2, 8)).try_for_each(super::$scene).unwrap();
             })+
         }
     };

@@ -41,8 +41,7 @@ fn assert_everything_is_reached(summary: &Summary) {
     assert_queues_are_judged(summary, summary.runs / 4);
     assert_transactions_are_judged(summary, summary.runs / 4);
     assert_ordered_keys_are_judged(summary, summary.runs / 6);
-    // Only a handful of these seeds shrink the limits, and not each of those overfills a session table.
-    assert_limits_are_met(summary, summary.runs / 24);
+    assert_limits_are_met(summary, summary.runs / 12);
     assert_followers_serve(summary, 500);
     assert_restores_are_compared(summary);
     let seen = summary.counts.coverage;

@@ -65,9 +65,9 @@ fn a_disk_that_stands_still_ends_the_wait_all_the_same() {
     // Behind 32 MiB, the small write is not admitted.
     for (mib, seconds, answer) in [(1, 6, LATE), (32, 18, Outcome::Late { silent: None })] {
         let (mut cluster, other) = stalled_behind(mib);
-        cluster.tick((seconds - 2) * SECOND);
+        cluster.tick((seconds - 1) * SECOND);
         assert_eq!(cluster.nodes[other].answers, [], "{mib} MiB");
-        cluster.tick(2 * SECOND);
+        cluster.tick(SECOND);
         assert_eq!(cluster.nodes[other].answers, [answer], "{mib} MiB");
     }
 }

@@ -219,7 +219,8 @@ pub(super) async fn ask_for_long_replies(mut client: Client) -> Result<(), Viola
         client.reconnect();
         let counter = beside_long_replies(&round.to_string());
         let script = vec![words!["EVAL", LONG_REPLY, "1", counter, parts]];
-        let reply = if round % 2 == 0 {
+        // A short run has only a few rounds, so the first is one that may find its answer dropped.
+        let reply = if round % 2 == 1 {
             client.attempt(&script).await
         } else {
             let script = client.under_once(script).await;
