@@ -11,7 +11,7 @@ use quorate_store::Saturation;
 type Played = Result<(), Violation>;
 
 seeded_scenes! {
-    a_pipeline_that_turns_dear_holds_up_nobody
+    a_pipeline_that_turns_costly_holds_up_nobody
     one_pipeline_of_long_scripts_saturates_its_shard
     a_key_that_grows_holds_up_nobody
     the_window_follows_the_speed_of_its_shard
@@ -196,7 +196,7 @@ impl Scene {
 }
 
 /// The estimate follows the command, and not the connection's past. Operators see who it is, for as long as it lasts.
-fn a_pipeline_that_turns_dear_holds_up_nobody(seed: u64) -> Played {
+fn a_pipeline_that_turns_costly_holds_up_nobody(seed: u64) -> Played {
     let mut scene = Scene::start(setup(seed))?;
     let load = scene.send(1, [repeated(&[INCR], 800), repeated(&[COPY], 200)].concat());
     scene.world.run_for(SECOND)?;

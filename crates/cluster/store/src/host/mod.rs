@@ -161,6 +161,12 @@ impl Host {
         self.version.in_force() >= feature.since()
     }
 
+    /// Whether a store, which may be this one, can read the messages of a feature.
+    #[inline]
+    pub(crate) fn understands(&self, store: StoreId, feature: Feature) -> bool {
+        store == self.id() || self.peers.version(store) >= Some(feature.since())
+    }
+
     pub(crate) fn send(&mut self, (to, message): (StoreId, PeerMessage)) {
         if self.worker().is_first() || self.peers.has_worker_links(to) && !is_relayed(&message) {
             self.counters.messages_sent += 1;

@@ -21,9 +21,7 @@ impl Host {
     /// Whether the request's node understands [`Outcome::Working`].
     fn can_tell(&self, waiter: &Waiter) -> bool {
         match waiter {
-            Waiter::Peer { store, .. } if *store != self.id() => {
-                self.peers.version(*store) >= Some(Feature::LargeKeys.since())
-            }
+            Waiter::Peer { store, .. } => self.understands(*store, Feature::LargeKeys),
             _ => true,
         }
     }

@@ -5,7 +5,7 @@
 //! between replicas.
 
 /// This many bytes take about as long to send, log and store as a row takes to read.
-const BYTES_PER_ROW: usize = 64;
+const WRITTEN_BYTES_PER_ROW: usize = 64;
 
 /// The cost of routing, logging and answering any write.
 const ROWS_MIN: u32 = 4;
@@ -26,7 +26,7 @@ pub(crate) struct Demand {
     pub(crate) kind: u32,
     /// The work to expect until a request of this kind has been measured.
     pub(crate) guessed_rows: u64,
-    /// The least work to expect, for a kind that may turn dear without any sign.
+    /// The least work to expect, for a kind that may turn costly without any sign.
     pub(crate) rows_min: u64,
     pub(crate) bytes: usize,
 }
@@ -45,7 +45,7 @@ impl Cost {
     pub(crate) fn of_bytes(bytes: usize) -> Self {
         Self {
             kind: 0,
-            rows: ROWS_MIN + (bytes / BYTES_PER_ROW) as u32,
+            rows: ROWS_MIN + (bytes / WRITTEN_BYTES_PER_ROW) as u32,
         }
     }
 

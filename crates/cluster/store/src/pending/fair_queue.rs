@@ -2,7 +2,7 @@
 //!
 //! Each client's items keep their order. Among the clients, the next is the one whose first item would end soonest if all
 //! were served at once at equal rates. That ideal server is simulated in *virtual time*, which is the service that each
-//! waiting client has had. So a cheap request passes the backlogs of others, and a dear one is not starved.
+//! waiting client has had. So a cheap request passes the backlogs of others, and a costly one is not starved.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
@@ -13,7 +13,7 @@ use quorate_storage::StoreId;
 const STEPS: u64 = 1 << 12;
 
 /// The ideal server works for at most this many clients for each that really waits. Otherwise a stream of new connections
-/// would pile up there, and slow down virtual time until a dear item starves.
+/// would pile up there, and slow down virtual time until a costly item starves.
 const CLIENTS_PER_WAITING: usize = 4;
 
 /// A connection at one of the cluster's stores.
@@ -198,13 +198,13 @@ mod tests {
     }
 
     #[test]
-    fn a_cheap_request_goes_ahead_of_backlogs_and_of_many_dear_single_requests() {
+    fn a_cheap_request_goes_ahead_of_backlogs_and_of_many_costly_single_requests() {
         for depth in [1, 50] {
             let mut queue = FairQueue::default();
             (1..=100).for_each(|client| (0..depth).for_each(|_| push(&mut queue, (client, 60_000))));
             for _ in 0..1_000 {
-                let dear = pop(&mut queue);
-                push(&mut queue, dear);
+                let costly = pop(&mut queue);
+                push(&mut queue, costly);
                 push(&mut queue, (0, 5));
                 assert_eq!(pop(&mut queue), (0, 5));
             }

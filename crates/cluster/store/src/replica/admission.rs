@@ -37,7 +37,7 @@ impl Replica {
         self.window.rows().min(host.options.admitted_rows_max)
     }
 
-    /// Whether the window has room. It then admits a request of any cost, so that none is too dear for it.
+    /// Whether the window has room. It then admits a request of any cost, so that none is too costly for it.
     #[inline]
     fn has_room(&self, host: &Host) -> bool {
         self.log_rows() + self.admission.held.ahead_rows() < self.window_rows(host)
@@ -111,7 +111,7 @@ impl Replica {
         if queue.paced.0 != host.ticks() {
             queue.paced = (host.ticks(), 0);
         }
-        // A9
+        // A9: while the leader waits for its majority, only writes that fit into this tick's allowance pass.
         let rows_max = (window_rows / PACED_DIVISOR).saturating_sub(queue.paced.1);
         let is_cheap = |(first, assumed_rows): (&Queued, u64)| {
             assumed_rows <= rows_max && estimate(host, shard, &first.request.body).rows() <= rows_max

@@ -101,7 +101,7 @@ impl Replica {
     }
 
     fn report(&self, host: &mut Host, to: StoreId, idle_us: u64) {
-        if host.peers.version(to) >= Some(Feature::Admission.since()) {
+        if host.understands(to, Feature::Admission) {
             let report = CatchingUp {
                 shard: self.descriptor.shard,
                 applied: self.applied.index,

@@ -167,7 +167,7 @@ impl Requests {
     }
 
     /// Fails a request whose last attempt was not applied. The outcome is unknown if an earlier attempt may have been.
-    fn refuse(&mut self, host: &mut Host, routed: &Routed, refusal: Refusal) {
+    pub(super) fn refuse(&mut self, host: &mut Host, routed: &Routed, refusal: Refusal) {
         let outcome = routed
             .unsure
             .map_or(ClientOutcome::NotApplied(refusal), ClientOutcome::Unknown);

@@ -7,7 +7,7 @@ use quorate_storage::StoreId;
 
 use super::forward_windows::counted_bytes;
 use super::gateway::{Forward, Requests};
-use crate::api::{ClientOutcome, Refusal};
+use crate::api::Refusal;
 use crate::host::Host;
 use crate::host::pending_actions::RequestEvent;
 use crate::pending::routed::Routed;
@@ -86,9 +86,7 @@ impl Requests {
             } else if !is_too_late(host, times, &forward.routed) {
                 send(host, times, id, forward, unsent);
             } else if let Some(Forward { routed, .. }) = self.take_forward(id) {
-                let outcome = (routed.unsure)
-                    .map_or(ClientOutcome::NotApplied(Refusal::Behind), ClientOutcome::Unknown);
-                self.conclude(host, &routed, outcome);
+                self.refuse(host, &routed, Refusal::Behind);
             }
         }
     }
@@ -114,7 +112,7 @@ impl Requests {
             let mut left_us =
                 1000 * u64::from(left_ms) + routed.reserve_us(host.options.election_timeout_us());
             // A store that is still sending the answer has forgotten the timeout. Older releases grant time in advance.
-            if *to == host.id() || host.peers.version(*to) >= Some(Feature::Admission.since()) {
+            if host.understands(*to, Feature::Admission) {
                 left_us = left_us.min(routed.deadline.timeout_us());
             }
             let until_us = now_us + left_us;
@@ -197,7 +195,7 @@ fn send(host: &mut Host, times: Times, id: u64, forward: &Forward, (epoch, in_or
         routed.reserve_us(host.options.election_timeout_us())
     };
     host.counters.forwards += u64::from(!is_here);
-    let takes_turns = is_here || host.peers.version(to) >= Some(Feature::Admission.since());
+    let takes_turns = host.understands(to, Feature::Admission);
     let request = Request {
         id,
         shard: forward.shard,

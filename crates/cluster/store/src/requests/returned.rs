@@ -42,7 +42,7 @@ pub(super) fn next_id(last: u64, queue: OrderingQueueKey) -> u64 {
 
 /// The sender's ordering queue, as far as the id of its request tells.
 fn queue_of(host: &Host, from: StoreId, id: u64) -> (StoreId, u64) {
-    let hashes = if from == host.id() || host.peers.version(from) >= Some(Feature::Admission.since()) {
+    let hashes = if host.understands(from, Feature::Admission) {
         QUEUE_HASHES
     } else {
         LEGACY_QUEUE_HASHES

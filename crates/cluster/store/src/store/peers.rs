@@ -28,9 +28,6 @@ use crate::time::Times;
 use crate::workers::notes::{Note, Path};
 use quorate_proto::Unsent;
 
-/// Election timeouts for which a request is told to wait when its response is still being sent.
-const SENDING_TIMEOUTS: u64 = 8;
-
 impl Store {
     /// Handles a new connection, and tells the other workers of it.
     pub(super) fn connected(
@@ -347,10 +344,17 @@ impl Store {
             return Ok(());
         }
         let client = match request.sender {
-            Some(sender) => sender.client.map(Some),
-            None => Some(None),
+            // A store's own request has no client.
+            Some(sender) => sender.client.map(|number| Client {
+                store: from,
+                number: Some(number),
+            }),
+            // An older release does not tell its clients apart.
+            None => Some(Client {
+                store: from,
+                number: None,
+            }),
         };
-        let client = client.map(|number| Client { store: from, number });
         let request = ForLeader {
             at,
             waiter,
@@ -380,12 +384,11 @@ impl Store {
             Unsent::Request(id) => self
                 .requests
                 .forward_progressed(&mut self.host, id, times.mono_us),
-            // An older release would wait for all the time that is named below, whatever its timeout.
-            Unsent::Response(_) if self.host.peers.version(to) < Some(Feature::Admission.since()) => {}
+            // An older release would take the time that is named below literally.
+            Unsent::Response(_) if !self.host.understands(to, Feature::Admission) => {}
             Unsent::Response(id) => {
-                // The request is no longer known here. A link that stands still for this long is closed.
-                let wait_ms = (SENDING_TIMEOUTS * self.host.options.election_timeout_us() / 1000) as u32;
-                let deadline = Deadline::new(times.mono_us, wait_ms, None);
+                // The request's timeout is no longer known here. Its node cuts this time down to it.
+                let deadline = Deadline::NEVER;
                 (self.host).tell_of_progress(&Waiter::Peer { store: to, id }, deadline, times.mono_us);
             }
             Unsent::Append(shard) => {

@@ -1,6 +1,6 @@
 //! Lets clients take turns at the threads that serve long and cold reads (A11).
 //!
-//! A thread pool runs its tasks in order, so one pipeline of dear reads would hold up everybody's. A worker therefore hands
+//! A thread pool runs its tasks in order, so one pipeline of costly reads would hold up everybody's. A worker therefore hands
 //! a pool only a few tasks at a time, and keeps the others in a fair queue. The pools already sort reads by cost, so within
 //! one each task counts the same.
 //!

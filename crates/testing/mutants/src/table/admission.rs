@@ -40,7 +40,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "overload",
         check: "a client that asks little does not wait",
         file: "crates/cluster/store/src/pending/cost.rs",
-        original: "rows: ROWS_MIN + `(bytes / BYTES_PER_ROW) as u32`",
+        original: "rows: ROWS_MIN + `(bytes / WRITTEN_BYTES_PER_ROW) as u32`",
         replacement: "0",
     },
     Mutant {

@@ -397,7 +397,7 @@ impl Node {
             let drawn_us = self.script_rng.range_log(least_us, most_us);
             let takes_us = match (&mut self.process, sim.plan.row_us) {
                 (Some(process), Some(row_us)) => {
-                    // Every second command of the crowd is dear.
+                    // Every second command of the crowd is costly.
                     let step_rows = sim.plan.crowd.as_ref().map_or(0, |crowd| crowd.rows / 2);
                     process.workers[worker].rounds.price(
                         number,

@@ -24,10 +24,10 @@ pub(super) fn preparation(plan: &CrowdPlan, connection: usize) -> Words {
     command
 }
 
-/// A connection's pipeline. Each dear command is followed by an `INCR` in its slot, whose replies show the order.
+/// A connection's pipeline. Each costly command is followed by an `INCR` in its slot, whose replies show the order.
 pub(super) fn pipeline(plan: &CrowdPlan, connection: usize) -> Vec<Words> {
     let (tag, other) = (tag(connection), tag(connection + 1));
-    let dear = match plan.connections[connection] {
+    let costly = match plan.connections[connection] {
         Heavy::Copies => words(&format!("copy {tag}set {tag}copy replace")),
         Heavy::Values => words(&format!(
             "set {tag}value {}",
@@ -47,7 +47,7 @@ pub(super) fn pipeline(plan: &CrowdPlan, connection: usize) -> Vec<Words> {
         Heavy::Reads => (plan.depth as usize, 1),
         _ => (1, plan.depth as usize),
     };
-    let mut commands = vec![dear; run];
+    let mut commands = vec![costly; run];
     commands.push(count);
     std::iter::repeat_n(commands, runs).flatten().collect()
 }

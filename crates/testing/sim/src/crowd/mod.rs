@@ -1,6 +1,6 @@
 //! Workload and checks for overload (rules A6 to A11 and O5 in `docs/internals/rules.md`).
 //!
-//! Each connection of the *crowd* sends one long pipeline of dear commands. Meanwhile a *neighbor* on each node sets and
+//! Each connection of the *crowd* sends one long pipeline of costly commands. Meanwhile a *neighbor* on each node sets and
 //! gets other keys, one at a time. Without faults, no command may fail, and no neighbor may wait for the crowd's backlog.
 //! With faults or without, the writes of a connection keep their order.
 

@@ -12,7 +12,7 @@ use crate::rng::Rng;
 pub(crate) const ROW_BYTES: u64 = 64;
 
 impl Plan {
-    /// Adds the crowd, and makes its work dear.
+    /// Adds the crowd, and makes its work costly.
     pub(super) fn overload(&mut self, seed: u64, options: &Options) {
         let mut rng = Rng::new(seed ^ 0x0FE2_10AD);
         let (row_us, rows) = (rng.range(60, 150), rng.range(150, 300));

@@ -182,7 +182,7 @@ pub struct TransactionPlan {
     pub limits: ClientLimits,
 }
 
-/// A kind of command that is dear for the cluster.
+/// A kind of command that is costly for the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Heavy {
     /// `COPY` of a large set: a short entry that takes long to apply, at every replica.
@@ -213,7 +213,7 @@ impl Heavy {
 pub struct CrowdPlan {
     /// What each connection sends.
     pub connections: Vec<Heavy>,
-    /// The dear commands in each connection's pipeline.
+    /// The costly commands in each connection's pipeline.
     pub depth: u64,
     /// The size of each such command's work, in rows.
     pub rows: u64,
