@@ -37,7 +37,7 @@ fn the_log_stays_small_in_a_long_run() {
     for _ in 0..200 {
         churn(&mut log, &mut batches, 10);
         most = most.max(log.bytes_on_disk());
-        files = files.max(large_files(&disk).len());
+        files = files.max(disk.visible().len());
     }
     assert!(most <= 3 * SEGMENT, "{most} bytes");
     assert!(
@@ -65,9 +65,9 @@ fn a_log_at_rest_takes_the_same_space_wherever_the_load_ended() {
         commit(&mut log, [tombstone(2, 2)]);
         let mut batches = Vec::new();
         churn(&mut log, &mut batches, rounds);
-        most = most.max(large_files(&disk).len());
+        most = most.max(disk.visible().len());
         log.rest().unwrap();
-        assert_eq!(large_files(&disk).len(), 3, "after {rounds} rounds");
+        assert_eq!(disk.visible().len(), 3, "after {rounds} rounds");
         churn(&mut log, &mut batches, 30);
         let found = model_of(&open(&disk, SEGMENT).1);
         assert_eq!(found[&ShardId(1)], model_after(&batches)[&ShardId(1)]);
@@ -80,11 +80,7 @@ fn a_log_at_rest_takes_the_same_space_wherever_the_load_ended() {
 fn a_log_at_rest_keeps_no_file_that_was_half_filled() {
     let disk = SimDisk::new(1);
     let (mut log, _) = open(&disk, SEGMENT);
-    let is_filling = || {
-        large_files(&disk)
-            .values()
-            .any(|file| (file.len() as u64) < SEGMENT)
-    };
+    let is_filling = || disk.visible().values().any(|file| (file.len() as u64) < SEGMENT);
     let mut first = 1;
     while log.bytes_on_disk() < 2 * SEGMENT || !is_filling() {
         assert!(first < 1_000, "no file is filled");
@@ -273,7 +269,7 @@ fn a_process_that_keeps_crashing_does_not_pile_up_segments() {
         drop(log);
         disk.process_kill();
     }
-    let files = large_files(&disk);
+    let files = disk.visible();
     assert!(files.len() <= 10, "{:?}", files.keys());
 }
 
@@ -465,6 +461,6 @@ fn a_new_segment_is_filled_in_steps_and_writes_go_on_between_them() {
             model_after(&batches),
             "{writes}"
         );
-        assert!(large_files(&disk).len() <= 4, "{:?}", disk.visible().keys());
+        assert!(disk.visible().len() <= 4, "{:?}", disk.visible().keys());
     }
 }

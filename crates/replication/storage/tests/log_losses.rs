@@ -1,14 +1,18 @@
-//! P10: the loss of a file with records is noticed, and a crash is never taken for one.
+//! P10: the loss of records with a file, or with its end, is noticed, and a crash is never taken for one.
+
+use std::collections::BTreeMap;
 
 use quorate_storage::ShardId;
 use quorate_storage::disk::{Disk, SimDisk};
-use quorate_storage::log::{LogError, MANIFEST, OpenError, RaftLog, exists};
+use quorate_storage::log::{LogError, MANIFEST, OpenError, RaftLog, exists, vouched};
 
 use crate::log_common::{
     append, batch, commit, compact, hard_state, identity, newest_segment, open, options,
 };
 
 const SEGMENT: u64 = 4096;
+/// Where a segment has the first copy of the log's bounds.
+const BOUNDS_AT: usize = 544;
 const ENTRIES_PER_BATCH: u64 = 10;
 
 /// Creates, rotates, collects and reopens a log. `acknowledged` is the last index that was reported as synced.
@@ -44,12 +48,38 @@ fn write_next(log: &mut RaftLog<SimDisk>, last: &mut u64) -> Result<(), LogError
     Ok(())
 }
 
-fn copy_without(disk: &SimDisk, lost: &str) -> SimDisk {
-    let copy = SimDisk::new(1);
-    for (name, content) in disk.visible().iter().filter(|(name, _)| *name != lost) {
-        copy.write_at(&copy.create(name, 0).unwrap(), 0, content).unwrap();
+type Files = BTreeMap<String, Vec<u8>>;
+
+fn disk_with(files: &Files) -> SimDisk {
+    let disk = SimDisk::new(1);
+    for (name, content) in files {
+        disk.write_at(&disk.create(name, 0).unwrap(), 0, content).unwrap();
     }
-    copy
+    disk
+}
+
+/// What may be left of `files`: each of their subsets, and all of them with one cut short.
+fn remainders(files: &Files) -> Vec<Files> {
+    let subset = |mask: u32| {
+        let kept = files.iter().enumerate().filter(|(n, _)| mask >> n & 1 == 1);
+        kept.map(|(_, (name, content))| (name.clone(), content.clone()))
+            .collect()
+    };
+    let mut remainders: Vec<Files> = (0..1 << files.len()).map(subset).collect();
+    for (name, content) in files {
+        // These two offsets are between frames, where a cut leaves no part of one.
+        let frames = vouched(content);
+        let ends = [frames.start, frames.end].map(|end| end as usize);
+        for len in ends
+            .into_iter()
+            .chain([content.len() / 2, content.len().saturating_sub(1)])
+        {
+            let mut rest = files.clone();
+            rest.insert(name.clone(), content[..len].to_vec());
+            remainders.push(rest);
+        }
+    }
+    remainders
 }
 
 fn is_whole(disk: &SimDisk, acknowledged: u64) -> bool {
@@ -61,11 +91,11 @@ fn is_whole(disk: &SimDisk, acknowledged: u64) -> bool {
 }
 
 #[test]
-fn p10_after_a_crash_at_any_step_the_loss_of_any_file_is_noticed_or_harmless() {
-    lose_each_file_at_each_step();
+fn p10_after_a_crash_at_any_step_the_loss_of_any_files_is_noticed_or_harmless() {
+    lose_files_at_each_step();
 }
 
-pub(crate) fn lose_each_file_at_each_step() {
+pub(crate) fn lose_files_at_each_step() {
     let (mut refused, mut gone, mut harmless) = (0, 0, 0);
     for round in 2.. {
         let (disk, mut acknowledged) = (SimDisk::new(round), 0);
@@ -82,20 +112,25 @@ pub(crate) fn lose_each_file_at_each_step() {
             matches!(found, Ok(is_there) if is_there || acknowledged == 0),
             "a crash is no loss\nround {round}: {found:?}"
         );
-        for lost in disk.list().unwrap() {
-            let rest = copy_without(&disk, &lost);
+        for files in remainders(&disk.visible()) {
+            let rest = disk_with(&files);
+            let left = BTreeMap::from_iter(files.iter().map(|(name, content)| (name, content.len())));
             match exists(&rest, &identity()) {
                 Ok(true) => {
                     assert!(
                         is_whole(&rest, acknowledged),
-                        "a lost segment is noticed\nround {round}: {lost}"
+                        "a lost segment is noticed\nround {round}: {left:?}"
                     );
                     harmless += 1;
                 }
                 Ok(false) => gone += 1,
                 Err(error) => {
-                    assert!(error.to_string().contains("is missing"), "{error}");
-                    assert!(lost.starts_with("raft-"), "{lost}: {error}");
+                    let (text, causes) = (error.to_string(), ["is missing", "is cut short", "is shorter"]);
+                    assert!(causes.iter().any(|cause| text.contains(cause)), "{text}");
+                    let is_hit = |(name, content): (&String, &Vec<u8>)| {
+                        name.starts_with("raft-") && files.get(name) != Some(content)
+                    };
+                    assert!(disk.visible().iter().any(is_hit), "{left:?}: {text}");
                     refused += 1;
                 }
             }
@@ -119,8 +154,10 @@ fn p10_a_log_that_lacks_a_segment_stays_untouched_until_that_is_put_back() {
     let mut segments = disk.list().unwrap();
     segments.retain(|name| name.starts_with("raft-"));
     assert!(segments.len() >= 3);
-    // One copy of the manifest's record is enough.
-    disk.flip_bit(MANIFEST, 8 * 512);
+    // One copy of the bounds is enough.
+    segments
+        .iter()
+        .for_each(|name| disk.flip_bit(name, 8 * BOUNDS_AT as u64));
     for name in segments {
         disk.rename(&name, "away").unwrap();
         let before = disk.visible();
@@ -135,15 +172,59 @@ fn p10_a_log_that_lacks_a_segment_stays_untouched_until_that_is_put_back() {
     assert!(is_whole(&disk, 150));
 }
 
-/// Releases up to 0.1.3 remove each spare that is shorter than a segment, as this one does.
 #[test]
-fn p10_an_earlier_release_removes_the_manifest_and_the_next_start_writes_it_again() {
-    let (disk, mut acknowledged) = (SimDisk::new(1), 0);
-    work(&disk, &mut acknowledged).unwrap();
-    let ordinary = MANIFEST.replace("-0", "-1");
-    disk.rename(MANIFEST, &ordinary).unwrap();
-    assert!(is_whole(&disk, acknowledged));
-    assert!(!disk.visible().contains_key(&ordinary));
-    disk.remove(&newest_segment(&disk)).unwrap();
-    assert!(exists(&disk, &identity()).is_err());
+fn p10_a_segment_that_was_made_for_one_large_batch_is_refused_if_it_is_cut_short() {
+    let disk = SimDisk::new(1);
+    let (mut log, _) = open(&disk, SEGMENT);
+    let large = batch([append(1, 1, 500, 1)]);
+    while !log.write_in_steps(&large).unwrap() {}
+    log.sync().unwrap();
+    let name = newest_segment(&disk);
+    let len = disk.visible()[&name].len() as u64;
+    assert!(len > SEGMENT);
+    disk.cut(&name, len - 1);
+    let error = exists(&disk, &identity()).unwrap_err().to_string();
+    assert!(error.starts_with(&format!("{name}: is cut short")), "{error}");
+}
+
+/// A log of three segments or more as release 0.1.4 writes it: the bounds are in a manifest, and no header has a length.
+fn log_with_a_manifest() -> (Files, Vec<String>) {
+    let disk = SimDisk::new(1);
+    let (mut log, _) = open(&disk, SEGMENT);
+    commit(&mut log, [hard_state(2, 20, 7, 0)]);
+    for first in (1..150).step_by(10) {
+        commit(&mut log, [append(1, first, 10, 1)]);
+    }
+    let mut files = disk.visible();
+    for content in files.values_mut() {
+        content[64..72].fill(0);
+        let crc = crc32c::crc32c_append(crc32c::crc32c(&content[..12]), &content[16..512]);
+        content[12..16].copy_from_slice(&crc.to_le_bytes());
+        content[BOUNDS_AT..1024].fill(0);
+    }
+    let segments = Vec::from_iter(files.keys().cloned());
+    assert!(segments.len() >= 3);
+    let mut record = [1, segments.len() as u64].map(u64::to_le_bytes).concat();
+    record.extend(crc32c::crc32c(&record).to_le_bytes());
+    files.insert(MANIFEST.into(), [vec![0; 512], record.repeat(2)].concat());
+    (files, segments)
+}
+
+#[test]
+fn p10_the_manifest_of_an_earlier_release_counts_until_the_segments_have_the_bounds() {
+    let (files, segments) = log_with_a_manifest();
+    for lost in &segments {
+        let disk = disk_with(&files);
+        disk.remove(lost).unwrap();
+        assert!(exists(&disk, &identity()).is_err(), "{lost}");
+    }
+    let disk = disk_with(&files);
+    assert!(is_whole(&disk, 150));
+    assert!(!disk.durable().contains_key(MANIFEST));
+    let mut segments = disk.list().unwrap();
+    segments.retain(|name| name.starts_with("raft-"));
+    for lost in segments[1..].iter().rev() {
+        disk.remove(lost).unwrap();
+        assert!(exists(&disk, &identity()).is_err(), "{lost}");
+    }
 }

@@ -401,7 +401,7 @@ fn p8_every_file_begins_with_magic_version_and_identity() {
     maintain_all(&mut log);
     let files = disk.visible();
     assert!(
-        large_files(&disk).keys().any(|name| name.starts_with("spare-")),
+        disk.visible().keys().any(|name| name.starts_with("spare-")),
         "no spare to look at"
     );
     for (name, bytes) in files {

@@ -242,6 +242,16 @@ impl SimDisk {
         }
     }
 
+    /// Shortens a file to `len` bytes, durably.
+    pub fn cut(&self, name: &str, len: u64) {
+        let mut inner = self.lock();
+        let id = inner.names.get(name).copied();
+        if let Some(file) = id.and_then(|id| inner.files.get_mut(&id)) {
+            file.durable.truncate(len as usize);
+            file.cache.truncate(len as usize);
+        }
+    }
+
     /// How many times each kind of operation was called so far.
     pub fn counts(&self) -> Counts {
         self.lock().counts

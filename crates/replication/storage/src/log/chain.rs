@@ -1,24 +1,24 @@
-//! Finds the segments of a log, and checks that none is missing (P10). Nothing here changes a file.
+//! Finds the segments of a log, and checks that none is missing or cut short (P10). Nothing here changes a file.
 //!
-//! Each segment's begin record links it to the previous one, forming a chain. The manifest says how far the chain must
-//! reach at both ends.
+//! Each segment's begin record links it to the previous one, forming a chain. The newest segment says how far the
+//! chain must reach at both ends.
 //!
 //! Codes such as P10 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use super::OpenError;
+use super::bounds::{Bounds, MANIFEST};
 use super::frame::{self, FIXED_LEN};
-use super::manifest::{Bounds, MANIFEST};
 use super::recover::{damaged, io_at};
-use super::segment::{self, BEGIN_AT, BEGIN_LEN, Begin, FRAMES_AT, HEADER_LEN, Kind};
+use super::segment::{self, BEGIN_AT, BEGIN_LEN, Begin, FRAMES_AT, HEADER_LEN, Header, Kind};
 use crate::Identity;
 use crate::disk::Disk;
 
 /// Whether a directory holds a log. Opening creates one, so whoever knows that there must be one has to ask first.
 ///
 /// # Errors
-/// As [`RaftLog::open`](super::RaftLog::open), in particular if only some segments are left.
+/// As [`RaftLog::open`](super::RaftLog::open), in particular if only some segments are left, or only a part of one.
 pub fn exists(disk: &impl Disk, identity: &Identity) -> Result<bool, OpenError> {
     Ok(!Chain::find(disk, identity)?.segments.is_empty())
 }
@@ -29,7 +29,10 @@ pub(super) struct Found<F> {
     pub(super) sequence: u64,
     pub(super) file: F,
     pub(super) len: u64,
+    /// The length that it was made with, if its header has that.
+    whole_len: Option<u64>,
     begin: Option<Begin>,
+    bounds: Option<Bounds>,
 }
 
 impl<F> Found<F> {
@@ -47,14 +50,34 @@ impl<F> Found<F> {
         let (mut header, mut begin) = ([0; HEADER_LEN], [0; BEGIN_LEN]);
         disk.read_at(&file, 0, &mut header).map_err(io_at(name))?;
         disk.read_at(&file, BEGIN_AT, &mut begin).map_err(io_at(name))?;
-        let sequence = segment::decode_header(&header, identity, name)?;
-        let begin = segment::decode_begin(&begin, sequence);
+        let Header {
+            sequence,
+            len: whole_len,
+        } = segment::decode_header(&header, identity, name)?;
+        let bounds = Bounds::of_segment(&begin, sequence);
+        // A release that records the length writes the bounds with the begin record. Without them that write is torn.
+        let begin =
+            segment::decode_begin(&begin, sequence).filter(|_| bounds.is_some() || whole_len.is_none());
         Ok(Self {
             sequence,
             file,
             len,
+            whole_len,
             begin,
+            bounds,
         })
+    }
+
+    /// Checks that the file reaches to `end`. Replay would take an earlier end of the file for the end of its records.
+    fn check_len(&self, end: u64) -> Result<(), OpenError> {
+        if self.len >= end {
+            return Ok(());
+        }
+        let reason = format!(
+            "is cut short: it has {} bytes, and needs {end}; put a whole copy back, or see docs/repair.md",
+            self.len
+        );
+        Err(damaged(&segment::name(self.sequence), &reason))
     }
 }
 
@@ -71,20 +94,24 @@ impl<F> Chain<F> {
     /// Follows the begin records from the newest begun segment backwards; the rest is unused.
     pub(super) fn find(disk: &impl Disk<File = F>, identity: &Identity) -> Result<Self, OpenError> {
         let mut found = open_segments(disk, identity)?;
-        let bounds = Bounds::read(disk).map_err(io_at(MANIFEST))?;
+        let mut bounds = Bounds::of_manifest(disk).map_err(io_at(MANIFEST))?;
         let known = found.keys().copied().chain(bounds.map(|bounds| bounds.newest));
         let last_sequence = known.max().unwrap_or(0);
         let mut segments = VecDeque::new();
         let mut unused = Vec::new();
         while let Some((sequence, segment)) = found.pop_last() {
             if let Some(begin) = segment.begin {
+                bounds = bounds.or(segment.bounds);
                 if let Some(bounds) = bounds.filter(|bounds| sequence < bounds.newest) {
                     return Err(missing(bounds.newest, sequence));
                 }
+                segment.check_len(segment.whole_len.unwrap_or(begin.synced))?;
                 segments.push_front((segment, begin));
                 break;
             }
-            if bounds.is_some_and(|bounds| bounds.newest == sequence) || frames_know_begin(disk, &segment)? {
+            let was_begun =
+                segment.bounds.is_some() || bounds.is_some_and(|bounds| bounds.newest == sequence);
+            if was_begun || frames_know_begin(disk, &segment)? {
                 return Err(damaged_begin(sequence));
             }
             unused.push(segment);
@@ -92,7 +119,7 @@ impl<F> Chain<F> {
         while let Some((front, begin)) = segments.front() {
             let before = begin.link.sequence;
             let Some(segment) = found.remove(&before) else {
-                // Segments are freed oldest first, so an older one proves the loss even without a manifest.
+                // Segments are freed oldest first, so an older one proves the loss even without bounds.
                 if let Some((older, _)) = found.range(..before).next_back() {
                     return Err(missing(before, *older));
                 }
@@ -102,6 +129,7 @@ impl<F> Chain<F> {
                 break;
             };
             debug_assert!(before < front.sequence);
+            segment.check_len(begin.link.end)?;
             let begin = segment.begin.ok_or_else(|| damaged_begin(before))?;
             segments.push_front((segment, begin));
         }

@@ -135,7 +135,7 @@ impl<D: Disk> RaftLog<D> {
             sequence, file, len, ..
         }) = self.segments.pop_front()
         {
-            self.update_manifest()?;
+            self.record_bounds()?;
             self.pool.retire(sequence, file, len)?;
         }
         Ok(true)

@@ -11,7 +11,7 @@
 //! | --- | --- |
 //! | `raft_log`, `encoder`, `large_batch` | writing |
 //! | `recover`, `scan`, `replay`, `entries` | crash recovery |
-//! | `chain`, `manifest` | which segments a log has, and whether one was lost |
+//! | `chain`, `bounds` | which segments a log has, and whether one was lost |
 //! | `set`, `adopt` | the logs of several workers, and changing their number |
 //! | `gc`, `pool`, `index` | garbage collection; preallocating and recycling segments; which records are live |
 //! | `frame`, `op`, `segment` | the file format, drawn in `docs/internals/formats-log.md` |
@@ -25,6 +25,7 @@ use quorate_raft::{Entry, HardState, Index, ReplicaId, Term};
 use crate::ShardId;
 
 mod adopt;
+mod bounds;
 mod chain;
 mod encoder;
 mod entries;
@@ -32,7 +33,6 @@ mod frame;
 mod gc;
 mod index;
 mod large_batch;
-mod manifest;
 mod op;
 mod pool;
 mod raft_log;
@@ -42,8 +42,8 @@ mod scan;
 mod segment;
 mod set;
 
+pub use bounds::MANIFEST;
 pub use chain::exists;
-pub use manifest::MANIFEST;
 pub use raft_log::RaftLog;
 pub use scan::vouched;
 pub use set::{LogSet, OpenLog};

@@ -119,7 +119,7 @@ impl<D: Disk> Pool<D> {
         sequence: u64,
         len: u64,
     ) -> Result<Prepared<D::File>, LogError> {
-        let header = segment::encode_header(&self.identity, sequence);
+        let header = segment::encode_header(&self.identity, sequence, len);
         self.disk
             .write_at(&file, 0, &header)
             .map_err(at(&old_name, "writing the header"))?;
@@ -134,12 +134,15 @@ impl<D: Disk> Pool<D> {
         Ok(Prepared { sequence, file, len })
     }
 
-    /// Creates an oversized segment for one large batch. It is not zero-filled, because the batch fills it. Durable on
-    /// return.
+    /// Creates an oversized segment for one large batch. It is not zero-filled, because the batch fills it. But it has
+    /// its whole length from the start, so that recovery can tell if it was cut short (P10). Durable on return.
     pub(super) fn prepare_oversized(&mut self, len: u64) -> Result<Prepared<D::File>, LogError> {
         let sequence = self.next_sequence;
         self.next_sequence += 1;
         let spare = self.create(segment::spare_name(sequence), FRAMES_AT)?;
+        if let Err(source) = self.disk.write_at(&spare.file, len - 1, &[0]) {
+            return Err(self.failed_to_allocate(spare.name, source));
+        }
         self.name(spare, sequence, len)
     }
 

@@ -6,11 +6,11 @@
 use std::collections::VecDeque;
 use std::io;
 
+use super::bounds::Bounds;
 use super::encoder::Encoder;
 use super::gc::Pass;
 use super::index::{LogIndex, Place};
 use super::large_batch::LargeBatch;
-use super::manifest::{Bounds, Manifest};
 use super::pool::{Pool, Prepared};
 use super::segment::{self, BEGIN_AT, BEGIN_LEN, Begin, FRAMES_AT, Link, Segment};
 use super::{LogBatch, LogError, LogOp, LogOptions, OpenError, Recovered, recover};
@@ -27,10 +27,11 @@ const BLOCK_BYTES: u64 = 4096;
 /// - After an error nothing more is written, synced or freed (P2).
 /// - Segments are freed oldest first, so a record never outlives the one that made it obsolete, and only when all
 ///   writes are synced.
-/// - The manifest covers every segment with records that were reported as synced, until it is freed (P10).
+/// - The recorded bounds cover every segment with records that were reported as synced, until it is freed (P10).
 pub struct RaftLog<D: Disk> {
     pub(super) pool: Pool<D>,
-    pub(super) manifest: Manifest<D::File>,
+    /// The bounds that are durable in the segments.
+    pub(super) bounds: Bounds,
     pub(super) index: LogIndex,
     /// In order; the last one is written to. Never empty.
     pub(super) segments: VecDeque<Segment<D::File>>,
@@ -80,7 +81,7 @@ impl<D: Disk> RaftLog<D> {
     /// Makes all that was written durable. After an error every further call fails (P2).
     pub fn sync(&mut self) -> Result<(), LogError> {
         self.check_usable()?;
-        let result = self.sync_current().and_then(|()| self.update_manifest());
+        let result = self.sync_current().and_then(|()| self.record_bounds());
         self.poison_on_error(result)
     }
 
@@ -268,7 +269,7 @@ impl<D: Disk> RaftLog<D> {
             link: current.link,
             synced: 0,
         };
-        segment::encode_begin(&begin, current.sequence)
+        segment::encode_begin(&begin, current.sequence, self.segments[0].sequence)
     }
 
     pub(super) fn is_synced(&self) -> bool {
@@ -293,15 +294,6 @@ impl<D: Disk> RaftLog<D> {
     /// The segments whose begin records are durable: all, or all but the current one.
     pub(super) fn durable_segments(&self) -> usize {
         self.segments.len() - usize::from(self.synced == 0)
-    }
-
-    /// Records the ends of the chain, if they have changed (P10).
-    pub(super) fn update_manifest(&mut self) -> Result<(), LogError> {
-        let bounds = Bounds {
-            oldest: self.segments[0].sequence,
-            newest: self.segments[self.durable_segments() - 1].sequence,
-        };
-        self.manifest.record(&self.pool.disk, bounds)
     }
 
     pub(super) fn check_usable(&self) -> Result<(), LogError> {

@@ -14,11 +14,11 @@
 use std::collections::VecDeque;
 use std::io;
 
+use super::bounds::{self, Bounds};
 use super::chain::{Chain, Found};
 use super::encoder::Encoder;
 use super::frame::{self, Frame};
 use super::index::{LogIndex, ShardState};
-use super::manifest::{Bounds, MANIFEST, Manifest};
 use super::pool::{Pool, SEGMENT_BYTES_MIN, Spare};
 use super::raft_log::RaftLog;
 use super::replay::Replay;
@@ -55,7 +55,6 @@ pub(super) fn open<D: Disk>(
         next_sequence: last_sequence.saturating_add(1),
     };
     collect_spares(&mut pool)?;
-    let mut manifest = Manifest::open(&pool.disk, &identity).map_err(io_at(MANIFEST))?;
     // Spares are overwritten, so the renames that made them spares have to be durable first.
     pool.disk.sync_dir().map_err(io_at("the directory"))?;
 
@@ -95,29 +94,16 @@ pub(super) fn open<D: Disk>(
     if replay.has_new_damage() {
         account_for_damage(&mut replay, &mut content, sequence)?;
     }
-    let segment = begin_segment(&mut pool, &content, newest.link)?;
-    let synced = segment.end;
-
-    // The new segment is durable and has everything needed from the dropped segments, so they can be retired.
     segments.extend(newest.kept);
+    let oldest = segments.front().map_or(sequence, |oldest| oldest.sequence);
+    let segment = begin_segment(&mut pool, &content, newest.link, oldest)?;
+    let synced = segment.end;
     segments.push_back(segment);
-    let bounds = Bounds {
-        oldest: segments[0].sequence,
-        newest: sequence,
-    };
-    manifest.record(&pool.disk, bounds).map_err(open_error)?;
-    let unused = unused
-        .into_iter()
-        .map(|found| (found.sequence, found.file, found.len));
-    for (sequence, file, len) in newest.dropped.into_iter().chain(unused) {
-        pool.retire(sequence, file, len).map_err(open_error)?;
-    }
-    pool.trim(pool.options.recycled_segments_max)
-        .map_err(open_error)?;
     let (index, recovered) = replay.finish();
-    let log = RaftLog {
+    let mut log = RaftLog {
         pool,
-        manifest,
+        // The bounds that the older segments show may be in the page cache only, so all of them are written again (P1).
+        bounds: Bounds { oldest, newest: 0 },
         index,
         segments,
         next: None,
@@ -131,6 +117,19 @@ pub(super) fn open<D: Disk>(
         failed: None,
         disk_full: false,
     };
+    log.record_bounds().map_err(open_error)?;
+    bounds::remove_manifest(&log.pool.disk).map_err(open_error)?;
+
+    // The new segment is durable and has everything needed from the dropped segments, so they can be retired.
+    let pool = &mut log.pool;
+    let unused = unused
+        .into_iter()
+        .map(|found| (found.sequence, found.file, found.len));
+    for (sequence, file, len) in newest.dropped.into_iter().chain(unused) {
+        pool.retire(sequence, file, len).map_err(open_error)?;
+    }
+    pool.trim(pool.options.recycled_segments_max)
+        .map_err(open_error)?;
     Ok((log, recovered))
 }
 
@@ -310,6 +309,7 @@ fn begin_segment<D: Disk>(
     pool: &mut Pool<D>,
     content: &[u8],
     link: Link,
+    oldest: u64,
 ) -> Result<Segment<D::File>, OpenError> {
     let end = FRAMES_AT + content.len() as u64;
     let prepared = pool
@@ -323,7 +323,7 @@ fn begin_segment<D: Disk>(
             .map_err(io_at(&name))?;
         pool.disk.sync(&file).map_err(io_at(&name))?;
     }
-    let begin = segment::encode_begin(&Begin { link, synced: end }, sequence);
+    let begin = segment::encode_begin(&Begin { link, synced: end }, sequence, oldest);
     pool.disk
         .write_at(&file, BEGIN_AT, &begin)
         .map_err(io_at(&name))?;

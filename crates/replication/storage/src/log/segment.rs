@@ -7,8 +7,8 @@
 //! Codes such as P8 name rules in `docs/internals/rules.md`.
 
 use super::OpenError;
+use super::bounds::{BOUNDS_AT, BOUNDS_LEN, Bounds, MANIFEST};
 use super::frame::{self, seed};
-use super::manifest::MANIFEST;
 use crate::{ClusterId, Identity, Incarnation, StoreId};
 
 const MAGIC: &[u8; 8] = b"QUORLOG\n";
@@ -25,6 +25,8 @@ pub(super) const FRAMES_AT: u64 = BEGIN_AT + BEGIN_LEN as u64;
 
 /// Where the header keeps the sequence number.
 pub(super) const SEQUENCE_AT: usize = 56;
+/// Where the header keeps the file's length.
+const LEN_AT: usize = 64;
 
 const BEGIN_MARK: u32 = u32::from_le_bytes(*b"QLbg");
 
@@ -109,8 +111,16 @@ pub(super) fn kind(file: &str) -> Kind {
     }
 }
 
+/// What a header says of its file.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Header {
+    pub(super) sequence: u64,
+    /// The file's length, which was synced with the header and never changes. `None` up to release 0.1.4.
+    pub(super) len: Option<u64>,
+}
+
 /// The header's bytes.
-pub(super) fn encode_header(identity: &Identity, sequence: u64) -> [u8; HEADER_LEN] {
+pub(super) fn encode_header(identity: &Identity, sequence: u64, len: u64) -> [u8; HEADER_LEN] {
     let mut header = [0; HEADER_LEN];
     header[..8].copy_from_slice(MAGIC);
     header[8..12].copy_from_slice(&VERSION.to_le_bytes());
@@ -118,6 +128,7 @@ pub(super) fn encode_header(identity: &Identity, sequence: u64) -> [u8; HEADER_L
     header[32..48].copy_from_slice(&identity.incarnation.0.to_le_bytes());
     header[48..56].copy_from_slice(&identity.store.0.to_le_bytes());
     header[SEQUENCE_AT..SEQUENCE_AT + 8].copy_from_slice(&sequence.to_le_bytes());
+    header[LEN_AT..LEN_AT + 8].copy_from_slice(&len.to_le_bytes());
     let crc = header_crc(&header);
     header[12..16].copy_from_slice(&crc.to_le_bytes());
     header
@@ -128,12 +139,12 @@ fn header_crc(header: &[u8; HEADER_LEN]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&header[..12]), &header[16..])
 }
 
-/// Checks a header and returns the sequence number; `file` is named in the error.
+/// Checks and reads a header; `file` is named in the error.
 pub(super) fn decode_header(
     header: &[u8; HEADER_LEN],
     identity: &Identity,
     file: &str,
-) -> Result<u64, OpenError> {
+) -> Result<Header, OpenError> {
     let damaged = |reason: &str| OpenError::Damaged {
         file: file.into(),
         reason: reason.into(),
@@ -169,7 +180,10 @@ pub(super) fn decode_header(
             expected: describe(identity),
         });
     }
-    Ok(frame::u64_at(header, SEQUENCE_AT).unwrap_or_default())
+    Ok(Header {
+        sequence: frame::u64_at(header, SEQUENCE_AT).unwrap_or_default(),
+        len: frame::u64_at(header, LEN_AT).filter(|len| *len > 0),
+    })
 }
 
 fn describe(identity: &Identity) -> String {
@@ -181,8 +195,8 @@ fn describe(identity: &Identity) -> String {
     format!("store {store} of cluster {cluster} (incarnation {incarnation})")
 }
 
-/// The begin record's bytes.
-pub(super) fn encode_begin(begin: &Begin, sequence: u64) -> [u8; BEGIN_LEN] {
+/// The sector that makes a segment the newest of its log: the begin record, and the log's bounds.
+pub(super) fn encode_begin(begin: &Begin, sequence: u64, oldest: u64) -> [u8; BEGIN_LEN] {
     let mut bytes = [0; BEGIN_LEN];
     bytes[..4].copy_from_slice(&BEGIN_MARK.to_le_bytes());
     bytes[8..16].copy_from_slice(&begin.link.sequence.to_le_bytes());
@@ -190,6 +204,11 @@ pub(super) fn encode_begin(begin: &Begin, sequence: u64) -> [u8; BEGIN_LEN] {
     bytes[24..32].copy_from_slice(&begin.synced.to_le_bytes());
     let crc = crc32c::crc32c_append(seed(sequence, BEGIN_AT), &bytes[8..32]);
     bytes[4..8].copy_from_slice(&crc.to_le_bytes());
+    let bounds = Bounds {
+        oldest,
+        newest: sequence,
+    };
+    bytes[BOUNDS_AT..BOUNDS_AT + BOUNDS_LEN].copy_from_slice(&bounds.encode(sequence));
     bytes
 }
 
@@ -236,8 +255,13 @@ mod tests {
             },
             synced: 0,
         };
-        let bytes = encode_begin(&begin, 5);
+        let bytes = encode_begin(&begin, 5, 3);
         assert_eq!(decode_begin(&bytes, 5), Some(begin));
         assert_eq!(decode_begin(&bytes, 6), None);
+        assert_eq!(
+            Bounds::of_segment(&bytes, 5),
+            Some(Bounds { oldest: 3, newest: 5 })
+        );
+        assert_eq!(Bounds::of_segment(&bytes, 6), None);
     }
 }

@@ -8,7 +8,7 @@ use quorate_raft::{
     ConfChange, ConfChangeKind, ConfChangeSingle, Entry, HardState, Index, Payload, ReplicaId, Term,
 };
 use quorate_storage::disk::{Disk, SimDisk};
-use quorate_storage::log::{LogBatch, LogOp, LogOptions, MANIFEST, RaftLog, Recovered};
+use quorate_storage::log::{LogBatch, LogOp, LogOptions, RaftLog, Recovered};
 use quorate_storage::{ClusterId, Identity, Incarnation, ShardId, StoreId};
 
 /// Busy shards are numbered below this, a straggler has this number.
@@ -235,11 +235,4 @@ pub fn newest_segment(disk: &SimDisk) -> String {
         .into_keys()
         .filter(|name| name.starts_with("raft-"));
     names.next_back().unwrap()
-}
-
-/// The segments and spares, with their contents.
-pub fn large_files(disk: &SimDisk) -> BTreeMap<String, Vec<u8>> {
-    let mut files = disk.visible();
-    files.remove(MANIFEST);
-    files
 }

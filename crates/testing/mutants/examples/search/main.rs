@@ -251,7 +251,7 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
             1 => log_set::damage_one_log(),
             2 => workers::hear_of_a_child_early(),
             3 => workers::use_an_old_worker_link(),
-            4 => log_losses::lose_each_file_at_each_step(),
+            4 => log_losses::lose_files_at_each_step(),
             _ => log_set::crash_at_each_step(),
         }),
         "admission" | "archives" | "bad-disks" | "batches" | "databases" | "key-spaces" | "locks"
