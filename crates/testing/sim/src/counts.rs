@@ -168,8 +168,10 @@ counts! {
         lost_logs: u64,
         /// Losses of all segments of one of several workers.
         lost_worker_logs: u64,
-        /// Losses of one of several segments of a log.
+        /// Losses of a part of a log, for which it was refused.
         lost_segments: u64,
+        /// Files of a log that were cut short.
+        cut_files: u64,
         /// Engines that were lost.
         lost_engines: u64,
         /// Replicas on a damaged node whose shard was made by a split.

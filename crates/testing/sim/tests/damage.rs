@@ -147,6 +147,7 @@ fn seeds_reach_damage_after_splits_and_moves() {
             seen.lost_logs,
             seen.lost_worker_logs,
             seen.lost_segments,
+            seen.cut_files,
             seen.lost_engines,
             seen.after_splits,
             seen.after_moves,

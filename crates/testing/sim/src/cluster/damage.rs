@@ -20,7 +20,7 @@ pub(crate) enum Loss {
     Log,
     /// The state engine is gone.
     Engine,
-    /// All log files of the worker that has this shard are gone. With `None`, one or all of a random worker.
+    /// All log files of the worker that has this shard are gone. With `None`, some of a random worker's are gone or cut short.
     LogFiles(Option<ShardId>),
 }
 

@@ -1,5 +1,5 @@
-//! Injects damage at rest: while a machine is down, bits of synced log records flip, or its engine, its log or
-//! single files of that are lost (P3, P10, X-10).
+//! Injects damage at rest: while a machine is down, bits of synced log records flip, its engine or its log is
+//! lost, or files of that log are removed or cut short (P3, P10, X-10).
 //!
 //! Codes such as P3 name rules in `docs/internals/rules.md`.
 
@@ -111,9 +111,9 @@ impl Faults {
         true
     }
 
-    /// Removes one file of a worker's log, or all of them. Returns whether there was one.
+    /// Removes all files of a worker's log, or removes and cuts some. Returns whether there was one.
     ///
-    /// A node refuses to start with only some segments of a log. Its operator then removes the others, as the manual
+    /// A node refuses to start with only a part of a log. Its operator then removes the rest, as the manual
     /// says. So if the loss goes unnoticed, the node starts with what is left.
     fn lose_log_files(&mut self, cluster: &mut Cluster, node: usize, shard: Option<ShardId>) -> bool {
         let (disk, identity) = (
@@ -136,20 +136,30 @@ impl Faults {
             names
         };
         let (segments, all) = (files(&["raft-"]), files(&["raft-", "spare-"]));
-        // An earlier loss may have taken the manifest, which only the next start writes again.
         if segments.is_empty() || cluster.nodes[node].damage.is_pending {
             return false;
         }
-        let lost = match self.rng.below(5) {
-            _ if shard.is_some() => all,
-            0 | 1 => all,
-            2 => vec![self.rng.pick(&all).clone()],
-            _ => vec![self.rng.pick(&segments).clone()],
-        };
-        cluster.sim.record(&[14, node as u64, lost.len() as u64], || {
-            format!("n{} loses {lost:?}", node + 1)
-        });
-        remove(&disk, &lost);
+        let loses_all = shard.is_some() || self.rng.one_in(3);
+        let chosen = self.rng.pick(&segments);
+        for (name, content) in disk.visible().iter().filter(|(name, _)| all.contains(name)) {
+            let len = if loses_all {
+                None
+            } else if name == chosen || self.rng.one_in(3) {
+                self.rng.one_in(2).then(|| self.length_after_cut(content))
+            } else {
+                continue;
+            };
+            cluster
+                .sim
+                .record(&[14, node as u64, len.unwrap_or(u64::MAX)], || {
+                    format!("n{} keeps {len:?} bytes of {name}", node + 1)
+                });
+            match len {
+                Some(len) => disk.cut(name, len),
+                None => remove(&disk, std::slice::from_ref(name)),
+            }
+            cluster.sim.counts.damage.cut_files += u64::from(len.is_some());
+        }
         let counts = &mut cluster.sim.counts.damage;
         match set.lost() {
             Ok(lost) => counts.lost_worker_logs += u64::from(lost.contains(&true) && lost.contains(&false)),
@@ -165,6 +175,16 @@ impl Faults {
             cluster.nodes[node].damage.erased = erased.map(|of| (of.shard, of.replica)).collect();
         }
         true
+    }
+
+    /// Where a file is cut: mostly among its records, which may be a small part of it.
+    fn length_after_cut(&mut self, content: &[u8]) -> u64 {
+        let records = log::vouched(content);
+        if records.is_empty() || self.rng.one_in(4) {
+            self.rng.range(0, content.len().saturating_sub(1) as u64)
+        } else {
+            self.rng.range(records.start, records.end)
+        }
     }
 
     /// Flips a bit in a part of the log that later records mark as synced. Returns whether there is such a part. The
