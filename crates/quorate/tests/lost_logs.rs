@@ -1,15 +1,18 @@
-//! A node notices that files of its Raft log are gone, and does not vote as if it had never written them.
+//! A node notices that files of its directory are gone or cut short, and does not vote as if it had never written them.
 
 use std::fs;
-use std::path::PathBuf;
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
 
+use quorate_random::Rng;
 use quorate_storage::ShardId;
 use quorate_storage::log::vouched;
 use quorate_store::worker_of;
+use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::support::control::{done, shards};
-use crate::support::{Cluster, Node, PATIENCE, ask, bulk, files_under, ok, quorate, run_to_end, until};
+use crate::support::{Cluster, Node, PATIENCE, ask, bulk, files_under, ok, page, quorate, run_to_end, until};
 
 const WORKERS: usize = 2;
 
@@ -20,15 +23,20 @@ fn log_files(node: &Node, part_of_name: &str) -> Vec<PathBuf> {
     files
 }
 
-/// The shards whose quarantine is recorded in the engine of a stopped node.
-fn marked(node: &Node) -> Vec<u64> {
+/// What `debug shards` says of each replica of a stopped node.
+fn replicas(node: &Node) -> Vec<Value> {
     let output = quorate()
         .args(["debug", "shards", "--json", "--data"])
         .arg(&node.data)
         .output()
         .unwrap();
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();
-    let rows = report["shards"].as_array().unwrap().iter();
+    report["shards"].as_array().unwrap().clone()
+}
+
+/// The shards whose quarantine is recorded in the engine of a stopped node.
+fn marked(node: &Node) -> Vec<u64> {
+    let rows = replicas(node).into_iter();
     let rows = rows.filter(|row| row["remarks"].to_string().contains("being rebuilt"));
     rows.map(|row| row["shard"].as_u64().unwrap()).collect()
 }
@@ -96,4 +104,148 @@ fn a_node_that_lacks_a_segment_names_it_and_starts_when_it_is_back() {
     node.start();
     cluster.wait_ready();
     assert_eq!(ask(&mut cluster.client(0), "GET 24"), bulk(&value));
+}
+
+fn copy_folder(from: &Path, to: &Path) {
+    fs::remove_dir_all(to).ok();
+    for path in files_under(from) {
+        let copy = to.join(path.strip_prefix(from).unwrap());
+        fs::create_dir_all(copy.parent().unwrap()).unwrap();
+        fs::copy(path, copy).unwrap();
+    }
+}
+
+/// Removes or cuts some files of a stopped node, mostly of its logs. Returns what it did.
+fn damage(node: &Node, rng: &mut Rng) -> Vec<String> {
+    let mut done = Vec::new();
+    for _ in 0..rng.range(1, 3) {
+        let folder = node.data.join(rng.pick(&["log", "log", "log", "engine", ""]));
+        let files = if folder.exists() {
+            files_under(&folder)
+        } else {
+            Vec::new()
+        };
+        if files.is_empty() {
+            continue;
+        }
+        let path = rng.pick(&files);
+        let content = fs::read(path).unwrap();
+        match rng.below(6) {
+            0 if folder != node.data => {
+                fs::remove_dir_all(&folder).unwrap();
+                done.push(format!("removed {}", folder.display()));
+            }
+            0..=2 => {
+                fs::remove_file(path).unwrap();
+                done.push(format!("removed {}", path.display()));
+            }
+            _ => {
+                // Most of a segment is unused, so it is cut among its records.
+                let records = vouched(&content);
+                let len = match records.is_empty() {
+                    true => rng.range(0, content.len() as u64),
+                    false => rng.range(records.start, records.end),
+                };
+                fs::write(path, &content[..len as usize]).unwrap();
+                done.push(format!("cut {} to {len} bytes", path.display()));
+            }
+        }
+    }
+    done
+}
+
+/// For each replica of a stopped node that would vote at its next start: its shard, and the index of its last entry.
+fn voters(node: &Node) -> Vec<(u64, u64)> {
+    let rows = replicas(node).into_iter();
+    let rows = rows.filter(|row| row["remarks"].as_array().unwrap().is_empty());
+    rows.map(|row| {
+        (
+            row["shard"].as_u64().unwrap(),
+            row["log"]["last"].as_u64().unwrap(),
+        )
+    })
+    .collect()
+}
+
+/// The node is started without its peers, so that they cannot make up for what it has lost.
+#[test]
+fn a_node_with_randomly_damaged_files_loses_nothing_or_quarantines_or_refuses_to_start() {
+    let flags = ["--workers=2", "--schedule=off", "--log-segment-bytes=1MiB"];
+    let mut cluster = Cluster::start(3, &flags);
+    // A replica that comes from a split is one that the node's flags do not bring back.
+    done(&cluster, 0, "split 4 --slot 7000");
+    cluster.nodes[2].kill();
+    let value = "v".repeat(50_000);
+    for key in 0..60 {
+        if key == 30 {
+            // A node that is stopped writes tables.
+            cluster.nodes[1].signal(Signal::TERM);
+            cluster.nodes[1].wait_exit(PATIENCE);
+            cluster.nodes[1].start();
+        }
+        until("two nodes have the write", || {
+            ask(&mut cluster.client(0), &format!("SET {key} {value}")) == ok()
+        });
+    }
+    cluster.nodes[0].kill();
+    let node = &mut cluster.nodes[1];
+    node.kill();
+    let whole = node.data.with_extension("whole");
+    copy_folder(&node.data, &whole);
+    let before = voters(node);
+    assert_eq!(before.len(), replicas(node).len());
+
+    let (mut refusals, mut quarantines, mut unharmed) = (0, 0, 0);
+    for seed in 0..quorate_testing::effort(40, 500) {
+        copy_folder(&whole, &node.data);
+        let done = damage(node, &mut Rng::new(seed));
+        node.start();
+        let mut exit = None;
+        until("the node serves or exits", || {
+            exit = node.child.as_mut().unwrap().try_wait().unwrap();
+            exit.is_some() || TcpStream::connect(node.addr()).is_ok()
+        });
+        if let Some(exit) = exit {
+            assert_eq!(exit.code(), Some(1), "seed {seed}: {done:?}");
+            node.child = None;
+            refusals += 1;
+            continue;
+        }
+        page(node, "/status");
+        node.kill();
+        let (after, held) = (voters(node), replicas(node));
+        for voter in &before {
+            let row = held.iter().find(|row| row["shard"] == voter.0);
+            let is_quarantined = row.is_some() && after.iter().all(|other| other.0 != voter.0);
+            assert!(
+                after.contains(voter) || is_quarantined,
+                "seed {seed}: {done:?}: {voter:?} is now {row:?}"
+            );
+        }
+        quarantines += u32::from(after != before);
+        unharmed += u32::from(after == before);
+    }
+    assert!(
+        refusals > 0 && quarantines > 0 && unharmed > 0,
+        "{refusals}, {quarantines}, {unharmed}"
+    );
+}
+
+#[test]
+fn a_node_that_has_lost_its_engine_and_a_log_does_not_start() {
+    let mut cluster = Cluster::start(3, &["--workers", &WORKERS.to_string()]);
+    let node = &mut cluster.nodes[1];
+    node.kill();
+    fs::remove_dir_all(node.data.join("engine")).unwrap();
+    for path in log_files(node, &format!(".0of{WORKERS}.")) {
+        fs::remove_file(path).unwrap();
+    }
+    // The first attempt must not leave files that satisfy the second.
+    for _ in 0..2 {
+        let (code, said) = run_to_end(node.command(), PATIENCE);
+        assert!(
+            code == Some(1) && said.contains("are both lost"),
+            "{code:?}: {said}"
+        );
+    }
 }

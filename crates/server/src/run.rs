@@ -68,6 +68,15 @@ pub enum RunError {
         /// The directory.
         dir: PathBuf,
     },
+    /// The state engine and a Raft log are both lost.
+    #[error(
+        "{dir}: the state engine and a Raft log are both lost, so the store cannot tell which replicas it had; put them \
+         back, or join anew with an empty directory"
+    )]
+    EngineAndLogLost {
+        /// The directory.
+        dir: PathBuf,
+    },
     /// An address cannot be bound.
     #[error("cannot listen on {addr} ({what}): {source}")]
     Bind {
@@ -318,6 +327,11 @@ pub(crate) fn open(
     let lost = set.lost().map_err(log_failed)?;
     let (engine, logs) = if lost.contains(&true) {
         let mut engine = open_engine(dir, config)?;
+        // Such a store would take a replica that it has forgotten for a new one, and vote without its entries (P10).
+        if Store::is_unformatted(&engine)? && dir.identity()?.is_some() {
+            let dir = config.data.clone();
+            return Err(RunError::EngineAndLogLost { dir });
+        }
         Store::mark_logs_lost(&mut engine, &lost)?;
         (Ok(engine), open_logs())
     } else {
