@@ -168,6 +168,7 @@ pub fn run_and_notify(
 ) -> Result<(), RunError> {
     let certificates = Certificates::load(&config.security.files)
         .map_err(|error| ConfigError::Unusable(error.to_string()))?;
+    platform::disable_huge_pages();
     let _purger = Purger::start().map_err(RunError::os("starting the purge thread"))?;
     descriptors::raise();
     config.settings.connections_max =

@@ -22,6 +22,12 @@ pub(crate) fn fill_random(bytes: &mut [u8]) -> io::Result<()> {
     Ok(())
 }
 
+/// Turns transparent huge pages off for this process. Where the kernel uses them unasked, a few live objects would each
+/// keep 2 MiB from being returned. A sandbox may refuse the call, which costs only memory.
+pub(crate) fn disable_huge_pages() {
+    _ = rustix::thread::disable_transparent_huge_pages(true);
+}
+
 pub(crate) fn host_name() -> Option<String> {
     read_to_string("/proc/sys/kernel/hostname").ok()
 }
