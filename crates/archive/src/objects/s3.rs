@@ -325,6 +325,14 @@ fn has_code(error: &object_store::Error, code: &str) -> bool {
     error.to_string().contains(&format!("<Code>{code}</Code>"))
 }
 
+/// Whether the status asks for fewer requests. The reply to HEAD has no body with a code.
+fn is_throttled(error: &object_store::Error) -> bool {
+    let text = error.to_string();
+    ["status code: 429", "status code: 503"]
+        .iter()
+        .any(|status| text.contains(status))
+}
+
 impl From<object_store::Error> for Fault {
     fn from(error: object_store::Error) -> Self {
         use object_store::Error::{PermissionDenied, Unauthenticated};
@@ -334,7 +342,7 @@ impl From<object_store::Error> for Fault {
             _ if PERMANENT_CODES.iter().any(|code| has_code(&error, code)) => {
                 Self::Permanent(describe(&error))
             }
-            _ if has_code(&error, "SlowDown") => Self::Throttled(describe(&error)),
+            _ if has_code(&error, "SlowDown") || is_throttled(&error) => Self::Throttled(describe(&error)),
             _ => Self::Transient(describe(&error)),
         }
     }
