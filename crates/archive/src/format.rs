@@ -37,6 +37,8 @@ const UNKNOWN: u64 = u64::MAX;
 pub(crate) const IDENTITY: &str = "identity";
 /// The folder of the checkpoints.
 pub(crate) const CHECKPOINTS: &str = "checkpoints";
+/// The folder that has the last time before each suspected rebuild of the cluster.
+pub(crate) const REBUILDS: &str = "rebuilds";
 /// The folder of the folders of pieces.
 pub(crate) const PIECES: &str = "pieces";
 /// With a folder for each thousand pieces, two short listings find the newest.
@@ -47,6 +49,7 @@ enum Kind {
     Identity = 1,
     Piece = 2,
     Checkpoint = 3,
+    Rebuild = 4,
 }
 
 /// What one append has added to an archive.
@@ -140,6 +143,14 @@ pub(crate) fn piece_name(number: u64) -> String {
 
 pub(crate) fn checkpoint_name(first: u64) -> String {
     format!("{CHECKPOINTS}/{first:012}")
+}
+
+pub(crate) fn rebuild_name(last_ms: u64) -> String {
+    format!("{REBUILDS}/{last_ms:015}")
+}
+
+pub(crate) fn encode_rebuild(cluster: ClusterId) -> Bytes {
+    seal(begin(VERSION, Kind::Rebuild, cluster, &[])).0
 }
 
 pub(crate) fn encode_identity(cluster: ClusterId) -> Bytes {

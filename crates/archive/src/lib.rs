@@ -29,6 +29,7 @@ mod format;
 mod objects;
 mod prune;
 mod reader;
+mod rebuilds;
 pub mod replay;
 #[cfg(test)]
 mod tests;

@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::support::http::http;
-use crate::support::{Cluster, ask, metric, ok, page, quorate, run_to_end, until};
+use crate::support::{Cluster, PATIENCE, ask, metric, ok, page, quorate, run_to_end, until};
 
 const WITHIN: Duration = Duration::from_secs(60);
 
@@ -172,6 +172,30 @@ fn a_cluster_that_is_rebuilt_with_its_token_does_not_continue_the_old_logs() {
     let (code, report) = verify(&destination);
     let ranges = report["times"].as_array().unwrap().len();
     assert_eq!((code, ranges), (Some(0), 2), "{report}");
+
+    // The newest time lacks what was lost, so a restore asks which time is meant.
+    cluster.nodes[0].start();
+    cluster.wait_ready();
+    let restore = |flags: &[&str]| {
+        let mut command = quorate();
+        command.arg("restore").arg(&destination).args(flags);
+        command.args(["--existing=keep", "--endpoints", &cluster.nodes[0].addr()]);
+        run_to_end(command, PATIENCE)
+    };
+    let (code, said) = restore(&[]);
+    assert!(
+        code == Some(1) && said.contains("may have been rebuilt"),
+        "{said}"
+    );
+    let times = said
+        .split("--at ")
+        .skip(1)
+        .filter_map(|rest| rest.split(' ').next());
+    let restored = times.map(|time| {
+        assert_eq!(restore(&["--at", time]).0, Some(0), "{time}");
+        ["EXISTS 1", "EXISTS 50"].map(|command| ask(&mut cluster.client(0), command) == Reply::Int(1))
+    });
+    assert_eq!(Vec::from_iter(restored), [[true, false], [true, true]]);
 }
 
 /// Waits until `ctl status`, `/v1/health` and the metrics all have exactly these kinds of findings.

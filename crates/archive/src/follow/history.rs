@@ -42,6 +42,7 @@ impl<S: Source> Archiver<'_, S> {
         };
         if !is_same {
             // The break must be durable before a report makes the controller know the archive.
+            self.writer.record_rebuild().await?;
             self.progress.start_over();
             self.append().await?;
         }

@@ -44,6 +44,11 @@ pub(super) fn backup(archive: &Archive, args: &RestoreArgs) -> Result<File, Fail
         Some(time_ms) if args.ignore_clocks => When::IgnoringClocks(time_ms),
         Some(time_ms) => When::At(time_ms),
     };
+    let refused =
+        |failure: Failure| Failure::new(format!("{archive}: {}; nothing was written", failure.message));
+    if when == When::Newest {
+        block_on(check_not_rebuilt(archive)).map_err(refused)?;
+    }
     let begun = Instant::now();
     let (file, time_ms, settings) = with_replay(archive, when, |state| {
         if let (&Users::Unknown { from_ms, to_ms }, true) = (state.users(), args.users) {
@@ -51,7 +56,7 @@ pub(super) fn backup(archive: &Archive, args: &RestoreArgs) -> Result<File, Fail
         }
         Ok((file_of(state)?, state.time_ms(), state.settings()))
     })
-    .map_err(|failure| Failure::new(format!("{archive}: {}; nothing was written", failure.message)))?;
+    .map_err(refused)?;
     let line = format!(
         "replayed the archive up to {} in {:.1} s",
         format_time(time_ms),
@@ -66,6 +71,27 @@ pub(super) fn backup(archive: &Archive, args: &RestoreArgs) -> Result<File, Fail
         warn_of_other_mode(settings.is_single_mode, &args.common.target);
     }
     Ok(file)
+}
+
+/// Refuses to choose a time if the newest one may be that of an empty cluster, which has replaced a lost one.
+async fn check_not_rebuilt(archive: &Archive) -> Result<(), Failure> {
+    let failed = |error: quorate_archive::Error| Failure::new(error.to_string());
+    let catalog = archive.catalog().await.map_err(failed)?;
+    let times_ms = archive.times_before_rebuilds(&catalog).await.map_err(failed)?;
+    if times_ms.is_empty() {
+        return Ok(());
+    }
+    let choices = Vec::from_iter(
+        times_ms
+            .iter()
+            .map(|time_ms| format!("--at {}", format_time(*time_ms))),
+    );
+    Err(Failure::new(format!(
+        "the cluster may have been rebuilt while it was archived, so choose a time: {} for what it had before, or --at {} \
+         for what it has had since",
+        choices.join(" or "),
+        format_time(catalog.time_ms)
+    )))
 }
 
 /// Does all that a restore of the archive's newest time does before it writes to a cluster.
