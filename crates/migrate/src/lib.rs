@@ -19,6 +19,7 @@
 //! | `export` | reads the cluster, and writes to a file or a Redis; keeps a Redis or another cluster current |
 //! | `compare` | lists the keys that differ between the cluster and another server |
 //! | `bookkeeping` | the keys in which followers keep their positions |
+//! | `user_data` | keeps those keys, and withheld deadlines, out of restores and exports |
 //! | `audit`, `session` | how followers notice other clients' writes; how they fetch replies that were lost |
 //! | `input`, `link` | incremental reading of files and sockets; a pipelined connection |
 //! | `cluster`, `redis`, `remote` | the connections to Quorate, to Redis, and to either |
@@ -49,6 +50,7 @@ mod restore;
 mod session;
 mod stream;
 mod tally;
+mod user_data;
 
 pub use cluster::Nodes;
 pub use compare::{Compare, Compared, Finding, Fingerprint, Mismatch};
@@ -63,3 +65,4 @@ pub use observer::{Observer, Progress};
 pub use plan::{Choices, Existing};
 pub use restore::{Page, Restore, Survey};
 pub use tally::{Tally, Type};
+pub use user_data::UserData;

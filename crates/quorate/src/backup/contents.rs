@@ -3,6 +3,7 @@
 //!
 //! Codes such as B1 name rules in `docs/internals/rules.md`.
 
+use quorate_migrate::UserData;
 use quorate_proto::{Content, Field, Moment, Record};
 use quorate_request::SLOTS;
 use quorate_store::kv::DATABASES;
@@ -38,6 +39,8 @@ pub(super) struct Contents {
     pub(super) has_field_deadlines: bool,
     /// Whether there is a document or a Bloom filter.
     pub(super) has_module_types: bool,
+    /// Whether the keys are those of a cluster with an unfinished following import.
+    pub(super) has_import: bool,
 }
 
 impl Contents {
@@ -53,6 +56,7 @@ impl Contents {
             class: 0,
             has_field_deadlines: false,
             has_module_types: false,
+            has_import: false,
         }
     }
 
@@ -107,6 +111,7 @@ impl Contents {
             self.class = 0;
         }
         self.has_module_types |= matches!(record.content, Content::Json(_) | Content::Bloom(_));
+        self.has_import |= UserData::shows_import(record);
         let class = self.class_of(record.deadline_ms);
         if let Content::TimedHash(fields) = &record.content {
             self.has_field_deadlines = true;

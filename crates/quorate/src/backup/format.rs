@@ -55,6 +55,11 @@ pub(super) enum Refusal {
     CutShort(u64),
     #[error("the backup is damaged in the frame at byte {at}: {why}")]
     Damaged { at: u64, why: String },
+    #[error(
+        "the backup was taken during a following import, whose deadlines can be corrected only if that is known from the \
+         start; save it as a file, and restore that"
+    )]
+    PipedImport,
     #[error("{0}")]
     Io(#[from] io::Error),
 }

@@ -42,6 +42,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::{Args, Subcommand};
+use quorate_migrate::UserData;
 use quorate_server::config::ByteSize;
 
 use crate::archive::{Checks, S3Args, Source};
@@ -277,8 +278,9 @@ pub fn restore(args: RestoreArgs) -> Result<(), Failure> {
     }
     let report = block_on(async {
         let cluster = Cluster::connect(&args.common.target).await?;
+        let mut user_data = UserData { is_of_import: false };
         if is_file {
-            verify(&file, &path)?;
+            user_data = user_data_of(&verify(&file, &path)?);
             io::Seek::rewind(&mut file).map_err(|error| about(&path, error))?;
         }
         if let Some(database) = restore::occupied_database(&cluster).await? {
@@ -289,7 +291,7 @@ pub fn restore(args: RestoreArgs) -> Result<(), Failure> {
             cleared.map_err(|failure| failure.with_code(UNKNOWN))?;
         }
         restore::check_no_ordered_keys(&cluster).await?;
-        restore::restore(&cluster, (file, &path), args.common.rate).await
+        restore::restore(&cluster, (file, &path), user_data, args.common.rate).await
     })?;
     println!("{}", report.text("restored", begun, args.common.json));
     Ok(())
@@ -302,6 +304,17 @@ fn verify(input: impl Read, path: &Path) -> Result<Report, Failure> {
         pace.show(reader.contents());
     }
     Ok(reader.into_report())
+}
+
+/// What to restore of a verified backup.
+fn user_data_of(report: &Report) -> UserData {
+    let is_of_import = report.contents.has_import;
+    if is_of_import {
+        eprintln!(
+            "quorate: note: a following import was unfinished at that time, so the keys are those that it had copied"
+        );
+    }
+    UserData { is_of_import }
 }
 
 fn open(path: &Path) -> Result<File, Failure> {

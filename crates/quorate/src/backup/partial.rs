@@ -9,14 +9,14 @@ use std::path::Path;
 use std::time::Instant;
 
 use clap::{Args, ValueEnum};
-use quorate_migrate::{Choices, Page, Restore, Tally};
+use quorate_migrate::{Choices, Page, Restore, Tally, UserData};
 use quorate_proto::ordered::OrderedPiece;
 use quorate_request::KeySpace;
 
 use super::cluster::{Cluster, DEADLINE};
 use super::format::{Piece, Reader};
 use super::ordered::{self, OldKeys};
-use super::{Common, about, block_on, verify};
+use super::{Common, about, block_on, user_data_of, verify};
 use crate::cli::Failure;
 use crate::migrate::{Existing, Screen, nodes, report, verdict};
 
@@ -157,11 +157,14 @@ fn redis_keys(
             .and_then(|rate| NonZeroU32::new(rate.try_into().unwrap_or(u32::MAX))),
         observer: screen,
     };
-    let survey = restore.survey(&nodes, pages(&file, path)?)?;
+    // The survey needs the true deadlines, and the key that tells of an import may come last.
+    (&file).rewind().map_err(|error| about(path, error))?;
+    let user_data = user_data_of(&verify(&file, path)?);
+    let survey = restore.survey(&nodes, pages(&file, path, user_data)?)?;
     if selection.dry_run {
         return Ok(survey.tally);
     }
-    Ok(restore.write(survey, pages(&file, path)?)?)
+    Ok(restore.write(survey, pages(&file, path, user_data)?)?)
 }
 
 /// Returns a file that can be read twice, copying a pipe to a temporary file. The whole backup must be verified first,
@@ -204,10 +207,13 @@ fn reader<'a>(mut file: &'a File, path: &Path) -> Result<Reader<BufReader<&'a Fi
     Reader::new(BufReader::new(file), 0).map_err(|error| about(path, error))
 }
 
-fn pages(file: &File, path: &Path) -> Result<impl Iterator<Item = Page>, Failure> {
+fn pages(file: &File, path: &Path, user_data: UserData) -> Result<impl Iterator<Item = Page>, Failure> {
     let mut reader = reader(file, path)?;
     Ok(std::iter::from_fn(move || match reader.next() {
-        Ok(Piece::Page(records, _)) => Some(Ok(records)),
+        Ok(Piece::Page(mut records, _)) => {
+            user_data.extract(&mut records);
+            Some(Ok(records))
+        }
         Ok(Piece::Shard | Piece::Ordered(..)) => Some(Ok(Vec::new())),
         Ok(Piece::End) => None,
         Err(refusal) => Some(Err(about(path, refusal).message)),

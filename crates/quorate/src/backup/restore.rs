@@ -10,6 +10,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use quorate_client::Command;
 use quorate_client::resp::Reply;
+use quorate_migrate::UserData;
 use quorate_proto::Record;
 use quorate_proto::ordered::OrderedPiece;
 use quorate_request::{DATABASES_SLOT, SLOTS, Unsplittable};
@@ -85,6 +86,7 @@ pub(super) async fn check_no_ordered_keys(cluster: &Cluster) -> Result<(), Failu
 pub(super) async fn restore(
     cluster: &Cluster,
     (file, path): (File, &Path),
+    user_data: UserData,
     rate: Option<u64>,
 ) -> Result<Report, Failure> {
     let since_ms = SystemTime::now()
@@ -93,7 +95,7 @@ pub(super) async fn restore(
     // Read on another thread, so that a stalled pipe does not delay the pages in flight.
     let (sender, mut receiver) = mpsc::channel(1);
     std::thread::spawn(move || {
-        if let Err(refusal) = read(file, since_ms, &sender) {
+        if let Err(refusal) = read(file, since_ms, user_data, &sender) {
             let _ = sender.blocking_send(Err(refusal));
         }
     });
@@ -123,22 +125,53 @@ pub(super) async fn restore(
     })
 }
 
-fn read(file: File, since_ms: u64, sender: &mpsc::Sender<Result<Read, Refusal>>) -> Result<(), Refusal> {
+fn read(
+    file: File,
+    since_ms: u64,
+    user_data: UserData,
+    sender: &mpsc::Sender<Result<Read, Refusal>>,
+) -> Result<(), Refusal> {
     let mut reader = Reader::new(BufReader::new(file), since_ms)?;
     if let Some(dump) = reader.functions.clone() {
         let _ = sender.blocking_send(Ok(Read::Functions(dump)));
     }
+    // What the cluster is to have in the end.
+    let mut contents = Contents::new(since_ms);
+    let verified = "the reader has checked that";
     while !sender.is_closed() {
         let read = match reader.next()? {
-            Piece::Shard => continue,
+            Piece::Shard => {
+                let moment = reader.contents().shards.last().expect(verified);
+                contents.begin_shard(moment.clone()).expect(verified);
+                continue;
+            }
             Piece::Ordered(piece, bytes) => Read::Ordered(piece, bytes),
-            Piece::Page(records, bytes) => Read::Page(records, bytes),
+            Piece::Page(..) if reader.contents().has_import && !user_data.is_of_import => {
+                return Err(Refusal::PipedImport);
+            }
+            Piece::Page(mut records, mut bytes) => {
+                if user_data.extract(&mut records) {
+                    bytes = encoded(&records);
+                }
+                contents.add(&records).expect(verified);
+                Read::Page(records, bytes)
+            }
             Piece::End => break,
         };
         let _ = sender.blocking_send(Ok(read));
     }
-    let _ = sender.blocking_send(Ok(Read::End(Box::new(reader.into_report()))));
+    let report = Report {
+        contents,
+        ..reader.into_report()
+    };
+    let _ = sender.blocking_send(Ok(Read::End(Box::new(report))));
     Ok(())
+}
+
+fn encoded(records: &[Record]) -> Bytes {
+    let mut bytes = Vec::new();
+    records.iter().for_each(|record| record.encode(&mut bytes));
+    bytes.into()
 }
 
 async fn load_all(
@@ -223,9 +256,7 @@ async fn load(cluster: Cluster, records: Vec<Record>, page: Bytes) -> Result<usi
             Reply::Int(count) if (1..=left.len() as i64).contains(&count) => &left[count as usize..],
             other => return Err(unexpected(&other)),
         };
-        let mut encoded = Vec::new();
-        left.iter().for_each(|record| record.encode(&mut encoded));
-        bytes = encoded.into();
+        bytes = encoded(left);
     }
     Ok(page.len())
 }

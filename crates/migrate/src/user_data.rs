@@ -1,0 +1,78 @@
+//! Separates the users' data from what the tools keep among it, for restores and exports.
+//!
+//! A backup holds the keys as they are stored. That includes the marker of a standby, collections that were being built,
+//! and during a following import its position and its withheld deadlines. None of that means anything in another place.
+
+use quorate_model_redis::commands::dump::Value;
+use quorate_proto::{Content, Field, Record};
+
+use crate::bookkeeping::is_of_export;
+use crate::import::follow::{CHECKPOINT, PREFIX, true_deadline, true_field_deadline};
+use crate::item::{Item, Part};
+use crate::plan::UNFINISHED;
+
+/// Turns stored keys into what their users have written.
+#[derive(Clone, Copy, Debug)]
+pub struct UserData {
+    /// Whether the keys are those of a cluster with an unfinished following import. Only then can a distant deadline be
+    /// told from a withheld one.
+    pub is_of_import: bool,
+}
+
+impl UserData {
+    /// Whether a backup with this record was taken during a following import.
+    #[must_use]
+    pub fn shows_import(record: &Record) -> bool {
+        record.database == 0 && record.key == CHECKPOINT
+    }
+
+    /// Drops the tools' own keys, and gives the others their true deadlines. Returns whether that may have changed anything.
+    pub fn extract(self, records: &mut Vec<Record>) -> bool {
+        let count = records.len();
+        records.retain(|record| !self.is_own(&record.key));
+        if self.is_of_import {
+            for record in records.iter_mut() {
+                record.deadline_ms = record.deadline_ms.map(|at_ms| true_deadline(at_ms as i64) as u64);
+                if let Content::TimedHash(fields) = &mut record.content {
+                    release(fields);
+                }
+            }
+        }
+        self.is_of_import || records.len() < count
+    }
+
+    /// Like [`UserData::extract`], for a key that was read from a cluster.
+    pub(crate) fn of_item(self, mut item: Item) -> Option<Item> {
+        if let Item::Part(Part { key, deadline_ms, .. }) | Item::Stream(Part { key, deadline_ms, .. }) =
+            &mut item
+        {
+            if self.is_own(&key.name) {
+                return None;
+            }
+            if self.is_of_import {
+                *deadline_ms = deadline_ms.map(true_deadline);
+            }
+        }
+        if let Item::Part(Part {
+            value: Value::TimedHash(fields),
+            ..
+        }) = &mut item
+            && self.is_of_import
+        {
+            release(fields);
+        }
+        Some(item)
+    }
+
+    fn is_own(self, key: &[u8]) -> bool {
+        is_of_export(key)
+            || key.starts_with(UNFINISHED.as_bytes())
+            || self.is_of_import && key.starts_with(PREFIX.as_bytes())
+    }
+}
+
+fn release(fields: &mut [Field]) {
+    for at_ms in fields.iter_mut().filter_map(|field| field.deadline_ms.as_mut()) {
+        *at_ms = true_field_deadline(*at_ms as i64) as u64;
+    }
+}
