@@ -4,6 +4,7 @@ mod bloom;
 mod changes;
 pub(crate) mod file;
 pub(crate) mod follow;
+mod modules;
 mod share;
 mod snapshot;
 pub(crate) mod stream;
@@ -20,6 +21,7 @@ use std::path::Path;
 use quorate_client::Endpoint;
 use quorate_model_redis::DATABASES;
 
+use crate::bookkeeping::is_importing;
 use crate::cluster::{Cluster, Nodes, ordered_key_spaces};
 use crate::failure::Failure;
 use crate::item::{Item, Part};
@@ -31,7 +33,9 @@ use crate::placeholders::Placeholders;
 use crate::plan::{self, Choices, Planner};
 use crate::redis::Server;
 use crate::tally::{Outcome, Tally, Type};
+use crate::user_data::UserData;
 use file::{Encoder, Format};
+use modules::ModuleTypes;
 use walk::{Page, Take};
 
 /// The most bytes that are sent to Redis before its replies are read.
@@ -45,6 +49,8 @@ pub struct Export<'a> {
     pub choices: Choices,
     /// The most keys a second.
     pub rate: Option<NonZeroU32>,
+    /// Whether JSON documents and Bloom filters are left out.
+    pub skips_module_types: bool,
     /// Returns the records of a point-in-time snapshot. If `None`, keys are read one by one with ordinary commands.
     pub snapshot: Option<&'a dyn Fn() -> Box<dyn Iterator<Item = crate::restore::Page>>>,
     /// Receives progress and warnings.
@@ -52,9 +58,28 @@ pub struct Export<'a> {
 }
 
 impl Export<'_> {
-    /// Passes every function library and key to `take`. Streams go through `placeholders` first, if given.
-    fn walk(&self, mut placeholders: Option<Placeholders>, take: &mut Take<'_>) -> Result<(), Failure> {
-        let take: &mut Take<'_> = &mut |item| {
+    /// Passes every function library and every key of the users to `take`, for a file of this format or else for a Redis.
+    fn walk(&self, format: Option<Format>, take: &mut Take<'_>) -> Result<(), Failure> {
+        let mut placeholders = match format {
+            Some(Format::Rdb) => None,
+            Some(_) => Some(Placeholders::for_all_streams()),
+            None => Some(Placeholders::default()),
+        };
+        let mut cluster = Cluster::connect(&self.nodes)?;
+        // A user who may read only some keys cannot tell.
+        let has_import = |cluster: &mut Cluster| is_importing(cluster).unwrap_or(false);
+        let user_data = UserData {
+            is_of_import: has_import(&mut cluster),
+        };
+        let mut modules = ModuleTypes::new(
+            self.skips_module_types,
+            format == Some(Format::Rdb),
+            self.observer,
+        );
+        self.read(&mut cluster, &mut |item| {
+            let Some(item) = user_data.of_item(item).filter(|item| modules.admits(item)) else {
+                return Ok(());
+            };
             let Some(placeholders) = &mut placeholders else {
                 return take(item);
             };
@@ -63,8 +88,18 @@ impl Export<'_> {
                 take(item)?;
             }
             Ok(())
-        };
-        let mut cluster = Cluster::connect(&self.nodes)?;
+        })?;
+        if !user_data.is_of_import && has_import(&mut cluster) {
+            return Err(Failure::new(
+                "a following import has begun meanwhile, so some deadlines may not be the true ones; export again",
+            ));
+        }
+        modules.report(format.is_some());
+        Ok(())
+    }
+
+    /// Passes every function library and key to `take`, as the cluster stores them.
+    fn read(&self, cluster: &mut Cluster, take: &mut Take<'_>) -> Result<(), Failure> {
         if self.choices.database.is_none() {
             match cluster.retry(Libraries::ask)? {
                 Ok(all) => all
@@ -137,8 +172,7 @@ impl Export<'_> {
         let write = |out: &mut dyn Write| {
             let mut encoder = Encoder::new(BufWriter::with_capacity(1 << 20, out), format).map_err(failed)?;
             let mut tally = Tally::default();
-            let placeholders = (format != Format::Rdb).then(Placeholders::for_all_streams);
-            self.walk(placeholders, &mut |mut item| {
+            self.walk(Some(format), &mut |mut item| {
                 match &item {
                     Item::Part(part) if part.is_last => tally.count(Outcome::Key(part.value.kind().into())),
                     Item::Stream(part) if part.is_last => tally.count(Outcome::Key(Type::Stream)),
@@ -208,7 +242,7 @@ impl Export<'_> {
             bytes: 0,
             tally: Tally::default(),
         };
-        self.walk(Some(Placeholders::default()), &mut |item| {
+        self.walk(None, &mut |item| {
             let plan = planner.plan(item);
             plan.outcome
                 .into_iter()
@@ -263,8 +297,16 @@ impl Pipeline {
                 Ok(outcome) => outcome.into_iter().for_each(|outcome| self.tally.count(outcome)),
                 Err(why) => {
                     let moved = self.tally.moved();
+                    // That is what a server without the module says to its commands and its payloads.
+                    let lacks_module = why.contains("Bad data format") || why.contains("unknown command");
+                    let advice = if lacks_module {
+                        format!("; {}", modules::ADVICE)
+                    } else {
+                        String::new()
+                    };
                     return Err(Failure::new(format!(
-                        "Redis has refused a write after {moved}: {why}"
+                        "Redis has refused a write after {moved}: {why}; it was for {}{advice}",
+                        write.refused()
                     )));
                 }
             }

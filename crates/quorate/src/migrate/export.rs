@@ -23,7 +23,7 @@ use crate::serve::{init_logs, watch_signals};
 #[derive(Args, Debug)]
 #[command(after_help = "Without --snapshot, keys are read one after the other while the cluster serves.\n\nWith --follow, SIGTERM or \
                   SIGINT makes it catch up with that moment; it exits with 0 only if it has. Started again, it resumes.",
-    group = ArgGroup::new("following").conflicts_with_all(["format", "existing", "database", "into", "snapshot", "rate"]))]
+    group = ArgGroup::new("following").conflicts_with_all(["format", "existing", "database", "into", "snapshot", "rate", "no_modules"]))]
 pub struct ExportArgs {
     /// A redis[s]:// URL, a file that is not there yet, or - for standard output
     destination: String,
@@ -42,6 +42,9 @@ pub struct ExportArgs {
     /// Take all keys as they are at one moment; needs the rights of a backup, and room for one in TMPDIR
     #[arg(long)]
     snapshot: bool,
+    /// Leave out JSON documents and Bloom filters, which a server takes only with its modules
+    #[arg(long)]
+    no_modules: bool,
     /// The most keys a second [default: no limit]
     #[arg(long, value_name = "N")]
     rate: Option<NonZeroU32>,
@@ -123,6 +126,7 @@ pub fn run(args: &ExportArgs) -> Result<(), Failure> {
         nodes: nodes(&args.target, Duration::from_secs(args.retry_s))?,
         choices,
         rate: args.rate,
+        skips_module_types: args.no_modules,
         snapshot: if args.snapshot { Some(&snapshot) } else { None },
         observer: &screen,
     };

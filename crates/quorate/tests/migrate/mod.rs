@@ -7,6 +7,7 @@ mod interrupted;
 mod keys;
 mod logs;
 mod module_types;
+mod own_keys;
 pub(crate) mod redis;
 mod released;
 mod replica;

@@ -61,6 +61,38 @@ fn backups_and_exports_keep_them() {
 }
 
 #[test]
+fn an_export_names_what_needs_modules_or_leaves_it_out() {
+    let cluster = node();
+    let mut client = cluster.client(0);
+    fill(&mut client);
+    let nested = |levels| "[".repeat(levels) + &"]".repeat(levels);
+    write(
+        &mut client,
+        &format!(
+            "SET plain 1; JSON.SET deep $ {}; JSON.SET deeper $ {}",
+            nested(127),
+            nested(128)
+        ),
+    );
+    let said = run(&cluster, "export all.rdb", 0).1;
+    assert!(
+        said.contains("the modules") && said.contains("and 6 more"),
+        "{said}"
+    );
+    assert!(
+        said.contains("\"deeper\" of database 0 is nested") && said.matches("is nested").count() == 1,
+        "{said}"
+    );
+    run(&cluster, "export plain.rdb --no-modules", 0);
+    ask(&mut client, "FLUSHALL");
+    run(&cluster, "import plain.rdb", 0);
+    assert_eq!(
+        ask(&mut client, "KEYS *"),
+        Reply::Array(vec![Reply::Bulk("plain".into())])
+    );
+}
+
+#[test]
 fn an_archive_keeps_them_and_their_changes() {
     let (source, target) = (node(), node());
     let (mut client, path) = (source.client(0), source.dir.path().join("archive"));
