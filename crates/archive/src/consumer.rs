@@ -23,6 +23,8 @@ pub(crate) struct Consumer {
     pub(crate) read_offset: AtomicU64,
     /// The time of the moment that the target holds; 0 while it has no complete copy.
     pub(crate) applied_ms: AtomicU64,
+    /// Whether the cluster was told that the target has a copy. From then on only an operator makes it forget the export.
+    pub(crate) is_tracked: AtomicBool,
     /// Tells the archiver to end at once.
     pub(crate) is_gone: AtomicBool,
 }
@@ -37,6 +39,7 @@ impl Consumer {
             newest_ms: 0.into(),
             read_offset: u64::MAX.into(),
             applied_ms: applied_ms.into(),
+            is_tracked: (applied_ms > 0).into(),
             is_gone: false.into(),
         }
     }

@@ -288,15 +288,28 @@ fn knows(link: &mut Link, read: &[&[u8]]) -> Result<bool, LinkError> {
 
 /// The names of the ordered key spaces that the node knows. None if it is too old to have any, or the user may not ask.
 pub(crate) fn ordered_key_spaces(link: &mut Link) -> Result<BTreeSet<String>, LinkError> {
+    // The coordinator and the dedicated shards of databases name a key space too, but no range of keys.
+    let key_spaces = key_spaces(link)?.into_iter();
+    Ok(key_spaces
+        .filter_map(|(name, has_range)| has_range.then_some(name))
+        .collect())
+}
+
+/// The databases that have shards of their own, by the cluster's own numbers.
+pub(crate) fn dedicated_databases(link: &mut Link) -> Result<Vec<u8>, LinkError> {
+    let number = |(name, _): &(String, bool)| name.strip_prefix("db")?.parse().ok();
+    Ok(key_spaces(link)?.iter().filter_map(number).collect())
+}
+
+/// The key space of each shard without slots, and whether the shard has a range of keys.
+fn key_spaces(link: &mut Link) -> Result<Vec<(String, bool)>, LinkError> {
     let Reply::Array(shards) = link.ask(&[b"QUORATE", b"SHARDS", b"ALL"])? else {
-        return Ok(BTreeSet::new());
+        return Ok(Vec::new());
     };
     let key_space = |shard: &Reply| {
         let Reply::Array(fields) = shard else { return None };
         let value = |name| fields.chunks_exact(2).find(|pair| text_of(&pair[0]) == name);
-        // The coordinator and the dedicated shards of databases name a key space too, but no range of keys.
-        value("start-key")?;
-        Some(text_of(&value("key-space")?[1]))
+        Some((text_of(&value("key-space")?[1]), value("start-key").is_some()))
     };
     Ok(shards.iter().filter_map(key_space).collect())
 }

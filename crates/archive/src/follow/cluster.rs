@@ -21,6 +21,33 @@ const VERSION_WAIT: Duration = Duration::from_secs(10);
 /// A search among the stores is given up after this many requests have failed.
 const FAILURES_MAX: u32 = 9;
 
+/// An archive or a following export that the cluster knows.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Tracked {
+    pub(crate) id: u64,
+    pub(crate) destination: String,
+    /// How far it has come.
+    pub(crate) time_ms: i64,
+}
+
+impl Tracked {
+    fn of(row: &Reply) -> Option<Self> {
+        let Reply::Array(fields) = row else { return None };
+        let value = |name: &str| {
+            let is_named = |pair: &&[Reply]| pair[0] == Reply::Bulk(name.into());
+            fields.chunks_exact(2).find(is_named).map(|pair| &pair[1])
+        };
+        match (value("id")?, value("destination")?, value("time-ms")?) {
+            (Reply::Bulk(id), Reply::Bulk(destination), Reply::Int(time_ms)) => Some(Self {
+                id: u64::from_str_radix(str::from_utf8(id).ok()?, 16).ok()?,
+                destination: String::from_utf8_lossy(destination).into_owned(),
+                time_ms: *time_ms,
+            }),
+            _ => None,
+        }
+    }
+}
+
 #[derive(Clone)]
 pub(crate) struct Cluster {
     client: Client,
@@ -49,6 +76,30 @@ impl Cluster {
     pub(crate) async fn forget(&self, destination: Option<String>) -> Result<bool, Error> {
         let command = destination.into_iter().fold(step("FORGET", &[]), Command::arg);
         Ok(ask(&self.client, command).await? != Reply::Int(0))
+    }
+
+    /// Forgets one archive, whichever others have its destination. Returns whether the cluster has known it.
+    pub(crate) async fn forget_id(&self, id: u64) -> Result<bool, Error> {
+        if !self.tracks(id).await? {
+            return Ok(false);
+        }
+        // The controller forgets by destination, so the archive first gets one of its own.
+        let destination = format!("redis://ended-{id:016x}");
+        let renamed = ArchiveReport {
+            id,
+            destination: destination.clone().into(),
+            ..ArchiveReport::default()
+        };
+        self.report(renamed).await?;
+        self.forget(Some(destination)).await.map(|_| true)
+    }
+
+    pub(crate) async fn tracked(&self) -> Result<Vec<Tracked>, Error> {
+        let rows = match self.ask_briefly(step("LIST", &[])).await? {
+            Reply::Array(rows) => rows.iter().map(Tracked::of).collect(),
+            _ => None,
+        };
+        rows.ok_or_else(|| unexpected("LIST"))
     }
 
     async fn ask_briefly(&self, command: Command) -> Result<Reply, Error> {
@@ -181,12 +232,7 @@ impl Source for Cluster {
     async fn tracks(&self, archive_id: u64) -> Result<bool, Error> {
         // Unlike the listing, this request tells a node that is still starting from one that is too old.
         self.shards().await?;
-        let id = Reply::Bulk(format!("{archive_id:016x}").into());
-        let has_id = |row: &Reply| matches!(row, Reply::Array(fields) if fields.contains(&id));
-        match self.ask_briefly(step("LIST", &[])).await? {
-            Reply::Array(rows) => Ok(rows.iter().any(has_id)),
-            _ => Err(unexpected("LIST")),
-        }
+        Ok(self.tracked().await?.iter().any(|known| known.id == archive_id))
     }
 
     fn connections_opened(&self) -> u64 {

@@ -100,10 +100,17 @@ pub async fn cluster_id(client: &Client) -> Result<ClusterId, Error> {
 
 /// Tells the cluster that one archive, or each, is given up. Its nodes stop keeping logs for it and showing its age.
 pub async fn forget(client: &Client, destination: Option<&Destination>) -> Result<(), Error> {
-    match Cluster::new(client)
-        .forget(destination.map(Destination::full_name))
-        .await?
-    {
+    let name = destination.map(Destination::full_name);
+    forgotten(Cluster::new(client).forget(name).await?)
+}
+
+/// Like [`forget`], for the archive or the following export with this id.
+pub async fn forget_id(client: &Client, id: u64) -> Result<(), Error> {
+    forgotten(Cluster::new(client).forget_id(id).await?)
+}
+
+fn forgotten(was_known: bool) -> Result<(), Error> {
+    match was_known {
         true => Ok(()),
         false => Err(Error::Refused(
             "the cluster knows no such archive; `quorate ctl status` lists its archives".to_owned(),

@@ -1,5 +1,6 @@
 //! Reports the archive's restorable times to the cluster.
 
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use quorate_proto::ArchiveReport;
@@ -41,12 +42,24 @@ impl<S: Source> Archiver<'_, S> {
                 .difference()
                 .map(|difference| difference.as_millis() as u64),
         };
-        if let Some(consumer) = &self.writer.consumer {
+        let consumer = self.writer.consumer.clone();
+        if let Some(consumer) = &consumer {
             consumer.amend(&mut report);
+            // A report would bring back an export that was detached during this round, or hide the loss of its target.
+            if consumer.is_tracked.load(SeqCst) {
+                let is_tracked = self.cluster.tracks(report.id).await;
+                if self.tolerate(is_tracked)? != Some(true) || consumer.is_gone.load(SeqCst) {
+                    return Ok(());
+                }
+            }
         }
+        let has_time = report.reached_ms.is_some();
         let sent = self.cluster.report(report).await;
         if self.tolerate(sent)?.is_some() {
             self.reported = Some(now);
+            if let Some(consumer) = consumer {
+                consumer.is_tracked.fetch_or(has_time, SeqCst);
+            }
         }
         Ok(())
     }

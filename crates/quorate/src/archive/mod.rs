@@ -75,6 +75,9 @@ pub struct ArchiveArgs {
     /// Tell the cluster that this archive is given up, or without a destination each, so that it keeps no log for it
     #[arg(long, conflicts_with_all = ["users", "new_bases"])]
     forget: bool,
+    /// Give up only the archive or following export with this id, which `ctl status --json` shows
+    #[arg(long, value_name = "ID", requires = "forget", conflicts_with = "destination", value_parser = parse_id)]
+    id: Option<u64>,
     /// error, warn, info or debug
     #[arg(long, env = "QUORATE_LOG_LEVEL", value_name = "LEVEL", default_value = "info")]
     log_level: String,
@@ -85,6 +88,10 @@ pub struct ArchiveArgs {
     s3: S3Args,
     #[command(flatten)]
     target: Target,
+}
+
+fn parse_id(text: &str) -> Result<u64, String> {
+    u64::from_str_radix(text, 16).map_err(|_| "an id has 16 hexadecimal digits".to_owned())
 }
 
 fn parse_duration(text: &str) -> Result<Duration, String> {
@@ -130,9 +137,12 @@ async fn forget(args: &ArchiveArgs) -> Result<(), Failure> {
         .map(Destination::from_path)
         .transpose();
     let destination = destination.map_err(|error| Failure::usage(error.to_string()))?;
-    follow::forget(&connect(&args.target).await?, destination.as_ref())
-        .await
-        .map_err(|error| Failure::new(error.to_string()))?;
+    let client = connect(&args.target).await?;
+    let forgotten = match args.id {
+        Some(id) => follow::forget_id(&client, id).await,
+        None => follow::forget(&client, destination.as_ref()).await,
+    };
+    forgotten.map_err(|error| Failure::new(error.to_string()))?;
     tracing::info!("the cluster has forgotten its archive");
     Ok(())
 }

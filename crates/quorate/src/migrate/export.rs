@@ -156,29 +156,30 @@ fn follow(args: &ExportArgs, target: Endpoint) -> Result<(), Failure> {
         accepts_redis_cluster: args.atomic_per_master,
         observer: &screen,
     };
-    let (verb, time_ms, json) = if args.detach {
-        let time_ms = export.detach()?;
-        ("detached", time_ms, serde_json::json!({"time_ms": time_ms}))
-    } else {
-        let stop = Arc::default();
-        watch_signals(&stop, &Arc::default())
-            .map_err(|error| Failure::new(format!("cannot watch for signals: {error}")))?;
-        // The feed logs why it falls behind.
-        init_logs("warn", LogFormat::Text)?;
-        let followed = export.run(&stop);
-        screen.clear();
-        let followed = followed?;
-        ("caught up", followed.time_ms, serde_json::json!(followed))
+    let announce = |verb: &str, time_ms: u64, json: serde_json::Value| {
+        if args.json {
+            println!("{json}");
+        } else {
+            println!(
+                "{verb}: {} has the writes before {}",
+                export.target.addr,
+                format_time(time_ms)
+            );
+        }
     };
-    if args.json {
-        println!("{json}");
-    } else {
-        println!(
-            "{verb}: {} has the writes before {}",
-            export.target.addr,
-            format_time(time_ms)
-        );
+    if args.detach {
+        export.detach(|time_ms| announce("detached", time_ms, serde_json::json!({"time_ms": time_ms})))?;
+        return Ok(());
     }
+    let stop = Arc::default();
+    watch_signals(&stop, &Arc::default())
+        .map_err(|error| Failure::new(format!("cannot watch for signals: {error}")))?;
+    // The feed logs why it falls behind.
+    init_logs("warn", LogFormat::Text)?;
+    let followed = export.run(&stop);
+    screen.clear();
+    let followed = followed?;
+    announce("caught up", followed.time_ms, serde_json::json!(followed));
     Ok(())
 }
 

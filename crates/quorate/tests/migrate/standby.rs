@@ -14,6 +14,7 @@ use serde_json::Value;
 use super::logs::text;
 use super::redis::{PASSWORD, Redis};
 use super::{command, module_types, run};
+use crate::support::http::http;
 use crate::support::{Cluster, ask, bulk, free_ports, ok, page, quorate, until};
 
 /// A running export. It is killed when it is dropped.
@@ -267,6 +268,7 @@ fn only_one_export_writes_a_target_and_only_while_it_is_attached_and_intact() {
     write(&mut target.client(0), "SET set overwritten");
     write(&mut source.client(0), "SADD set b");
     assert!(export.wait_exit(1).contains("is marked as unusable"));
+    until("the cluster warns", || exports(&source) == [false]);
     refuses(&source, &target, "--detach", 1, "must not be used");
     refuses(&source, &target, "--follow", 1, "--copy-again");
 
@@ -274,6 +276,120 @@ fn only_one_export_writes_a_target_and_only_while_it_is_attached_and_intact() {
     assert_equal(&source, &target);
     refuses(&source, &target, "--detach", 0, "");
     assert!(export.wait_exit(1).contains("was detached"));
+    until("the export is forgotten", || exports(&source).is_empty());
+}
+
+/// For each export that the cluster lists, whether its target is usable.
+fn exports(source: &Cluster) -> Vec<bool> {
+    let health = http(&source.nodes[0], "GET", "/v1/health", "").1;
+    let exports = health["exports"].as_array().unwrap().iter();
+    let mut usable = Vec::from_iter(exports.map(|export| export["usable"] == true));
+    usable.sort();
+    usable
+}
+
+#[test]
+fn an_emptied_standby_is_a_warning_until_it_is_copied_anew_or_detached() {
+    let (source, target) = (Cluster::alone(), Cluster::alone());
+    for _ in 0..2 {
+        let mut export = Export::start(&source, &target, "--follow");
+        until("the standby is listed", || exports(&source) == [true]);
+        write(&mut target.client(0), "FLUSHALL");
+        export.wait_exit(1);
+        until("the cluster warns", || exports(&source) == [false]);
+        assert!(page(&source.nodes[0], "/v1/health").contains("export-late"));
+    }
+    Export::spawn(&source, &url(&target), "--detach").wait_exit(1);
+    until("the export is forgotten", || exports(&source).is_empty());
+}
+
+#[test]
+fn two_standbys_with_one_address_do_not_end_each_other() {
+    let (source, mut first, second) = (Cluster::alone(), Cluster::alone(), Cluster::alone());
+    let (listener, to) = (
+        TcpListener::bind("127.0.0.1:0").unwrap(),
+        Arc::new(Mutex::new(first.nodes[0].addr())),
+    );
+    let shared = format!("redis://{}", listener.local_addr().unwrap());
+    let behind = Arc::clone(&to);
+    std::thread::spawn(move || {
+        for near in listener.incoming().flatten() {
+            let Ok(far) = TcpStream::connect(&*behind.lock().unwrap()) else {
+                continue;
+            };
+            for (mut from, mut to) in [(near.try_clone().unwrap(), far.try_clone().unwrap()), (far, near)] {
+                std::thread::spawn(move || (std::io::copy(&mut from, &mut to), to.shutdown(Shutdown::Both)));
+            }
+        }
+    });
+    let one = Export::to(&source, &shared, "--follow --state one");
+    *to.lock().unwrap() = second.nodes[0].addr();
+    let mut other = Export::to(&source, &shared, "--follow --state other");
+    until("both are listed", || exports(&source) == [true, true]);
+
+    // The second detach finds no marker, and so has only the address to go by.
+    for code in [0, 1] {
+        Export::spawn(&source, &shared, "--detach --state other").wait_exit(code);
+    }
+    other.wait_exit(1);
+    write(&mut source.client(0), "SET k 1");
+    one.stop();
+    assert_eq!(ask(&mut first.client(0), "GET k"), bulk("1"));
+    until("one is left", || exports(&source) == [true]);
+
+    first.nodes[0].kill();
+    let health = http(&source.nodes[0], "GET", "/v1/health", "").1;
+    let id = health["exports"][0]["id"].as_str().unwrap();
+    run(&source, &format!("archive --forget --id {id}"), 0);
+    until("it is given up", || exports(&source).is_empty());
+}
+
+#[test]
+fn a_detach_gives_its_verdict_before_it_turns_to_a_cluster_that_hangs() {
+    let (source, target) = (Cluster::alone(), Cluster::alone());
+    drop(Export::start(&source, &target, "--follow"));
+    source.nodes[0].signal(Signal::STOP);
+    let (file, log) = tempfile::NamedTempFile::new_in(&source.dir)
+        .unwrap()
+        .keep()
+        .unwrap();
+    let mut detach = command(
+        &source,
+        &format!("export {} --detach --timeout-ms 600000", url(&target)),
+    );
+    let process = detach
+        .stdout(file.try_clone().unwrap())
+        .stderr(file)
+        .spawn()
+        .unwrap();
+    let said = Export { process, log }.wait_exit(0);
+    let (verdict, rest) = said.split_once('\n').unwrap();
+    assert!(
+        verdict.contains("time_ms") && rest.contains("the cluster was not told"),
+        "{said}"
+    );
+}
+
+#[test]
+fn a_swap_that_the_standby_would_refuse_is_sent_as_keys() {
+    let (source, target) = (Cluster::alone(), Cluster::alone());
+    let mut client = source.client(0);
+    write(&mut client, "SELECT 1");
+    // One more thousand than a swap between shards may copy.
+    for part in 0..101 {
+        let pairs = String::from_iter((0..1000).map(|key| format!(" {part}:{key} 1")));
+        write(&mut client, &format!("MSET{pairs}"));
+    }
+    run(&target, "ctl database 1 --own-shard", 0);
+    let export = Export::start(&source, &target, "--follow");
+    write(&mut client, "SWAPDB 1 2");
+    export.stop();
+    let mut standby = target.client(0);
+    let sizes = [1, 2].map(|database| {
+        write(&mut standby, &format!("SELECT {database}"));
+        ask(&mut standby, "DBSIZE")
+    });
+    assert_eq!(sizes, [Reply::Int(0), Reply::Int(101_000)]);
 }
 
 #[test]
@@ -554,4 +670,13 @@ fn a_filter_in_redis_has_the_exact_count() {
         run(&source, &format!("compare {} --timeout-ms 60000", redis.url()), 0);
     }
     export.terminate(0);
+}
+
+#[test]
+fn an_import_that_begins_in_the_cluster_stops_its_export() {
+    let (source, target) = (Cluster::alone(), Cluster::alone());
+    let mut export = Export::start(&source, &target, "--follow");
+    write(&mut source.client(0), "MSET quorate-import:checkpoint {} k 1");
+    assert!(export.wait_exit(1).contains("import --follow"));
+    assert_eq!(ask(&mut target.client(0), "EXISTS k"), Reply::Int(0));
 }

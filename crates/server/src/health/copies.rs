@@ -46,7 +46,7 @@ pub(crate) struct Export {
     pub(crate) id: String,
     pub(crate) destination: String,
     pub(crate) lag_seconds: u64,
-    /// False while the target is being copied.
+    /// False while the target is being copied, and after it was emptied or damaged.
     usable: bool,
 }
 
@@ -195,8 +195,14 @@ impl Copies {
     pub(super) fn late_exports(&self) -> impl Iterator<Item = String> {
         let is_late = |export: &&Export| !export.usable || export.lag_seconds > ARCHIVE_AGE_S_MAX;
         self.exports.iter().filter(is_late).map(|export| {
+            // A detach at that address might end the wrong one.
+            let is_namesake = |other: &&Export| other.destination == export.destination;
+            let how = match self.exports.iter().filter(is_namesake).count() {
+                1 => "--detach".to_owned(),
+                _ => format!("`quorate archive --forget --id {}`", export.id),
+            };
             format!(
-                "{}; look at `quorate export --follow`, or give it up with --detach",
+                "{}; look at `quorate export --follow`, or give it up with {how}",
                 export.state()
             )
         })

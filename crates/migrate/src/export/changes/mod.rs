@@ -27,6 +27,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use quorate_archive::replay::{Moment, Segment};
+use quorate_client::slots::slot_of;
 use quorate_model_redis::backup::{KeyPrefix, KeyValue};
 use quorate_model_redis::{DATABASES, Stored};
 use quorate_storage::engine::EngineError;
@@ -35,6 +36,7 @@ use super::share::Share;
 use crate::bookkeeping::{EXPORT_MARKER, is_bookkeeping};
 use crate::cluster::Shape;
 use crate::failure::Failure;
+use crate::import::follow::CHECKPOINT;
 use keys::KeyWriter;
 use transaction::text;
 pub(super) use transaction::{Sink, Transaction};
@@ -46,8 +48,9 @@ pub(super) struct Difference<'a> {
     pub(super) new: &'a Moment,
     pub(super) source: &'a Shape,
     pub(super) share: &'a Share,
-    /// A database that the target cannot swap with another.
-    pub(super) unswappable: Option<u64>,
+    /// The databases that the target may be unable to swap. Their keys are written instead, since a command that fails
+    /// would leave the rest of its transaction applied.
+    pub(super) unswappable: &'a [u64],
     /// The databases and names of the keys that the target may lack, because their old deadlines have passed.
     pub(super) expired: &'a BTreeSet<(u64, Bytes)>,
 }
@@ -59,7 +62,7 @@ impl Difference<'_> {
     pub(super) fn transaction(&self) -> Result<Transaction, Failure> {
         let mut out = Transaction::default();
         // Only Quorate has a database that cannot be swapped.
-        out.is_for_quorate = self.unswappable.is_some();
+        out.is_for_quorate = !self.unswappable.is_empty();
         // Guarded keys are read before the transaction, and so under the numbers that their databases have before the swaps.
         let mut origins = Vec::from_iter(0..u64::from(DATABASES));
         let swapped = self.swap_databases(&mut origins, &mut out)?;
@@ -81,7 +84,7 @@ impl Difference<'_> {
         let mut held = Vec::from_iter(self.old.databases.iter().map(Vec::as_slice));
         let swappable = (1..DATABASES).map(|database| (usize::from(database), self.source.shown(database)));
         let swappable =
-            swappable.filter(|(_, shown)| Some(*shown) != self.unswappable && !self.share.is_of_cluster());
+            swappable.filter(|(_, shown)| !self.unswappable.contains(shown) && !self.share.is_of_cluster());
         for (at, shown) in swappable.clone() {
             let has_keys = |(other, _): &(usize, u64)| *other != at && held[*other] == self.new.databases[at];
             if let Some((other, other_shown)) = swappable.clone().find(has_keys) {
@@ -130,6 +133,26 @@ impl Difference<'_> {
         }
         writer.finish(self.share)
     }
+}
+
+/// Whether some database has the keys that another had at the old moment.
+pub(super) fn has_swap(old: &Moment, new: &Moment) -> bool {
+    let mut pairs = old.databases.iter().zip(&new.databases);
+    pairs.any(|(before, after)| before != after && old.databases.contains(after))
+}
+
+/// Whether a following import is unfinished at this moment.
+pub(super) fn has_import(moment: &Moment) -> Result<bool, Failure> {
+    let slot = slot_of(CHECKPOINT.as_bytes());
+    for Segment { prefix, .. } in moment.databases[0].iter().filter(|of| of.slots.contains(&slot)) {
+        let rows = prefix.rows(&(slot..slot + 1));
+        for pair in moment.view.scan(&rows.start, &rows.end) {
+            if prefix.split(&pair?.0)?.1 == CHECKPOINT {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
 }
 
 /// A server's keys in one database of a moment.

@@ -10,7 +10,7 @@ use quorate_archive::replay::{Moment, format_time};
 use super::directory::feed_failure;
 use super::marker::State;
 use super::target::Target;
-use super::{Followed, FollowingExport, copy_kept, unless_in_doubt};
+use super::{Followed, FollowingExport, copy_kept, unfinished_import, unless_in_doubt};
 use crate::cluster::Shape;
 use crate::export::changes::{self, Difference, Sink, Transaction};
 use crate::failure::Failure;
@@ -130,6 +130,9 @@ impl<'a> Follower<'a> {
             .key_spaces
             .iter()
             .for_each(|space| self.warn_of_key_space(space.name()));
+        if changes::has_import(&moment)? {
+            return Err(unfinished_import());
+        }
         let held = self.held.take();
         for server in 0..self.targets.len() {
             self.advance_server(server, held.as_deref(), &moment)?;
@@ -171,12 +174,13 @@ impl<'a> Follower<'a> {
         let mut expired = BTreeSet::new();
         loop {
             let target = &mut self.targets[server];
+            let unswappable = target.unswappable(changes::has_swap(old, new))?;
             let difference = Difference {
                 old,
                 new,
                 source: &self.source,
                 share: &target.share,
-                unswappable: target.sharded_database(),
+                unswappable: &unswappable,
                 expired: &expired,
             };
             let transaction = difference.transaction()?;

@@ -11,10 +11,12 @@
 //! | `exec`, `apply.lua` | send one transaction, and find its errors even if its reply is lost |
 //! | `checks` | refuses a target that cannot hold an exact copy |
 //! | `guard` | aborts a transaction if a key that it changes in place may have expired |
+//! | `detach` | ends an export for good |
 //! | `marker` | the key that says what the target holds |
 //! | `directory` | the export's own files |
 
 mod checks;
+mod detach;
 mod directory;
 mod exec;
 mod follower;
@@ -22,10 +24,10 @@ mod guard;
 mod marker;
 mod target;
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use quorate_archive::feed::Upstream;
 use quorate_archive::replay::format_time;
@@ -39,10 +41,14 @@ use crate::observer::Observer;
 use directory::Directory;
 use follower::Follower;
 use marker::{Marker, State};
+use std::collections::BTreeSet;
 use target::Target;
 
 /// How often a start tries to replace a marker that keeps moving.
 const CLAIMS_MAX: u32 = 10;
+
+/// How long an export that ends waits for the cluster, which may be the site that has just failed.
+const LAST_WORD: Duration = Duration::from_secs(3);
 
 /// What is followed, and where it goes.
 pub struct FollowingExport<'a> {
@@ -82,11 +88,9 @@ impl FollowingExport<'_> {
     pub fn run(&self, stop: &Arc<AtomicBool>) -> Result<Followed, Failure> {
         let mut source = Cluster::connect(&self.nodes)?;
         if is_importing(&mut source)? {
-            return Err(Failure::new(
-                "`quorate import --follow` is writing to this cluster; finish it first, so that no write can go in a circle",
-            ));
+            return Err(unfinished_import());
         }
-        let upstream = self.upstream()?;
+        let upstream = self.upstream(Duration::MAX)?;
         let mut targets = Target::open_all(&self.target, self.nodes.retry_for)?;
         if targets[0].share.is_of_cluster() && !self.accepts_redis_cluster {
             return Err(Failure::usage(
@@ -116,83 +120,43 @@ impl FollowingExport<'_> {
         }
         let held_ms = targets.iter().filter_map(|target| target.state().time_ms());
         let held_ms = held_ms.filter(|_| !self.copies_again).collect();
+        let former = BTreeSet::from_iter(targets.iter().filter_map(|target| target.marker.as_ref()?.feed));
         let feed = upstream.feed(self.directory, self.name(), held_ms, stop.clone());
         let feed = feed.map_err(|error| directory::feed_failure(self.directory, error))?;
+        let id = feed.id();
+        self.replace_feeds(former, id, &mut targets)?;
         let mut follower = Follower::new(self, source.shape.clone(), feed, &mut targets);
         for space in source.retry(ordered_key_spaces)? {
             follower.warn_of_key_space(&space);
         }
         let followed = follower.run(stop);
-        // A detach has told the cluster, but a later report may have undone that. A successor must not be forgotten.
-        if targets.iter().any(|target| target.marker.is_none())
-            && targets
-                .iter_mut()
-                .all(|target| target.read_marker().is_ok() && target.marker.is_none())
-        {
-            self.forget();
+        if followed.is_err() && targets.iter_mut().any(Target::is_lost) {
+            let reported = self.upstream(LAST_WORD).and_then(|upstream| {
+                let reported = upstream.report_loss(id, self.name());
+                reported.map_err(|error| Failure::new(error.to_string()))
+            });
+            if let Err(failure) = reported {
+                self.observer.note(&format!(
+                    "warning: the cluster was not told that its standby is unusable: {failure}"
+                ));
+            }
         }
         followed
     }
 
-    /// Ends an export for good, so that the target may be written. The cluster need not be alive. Returns the time before
-    /// which the target has all writes.
-    ///
-    /// # Errors
-    /// If the target does not answer, holds no complete copy, or was detached but may differ. The cluster forgets the export
-    /// all the same.
-    pub fn detach(&self) -> Result<u64, Failure> {
-        let released = self.release();
-        self.forget();
-        let (markers, mut doubts) = released?;
-        let times_ms = BTreeSet::from_iter(markers.iter().filter_map(|marker| marker.state.time_ms()));
-        let Some(&time_ms) = times_ms.first() else {
-            return Err(Failure::new(format!(
-                "{} is not the target of a following export",
-                self.target.addr
-            )));
-        };
-        if times_ms.len() > 1 {
-            doubts.push("some masters have later writes, so a transaction may be in part".to_owned());
+    /// Makes the cluster forget the exports that have written the target before, and records the id of this one there.
+    fn replace_feeds(
+        &self,
+        mut former: BTreeSet<u64>,
+        id: u64,
+        targets: &mut [Target],
+    ) -> Result<(), Failure> {
+        former.remove(&id);
+        for former in former {
+            let forgotten = self.upstream(Duration::MAX)?.forget(former);
+            forgotten.map_err(|error| directory::feed_failure(self.directory, error))?;
         }
-        if let Err(failure) = Directory::remove(self.directory, markers[0].export) {
-            self.observer
-                .note(&format!("warning: the export's files are left: {failure}"));
-        }
-        unless_in_doubt("detached", time_ms, &doubts).map(|()| time_ms)
-    }
-
-    /// Removes the markers. Returns them, and the reasons for which the target may differ.
-    fn release(&self) -> Result<(Vec<Marker>, Vec<String>), Failure> {
-        let mut targets = Target::open_all(&self.target, self.nodes.retry_for)?;
-        targets.iter().try_for_each(Target::check_complete)?;
-        let (mut markers, mut doubts) = (Vec::new(), Vec::new());
-        for target in &mut targets {
-            let (marker, addr) = (target.release()?, &target.addr);
-            doubts.extend(match &marker {
-                Some(marker) if marker.slots == target.share.slots => marker.doubt(addr),
-                _ => Some(format!(
-                    "{addr} has been emptied or detached before, or has other slots"
-                )),
-            });
-            markers.extend(marker);
-        }
-        Ok((markers, doubts))
-    }
-
-    /// Tells the cluster to keep no more logs for the export.
-    fn forget(&self) {
-        let forget = |upstream: Upstream| {
-            upstream
-                .forget(&self.name())
-                .map_err(|error| Failure::new(error.to_string()))
-        };
-        match self.upstream().and_then(forget) {
-            Ok(true) => self.observer.note("the cluster has forgotten the export"),
-            Ok(false) => {}
-            Err(failure) => self.observer.note(&format!(
-                "warning: the cluster was not told; run --detach if it comes back: {failure}"
-            )),
-        }
+        targets.iter_mut().try_for_each(|target| target.record_feed(id))
     }
 
     /// Writes the marker, which fences off an earlier process and any transaction of it that is still on its way.
@@ -244,7 +208,7 @@ impl FollowingExport<'_> {
         format!("redis://{}", self.target.addr)
     }
 
-    fn upstream(&self) -> Result<Upstream, Failure> {
+    fn upstream(&self, patience: Duration) -> Result<Upstream, Failure> {
         let Nodes {
             addresses,
             common,
@@ -256,9 +220,20 @@ impl FollowingExport<'_> {
             .connect_max(*timeout)
             .attempt_max(*timeout * 3)
             .deadline(*timeout * 10);
-        Upstream::connect(addresses.clone(), options.credentials(common.credentials.clone()))
-            .map_err(|error| directory::feed_failure(self.directory, error))
+        Upstream::connect(
+            addresses.clone(),
+            options.credentials(common.credentials.clone()),
+            patience,
+        )
+        .map_err(|error| directory::feed_failure(self.directory, error))
     }
+}
+
+/// The deadlines of a cluster that follows a Redis are not the true ones, and that Redis may be the export's target.
+fn unfinished_import() -> Failure {
+    Failure::new(
+        "`quorate import --follow` is writing to this cluster; finish it first, so that no write can go in a circle",
+    )
 }
 
 /// A cluster that does not continue a complete copy may have lost data, so only the user can decide to replace that copy.

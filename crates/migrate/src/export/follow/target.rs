@@ -15,6 +15,7 @@ use super::exec::{self, EXTRA_WRITES, Outcome};
 use super::guard;
 use super::marker::{Marker, Receipt, State};
 use crate::audit::{Audit, Sample};
+use crate::cluster::dedicated_databases;
 use crate::export::changes::Transaction;
 use crate::export::share::{Share, own_slots};
 use crate::failure::Failure;
@@ -36,6 +37,8 @@ pub(super) struct Target {
     retry_for: Duration,
     /// The stored marker, with the amendments that the next commit writes. `None` also once this export is fenced off.
     pub(super) marker: Option<Marker>,
+    /// Whether it differs from its moment, even if that could not be written to its marker.
+    is_damaged: bool,
     /// Redis's count of evicted keys at the last check.
     pub(super) evicted: Option<u64>,
     /// The random number of this process.
@@ -67,6 +70,7 @@ impl Target {
                 share: Rc::new(Share::new(slots)),
                 retry_for,
                 marker: None,
+                is_damaged: false,
                 evicted: None,
                 process: RandomState::new().hash_one(0),
                 sequence: 0,
@@ -99,12 +103,20 @@ impl Target {
         Ok(targets)
     }
 
-    /// The sharded database, if the target is a Quorate cluster.
-    pub(super) fn sharded_database(&self) -> Option<u64> {
-        match &self.remote {
-            Remote::Quorate(cluster) => Some(cluster.shape.spread),
-            Remote::Redis(_) => None,
+    /// The databases on which SWAPDB may fail. In a Quorate cluster these are the sharded one, and those with shards of
+    /// their own, which it has to copy. The cluster is asked for the latter only if `is_swap_due`.
+    pub(super) fn unswappable(&mut self, is_swap_due: bool) -> Result<Vec<u64>, Failure> {
+        let Remote::Quorate(cluster) = &mut self.remote else {
+            return Ok(Vec::new());
+        };
+        let mut databases = vec![0];
+        if is_swap_due {
+            databases.extend(cluster.retry(dedicated_databases)?);
         }
+        Ok(databases
+            .into_iter()
+            .map(|database| cluster.shape.shown(database))
+            .collect())
     }
 
     /// The id of the cluster, if the target is one.
@@ -139,6 +151,19 @@ impl Target {
             (marker.cluster, marker.export, marker.slots) = (cluster.to_owned(), export, slots.clone());
         })
         .map(drop)
+    }
+
+    /// Records the id by which the cluster knows the export, for a detach and for a successor.
+    pub(super) fn record_feed(&mut self, id: u64) -> Result<(), Failure> {
+        self.commit_with(&Transaction::default(), &|marker| marker.feed = Some(id))
+            .map(drop)
+    }
+
+    /// Whether the server is known to hold no copy: it is damaged or emptied, or was detached.
+    pub(super) fn is_lost(&mut self) -> bool {
+        // An export that was fenced off has dropped its marker, also if a successor keeps the copy.
+        let is_fenced = self.marker.is_none();
+        self.is_damaged || is_fenced && self.read_marker().is_ok() && self.marker.is_none()
     }
 
     /// Removes the marker of a complete copy, and returns it.
@@ -315,6 +340,7 @@ impl Target {
 
     /// Marks the target as unusable, and returns the error for that.
     pub(super) fn damaged(&mut self, what: &str) -> Failure {
+        self.is_damaged = true;
         let is_marked =
             self.state() == State::Damaged || self.commit(&Transaction::default(), State::Damaged).is_ok();
         let marked = if is_marked { "is" } else { "could not be" };

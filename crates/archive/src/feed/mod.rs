@@ -4,6 +4,8 @@
 //! The archive is the only durable state. A moment depends only on its pieces, so after a crash the mirror is rebuilt up
 //! to the very moment that the target holds.
 
+mod tracking;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -79,6 +81,7 @@ pub enum Event {
 
 /// The consistent states of a cluster, in their order. It must stay on the thread that has started it.
 pub struct Feed {
+    id: u64,
     directory: PathBuf,
     archive: Archive,
     cluster: ClusterId,
@@ -97,12 +100,17 @@ pub struct Feed {
 }
 
 impl Upstream {
-    /// Connects to any of these nodes.
-    pub fn connect(nodes: Vec<String>, options: Options) -> Result<Self, Error> {
+    /// Connects to any of these nodes, and gives up after `patience`.
+    pub fn connect(nodes: Vec<String>, options: Options, patience: Duration) -> Result<Self, Error> {
         let runtime = runtime()?;
-        let client = runtime.block_on(Client::connect_with(nodes, options));
-        let client = client.map_err(|error| follow::Error::Unavailable(error.to_string()))?;
-        let cluster = runtime.block_on(follow::cluster_id(&client))?;
+        let connected = async {
+            let client = Client::connect_with(nodes, options).await;
+            let client = client.map_err(|error| follow::Error::Unavailable(error.to_string()))?;
+            follow::cluster_id(&client).await.map(|cluster| (client, cluster))
+        };
+        let late = |_| follow::Error::Unavailable(format!("no answer within {} s", patience.as_secs()));
+        let connected = runtime.block_on(async { tokio::time::timeout(patience, connected).await });
+        let (client, cluster) = connected.map_err(late)??;
         Ok(Self {
             client,
             runtime,
@@ -113,13 +121,6 @@ impl Upstream {
     /// The cluster's id.
     pub fn cluster(&self) -> ClusterId {
         self.cluster
-    }
-
-    /// Tells the cluster to keep no logs for the export with this name. Returns whether it has known one.
-    pub fn forget(&self, name: &str) -> Result<bool, Error> {
-        Ok(self
-            .runtime
-            .block_on(Cluster::new(&self.client).forget(Some(name.to_owned())))?)
     }
 
     /// Starts a feed, which ends soon after `stop` is set. The caller must have the directory to itself. The first moment
@@ -133,8 +134,9 @@ impl Upstream {
     ) -> Result<Feed, Error> {
         let resume_ms = held_ms.iter().copied().min();
         if resume_ms.is_none() || !directory.join(ARCHIVE).exists() {
+            self.runtime
+                .block_on(forget_former_feed(&self.client, directory, &name))?;
             Feed::remove_files(directory)?;
-            self.forget(&name)?;
         }
         let (archive, cluster) = (Archive::directory(&directory.join(ARCHIVE)), self.cluster);
         let options = WriterOptions {
@@ -143,6 +145,7 @@ impl Upstream {
         };
         let mut writer = self.runtime.block_on(archive.writer(cluster, options))?;
         let resume_ms = resume_ms.filter(|time_ms| *time_ms <= writer.time_ms());
+        let id = writer.link.archive_id;
         let consumer = Arc::new(Consumer::new(name, resume_ms.unwrap_or(0)));
         consumer.announce(writer.next() - 1, writer.time_ms());
         writer.consumer = Some(consumer.clone());
@@ -158,6 +161,7 @@ impl Upstream {
                 result
             })?;
         Ok(Feed {
+            id,
             directory: directory.to_owned(),
             archive,
             cluster,
@@ -178,6 +182,11 @@ impl Feed {
     pub fn remove_files(directory: &Path) -> io::Result<()> {
         remove_folder(&directory.join(ARCHIVE))?;
         remove_folder(&directory.join(ENGINE))
+    }
+
+    /// The number by which the cluster knows the export.
+    pub fn id(&self) -> u64 {
+        self.id
     }
 
     /// Records the time of the moment that the target holds.
@@ -268,6 +277,25 @@ impl Drop for Feed {
     }
 }
 
+/// Makes the cluster forget the feed whose files are in `directory`, if it has fed the target with this name. The standby at
+/// another address is not replaced by the new feed, so the cluster goes on warning of it.
+async fn forget_former_feed(client: &Client, directory: &Path, name: &str) -> Result<(), Error> {
+    let catalog = Archive::directory(&directory.join(ARCHIVE)).catalog().await;
+    let Some(newest) = catalog.ok().and_then(|catalog| catalog.newest) else {
+        return Ok(());
+    };
+    let (cluster, id) = (Cluster::new(client), newest.link.archive_id);
+    if cluster
+        .tracked()
+        .await?
+        .iter()
+        .any(|known| known.id == id && known.destination == name)
+    {
+        cluster.forget_id(id).await?;
+    }
+    Ok(())
+}
+
 async fn run_archiver(
     client: &Client,
     mut writer: Writer,
@@ -298,9 +326,8 @@ async fn run_archiver(
 async fn may_read(cluster: &Cluster, archive_id: u64, consumer: &Consumer) -> Result<bool, Error> {
     let mut has_warned = false;
     while !consumer.is_gone.load(SeqCst) {
-        let has_copy = consumer.applied_ms.load(SeqCst) > 0;
         match cluster.tracks(archive_id).await {
-            Ok(false) if has_copy => return Err(Error::Untracked),
+            Ok(false) if consumer.is_tracked.load(SeqCst) => return Err(Error::Untracked),
             Ok(_) => return Ok(true),
             Err(follow::Error::Unavailable(error)) => {
                 if !std::mem::replace(&mut has_warned, true) {
