@@ -83,7 +83,7 @@ function drawNodes(cluster) {
   drawTable($("nodes"), columns, grouped(cluster).map(([id, members]) => [heading(id), members]));
 }
 
-function drawCopies({ archives, holds, "backup-age-seconds": backupAge }) {
+function drawCopies({ archives, exports, holds, "backup-age-seconds": backupAge }) {
   const moment = (ms) => new Date(ms).toLocaleString("sv", { timeZone: "UTC" });
   const range = (times) => el("div", null, `${moment(times["from-ms"])} to ${moment(times["to-ms"])}`);
   fill($("backup"), backupAge == null ? "no backup was made" : `the last backup is ${span(backupAge)} old`);
@@ -93,6 +93,12 @@ function drawCopies({ archives, holds, "backup-age-seconds": backupAge }) {
     ["Holes", "number.wide", (archive) => count(archive.holes)],
     ["Behind", "number", (archive) => span(archive["age-seconds"])],
   ], [[archives.length ? null : "The cluster has no archive.", archives]]);
+  $("exporting").hidden = !exports.length;
+  drawTable($("exports"), [
+    ["Standby", "sent", (standby) => standby.destination],
+    ["Copy", "phrase", (standby) => (standby.usable ? "complete" : "unusable")],
+    ["Behind", "number", (standby) => span(standby["lag-seconds"])],
+  ], [[null, exports]]);
   $("holding").hidden = !holds.length;
   drawTable($("holds"), [
     [term("hold", "Service"), "sent", (hold) => hold.service],
