@@ -18,6 +18,8 @@ seeded_scenes! {
     a_cheap_write_is_answered_before_the_long_one_after_it
     long_reads_take_turns
     a_backlog_of_bytes_stays_at_its_node
+    a_backlog_of_bytes_at_the_leader_holds_up_nobody
+    a_small_write_follows_the_large_one_that_waits_for_its_window
     one_value_may_take_several_timeouts_to_send
     the_backlog_of_a_client_that_has_gone_runs
     blocked_clients_are_served_beside_a_backlog
@@ -333,6 +335,37 @@ fn a_backlog_of_bytes_stays_at_its_node(seed: u64) -> Played {
         scene.most_waiting,
     )?;
     scene.expect_count(2, 180)?;
+    scene.end()
+}
+
+/// Nothing is forwarded, so only the shard's window keeps the values off the links to the followers.
+fn a_backlog_of_bytes_at_the_leader_holds_up_nobody(seed: u64) -> Played {
+    let mut setup = setup(seed).slow_links(600);
+    setup.plan.store.admitted_rows_max = 1_000;
+    let mut scene = Scene::start(setup)?;
+    let set = format!("set {{s}}value {}", "v".repeat(10_000));
+    let load = [(); 3].map(|()| scene.send(0, repeated(&[&set], 60)));
+    scene.beside(&load, 0, "set other 1")?;
+    scene.end()
+}
+
+/// The window is so wide that a short `SET` does not count in it. Another connection fills it.
+fn a_small_write_follows_the_large_one_that_waits_for_its_window(seed: u64) -> Played {
+    let mut setup = patient(seed).slow_links(6_000);
+    setup.plan.store.forwarded_bytes_max = 4 << 20;
+    let mut scene = Scene::start(setup)?;
+    let value = "v".repeat(200_000);
+    let load = scene.send(1, repeated(&[&format!("set {{s}}value {value}")], 30));
+    scene.world.run_for(20 * MILLISECOND)?;
+    let mut last = scene.send(1, vec![format!("set last {value}")]);
+    scene.world.run_for(MILLISECOND)?;
+    scene.world.say(last.0, &[vec!["set", "last", "1"]]);
+    last.1.push("set last 1".into());
+    [load, last]
+        .iter()
+        .try_for_each(|sent| scene.finish(sent).map(drop))?;
+    let length = scene.ask(2, "strlen last")?;
+    expect("the writes of a pipeline keep their order", length == "1", length)?;
     scene.end()
 }
 

@@ -37,7 +37,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         area: "overload",
         name: "cost-ignores-bytes",
         breaks: "A6: a long value counts like a short one",
-        suite: "overload",
+        suite: "admission",
         check: "a client that asks little does not wait",
         file: "crates/cluster/store/src/pending/cost.rs",
         original: "rows: ROWS_MIN + `(bytes / WRITTEN_BYTES_PER_ROW) as u32`",
