@@ -349,23 +349,28 @@ fn a_backlog_of_bytes_at_the_leader_holds_up_nobody(seed: u64) -> Played {
     scene.end()
 }
 
-/// The window is so wide that a short `SET` does not count in it. Another connection fills it.
+/// The window is so wide that a short write does not count in it. Each command is sent by itself, so that none is gathered.
 fn a_small_write_follows_the_large_one_that_waits_for_its_window(seed: u64) -> Played {
-    let mut setup = patient(seed).slow_links(6_000);
+    let mut setup = patient(seed).slow_links(20_000);
     setup.plan.store.forwarded_bytes_max = 4 << 20;
     let mut scene = Scene::start(setup)?;
-    let value = "v".repeat(200_000);
-    let load = scene.send(1, repeated(&[&format!("set {{s}}value {value}")], 30));
-    scene.world.run_for(20 * MILLISECOND)?;
-    let mut last = scene.send(1, vec![format!("set last {value}")]);
-    scene.world.run_for(MILLISECOND)?;
-    scene.world.say(last.0, &[vec!["set", "last", "1"]]);
-    last.1.push("set last 1".into());
-    [load, last]
-        .iter()
-        .try_for_each(|sent| scene.finish(sent).map(drop))?;
-    let length = scene.ask(2, "strlen last")?;
-    expect("the writes of a pipeline keep their order", length == "1", length)?;
+    let long = "v".repeat(200_000);
+    let mut load = [(); 12].map(|()| scene.send(1, Vec::new()));
+    for key in 0..72 {
+        let Sent(connection, commands) = &mut load[key % 12];
+        for value in [&long, "1"] {
+            scene
+                .world
+                .say(*connection, &[vec!["set", &key.to_string(), value]]);
+            commands.push("set".into());
+            scene.world.run_for(MILLISECOND / 4)?;
+        }
+    }
+    load.iter().try_for_each(|sent| scene.finish(sent).map(drop))?;
+    let lengths = scene.send(2, Vec::from_iter((0..72).map(|key| format!("strlen {key}"))));
+    let lengths = scene.finish(&lengths)?;
+    let is_in_order = lengths.iter().all(|length| length == "1");
+    expect("the writes of a pipeline keep their order", is_in_order, lengths)?;
     scene.end()
 }
 
