@@ -349,13 +349,14 @@ fn many_new_members_read_and_write_each_page_once() {
 }
 
 #[test]
-fn an_intersection_adds_scores_in_the_order_of_its_keys() {
+fn an_intersection_adds_the_scores_of_the_smallest_set_first() {
     let mut shard = Shard::new(true);
     for line in ["zadd a 1e16 m 0 x 0 y", "zadd b -1e16 m 0 x", "zadd c 1 m"] {
         shard.run(line);
     }
-    assert_eq!(shard.run("zinter 3 a b c withscores"), ["m", "1"]);
-    assert_eq!(shard.run("zinter 3 c b a withscores"), ["m", "0"]);
+    assert_eq!(shard.run("zinter 3 a b c withscores"), ["m", "0"]);
+    shard.run("zadd c 0 x 0 y 0 z");
+    assert_eq!(shard.run("zinter 3 c b a withscores"), ["x", "0", "m", "1"]);
 }
 
 #[test]

@@ -11,7 +11,7 @@ pub const CLUSTER_VERSION_MIN: u16 = 1;
 
 /// The newest cluster version that this build supports. It is also its newest peer protocol version, which is how other
 /// nodes learn what it supports.
-pub const CLUSTER_VERSION_MAX: u16 = 18;
+pub const CLUSTER_VERSION_MAX: u16 = 19;
 
 /// A feature that requires a minimum cluster version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -153,6 +153,9 @@ pub enum Feature {
     DroppedAnswers,
     /// A command with the flag `write` is served as a read if its arguments let it change nothing, as SORT without STORE.
     ReadOnlyForms,
+    /// JSON paths, JSON.MSET, restored floats, sums of scores and random picks give the results of Redis 8.8, and
+    /// scripts reach all databases on every layout.
+    Redis88Results,
 }
 
 impl Feature {
@@ -225,6 +228,7 @@ impl Feature {
             Feature::Admission | Feature::LongElements | Feature::DroppedAnswers | Feature::ReadOnlyForms => {
                 18
             }
+            Feature::Redis88Results => 19,
         }
     }
 }

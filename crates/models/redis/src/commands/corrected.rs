@@ -10,6 +10,7 @@
 //! | `Redis8` | They follow Redis 8 where that differs from Redis 7.0: in the times of consumers, the digits of scores and coordinates, the order of small collections, encodings and errors. |
 //! | `Extended` | They take Valkey's options, and RESTORE takes documents and Bloom filters. |
 //! | `LongElements` | Pops, HSCAN, XREAD and XINFO STREAM have room for any element that they must reply with, and RESTORE limits a field together with its value. |
+//! | `Redis88` | They follow Redis 8.8 in the conditions of JSON paths, JSON.MSET, the 16-bit floats of restored documents, the order in which scores are added, and LPOS's range of ranks. Paths have room for more names and larger regular expressions, and random picks are uniform. |
 //!
 //! Each revision also refuses the options that were added after it.
 
@@ -19,11 +20,12 @@ use quorate_proto::Feature;
 pub(super) use crate::keys::Revision;
 
 /// The revisions that have a mark, each with the feature that a cluster needs to run it.
-pub(super) const MARKS: [(Revision, &[u8], Feature); 4] = [
+pub(super) const MARKS: [(Revision, &[u8], Feature); 5] = [
     (Revision::Corrected, b" 2", Feature::Corrections),
     (Revision::Redis8, b" 3", Feature::Redis8Behavior),
     (Revision::Extended, b" 4", Feature::ValkeyOptions),
     (Revision::LongElements, b" 5", Feature::LongElements),
+    (Revision::Redis88, b" 6", Feature::Redis88Results),
 ];
 
 /// Splits a name into the one that the client has sent, and the revision that its mark requests.

@@ -146,6 +146,7 @@ commands! {
     /// Return the index of matching elements on a list
     "lpos" "key element [RANK rank:int] [COUNT num-matches:int] [MAXLEN len:int]" => position {
         arity: -3, flags: "readonly", keys: &[key(1, "RO access")],
+        corrections: &[Redis88Results],
         feature: DataTypes, since: "6.0.6",
         complexity: "O(N) where N is the number of elements in the list, for the average case. When searching for \
                      elements near the head or the tail of the list, or when the MAXLEN option is provided, the \
@@ -439,7 +440,11 @@ fn position(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -
     while at < args.len() {
         let has_value = at + 1 < args.len();
         if args.is(at, "rank") && has_value {
-            rank = args.int(at + 1)?;
+            rank = if keys.follows_redis_8_8() {
+                args.symmetric(at + 1)?
+            } else {
+                args.int(at + 1)?
+            };
             if rank == 0 {
                 return Err(Failure::new(
                     "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... \

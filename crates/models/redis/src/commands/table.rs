@@ -28,6 +28,7 @@ static FILES: &[&[Command<Function>]] = &[
     hash::deadlines::COMMANDS,
     hyperloglog::COMMANDS,
     json::read::COMMANDS,
+    json::set_many::COMMANDS,
     json::update::COMMANDS,
     json::write::COMMANDS,
     key::COMMANDS,
@@ -119,7 +120,8 @@ pub fn announcer_number(name: &[u8]) -> Option<u8> {
 /// The command of this name, with its function.
 pub(super) fn command(name: &[u8]) -> Option<&'static Command<Function>> {
     static INDEXES: LazyLock<[Index<&Command<Function>>; 1 + MARKS.len()]> = LazyLock::new(|| {
-        [&*COMMANDS, &MARKED[0], &MARKED[1], &MARKED[2], &MARKED[3]].map(|commands| {
+        std::array::from_fn(|revision| {
+            let commands = revision.checked_sub(1).map_or(&*COMMANDS, |mark| &MARKED[mark]);
             let named = commands.iter().map(|command| (command.name, command));
             Index::new(named.filter(|(name, _)| !name.contains('|')))
         })

@@ -2,6 +2,7 @@
 //! counting brackets.
 
 use std::borrow::Cow;
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -125,15 +126,41 @@ impl<'a> Node<'a> {
             return Ok(self.text == other.text);
         }
         work.spend(8 * self.text.len())?;
+        // The texts are equally long, so the other value has no child left over if all of these have an equal.
+        self.all_children(other, |child, counterpart| child.equals(counterpart, work))
+    }
+
+    /// Like [`Node::equals`], but numbers are compared by their values, so that `[1]` equals `[1.0]`.
+    pub(super) fn has_value_of(self, other: Node<'_>, work: &mut Work<'_>) -> Result<bool, Stop> {
+        let bytes = self.text.len() + other.text.len();
+        work.visit(bytes)?;
+        if let (Some(one), Some(other)) = (self.number(), other.number()) {
+            return Ok(one.compare(other).is_some_and(Ordering::is_eq));
+        }
+        if self.text == other.text || !self.is_container() || self.kind() != other.kind() {
+            return Ok(self.text == other.text);
+        }
+        if self.children().count() != other.children().count() {
+            return Ok(false);
+        }
+        work.spend(4 * bytes)?;
+        self.all_children(other, |child, counterpart| child.has_value_of(counterpart, work))
+    }
+
+    /// Whether each child has a counterpart in a container of the same type, and is `alike` to it.
+    fn all_children<'o>(
+        self,
+        other: Node<'o>,
+        mut alike: impl FnMut(Self, Node<'o>) -> Result<bool, Stop>,
+    ) -> Result<bool, Stop> {
         let mut others = other.children();
         let members = (self.kind() == Type::Object).then(|| other.members());
-        // The texts are equally long, so the other value has no child left over if all of these have an equal.
         for child in self.children() {
             match members
                 .as_ref()
                 .map_or_else(|| others.next(), |members| members.get(child.name).copied())
             {
-                Some(counterpart) if child.equals(counterpart, work)? => {}
+                Some(counterpart) if alike(child, counterpart)? => {}
                 _ => return Ok(false),
             }
         }

@@ -10,6 +10,7 @@ use jiter::Jiter;
 use super::canonical::put_string;
 use super::number::Number;
 use crate::error::Failure;
+use crate::keys::Revision;
 
 const PATH_BYTES_MAX: usize = 64 << 10;
 /// The most filters, parentheses and negations within each other. It bounds the recursion over a path.
@@ -20,6 +21,8 @@ pub(crate) struct Path<'a> {
     /// A command with a legacy path replies for one match, and mostly fails if there is none.
     pub(crate) is_legacy: bool,
     pub(super) segments: Vec<Segment>,
+    /// The revision of its command, which decides what conditions mean and how work is counted.
+    pub(super) revision: Revision,
 }
 
 pub(super) enum Segment {
@@ -63,7 +66,7 @@ pub(super) enum Operand {
 }
 
 impl<'a> Path<'a> {
-    pub(crate) fn parse(text: &'a [u8]) -> Result<Self, Failure> {
+    pub(crate) fn parse(text: &'a [u8], revision: Revision) -> Result<Self, Failure> {
         if text.len() > PATH_BYTES_MAX {
             return Err(Failure::new("ERR the path is longer than 64 KiB"));
         }
@@ -83,6 +86,7 @@ impl<'a> Path<'a> {
             text,
             is_legacy,
             segments,
+            revision,
         })
     }
 

@@ -2,47 +2,93 @@
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
-use regex_lite::{Regex, RegexBuilder};
-
+use super::child_index::ChildIndex;
 use super::node::{Node, Type};
 use super::path::{Condition, Operand, Path, Segment, Selector};
+use super::patterns::Patterns;
 use super::work::Work;
 use crate::error::{Done, Failure, Stop};
+use crate::keys::Revision;
 
 /// The most values in a list of matches, together with the lists of the paths in whose filters it is.
 const MATCHES_MAX: usize = 1 << 20;
-const PATTERN_BYTES_MAX: usize = 1024;
-/// About the size of one state of a compiled expression.
-const STATE_BYTES: usize = 32;
-const COMPILED_BYTES_MAX: usize = STATE_BYTES * PATTERN_BYTES_MAX;
-const COMPILED_KEPT: usize = 16;
 
 pub(crate) fn select<'a>(
     path: &Path<'_>,
     document: &'a [u8],
     work: &mut Work<'_>,
 ) -> Result<Vec<Node<'a>>, Stop> {
-    let root = Node::root(document);
-    let mut search = Search {
-        root,
-        work,
-        held: 0,
-        compiled: BTreeMap::new(),
-        from_root: BTreeMap::new(),
-    };
-    search.follow(&path.segments, root)
+    Selection::new(document).select(path, work)
+}
+
+/// Evaluates several paths on one document. They share an index of its large values.
+pub(crate) struct Selection<'a> {
+    root: Node<'a>,
+    index: ChildIndex<'a>,
+}
+
+impl<'a> Selection<'a> {
+    pub(crate) fn new(document: &'a [u8]) -> Self {
+        Self {
+            root: Node::root(document),
+            index: ChildIndex::default(),
+        }
+    }
+
+    pub(crate) fn select(&mut self, path: &Path<'_>, work: &mut Work<'_>) -> Result<Vec<Node<'a>>, Stop> {
+        let mut search = Search {
+            root: self.root,
+            index: &mut self.index,
+            work,
+            follows_redis_8_8: path.revision >= Revision::Redis88,
+            held: 0,
+            held_from_root: 0,
+            patterns: Patterns::new(path.revision),
+            from_root: BTreeMap::new(),
+        };
+        search.follow(&path.segments, self.root)
+    }
 }
 
 struct Search<'a, 's, 'w> {
     root: Node<'a>,
+    index: &'s mut ChildIndex<'a>,
     work: &'s mut Work<'w>,
-    /// The number of values in the lists that are in memory.
+    /// Otherwise a filter on a scalar tests the scalar itself, an operand with several matches has no value, `[1]`
+    /// differs from `[1.0]`, and the index is not used.
+    follows_redis_8_8: bool,
+    /// The number of values in the lists that are in memory, apart from those in `from_root`.
     held: usize,
-    /// Each with the most states that it may have.
-    compiled: BTreeMap<String, (Regex, usize)>,
+    held_from_root: usize,
+    patterns: Patterns,
     /// The values of the operands that begin with `$`, which are the same for each element of a filter.
-    from_root: BTreeMap<*const Operand, Option<Node<'a>>>,
+    from_root: BTreeMap<*const Operand, Values<'a>>,
+}
+
+/// The values of an operand. Most have one, which needs no allocation.
+#[derive(Clone)]
+enum Values<'a> {
+    AtMostOne(Option<Node<'a>>),
+    Several(Rc<[Node<'a>]>),
+}
+
+impl<'a> Values<'a> {
+    fn all(&self) -> &[Node<'a>] {
+        match self {
+            Self::AtMostOne(value) => value.as_slice(),
+            Self::Several(values) => values,
+        }
+    }
+
+    /// How many of them count towards [`MATCHES_MAX`].
+    fn held(&self) -> usize {
+        match self {
+            Self::AtMostOne(_) => 0,
+            Self::Several(values) => values.len(),
+        }
+    }
 }
 
 impl<'a> Search<'a, '_, '_> {
@@ -68,7 +114,7 @@ impl<'a> Search<'a, '_, '_> {
 
     fn add(&mut self, node: Node<'a>, found: &mut Vec<Node<'a>>) -> Done {
         self.held += 1;
-        if self.held > MATCHES_MAX {
+        if self.held + self.held_from_root > MATCHES_MAX {
             return Err(Failure::new("ERR the path matches more than 1048576 values").into());
         }
         found.push(node);
@@ -86,10 +132,16 @@ impl<'a> Search<'a, '_, '_> {
 
     fn pick(&mut self, selector: &Selector, parent: Node<'a>, found: &mut Vec<Node<'a>>) -> Done {
         self.work.visit(0)?;
+        if self.follows_redis_8_8
+            && let Some(child) = self.index.find(parent, selector, self.work)?
+        {
+            return child.map_or(Ok(()), |child| self.add(child, found));
+        }
         let (mut indexes, mut step) = (0..i64::MAX, 1);
         match (selector, parent.kind()) {
-            // Unlike in the RFC, a filter on a scalar tests the scalar itself.
-            (Selector::Filter(filter), _) if !parent.is_container() && self.holds(&filter.0, parent)? => {
+            (Selector::Filter(filter), _)
+                if !self.follows_redis_8_8 && !parent.is_container() && self.holds(&filter.0, parent)? =>
+            {
                 return self.add(parent, found);
             }
             (Selector::Name(_), Type::Object) | (Selector::Wildcard | Selector::Filter(_), _) => {}
@@ -133,6 +185,7 @@ impl<'a> Search<'a, '_, '_> {
         Ok(array.children().count() as i64)
     }
 
+    /// A comparison holds if it does for any pair of its operands' values. `!=` is the negation of `==`.
     fn holds(&mut self, condition: &Condition, current: Node<'a>) -> Result<bool, Stop> {
         self.work.spend(8)?;
         let (left, right) = match condition {
@@ -146,79 +199,72 @@ impl<'a> Search<'a, '_, '_> {
                 return Ok(!decisive);
             }
             Condition::Not(inner) => return Ok(!self.holds(inner, current)?),
-            Condition::Exists(operand) => return Ok(self.value(operand, current)?.is_some()),
+            Condition::Exists(operand) => return Ok(!self.values(operand, current)?.all().is_empty()),
             Condition::Equals(left, right)
             | Condition::Ordered(left, _, right)
             | Condition::Matches(left, right) => (left, right),
         };
-        let (Some(left), Some(right)) = (self.value(left, current)?, self.value(right, current)?) else {
+        let (outer, lefts) = (self.held, self.values(left, current)?);
+        if matches!(left, Operand::FromCurrent(_)) {
+            self.held += lefts.held();
+        }
+        let rights = self.values(right, current)?;
+        self.held = outer;
+        if rights.all().is_empty() {
             return Ok(false);
-        };
+        }
+        for left in lefts.all() {
+            for right in rights.all() {
+                if self.compare(condition, *left, *right)? {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    fn compare(&mut self, condition: &Condition, left: Node<'_>, right: Node<'_>) -> Result<bool, Stop> {
         self.work.visit(left.text.len() + right.text.len())?;
         match condition {
             _ if left.kind() != right.kind() => Ok(false),
-            Condition::Matches(..) => {
-                Ok(left.kind() == Type::String && self.is_match(&left.string(), &right.string())?)
-            }
+            Condition::Matches(..) => Ok(left.kind() == Type::String
+                && (self.patterns).is_match(&left.string(), &right.string(), self.work)?),
             Condition::Ordered(_, wanted, _) => {
                 Ok(order(left, right).is_some_and(|order| wanted.contains(&order)))
             }
+            _ if left.is_container() && self.follows_redis_8_8 => left.has_value_of(right, self.work),
             _ if left.is_container() => left.equals(right, self.work),
             _ => Ok(order(left, right) == Some(Ordering::Equal)),
         }
     }
 
-    /// A path has a value only if it has exactly one match.
-    fn value<'o>(&mut self, operand: &'o Operand, current: Node<'a>) -> Result<Option<Node<'o>>, Stop>
+    fn values<'o>(&mut self, operand: &'o Operand, current: Node<'a>) -> Result<Values<'o>, Stop>
     where
         'a: 'o,
     {
-        let only = |matches: Vec<Node<'a>>| (matches.len() == 1).then(|| matches[0]);
         match operand {
-            Operand::Literal(text) => Ok(Some(Node::root(text))),
-            Operand::FromCurrent(segments) => self.follow(segments, current).map(only),
+            Operand::Literal(text) => Ok(Values::AtMostOne(Some(Node::root(text)))),
+            Operand::FromCurrent(segments) => self.values_at(segments, current),
             Operand::FromRoot(segments) => {
                 let key = std::ptr::from_ref(operand);
-                if let Some(value) = self.from_root.get(&key) {
-                    return Ok(*value);
+                if let Some(values) = self.from_root.get(&key) {
+                    return Ok(values.clone());
                 }
-                let value = only(self.follow(segments, self.root)?);
-                self.from_root.insert(key, value);
-                Ok(value)
+                let values = self.values_at(segments, self.root)?;
+                self.held_from_root += values.held();
+                self.from_root.insert(key, values.clone());
+                Ok(values)
             }
         }
     }
 
-    fn is_match(&mut self, string: &str, pattern: &str) -> Result<bool, Stop> {
-        if !self.compiled.contains_key(pattern) {
-            if pattern.len() > PATTERN_BYTES_MAX {
-                return Err(Failure::new("ERR the regular expression is longer than 1024 bytes").into());
-            }
-            if self.compiled.len() == COMPILED_KEPT {
-                self.compiled.pop_last();
-            }
-            self.work.spend(COMPILED_BYTES_MAX)?;
-            let build = |states| {
-                RegexBuilder::new(pattern)
-                    .size_limit(states * STATE_BYTES)
-                    .build()
-            };
-            let regex = build(PATTERN_BYTES_MAX)
-                .map_err(|error| Failure::from(format!("ERR invalid regular expression: {error}")))?;
-            // Only counted repetitions make more states than the pattern has bytes.
-            let mut states = pattern.len();
-            while pattern.contains('{') && build(states).is_err() {
-                self.work.spend(COMPILED_BYTES_MAX)?;
-                states *= 2;
-            }
-            // The first match fills tables with an entry for each state and group.
-            self.work.spend(regex.captures_len() * 8 * PATTERN_BYTES_MAX)?;
-            self.compiled.insert(pattern.to_owned(), (regex, states));
-        }
-        let (regex, states) = &self.compiled[pattern];
-        // At worst each byte visits each state.
-        self.work.spend(string.len() * (16 + states))?;
-        Ok(regex.is_match(string))
+    fn values_at(&mut self, segments: &[Segment], from: Node<'a>) -> Result<Values<'a>, Stop> {
+        let matches = self.follow(segments, from)?;
+        Ok(match matches[..] {
+            [only] => Values::AtMostOne(Some(only)),
+            [_, ..] if self.follows_redis_8_8 => Values::Several(matches.into()),
+            _ => Values::AtMostOne(None),
+        })
     }
 }
 

@@ -50,6 +50,7 @@ pub(crate) enum Revision {
     Redis8,
     Extended,
     LongElements,
+    Redis88,
 }
 
 /// The keys of a shard, as one log entry or one read sees them.
@@ -182,6 +183,11 @@ impl<'t, 'v> Keys<'t, 'v> {
     /// Whether the current command takes Valkey's options, or for RESTORE the values of modules.
     pub(crate) fn is_extended(&self) -> bool {
         self.revision >= Revision::Extended
+    }
+
+    /// Whether the current command gives the results of Redis 8.8 where its earlier revisions do not.
+    pub(crate) fn follows_redis_8_8(&self) -> bool {
+        self.revision >= Revision::Redis88
     }
 
     // ---- any key ----

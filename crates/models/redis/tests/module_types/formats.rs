@@ -54,6 +54,31 @@ fn a_document_in_cbor_is_restored_and_dumped_as_text() {
     assert!(!restore(&mut ours, &document(4, &[0x81; 100_000])));
 }
 
+/// RedisJSON packs an array into 16-bit floats whenever that loses nothing.
+#[test]
+fn packed_floats_are_restored_as_redis_shows_them_once_the_cluster_follows_it() {
+    for (cbor, before, after) in [
+        (&b"\xd8\x54\x42\x00\x70"[..], "[8190.0]", "[8192.0]"),
+        (
+            b"\xda\x00\x01\x00\x00\x44\x80\x47\x80\x49",
+            "[65500.0,1050000.0]",
+            "[65536.0,1048576.0]",
+        ),
+        (
+            b"\xd8\x54\x44\x01\x5c\x01\xdc",
+            "[256.2,-256.2]",
+            "[256.3,-256.3]",
+        ),
+    ] {
+        for (version, text) in [(17, before), (18, before), (19, after)] {
+            let mut ours = Ours::default();
+            ours.cluster_version = Some(version);
+            assert!(restore(&mut ours, &document(4, cbor)));
+            assert_eq!(ours.ask("json.get k"), text);
+        }
+    }
+}
+
 #[test]
 fn an_entry_of_an_older_cluster_restores_neither() {
     let mut ours = Ours::default();

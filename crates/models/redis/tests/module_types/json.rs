@@ -50,6 +50,64 @@ fn ordinary_conditions_are_within_the_limit_on_a_long_array() {
     }
 }
 
+/// About 0.9 MB each: the keys `object` and `array`, with 10,000 users at `$.users`.
+fn users(ours: &mut Ours) {
+    let user =
+        |n| format!(r#"{{"name":"user{n}","mail":"user{n}@example.test","roles":["read","write"],"n":{n}}}"#);
+    let members = Vec::from_iter((0..10_000).map(|n| format!(r#""u{n}":{}"#, user(n))));
+    ours.ask(&format!(
+        r#"json.set object $ {{"users":{{{}}}}}"#,
+        members.join(",")
+    ));
+    let elements = Vec::from_iter((0..10_000).map(user));
+    ours.ask(&format!(
+        r#"json.set array $ {{"users":[{}]}}"#,
+        elements.join(",")
+    ));
+}
+
+#[test]
+fn hundreds_of_names_or_indexes_are_within_the_limit() {
+    let mut ours = Ours::default();
+    users(&mut ours);
+    let wanted = Vec::from_iter((0..10_000).step_by(20).rev());
+    type Selector = fn(i32) -> String;
+    let selectors: [(&str, Selector); 3] = [
+        ("object", |n| format!("'u{n}'")),
+        ("array", |n| n.to_string()),
+        ("array", |n| (n - 10_000).to_string()),
+    ];
+    for (key, selector) in selectors {
+        let each =
+            |text: &dyn Fn(i32) -> String, gap| Vec::from_iter(wanted.iter().map(|n| text(*n))).join(gap);
+        let path = |n| format!("$.users[{}].n", selector(n));
+        let union = format!("$.users[{},{}].n", each(&selector, ","), selector(99_999));
+        let numbers = format!("[{}]", each(&|n| n.to_string(), ","));
+        assert_eq!(ours.ask(&format!("json.get {key} {union}")), numbers);
+        assert_eq!(
+            ours.ask(&format!("json.get {key} {}", each(&path, " "))),
+            format!("{{{}}}", each(&|n| format!("\"{}\":[{n}]", path(n)), ","))
+        );
+    }
+}
+
+#[test]
+fn patterns_for_addresses_are_within_the_limit() {
+    let mut ours = Ours::default();
+    users(&mut ours);
+    for pattern in [
+        "^[a-zA-Z0-9._%+-]{1,64}@[a-zA-Z0-9.-]{1,255}$",
+        r"^[\w.]{1,64}@[a-z.]{1,99}\.[a-z]{2,6}$",
+        "^.{1,500}$",
+    ] {
+        let reply = ours.ask(&format!("json.get object $.users[?(@.mail=~'{pattern}')].n"));
+        assert_eq!(reply.split(',').count(), 10_000, "{pattern}: {reply:.99}");
+    }
+    // Here even the first byte of each string reaches all states.
+    let reply = ours.ask("json.get object $.users[?(@.mail=~'(?:a?){5000}x')].n");
+    assert!(reply.contains("too many steps"), "{reply:.99}");
+}
+
 #[test]
 fn what_exceeds_a_limit_is_refused_and_changes_nothing() {
     let nested = |depth: usize| format!("{}{}", "[".repeat(depth), "]".repeat(depth));
@@ -62,10 +120,6 @@ fn what_exceeds_a_limit_is_refused_and_changes_nothing() {
         (format!("json.set k $.b {}", nested(128)), "deeper than 128"),
         (format!("json.merge k $.s {}", nested(128)), "deeper than 128"),
         ("json.arrappend k $..* []".into(), "deeper than 128"),
-        (
-            format!("json.del k $.s{}", "[?1,?1,?1,?1]".repeat(20)),
-            "matches more than",
-        ),
         ("json.del k $..[?@..[?@..[?@..x]]]".into(), "too many steps"),
         (
             format!("json.del k $[?{}", "(".repeat(10_000)),
@@ -76,6 +130,10 @@ fn what_exceeds_a_limit_is_refused_and_changes_nothing() {
             "json.del k $[?@=~'((x{99}){99}){99}']".into(),
             "invalid regular expression",
         ),
+        (
+            format!("json.del k $[?@=~'{}x{{9999}}']", "()".repeat(200)),
+            "too many groups",
+        ),
         (format!("json.arrappend k $..* \"{long}\""), "longer than 64 MiB"),
         (format!("json.get k newline {long}"), "64 MiB"),
     ] {
@@ -85,6 +143,23 @@ fn what_exceeds_a_limit_is_refused_and_changes_nothing() {
             "{command:.60}: {reply:.99}"
         );
         assert_eq!(ours.ask("json.get k"), document);
+    }
+}
+
+#[test]
+fn the_matches_of_a_path_and_of_its_conditions_are_limited_together() {
+    let mut ours = Ours::default();
+    ours.ask("json.set k $ [[0]]");
+    let times = |count| format!("[{}]", vec!["0"; count].join(","));
+    let (most, too_many) = (times(800).repeat(2), times(1100).repeat(2));
+    assert_eq!(ours.ask(&format!("json.get k $[?${most}==0]")), "[[0]]");
+    for path in [
+        format!("${too_many}"),
+        format!("$[?${too_many}]"),
+        format!("$[?${most}==1||${most}==1]"),
+    ] {
+        let reply = ours.ask(&format!("json.del k {path}"));
+        assert!(reply.contains("matches more than"), "{reply}");
     }
 }
 

@@ -72,6 +72,48 @@ const CHANGED: &[[&str; 3]] = &[
     ],
 ];
 
+/// Commands, each with its reply in release 0.1.4 and in Redis 8.8. Each row begins where the one before has left its side.
+#[rustfmt::skip]
+const CHANGED_IN_8_8: &[[&str; 3]] = &[
+    [r#"json.set k $ [{"id":1,"tags":["a"]},{"id":2,"tags":["a","b"]},{"id":3,"tags":["c"]}]"#, "OK", "OK"],
+    ["json.get k $[?(@.tags[*]=='a')].id", "[1]", "[1,2]"],
+    ["json.get k $[?(@.tags[?(@!='c')])].id", "[1]", "[1,2]"],
+    ["json.numincrby k $[?(@.tags[*]=~'b')].id 0", "[]", "[2]"],
+    ["json.del k $[?(@.tags[*]!='a')]", "2", "1"],
+    [r#"json.set k $ {"limit":9,"values":[1,7]}"#, "OK", "OK"],
+    ["json.del k $.*[?(@>5)]", "2", "1"],
+    ["json.get k format expand $.limit", r#"{"format":[],"expand":[],"$.limit":[]}"#, "ERR the only supported FORMAT is STRING"],
+    [r#"json.set k $ ["x"]"#, "OK", "OK"],
+    ["json.get k $[?(@=~'^.{1,500}$')]", "ERR invalid regular expression: compiled regex exceeded size limit", r#"["x"]"#],
+    [r#"json.mset k $ {"a":{"l":[1]}} other $ 0"#, "OK", "OK"],
+    ["json.mset k $.n {} k $.n.x 2", "OK", "OK"],
+    ["json.get k $.n", r#"[{"x":2}]"#, "[{}]"],
+    ["json.mset k $.a {} k $.a.l[0] 2 other $ 1", "ERR array index out of range", "OK"],
+    ["json.get other", "0", "1"],
+    [r#"json.set k $ [{"a":[1,"x"],"b":[1.0,"x"]},0]"#, "OK", "OK"],
+    ["json.del k $[?(@.a!=@.b)]", "2", "1"],
+    ["json.mset new $ {} new $.a 1", "OK", "ERR new objects must be created at the root"],
+    ["zadd a 0.1 m 1 x 1 y", "3", "3"],
+    ["zadd b 0.2 m 1 x", "2", "2"],
+    ["zadd c 0.3 m", "1", "1"],
+    ["zunionstore sum 3 a b c", "3", "3"],
+    ["zmscore sum m", "0.6000000000000001", "0.6"],
+    ["zinter 3 a b c withscores", "m 0.6000000000000001", "m 0.6"],
+    ["zadd a inf m", "0", "0"],
+    ["zinter 2 a c weights 0 1 withscores", "m 0.3", "m 0"],
+    ["lpos l x rank -9223372036854775808", "", "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807"],
+];
+
+#[test]
+fn commands_follow_redis_8_8_only_once_the_cluster_does() {
+    let version = Feature::Redis88Results.since();
+    let mut sides = [version - 2, version - 1, version].map(at_version);
+    for [command, before, after] in CHANGED_IN_8_8 {
+        let replies = sides.each_mut().map(|side| side.ask(command));
+        assert_eq!(replies, [*before, *before, *after], "{command}");
+    }
+}
+
 fn at_version(cluster_version: u16) -> Ours {
     let mut ours = Ours::default();
     (ours.cluster_version, ours.fixed_ms) = (Some(cluster_version), Some(1000));

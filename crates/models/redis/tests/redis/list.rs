@@ -35,6 +35,7 @@ pub(crate) const CASES: &[&str] = &[
     "lpos l a",
     "lpos l none",
     "lpos l a rank 0",
+    "lpos l a rank -9223372036854775808",
     "lpos l a rank 2",
     "lpos l a rank -1 count 0",
     "lpos l a count -1",

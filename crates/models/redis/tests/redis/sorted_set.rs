@@ -188,6 +188,24 @@ pub(crate) fn generate(rng: &mut Rng) -> Vec<Bytes> {
             "aggregate",
             "min",
         ]),
+        // These weights make sums depend on their order, and infinite scores give NaN.
+        32 => {
+            let mut words = vec![
+                word(rng, &["zunion", "zinter"]),
+                "3".into(),
+                key,
+                other,
+                super::key(rng),
+            ];
+            words.push("weights".into());
+            words.extend([(); 3].map(|()| word(rng, &["0.1", "0.7", "-0.3", "1", "0"])));
+            words.extend([
+                "aggregate".into(),
+                word(rng, &["sum", "sum", "min", "max"]),
+                "withscores".into(),
+            ]);
+            words.into_iter().map(Bytes::from).collect()
+        }
         26 => command(&["zdiff", "2", &key, &other, "withscores"]),
         27 => command(&["zscan", &key, "0", "count", "1000"]),
         28 if rng.one_in(4) => command(&["zremrangebyscore", &key, &low, &high]),

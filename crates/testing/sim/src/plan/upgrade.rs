@@ -1,9 +1,12 @@
 //! Draws a rolling upgrade for the safety phase.
 
-use quorate_proto::{CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Feature};
+use quorate_proto::{CLUSTER_VERSION_MIN, Feature};
 
 use super::{Plan, Profile, UpgradePlan};
 use crate::rng::Rng;
+
+/// The cluster version of the last release, from which most upgrades start.
+const LAST_RELEASED: u16 = Feature::ModuleTypes.since();
 
 impl UpgradePlan {
     /// A quarter of the seeds of profile everything have an upgrade.
@@ -18,8 +21,8 @@ impl UpgradePlan {
         // than the checkers demand.
         let from = match rng.below(6) {
             0 => CLUSTER_VERSION_MIN,
-            1 | 2 => rng.range(Feature::Watches.since().into(), (CLUSTER_VERSION_MAX - 1).into()) as u16,
-            _ => CLUSTER_VERSION_MAX - 1,
+            1 | 2 => rng.range(Feature::Watches.since().into(), LAST_RELEASED.into()) as u16,
+            _ => LAST_RELEASED,
         };
         let needed = plan
             .transactions

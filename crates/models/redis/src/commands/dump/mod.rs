@@ -64,7 +64,7 @@ commands! {
             (ModuleTypes, |args| args.count() > 3 && module::is_one(args.word(3))),
         ],
         order: Announces,
-        corrections: &[LongElements],
+        corrections: &[LongElements, Redis88Results],
         feature: Databases, since: "2.6.0",
         complexity: "O(1) to create the new key and additional O(N*M) to reconstruct the serialized value, where N \
                      is the number of Redis objects composing the value and M their average size. For small string \
@@ -77,7 +77,7 @@ commands! {
     "restore-asking" "key ttl:int serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds:int] [FREQ frequency:int]" => restore {
         arity: -4, flags: "write denyoom asking", acl: "keyspace dangerous", keys: &[key(1, "OW update")],
         later_options: &[(ModuleTypes, |args| args.count() > 3 && module::is_one(args.word(3)))],
-        corrections: &[Redis8Behavior, LongElements], order: Announces,
+        corrections: &[Redis8Behavior, LongElements, Redis88Results], order: Announces,
         feature: Redis8Behavior, since: "3.0.0", complexity: "O(N*M*log(N)) for N elements of M bytes",
     }
 
@@ -194,9 +194,10 @@ fn restore(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) ->
     let restored = if args.is(0, Internal::RestoreStream.name()) || is_stream && keys.follows_redis_8() {
         Restored::Stream(Box::new(restored_stream::read(keys, payload)?))
     } else if keys.is_extended() && module::is_one(&payload.0) {
-        let value = module::read(
+        let value = module::read_in_revision(
             &mut Reader::new(Cursor(payload.0.slice(1..))),
             limits::current().value as u64,
+            keys.revision,
         );
         Restored::Value(value.and_then(Result::ok).ok_or(BAD_FORMAT)?)
     } else if is_timed {

@@ -1,10 +1,12 @@
 //! The commands of RedisJSON. `read` has those that change nothing, `write` those that set and remove whole values,
-//! and `update` those that change numbers, strings and arrays. This file has the steps that they share.
+//! `update` those that change numbers, strings and arrays, and `set_many` has JSON.MSET. This file has the steps that they
+//! share.
 //!
 //! With a JSONPath, a command replies for each match, with a null for one of the wrong type. With a legacy path, a read
 //! replies for the first match, and a write for the last one that it has changed.
 
 pub(super) mod read;
+pub(super) mod set_many;
 pub(super) mod update;
 pub(super) mod write;
 
@@ -42,8 +44,8 @@ impl<'a> Loaded<'a> {
 }
 
 /// The path at this position. The default is the root, as a legacy path.
-fn path_at<'a>(args: &Args<'a>, at: usize) -> Result<Path<'a>, Failure> {
-    Path::parse(args.from(at).first().map_or(b".", |path| path))
+fn path_at<'a>(keys: &Keys<'_, '_>, args: &Args<'a>, at: usize) -> Result<Path<'a>, Failure> {
+    Path::parse(args.from(at).first().map_or(b".", |path| path), keys.revision)
 }
 
 fn check_at_most(args: &Args<'_>, count: usize) -> Result<(), Failure> {

@@ -9,14 +9,15 @@ use quorate_proto::ReplyWriter;
 use super::{Loaded, NO_KEY, check_at_most, from_end, path_at, put_number, wrong_type};
 use crate::commands::limits::{ReplyLimit, check_reply};
 use crate::commands::{Args, Done, Failure, Function, Stop, commands};
-use crate::json::{Allowance, Canonical, Node, Path, Style, Type, Work, put_string, select};
+use crate::json::{Allowance, Canonical, Node, Path, Selection, Style, Type, Work, put_string, select};
 use crate::keys::Keys;
 use crate::keys::misses::try_each;
 
 commands! {
     for Function {
         group: "json", acl: "json", flags: "readonly", keys: &[key(1, "RO access")],
-        feature: ModuleTypes, since: "8.0.0", complexity: "O(N), N being the size of the document"
+        feature: ModuleTypes, corrections: &[Redis88Results],
+        since: "8.0.0", complexity: "O(N), N being the size of the document"
     }
 
     /// Get the values at paths of a document, as JSON
@@ -55,7 +56,7 @@ commands! {
 
 fn get(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let allowance = &mut Allowance::default();
-    let (style, paths) = style_and_paths(args, &mut allowance.on(keys.txn))?;
+    let (style, paths) = style_and_paths(keys, args, &mut allowance.on(keys.txn))?;
     let Some(loaded) = Loaded::read(keys, args.get(1)?, allowance)? else {
         reply.nil();
         return Ok(());
@@ -64,8 +65,9 @@ fn get(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
         &mut allowance.on(keys.txn),
         paths.iter().all(|path| path.is_legacy),
     );
+    let mut selection = Selection::new(&loaded.text);
     let mut text_at = |path: &Path<'_>| -> Result<_, Stop> {
-        Ok(matches_as_json(path, is_legacy, &loaded.text, work)?.ok_or_else(|| path.missing(""))?)
+        Ok(matches_as_json(path, is_legacy, &mut selection, work)?.ok_or_else(|| path.missing(""))?)
     };
     let text = match &paths[..] {
         [] => Cow::Borrowed(&loaded.text[..]),
@@ -91,7 +93,11 @@ fn get(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
     Ok(())
 }
 
-fn style_and_paths<'a>(args: &Args<'a>, work: &mut Work<'_>) -> Result<(Style<'a>, Vec<Path<'a>>), Stop> {
+fn style_and_paths<'a>(
+    keys: &Keys<'_, '_>,
+    args: &Args<'a>,
+    work: &mut Work<'_>,
+) -> Result<(Style<'a>, Vec<Path<'a>>), Stop> {
     let (mut style, mut paths, mut at) = (Style::default(), Vec::new(), 2);
     while at < args.len() {
         let options = [
@@ -102,10 +108,15 @@ fn style_and_paths<'a>(args: &Args<'a>, work: &mut Work<'_>) -> Result<(Style<'a
         if let Some((_, option)) = options.into_iter().find(|(name, _)| args.is(at, name)) {
             at += 1;
             *option = args.get(at)?;
+        } else if args.is(at, "format") && keys.follows_redis_8_8() {
+            at += 1;
+            if !args.is(at, "string") {
+                return Err(Failure::new("ERR the only supported FORMAT is STRING").into());
+            }
         } else if !args.is(at, "noescape") {
             // A parsed path takes many times the memory of its text.
             work.spend(64 * args.get(at)?.len())?;
-            paths.push(path_at(args, at)?);
+            paths.push(path_at(keys, args, at)?);
         }
         at += 1;
     }
@@ -116,10 +127,10 @@ fn style_and_paths<'a>(args: &Args<'a>, work: &mut Work<'_>) -> Result<(Style<'a
 fn matches_as_json<'a>(
     path: &Path<'_>,
     only_first: bool,
-    document: &'a [u8],
+    selection: &mut Selection<'a>,
     work: &mut Work<'_>,
 ) -> Result<Option<Cow<'a, [u8]>>, Stop> {
-    let matches = select(path, document, work)?;
+    let matches = selection.select(path, work)?;
     if only_first {
         return Ok(matches.first().map(|node| node.text.into()));
     }
@@ -137,12 +148,13 @@ fn matches_as_json<'a>(
 }
 
 fn get_many(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    let (path, allowance) = (path_at(args, args.len() - 1)?, &mut Allowance::default());
+    let (path, allowance) = (path_at(keys, args, args.len() - 1)?, &mut Allowance::default());
     reply.array(args.len() - 2);
     try_each(&args.0[1..args.len() - 1], |key| {
         match Loaded::read(keys, key, allowance) {
             Ok(Some(loaded)) => {
-                let text = matches_as_json(&path, path.is_legacy, &loaded.text, &mut allowance.on(keys.txn))?;
+                let selection = &mut Selection::new(&loaded.text);
+                let text = matches_as_json(&path, path.is_legacy, selection, &mut allowance.on(keys.txn))?;
                 reply.bulk_or_nil(text.as_deref());
             }
             Ok(None) => reply.nil(),
@@ -173,7 +185,7 @@ impl<'a> Query<'a> {
         key_at: usize,
         only: Option<Type>,
     ) -> Result<Self, Stop> {
-        let (path, mut allowance) = (path_at(args, key_at + 1)?, Allowance::default());
+        let (path, mut allowance) = (path_at(keys, args, key_at + 1)?, Allowance::default());
         let text = Loaded::read(keys, args.get(key_at)?, &mut allowance)?.map(|loaded| loaded.text);
         Ok(Self {
             path,

@@ -12,7 +12,8 @@ use crate::keys::Keys;
 commands! {
     for Function {
         group: "json", acl: "json", flags: "write denyoom", keys: &[key(1, "RW access update")], order: Plain,
-        feature: ModuleTypes, since: "8.0.0", complexity: "O(N), N being the size of the document"
+        feature: ModuleTypes, corrections: &[Redis88Results],
+        since: "8.0.0", complexity: "O(N), N being the size of the document"
     }
 
     /// Negate the booleans at a path
@@ -57,10 +58,10 @@ struct Update<'a> {
 }
 
 impl<'a> Update<'a> {
-    fn new(args: &Args<'a>, only: Type, event: &'static str) -> Result<Self, Failure> {
+    fn new(keys: &Keys<'_, '_>, args: &Args<'a>, only: Type, event: &'static str) -> Result<Self, Failure> {
         Ok(Self {
             key: args.get(1)?,
-            path: path_at(args, 2)?,
+            path: path_at(keys, args, 2)?,
             only,
             event,
             allowance: Allowance::default(),
@@ -127,7 +128,7 @@ impl<'a> Update<'a> {
 }
 
 fn toggle(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    let update = Update::new(args, Type::Boolean, "json.toggle")?;
+    let update = Update::new(keys, args, Type::Boolean, "json.toggle")?;
     let is_legacy = update.path.is_legacy;
     update.answer(keys, reply, |node, edits| {
         let (text, number) = if node.text == b"true" {
@@ -176,7 +177,7 @@ fn calculate(
     of_floats: fn(f64, f64) -> f64,
 ) -> Done {
     const NO_NUMBER: Failure = Failure::new("ERR bad input number");
-    let mut update = Update::new(args, Type::Number, event)?;
+    let mut update = Update::new(keys, args, Type::Number, event)?;
     let operand = Node::root(&update.parse(keys, args.get(3)?)?.text)
         .number()
         .ok_or(NO_NUMBER)?;
@@ -215,7 +216,7 @@ fn calculate(
 fn append_to_strings(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     check_at_most(args, 4)?;
     let last = args.len() - 1;
-    let mut update = Update::new(&Args(&args.0[..last]), Type::String, "json.strappend")?;
+    let mut update = Update::new(keys, &Args(&args.0[..last]), Type::String, "json.strappend")?;
     let suffix = update.parse(keys, args.get(last)?)?;
     let suffix = Node::root(&suffix.text);
     if suffix.kind() != Type::String {
@@ -230,23 +231,13 @@ fn append_to_strings(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut Reply
 }
 
 fn append(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    add_elements(
-        keys,
-        Update::new(args, Type::Array, "json.arrappend")?,
-        None,
-        args.from(3),
-        reply,
-    )
+    let update = Update::new(keys, args, Type::Array, "json.arrappend")?;
+    add_elements(keys, update, None, args.from(3), reply)
 }
 
 fn insert(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    add_elements(
-        keys,
-        Update::new(args, Type::Array, "json.arrinsert")?,
-        Some(args.int(3)?),
-        args.from(4),
-        reply,
-    )
+    let update = Update::new(keys, args, Type::Array, "json.arrinsert")?;
+    add_elements(keys, update, Some(args.int(3)?), args.from(4), reply)
 }
 
 fn add_elements(
@@ -288,7 +279,7 @@ fn pop(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
     check_at_most(args, 4)?;
     let (index, mut bytes) = (if args.len() == 4 { args.int(3)? } else { -1 }, 0);
     let limit = ReplyLimit::of(reply);
-    Update::new(args, Type::Array, "json.arrpop")?.answer(keys, reply, |array, edits| {
+    Update::new(keys, args, Type::Array, "json.arrpop")?.answer(keys, reply, |array, edits| {
         let length = array.children().count() as i64;
         let Some(popped) = element(array, from_end(index, length).max(0).min(length - 1)) else {
             return Ok(Token::Nil);
@@ -302,7 +293,7 @@ fn pop(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
 
 fn trim(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let (start, stop) = (args.int(3)?, args.int(4)?);
-    Update::new(args, Type::Array, "json.arrtrim")?.answer(keys, reply, |array, edits| {
+    Update::new(keys, args, Type::Array, "json.arrtrim")?.answer(keys, reply, |array, edits| {
         let (length, inside) = (array.children().count() as i64, array.inside());
         let (start, stop) = (
             from_end(start, length).max(0),

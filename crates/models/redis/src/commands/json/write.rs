@@ -6,22 +6,19 @@ use quorate_proto::{ReplyWriter, SetCondition};
 use super::{Loaded, NO_KEY, check_at_most, path_at};
 use crate::commands::{Args, Done, Failure, Function, Stop, commands};
 use crate::json::{
-    Allowance, Canonical, Document, Edits, Path, Selector, Type, Work, merge_into_all, outermost, select,
+    Allowance, Canonical, Document, Edits, Node, Path, Selector, Type, merge_into_all, outermost, select,
 };
-use crate::keys::misses::try_each;
 use crate::keys::{Class, Keys};
 
 commands! {
     for Function {
         group: "json", acl: "json", flags: "write denyoom", keys: &[key(1, "RW update")], order: Plain,
-        feature: ModuleTypes, since: "8.0.0", complexity: "O(N), N being the size of the document"
+        feature: ModuleTypes, corrections: &[Redis88Results],
+        since: "8.0.0", complexity: "O(N), N being the size of the document"
     }
 
     /// Set the values at a path of a document, or create the document
     "json.set" "key path value [condition(NX | XX)] [FPHA precision(FP16 | BF16 | FP32 | FP64)@8.8.0]" => set { arity: -4, }
-
-    /// Atomically set values in several documents
-    "json.mset" "change(key path value)..." => set_many { arity: -4, keys: &[key_range(1, -1, 3, "RW update")], }
 
     /// Apply a JSON Merge Patch to the values at a path
     "json.merge" "key path value" => merge { arity: 4, }
@@ -35,6 +32,8 @@ commands! {
     /// Empty the arrays and objects at a path, and set the numbers there to 0
     "json.clear" "key [path]" => clear { arity: -2, flags: "write", frees: Always, }
 }
+
+pub(super) const NOT_AT_ROOT: Failure = Failure::new("ERR new objects must be created at the root");
 
 fn set(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let (mut condition, mut at) = (SetCondition::Always, 4);
@@ -70,30 +69,7 @@ fn merge(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> D
     .answer(keys, args, reply)
 }
 
-fn set_many(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    let (changes, []) = args.from(1).as_chunks::<3>() else {
-        return Err(args.wrong_number().into());
-    };
-    if keys.spans_shards {
-        // The first missing document ends the command, so the coordinator would fetch them one by one.
-        let allowance = &mut Allowance::default();
-        try_each(changes, |[key, path, _]| match &path[..] {
-            b"$" | b"." => keys.find(key).map(drop),
-            _ => match Loaded::read(keys, key, allowance) {
-                Err(Stop::Refused(_)) => Ok(()),
-                read => read.map(drop),
-            },
-        })?;
-    }
-    let mut setter = Setter::new("json.mset");
-    for change in changes {
-        setter.set(keys, change.each_ref())?;
-    }
-    reply.ok();
-    Ok(())
-}
-
-struct Setter {
+pub(super) struct Setter {
     condition: SetCondition,
     merges: bool,
     event: &'static str,
@@ -101,7 +77,7 @@ struct Setter {
 }
 
 impl Setter {
-    fn new(event: &'static str) -> Self {
+    pub(super) fn new(event: &'static str) -> Self {
         Self {
             condition: SetCondition::Always,
             merges: false,
@@ -120,8 +96,12 @@ impl Setter {
     }
 
     /// Returns whether anything was set.
-    fn set(&mut self, keys: &mut Keys<'_, '_>, [key, path, value]: [&Bytes; 3]) -> Result<bool, Stop> {
-        let path = Path::parse(path)?;
+    pub(super) fn set(
+        &mut self,
+        keys: &mut Keys<'_, '_>,
+        [key, path, value]: [&Bytes; 3],
+    ) -> Result<bool, Stop> {
+        let path = Path::parse(path, keys.revision)?;
         let value = Canonical::parse(value, &mut self.allowance.on(keys.txn))?;
         let (may_create, may_replace) = (
             self.condition != SetCondition::IfPresent,
@@ -140,16 +120,15 @@ impl Setter {
         }
         let loaded = match Loaded::read(keys, key, &mut self.allowance)? {
             Some(loaded) => loaded,
-            None if may_create => {
-                return Err(Failure::new("ERR new objects must be created at the root").into());
-            }
+            None if may_create => return Err(NOT_AT_ROOT.into()),
             None => return Ok(false),
         };
         let work = &mut self.allowance.on(keys.txn);
         let (matches, mut edits) = (select(&path, &loaded.text, work)?, Edits::new(&loaded.text));
         if matches.is_empty() {
             if may_create {
-                add_member(&loaded.text, path, &value, &mut edits, work)?;
+                let (parent, name) = parent_and_name(path)?;
+                add_member(&select(&parent, &loaded.text, work)?, &name, &value, &mut edits)?;
             }
         } else if self.merges {
             let text = merge_into_all(&loaded.text, matches, &value, work)?;
@@ -167,31 +146,34 @@ impl Setter {
     }
 }
 
-/// Adds the member that a path names, if its object exists.
-fn add_member(
-    document: &[u8],
-    path: Path<'_>,
-    value: &Canonical,
-    edits: &mut Edits<'_>,
-    work: &mut Work<'_>,
-) -> Done {
+/// Splits a path without a match into the path of an object, and the name of the member to add there.
+pub(super) fn parent_and_name(path: Path<'_>) -> Result<(Path<'_>, Vec<u8>), Failure> {
     let indefinite =
         Failure::new("ERR wrong static path: only a path of names and indexes can create a value");
-    let (parent, Selector::Name(name)) = path.into_parent().ok_or(indefinite)? else {
-        return Err(Failure::new("ERR array index out of range").into());
-    };
-    match select(&parent, document, work)?[..] {
-        [object] if object.kind() == Type::Object => edits.append(
-            object,
-            &[&name[..], b":", value.at_depth(object.depth + 1)?].concat(),
-        ),
+    match path.into_parent().ok_or(indefinite)? {
+        (parent, Selector::Name(name)) => Ok((parent, name)),
+        _ => Err(Failure::new("ERR array index out of range")),
+    }
+}
+
+/// Adds a member, if the path of its parent has matched an object.
+pub(super) fn add_member(
+    parents: &[Node<'_>],
+    name: &[u8],
+    value: &Canonical,
+    edits: &mut Edits<'_>,
+) -> Done {
+    match *parents {
+        [object] if object.kind() == Type::Object => {
+            edits.append(object, &[name, b":", value.at_depth(object.depth + 1)?].concat())
+        }
         _ => Ok(()),
     }
 }
 
 fn delete(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     check_at_most(args, 3)?;
-    let (key, path, allowance) = (args.get(1)?, path_at(args, 2)?, &mut Allowance::default());
+    let (key, path, allowance) = (args.get(1)?, path_at(keys, args, 2)?, &mut Allowance::default());
     if path.is_root() {
         let exists = Document::open(keys, key)?.is_some();
         reply.int(exists.into());
@@ -206,7 +188,7 @@ fn delete(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
     reply.length(matches.len() as u64);
     match matches[..] {
         [] => return Ok(()),
-        // A filter can match a document that is a scalar.
+        // In earlier revisions a filter can match a document that is a scalar.
         [root] if root.depth == 0 => return delete_key(keys, key),
         _ => edits.remove(&matches),
     }
@@ -225,7 +207,7 @@ fn delete_key(keys: &mut Keys<'_, '_>, key: &[u8]) -> Done {
 
 fn clear(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     check_at_most(args, 3)?;
-    let (path, allowance) = (path_at(args, 2)?, &mut Allowance::default());
+    let (path, allowance) = (path_at(keys, args, 2)?, &mut Allowance::default());
     let loaded = Loaded::read(keys, args.get(1)?, allowance)?.ok_or(NO_KEY)?;
     let (work, mut edits, mut count) = (&mut allowance.on(keys.txn), Edits::new(&loaded.text), 0);
     for node in outermost(select(&path, &loaded.text, work)?) {

@@ -23,7 +23,7 @@ commands! {
                    MAX | COUNT@8.8.0)]" => store_union {
         arity: -4, flags: "write denyoom movablekeys", keys: &[key(1, "OW update"), counted(2, "RO access")],
         order: Announces,
-        later_options: &[(Redis8Behavior, has_count)],
+        later_options: &[(Redis8Behavior, has_count)], corrections: &[Redis88Results],
         feature: DataTypes, since: "2.0.0",
         complexity: "O(N)+O(M log(M)) with N being the sum of the sizes of the input sorted sets, and M being the \
                      number of elements in the resulting sorted set",
@@ -34,7 +34,7 @@ commands! {
                    MAX | COUNT@8.8.0)]" => store_intersection {
         arity: -4, flags: "write denyoom movablekeys", keys: &[key(1, "OW update"), counted(2, "RO access")],
         order: Announces,
-        later_options: &[(Redis8Behavior, has_count)],
+        later_options: &[(Redis8Behavior, has_count)], corrections: &[Redis88Results],
         feature: DataTypes, since: "2.0.0",
         complexity: "O(N*K)+O(M*log(M)) worst case with N being the smallest input sorted set, K being the number of \
                      input sorted sets and M being the number of elements in the resulting sorted set",
@@ -53,7 +53,7 @@ commands! {
     "zunion" "numkeys:int key... [WEIGHTS weight:int...] [AGGREGATE aggregate(SUM | MIN | MAX | COUNT@8.8.0)] \
               [WITHSCORES]" => union {
         arity: -3, flags: "readonly movablekeys", keys: &[counted(1, "RO access")],
-        later_options: &[(Redis8Behavior, has_count)],
+        later_options: &[(Redis8Behavior, has_count)], corrections: &[Redis88Results],
         feature: DataTypes, since: "6.2.0",
         complexity: "O(N)+O(M*log(M)) with N being the sum of the sizes of the input sorted sets, and M being the \
                      number of elements in the resulting sorted set",
@@ -63,7 +63,7 @@ commands! {
     "zinter" "numkeys:int key... [WEIGHTS weight:int...] [AGGREGATE aggregate(SUM | MIN | MAX | COUNT@8.8.0)] \
               [WITHSCORES]" => intersection {
         arity: -3, flags: "readonly movablekeys", keys: &[counted(1, "RO access")],
-        later_options: &[(Redis8Behavior, has_count)],
+        later_options: &[(Redis8Behavior, has_count)], corrections: &[Redis88Results],
         feature: DataTypes, since: "6.2.0",
         complexity: "O(N*K)+O(M*log(M)) worst case with N being the smallest input sorted set, K being the number of \
                      input sorted sets and M being the number of elements in the resulting sorted set",
@@ -130,6 +130,8 @@ struct Source {
     weight: f64,
     /// Whether each member counts with the weight, whatever its score is.
     ignores_scores: bool,
+    /// Whether an infinity times 0 stays NaN instead of counting as 0. It then resets a sum to 0, and MIN and MAX ignore it.
+    keeps_nan: bool,
 }
 
 enum Input {
@@ -147,6 +149,7 @@ impl Source {
             set,
             weight: 1.0,
             ignores_scores: false,
+            keeps_nan: false,
         })
     }
 
@@ -180,6 +183,8 @@ impl Source {
     fn weigh(&self, score: f64) -> f64 {
         if self.ignores_scores {
             self.weight
+        } else if self.keeps_nan {
+            score * self.weight
         } else {
             zero_if_nan(score * self.weight)
         }
@@ -258,6 +263,13 @@ fn parse(
     for source in &mut params.sources {
         source.ignores_scores = matches!(params.aggregate, Aggregate::Count);
     }
+    if how != How::Difference && keys.follows_redis_8_8() {
+        // Rounding depends on the order of a sum, and Redis begins with the smallest set.
+        params.sources.sort_by_key(Source::len);
+        for later in &mut params.sources[1..] {
+            later.keeps_nan = how == How::Intersection;
+        }
+    }
     Ok(params)
 }
 
@@ -288,7 +300,7 @@ fn unite(keys: &Keys<'_, '_>, params: &Params) -> Result<Vec<Scored>, Stop> {
     Ok(Vec::from_iter(found))
 }
 
-/// Scans only the smallest set. Scores are still added in the order of the keys, because rounding depends on
+/// Scans only the smallest set. Scores are still added in the order of the sources, because rounding depends on
 /// it.
 fn intersect(keys: &Keys<'_, '_>, params: &Params) -> Result<Vec<Scored>, Stop> {
     let (mut found, sources) = (Vec::new(), params.sources.iter().enumerate());

@@ -320,7 +320,7 @@ impl<'a> Params<'a> {
             let is_next = match keys.revision {
                 Revision::First => !stream.has_holes_from(id),
                 Revision::Corrected => stream.is_whole_after(group.last_id),
-                Revision::Redis8 | Revision::Extended | Revision::LongElements => {
+                Revision::Redis8 | Revision::Extended | Revision::LongElements | Revision::Redis88 => {
                     stream.is_unbroken_from(group.last_id)
                 }
             };

@@ -140,10 +140,10 @@ fn add_step(run: &mut Run, step: Step, revised_for: Option<u16>) {
 /// Whether commands without keys get a placeholder. Released nodes decide that by the feature of the newest command, and a
 /// retry must have the same fingerprint on every node.
 fn takes_placeholder(run: &Run) -> bool {
-    use Feature::{Corrections, CrossShard, Functions, Queues, Redis8Behavior};
+    use Feature::{Corrections, CrossShard, Functions, Queues, Redis8Behavior, Redis88Results};
     matches!(
         commands::feature_of(run),
-        Queues | Functions | CrossShard | Corrections | Redis8Behavior
+        Queues | Functions | CrossShard | Corrections | Redis8Behavior | Redis88Results
     )
 }
 

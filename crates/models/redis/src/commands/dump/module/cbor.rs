@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Buf as _;
 
 use crate::json::{DEPTH_MAX, Number, put_string};
+use crate::keys::Revision;
 use crate::layout::fits_value;
 
 const BYTE_STRING: u8 = 2;
@@ -16,13 +17,18 @@ const TAG: u8 = 6;
 /// RedisJSON's own tag for an array of bfloat16.
 const BFLOAT_16: u64 = 0x10000;
 
-/// The results of [`shortest`] by tag and bits. It is slow, and a small compressed payload can hold millions of floats.
-type HalfFloats = BTreeMap<(u64, u16), Option<Number>>;
+/// Converts 16-bit floats.
+struct HalfFloats {
+    revision: Revision,
+    /// The results of [`shortest`] by tag and bits. It is slow, and a small compressed payload can hold millions of floats.
+    numbers: BTreeMap<(u64, u16), Option<Number>>,
+}
 
 /// `None` if the bytes are not such a document, or it is too long or too deep.
-pub(super) fn to_json(mut cbor: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn to_json(mut cbor: &[u8], revision: Revision) -> Option<Vec<u8>> {
     let mut text = Vec::new();
-    convert(&mut cbor, &mut text, 0, &mut HalfFloats::new())?;
+    let numbers = BTreeMap::new();
+    convert(&mut cbor, &mut text, 0, &mut HalfFloats { revision, numbers })?;
     cbor.is_empty().then_some(text)
 }
 
@@ -98,8 +104,9 @@ fn typed_array(tag: u64, from: &mut &[u8], out: &mut Vec<u8>, known: &mut HalfFl
                 let bits = numbers.get_u16_le();
                 let value_of = if tag == BFLOAT_16 { bfloat_16 } else { binary_16 };
                 (*known
+                    .numbers
                     .entry((tag, bits))
-                    .or_insert_with(|| shortest(bits.into(), value_of)))?
+                    .or_insert_with(|| shortest(bits.into(), value_of, known.revision)))?
             }
         };
         number.put(out);
@@ -122,10 +129,11 @@ fn binary_16(bits: u64) -> f64 {
     if bits & 0x8000 == 0 { magnitude } else { -magnitude }
 }
 
-/// The number with the fewest digits that rounds to a 16-bit float, which is what Redis shows of one.
-fn shortest(bits: u64, value_of: fn(u64) -> f64) -> Option<Number> {
-    let exact = value_of(bits);
-    if exact == 0.0 || !exact.is_finite() {
+/// What Redis shows of a 16-bit float: a whole number as it is, and of others the fewest digits that round to it.
+/// Earlier revisions shorten whole numbers too, and round a tie to an even digit instead of away from zero.
+fn shortest(bits: u64, value_of: fn(u64) -> f64, revision: Revision) -> Option<Number> {
+    let (exact, is_revised) = (value_of(bits), revision >= Revision::Redis88);
+    if exact == 0.0 || !exact.is_finite() || is_revised && exact.fract() == 0.0 {
         return Number::float(exact);
     }
     let below = value_of(bits - 1);
@@ -139,6 +147,8 @@ fn shortest(bits: u64, value_of: fn(u64) -> f64) -> Option<Number> {
         );
         own < other || own == other && bits.is_multiple_of(2)
     };
-    let mut decimals = (0..5).filter_map(|digits| format!("{exact:.digits$e}").parse().ok());
+    // The next 64-bit float in magnitude has the same first digits, but is no tie.
+    let printed = f64::from_bits(exact.to_bits() + u64::from(is_revised));
+    let mut decimals = (0..5).filter_map(|digits| format!("{printed:.digits$e}").parse().ok());
     Number::float(decimals.find(rounds_back).unwrap_or(exact))
 }

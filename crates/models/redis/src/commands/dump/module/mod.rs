@@ -17,6 +17,7 @@ use super::payload::{put_length, put_string};
 use super::reader::{Reader, Value};
 use crate::bloom::{BYTES_MAX, CHUNK_BYTES, LAYERS_MAX, Layer};
 pub use crate::bloom::{Chunk, Header as FilterHeader};
+use crate::keys::Revision;
 use crate::layout::VALUE_BYTES_MAX;
 
 /// The RDB type byte of all values of modules.
@@ -64,6 +65,15 @@ pub(super) fn is_one(payload: &[u8]) -> bool {
 /// Reads what follows [`ENCODING`], and holds at most `bytes_max` of it. A document's text is not validated. `None` if
 /// the end of the value cannot be found.
 pub fn read(reader: &mut Reader<impl Input>, bytes_max: u64) -> Option<Result<Value, Skipped>> {
+    read_in_revision(reader, bytes_max, Revision::Redis88)
+}
+
+/// Like [`read`], for a RESTORE that may come from an old log.
+pub(super) fn read_in_revision(
+    reader: &mut Reader<impl Input>,
+    bytes_max: u64,
+    revision: Revision,
+) -> Option<Result<Value, Skipped>> {
     let id = reader.number()?;
     let (mut fields, mut bytes_left) = match id {
         JSON_TEXT | JSON_CBOR => (Ok(Vec::new()), bytes_max.min(VALUE_BYTES_MAX)),
@@ -88,7 +98,9 @@ pub fn read(reader: &mut Reader<impl Input>, bytes_max: u64) -> Option<Result<Va
     Some(fields.and_then(|fields| {
         let value = match (id, &fields[..]) {
             (JSON_TEXT, [Field::String(text)]) => Some(Value::Json(text.clone())),
-            (JSON_CBOR, [Field::String(bytes)]) => cbor::to_json(bytes).map(|text| Value::Json(text.into())),
+            (JSON_CBOR, [Field::String(bytes)]) => {
+                cbor::to_json(bytes, revision).map(|text| Value::Json(text.into()))
+            }
             (BLOOM, _) => filter_of(&fields).map(Value::Bloom),
             _ => None,
         };
