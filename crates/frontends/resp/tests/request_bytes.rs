@@ -1,6 +1,7 @@
 //! Pins the requests that a connection makes of each kind of command: their targets, modes, sessions, bytes and
 //! fingerprints. Nodes of older releases must understand them, and a write that a client retries on such a node must be
-//! recognized. So the lines of `golden/requests.txt` never change; new ones may be added.
+//! recognized. So a line of `golden/requests.txt` changes only if its command gets another reply, or is served by other
+//! reads that those releases know too. New lines may be added.
 //!
 //! A line has three digests, for database 0, a shared database and a dedicated one. Each covers all client modes and
 //! several cluster versions. Then come the commands, and their targets in database 0 through a proxy, where `*` is the

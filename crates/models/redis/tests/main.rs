@@ -13,6 +13,7 @@ mod long_strings;
 mod model;
 mod module_types;
 mod ops;
+mod random_picks;
 mod raw;
 mod redis;
 mod router;

@@ -9,6 +9,7 @@ pub mod ports;
 mod redis;
 pub mod resp;
 pub mod turn;
+pub mod uniform;
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};

@@ -82,6 +82,7 @@ impl ClientSession {
             let (bytes, answer) = (answer.bytes(), shape.resolve_time(answer, ctx.wall_ms));
             if self.replies.is_empty() {
                 shape.put(answer, protocol, &mut self.output);
+                self.replies.bypassed = self.replies.bypassed.wrapping_add(1);
             } else {
                 let entry_id = self.replies.push(Entry::Answered {
                     shape,

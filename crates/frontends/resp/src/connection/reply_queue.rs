@@ -72,6 +72,8 @@ pub(crate) struct ReplyQueue {
     entries: VecDeque<Item>,
     /// A counter for the ids of requests that have no entry.
     detached: u32,
+    /// How many reads were served at once and written straight to the output, without an entry. Wraps around.
+    pub(super) bypassed: u32,
     /// The sums of the entries' fields of the same names.
     bytes: usize,
     parsed: usize,

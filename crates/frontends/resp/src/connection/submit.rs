@@ -104,9 +104,10 @@ impl ClientSession {
 
     /// A pseudo-random number that differs for each command.
     pub(crate) fn random(&self, ctx: &ClientContext<'_>) -> u64 {
+        let position = self.replies.next().wrapping_add(self.replies.bypassed);
         mix(
             mix(ctx.node.secret as u64, ctx.wall_ms),
-            self.client.identity.number << 32 ^ u64::from(self.replies.next()),
+            self.client.identity.number << 32 ^ u64::from(position),
         )
     }
 

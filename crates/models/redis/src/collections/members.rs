@@ -437,31 +437,50 @@ impl Members {
     }
 }
 
-/// Rejection sampling: picks a window of positions and an index in it, until a member is there. Taking the
-/// first member after a random position would favor those after wide gaps, and SPOP would widen the gaps
-/// until each pick scans most tombstones.
+/// Picks a member of a large collection.
 fn random(all: &Members, keys: &mut Keys<'_, '_>) -> Result<Option<Member>, EngineError> {
     let count = all.len();
-    let windows = count.div_ceil(MEMBERS_PER_WINDOW).max(1);
-    let width = POSITIONS.div_ceil(windows);
-    for _ in 0..WINDOWS_TRIED {
-        let start = keys.random.below(windows) * width;
-        let mut members = Vec::new();
-        for found in all.scan(keys, start..start + width).take(WINDOW_ROWS_MAX) {
-            members.extend(found?.1);
-        }
-        let places = PLACES_PER_WINDOW.min(count).max(members.len() as u64);
-        if let Some(member) = members.into_iter().nth(keys.random.below(places) as usize) {
+    if let Some(member) = random_from(0, all, keys)? {
+        return Ok(Some(member));
+    }
+    // The members are crowded into few windows. If the others were removed in scan order, they fill the last positions evenly.
+    if keys.follows_redis_8_8() {
+        let first = all.positions(keys, 0).next().transpose()?;
+        if let Some(member) = random_from(first.map_or(0, |(position, _)| position), all, keys)? {
             return Ok(Some(member));
         }
     }
-    // The members are crowded into few windows, as happens when they are removed in scan order.
     let place = keys.random.below(count.min(WINDOW_ROWS_MAX as u64)) as usize;
     let mut member = None;
     for found in all.scattered(keys).take(place + 1) {
         member = found?.1.pop();
     }
     Ok(member)
+}
+
+/// Rejection sampling: picks a window of the positions from `first` on and an index in it, until a member is there. Taking
+/// the first member after a random position would favor those after wide gaps, and SPOP would widen the gaps until each
+/// pick scans most tombstones. `None` if the members are too unevenly spread.
+fn random_from(first: u64, all: &Members, keys: &mut Keys<'_, '_>) -> Result<Option<Member>, EngineError> {
+    let count = all.len();
+    let windows = count.div_ceil(MEMBERS_PER_WINDOW).max(1);
+    let width = (POSITIONS - first).div_ceil(windows);
+    for _ in 0..WINDOWS_TRIED {
+        let start = first + keys.random.below(windows) * width;
+        let mut members = Vec::new();
+        for found in all.scan(keys, start..start + width).take(WINDOW_ROWS_MAX) {
+            members.extend(found?.1);
+        }
+        // The members beyond the limit would never be picked.
+        if members.len() >= WINDOW_ROWS_MAX && keys.follows_redis_8_8() {
+            break;
+        }
+        let places = PLACES_PER_WINDOW.min(count).max(members.len() as u64);
+        if let Some(member) = members.into_iter().nth(keys.random.below(places) as usize) {
+            return Ok(Some(member));
+        }
+    }
+    Ok(None)
 }
 
 pub(super) fn one_by_one(positions: Positions<'_>) -> impl Iterator<Item = Result<Member, EngineError>> {

@@ -116,6 +116,7 @@ commands! {
     /// Get one or multiple random fields from a hash
     "hrandfield" "key [options(count:int [WITHVALUES])]" => random {
         arity: -2, flags: "readonly", keys: &[key(1, "RO access")], tips: "nondeterministic_output",
+        corrections: &[Redis88Results],
         feature: DataTypes, since: "6.2.0", complexity: "O(N) where N is the number of fields returned",
     }
 

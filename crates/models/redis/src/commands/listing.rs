@@ -1,4 +1,4 @@
-//! KEYS, SCAN, DBSIZE and RANDOMKEY inside a transaction or a script. Otherwise a node serves them by asking
+//! KEYS, SCAN and DBSIZE inside a transaction or a script. Otherwise a node serves them by asking
 //! the shards page by page.
 
 use bytes::Bytes;
@@ -24,11 +24,6 @@ commands! {
         arity: 2, reach: Some(|_| Reach::OwnDatabase),
     }
 
-    /// RANDOMKEY in a transaction or a script
-    "randomkey" => random_key {
-        arity: 1, reach: Some(|_| Reach::OwnDatabase),
-    }
-
     /// SCAN in a transaction or a script
     "scan" => scan {
         arity: -2, corrections: &[Redis8Behavior], reach: Some(|_| Reach::OwnDatabase),
@@ -48,7 +43,7 @@ const TOO_MANY: Failure =
 const SHARDED: Failure =
     Failure::new("ERR the database is spread over shards, and this command reaches only one");
 
-fn everything() -> ScanIn {
+pub(super) fn everything() -> ScanIn {
     ScanIn {
         database: 0,
         kind: None,
@@ -61,7 +56,10 @@ fn everything() -> ScanIn {
 }
 
 /// Scans one page. Returns the next position, the keys, and their number.
-fn page(keys: &Keys<'_, '_>, asked: &ScanIn) -> Result<(Option<ScanPosition>, Vec<Bytes>, u64), Stop> {
+pub(super) fn page(
+    keys: &Keys<'_, '_>,
+    asked: &ScanIn,
+) -> Result<(Option<ScanPosition>, Vec<Bytes>, u64), Stop> {
     if keys.database == 0 && !keys.spans_shards {
         return Err(SHARDED.into());
     }
@@ -86,10 +84,16 @@ fn put_keys(reply: &mut ReplyWriter, keys: &[Bytes]) {
     keys.iter().for_each(|key| reply.bulk(key));
 }
 
+/// The number of keys in the selected database, if the key statistics tell it.
+pub(super) fn known_count(keys: &Keys<'_, '_>) -> Result<Option<u64>, Stop> {
+    if keys.database == 0 && !keys.spans_shards {
+        return Ok(None);
+    }
+    Ok(key_stats::in_transaction(keys, 0..SLOTS)?)
+}
+
 fn dbsize(keys: &mut Keys<'_, '_>, _args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    if (keys.database > 0 || keys.spans_shards)
-        && let Some(count) = key_stats::in_transaction(keys)?
-    {
+    if let Some(count) = known_count(keys)? {
         reply.length(count);
         return Ok(());
     }
@@ -114,29 +118,6 @@ fn all_keys(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -
         return Err(TOO_MANY.into());
     };
     put_keys(reply, &found);
-    Ok(())
-}
-
-/// Picks one of the keys after a random scan position, or from the start if there are none.
-fn random_key(keys: &mut Keys<'_, '_>, _args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    let slots = if keys.database == 0 { SLOTS } else { 1 };
-    for start in [keys.random.below(u64::from(slots) << 32), 0] {
-        let mut next = Some(position(start));
-        while let Some(from) = next {
-            let asked = ScanIn {
-                from,
-                limit: SCAN_COUNT,
-                ..everything()
-            };
-            let (after, found, count) = page(keys, &asked)?;
-            if count > 0 {
-                reply.bulk(&found[keys.random.below(count) as usize]);
-                return Ok(());
-            }
-            next = after;
-        }
-    }
-    reply.nil();
     Ok(())
 }
 

@@ -40,7 +40,7 @@ commands! {
     "spop" "key [count:int@3.2.0]" => pop {
         arity: -2, flags: "write fast", keys: &[key(1, "RW access delete")], tips: "nondeterministic_output",
         frees: Always, returns_data: Always, order: Plain,
-        corrections: &[LongElements],
+        corrections: &[LongElements, Redis88Results],
         feature: DataTypes, since: "1.0.0",
         complexity: "Without the count argument O(1), otherwise O(N) where N is the value of the passed count",
     }
@@ -99,7 +99,7 @@ commands! {
     /// Get one or multiple random members from a set
     "srandmember" "key [count:int@2.6.0]" => random {
         arity: -2, flags: "readonly", keys: &[key(1, "RO access")], tips: "nondeterministic_output",
-        corrections: &[Redis8Behavior],
+        corrections: &[Redis8Behavior, Redis88Results],
         feature: DataTypes, since: "1.0.0",
         complexity: "Without the count argument O(1), otherwise O(N) where N is the absolute value of the passed \
                      count",

@@ -6,8 +6,8 @@ use super::corrected::{self, MARKS};
 use super::spec::{Command, Index, PipelineRole, Spec};
 use super::{
     Function, bits, blocking, bloom, cached_code, compare, connection, database, dump, functions, geo, hash,
-    hyperloglog, json, key, lcs, list, listing, memory, object, publish, scripts, set, sort, sorted_set,
-    stream, string, unmarked,
+    hyperloglog, json, key, lcs, list, listing, memory, object, publish, random_key, scripts, set, sort,
+    sorted_set, stream, string, unmarked,
 };
 
 static FILES: &[&[Command<Function>]] = &[
@@ -35,6 +35,7 @@ static FILES: &[&[Command<Function>]] = &[
     lcs::COMMANDS,
     list::COMMANDS,
     listing::COMMANDS,
+    random_key::COMMANDS,
     memory::COMMANDS,
     object::COMMANDS,
     publish::COMMANDS,

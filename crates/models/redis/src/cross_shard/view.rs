@@ -7,6 +7,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -319,6 +320,30 @@ impl<'a> PartialView<'a> {
         miss.map_or(Ok(sum.map(CountRequest::value_of)), Err)
     }
 
+    /// Counts the keys in some slots of database 0 by the tables of their shards.
+    fn count_in(&self, slots: Range<u16>) -> Result<Option<Bytes>, EngineError> {
+        let (mut slot, mut sum, mut miss) = (slots.start, Some(0), None);
+        while slot < slots.end {
+            let Some(shard) = self.fetched.locked_shard(slot) else {
+                return Err(self.miss(Need::Shards(slot..SLOTS)));
+            };
+            let row = CountRequest::table_row(shard.start);
+            let own = slot - shard.start..slots.end.min(shard.end) - shard.start;
+            match self.fetched.rows.get(&row) {
+                Some(table) => {
+                    sum =
+                        sum.and_then(|sum| Some(sum + CountRequest::number_in_table(table.as_ref()?, own)?));
+                }
+                None if self.missed_rows.borrow_mut().insert(row.clone()) => {
+                    miss = Some(self.miss(Need::Row(row)))
+                }
+                None => miss = Some(missed()),
+            }
+            slot = shard.end;
+        }
+        miss.map_or(Ok(sum.map(CountRequest::value_of)), Err)
+    }
+
     fn range(&self, start: &[u8], end: &[u8], is_descending: bool, hint: ScanHint<'_>) -> Pairs<'_> {
         let is_flushed = space_of(start) != FETCHED;
         let end = match space_of(end) {
@@ -397,8 +422,10 @@ impl View for PartialView<'_> {
         if self.is_new(&row) {
             return Ok(None);
         }
-        if CountRequest::of(&row).is_some() {
-            return self.count(&row);
+        match CountRequest::of(&row).map(|request| request.slots) {
+            Some(slots) if slots == (0..SLOTS) => return self.count(&row),
+            Some(slots) => return self.count_in(slots),
+            None => {}
         }
         if let Some((row, value)) = self.fetched.rows.get_key_value(&row[..]) {
             if let Some(value) = value {

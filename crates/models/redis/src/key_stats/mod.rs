@@ -24,7 +24,7 @@ mod update;
 mod watermark;
 
 pub use backfill::{STEP_ROWS, is_complete, step};
-pub(crate) use query::{in_transaction, live, sparse_rows};
+pub(crate) use query::{before_transaction, in_transaction, keys_written, live, sparse_rows};
 pub(crate) use remote::CountRequest;
 pub use rows::slot_counts_range;
 pub(crate) use update::dedicate;

@@ -11,11 +11,12 @@ use quorate_storage::engine::{Counted, EngineError, Pair, Pairs, View};
 
 use super::buckets::{self, Page};
 use super::remote::CountRequest;
-use super::rows::{Count, Progress, row_of, sum, total_row};
+use super::rows::{Count, Progress, by_slot, row_of, sum, total_row};
 use super::watermark::Index;
 use crate::keys::Keys;
 use crate::layout::{
-    Location, ReadTime, Space, Spaces, Stored, is_listed, malformed, slot_of, split_expiry_key, unsharded,
+    DATA, Location, ReadTime, Space, Spaces, Stored, is_listed, malformed, slot_of, split_expiry_key,
+    unsharded,
 };
 
 /// The most entries of the expiry index that one request looks up. If sweeps lag further behind, the keys are
@@ -45,16 +46,14 @@ pub(crate) fn live(
     )
 }
 
-/// Counts the live keys of the selected database, including the transaction's own changes.
-pub(crate) fn in_transaction(keys: &Keys<'_, '_>) -> Result<Option<u64>, EngineError> {
+/// Counts the live keys of the selected database, including the transaction's own changes. Only the coordinator can ask for
+/// fewer than all slots, and only in database 0. Such a count may include expired keys.
+pub(crate) fn in_transaction(keys: &Keys<'_, '_>, asked: Range<u16>) -> Result<Option<u64>, EngineError> {
     let (location, time) = (keys.location, keys.read_time());
-    let mut settled: &dyn View = &*keys.txn;
-    while let Some((beneath, _)) = settled.layer() {
-        settled = beneath;
-    }
+    let settled = settled(keys);
     let sessions = keys.generations.space();
     let count = if keys.spans_shards {
-        CountRequest::ask(settled, location, time)?
+        CountRequest::ask(settled, location, &asked, time)?
     } else if let Some(stored) = stored(&*keys.txn, sessions, location, &(0..SLOTS))? {
         // No limit here: one replica might reach it and another not.
         without_expired(stored, settled, (sessions, location, 0..SLOTS), time, usize::MAX)?
@@ -64,6 +63,10 @@ pub(crate) fn in_transaction(keys: &Keys<'_, '_>) -> Result<Option<u64>, EngineE
     };
     let Some(mut count) = count else { return Ok(None) };
     for (slots, time) in keys.read_times() {
+        let slots = slots.start.max(asked.start)..slots.end.min(asked.end);
+        if slots.is_empty() {
+            continue;
+        }
         let (start, end) = location.scan_range(
             ScanPosition {
                 slot: slots.start,
@@ -82,6 +85,31 @@ pub(crate) fn in_transaction(keys: &Keys<'_, '_>) -> Result<Option<u64>, EngineE
     Ok(Some(count.max(0) as u64))
 }
 
+/// At the coordinator, the keys in some slots of database 0 without the transaction's own changes, and with expired ones.
+/// That is much cheaper than [`in_transaction`].
+pub(crate) fn before_transaction(keys: &Keys<'_, '_>, slots: Range<u16>) -> Result<Option<u64>, EngineError> {
+    let count = CountRequest::ask(settled(keys), keys.location, &slots, keys.read_time())?;
+    Ok(count.map(i64::unsigned_abs))
+}
+
+/// An upper bound on the keys of database 0 that [`before_transaction`] lacks.
+pub(crate) fn keys_written(keys: &Keys<'_, '_>) -> u64 {
+    let layers = iter::successors(keys.txn.layer(), |(beneath, _)| beneath.layer());
+    let changes = layers.flat_map(|(_, changes)| changes);
+    changes
+        .filter(|(row, value)| value.is_some() && row[0] == DATA)
+        .count() as u64
+}
+
+/// The view that the stored counts describe.
+fn settled<'k>(keys: &'k Keys<'_, '_>) -> &'k dyn View {
+    let mut settled: &dyn View = &*keys.txn;
+    while let Some((beneath, _)) = settled.layer() {
+        settled = beneath;
+    }
+    settled
+}
+
 impl CountRequest {
     /// Computes the answer in the shard that has these slots. `None` if the keys have to be scanned.
     pub(crate) fn answer(
@@ -95,6 +123,17 @@ impl CountRequest {
             .map_or(Location::Sharded(spaces.data), |generation| {
                 Location::Unsharded(spaces.sessions, generation)
             });
+        if self.wants_table {
+            if counted_buckets(view, spaces.sessions, location)?.is_none() {
+                return Ok(None);
+            }
+            let mut counts = vec![0; slots.len()];
+            for found in by_slot(view, spaces.data, slots.clone()) {
+                let (slot, count) = found?;
+                counts[usize::from(slot - slots.start)] = count.keys as u32;
+            }
+            return Ok(Some(Self::table_of(&counts)));
+        }
         Ok(live(view, spaces.sessions, location, slots, self.time)?.map(|live| Self::value_of(live.keys)))
     }
 }

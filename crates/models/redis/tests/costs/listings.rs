@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorate_random::Rng;
+use quorate_request::SLOTS;
 use quorate_storage::engine::{Engine as _, LsmEngine, WriteBatch};
 
 use super::shard::Shard;
@@ -40,6 +41,22 @@ fn deleted_keys_and_deadlines_are_passed_once() {
         }
         drop((shard, engine));
         std::fs::remove_dir_all(path).unwrap();
+    }
+}
+
+/// Only the counts tell which slots have many keys. Each level of the search reads a sixteenth of those of the level before.
+#[test]
+fn a_random_key_costs_at_most_the_counts_of_all_slots() {
+    let counts = usize::from(SLOTS) * 16 / 15;
+    for (key, keys, rows) in [("#", 3 * usize::from(SLOTS), counts), ("{tag}#", 20_000, 0)] {
+        let mut shard = Shard::in_database(0);
+        shard.upgrade();
+        shard.fill(&format!("set {key} v"), keys);
+        for _ in 0..16 {
+            assert_eq!(shard.probe(line("randomkey")).len(), 1);
+        }
+        // The other rows are the pages of keys.
+        shard.has_cost_at_most(16 * (rows + 300), key);
     }
 }
 

@@ -1,11 +1,12 @@
 //! Translates a command into the operations and queries that a node would send, and runs them on a shard.
 
 use bytes::Bytes;
-use quorate_model_redis::commands::listing::{PAGE_KEYS, position, scan_options};
+use quorate_model_redis::commands::key_sampler::{KeySampler, Page, Sampling};
+use quorate_model_redis::commands::listing::{PAGE_KEYS, scan_options};
 use quorate_model_redis::commands::spec::Route;
 use quorate_model_redis::commands::{self, Compact, Words};
 use quorate_proto::{Answer, CLUSTER_VERSION_MAX, Op, Query, RunIn, Token};
-use quorate_random::Rng;
+use quorate_request::SLOTS;
 
 use super::shard::Shard;
 
@@ -33,7 +34,10 @@ impl Shard {
     /// The reply to a command. What it writes is counted and dropped.
     pub(super) fn probe(&mut self, args: Vec<Bytes>) -> Vec<Token> {
         let spec = commands::find(&args[0]).unwrap();
-        if matches!(spec.name, "dbsize" | "keys" | "randomkey" | "scan") {
+        if spec.name == "randomkey" {
+            return self.sample();
+        }
+        if matches!(spec.name, "dbsize" | "keys" | "scan") {
             return self.walk(spec.name);
         }
         if spec.name == "flushall" {
@@ -77,7 +81,26 @@ impl Shard {
         }
     }
 
-    /// DBSIZE, KEYS, RANDOMKEY or the first call of SCAN, page by page.
+    /// RANDOMKEY, as a node serves it.
+    fn sample(&mut self) -> Vec<Token> {
+        let slots = 0..if self.database == 0 { SLOTS } else { 1 };
+        let mut sampler = KeySampler::new(self.database, [slots], self.run_of(Vec::new()).seed);
+        loop {
+            let requests = match sampler.next_step(usize::MAX) {
+                Sampling::Ask(requests) => requests,
+                Sampling::Done(key) => return key.into_iter().map(Token::Bulk).collect(),
+            };
+            let pages = requests
+                .into_iter()
+                .map(|asked| match self.read(&Query::ScanIn(Box::new(asked))) {
+                    Answer::Page { next, keys, count } => Page { next, keys, count },
+                    other => panic!("{other:?} is no page"),
+                });
+            sampler.take(pages.collect());
+        }
+    }
+
+    /// DBSIZE, KEYS or the first call of SCAN, page by page.
     fn walk(&mut self, name: &str) -> Vec<Token> {
         let mut asked = scan_options(&Line(vec!["scan".into(), "0".into()])).unwrap();
         let wants_all = matches!(name, "dbsize" | "keys");
@@ -87,9 +110,6 @@ impl Shard {
         }
         if wants_all {
             asked.limit = PAGE_KEYS;
-        } else if name == "randomkey" {
-            let places = u64::from(asked.end_slot) << 31;
-            asked.from = position(Rng::new(self.run_of(Vec::new()).seed).below(places));
         }
         let (mut found, mut total) = (Vec::new(), 0);
         loop {

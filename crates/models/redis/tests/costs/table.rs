@@ -86,8 +86,9 @@ impl Case {
     }
 
     /// In database 0 these are no work of a shard's keys: the store drops a space, or the coordinator copies.
+    /// RANDOMKEY reads the counts of slots there, which `listings.rs` bounds.
     fn runs_in(&self, database: u8) -> bool {
-        database > 0 || !["flushdb", "flushall", "swapdb", "move"].contains(&self.spec().name)
+        database > 0 || !["flushdb", "flushall", "swapdb", "move", "randomkey"].contains(&self.spec().name)
     }
 
     /// Returns the cost of the case, or why its command had no effect.

@@ -11,6 +11,7 @@
 //! | `cluster`, `client` | running a program in the simulator |
 //! | `promises`, `replies` | what must be the same |
 //! | `coverage` | whether each feature has met each route |
+//! | `picks` | the distribution of random commands on each route |
 //! | `shrink` | making a failing program smaller |
 //!
 //! `docs/internals/testing.md` lists the variables that choose seeds and routes.
@@ -22,6 +23,7 @@ mod cluster;
 mod commands;
 mod coverage;
 mod operator;
+mod picks;
 mod program;
 mod promises;
 mod replies;

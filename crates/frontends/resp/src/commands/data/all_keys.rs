@@ -11,6 +11,7 @@ use quorate_store::{Refusal, RouteMode};
 
 use super::dedicated_shards;
 use super::key_scan::KeyScan;
+use super::random_key::random_key;
 use super::shard_flush::ShardFlush;
 use crate::commands::cluster::leader_changes::{BETWEEN_SCANS_MS, LeaderGuard};
 use crate::commands::multi_step::fan_out::AllOk;
@@ -84,11 +85,6 @@ fn scan(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
 /// KEYS pattern
 fn keys(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     KeyScan::keys(ctx.routing(), args.bytes(1)).start_exact(ctx)
-}
-
-/// RANDOMKEY: the first key after a random position in scan order.
-fn random_key(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
-    KeyScan::any_key(ctx.routing(), ctx.random()).start(ctx)
 }
 
 /// DBSIZE. A shard that maintains key statistics answers with a single page.

@@ -1,19 +1,19 @@
-//! Iterates over the keys of many shards, one page per request, for SCAN, KEYS, DBSIZE and RANDOMKEY.
+//! Iterates over the keys of many shards, one page per request, for SCAN, KEYS and DBSIZE.
 //!
 //! Keys are ordered by slot and hash, so a position in that order serves as the cursor on any node. KEYS and DBSIZE
 //! read from snapshots (a listing) where the cluster supports that, and restart if a shard loses its snapshot. In
 //! cluster mode the cursor of SCAN also has a stamp, a hash of the shards' leaders, by which a later call notices that
 //! they have changed.
 //!
-//! KEYS and DBSIZE ask all shards at once. SCAN and RANDOMKEY usually need only one, so they ask one at a time until a
-//! whole shard has had too few keys. Then they ask all further ones at once, and use their pages in order.
+//! KEYS and DBSIZE ask all shards at once. SCAN usually needs only one, so it asks one at a time until a whole shard has
+//! had too few keys. Then it asks all further ones at once, and uses their pages in order.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
 use quorate_model_redis::DATABASES_SLOT;
-use quorate_model_redis::commands::listing::{PAGE_KEYS, SCAN_COUNT, cursor, position, scan_options};
+use quorate_model_redis::commands::listing::{PAGE_KEYS, cursor, position, scan_options};
 use quorate_model_redis::request::{Request, Work};
 use quorate_proto::{Answer, Feature, ForwardBody, Query, ScanIn, ScanPosition};
 use quorate_store::{ClientOutcome, Refusal, RouteMode, SLOTS};
@@ -45,8 +45,6 @@ enum Goal {
     Keys(usize, BTreeMap<ScanPosition, Bytes>),
     /// The number of keys (DBSIZE).
     Count(u64),
-    /// The first key that is found (RANDOMKEY).
-    Any(Option<Bytes>),
 }
 
 /// A scan over the slots `[from, end_slot)`.
@@ -62,8 +60,6 @@ pub(crate) struct KeyScan {
     /// Only keys of this type.
     kind: Option<Bytes>,
     database: u8,
-    /// RANDOMKEY has wrapped around to the first slot, because there was no key after its starting position.
-    has_wrapped: bool,
     /// `Proxy` if the scan covers all shards, `Redirect` if only those that this node leads.
     mode: RouteMode,
     /// For a SCAN in cluster mode: a hash of the leaders with which it began, or [`ALL_SHARDS`].
@@ -77,7 +73,7 @@ pub(crate) struct KeyScan {
     pages: Vec<Page>,
     /// The most pages that are asked for together.
     pages_max: usize,
-    /// Whether a whole shard has had too few keys for a SCAN or a RANDOMKEY.
+    /// Whether a whole shard has had too few keys for a SCAN.
     is_sparse: bool,
     leaders: LeaderGuard,
     /// Has an error once `leaders` has noticed a change. The pages keep their own outcomes.
@@ -96,20 +92,16 @@ struct Page {
 }
 
 impl KeyScan {
-    /// A scan over the whole selected database. An unsharded database has all its keys in one slot.
+    /// A scan over the whole selected database.
     fn new(goal: Goal, routing: &Routing, limit: u32) -> Self {
         KeyScan {
             goal,
             from: ScanPosition::default(),
-            end_slot: match routing.database {
-                0 => SLOTS,
-                _ => DATABASES_SLOT + 1,
-            },
+            end_slot: end_slot_of(routing.database),
             limit,
             pattern: None,
             kind: None,
             database: routing.database,
-            has_wrapped: false,
             mode: routing.mode,
             stamp: None,
             listings: None,
@@ -154,16 +146,6 @@ impl KeyScan {
             end_slot: slot + 1,
             ..Self::count(routing)
         }
-    }
-
-    /// Finds the first key after a random position.
-    pub(crate) fn any_key(routing: &Routing, random: u64) -> Self {
-        let mut scan = Self::new(Goal::Any(None), routing, SCAN_COUNT);
-        scan.from = ScanPosition {
-            slot: (random >> 32) as u16 % scan.end_slot,
-            hash: random as u32,
-        };
-        scan
     }
 
     /// Starts the scan, whose result becomes the reply.
@@ -212,7 +194,7 @@ impl KeyScan {
         match &mut self.goal {
             Goal::Keys(total, pages) => (*total, *pages) = (0, BTreeMap::new()),
             Goal::Count(total) => *total = 0,
-            Goal::Page(_) | Goal::Any(_) => {}
+            Goal::Page(_) => {}
         }
         self.next(node)
     }
@@ -276,11 +258,6 @@ impl KeyScan {
         if !self.pages.is_empty() {
             return Next::Round(self.pages.iter().map(|page| self.request(page)).collect());
         }
-        if matches!(self.goal, Goal::Any(None)) && !self.has_wrapped {
-            self.has_wrapped = true;
-            self.from = ScanPosition::default();
-            return self.next(node);
-        }
         // In proxy mode every slot has a shard, unless this node does not know the shards yet.
         if self.mode == RouteMode::Proxy && self.from.slot < self.end_slot {
             return Next::error(failure::unavailable(Refusal::NoShard));
@@ -319,39 +296,19 @@ impl KeyScan {
     }
 
     fn request(&self, page: &Page) -> Part {
-        let (from, end_slot, limit) = (page.from, page.end_slot, self.limit);
-        let pattern = self.pattern.clone();
-        let count_only = matches!(self.goal, Goal::Count(_));
-        let query = if self.database == 0 && self.kind.is_none() && self.listings.is_none() {
-            Query::Scan {
-                from,
-                end_slot,
-                limit,
-                pattern,
-                count_only,
-            }
-        } else {
-            let page = Box::new(ScanIn {
-                database: self.database,
-                kind: self.kind.clone(),
-                from,
-                end_slot,
-                limit,
-                pattern,
-                count_only,
-            });
-            match &self.listings {
-                Some(numbers) => Query::Listing {
-                    number: numbers.start,
-                    page,
-                },
-                None => Query::ScanIn(page),
-            }
+        let asked = ScanIn {
+            database: self.database,
+            kind: self.kind.clone(),
+            from: page.from,
+            end_slot: page.end_slot,
+            limit: self.limit,
+            pattern: self.pattern.clone(),
+            count_only: matches!(self.goal, Goal::Count(_)),
         };
-        Part::to_slot(from.slot, ForwardBody::Read(query))
+        page_request(asked, self.listings.as_ref().map(|numbers| numbers.start))
     }
 
-    /// Takes the keys of the next page of a SCAN or a RANDOMKEY. Returns whether the command ends with it.
+    /// Takes the keys of the next page of a SCAN. Returns whether the command ends with it.
     fn has_enough(&mut self, keys: Vec<Bytes>, is_at_end: bool) -> bool {
         match &mut self.goal {
             // A page that is not full at the end of a shard continues in the next. So, as in Redis, a database with
@@ -361,36 +318,27 @@ impl KeyScan {
                 page.extend(keys);
                 !is_at_end || self.limit == 0 || page.iter().map(Bytes::len).sum::<usize>() >= SLICE_BYTES
             }
-            Goal::Any(found) => {
-                *found = keys.into_iter().next();
-                found.is_some()
-            }
             Goal::Keys(..) | Goal::Count(_) => unreachable!("their pages are used on arrival"),
         }
     }
 
     /// Continues after an outcome that is no usable page.
     fn take_other(&mut self, outcome: ClientOutcome, node: &NodeView) -> Next {
-        Next::error(match outcome {
-            ClientOutcome::Done(Answer::Page { .. }) => failure::unavailable("the scan made no progress"),
-            ClientOutcome::Done(Answer::Error(error)) => error.to_string().into_bytes(),
+        match outcome {
+            ClientOutcome::Done(Answer::Page { .. } | Answer::Error(_)) => page_failure(outcome),
             ClientOutcome::Done(_) if self.awaits_views => {
                 self.awaits_views = false;
-                return self.next(node);
+                self.next(node)
             }
-            ClientOutcome::Done(Answer::Nil) if self.listings.is_some() => return self.restart(node),
-            ClientOutcome::Done(_) => failure::unavailable("the shard did not return a page of keys"),
-            ClientOutcome::Redirect { .. } => LEADERS_CHANGED.to_string().into_bytes(),
-            ClientOutcome::NotApplied(refusal) => failure::unavailable(refusal),
-            ClientOutcome::Unknown(reason) => failure::unavailable(failure::unknown_reason(reason)),
-        })
+            ClientOutcome::Done(Answer::Nil) if self.listings.is_some() => self.restart(node),
+            outcome => page_failure(outcome),
+        }
     }
 
     /// Ends the scan with what it has collected.
     fn reply(&mut self) -> Next {
         Next::Reply(match &mut self.goal {
             Goal::Count(total) => Answer::Int(i64::try_from(*total).unwrap_or(i64::MAX)).into(),
-            Goal::Any(key) => key.take().map_or(Answer::Nil, Answer::Bulk).into(),
             Goal::Keys(total, pages) => {
                 FinalReply::EncodedArray(*total, std::mem::take(pages).into_values().collect())
             }
@@ -489,6 +437,46 @@ impl Page {
     fn is_advanced_by(&self, next: Option<ScanPosition>) -> bool {
         next.unwrap_or(self.end()) > self.from
     }
+}
+
+/// The end of the slots that a database uses. An unsharded one has all its keys in one slot.
+pub(super) fn end_slot_of(database: u8) -> u16 {
+    match database {
+        0 => SLOTS,
+        _ => DATABASES_SLOT + 1,
+    }
+}
+
+/// The request for a page, from the snapshot of a listing if there is one.
+pub(super) fn page_request(asked: ScanIn, listing: Option<u64>) -> Part {
+    let slot = asked.from.slot;
+    let query = match listing {
+        Some(number) => Query::Listing {
+            number,
+            page: Box::new(asked),
+        },
+        None if asked.database == 0 && asked.kind.is_none() => Query::Scan {
+            from: asked.from,
+            end_slot: asked.end_slot,
+            limit: asked.limit,
+            pattern: asked.pattern,
+            count_only: asked.count_only,
+        },
+        None => Query::ScanIn(Box::new(asked)),
+    };
+    Part::to_slot(slot, ForwardBody::Read(query))
+}
+
+/// The error reply for an outcome that is no usable page.
+pub(super) fn page_failure(outcome: ClientOutcome) -> Next {
+    Next::error(match outcome {
+        ClientOutcome::Done(Answer::Page { .. }) => failure::unavailable("the scan made no progress"),
+        ClientOutcome::Done(Answer::Error(error)) => error.to_string().into_bytes(),
+        ClientOutcome::Done(_) => failure::unavailable("the shard did not return a page of keys"),
+        ClientOutcome::Redirect { .. } => LEADERS_CHANGED.to_string().into_bytes(),
+        ClientOutcome::NotApplied(refusal) => failure::unavailable(refusal),
+        ClientOutcome::Unknown(reason) => failure::unavailable(failure::unknown_reason(reason)),
+    })
 }
 
 /// A hash of the current leaders for a cursor. Never 0, which the cursors of older releases have.

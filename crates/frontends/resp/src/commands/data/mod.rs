@@ -7,13 +7,14 @@
 //! | module | for |
 //! | --- | --- |
 //! | `multi_key`, `validated_read` | MGET, EXISTS, MSET and DEL, which can be split by key |
-//! | `all_keys`, `key_scan`, `shard_flush` | SCAN, KEYS, DBSIZE, RANDOMKEY and the flushes |
+//! | `all_keys`, `key_scan`, `random_key`, `shard_flush` | SCAN, KEYS, DBSIZE, RANDOMKEY and the flushes |
 //! | `dedicated_shards` | databases that have a shard of their own |
 
 pub(crate) mod all_keys;
 pub(crate) mod dedicated_shards;
 pub(crate) mod key_scan;
 pub(crate) mod multi_key;
+mod random_key;
 pub(crate) mod shard_flush;
 pub(crate) mod validated_read;
 

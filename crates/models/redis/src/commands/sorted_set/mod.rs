@@ -106,6 +106,7 @@ commands! {
     /// Get one or multiple random elements from a sorted set
     "zrandmember" "key [options(count:int [WITHSCORES])]" => random {
         arity: -2, flags: "readonly", keys: &[key(1, "RO access")], tips: "nondeterministic_output",
+        corrections: &[Redis88Results],
         feature: DataTypes, since: "6.2.0", complexity: "O(N) where N is the number of elements returned",
     }
 
