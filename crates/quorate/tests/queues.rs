@@ -84,12 +84,7 @@ fn a_script_that_is_cut_off_leaves_nothing_and_one_that_fails_what_it_wrote() {
         (&cluster, much, "is too large", false),
         (&cluster, "error('no')", "no script:", true),
         (&cluster, "redis.call('lpush', 'k', 1)", "WRONGTYPE", true),
-        (
-            &cluster,
-            "redis.call('select', 2)",
-            "not allowed from script",
-            true,
-        ),
+        (&cluster, "redis.call('multi')", "not allowed from script", true),
         (
             &cluster,
             "redis.call('run script', 1, 2, 3, 4, 5)",

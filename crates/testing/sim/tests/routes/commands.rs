@@ -81,13 +81,6 @@ impl Command {
         self.is("blpop brpop blmove brpoplpush blmpop bzpopmin bzpopmax bzmpop")
     }
 
-    /// Whether a script in this database may call the command. Only those of database 0 are promised to reach that one, or to
-    /// select another (`docs/reference/scripts-and-queues.md`).
-    pub(super) fn fits_script_in(&self, database: u64) -> bool {
-        let names_database_0 = self.is("move copy") && self.words[2..].iter().any(|word| word == "0");
-        database == 0 || !(self.is("select flushall") || names_database_0)
-    }
-
     /// Whether ONCE takes the command outside a transaction or script.
     pub(super) fn fits_once(&self) -> bool {
         self.writes() && !self.is("flushdb flushall swapdb")

@@ -334,10 +334,7 @@ impl Writer {
     }
 
     fn wrap(&mut self, commands: Vec<Command>, mix: &Mix) -> Step {
-        let fits_script = commands
-            .iter()
-            .all(|command| command.fits_script_in(self.generator.database));
-        let wrapper = if self.percent(mix.scripts) && fits_script {
+        let wrapper = if self.percent(mix.scripts) {
             Wrapper::draw_script(&mut self.generator.rng)
         } else if commands.len() > 1 || self.percent(mix.transactions) {
             Wrapper::Transaction

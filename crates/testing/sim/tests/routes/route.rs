@@ -164,7 +164,7 @@ impl Route {
         }
         let wrapped = |wrapper| Step::new(step.id, step.database, step.commands.clone(), wrapper);
         // Lua converts the types of RESP3.
-        let fits_script = !is_resp3 && !step.is_large && step.commands[0].fits_script_in(step.database);
+        let fits_script = !is_resp3 && !step.is_large;
         if step.fits_once() && rng.one_in(3) {
             let mut once = step.clone();
             once.put_under_once();

@@ -202,11 +202,14 @@ fn prepare_eval(
     let keys = keys.map_err(|_| Failure::Fixed("ERR Number of keys can't be negative"))?;
     let too_many = Failure::Fixed("ERR Number of keys can't be greater than number of args");
     let (keys, args) = words.split_at_checked(keys).ok_or(too_many)?;
-    // Every command waits for an earlier script that may run cross-shard. So outside database 0, a script may do that only
-    // if its MOVE, COPY or SWAPDB could need a second shard.
+    // Every command waits for an earlier script that may run cross-shard. Outside database 0 a script needs that only for
+    // another database, which the read-only forms do without. Before cluster version 19 the others do too, unless a
+    // database has a dedicated shard.
     let may_cross = match ctx.routing().database {
         0 => ctx.allows_cross_shard(),
-        _ => ctx.routing().reaches_dedicated_shards(ctx.node) && !spec.name.ends_with("_ro"),
+        _ if spec.name.ends_with("_ro") => false,
+        _ if ctx.node.knows(Feature::Redis88Results) => ctx.allows_cross_shard(),
+        _ => ctx.routing().reaches_dedicated_shards(ctx.node),
     };
     let expects_stored_code = source.is_none()
         && ctx.routing().is_in_script_shard(ctx.node)
