@@ -173,6 +173,7 @@ fn modules_and_their_categories_appear_with_their_commands() {
         client.view.cluster_version = version;
         for (line, sign) in [
             ("MODULE LIST", "ReJSON"),
+            ("HELLO 2", "ReJSON"),
             ("INFO", "module:name=bf,"),
             ("ACL CAT", "bloom"),
             ("ACL SETUSER u +@json", "+OK"),

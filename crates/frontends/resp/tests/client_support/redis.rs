@@ -36,22 +36,26 @@ impl Peer {
     }
 }
 
-/// Rewrites each reply to HELLO among these as that of the version which Quorate announces, without built-in modules.
-fn as_announced(replies: Vec<u8>) -> Vec<u8> {
-    let find = |bytes: &[u8], wanted: &[u8]| {
-        let at = bytes.windows(wanted.len()).position(|part| part == wanted)?;
-        Some(at + wanted.len())
-    };
-    let (mut rest, mut rewritten) = (&replies[..], Vec::new());
-    while let Some(at) = find(rest, b"$5\r\nredis\r\n$7\r\nversion\r\n") {
-        for (at, value) in [(Some(at), &b"$5\r\n7.4.0\r\n"[..]), (None, b"*0\r\n")] {
-            let at = at.or_else(|| find(rest, b"$7\r\nmodules\r\n")).unwrap();
-            rewritten.extend([&rest[..at], value].concat());
-            rest = &rest[at..];
-            Reply::read(&mut rest);
-        }
+/// Rewrites each reply to HELLO among these as that of the version which Quorate announces.
+fn as_announced(replies: &[u8]) -> Vec<u8> {
+    let replies = with_field(replies, b"$5\r\nredis\r\n$7\r\nversion\r\n", b"$5\r\n7.4.0\r\n");
+    without_modules(&replies)
+}
+
+/// Empties the list of modules in each reply to HELLO, because each side has others built in.
+fn without_modules(replies: &[u8]) -> Vec<u8> {
+    with_field(replies, b"$6\r\nmaster\r\n$7\r\nmodules\r\n", b"*0\r\n")
+}
+
+/// Replaces the value that follows each occurrence of `name`.
+fn with_field(mut replies: &[u8], name: &[u8], value: &[u8]) -> Vec<u8> {
+    let mut rewritten = Vec::new();
+    while let Some(at) = replies.windows(name.len()).position(|part| part == name) {
+        rewritten.extend([&replies[..at], name, value].concat());
+        replies = &replies[at + name.len()..];
+        Reply::read(&mut replies);
     }
-    [&rewritten, rest].concat()
+    [&rewritten, replies].concat()
 }
 
 fn wall_ms() -> u64 {
@@ -96,17 +100,17 @@ impl Pair {
         self.ours.wall_ms = wall_ms();
         self.ours.send(request);
         self.ours.settle(&mut self.store);
-        self.ours.session.output().split().to_vec()
+        without_modules(&self.ours.session.output().split())
     }
 
     pub fn ask_redis(&mut self, request: &[u8]) -> Vec<u8> {
-        as_announced(self.peer.ask(request))
+        as_announced(&self.peer.ask(request))
     }
 
     /// Sends one command without the ECHO that `ask_redis` adds, for a user who may not run ECHO.
     pub fn ask_redis_alone(&mut self, request: &[u8]) -> Vec<u8> {
         self.peer.0.write_all(request).unwrap();
-        as_announced(Reply::read(&mut BufReader::new(&self.peer.0)).into_bytes())
+        as_announced(&Reply::read(&mut BufReader::new(&self.peer.0)).into_bytes())
     }
 
     /// The first word of `shown` chooses the rule by which the replies are compared.

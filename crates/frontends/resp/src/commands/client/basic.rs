@@ -4,6 +4,7 @@ use quorate_model_redis::DATABASES;
 use quorate_proto::{Feature, RedisVersion};
 use quorate_store::{ReadFrom, RouteMode};
 
+use crate::commands::server::modules;
 use crate::commands::{Handler, commands, integer, pubsub, tracking};
 use crate::connection::CommandContext;
 use crate::connection::identity::Label;
@@ -140,6 +141,11 @@ fn hello(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     }
     let (number, mode) = (ctx.client().identity.number, ctx.routing().mode);
     let is_sentinel = ctx.client().is_sentinel;
+    let built_in = if is_sentinel {
+        &[]
+    } else {
+        modules::available(ctx.node)
+    };
     ctx.reply(|writer| {
         writer.map(if is_sentinel { 6 } else { 7 });
         writer.bulk(b"server");
@@ -161,7 +167,7 @@ fn hello(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
             writer.bulk(b"master");
         }
         writer.bulk(b"modules");
-        writer.array(0);
+        modules::write_list(built_in, writer);
     });
     Ok(())
 }

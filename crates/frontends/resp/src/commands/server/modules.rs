@@ -6,7 +6,7 @@ use quorate_proto::Feature;
 use crate::commands::{Handler, commands};
 use crate::connection::{CommandContext, NodeView};
 use crate::failure::Handled;
-use crate::wire::Args;
+use crate::wire::{Args, Writer};
 
 commands! {
     for Handler { group: "server" }
@@ -32,7 +32,7 @@ commands! {
     }
 }
 
-pub(super) struct Module {
+pub(crate) struct Module {
     pub(super) name: &'static str,
     /// The group of its commands.
     pub(super) group: &'static str,
@@ -53,7 +53,7 @@ pub(super) const MODULES: [Module; 2] = [
 pub(super) const VERSION: i64 = 80_000;
 
 /// The modules whose commands the cluster accepts in its present version.
-pub(super) fn available(node: &NodeView) -> &'static [Module] {
+pub(crate) fn available(node: &NodeView) -> &'static [Module] {
     if node.knows(Feature::ModuleTypes) {
         &MODULES
     } else {
@@ -64,21 +64,24 @@ pub(super) fn available(node: &NodeView) -> &'static [Module] {
 /// MODULE LIST
 fn list(ctx: &mut CommandContext<'_>, _: &Args) -> Handled {
     let modules = available(ctx.node);
-    ctx.reply(|writer| {
-        writer.array(modules.len());
-        for module in modules {
-            writer.map(4);
-            writer.bulk(b"name");
-            writer.bulk(module.name.as_bytes());
-            writer.bulk(b"ver");
-            writer.int(VERSION);
-            writer.bulk(b"path");
-            writer.bulk(b"");
-            writer.bulk(b"args");
-            writer.array(0);
-        }
-    });
+    ctx.reply(|writer| write_list(modules, writer));
     Ok(())
+}
+
+/// Writes the modules as MODULE LIST and HELLO show them.
+pub(crate) fn write_list(modules: &[Module], writer: &mut Writer<'_>) {
+    writer.array(modules.len());
+    for module in modules {
+        writer.map(4);
+        writer.bulk(b"name");
+        writer.bulk(module.name.as_bytes());
+        writer.bulk(b"ver");
+        writer.int(VERSION);
+        writer.bulk(b"path");
+        writer.bulk(b"");
+        writer.bulk(b"args");
+        writer.array(0);
+    }
 }
 
 /// MODULE HELP
