@@ -33,7 +33,11 @@ pub const MAY_RUN: &str = "may run";
 /// The source of `os.clock`: the time since any fixed moment.
 pub type Clock = Rc<dyn Fn() -> Duration>;
 
-/// SHA-1 as 40 lower-case hex digits.
+/// SHA-1 as 40 lower-case hex digits. Stored scripts are found by it.
+///
+/// ```
+/// assert_eq!(quorate_lua::digest(b"abc"), "a9993e364706816aba3e25717850c26c9cd0d89d");
+/// ```
 #[must_use]
 pub fn digest(source: &[u8]) -> Bytes {
     sha1_smol::Sha1::from(source).digest().to_string().into()

@@ -6,6 +6,7 @@ mod costs;
 mod cross_shard;
 mod differential;
 mod effects;
+mod golden_values;
 mod key_events;
 mod key_stats;
 mod long_elements;
