@@ -1,7 +1,8 @@
 //! `ctl status`: fetches the facts about a cluster, and prints the verdict of [`quorate_server::health`].
 
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
+use quorate_migrate::unfinished_import;
 use quorate_server::health::{
     ClusterHealth, ControllerLists, Level, Lists, NodeReport, Reports, Saturation, Verdict,
 };
@@ -13,6 +14,7 @@ use super::upgrade::Versions;
 use crate::cli::Failure;
 use crate::client::Reply;
 use crate::kv::{Target, text_of};
+use crate::migrate::nodes;
 
 /// The most problems and warnings in the short format. With the summary and the verdict, that makes about ten lines.
 const FINDINGS_MAX: usize = 6;
@@ -31,7 +33,13 @@ pub(super) fn problems(target: &Target) -> Result<Vec<String>, Failure> {
 
 pub(super) fn run(target: &Target, format: Format) -> Result<(), Failure> {
     let health = ask(target)?;
-    let verdict = health.verdict();
+    let mut verdict = health.verdict();
+    // An import keeps its state in a key. Reading that could take a whole timeout in an outage, or be forbidden.
+    if verdict.level < Level::Outage
+        && let Ok(Some(text)) = unfinished_import(&nodes(target, Duration::ZERO)?)
+    {
+        verdict.warn("import", text);
+    }
     if format == Format::Json {
         println!("{}", health.document(&verdict));
     } else {

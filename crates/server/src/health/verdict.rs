@@ -17,6 +17,8 @@ const ARCHIVE_LATE: &str = "archive-late";
 const ARCHIVE_INCOMPLETE: &str = "archive-incomplete";
 const BACKUP: &str = "backup";
 
+const ONLY_WARNINGS: &str = "all is well, but for the warnings";
+
 /// How bad a finding or the whole cluster is. The numbers are those of the metric.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -62,6 +64,14 @@ impl Verdict {
     /// The texts of the warnings.
     pub fn warnings(&self) -> Vec<&str> {
         self.texts(|level| level == Level::Warning)
+    }
+
+    /// Adds a warning that the nodes cannot know of.
+    pub fn warn(&mut self, kind: &'static str, text: String) {
+        if self.level == Level::Well {
+            self.headline = ONLY_WARNINGS;
+        }
+        self.add(Level::Warning, kind, [text]);
     }
 
     fn texts(&self, is_wanted: fn(Level) -> bool) -> Vec<&str> {
@@ -110,7 +120,7 @@ impl ClusterHealth {
             }
             Level::Warning if has(&["zone"]) => "serving, but not safe from the loss of a zone",
             Level::Warning if has(&["saturated"]) => "serving, but overloaded",
-            Level::Warning => "all is well, but for the warnings",
+            Level::Warning => ONLY_WARNINGS,
             Level::Well => "all is well",
         };
         verdict

@@ -33,6 +33,9 @@ pub(super) struct Checkpoint {
     pub(super) may_lack_filter: bool,
     /// `None` if only one database is followed, since clients may then write to the others.
     pub(super) audit: Option<Audit>,
+    /// When it was written, by the cluster's clock. Releases up to 0.1.4 lack it.
+    #[serde(default)]
+    pub(super) written_ms: Option<i64>,
     pub(super) written_by: Request,
     /// Whether that transaction wrote more than the checkpoint.
     pub(super) has_changes: bool,

@@ -13,6 +13,7 @@
 //! | `translate`, `rewrite` | turn keys and replicated commands into writes |
 //! | `deadlines`, `expiry` | leave it to the source alone to expire keys |
 //! | `batch`, `checkpoint`, `target` | commit writes together with the position, exactly once |
+//! | `status` | what `ctl status` says of an unfinished import |
 
 mod batch;
 mod checkpoint;
@@ -25,6 +26,7 @@ mod replica;
 mod rewrite;
 mod source;
 mod spool;
+mod status;
 mod streams;
 mod target;
 mod translate;
@@ -52,6 +54,7 @@ use cutover::Cutover;
 pub(crate) use deadlines::{true_deadline, true_field_deadline};
 use follower::{End, Follower};
 use source::Master;
+pub use status::unfinished_import;
 use target::Target;
 
 /// The settings that only a following import has.

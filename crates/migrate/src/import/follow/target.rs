@@ -180,6 +180,7 @@ impl Target {
                 return Err(replaced());
             }
             self.checkpoint.written_by = self.session.next_request(link)?;
+            self.checkpoint.written_ms = Some(now_ms() + skew_ms);
             let value = serde_json::to_vec(&self.checkpoint)
                 .map_err(|error| LinkError::permanent(error.to_string()))?;
             let attempt = (value, self.checkpoint.written_by.clone());
@@ -257,7 +258,7 @@ fn refusal(reply: &Reply) -> Option<&str> {
 }
 
 /// Watches the checkpoint. Returns its value, and how far the node's clock is ahead.
-fn watch(link: &mut Link, sharded: u64) -> Result<(Option<Vec<u8>>, i64), LinkError> {
+pub(super) fn watch(link: &mut Link, sharded: u64) -> Result<(Option<Vec<u8>>, i64), LinkError> {
     link.push(&[b"UNWATCH"]);
     link.push(&[b"SELECT", sharded.to_string().as_bytes()]);
     link.push(&[b"TIME"]);
