@@ -13,6 +13,8 @@ use crate::link::{Link, LinkError, databases, field};
 
 /// How long a Redis may be silent. It dumps a large collection in one step.
 const TIMEOUT: Duration = Duration::from_secs(120);
+/// How long it may take to accept a connection and answer INFO.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A connection to a Redis, and what its INFO says.
 pub(crate) struct Server {
@@ -23,17 +25,26 @@ pub(crate) struct Server {
 
 impl Server {
     pub(crate) fn open(endpoint: &Endpoint) -> Result<Self, Failure> {
-        Self::open_as(endpoint, None)
+        Self::open_as(endpoint, None, OPEN_TIMEOUT)
     }
 
     /// Connects to another node of the endpoint's Redis Cluster. Some hosted services list IP addresses but have
     /// certificates for the URL's host name, so that name is tried too.
     pub(crate) fn open_member(endpoint: &Endpoint, addr: &str) -> Result<Self, Failure> {
+        Self::open_member_within(endpoint, addr, OPEN_TIMEOUT)
+    }
+
+    /// Like [`Server::open_member`], but gives up on a server that is silent for `timeout`.
+    pub(crate) fn open_member_within(
+        endpoint: &Endpoint,
+        addr: &str,
+        timeout: Duration,
+    ) -> Result<Self, Failure> {
         let member = endpoint.at(addr);
         let is_ip = matches!(quorate_tls::server_name(addr), Ok(ServerName::IpAddress(_)));
-        match Self::open(&member) {
+        match Self::open_as(&member, None, timeout) {
             Err(failure) if is_ip && member.credentials.tls.is_some() => {
-                Self::open_as(&member, Some(&endpoint.addr)).map_err(|second| {
+                Self::open_as(&member, Some(&endpoint.addr), timeout).map_err(|second| {
                     Failure::new(format!(
                         "{}; under the URL's name: {}",
                         failure.message, second.message
@@ -44,9 +55,9 @@ impl Server {
         }
     }
 
-    fn open_as(endpoint: &Endpoint, certified: Option<&str>) -> Result<Self, Failure> {
+    fn open_as(endpoint: &Endpoint, certified: Option<&str>, timeout: Duration) -> Result<Self, Failure> {
         let open = || {
-            let mut link = Link::open_as(endpoint, certified, Duration::from_secs(10))?;
+            let mut link = Link::open_as(endpoint, certified, timeout)?;
             let info = link.info("INFO")?;
             link.set_timeout(TIMEOUT)?;
             if field(&info, "loading") == "1" {

@@ -22,6 +22,7 @@ use crate::observer::Observer;
 use crate::pace::Pace;
 use crate::plan::{Choices, Planner, Write};
 use crate::read::{File, Live, Log, Position, Source};
+use crate::redis::Server;
 use crate::tally::{Outcome, Tally};
 use state::{State, StateFile};
 use users::Users;
@@ -98,7 +99,7 @@ impl Import {
         match (&self.acl_file, &self.redis) {
             (Some(path), _) => Users::of_file(path),
             _ if !self.takes_users => Ok(Users::default()),
-            (None, Some(url)) => Users::of_server(url),
+            (None, Some(url)) => Users::of_server(Server::open(url)?),
             (None, None) => Err(Failure::usage("--users needs a running Redis; see --acl-file")),
         }
     }
@@ -109,7 +110,9 @@ impl Import {
             .redis
             .as_ref()
             .filter(|_| !self.takes_users && self.acl_file.is_none())
-            && Users::of_server(url).is_ok_and(|users| users.has_named())
+            && Server::open(url)
+                .and_then(Users::of_server)
+                .is_ok_and(|users| users.has_named())
         {
             self.observer
                 .note("the source has users, which are copied only with --users");

@@ -3,7 +3,6 @@
 use std::io::Read as _;
 use std::path::Path;
 
-use quorate_client::Endpoint;
 use quorate_client::resp::Reply;
 
 use crate::cluster::{Cluster, Nodes};
@@ -27,8 +26,7 @@ struct User {
 }
 
 impl Users {
-    pub(super) fn of_server(url: &Endpoint) -> Result<Self, Failure> {
-        let mut link = Server::open(url)?.link;
+    pub(super) fn of_server(Server { mut link, .. }: Server) -> Result<Self, Failure> {
         let reply = link.expect("ACL LIST")?;
         let user = |line: &Reply| match line {
             Reply::Bulk(line) => User::parse(line),

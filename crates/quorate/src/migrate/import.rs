@@ -36,6 +36,9 @@ pub struct ImportArgs {
     /// With --follow, replace the copy of an unfinished import, even if the source has lost data since
     #[arg(long, requires = "follow")]
     copy_again: bool,
+    /// With --follow, do not ask this former replica or master of the source for newer writes; may be repeated
+    #[arg(long, value_name = "HOST:PORT", requires = "follow")]
+    ignore_server: Vec<String>,
     /// Also copy the users of the running Redis, after the keys
     #[arg(long)]
     users: bool,
@@ -108,9 +111,10 @@ pub fn run(args: &ImportArgs) -> Result<(), Failure> {
             let settings = Following {
                 withhold: Duration::from_secs(args.withhold_s),
                 copies_again: args.copy_again,
+                ignored_servers: args.ignore_server.clone(),
             };
             import
-                .follow(&nodes, settings, &stop)
+                .follow(&nodes, &settings, &stop)
                 .inspect(|tally| print(tally, "imported"))
         } else {
             import.run(&nodes, &args.state, |tally| print(tally, "imported"))

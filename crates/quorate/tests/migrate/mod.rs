@@ -1,6 +1,7 @@
 //! `import` and `export`, between clusters of real processes and a real redis-server.
 
 mod compare;
+mod failovers;
 mod fields;
 mod functions;
 mod interrupted;

@@ -16,13 +16,13 @@ use super::{command, run};
 use crate::queues::{Line, await_blocked};
 use crate::support::{Cluster, ask, bulk, until};
 
-struct Follower {
+pub(super) struct Follower {
     child: Child,
     log: tempfile::NamedTempFile,
 }
 
 impl Follower {
-    fn start(cluster: &Cluster, arguments: &str) -> Self {
+    pub(super) fn start(cluster: &Cluster, arguments: &str) -> Self {
         let log = tempfile::NamedTempFile::new().unwrap();
         let mut command = command(
             cluster,
@@ -36,16 +36,16 @@ impl Follower {
         Self { child, log }
     }
 
-    fn said(&self) -> String {
+    pub(super) fn said(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap()
     }
 
     #[track_caller]
-    fn wait_for(&self, words: &str) {
+    pub(super) fn wait_for(&self, words: &str) {
         until(words, || self.said().contains(words));
     }
 
-    fn signal(&self, signal: Signal) {
+    pub(super) fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.child), signal).unwrap();
     }
 
@@ -54,14 +54,14 @@ impl Follower {
     }
 
     #[track_caller]
-    fn ends(mut self, code: i32, words: &str) {
+    pub(super) fn ends(mut self, code: i32, words: &str) {
         until("the follower ends", || self.has_ended());
         assert_eq!(self.child.wait().unwrap().code(), Some(code), "{}", self.said());
         assert!(self.said().contains(words), "{}", self.said());
     }
 
     #[track_caller]
-    fn cut_over(self) {
+    pub(super) fn cut_over(self) {
         self.wait_for("following:");
         self.signal(Signal::TERM);
         self.ends(0, "caught up");
@@ -76,7 +76,7 @@ impl Drop for Follower {
     }
 }
 
-fn node() -> (Cluster, Client) {
+pub(super) fn node() -> (Cluster, Client) {
     let cluster = Cluster::alone_with(&["--script-timeout-ms", "600000"]);
     let mut client = cluster.client(0);
     until("the node has deadlines of fields", || {
@@ -85,7 +85,7 @@ fn node() -> (Cluster, Client) {
     (cluster, client)
 }
 
-fn master(more: &[&str]) -> Redis {
+pub(super) fn master(more: &[&str]) -> Redis {
     Redis::start(&[&["--repl-diskless-sync-delay", "0"], more].concat())
 }
 

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::deadlines::Deadlines;
+use super::peers::Peers;
 use super::source::Master;
 use crate::audit::Audit;
 use crate::plan::Choices;
@@ -24,6 +25,8 @@ pub(super) struct Checkpoint {
     pub(super) choices: Choices,
     /// The masters, each with the offset up to which its stream is applied.
     pub(super) masters: Vec<Master>,
+    #[serde(default)]
+    pub(super) peers: Peers,
     /// Whether the streams cannot be continued from those offsets.
     pub(super) needs_copy: bool,
     pub(super) deadlines: Deadlines,

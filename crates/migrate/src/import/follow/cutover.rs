@@ -6,11 +6,14 @@ use quorate_client::Endpoint;
 
 use super::checkpoint::{Checkpoint, Phase};
 use super::halt::Halt;
+use super::peers::Concern;
 use super::source::{self, Master};
 use crate::failure::Failure;
 
 /// How long the source may be out of reach before it counts as lost.
 const PATIENCE: Duration = Duration::from_secs(10);
+/// The pause before the source's servers are asked again.
+const ASK_AGAIN_AFTER: Duration = Duration::from_millis(200);
 
 #[derive(Default)]
 pub(super) struct Cutover {
@@ -22,20 +25,22 @@ pub(super) struct Cutover {
 pub(super) enum Verdict {
     Behind,
     CaughtUp,
-    /// The source has been out of reach for too long, for this reason.
+    /// The source, or a server that may have taken its place, has been out of reach for too long, for this reason.
     SourceLost(String),
 }
 
 impl Cutover {
-    /// Judges a checkpoint that is committed. `is_connected` says whether all masters are sending their streams.
+    /// Judges a checkpoint that is committed. `is_connected` says whether all masters are sending their streams. The
+    /// `ignored` servers are not asked.
     pub(super) fn judge(
         &mut self,
         url: &Endpoint,
-        checkpoint: &Checkpoint,
+        ignored: &[String],
+        checkpoint: &mut Checkpoint,
         is_connected: bool,
     ) -> Result<Verdict, Halt> {
         let why = match self.has_caught_up(url, checkpoint) {
-            Ok(true) => return Ok(Verdict::CaughtUp),
+            Ok(true) => return self.confirm(url, ignored, checkpoint),
             Ok(false) if is_connected => {
                 self.blocked_since = None;
                 return Ok(Verdict::Behind);
@@ -44,14 +49,40 @@ impl Cutover {
             Err(Halt::Failed(failure)) => failure.message,
             Err(halt) => return Err(halt),
         };
-        if self.blocked_since.get_or_insert_with(Instant::now).elapsed() < PATIENCE {
-            Ok(Verdict::Behind)
-        } else if is_connected && checkpoint.masters.iter().any(Master::is_of_cluster) {
-            // The masters are alive, so a later cutover can be complete.
-            Err(Failure::new(format!("cannot cut over: {why}")).into())
-        } else {
-            Ok(Verdict::SourceLost(why))
+        if self.has_patience() {
+            return Ok(Verdict::Behind);
         }
+        // While a master is alive, a later cutover can be complete.
+        if is_connected && checkpoint.masters.iter().any(Master::is_of_cluster) {
+            return Err(refusal(why));
+        }
+        match concern(url, ignored, checkpoint) {
+            Some(second @ Concern::SecondMaster(_)) => Err(refusal(second)),
+            _ => Ok(Verdict::SourceLost(why)),
+        }
+    }
+
+    /// Makes sure that the followed masters, whose streams are applied, are still the source's only ones.
+    fn confirm(
+        &mut self,
+        url: &Endpoint,
+        ignored: &[String],
+        checkpoint: &mut Checkpoint,
+    ) -> Result<Verdict, Halt> {
+        match concern(url, ignored, checkpoint) {
+            None => Ok(Verdict::CaughtUp),
+            // Sentinel may yet demote the old master, and a replica may be restarting.
+            Some(_) if self.has_patience() => {
+                std::thread::sleep(ASK_AGAIN_AFTER);
+                Ok(Verdict::Behind)
+            }
+            Some(second @ Concern::SecondMaster(_)) => Err(refusal(second)),
+            Some(silent @ Concern::Silent { .. }) => Ok(Verdict::SourceLost(silent.to_string())),
+        }
+    }
+
+    fn has_patience(&mut self) -> bool {
+        self.blocked_since.get_or_insert_with(Instant::now).elapsed() < PATIENCE
     }
 
     fn has_caught_up(&mut self, url: &Endpoint, checkpoint: &Checkpoint) -> Result<bool, Halt> {
@@ -98,4 +129,13 @@ impl Cutover {
         }
         Ok(is_reached)
     }
+}
+
+fn concern(url: &Endpoint, ignored: &[String], checkpoint: &mut Checkpoint) -> Option<Concern> {
+    let answers = checkpoint.peers.ask(url, &checkpoint.masters, ignored);
+    checkpoint.peers.judge(&answers, &checkpoint.masters)
+}
+
+fn refusal(why: impl std::fmt::Display) -> Halt {
+    Failure::new(format!("cannot cut over: {why}")).into()
 }

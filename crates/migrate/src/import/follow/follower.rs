@@ -12,10 +12,11 @@ use super::batch::Batch;
 use super::checkpoint::Phase;
 use super::cutover::{Cutover, Verdict};
 use super::halt::Halt;
+use super::monitor::Monitor;
 use super::streams::Streams;
 use super::target::Target;
 use super::translate::Translator;
-use super::{expiry, source};
+use super::{Following, expiry, source};
 use crate::failure::Failure;
 use crate::item::Reason;
 use crate::observer::{Observer, Progress};
@@ -38,10 +39,12 @@ pub(super) struct Follower<'a> {
     pub(super) observer: Arc<dyn Observer>,
     /// The cluster's databases that are written.
     pub(super) databases: Range<u64>,
+    pub(super) settings: &'a Following,
     /// How far ahead deadlines are withheld.
     pub(super) withhold_ms: i64,
     pub(super) stop: &'a AtomicBool,
     pub(super) cutover: Cutover,
+    pub(super) monitor: Monitor,
     /// The number of copies that were begun since the follower was last up to date.
     pub(super) copies: u32,
 }
@@ -106,6 +109,7 @@ impl Follower<'_> {
         );
         let mut reported = None;
         loop {
+            self.watch_peers();
             self.apply(&mut streams)?;
             let (state, text) = self.describe(&streams);
             if reported
@@ -133,18 +137,26 @@ impl Follower<'_> {
         }
     }
 
+    fn watch_peers(&mut self) {
+        let (ignored, checkpoint) = (&self.settings.ignored_servers, &mut self.target.checkpoint);
+        if let Some(concern) = self.monitor.poll(self.url, ignored, checkpoint) {
+            self.observer.note(&format!("warning: {concern}"));
+        }
+    }
+
     fn judge(&mut self, is_connected: bool) -> Result<Verdict, Halt> {
         if !self.stop.load(Ordering::Relaxed) {
             return Ok(Verdict::Behind);
         }
-        self.cutover
-            .judge(self.url, &self.target.checkpoint, is_connected)
+        let (ignored, checkpoint) = (&self.settings.ignored_servers, &mut self.target.checkpoint);
+        self.cutover.judge(self.url, ignored, checkpoint, is_connected)
     }
 
     /// Waits until the source can be copied, unless the import ends first.
     fn find_masters(&mut self) -> Result<Option<End>, Halt> {
         let mut last_warning = String::new();
         loop {
+            self.watch_peers();
             let known = &self.target.checkpoint.masters;
             let found = source::survey(self.url, known).and_then(|found| {
                 known

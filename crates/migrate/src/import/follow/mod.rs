@@ -9,6 +9,7 @@
 //! | --- | --- |
 //! | `follower`, `cutover`, `halt` | the main loop; when it has caught up; why it is interrupted |
 //! | `source`, `replica` | which servers are replicated; the replication protocol |
+//! | `peers`, `monitor` | notice a failover that the replicated master has missed |
 //! | `spool`, `streams` | buffer the streams on disk; parse and merge them |
 //! | `translate`, `rewrite` | turn keys and replicated commands into writes |
 //! | `deadlines`, `expiry` | leave it to the source alone to expire keys |
@@ -22,6 +23,8 @@ mod deadlines;
 mod expiry;
 mod follower;
 mod halt;
+mod monitor;
+mod peers;
 mod replica;
 mod rewrite;
 mod source;
@@ -38,6 +41,7 @@ use std::time::Duration;
 use quorate_client::Endpoint;
 use quorate_model_redis::DATABASES;
 
+use super::users::Users;
 use super::{Import, once};
 use crate::audit::Audit;
 use crate::bookkeeping::{EXPORT_MARKER, export_suffix};
@@ -53,17 +57,21 @@ use checkpoint::{Checkpoint, Phase};
 use cutover::Cutover;
 pub(crate) use deadlines::{true_deadline, true_field_deadline};
 use follower::{End, Follower};
+use monitor::Monitor;
+use peers::Peers;
 use source::Master;
 pub use status::unfinished_import;
 use target::Target;
 
 /// The settings that only a following import has.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Following {
     /// Deadlines that are less than this ahead take effect only at the cutover.
     pub withhold: Duration,
     /// Whether to replace the copy of an unfinished import, even if the source has lost data since.
     pub copies_again: bool,
+    /// The addresses of former replicas or masters of the source, whose writes do not count.
+    pub ignored_servers: Vec<String>,
 }
 
 impl Import {
@@ -72,7 +80,7 @@ impl Import {
     ///
     /// # Errors
     /// If it has not caught up. The message says whether it can be resumed.
-    pub fn follow(&self, nodes: &Nodes, settings: Following, stop: &AtomicBool) -> Result<Tally, Failure> {
+    pub fn follow(&self, nodes: &Nodes, settings: &Following, stop: &AtomicBool) -> Result<Tally, Failure> {
         let url = self
             .redis
             .as_ref()
@@ -84,8 +92,18 @@ impl Import {
             Some(only) => only..only + 1,
             None => 0..u64::from(DATABASES),
         };
-        let mut users = self.read_users()?;
-        let mut target = self.claim(nodes, url, settings)?;
+        let mut target = Target::open(connect(nodes)?)?;
+        // A run that resumes must be able to cut over even if the source is gone. Any other fails before its first key.
+        let may_lack_users = self.takes_users && target.checkpoint.phase != Phase::Starting;
+        let mut users = if may_lack_users {
+            None
+        } else {
+            Some(self.read_users()?)
+        };
+        self.claim(&mut target, url, settings)?;
+        if may_lack_users {
+            self.renew_users(&mut users, url, &target.checkpoint);
+        }
         let doubt = if target.checkpoint.phase == Phase::Finishing {
             Some("an earlier run had begun the cutover".to_owned())
         } else {
@@ -97,9 +115,11 @@ impl Import {
                 planner,
                 observer: self.observer.clone(),
                 databases: databases.clone(),
+                settings,
                 withhold_ms: settings.withhold.as_millis() as i64,
                 stop,
                 cutover: Cutover::default(),
+                monitor: Monitor::default(),
                 copies: 0,
             };
             match follower.run() {
@@ -111,22 +131,19 @@ impl Import {
         };
         if doubt.is_none() {
             self.observer.note("caught up; installing the deadlines");
-            // Users are not replicated, and a password may have been revoked since the start.
-            if self.takes_users {
-                match self.read_users() {
-                    Ok(current) => users = current,
-                    Err(failure) => self.observer.note(&format!(
-                        "warning: the users are copied as they were at the start: {failure}"
-                    )),
-                }
-            }
+        }
+        // Users are not replicated, and a password may have been revoked since the start.
+        if self.takes_users && (doubt.is_none() || users.is_none()) {
+            self.renew_users(&mut users, url, &target.checkpoint);
         }
         let foreign = target.audit().map_err(|failure| abandon(&mut target, failure))?;
         target.checkpoint.phase = Phase::Finishing;
         expiry::install(&mut target, databases).map_err(|halt| abandon(&mut target, halt.into()))?;
         target.release()?;
         let mut tally = target.checkpoint.tally;
-        let created = users.create(&mut target.cluster, nodes, None, &mut tally, &*self.observer);
+        let created = users
+            .ok_or_else(|| Failure::new("the source could not be asked for them"))
+            .and_then(|users| users.create(&mut target.cluster, nodes, None, &mut tally, &*self.observer));
         let problems = [
             doubt.map(|why| format!("the source's last changes may be missing: {why}")),
             foreign,
@@ -144,13 +161,26 @@ impl Import {
         )))
     }
 
+    /// Reads the users from the server that is the source now, which after a failover is not that of the URL.
+    fn renew_users(&self, users: &mut Option<Users>, url: &Endpoint, checkpoint: &Checkpoint) {
+        let server = match checkpoint.masters.first() {
+            Some(master) if master.is_of_cluster() => Server::open(url).or_else(|_| master.locate(url)),
+            Some(master) => master.locate(url),
+            None => Server::open(url),
+        };
+        match server.and_then(Users::of_server) {
+            Ok(current) => *users = Some(current),
+            Err(failure) if users.is_some() => self.observer.note(&format!(
+                "warning: the users are copied as they were at the start: {failure}"
+            )),
+            Err(failure) => self
+                .observer
+                .note(&format!("warning: cannot read the users: {failure}")),
+        }
+    }
+
     /// Becomes the cluster's only follower, by writing the first checkpoint or replacing that of an earlier run.
-    fn claim(&self, nodes: &Nodes, url: &Endpoint, settings: Following) -> Result<Target, Failure> {
-        let mut cluster = Cluster::connect(nodes)?;
-        once::check_transactions(&mut cluster)?;
-        cluster.shape.has_field_deadlines = cluster.retry(has_field_deadlines)?;
-        cluster.shape.has_module_types = cluster.retry(crate::cluster::has_module_types)?;
-        let mut target = Target::open(cluster)?;
+    fn claim(&self, target: &mut Target, url: &Endpoint, settings: &Following) -> Result<(), Failure> {
         // A run that was killed before its first key has nothing to resume, and clients may have written since.
         if target.has_checkpoint() && target.checkpoint.phase == Phase::Starting {
             target.release()?;
@@ -173,14 +203,24 @@ impl Import {
             target.checkpoint.needs_copy = true;
         }
         let checkpoint = &mut target.checkpoint;
+        checkpoint.peers.remember(&checkpoint.masters);
         if settings.copies_again {
             checkpoint.masters.clear();
         }
         checkpoint.needs_copy |= settings.copies_again || checkpoint.phase != Phase::Following;
         checkpoint.lag_ms = None;
         if checkpoint.source != url.addr {
-            if checkpoint.phase != Phase::Finishing && !checkpoint.masters.is_empty() {
-                check_same_history(url, checkpoint)?;
+            if checkpoint.masters.is_empty() {
+                checkpoint.peers = Peers::default();
+            } else if checkpoint.phase != Phase::Finishing {
+                let chosen = check_same_history(url, checkpoint)?;
+                checkpoint.peers.prefer(&chosen);
+                // A promoted replica that is behind the follower cannot continue the stream.
+                let is_behind = |master: &&mut Master| chosen.succeeds(master) && !chosen.includes(master);
+                for master in checkpoint.masters.iter_mut().filter(is_behind) {
+                    (master.id, master.offset) = (chosen.id.clone(), 0);
+                    checkpoint.needs_copy = true;
+                }
             }
             // The user names another server, so the known ones must not be preferred to it.
             checkpoint.source.clone_from(&url.addr);
@@ -188,8 +228,7 @@ impl Import {
                 (master.addr, master.replicas) = (url.addr.clone(), Vec::new());
             }
         }
-        target.commit(Batch::default())?;
-        Ok(target)
+        Ok(target.commit(Batch::default())?)
     }
 
     fn check_start(&self, cluster: &mut Cluster, url: &Endpoint) -> Result<(), Failure> {
@@ -215,11 +254,19 @@ impl Import {
     }
 }
 
-/// Keeps a mistaken URL from flushing a copy, which may be all that is left of its source.
-fn check_same_history(url: &Endpoint, checkpoint: &Checkpoint) -> Result<(), Failure> {
+fn connect(nodes: &Nodes) -> Result<Cluster, Failure> {
+    let mut cluster = Cluster::connect(nodes)?;
+    once::check_transactions(&mut cluster)?;
+    cluster.shape.has_field_deadlines = cluster.retry(has_field_deadlines)?;
+    cluster.shape.has_module_types = cluster.retry(crate::cluster::has_module_types)?;
+    Ok(cluster)
+}
+
+/// Returns the URL's server. This keeps a mistaken URL from flushing a copy, which may be all that is left of its source.
+fn check_same_history(url: &Endpoint, checkpoint: &Checkpoint) -> Result<Master, Failure> {
     let found = Master::of(&Server::open(url)?);
     if checkpoint.masters.iter().any(|master| found.succeeds(master)) {
-        return Ok(());
+        return Ok(found);
     }
     Err(Failure::usage(format!(
         "the cluster has an unfinished import of {}, and {} has another history; --copy-again replaces it",

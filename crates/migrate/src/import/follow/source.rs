@@ -30,20 +30,14 @@ pub(super) struct Master {
     pub(super) process: Option<String>,
     /// The id of the history that it had before its promotion or restart, and the first offset of it that it lacks.
     #[serde(skip)]
-    forked_from: Option<(String, u64)>,
+    pub(super) forked_from: Option<(String, u64)>,
 }
 
 impl Master {
     pub(super) fn of(server: &Server) -> Self {
-        let replica = |(name, value): &(String, String)| {
-            name.strip_prefix("slave")?.parse::<u32>().ok()?;
-            let part = |prefix| value.split(',').find_map(|part| part.strip_prefix(prefix));
-            // Followers such as this one have no port.
-            Some(address(part("ip=")?, part("port=").filter(|port| *port != "0")?))
-        };
         Self {
             addr: server.link.addr.clone(),
-            replicas: server.info.iter().filter_map(replica).collect(),
+            replicas: replicas(server).map(|(addr, _)| addr).collect(),
             id: field(&server.info, "master_replid"),
             offset: field(&server.info, "master_repl_offset")
                 .parse()
@@ -170,13 +164,9 @@ pub(super) fn latest(url: &Endpoint, known: &[Master]) -> Result<Vec<Master>, Fa
     };
     let mut server = master.locate(url)?;
     for _ in 0..CHAIN_MAX {
-        if is_master(&server) {
+        let Some(addr) = upstream(&server) else {
             return Ok(vec![Master::of(&server)]);
-        }
-        let addr = address(
-            &field(&server.info, "master_host"),
-            &field(&server.info, "master_port"),
-        );
+        };
         server = Server::open_member(url, &addr)?;
     }
     Err(Failure::new(format!(
@@ -189,6 +179,25 @@ pub(super) fn have_same_slots(one: &[Master], other: &[Master]) -> bool {
     one.iter()
         .map(|master| &master.slots)
         .eq(other.iter().map(|master| &master.slots))
+}
+
+/// The address of each replica that a server lists, and whether that replica is known to be still connected.
+pub(super) fn replicas(server: &Server) -> impl Iterator<Item = (String, bool)> {
+    server.info.iter().filter_map(|(name, value)| {
+        name.strip_prefix("slave")?.parse::<u32>().ok()?;
+        let part = |prefix| value.split(',').find_map(|part| part.strip_prefix(prefix));
+        // Followers such as this one have no port.
+        let addr = address(part("ip=")?, part("port=").filter(|port| *port != "0")?);
+        // A replica acknowledges every second, once it has its snapshot. One that is cut off stays listed for a minute.
+        let is_responsive = part("state=") != Some("online") || matches!(part("lag="), Some("0" | "1"));
+        Some((addr, is_responsive))
+    })
+}
+
+/// The address of the server that this one replicates. `None` for a master.
+pub(super) fn upstream(server: &Server) -> Option<String> {
+    let part = |name| field(&server.info, name);
+    (!is_master(server)).then(|| address(&part("master_host"), &part("master_port")))
 }
 
 fn is_master(server: &Server) -> bool {
