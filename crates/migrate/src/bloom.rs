@@ -5,7 +5,10 @@ use quorate_client::resp::Reply;
 use quorate_model_redis::commands::dump::Value;
 use quorate_model_redis::commands::dump::module::{self, Chunk, FilterHeader};
 
-use crate::item::PART_BYTES;
+use crate::item::{PART_BYTES, parse};
+
+/// The largest `EXPANSION` that Quorate takes.
+const EXPANSION_MAX: u64 = 32768;
 
 /// Divides consecutive chunks into parts. A key of one part is sent as a RESTORE, whose payload also has the zeros that
 /// chunks leave out. So only a small filter may be one part, however few chunks a large one has.
@@ -49,6 +52,48 @@ pub(crate) fn without_creation(words: &[Bytes]) -> Option<Vec<Bytes>> {
             .chain(rest.iter().cloned())
             .collect(),
     )
+}
+
+/// Rewrites the `BF.INSERT` by which valkey-bloom replicates the creation of a filter, with its own options `TIGHTENING` and
+/// `SEED` and perhaps without items. `None` for any other command.
+///
+/// The new filter always scales. It hashes differently, so it could be full before the source's, and then lack items.
+pub(crate) fn valkey_creation(words: &[Bytes]) -> Option<Vec<Bytes>> {
+    let [name, key, rest @ ..] = words else {
+        return None;
+    };
+    let mut rest = (name == "BF.INSERT").then(|| rest.iter())?;
+    let (mut capacity, mut error_rate, mut expansion, mut has_seed) = (None, None, 2, false);
+    while let Some(option) = rest.next() {
+        match &option[..] {
+            b"CAPACITY" => capacity = rest.next().cloned(),
+            b"ERROR" => error_rate = rest.next().cloned(),
+            b"EXPANSION" => expansion = parse::<u64>(rest.next()?)?.min(EXPANSION_MAX),
+            b"TIGHTENING" => drop(rest.next()),
+            b"SEED" => has_seed = rest.next().is_some(),
+            b"NONSCALING" => {}
+            b"ITEMS" => break,
+            _ => return None,
+        }
+    }
+    let (capacity, error_rate) = capacity.zip(error_rate).filter(|_| has_seed)?;
+    let items = rest.as_slice();
+    let mut words: Vec<Bytes> = if items.is_empty() {
+        vec!["BF.RESERVE".into(), key.clone(), error_rate, capacity]
+    } else {
+        vec![
+            name.clone(),
+            key.clone(),
+            "ERROR".into(),
+            error_rate,
+            "CAPACITY".into(),
+            capacity,
+        ]
+    };
+    words.extend(["EXPANSION".into(), expansion.to_string().into()]);
+    words.extend((!items.is_empty()).then_some("ITEMS".into()));
+    words.extend_from_slice(items);
+    Some(words)
 }
 
 /// The chunk in a reply to BF.SCANDUMP. Its cursor is 0 at the end.

@@ -190,6 +190,7 @@ pub enum Reason {
     CutOff,
     UncertainTrim,
     SlotImport,
+    ForeignFilter,
 }
 
 impl Reason {
@@ -213,6 +214,9 @@ impl Reason {
             Reason::Unreadable => "value that cannot be read",
             Reason::CutOff => "unfinished end of an append-only file",
             Reason::SlotImport => "keys that had not arrived yet from another master",
+            Reason::ForeignFilter => {
+                "items that a filter of valkey-bloom took for duplicates, and did not replicate"
+            }
             Reason::UncertainTrim => {
                 "acknowledged entries that Redis may keep; an RDB file gives an exact copy"
             }

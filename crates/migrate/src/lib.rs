@@ -11,6 +11,7 @@
 //! | --- | --- |
 //! | `item` | the common representation of all sources: parts of keys, commands, and what must be left out |
 //! | `stream`, `placeholders` | streams as commands and in RDB encoding; pending entries whose entry was deleted |
+//! | `bloom`, `dialect` | Bloom filters; where the sources' JSON commands differ from Quorate's |
 //! | `libraries` | function libraries |
 //! | `read` | the sources |
 //! | `plan`, `content` | turn an item into writes for Quorate or Redis |
@@ -32,6 +33,7 @@ mod bookkeeping;
 mod cluster;
 mod compare;
 mod content;
+mod dialect;
 mod export;
 mod failure;
 mod import;

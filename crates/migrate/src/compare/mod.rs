@@ -7,8 +7,10 @@
 //! | --- | --- |
 //! | `side` | scans one side, and sends each key's reads to its server |
 //! | `fingerprint` | reads values of all types page by page |
+//! | `pair` | compares only chosen keys, for the cutover of an import |
 
 mod fingerprint;
+mod pair;
 mod side;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +27,7 @@ use crate::observer::{Observer, Progress};
 use crate::pace::Pace;
 use crate::remote::Remote;
 pub use fingerprint::Fingerprint;
+pub(crate) use pair::Pair;
 use side::{Scan, Side};
 
 /// The keys that are read in one pipeline.

@@ -113,6 +113,18 @@ impl Side {
         })
     }
 
+    /// The replies to DUMP; `None` for a key that does not exist.
+    pub(super) fn dumps(&mut self, database: u64, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, Failure> {
+        self.read(database, keys, |link, keys| {
+            keys.iter().for_each(|key| link.push(&[b"DUMP", key]));
+            let payload = |_| match checked_reply(link, "DUMP")? {
+                Reply::Bulk(payload) => Ok(Some(payload.into())),
+                _ => Ok(None),
+            };
+            keys.iter().map(payload).collect()
+        })
+    }
+
     /// The keys among these that the side does not have.
     pub(super) fn absent(&mut self, database: u64, keys: &[Bytes]) -> Result<Vec<Bytes>, Failure> {
         let exist = self.read(database, keys, |link, keys| {

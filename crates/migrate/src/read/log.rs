@@ -13,6 +13,7 @@ use super::file::{File, Position};
 use super::manifest;
 use super::parts::ReadOptions;
 use super::scratch::Scratch;
+use crate::dialect::depends_on_dialect;
 use crate::failure::Failure;
 use crate::item::{Item, LeftOut, Reason, Subject, now_ms};
 use crate::libraries::Libraries;
@@ -36,6 +37,8 @@ pub(crate) struct Log {
     libraries: Libraries,
     /// Whether something was left out of a database that is not imported, and so was not reported.
     has_unnamed: bool,
+    /// Whether a command was replayed whose result depends on the dialect of JSON.
+    has_json_paths: bool,
     /// The resulting keys as a temporary RDB file, once the replay is complete.
     keys: Option<File>,
     /// The current position. Its checksum covers the files that are completely replayed.
@@ -95,6 +98,7 @@ impl Log {
             commands: 0,
             libraries: Libraries::default(),
             has_unnamed: false,
+            has_json_paths: false,
             keys: None,
             here,
             position: here,
@@ -174,6 +178,15 @@ impl Log {
                     LeftOut::other(Reason::OtherDatabase, text)
                 });
                 let is_wanted = self.only.is_none_or(|only| only == command.database);
+                if is_wanted
+                    && depends_on_dialect(&command.words)
+                    && !std::mem::replace(&mut self.has_json_paths, true)
+                {
+                    self.observer.note(
+                        "warning: JSON commands are replayed as Redis 8.8 runs them; if Valkey or another version has \
+                         written the file, documents may differ, so import an RDB file instead",
+                    );
+                }
                 let left_out = scratch.take(Item::Command(command))?;
                 self.commands += u64::from(is_wanted && left_out.is_none());
                 doubt.or(left_out)

@@ -15,6 +15,7 @@ mod replica;
 mod sources;
 mod standby;
 mod streams;
+mod suspects;
 mod users;
 
 use std::process::{Command, Stdio};

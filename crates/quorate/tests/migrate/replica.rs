@@ -408,13 +408,18 @@ fn clients_of_the_target_are_woken_and_invalidated_and_one_that_pops_is_reported
 }
 
 #[test]
-fn an_addition_to_a_skipped_filter_stops_the_import() {
+fn an_addition_to_a_skipped_filter_creates_none_and_the_import_goes_on() {
     let cluster = crate::documents::node();
     let head = format!("+FULLRESYNC id 7\r\n${}\r\n", FOREIGN_FILTER.len());
-    let url = mock_master(&[head.as_bytes(), FOREIGN_FILTER, b"BF.ADD f new\nPING\n"]);
-    Follower::start(&cluster, &url).ends(1, "a new one would lack its items");
+    let url = mock_master(&[
+        head.as_bytes(),
+        FOREIGN_FILTER,
+        b"BF.ADD f new\nSET after 1\nPING\n",
+    ]);
+    Follower::start(&cluster, &url).wait_for("the cutover will compare such keys");
     let mut client = cluster.client(0);
     assert_eq!(ask(&mut client, "EXISTS f"), Reply::Int(0));
+    assert_eq!(ask(&mut client, "GET after"), bulk("1"));
     let checkpoint = text(&ask(&mut client, "GET quorate-import:checkpoint"));
     assert!(
         checkpoint.contains(r#"may_lack_filter\":true"#),

@@ -15,6 +15,8 @@ pub(super) const INDEX: &str = "quorate-import:deadlines";
 pub(super) struct Batch {
     /// The commands, each with its database.
     pub(super) commands: Vec<(u64, Vec<Bytes>)>,
+    /// The positions of those that repeat a command of the source, in order.
+    pub(super) replayed: Vec<usize>,
     /// FUNCTION commands. A transaction cannot run them atomically, so they are sent before it, and must be idempotent.
     pub(super) functions: Vec<Vec<Bytes>>,
     /// The new scores in each database's index; `None` removes a member. One ZADD for all costs a third of one for each.
@@ -26,6 +28,12 @@ impl Batch {
     pub(super) fn push(&mut self, database: u64, words: Vec<Bytes>) {
         self.bytes += weight(words.len(), words.iter().map(Bytes::len).sum());
         self.commands.push((database, words));
+    }
+
+    /// Adds a command that the source has run.
+    pub(super) fn replay(&mut self, database: u64, words: Vec<Bytes>) {
+        self.replayed.push(self.commands.len());
+        self.push(database, words);
     }
 
     pub(super) fn set_score(&mut self, database: u64, member: Bytes, score: Option<i64>) {

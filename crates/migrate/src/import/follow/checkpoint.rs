@@ -34,6 +34,9 @@ pub(super) struct Checkpoint {
     /// Whether this copy has left out a key that may be a Bloom filter. No addition may then create a filter.
     #[serde(default)]
     pub(super) may_lack_filter: bool,
+    /// What has made the first [suspect](super::suspects) of this copy. `None` if it has none.
+    #[serde(default)]
+    pub(super) suspicion: Option<String>,
     /// `None` if only one database is followed, since clients may then write to the others.
     pub(super) audit: Option<Audit>,
     /// When it was written, by the cluster's clock. Releases up to 0.1.4 lack it.

@@ -12,6 +12,7 @@
 //! | `k` and a key | 0 | The key's deadline is withheld. |
 //! | `k` and a key | a time | The key does not expire before that time. |
 //! | `f` and a key | 0 | The hash has fields with withheld deadlines. |
+//! | `s` and a key | -1 | The key is a [suspect](super::suspects), whatever its deadline. |
 
 use std::ops::Range;
 
@@ -29,6 +30,8 @@ const HOUR_MS: i64 = 3_600_000;
 
 pub(super) const KEY_TAG: u8 = b'k';
 pub(super) const FIELDS_TAG: u8 = b'f';
+pub(super) const SUSPECT_TAG: u8 = b's';
+pub(super) const SUSPECT_SCORE: i64 = -1;
 
 /// The source's deadline for a key that has `at_ms` in a cluster that follows it.
 pub(crate) fn true_deadline(at_ms: i64) -> i64 {

@@ -1,6 +1,6 @@
 //! Walks the [index of deadlines](super::deadlines): to withhold those that come near, and to install all at the cutover.
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use bytes::Bytes;
 use quorate_client::resp::Reply;
@@ -25,7 +25,7 @@ pub(super) fn review(target: &mut Target, databases: Range<u64>) -> Result<Deadl
     let mut deadlines = target.checkpoint.deadlines.clone();
     deadlines.earliest_ms = None;
     for database in indexed(target, databases)? {
-        while let Some(members) = page(target, database, 1, deadlines.horizon_ms)? {
+        while let Some(members) = due(target, database, deadlines.horizon_ms)? {
             let mut batch = Batch::default();
             for (key, stored_ms) in key_deadlines(target, database, &members)? {
                 target.make_room(&mut batch, key.len())?;
@@ -58,7 +58,8 @@ pub(super) fn install(target: &mut Target, databases: Range<u64>) -> Result<(), 
     let horizon_ms = target.checkpoint.deadlines.horizon_ms;
     let mut removals = Batch::default();
     for database in indexed(target, databases)? {
-        while let Some(members) = page(target, database, 0, horizon_ms)? {
+        let mut pages = Pages::of(target, database, 0..=horizon_ms)?;
+        while let Some(members) = pages.next(target)? {
             let mut batch = Batch::default();
             for (key, stored_ms) in key_deadlines(target, database, &members)? {
                 if true_deadline(stored_ms) != stored_ms {
@@ -69,10 +70,6 @@ pub(super) fn install(target: &mut Target, databases: Range<u64>) -> Result<(), 
             for hashes in tagged(&members, FIELDS_TAG).chunks(PAGE_HASHES) {
                 install_fields(target, &mut batch, database, hashes)?;
             }
-            batch.push(
-                database,
-                words(&format!("ZREMRANGEBYRANK {INDEX} 0 {}", members.len() - 1)),
-            );
             target.commit(batch)?;
         }
         removals.push(database, vec!["DEL".into(), INDEX.into()]);
@@ -141,8 +138,42 @@ fn install_fields(
     Ok(())
 }
 
+/// Reads the members of an index whose scores are in a range. No member before its end may be added or removed meanwhile.
+pub(super) struct Pages {
+    database: u64,
+    /// The ranks of the members that are left.
+    ranks: Range<usize>,
+}
+
+impl Pages {
+    pub(super) fn of(
+        target: &mut Target,
+        database: u64,
+        scores: RangeInclusive<i64>,
+    ) -> Result<Self, Failure> {
+        let counts =
+            [scores.start() - 1, *scores.end()].map(|high| words(&format!("ZCOUNT {INDEX} -inf {high}")));
+        let [Reply::Int(start), Reply::Int(end)] = target.read(database, &counts)?[..] else {
+            return Err(Failure::new(format!("the key {INDEX} is damaged")));
+        };
+        Ok(Self {
+            database,
+            ranks: start as usize..end as usize,
+        })
+    }
+
+    pub(super) fn next(&mut self, target: &mut Target) -> Result<Option<Vec<Bytes>>, Failure> {
+        let first = self.ranks.start;
+        let Some(last) = self.ranks.by_ref().take(PAGE_MEMBERS).last() else {
+            return Ok(None);
+        };
+        let range = words(&format!("ZRANGE {INDEX} {first} {last}"));
+        Ok(Some(strings(&target.read(self.database, &[range])?[0])))
+    }
+}
+
 /// The databases that have an index.
-fn indexed(target: &mut Target, databases: Range<u64>) -> Result<Vec<u64>, Failure> {
+pub(super) fn indexed(target: &mut Target, databases: Range<u64>) -> Result<Vec<u64>, Failure> {
     let ask = |database| {
         [
             words(&format!("SELECT {database}")),
@@ -156,10 +187,10 @@ fn indexed(target: &mut Target, databases: Range<u64>) -> Result<Vec<u64>, Failu
     Ok(found.map(|(database, _)| database).collect())
 }
 
-/// The first members whose scores are between `low` and `high` inclusive, unless there are none.
-fn page(target: &mut Target, database: u64, low: i64, high: i64) -> Result<Option<Vec<Bytes>>, Failure> {
+/// The first members whose times the horizon has reached, unless there are none.
+fn due(target: &mut Target, database: u64, horizon_ms: i64) -> Result<Option<Vec<Bytes>>, Failure> {
     let range = words(&format!(
-        "ZRANGEBYSCORE {INDEX} {low} {high} LIMIT 0 {PAGE_MEMBERS}"
+        "ZRANGEBYSCORE {INDEX} 1 {horizon_ms} LIMIT 0 {PAGE_MEMBERS}"
     ));
     let members = strings(&target.read(database, &[range])?[0]);
     Ok((!members.is_empty()).then_some(members))
@@ -183,7 +214,7 @@ fn key_deadlines(
         .collect()
 }
 
-fn tagged(members: &[Bytes], tag: u8) -> Vec<Bytes> {
+pub(super) fn tagged(members: &[Bytes], tag: u8) -> Vec<Bytes> {
     let found = members.iter().filter(|member| member.first() == Some(&tag));
     found.map(|member| member.slice(1..)).collect()
 }

@@ -45,6 +45,10 @@ pub(super) struct Follower<'a> {
     pub(super) stop: &'a AtomicBool,
     pub(super) cutover: Cutover,
     pub(super) monitor: Monitor,
+    /// Whether the cluster runs JSON commands as Redis 8.8 does.
+    pub(super) has_reference_json: bool,
+    /// Whether this run has warned of suspect keys.
+    pub(super) has_warned_of_suspects: bool,
     /// The number of copies that were begun since the follower was last up to date.
     pub(super) copies: u32,
 }
@@ -196,6 +200,9 @@ impl Follower<'_> {
                 batch.has_room(bytes, bytes_max)
             })?
         {
+            // A failover may lead to a server of another version.
+            self.target.checkpoint.masters[master].has_reference_json =
+                streams.replicas[master].status().master.has_reference_json;
             self.take(master, event, &mut batch)?;
             has_events = true;
         }
@@ -225,10 +232,18 @@ impl Follower<'_> {
         for (master, replica) in self.target.checkpoint.masters.iter().zip(&streams.replicas) {
             replica.status().set_applied(master.offset);
         }
+        if let Some(cause) = &self.target.checkpoint.suspicion
+            && !std::mem::replace(&mut self.has_warned_of_suspects, true)
+        {
+            self.observer.note(&format!(
+                "warning: {cause}; the cutover will compare such keys and copy those that differ, for which the source's \
+                 user needs +@read +@connection"
+            ));
+        }
         self.check_nothing_expired()
     }
 
-    fn take(&mut self, master: usize, event: Event, batch: &mut Batch) -> Result<(), Halt> {
+    pub(super) fn take(&mut self, master: usize, event: Event, batch: &mut Batch) -> Result<(), Halt> {
         if self.target.checkpoint.needs_copy && self.target.checkpoint.phase != Phase::Starting {
             // The flush below removes what other clients have written.
             self.target.begin_audit()?;
@@ -244,6 +259,8 @@ impl Follower<'_> {
             deadlines: &mut checkpoint.deadlines,
             tally: &mut checkpoint.tally,
             may_lack_filter: &mut checkpoint.may_lack_filter,
+            suspicion: &mut checkpoint.suspicion,
+            has_reference_json: self.has_reference_json,
             batch,
         };
         // The old copy is kept until the new one begins to arrive, since it may be all that is left of the source.

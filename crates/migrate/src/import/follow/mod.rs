@@ -13,6 +13,7 @@
 //! | `spool`, `streams` | buffer the streams on disk; parse and merge them |
 //! | `translate`, `rewrite` | turn keys and replicated commands into writes |
 //! | `deadlines`, `expiry` | leave it to the source alone to expire keys |
+//! | `suspects`, `repair` | mark the keys for which a replay may not be exact; compare and copy them at the cutover |
 //! | `batch`, `checkpoint`, `target` | commit writes together with the position, exactly once |
 //! | `status` | what `ctl status` says of an unfinished import |
 
@@ -25,12 +26,14 @@ mod follower;
 mod halt;
 mod monitor;
 mod peers;
+mod repair;
 mod replica;
 mod rewrite;
 mod source;
 mod spool;
 mod status;
 mod streams;
+mod suspects;
 mod target;
 mod translate;
 
@@ -46,8 +49,9 @@ use super::{Import, once};
 use crate::audit::Audit;
 use crate::bookkeeping::{EXPORT_MARKER, export_suffix};
 use crate::cluster::{Cluster, Nodes, has_field_deadlines};
+use crate::dialect::has_reference_json;
 use crate::failure::{Cause, Failure};
-use crate::link::text_of;
+use crate::link::{LinkError, text_of};
 use crate::plan::Existing;
 use crate::redis::Server;
 use crate::tally::Tally;
@@ -104,12 +108,13 @@ impl Import {
         if may_lack_users {
             self.renew_users(&mut users, url, &target.checkpoint);
         }
-        let doubt = if target.checkpoint.phase == Phase::Finishing {
-            Some("an earlier run had begun the cutover".to_owned())
+        let (doubt, difference) = if target.checkpoint.phase == Phase::Finishing {
+            (Some("an earlier run had begun the cutover".to_owned()), None)
         } else {
             let mut planner = self.planner(&target.cluster.shape, RandomState::new().hash_one(0));
             planner.choices.existing = Some(Existing::Replace);
             let mut follower = Follower {
+                has_reference_json: has_reference_json(&server_info(&mut target.cluster)?),
                 target: &mut target,
                 url,
                 planner,
@@ -120,24 +125,32 @@ impl Import {
                 stop,
                 cutover: Cutover::default(),
                 monitor: Monitor::default(),
+                has_warned_of_suspects: false,
                 copies: 0,
             };
-            match follower.run() {
+            let doubt = match follower.run() {
                 Ok(End::CaughtUp) => None,
-                Ok(End::SourceLost(why)) if target.checkpoint.phase == Phase::Following => Some(why),
+                Ok(End::SourceLost(why)) if follower.target.checkpoint.phase == Phase::Following => Some(why),
                 Ok(End::SourceLost(why)) => return Err(abandon(&mut target, Failure::new(why))),
                 Err(failure) => return Err(abandon(&mut target, failure)),
+            };
+            if doubt.is_none() {
+                self.observer.note("caught up; installing the deadlines");
             }
+            // A repaired key may be ahead of the stream, which therefore must not be continued.
+            let checkpoint = &mut follower.target.checkpoint;
+            checkpoint.phase = Phase::Finishing;
+            let has_suspects = checkpoint.suspicion.is_some() && !checkpoint.needs_copy;
+            (
+                doubt,
+                has_suspects.then(|| repair::run(&mut follower, nodes)).flatten(),
+            )
         };
-        if doubt.is_none() {
-            self.observer.note("caught up; installing the deadlines");
-        }
         // Users are not replicated, and a password may have been revoked since the start.
         if self.takes_users && (doubt.is_none() || users.is_none()) {
             self.renew_users(&mut users, url, &target.checkpoint);
         }
         let foreign = target.audit().map_err(|failure| abandon(&mut target, failure))?;
-        target.checkpoint.phase = Phase::Finishing;
         expiry::install(&mut target, databases).map_err(|halt| abandon(&mut target, halt.into()))?;
         target.release()?;
         let mut tally = target.checkpoint.tally;
@@ -146,6 +159,7 @@ impl Import {
             .and_then(|users| users.create(&mut target.cluster, nodes, None, &mut tally, &*self.observer));
         let problems = [
             doubt.map(|why| format!("the source's last changes may be missing: {why}")),
+            difference,
             foreign,
             created
                 .err()
@@ -260,6 +274,14 @@ fn connect(nodes: &Nodes) -> Result<Cluster, Failure> {
     cluster.shape.has_field_deadlines = cluster.retry(has_field_deadlines)?;
     cluster.shape.has_module_types = cluster.retry(crate::cluster::has_module_types)?;
     Ok(cluster)
+}
+
+/// What a node says in `INFO server`. Empty if the user may not ask.
+fn server_info(cluster: &mut Cluster) -> Result<Vec<(String, String)>, Failure> {
+    cluster.retry(|link| match link.info("INFO server") {
+        Err(LinkError::Permanent(_)) => Ok(Vec::new()),
+        info => info,
+    })
 }
 
 /// Returns the URL's server. This keeps a mistaken URL from flushing a copy, which may be all that is left of its source.

@@ -172,7 +172,7 @@ impl Replica {
     fn connected(&self, found: Master, id: &str, offset: u64) {
         let mut status = self.status();
         (status.master.addr, status.master.id, status.master.offset) = (found.addr, id.to_owned(), offset);
-        status.master.process = found.process;
+        (status.master.process, status.master.has_reference_json) = (found.process, found.has_reference_json);
         (status.is_connected, status.needs_snapshot) = (true, false);
     }
 

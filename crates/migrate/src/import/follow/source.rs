@@ -4,6 +4,7 @@ use quorate_client::Endpoint;
 use quorate_client::slots::{SLOTS, SlotMap};
 use serde::{Deserialize, Serialize};
 
+use crate::dialect::has_reference_json;
 use crate::failure::Failure;
 use crate::link::field;
 use crate::read::masters::masters_and_slots;
@@ -28,6 +29,9 @@ pub(super) struct Master {
     pub(super) database: u64,
     /// Its `run_id`. `None` for a replica, whose data can be replaced while it runs.
     pub(super) process: Option<String>,
+    /// Whether it is known to run JSON commands as Redis 8.8 does.
+    #[serde(skip)]
+    pub(super) has_reference_json: bool,
     /// The id of the history that it had before its promotion or restart, and the first offset of it that it lacks.
     #[serde(skip)]
     pub(super) forked_from: Option<(String, u64)>,
@@ -43,6 +47,7 @@ impl Master {
                 .parse()
                 .unwrap_or(u64::MAX),
             process: is_master(server).then(|| field(&server.info, "run_id")),
+            has_reference_json: has_reference_json(&server.info),
             forked_from: field(&server.info, "second_repl_offset")
                 .parse()
                 .ok()

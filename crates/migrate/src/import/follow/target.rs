@@ -12,8 +12,8 @@ use quorate_client::resp::Reply;
 use super::batch::Batch;
 use super::checkpoint::{CHECKPOINT, Checkpoint};
 use super::halt::Halt;
+use super::suspects::Revealed;
 use crate::audit::{Audit, Sample};
-use crate::bloom;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::item::now_ms;
@@ -167,6 +167,7 @@ impl Target {
         }
         // Nodes give a large transaction more time, too.
         let timeout = self.cluster.timeout * (1 + (batch.bytes() >> 24) as u32);
+        let databases = Vec::from_iter(batch.commands.iter().map(|(database, _)| *database));
         let commands = with_selects(batch.commands, sharded);
         let mut attempts: Vec<(Vec<u8>, Request)> = Vec::new();
         let outcome = self.cluster.retry(|link| {
@@ -193,20 +194,26 @@ impl Target {
         (self.stored, self.committed_at) = (Some(value), Instant::now());
         let replies =
             replies.ok_or_else(|| Halt::CopyAnew("the replies to a transaction were lost".to_owned()))?;
-        for (words, reply) in commands.iter().zip(replies.iter().skip(1)) {
-            if let Some(why) = refusal(reply) {
-                let hint = if words[0] == "BF.INSERT" && bloom::is_missing(reply) {
-                    "; the filter may have been left out, and a new one would lack its items"
-                } else {
-                    ""
-                };
+        let answered = commands.iter().zip(replies.iter().skip(1));
+        let writes = answered.filter(|(words, _)| words[0] != "SELECT");
+        let (mut revealed, lacks_keys) = (Revealed::default(), self.checkpoint.may_lack_filter);
+        for (at, (words, reply)) in writes.enumerate() {
+            let error = refusal(reply);
+            let is_suspect = batch.replayed.binary_search(&at).is_ok()
+                && revealed.take(databases[at], words, reply, error, lacks_keys);
+            if let Some(why) = error.filter(|_| !is_suspect) {
                 let command = words[..words.len().min(2)].join(&b' ').escape_ascii().to_string();
                 return Err(Halt::Diverged(format!(
-                    "the cluster refuses {command:.200}: {why}{hint}"
+                    "the cluster refuses {command:.200}: {why}"
                 )));
             }
         }
-        Ok(())
+        let Some(cause) = revealed.cause.take() else {
+            return Ok(());
+        };
+        // After a crash before this commit, the next run finds the error among the replies, and makes a new copy.
+        self.checkpoint.suspicion.get_or_insert(cause);
+        self.commit(revealed.marks())
     }
 
     /// Removes the checkpoint, which ends the import.
@@ -248,11 +255,11 @@ impl Target {
 }
 
 /// The error in a command's reply. BF.MADD and BF.INSERT end their arrays with one if an item has no room. A filter that
-/// does not scale was full at the source too.
+/// does not scale was full at the source too: RedisBloom replicates the additions that it refuses.
 fn refusal(reply: &Reply) -> Option<&str> {
     match reply {
-        Reply::Error(why) => Some(why),
-        Reply::Array(all) => refusal(all.last()?).filter(|why| *why != "ERR non scaling filter is full"),
+        Reply::Error(why) if why != "ERR non scaling filter is full" => Some(why),
+        Reply::Array(all) => refusal(all.last()?),
         _ => None,
     }
 }

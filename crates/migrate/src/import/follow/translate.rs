@@ -11,9 +11,11 @@ use super::deadlines::Deadlines;
 use super::halt::Halt;
 use super::rewrite::{self, Deadline, StreamWrite};
 use super::source::Master;
+use super::suspects;
 use crate::bloom;
 use crate::bookkeeping::is_of_export;
 use crate::cluster::Shape;
+use crate::dialect::depends_on_dialect;
 use crate::item::{Command, Item, Key, LeftOut, Part, Reason, Subject, parse};
 use crate::observer::Observer;
 use crate::plan::{Planner, Purpose};
@@ -29,6 +31,9 @@ pub(super) struct Translator<'a> {
     pub(super) deadlines: &'a mut Deadlines,
     pub(super) tally: &'a mut Tally,
     pub(super) may_lack_filter: &'a mut bool,
+    pub(super) suspicion: &'a mut Option<String>,
+    /// Whether the cluster runs JSON commands as Redis 8.8 does.
+    pub(super) has_reference_json: bool,
     pub(super) batch: &'a mut Batch,
 }
 
@@ -136,7 +141,7 @@ impl Translator<'_> {
             None => self.batch.push(self.shape.spread, vec!["FLUSHALL".into()]),
         }
         self.deadlines.earliest_ms = None;
-        *self.may_lack_filter = false;
+        (*self.may_lack_filter, *self.suspicion) = (false, None);
     }
 
     fn swap(&mut self, command: Command) -> Result<(), Halt> {
@@ -187,39 +192,78 @@ impl Translator<'_> {
         match &command.words[0][..] {
             b"RESTORE" | b"RESTORE-ASKING" => return self.restore(database, &command),
             b"FLUSHDB" => self.batch.write_scores(),
-            b"DEL" | b"UNLINK" => keys
-                .iter()
-                .for_each(|key| self.deadlines.removed(self.batch, database, key)),
+            b"DEL" | b"UNLINK" => keys.iter().for_each(|key| self.removed(database, key)),
             b"COPY" => self.deadlines.inherited(self.batch, destination, &keys[1]),
             b"RENAME" | b"RENAMENX" | b"MOVE" => {
-                self.deadlines.removed(self.batch, database, &keys[0]);
+                self.removed(database, &keys[0]);
                 self.deadlines
                     .inherited(self.batch, destination, &keys[keys.len() - 1]);
             }
             b"XADD" | b"XTRIM" => match rewrite::stream_write(&mut command.words) {
                 StreamWrite::Duplicate => return Ok(()),
                 // A stream may be trimmed with every entry, so only the first such trim is reported.
-                StreamWrite::Uncertain if !self.tally.left_out.contains_key(&Reason::UncertainTrim) => {
-                    let name = keys[0].escape_ascii().to_string();
-                    let what = format!("what MAXLEN ACKED trims of \"{name:.200}\", and of any other stream");
-                    self.value(Item::LeftOut(LeftOut::other(Reason::UncertainTrim, what)))?;
-                }
-                _ => {}
+                StreamWrite::Uncertain => self.leave_out_once(Reason::UncertainTrim, &keys[0], |name| {
+                    format!("what MAXLEN ACKED trims of \"{name:.200}\", and of any other stream")
+                })?,
+                StreamWrite::Exact => {}
             },
             _ => self.withhold(database, &keys, &mut command.words)?,
         }
-        if *self.may_lack_filter
+        if let Some(words) = bloom::valkey_creation(&command.words) {
+            command.words = words;
+            self.leave_out_once(Reason::ForeignFilter, &keys[0], |name| {
+                format!("some items of \"{name:.200}\", and of any other new filter")
+            })?;
+        } else if *self.may_lack_filter
             && let Some(words) = bloom::without_creation(&command.words)
         {
             command.words = words;
         }
+        self.mark_suspects(database, &keys, &command.words);
         self.push(database, command.words);
         Ok(())
     }
 
+    fn removed(&mut self, database: u64, key: &[u8]) {
+        self.deadlines.removed(self.batch, database, key);
+        if self.suspicion.is_some() {
+            suspects::unmark(self.batch, database, key);
+        }
+    }
+
+    fn mark_suspects(&mut self, database: u64, keys: &[Bytes], words: &[Bytes]) {
+        let is_same_dialect = self.has_reference_json && self.master.has_reference_json;
+        if !is_same_dialect && depends_on_dialect(words) {
+            keys.iter()
+                .for_each(|key| suspects::mark(self.batch, database, key));
+            self.suspicion.get_or_insert_with(|| match self.master.has_reference_json {
+                true => "until its upgrade is finished, the cluster runs JSON commands differently from the source".to_owned(),
+                false => "the source is not Redis 8.8, so its JSON commands may differ from Quorate's".to_owned(),
+            });
+        } else if let Some((database, key)) =
+            suspects::heir(database, words).filter(|_| self.suspicion.is_some())
+        {
+            suspects::mark(self.batch, database, key);
+        }
+    }
+
+    /// Reports a loss unless one of its kind was reported. `describe` gets the name of the key.
+    fn leave_out_once(
+        &mut self,
+        reason: Reason,
+        key: &[u8],
+        describe: fn(&str) -> String,
+    ) -> Result<(), Halt> {
+        if self.tally.left_out.contains_key(&reason) {
+            return Ok(());
+        }
+        let what = describe(&key.escape_ascii().to_string());
+        self.value(Item::LeftOut(LeftOut::other(reason, what)))
+    }
+
     fn push(&mut self, database: u64, words: Vec<Bytes>) {
         self.tally.count(Outcome::Commands(1));
-        self.batch.push(database, words);
+        self.batch.replay(database, words);
     }
 
     /// Records the deadline that a command sets, if any, and replaces it by the one that the cluster gets.
