@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate_client::Endpoint;
 use quorate_client::resp::Reply;
 use serde::{Deserialize, Serialize};
 
@@ -32,7 +33,13 @@ pub(crate) struct Audit {
 
 /// The calls of write commands that each server process has counted, by its `run_id`.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
-pub(crate) struct Sample(BTreeMap<String, Calls>);
+#[serde(transparent)]
+pub(crate) struct Sample {
+    calls: BTreeMap<String, Calls>,
+    /// Whether the cluster has a node that is up, but could not be asked.
+    #[serde(skip)]
+    is_partial: bool,
+}
 
 #[derive(Clone, Copy, Default, Debug, Serialize, Deserialize)]
 struct Calls {
@@ -70,16 +77,21 @@ impl Audit {
         (count > 0).then(|| format!("other clients have written to it (commands: {count})"))
     }
 
-    /// A warning, if the target shows no counts.
+    /// A warning, if the target or one of its nodes shows no counts.
     pub(crate) fn blindness(&self) -> Option<&'static str> {
-        self.last.0.is_empty().then_some("other clients' writes will not be noticed, because the target refuses INFO commandstats or COMMAND INFO")
+        if self.last.calls.is_empty() {
+            return Some(
+                "other clients' writes will not be noticed, because the target refuses INFO commandstats or COMMAND INFO",
+            );
+        }
+        self.last.is_partial.then_some("other clients' writes through some nodes will not be noticed, because their advertised addresses do not lead to them from here")
     }
 
     fn pairs(&self, sample: &Sample) -> impl Iterator<Item = (Calls, Calls)> {
         sample
-            .0
+            .calls
             .iter()
-            .filter_map(|(process, new)| Some((*self.last.0.get(process)?, *new)))
+            .filter_map(|(process, new)| Some((*self.last.calls.get(process)?, *new)))
     }
 }
 
@@ -112,7 +124,10 @@ impl Sample {
             calls.succeeded += all.saturating_sub(failed);
             calls.failed += failed;
         }
-        Ok(Self([(field(&info, "run_id"), calls)].into()))
+        Ok(Self {
+            calls: [(field(&info, "run_id"), calls)].into(),
+            is_partial: false,
+        })
     }
 
     /// Asks all nodes that are up, because each counts only its own clients.
@@ -126,18 +141,29 @@ impl Sample {
         let others = nodes
             .lines()
             .filter(|line| line.contains(" connected") && !line.contains("myself"));
+        let id = &cluster.shape.id;
         std::thread::scope(|scope| {
             let asking = Vec::from_iter(others.filter_map(|line| {
                 let node = cluster.common.at(line.split([' ', '@']).nth(1)?);
-                Some(scope.spawn(move || Self::of_server(&mut Link::open(&node, NODE_TIMEOUT)?)))
+                Some(scope.spawn(move || Self::of_node(&node, id)))
             }));
             for thread in asking {
-                if let Ok(Ok(other)) = thread.join() {
-                    sample.0.extend(other.0);
-                }
+                let asked_before = sample.calls.len();
+                sample
+                    .calls
+                    .extend(thread.join().ok().flatten().unwrap_or_default().calls);
+                // This is also so if the address has led to a node that was asked already.
+                sample.is_partial |= sample.calls.len() == asked_before;
             }
         });
         Ok(sample)
+    }
+
+    /// `None` unless a node of the cluster with this id answers. From here, an advertised address may lead to any server.
+    fn of_node(node: &Endpoint, cluster_id: &str) -> Option<Self> {
+        let mut link = Link::open(node, NODE_TIMEOUT).ok()?;
+        let found = field(&link.info("INFO quorate").ok()?, "cluster_id");
+        (found == cluster_id && !found.is_empty()).then(|| Self::of_server(&mut link).ok())?
     }
 }
 

@@ -426,3 +426,27 @@ fn an_addition_to_a_skipped_filter_creates_none_and_the_import_goes_on() {
         "a restart must know: {checkpoint}"
     );
 }
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn writes_to_a_stranger_at_an_advertised_address_do_not_count() {
+    let (source, stranger) = (master(&[]), master(&[]));
+    stranger
+        .client()
+        .command(&[b"CONFIG", b"SET", b"requirepass", b""])
+        .unwrap();
+    let advertised = format!("127.0.0.1:{}", stranger.port);
+    let cluster = Cluster::start(3, &["--advertise-listen", &advertised]);
+    let mut ours = cluster.client(0);
+    until("all nodes are listed", || {
+        text(&ask(&mut ours, "CLUSTER NODES"))
+            .matches(" connected")
+            .count()
+            == 3
+    });
+    let follower = Follower::start(&cluster, &source.url());
+    follower.wait_for("writes through some nodes will not be noticed");
+    let mut theirs = Client::connect(&advertised, crate::support::TIMEOUT).unwrap();
+    write(&mut theirs, "SET unrelated 1");
+    follower.cut_over();
+}
