@@ -74,7 +74,13 @@ impl Endpoint {
             .iter()
             .map(|node| node.parse())
             .collect::<Result<Vec<Self>, _>>()?;
-        let login = nodes.iter().find_map(|node| node.credentials.login.clone());
+        let mut login = nodes.iter().find_map(|node| node.credentials.login.clone());
+        // A URL may name only the user, as in `redis://app:@host`.
+        if let Some((of_url, given)) = login.as_mut().zip(credentials.login.as_ref())
+            && of_url.password.is_empty()
+        {
+            of_url.password.clone_from(&given.password);
+        }
         let tls = nodes.iter().find_map(|node| node.credentials.tls.clone());
         let common = Self {
             addr: String::new(),
@@ -154,6 +160,24 @@ impl FromStr for Endpoint {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_url_without_a_password_takes_the_one_that_is_given_apart() {
+        let login = |user: &str, password: &str| {
+            Some(Login {
+                user: user.into(),
+                password: password.into(),
+            })
+        };
+        for (url, password) in [("redis://app:@a", "apart"), ("redis://app:own@a", "own")] {
+            let given = Credentials {
+                login: login("default", "apart"),
+                tls: None,
+            };
+            let (_, common) = Endpoint::parse_all(&[url.to_owned()], given, 0).unwrap();
+            assert_eq!(common.credentials.login, login("app", password));
+        }
+    }
 
     #[test]
     fn urls_are_read_in_all_their_forms() {

@@ -10,7 +10,7 @@ use crate::cli::Failure;
 /// The credentials for Redis, in addition to those in its URL.
 #[derive(Args, Clone, Debug)]
 pub(super) struct RedisArgs {
-    /// Log in to Redis as this user [default: default]
+    /// Log in to Redis as this user [default: that of the URL, or default]
     #[arg(
         long,
         help_heading = "Redis",
@@ -61,8 +61,10 @@ impl RedisArgs {
             // Drop trailing blank lines, but keep trailing spaces, which may be part of the password.
             let end = text.trim_end().len();
             let end = text[end..].find(['\r', '\n']).map_or(text.len(), |at| end + at);
+            let of_url = endpoint.credentials.login.take().map(|login| login.user);
+            let user = self.redis_user.clone().map(Vec::from).or(of_url);
             endpoint.credentials.login = Some(Login {
-                user: self.redis_user.as_deref().unwrap_or("default").into(),
+                user: user.unwrap_or_else(|| "default".into()),
                 password: text[..end].into(),
             });
         }

@@ -50,3 +50,15 @@ fn users_come_from_a_server_when_asked() {
         assert_eq!(ask(&mut log_in(&cluster, login), "GET a"), bulk("1"));
     }
 }
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn the_password_file_goes_with_the_user_of_the_url() {
+    let (cluster, redis) = (Cluster::alone(), Redis::start(&[]));
+    redis.run(&["ACL SETUSER app on >secret ~* +@all", "SET k 1"]);
+    let mut file = tempfile::NamedTempFile::new().unwrap();
+    std::io::Write::write_all(&mut file, b"secret\n").unwrap();
+    let (port, path) = (redis.port, file.path().display());
+    let line = format!("import redis://app:@127.0.0.1:{port} --redis-password-file {path}");
+    assert_eq!(run(&cluster, &line, 0).0["keys"], 1);
+}
