@@ -46,6 +46,9 @@ pub(crate) struct Shape {
     /// The same for documents and Bloom filters.
     #[serde(default)]
     pub(crate) has_module_types: bool,
+    /// Whether the node is in cluster mode, in which its clients can select only database 0.
+    #[serde(skip)]
+    pub(crate) is_cluster_mode: bool,
 }
 
 impl Shape {
@@ -73,6 +76,7 @@ impl Default for Shape {
             bytes_max: VALUE_BYTES_MAX as usize,
             has_field_deadlines: true,
             has_module_types: true,
+            is_cluster_mode: false,
         }
     }
 }
@@ -140,7 +144,9 @@ impl Cluster {
     fn handshake(&self, node: &str, timeout: Duration) -> Result<(Link, Shape), LinkError> {
         let mut link = Link::open(&self.common.at(node), timeout)?;
         let mut shape = Shape::default();
-        if link.expect("QUORATE MODE")? == Reply::Bulk(b"single".to_vec()) {
+        let mode = text_of(&link.expect("QUORATE MODE")?);
+        shape.is_cluster_mode = mode == "cluster";
+        if mode == "single" {
             shape.spread = u64::from(DATABASES) - 1;
             link.expect("QUORATE MODE single")?;
         } else {

@@ -2,6 +2,7 @@
 
 pub(crate) mod batch;
 pub(crate) mod follow;
+mod hidden;
 pub(crate) mod once;
 mod state;
 mod users;
@@ -24,6 +25,7 @@ use crate::plan::{Choices, Planner, Write};
 use crate::read::{File, Live, Log, Position, Source};
 use crate::redis::Server;
 use crate::tally::{Outcome, Tally};
+use hidden::HiddenDatabases;
 use state::{State, StateFile};
 use users::Users;
 
@@ -308,8 +310,14 @@ impl Import {
             state.shape.bytes_max.min(batch::BYTES_MAX),
         )
         .map_err(|error| Failure::new(format!("cannot start a thread: {error}")))?;
+        let mut hidden = HiddenDatabases::default();
         for next in batches {
             let (batch, position) = next?;
+            hidden.check(
+                batch.writes.iter().map(|write| write.database),
+                &cluster.shape,
+                &*self.observer,
+            );
             pace.wait(batch.writes.len());
             batch
                 .left_out

@@ -450,3 +450,18 @@ fn writes_to_a_stranger_at_an_advertised_address_do_not_count() {
     write(&mut theirs, "SET unrelated 1");
     follower.cut_over();
 }
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn imports_into_cluster_mode_warn_of_databases_that_clients_cannot_select() {
+    let (cluster, redis) = (Cluster::alone_with(&["--redis-mode", "cluster"]), master(&[]));
+    redis.run(&["SET k 1"]);
+    let follower = Follower::start(&cluster, &redis.url());
+    follower.wait_for("following:");
+    assert!(!follower.said().contains("cannot select"));
+    redis.run(&["MOVE k 3"]);
+    follower.wait_for("warning: keys go into database 3");
+    follower.cut_over();
+    let (_, said) = run(&cluster, &format!("import {} --existing replace", redis.url()), 0);
+    assert!(said.contains("warning: keys go into database 3"), "{said}");
+}

@@ -16,8 +16,9 @@ use super::monitor::Monitor;
 use super::streams::Streams;
 use super::target::Target;
 use super::translate::Translator;
-use super::{Following, expiry, source};
+use super::{Following, expiry, source, suspects};
 use crate::failure::Failure;
+use crate::import::hidden::HiddenDatabases;
 use crate::item::Reason;
 use crate::observer::{Observer, Progress};
 use crate::plan::Planner;
@@ -45,6 +46,7 @@ pub(super) struct Follower<'a> {
     pub(super) stop: &'a AtomicBool,
     pub(super) cutover: Cutover,
     pub(super) monitor: Monitor,
+    pub(super) hidden: HiddenDatabases,
     /// Whether the cluster runs JSON commands as Redis 8.8 does.
     pub(super) has_reference_json: bool,
     /// Whether this run has warned of suspect keys.
@@ -227,6 +229,11 @@ impl Follower<'_> {
             for words in std::mem::take(&mut batch.functions) {
                 self.send_function(&words)?;
             }
+            let databases = batch.commands.iter().map(|(database, words)| {
+                suspects::heir(*database, words).map_or(*database, |(destination, _)| destination)
+            });
+            self.hidden
+                .check(databases, &self.target.cluster.shape, &*self.observer);
             self.target.commit(batch)?;
         }
         for (master, replica) in self.target.checkpoint.masters.iter().zip(&streams.replicas) {
