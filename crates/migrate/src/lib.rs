@@ -55,7 +55,7 @@ mod tally;
 mod user_data;
 
 pub use cluster::Nodes;
-pub use compare::{Compare, Compared, Finding, Fingerprint, Mismatch};
+pub use compare::{Compare, Compared, Finding, Fingerprint, Mismatch, StreamPart};
 pub use export::Export;
 pub use export::file::Format;
 pub use export::follow::{Followed, FollowingExport};

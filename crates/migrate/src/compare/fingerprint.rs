@@ -4,6 +4,7 @@
 //! with one pipeline for the next pages of all keys. The digest is the sum of the hashes of a value's elements, so their
 //! order counts only where an element is hashed with its position.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 
 use bytes::Bytes;
@@ -40,9 +41,30 @@ pub struct Fingerprint {
     tolerance_ms: u64,
     #[serde(skip)]
     pub(super) digest: u64,
+    /// The digests of a stream's parts, which add up to `digest`.
+    #[serde(skip)]
+    parts: BTreeMap<StreamPart, u64>,
     /// Whether the key was replaced while it was read.
     #[serde(skip)]
     pub(super) is_torn: bool,
+}
+
+/// A part of a stream that is compared. `--json` shows these names.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StreamPart {
+    /// The ids and fields of its entries.
+    Entries,
+    /// The id that the next entry must exceed.
+    LastId,
+    /// The names and positions of its groups.
+    Groups,
+    /// The names of their consumers.
+    Consumers,
+    /// Which entries are pending, and with which consumers.
+    Pending,
+    /// How often the pending entries were delivered.
+    DeliveryCounts,
 }
 
 /// How a server shows deadlines.
@@ -85,6 +107,20 @@ struct Reader<'a> {
 }
 
 impl Fingerprint {
+    /// The parts in which two streams differ. None for any other type.
+    pub(super) fn different_parts(&self, other: &Self) -> Vec<StreamPart> {
+        let all = BTreeSet::from_iter(self.parts.keys().chain(other.parts.keys()).copied());
+        let mut parts = Vec::from_iter(
+            all.into_iter()
+                .filter(|part| self.parts.get(part) != other.parts.get(part)),
+        );
+        // The counts of different sets of entries always differ.
+        if parts.contains(&StreamPart::Pending) {
+            parts.retain(|part| *part != StreamPart::DeliveryCounts);
+        }
+        parts
+    }
+
     pub(super) fn has_deadline_of(&self, other: &Self) -> bool {
         match (self.deadline_ms, other.deadline_ms) {
             (Some(one), Some(two)) => one.abs_diff(two) <= self.tolerance_ms.max(other.tolerance_ms),
@@ -233,7 +269,7 @@ impl Reader<'_> {
             Read::Entries(_) => {
                 for entry in items(reply)? {
                     let [at, fields] = items(entry)? else { return None };
-                    self.add(1, (id(at)?, all(fields, string)?));
+                    self.add_part(StreamPart::Entries, (id(at)?, all(fields, string)?));
                 }
                 self.next.extend(self.next_id(reply).map(Read::Entries));
             }
@@ -247,11 +283,14 @@ impl Reader<'_> {
                 self.add(text.len(), text);
             }
             Read::Chunk(_) => self.take_chunk(bloom::chunk_of(reply)?)?,
-            Read::LastId => self.add(0, id(field(reply, "last-generated-id")?)?),
+            Read::LastId => self.add_part(StreamPart::LastId, id(field(reply, "last-generated-id")?)?),
             Read::Groups => {
                 for group in items(reply)? {
                     let name = string(field(group, "name")?)?;
-                    self.add(0, ("group", &name, id(field(group, "last-delivered-id")?)?));
+                    self.add_part(
+                        StreamPart::Groups,
+                        (&name, id(field(group, "last-delivered-id")?)?),
+                    );
                     self.next
                         .extend([Read::Consumers(name.clone()), Read::Pending(name, 0)]);
                 }
@@ -260,7 +299,7 @@ impl Reader<'_> {
                 // The consumer with the empty name stands in for none where XNACK cannot be repeated.
                 let names = all(reply, |consumer| string(field(consumer, "name")?))?;
                 for name in names.iter().filter(|name| !name.is_empty()) {
-                    self.add(0, ("consumer", &group, name));
+                    self.add_part(StreamPart::Consumers, (&group, name));
                 }
             }
             Read::Pending(group, _) => {
@@ -268,10 +307,8 @@ impl Reader<'_> {
                     let [at, consumer, _idle, deliveries] = items(pending)? else {
                         return None;
                     };
-                    self.add(
-                        0,
-                        ("pending", &group, id(at)?, string(consumer)?, int(deliveries)?),
-                    );
+                    self.add_part(StreamPart::Pending, (&group, id(at)?, string(consumer)?));
+                    self.add_part(StreamPart::DeliveryCounts, (&group, id(at)?, int(deliveries)?));
                 }
                 self.next
                     .extend(self.next_id(reply).map(|from| Read::Pending(group, from)));
@@ -345,6 +382,14 @@ impl Reader<'_> {
     fn add(&mut self, length: usize, element: impl Hash) {
         self.print.length += length as u64;
         self.print.digest = self.print.digest.wrapping_add(hash(element));
+    }
+
+    fn add_part(&mut self, part: StreamPart, element: impl Hash) {
+        let digest = hash((part, element));
+        let sum = self.print.parts.entry(part).or_default();
+        *sum = sum.wrapping_add(digest);
+        self.print.digest = self.print.digest.wrapping_add(digest);
+        self.print.length += u64::from(part == StreamPart::Entries);
     }
 
     fn is_withheld_and_past(&self, at_ms: i64) -> bool {

@@ -26,7 +26,7 @@ use crate::failure::Failure;
 use crate::observer::{Observer, Progress};
 use crate::pace::Pace;
 use crate::remote::Remote;
-pub use fingerprint::Fingerprint;
+pub use fingerprint::{Fingerprint, StreamPart};
 pub(crate) use pair::Pair;
 use side::{Scan, Side};
 
@@ -65,6 +65,17 @@ pub struct Finding {
     pub mismatch: Mismatch,
     /// The key in the cluster and on the other side, at the last look.
     pub sides: [Option<Fingerprint>; 2],
+}
+
+impl Finding {
+    /// Where the values differ, if they are streams. Otherwise empty.
+    #[must_use]
+    pub fn parts(&self) -> Vec<StreamPart> {
+        match &self.sides {
+            [Some(ours), Some(theirs)] if self.mismatch == Mismatch::Value => ours.different_parts(theirs),
+            _ => Vec::new(),
+        }
+    }
 }
 
 /// How a key differs. `--json` shows these names.

@@ -5,7 +5,7 @@ use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use quorate_migrate::{Cause, Compare, Compared, Finding, Fingerprint, Mismatch};
+use quorate_migrate::{Cause, Compare, Compared, Finding, Fingerprint, Mismatch, StreamPart};
 use quorate_store::kv::DATABASES;
 use serde_json::json;
 
@@ -101,17 +101,13 @@ pub fn run(args: &CompareArgs) -> Result<(), Failure> {
     }
 }
 
-fn json_of(
-    Finding {
-        database,
-        key,
-        mismatch,
-        sides: [cluster, other],
-    }: &Finding,
-) -> String {
-    let key = key.escape_ascii().to_string();
-    json!({"database": database, "key": key, "difference": mismatch, "cluster": cluster, "other": other})
-        .to_string()
+fn json_of(finding: &Finding) -> String {
+    let (key, [cluster, other]) = (finding.key.escape_ascii().to_string(), &finding.sides);
+    let mut line = json!({"database": finding.database, "key": key, "difference": finding.mismatch, "cluster": cluster, "other": other});
+    if let parts @ [_, ..] = &finding.parts()[..] {
+        line["parts"] = json!(parts);
+    }
+    line.to_string()
 }
 
 fn describe(finding: &Finding, other: &str) -> String {
@@ -122,10 +118,19 @@ fn describe(finding: &Finding, other: &str) -> String {
             .map(|side| side.as_ref().map(show).unwrap_or_default());
         format!("{ours} in the cluster, {theirs} in {other}")
     };
+    let parts = Vec::from_iter(finding.parts().into_iter().map(|part| match part {
+        StreamPart::Entries => format!("entries ({})", both(|side| side.length.to_string())),
+        StreamPart::LastId => "last id".to_owned(),
+        StreamPart::Groups => "groups or their positions".to_owned(),
+        StreamPart::Consumers => "consumers".to_owned(),
+        StreamPart::Pending => "pending entries or their owners".to_owned(),
+        StreamPart::DeliveryCounts => "delivery counts".to_owned(),
+    }));
     let what = match finding.mismatch {
         Mismatch::OnlyInCluster => "only in the cluster".to_owned(),
         Mismatch::OnlyInOther => format!("only in {other}"),
         Mismatch::Type => format!("the type is {}", both(|side| side.kind.clone())),
+        Mismatch::Value if !parts.is_empty() => format!("the streams differ in: {}", parts.join(", ")),
         Mismatch::Value => format!(
             "the values differ; the length is {}",
             both(|side| side.length.to_string())
