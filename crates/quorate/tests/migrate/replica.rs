@@ -465,3 +465,33 @@ fn imports_into_cluster_mode_warn_of_databases_that_clients_cannot_select() {
     let (_, said) = run(&cluster, &format!("import {} --existing replace", redis.url()), 0);
     assert!(said.contains("warning: keys go into database 3"), "{said}");
 }
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn a_source_that_drops_the_follower_for_its_output_buffer_is_told_to_raise_it() {
+    let limits = [
+        "--client-output-buffer-limit",
+        "replica 64kb 0 0",
+        "--repl-backlog-size",
+        "16kb",
+    ];
+    let ((cluster, _), redis) = (node(), master(&limits));
+    let flood = "SETRANGE large 0 ".to_owned() + &"x".repeat(1 << 20);
+    // The first snapshot is slow, so that the flood waits behind it.
+    redis.run(&["DEBUG POPULATE 10", "CONFIG SET rdb-key-save-delay 500000"]);
+    let follower = Follower::start(&cluster, &redis.url());
+    until("the snapshot has begun", || {
+        text(&redis.run(&["INFO stats"])).contains("total_forks:1")
+    });
+    redis.run(&["CONFIG SET rdb-key-save-delay 0", &flood, "PING"]);
+    follower.wait_for("raise its client-output-buffer-limit");
+    follower.wait_for("following:");
+    redis.run(&[&flood]);
+    until("it is dropped again", || {
+        follower
+            .said()
+            .matches("raise its client-output-buffer-limit")
+            .count()
+            == 2
+    });
+}

@@ -26,6 +26,7 @@ const RECONNECT_AFTER: Duration = Duration::from_millis(250);
 /// Redis's default `repl-timeout`. An idle master sends a PING every ten seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 const LINE_BYTES_MAX: usize = 4096;
+const OVERFLOW: &str = "it has dropped a client for which too much output was waiting, probably this one; raise its client-output-buffer-limit for replicas";
 
 pub(super) struct Replica {
     pub(super) spool: Spool,
@@ -42,6 +43,8 @@ pub(super) struct Status {
     /// Why the spool was closed, unless the follower closed it.
     pub(super) halt: Option<Halt>,
     needs_snapshot: bool,
+    /// How many clients the master had dropped for their output buffers when this replica last attached.
+    overflows: Option<u64>,
     applied: u64,
     /// Offsets that are not applied yet, each with the time at which the bytes before it began to arrive.
     arrivals: VecDeque<(u64, Instant)>,
@@ -119,6 +122,7 @@ impl Replica {
         let found = Master::of(&server);
         let Server { mut link, info, .. } = server;
         let addr = link.addr.clone();
+        let overflows_before = std::mem::replace(&mut self.status().overflows, overflows(&info));
         link.set_timeout(SILENCE_MAX)?;
         // With `eof` the master need not write the snapshot to its disk. With `psync2` it tells its new id after a failover.
         if let resp::Reply::Error(why) = link.ask(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"])? {
@@ -144,8 +148,12 @@ impl Replica {
                 self.connected(found, id, master.offset);
             }
             ["+FULLRESYNC", ..] if !needs_snapshot => {
+                let why = match overflows_before.zip(overflows(&info)) {
+                    Some((before, now)) if now > before => OVERFLOW,
+                    _ => "its repl-backlog-size is too small, or it has failed over",
+                };
                 return Ok(Some(Halt::CopyAnew(format!(
-                    "{addr} cannot continue at offset {}: its repl-backlog-size is too small, or it has failed over",
+                    "{addr} cannot continue at offset {}: {why}",
                     master.offset
                 ))));
             }
@@ -159,7 +167,18 @@ impl Replica {
                 self.connected(found, id, offset);
                 match self.snapshot(&mut link, offset) {
                     Err(LinkError::Transient(why)) => {
-                        return Ok(Some(Halt::CopyAnew(format!("the snapshot was cut off: {why}"))));
+                        let now = Server::open_member(url, &addr).map(|server| overflows(&server.info));
+                        let hint = match now.map(|now| overflows(&info).zip(now)) {
+                            Ok(Some((before, now))) if now > before => format!("; {OVERFLOW}"),
+                            // The master is alive, and too old to say why it drops clients.
+                            Ok(None) => {
+                                "; see its log, and its client-output-buffer-limit for replicas".to_owned()
+                            }
+                            _ => String::new(),
+                        };
+                        return Ok(Some(Halt::CopyAnew(format!(
+                            "the snapshot was cut off: {why}{hint}"
+                        ))));
                     }
                     other => other?,
                 }
@@ -264,6 +283,13 @@ impl Replica {
         };
         self.spool.append(bytes).map_err(failed)
     }
+}
+
+/// How many clients a server has dropped for their output buffers. Redis 7.2 and older do not tell.
+fn overflows(info: &[(String, String)]) -> Option<u64> {
+    field(info, "client_output_buffer_limit_disconnections")
+        .parse()
+        .ok()
 }
 
 /// Sends a command that gets no reply in RESP.
