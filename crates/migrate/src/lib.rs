@@ -61,7 +61,7 @@ pub use export::file::Format;
 pub use export::follow::{Followed, FollowingExport};
 pub use failure::{Cause, Failure};
 pub use import::Import;
-pub use import::follow::{Following, unfinished_import};
+pub use import::follow::{Following, Signals, unfinished_import};
 pub use item::Reason;
 pub use observer::{Observer, Progress};
 pub use plan::{Choices, Existing};

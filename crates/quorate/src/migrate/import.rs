@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use quorate_migrate::{Choices, Following, Import, Tally};
+use quorate_migrate::{Choices, Following, Import, Signals, Tally};
 use quorate_store::kv::DATABASES;
+use signal_hook::consts::SIGUSR1;
 
 use super::redis::RedisArgs;
 use super::{Existing, Screen, nodes, report, verdict};
@@ -21,7 +22,7 @@ use crate::serve::watch_signals;
     after_help = "If an import is interrupted, run the same command again: it goes on, and runs no write twice. A running \
                   Redis is only read, key by key, so stop its writers first, or use --follow.\n\nWith --follow, SIGTERM or \
                   SIGINT is the cutover: the import catches up with that moment, and ends. A second signal only \
-                  interrupts it.\n\nExit codes: 0 all was imported; 5 all \
+                  interrupts it. If many keys expire soon, SIGUSR1 prepares a shorter cutover.\n\nExit codes: 0 all was imported; 5 all \
                   but what was named as left out; 1 it has stopped or not begun; 3 it is too late to resume."
 )]
 pub struct ImportArgs {
@@ -105,8 +106,9 @@ pub fn run(args: &ImportArgs) -> Result<(), Failure> {
     } else {
         let nodes = nodes(&args.target, Duration::from_secs(args.retry_s))?;
         if args.follow {
-            let stop = Arc::default();
-            watch_signals(&stop, &Arc::default())
+            let signals = Signals::default();
+            watch_signals(&signals.stop, &Arc::default())
+                .and_then(|()| signal_hook::flag::register(SIGUSR1, signals.prepare.clone()))
                 .map_err(|error| Failure::new(format!("cannot watch for signals: {error}")))?;
             let settings = Following {
                 withhold: Duration::from_secs(args.withhold_s),
@@ -114,7 +116,7 @@ pub fn run(args: &ImportArgs) -> Result<(), Failure> {
                 ignored_servers: args.ignore_server.clone(),
             };
             import
-                .follow(&nodes, &settings, &stop)
+                .follow(&nodes, &settings, &signals)
                 .inspect(|tally| print(tally, "imported"))
         } else {
             import.run(&nodes, &args.state, |tally| print(tally, "imported"))

@@ -495,3 +495,58 @@ fn a_source_that_drops_the_follower_for_its_output_buffer_is_told_to_raise_it() 
             == 2
     });
 }
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn a_prepared_cutover_has_no_distant_or_past_deadlines_left_to_install() {
+    let ((cluster, mut ours), redis) = (node(), master(&[]));
+    let fill = b"for i = 1, 2500 do redis.call('SET', 'key:' .. i, i, 'EX', 4000 + i) end";
+    redis.client().command(&[b"EVAL", fill, b"0"]).unwrap();
+    let follower = Follower::start(&cluster, &format!("{} --withhold-s 9000", redis.url()));
+    follower.wait_for("following:");
+    redis.run(&[
+        "DEBUG SET-ACTIVE-EXPIRE 0",
+        "MULTI",
+        "SET overdue 1 PX 500",
+        "RENAME key:1 renamed",
+        "PERSIST key:2",
+        "EXEC",
+    ]);
+    until("it is applied", || ask(&mut ours, "GET renamed") == bulk("1"));
+    let deadline = |client: &mut Client, key: &str| ask(client, &format!("PEXPIRETIME {key}"));
+    assert_ne!(
+        deadline(&mut ours, "renamed"),
+        deadline(&mut redis.client(), "renamed")
+    );
+
+    assert_eq!(ask(&mut ours, "EXISTS overdue"), Reply::Int(1));
+
+    follower.signal(Signal::USR1);
+    follower.wait_for("prepared:");
+    for key in ["renamed", "key:2", "key:3", "key:2500"] {
+        assert_eq!(
+            deadline(&mut ours, key),
+            deadline(&mut redis.client(), key),
+            "{key}"
+        );
+    }
+    // The source has not deleted this key, but its clock shows that no renewal can follow.
+    until("the expired key is deleted", || {
+        ask(&mut ours, "EXISTS overdue") == Reply::Int(0)
+    });
+    assert_eq!(
+        ask(&mut ours, "ZCOUNT quorate-import:deadlines 0 0"),
+        Reply::Int(0)
+    );
+
+    // A restart withholds as far ahead as its flag says.
+    drop(follower);
+    let follower = Follower::start(&cluster, &format!("{} --withhold-s 9000", redis.url()));
+    follower.wait_for("following:");
+    assert_ne!(
+        deadline(&mut ours, "key:3"),
+        deadline(&mut redis.client(), "key:3")
+    );
+    follower.cut_over();
+    assert_eq!(described(&mut ours), described(&mut redis.client()));
+}

@@ -57,7 +57,8 @@ pub(super) fn member(tag: u8, key: &[u8]) -> Bytes {
 
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub(super) struct Deadlines {
-    /// Deadlines up to this time are withheld when they are written. It never decreases.
+    /// Deadlines up to this time are withheld when they are written. It decreases only right after a review,
+    /// because a key whose score lies beyond it must not have a withheld deadline.
     pub(super) horizon_ms: i64,
     /// No key in the cluster expires before this time. `None` if all deadlines are withheld.
     pub(super) earliest_ms: Option<i64>,

@@ -1,4 +1,5 @@
-//! Walks the [index of deadlines](super::deadlines): to withhold those that come near, and to install all at the cutover.
+//! Walks the [index of deadlines](super::deadlines): to withhold those that come near, to release those that a nearer horizon
+//! no longer covers, and to install all at the cutover.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -26,19 +27,8 @@ pub(super) fn review(target: &mut Target, databases: Range<u64>) -> Result<Deadl
     deadlines.earliest_ms = None;
     for database in indexed(target, databases)? {
         while let Some(members) = due(target, database, deadlines.horizon_ms)? {
-            let mut batch = Batch::default();
-            for (key, stored_ms) in key_deadlines(target, database, &members)? {
-                target.make_room(&mut batch, key.len())?;
-                if stored_ms < 0 {
-                    batch.set_score(database, member(KEY_TAG, &key), None);
-                    continue;
-                }
-                let at_ms = deadlines.of_key(&mut batch, database, &key, true_deadline(stored_ms))?;
-                if at_ms != stored_ms {
-                    batch.push(database, expire(&key, at_ms));
-                }
-            }
-            target.commit(batch)?;
+            let keys = key_deadlines(target, database, &members)?;
+            rewrite(target, database, keys, i64::MIN)?;
         }
         let first = target.read(
             database,
@@ -51,6 +41,91 @@ pub(super) fn review(target: &mut Target, databases: Range<u64>) -> Result<Deadl
         }
     }
     Ok(deadlines)
+}
+
+/// Stores the deadlines of these keys as the horizon requires, and updates their scores. Those that have expired at the
+/// source before `expired_ms` are deleted.
+fn rewrite(target: &mut Target, database: u64, keys: Vec<(Bytes, i64)>, expired_ms: i64) -> Result<(), Halt> {
+    let mut batch = Batch::default();
+    for (key, stored_ms) in keys {
+        target.make_room(&mut batch, key.len())?;
+        if stored_ms < 0 {
+            batch.set_score(database, member(KEY_TAG, &key), None);
+            continue;
+        }
+        let deadlines = &mut target.checkpoint.deadlines;
+        if true_deadline(stored_ms) < expired_ms {
+            deadlines.removed(&mut batch, database, &key);
+            batch.push(database, vec!["DEL".into(), key]);
+            continue;
+        }
+        let at_ms = deadlines.of_key(&mut batch, database, &key, true_deadline(stored_ms))?;
+        if at_ms != stored_ms {
+            batch.push(database, expire(&key, at_ms));
+        }
+    }
+    target.commit(batch)
+}
+
+/// One pass over the withheld deadlines, which leaves only those that the cutover must install. Keys beyond the horizon get
+/// their true deadlines back. Keys that have expired at the source are deleted, because Redis can take minutes to do so.
+///
+/// It works page by page, so that changes are applied in between. Those can make it miss a key, which then stays withheld.
+pub(super) struct Release {
+    /// The databases that are left. The pass is in the last one.
+    databases: Vec<u64>,
+    /// How many members it has left in place there.
+    kept: usize,
+    /// No change is on its way for a key whose deadline is before this time.
+    pub(super) expired_ms: i64,
+}
+
+impl Release {
+    pub(super) fn begin(
+        target: &mut Target,
+        databases: Range<u64>,
+        expired_ms: i64,
+    ) -> Result<Self, Failure> {
+        Ok(Self {
+            databases: indexed(target, databases)?,
+            kept: 0,
+            expired_ms,
+        })
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.databases.is_empty()
+    }
+
+    /// Handles one page.
+    pub(super) fn step(&mut self, target: &mut Target) -> Result<(), Halt> {
+        let Some(&database) = self.databases.last() else {
+            return Ok(());
+        };
+        let mut pages = Pages::of(target, database, 0..=0)?;
+        pages.ranks.start += self.kept;
+        let members = pages.next(target)?.unwrap_or_default();
+        let stays = self.expired_ms.max(0)..=target.checkpoint.deadlines.horizon_ms;
+        let mut keys = key_deadlines(target, database, &members)?;
+        keys.retain(|(_, stored_ms)| !stays.contains(&true_deadline(*stored_ms)));
+        self.kept += members.len() - keys.len();
+        if !keys.is_empty() {
+            rewrite(target, database, keys, self.expired_ms)?;
+        }
+        if pages.ranks.is_empty() {
+            self.databases.pop();
+            self.kept = 0;
+        }
+        Ok(())
+    }
+}
+
+/// About how many keys the cutover would have to write now.
+pub(super) fn count_withheld(target: &mut Target, databases: Range<u64>) -> Result<usize, Failure> {
+    let indexed = indexed(target, databases)?.into_iter();
+    indexed
+        .map(|database| Ok(Pages::of(target, database, 0..=0)?.ranks.len()))
+        .sum()
 }
 
 /// Gives all keys and fields their true deadlines, and removes the indexes. It can be repeated after a crash.
@@ -154,7 +229,7 @@ impl Pages {
         let counts =
             [scores.start() - 1, *scores.end()].map(|high| words(&format!("ZCOUNT {INDEX} -inf {high}")));
         let [Reply::Int(start), Reply::Int(end)] = target.read(database, &counts)?[..] else {
-            return Err(Failure::new(format!("the key {INDEX} is damaged")));
+            return Err(Failure::new(format!("the key {INDEX} is not a sorted set")));
         };
         Ok(Self {
             database,

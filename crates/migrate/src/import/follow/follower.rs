@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -16,7 +16,7 @@ use super::monitor::Monitor;
 use super::streams::Streams;
 use super::target::Target;
 use super::translate::Translator;
-use super::{Following, expiry, source, suspects};
+use super::{Following, Signals, expiry, source, suspects};
 use crate::failure::Failure;
 use crate::import::hidden::HiddenDatabases;
 use crate::item::Reason;
@@ -32,6 +32,10 @@ const REPORT_EVERY: Duration = Duration::from_secs(10);
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// Each snapshot makes the source fork, so the follower gives up after this many without having caught up.
 const COPIES_MAX: u32 = 5;
+/// How far ahead deadlines are withheld once the cutover is prepared. This outlasts the election of a leader.
+const PREPARED_WITHHOLD_MS: i64 = 10_000;
+/// Installing more deadlines than this takes over a second.
+const FEW_WITHHELD: usize = 20_000;
 
 pub(super) struct Follower<'a> {
     pub(super) target: &'a mut Target,
@@ -43,7 +47,11 @@ pub(super) struct Follower<'a> {
     pub(super) settings: &'a Following,
     /// How far ahead deadlines are withheld.
     pub(super) withhold_ms: i64,
-    pub(super) stop: &'a AtomicBool,
+    /// Once the cutover is being prepared: the latest pass over the withheld deadlines, and whether it is the first.
+    pub(super) release: Option<(expiry::Release, bool)>,
+    /// Whether this run has advised to prepare the cutover, or has been told to.
+    pub(super) knows_of_preparing: bool,
+    pub(super) signals: &'a Signals,
     pub(super) cutover: Cutover,
     pub(super) monitor: Monitor,
     pub(super) hidden: HiddenDatabases,
@@ -73,7 +81,7 @@ impl Follower<'_> {
                     return Err(Failure::new(why));
                 }
                 // A new snapshot need not have all writes from before the signal, and the writers would wait for all of it.
-                Err(Halt::CopyAnew(why)) if self.stop.load(Ordering::Relaxed) => {
+                Err(Halt::CopyAnew(why)) if self.is_stopping() => {
                     self.require_copy()?;
                     return Err(Failure::new(why));
                 }
@@ -92,6 +100,8 @@ impl Follower<'_> {
     }
 
     fn require_copy(&mut self) -> Result<(), Halt> {
+        // A copy holds up the follower for longer than a prepared cutover allows.
+        (self.withhold_ms, self.release) = (self.settings.withhold.as_millis() as i64, None);
         self.target.roll_back()?;
         (self.target.checkpoint.needs_copy, self.target.checkpoint.lag_ms) = (true, None);
         self.target.commit(Batch::default())
@@ -117,6 +127,13 @@ impl Follower<'_> {
         loop {
             self.watch_peers();
             self.apply(&mut streams)?;
+            if self.target.checkpoint.phase == Phase::Following
+                && !self.target.checkpoint.needs_copy
+                && streams.was_empty()
+                && !self.is_stopping()
+            {
+                self.prepare_cutover()?;
+            }
             let (state, text) = self.describe(&streams);
             if reported
                 .is_none_or(|(last, at): (&str, Instant)| last != state || at.elapsed() >= REPORT_EVERY)
@@ -125,6 +142,7 @@ impl Follower<'_> {
                 if let Some(doubt) = self.target.audit()? {
                     self.observer.note(&format!("warning: {doubt}"));
                 }
+                self.advise_preparing()?;
                 self.observer.note(&text);
                 reported = Some((state, Instant::now()));
             }
@@ -143,6 +161,57 @@ impl Follower<'_> {
         }
     }
 
+    fn is_stopping(&self) -> bool {
+        self.signals.stop.load(Ordering::Relaxed)
+    }
+
+    /// On request, moves the horizon close and releases the deadlines beyond it. That does nearly all the work of the cutover
+    /// while the source's writers still run. The price is that a follower that is held up for seconds needs a new copy.
+    fn prepare_cutover(&mut self) -> Result<(), Halt> {
+        let expired_ms = self.monitor.applied_until_ms;
+        if self.signals.prepare.swap(false, Ordering::Relaxed) {
+            self.review()?;
+            self.withhold_ms = self.withhold_ms.min(PREPARED_WITHHOLD_MS);
+            self.target.checkpoint.deadlines.horizon_ms = self.target.now_ms() + self.withhold_ms;
+            self.release = Some((
+                expiry::Release::begin(self.target, self.databases.clone(), expired_ms)?,
+                true,
+            ));
+            self.knows_of_preparing = true;
+            self.observer.note("preparing the cutover");
+        }
+        let Some((release, is_first)) = &mut self.release else {
+            return Ok(());
+        };
+        // Keys go on expiring, so the passes are repeated until the cutover.
+        if release.is_done() && release.expired_ms < expired_ms {
+            *release = expiry::Release::begin(self.target, self.databases.clone(), expired_ms)?;
+        }
+        release.expired_ms = expired_ms;
+        release.step(self.target)?;
+        if release.is_done() && std::mem::take(is_first) {
+            let left = expiry::count_withheld(self.target, self.databases.clone())?;
+            self.observer.note(&format!(
+                "prepared: the cutover has {left} deadlines left to install"
+            ));
+        }
+        self.check_nothing_expired()
+    }
+
+    fn advise_preparing(&mut self) -> Result<(), Failure> {
+        if self.knows_of_preparing || self.target.checkpoint.phase != Phase::Following {
+            return Ok(());
+        }
+        let count = expiry::count_withheld(self.target, self.databases.clone())?;
+        if count > FEW_WITHHELD {
+            self.knows_of_preparing = true;
+            self.observer.note(&format!(
+                "the cutover would pause writers to install {count} deadlines; to shorten that, send SIGUSR1 first"
+            ));
+        }
+        Ok(())
+    }
+
     fn watch_peers(&mut self) {
         let (ignored, checkpoint) = (&self.settings.ignored_servers, &mut self.target.checkpoint);
         if let Some(concern) = self.monitor.poll(self.url, ignored, checkpoint) {
@@ -151,7 +220,7 @@ impl Follower<'_> {
     }
 
     fn judge(&mut self, is_connected: bool) -> Result<Verdict, Halt> {
-        if !self.stop.load(Ordering::Relaxed) {
+        if !self.is_stopping() {
             return Ok(Verdict::Behind);
         }
         let (ignored, checkpoint) = (&self.settings.ignored_servers, &mut self.target.checkpoint);
@@ -320,10 +389,15 @@ impl Follower<'_> {
         checkpoint.deadlines.horizon_ms = checkpoint.deadlines.horizon_ms.max(horizon_ms);
         // Changes wait during a review, so reviews are frequent and short.
         if !checkpoint.needs_copy && checkpoint.deadlines.may_expire_by(horizon_ms - 500) {
-            let reviewed = expiry::review(self.target, self.databases.clone())?;
-            self.check_nothing_expired()?;
-            self.target.checkpoint.deadlines = reviewed;
+            self.review()?;
         }
+        Ok(())
+    }
+
+    fn review(&mut self) -> Result<(), Halt> {
+        let reviewed = expiry::review(self.target, self.databases.clone())?;
+        self.check_nothing_expired()?;
+        self.target.checkpoint.deadlines = reviewed;
         Ok(())
     }
 

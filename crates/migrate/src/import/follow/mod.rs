@@ -38,6 +38,7 @@ mod target;
 mod translate;
 
 use std::hash::{BuildHasher as _, RandomState};
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
@@ -79,13 +80,22 @@ pub struct Following {
     pub ignored_servers: Vec<String>,
 }
 
+/// The requests that a following import takes while it runs.
+#[derive(Default)]
+pub struct Signals {
+    /// Set for the cutover.
+    pub stop: Arc<AtomicBool>,
+    /// Set shortly before the cutover, to do most of its work in advance.
+    pub prepare: Arc<AtomicBool>,
+}
+
 impl Import {
-    /// Copies a running Redis and applies its changes until `stop` is set. Then it catches up, and hands the keys over to
+    /// Copies a running Redis and applies its changes until it is told to stop. Then it catches up, and hands the keys over to
     /// the cluster.
     ///
     /// # Errors
     /// If it has not caught up. The message says whether it can be resumed.
-    pub fn follow(&self, nodes: &Nodes, settings: &Following, stop: &AtomicBool) -> Result<Tally, Failure> {
+    pub fn follow(&self, nodes: &Nodes, settings: &Following, signals: &Signals) -> Result<Tally, Failure> {
         let url = self
             .redis
             .as_ref()
@@ -123,7 +133,9 @@ impl Import {
                 databases: databases.clone(),
                 settings,
                 withhold_ms: settings.withhold.as_millis() as i64,
-                stop,
+                release: None,
+                knows_of_preparing: false,
+                signals,
                 cutover: Cutover::default(),
                 monitor: Monitor::default(),
                 hidden: HiddenDatabases::default(),

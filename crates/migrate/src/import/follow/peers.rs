@@ -14,7 +14,7 @@ use quorate_client::Endpoint;
 use serde::{Deserialize, Serialize};
 
 use super::source::{self, Master};
-use crate::link::databases;
+use crate::link::{databases, field};
 use crate::redis::Server;
 
 /// The source's writers wait for these answers, and some replicas have addresses that cannot be reached from here.
@@ -50,6 +50,8 @@ struct Answer {
     /// The replicas that are evidently still connected to it.
     attached: Vec<String>,
     has_keys: bool,
+    /// Its clock at the server's offset. Redis before 6.2 does not tell.
+    time_ms: Option<i64>,
 }
 
 /// Why the source may have writes that the followed masters lack.
@@ -134,6 +136,17 @@ impl Peers {
 }
 
 impl Answers {
+    /// The end of each followed stream at its master, and a time that all those masters' clocks had reached by then.
+    pub(super) fn ends(&self, followed: &[Master]) -> Option<(Vec<Master>, i64)> {
+        let end = |master: &Master| {
+            let mut answered = self.0.values().flatten();
+            let top = answered.find(|answer| answer.upstream.is_none() && answer.server.id == master.id)?;
+            Some((top.server.clone(), top.time_ms?))
+        };
+        let (ends, times): (Vec<_>, Vec<_>) = followed.iter().map(end).collect::<Option<_>>()?;
+        Some((ends, times.into_iter().min()?))
+    }
+
     fn get(&self, addr: &str) -> Option<&Answer> {
         self.0.get(addr)?.as_ref().ok()
     }
@@ -207,6 +220,10 @@ impl Answer {
                 .filter_map(|(addr, is_responsive)| is_responsive.then_some(addr))
                 .collect(),
             has_keys: !databases(&server.info).is_empty(),
+            time_ms: field(&server.info, "server_time_usec")
+                .parse()
+                .ok()
+                .map(|us: i64| us / 1000),
         })
     }
 
@@ -250,6 +267,7 @@ mod tests {
             upstream: None,
             attached: Vec::new(),
             has_keys: offset > 0,
+            time_ms: None,
         }
     }
 
