@@ -167,3 +167,20 @@ fn users_come_from_the_successor_and_a_dead_source_does_not_prevent_the_cutover(
     follower.ends(1, "users are missing");
     assert!(matches!(ask(&mut ours, "TTL session"), Reply::Int(1..=500)));
 }
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn a_master_that_is_demoted_late_leads_to_its_successor() {
+    let ((cluster, mut ours), old) = (node(), quiet_master(&[]));
+    let new = replica_of(&old);
+    let follower = follow(&cluster, &mut ours, &old.url(), &[&new]);
+    new.run(&["REPLICAOF NO ONE", "SET paid 1"]);
+    old.run(&["SET stale 1"]);
+    until("the old master's replica is forgotten", || {
+        text(&ask(&mut ours, "GET quorate-import:checkpoint")).contains(r#"replicas\":[]"#)
+    });
+    old.run(&[&format!("REPLICAOF 127.0.0.1 {}", new.port)]);
+    until("it has copied anew", || ask(&mut ours, "GET paid") == bulk("1"));
+    follower.cut_over();
+    assert_eq!(ask(&mut ours, "KEYS *"), Reply::Array(vec![bulk("paid")]));
+}

@@ -127,11 +127,20 @@ impl Master {
         match open(&self.addr) {
             Ok(server) if Self::of(&server).succeeds(self) => Ok(server),
             // A replica that was promoted goes before a former master that has restarted, perhaps without its data.
-            known => match others.find(|server| is_master(server) && Self::of(server).succeeds(self)) {
-                Some(promoted) => Ok(promoted),
-                None if self.addr == url.addr => known,
-                None => known.or_else(|_| Server::open(url)),
-            },
+            known => {
+                // A master that was demoted some time after the promotion has stopped listing its successor, but replicates it.
+                let named = known
+                    .as_ref()
+                    .ok()
+                    .and_then(upstream)
+                    .and_then(|addr| open(&addr).ok());
+                let mut candidates = named.into_iter().chain(others);
+                match candidates.find(|server| is_master(server) && Self::of(server).succeeds(self)) {
+                    Some(promoted) => Ok(promoted),
+                    None if self.addr == url.addr => known,
+                    None => known.or_else(|_| Server::open(url)),
+                }
+            }
         }
     }
 }
