@@ -6,6 +6,7 @@ import os
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 
@@ -75,13 +76,21 @@ def repeating(*steps: Callable[[], None]) -> Iterator[None]:
             future.result()
 
 
-def start_nodes(stack: contextlib.ExitStack, binary: str) -> Nodes:
-    nodes = stack.enter_context(Nodes(free_base(9)))
+def start_nodes(stack: contextlib.ExitStack, binary: str, count: int = 3) -> Nodes:
+    nodes = stack.enter_context(Nodes(free_base(9), count))
     # The token gives the cluster its id, by which an export tells a standby from its source.
     nodes.token = f"scripts-{nodes.base}"
     nodes.start(binary)
     nodes.wait_ready()
     return nodes
+
+
+def restart_a_node(binary: str, nodes: Nodes, number: int, pause_s: float) -> None:
+    nodes.processes[number].kill()
+    nodes.processes[number].wait()
+    time.sleep(pause_s)
+    nodes.start(binary, only=number)
+    nodes.wait_ready()
 
 
 def start_server(stack: contextlib.ExitStack, nodes: Nodes, source: str, number: int = 0) -> Server:

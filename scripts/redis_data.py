@@ -18,6 +18,7 @@ from typing import Any
 from nodes import until
 
 Command = Sequence[Any]
+Contents = dict[tuple[int, bytes], Any]
 WRITES = pathlib.Path(__file__).resolve().parent.parent / "crates/quorate/tests/migrate/writes.txt"
 SCRIPT = """
 local member = redis.call('SPOP', KEYS[1]) or 'none'
@@ -149,9 +150,9 @@ def is_key(word: str) -> bool:
     return word in ("geo", "lex", "producers") or word[0].islower() and word[1:].isdigit() and word != "u4"
 
 
-def contents(port: int, databases: Iterable[int] = range(16)) -> dict[tuple[int, bytes], Any]:
-    """The type, deadline and value of each key. It first waits for the short deadlines of a `Workload`."""
-    time.sleep(3)
+def contents(port: int, databases: Iterable[int] = range(16), wait_s: float = 3) -> Contents:
+    """The type, deadline and value of each key. By default it first waits for the short deadlines of a `Workload`."""
+    time.sleep(wait_s)
     connection, found = Connection(port), {}
     for database in databases:
         connection.ask("SELECT", database)
