@@ -47,8 +47,8 @@ pub(super) struct Follower<'a> {
     pub(super) settings: &'a Following,
     /// How far ahead deadlines are withheld.
     pub(super) withhold_ms: i64,
-    /// Once the cutover is being prepared: the latest pass over the withheld deadlines, and whether it is the first.
-    pub(super) release: Option<(expiry::Release, bool)>,
+    /// Once the cutover is being prepared: the latest pass over the withheld deadlines, and its number.
+    pub(super) release: Option<(expiry::Release, u64)>,
     /// Whether this run has advised to prepare the cutover, or has been told to.
     pub(super) knows_of_preparing: bool,
     pub(super) signals: &'a Signals,
@@ -175,21 +175,25 @@ impl Follower<'_> {
             self.target.checkpoint.deadlines.horizon_ms = self.target.now_ms() + self.withhold_ms;
             self.release = Some((
                 expiry::Release::begin(self.target, self.databases.clone(), expired_ms)?,
-                true,
+                1,
             ));
             self.knows_of_preparing = true;
             self.observer.note("preparing the cutover");
         }
-        let Some((release, is_first)) = &mut self.release else {
+        let Some((release, pass)) = &mut self.release else {
             return Ok(());
         };
-        // Keys go on expiring, so the passes are repeated until the cutover.
-        if release.is_done() && release.expired_ms < expired_ms {
+        // Keys go on expiring, so the passes are repeated until the cutover. Many have expired during the long first one.
+        if release.is_done() {
+            if *pass > 1 && release.expired_ms >= expired_ms {
+                return Ok(());
+            }
+            *pass += 1;
             *release = expiry::Release::begin(self.target, self.databases.clone(), expired_ms)?;
         }
         release.expired_ms = expired_ms;
         release.step(self.target)?;
-        if release.is_done() && std::mem::take(is_first) {
+        if release.is_done() && *pass == 2 {
             let left = expiry::count_withheld(self.target, self.databases.clone())?;
             self.observer.note(&format!(
                 "prepared: the cutover has {left} deadlines left to install"
