@@ -4,16 +4,14 @@
 //! older versions of Redis differ in some of those, and newer ones have a larger language of paths.
 
 use bytes::Bytes;
+use quorate_proto::Feature;
 
 use crate::link::field;
-
-/// The cluster version from which the JSON commands are those of Redis 8.8.
-const CLUSTER_VERSION_MIN: u64 = 19;
 
 /// Whether the server with this INFO, a Redis or a node of a cluster, runs JSON commands as Redis 8.8 does.
 pub(crate) fn has_reference_json(info: &[(String, String)]) -> bool {
     match field(info, "quorate_cluster_version").parse::<u64>() {
-        Ok(version) => version >= CLUSTER_VERSION_MIN,
+        Ok(version) => version >= Feature::Redis88Results.since().into(),
         // Valkey reports Redis 7.2.
         Err(_) => field(info, "redis_version").starts_with("8.8."),
     }
