@@ -23,8 +23,10 @@ pub(crate) struct Consumer {
     pub(crate) read_offset: AtomicU64,
     /// The time of the moment that the target holds; 0 while it has no complete copy.
     pub(crate) applied_ms: AtomicU64,
-    /// Whether the cluster was told that the target has a copy. From then on only an operator makes it forget the export.
-    pub(crate) is_tracked: AtomicBool,
+    /// Whether the cluster was told that the target has a copy. Until then it drops the export for a new one with its name.
+    pub(crate) has_reported_copy: AtomicBool,
+    /// Whether that has happened, so that the next report may bring the export back.
+    pub(crate) is_displaced: AtomicBool,
     /// Tells the archiver to end at once.
     pub(crate) is_gone: AtomicBool,
 }
@@ -39,7 +41,8 @@ impl Consumer {
             newest_ms: 0.into(),
             read_offset: u64::MAX.into(),
             applied_ms: applied_ms.into(),
-            is_tracked: (applied_ms > 0).into(),
+            has_reported_copy: (applied_ms > 0).into(),
+            is_displaced: false.into(),
             is_gone: false.into(),
         }
     }
@@ -48,6 +51,11 @@ impl Consumer {
         self.newest_piece.store(piece, SeqCst);
         self.newest_ms.store(time_ms, SeqCst);
         self.thread.unpark();
+    }
+
+    /// Whether a cluster that does not know the export was told to forget it, or was rebuilt.
+    pub(crate) fn must_be_tracked(&self) -> bool {
+        self.applied_ms.load(SeqCst) > 0 && !self.is_displaced.load(SeqCst)
     }
 
     /// The earliest time that must stay in the archive.

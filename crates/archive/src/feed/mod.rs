@@ -20,7 +20,7 @@ use quorate_storage::engine::{EngineError, LsmEngine, LsmOptions};
 use tokio::runtime::Runtime;
 
 use crate::consumer::Consumer;
-use crate::follow::{self, Archiver, Cluster, Source as _};
+use crate::follow::{self, Archiver, Cluster};
 use crate::replay::{Fault, Mirror, Moment};
 use crate::{Archive, Writer, WriterOptions};
 
@@ -326,9 +326,17 @@ async fn run_archiver(
 async fn may_read(cluster: &Cluster, archive_id: u64, consumer: &Consumer) -> Result<bool, Error> {
     let mut has_warned = false;
     while !consumer.is_gone.load(SeqCst) {
-        match cluster.tracks(archive_id).await {
-            Ok(false) if consumer.is_tracked.load(SeqCst) => return Err(Error::Untracked),
-            Ok(_) => return Ok(true),
+        match cluster.tracked().await {
+            Ok(listed) => {
+                let is_tracked = listed.iter().any(|known| known.id == archive_id);
+                let has_namesake = listed.iter().any(|known| known.destination == consumer.name);
+                let is_displaced = !is_tracked && has_namesake && !consumer.has_reported_copy.load(SeqCst);
+                consumer.is_displaced.store(is_displaced, SeqCst);
+                if !is_tracked && consumer.must_be_tracked() {
+                    return Err(Error::Untracked);
+                }
+                return Ok(true);
+            }
             Err(follow::Error::Unavailable(error)) => {
                 if !std::mem::replace(&mut has_warned, true) {
                     tracing::warn!(%error, "the export falls behind until the cluster answers");

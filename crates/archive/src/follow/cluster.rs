@@ -95,6 +95,8 @@ impl Cluster {
     }
 
     pub(crate) async fn tracked(&self) -> Result<Vec<Tracked>, Error> {
+        // Unlike the listing, this request tells a node that is still starting from one that is too old.
+        self.shards().await?;
         let rows = match self.ask_briefly(step("LIST", &[])).await? {
             Reply::Array(rows) => rows.iter().map(Tracked::of).collect(),
             _ => None,
@@ -230,8 +232,6 @@ impl Source for Cluster {
     }
 
     async fn tracks(&self, archive_id: u64) -> Result<bool, Error> {
-        // Unlike the listing, this request tells a node that is still starting from one that is too old.
-        self.shards().await?;
         Ok(self.tracked().await?.iter().any(|known| known.id == archive_id))
     }
 

@@ -46,7 +46,7 @@ impl<S: Source> Archiver<'_, S> {
         if let Some(consumer) = &consumer {
             consumer.amend(&mut report);
             // A report would bring back an export that was detached during this round, or hide the loss of its target.
-            if consumer.is_tracked.load(SeqCst) {
+            if consumer.must_be_tracked() {
                 let is_tracked = self.cluster.tracks(report.id).await;
                 if self.tolerate(is_tracked)? != Some(true) || consumer.is_gone.load(SeqCst) {
                     return Ok(());
@@ -58,7 +58,7 @@ impl<S: Source> Archiver<'_, S> {
         if self.tolerate(sent)?.is_some() {
             self.reported = Some(now);
             if let Some(consumer) = consumer {
-                consumer.is_tracked.fetch_or(has_time, SeqCst);
+                consumer.has_reported_copy.fetch_or(has_time, SeqCst);
             }
         }
         Ok(())
