@@ -69,6 +69,8 @@ struct State {
     /// By inode.
     files: HashMap<u64, Synced>,
     folders: HashMap<u64, BTreeMap<OsString, u64>>,
+    /// Those folders, kept open. A file that got the inode of a removed one would become a folder in an image.
+    open_folders: HashMap<u64, Arc<File>>,
     /// An image from before each sync.
     images: Option<Vec<Image>>,
     /// Where the directory is copied to before each sync, as processes see it: what is left if this one is killed.
@@ -92,7 +94,13 @@ impl State {
             };
             self.files.insert(*inode, synced);
         }
-        self.folders.insert(fs::metadata(folder).unwrap().ino(), names);
+        self.note_folder(File::open(folder).unwrap(), names);
+    }
+
+    fn note_folder(&mut self, folder: File, names: BTreeMap<OsString, u64>) {
+        let inode = folder.metadata().unwrap().ino();
+        self.folders.insert(inode, names);
+        self.open_folders.insert(inode, Arc::new(folder));
     }
 }
 
@@ -201,7 +209,7 @@ impl Device {
         let about = fs::metadata(&opened).unwrap();
         if about.is_dir() {
             if !fails {
-                state.folders.insert(about.ino(), names(path));
+                state.note_folder(File::open(&opened).unwrap(), names(path));
             }
             return !fails;
         }
