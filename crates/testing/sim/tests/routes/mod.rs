@@ -23,6 +23,7 @@ mod cluster;
 mod commands;
 mod coverage;
 mod operator;
+#[cfg(test)]
 mod picks;
 mod program;
 mod promises;
