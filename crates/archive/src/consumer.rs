@@ -23,9 +23,10 @@ pub(crate) struct Consumer {
     pub(crate) read_offset: AtomicU64,
     /// The time of the moment that the target holds; 0 while it has no complete copy.
     pub(crate) applied_ms: AtomicU64,
-    /// Whether the cluster was told that the target has a copy. Until then it drops the export for a new one with its name.
+    /// Whether the cluster was told that the target has a complete copy.
     pub(crate) has_reported_copy: AtomicBool,
-    /// Whether that has happened, so that the next report may bring the export back.
+    /// Whether the cluster has dropped this export for a new one with the same name, as it does until a copy is reported.
+    /// The next report may then list it again.
     pub(crate) is_displaced: AtomicBool,
     /// Tells the archiver to end at once.
     pub(crate) is_gone: AtomicBool,

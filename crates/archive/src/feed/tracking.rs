@@ -10,7 +10,7 @@ use quorate_proto::ArchiveReport;
 use super::{Error, Upstream};
 use crate::follow::{Cluster, Source as _};
 
-/// An export that runs has reported a later time after this long.
+/// An export that reports no later time for this long counts as stopped.
 const SILENCE: Duration = Duration::from_secs(6);
 const POLL: Duration = Duration::from_millis(250);
 

@@ -41,8 +41,8 @@ impl<S: Source> Archiver<'_, S> {
             return Ok(false);
         };
         if !is_same {
-            // The break must be durable before a report makes the controller know the archive.
             self.writer.record_rebuild().await?;
+            // The break must be durable before a report makes the controller know the archive.
             self.progress.start_over();
             self.append().await?;
         }

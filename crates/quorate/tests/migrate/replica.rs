@@ -429,13 +429,13 @@ fn an_addition_to_a_skipped_filter_creates_none_and_the_import_goes_on() {
 
 #[test]
 #[ignore = "needs Redis 8"]
-fn writes_to_a_stranger_at_an_advertised_address_do_not_count() {
-    let (source, stranger) = (master(&[]), master(&[]));
-    stranger
+fn writes_to_an_unrelated_redis_at_an_advertised_address_do_not_count() {
+    let (source, unrelated) = (master(&[]), master(&[]));
+    unrelated
         .client()
         .command(&[b"CONFIG", b"SET", b"requirepass", b""])
         .unwrap();
-    let advertised = format!("127.0.0.1:{}", stranger.port);
+    let advertised = format!("127.0.0.1:{}", unrelated.port);
     let cluster = Cluster::start(3, &["--advertise-listen", &advertised]);
     let mut ours = cluster.client(0);
     until("all nodes are listed", || {

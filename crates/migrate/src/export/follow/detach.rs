@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::directory::Directory;
 use super::marker::Marker;
 use super::target::Target;
-use super::{FollowingExport, LAST_WORD, unless_in_doubt};
+use super::{EXIT_CONNECT_TIMEOUT, FollowingExport, unless_in_doubt};
 use crate::failure::Failure;
 
 impl FollowingExport<'_> {
@@ -79,7 +79,9 @@ impl FollowingExport<'_> {
                 "the cluster was not told; run --detach if it comes back: {why}"
             ))
         };
-        let upstream = self.upstream(LAST_WORD).map_err(|failure| untold(&failure))?;
+        let upstream = self
+            .upstream(EXIT_CONNECT_TIMEOUT)
+            .map_err(|failure| untold(&failure))?;
         let ids = match feed {
             Some(id) => vec![id],
             None => upstream

@@ -24,6 +24,7 @@ mod guard;
 mod marker;
 mod target;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -41,14 +42,13 @@ use crate::observer::Observer;
 use directory::Directory;
 use follower::Follower;
 use marker::{Marker, State};
-use std::collections::BTreeSet;
 use target::Target;
 
 /// How often a start tries to replace a marker that keeps moving.
 const CLAIMS_MAX: u32 = 10;
 
 /// How long an export that ends waits for the cluster, which may be the site that has just failed.
-const LAST_WORD: Duration = Duration::from_secs(3);
+const EXIT_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What is followed, and where it goes.
 pub struct FollowingExport<'a> {
@@ -131,7 +131,7 @@ impl FollowingExport<'_> {
         }
         let followed = follower.run(stop);
         if followed.is_err() && targets.iter_mut().any(Target::is_lost) {
-            let reported = self.upstream(LAST_WORD).and_then(|upstream| {
+            let reported = self.upstream(EXIT_CONNECT_TIMEOUT).and_then(|upstream| {
                 let reported = upstream.report_loss(id, self.name());
                 reported.map_err(|error| Failure::new(error.to_string()))
             });

@@ -69,7 +69,7 @@ struct State {
     /// By inode.
     files: HashMap<u64, Synced>,
     folders: HashMap<u64, BTreeMap<OsString, u64>>,
-    /// Those folders, kept open. A file that got the inode of a removed one would become a folder in an image.
+    /// A handle of each synced folder, so that its inode is not reused: an image would take the new file for the folder.
     open_folders: HashMap<u64, Arc<File>>,
     /// An image from before each sync.
     images: Option<Vec<Image>>,
