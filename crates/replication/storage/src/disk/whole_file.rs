@@ -49,8 +49,16 @@ pub fn create_folder(path: &Path) -> io::Result<()> {
     let path = std::path::absolute(path)?;
     let missing = path.ancestors().take_while(|ancestor| !ancestor.exists()).count();
     fs::create_dir_all(&path)?;
-    for parent in path.ancestors().skip(1).take(missing) {
-        File::open(parent)?.sync_all()?;
+    if fs::read_dir(&path)?.next().is_some() {
+        return Ok(());
+    }
+    for (height, parent) in path.ancestors().skip(1).enumerate() {
+        let synced = File::open(parent).and_then(|parent| parent.sync_all());
+        // The folder is empty, so a process that was killed here may have created the others. But they may also be
+        // unreadable, or read-only.
+        if height < missing {
+            synced?;
+        }
     }
     Ok(())
 }
