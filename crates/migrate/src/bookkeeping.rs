@@ -36,12 +36,23 @@ pub(crate) fn is_bookkeeping(key: &[u8]) -> bool {
 
 /// Whether a following import has begun in this cluster, and has not been finished.
 pub(crate) fn is_importing(cluster: &mut Cluster) -> Result<bool, Failure> {
-    let select = format!("SELECT {}", cluster.shape.spread);
+    look_for_import(cluster)?.map_err(Failure::new)
+}
+
+/// Like [`is_importing`]. The inner error is the cluster's refusal, if the user may not read the import's checkpoint.
+pub(crate) fn look_for_import(cluster: &mut Cluster) -> Result<Result<bool, String>, Failure> {
+    let database = cluster.shape.spread.to_string();
     cluster.retry(|link| {
-        link.expect(&select)?;
-        match link.ask(&[b"EXISTS", CHECKPOINT.as_ref()])? {
-            Reply::Int(count) => Ok(count > 0),
-            other => Err(link.unexpected("EXISTS", &other)),
+        let reply = match link.ask(&[b"SELECT", database.as_bytes()])? {
+            refusal @ Reply::Error(_) => refusal,
+            _ => link.ask(&[b"EXISTS", CHECKPOINT.as_ref()])?,
+        };
+        match reply {
+            Reply::Int(count) => Ok(Ok(count > 0)),
+            Reply::Error(why) if why.starts_with("NOPERM") => Ok(Err(format!(
+                "cannot tell whether a following import is unfinished: {why}"
+            ))),
+            other => Err(link.unexpected("SELECT and EXISTS", &other)),
         }
     })
 }

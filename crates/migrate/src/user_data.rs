@@ -64,6 +64,24 @@ impl UserData {
         Some(item)
     }
 
+    /// Whether an item has a deadline that [`UserData::of_item`] would correct during an import.
+    pub(crate) fn may_be_withheld(item: &Item) -> bool {
+        let (deadline_ms, fields) = match item {
+            Item::Part(Part {
+                deadline_ms,
+                value: Value::TimedHash(fields),
+                ..
+            }) => (deadline_ms, &fields[..]),
+            Item::Part(Part { deadline_ms, .. }) | Item::Stream(Part { deadline_ms, .. }) => {
+                (deadline_ms, &[][..])
+            }
+            _ => return false,
+        };
+        let mut of_fields = fields.iter().filter_map(|field| field.deadline_ms);
+        deadline_ms.is_some_and(|at_ms| true_deadline(at_ms) != at_ms)
+            || of_fields.any(|at_ms| true_field_deadline(at_ms as i64) != at_ms as i64)
+    }
+
     fn is_own(self, key: &[u8]) -> bool {
         is_of_export(key)
             || key.starts_with(UNFINISHED.as_bytes())

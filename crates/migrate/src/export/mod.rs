@@ -21,7 +21,7 @@ use std::path::Path;
 use quorate_client::Endpoint;
 use quorate_model_redis::DATABASES;
 
-use crate::bookkeeping::is_importing;
+use crate::bookkeeping::look_for_import;
 use crate::cluster::{Cluster, Nodes, ordered_key_spaces};
 use crate::failure::Failure;
 use crate::item::{Item, Part};
@@ -66,10 +66,9 @@ impl Export<'_> {
             None => Some(Placeholders::default()),
         };
         let mut cluster = Cluster::connect(&self.nodes)?;
-        // A user who may read only some keys cannot tell.
-        let has_import = |cluster: &mut Cluster| is_importing(cluster).unwrap_or(false);
+        let import = look_for_import(&mut cluster)?;
         let user_data = UserData {
-            is_of_import: has_import(&mut cluster),
+            is_of_import: import == Ok(true),
         };
         let mut modules = ModuleTypes::new(
             self.skips_module_types,
@@ -77,6 +76,13 @@ impl Export<'_> {
             self.observer,
         );
         self.read(&mut cluster, &mut |item| {
+            if let Err(refusal) = &import
+                && UserData::may_be_withheld(&item)
+            {
+                return Err(Failure::new(format!(
+                    "a deadline is as distant as those that an import withholds, and this user {refusal}"
+                )));
+            }
             let Some(item) = user_data.of_item(item).filter(|item| modules.admits(item)) else {
                 return Ok(());
             };
@@ -89,7 +95,7 @@ impl Export<'_> {
             }
             Ok(())
         })?;
-        if !user_data.is_of_import && has_import(&mut cluster) {
+        if import == Ok(false) && look_for_import(&mut cluster)? == Ok(true) {
             return Err(Failure::new(
                 "a following import has begun meanwhile, so some deadlines may not be the true ones; export again",
             ));

@@ -79,3 +79,27 @@ fn a_pipe_with_an_unfinished_import_is_refused() {
     restore.stdin(from);
     assert!(finish(restore, 3).1.contains("save it as a file"));
 }
+
+#[test]
+fn an_export_that_may_not_look_for_an_import_hands_out_no_withheld_deadline() {
+    let cluster = Cluster::alone();
+    let mut client = cluster.client(0);
+    fill(&mut client, true);
+    write(
+        &mut client,
+        "SET plain 1 EX 1000; ACL SETUSER few on >pw ~key ~hash ~plain +@all",
+    );
+    for (key, code) in [("plain", 0), ("key", 1), ("hash", 1)] {
+        let mut export = command(
+            &cluster,
+            &format!("export {key} --format rdb --match {key} --user few"),
+        );
+        export.env("QUORATE_PASSWORD", "pw");
+        let said = finish(export, code).1;
+        assert_eq!(
+            said.contains("cannot tell whether a following import"),
+            code == 1,
+            "{said}"
+        );
+    }
+}
