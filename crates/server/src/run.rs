@@ -16,8 +16,8 @@ use quorate_storage::log::{LogError, LogOptions, LogSet, OpenError, OpenLog};
 use quorate_storage::{Identity, StoreId};
 use quorate_store::{Store, StoreError, worker_of};
 
-use crate::address_book::AddressBook;
 use crate::allocator::Purger;
+use crate::address_book::AddressBook;
 use crate::certificates::Certificates;
 use crate::config::{ConfigError, ServerConfig};
 use crate::data_dir::{DataDir, DataDirError};
@@ -304,7 +304,7 @@ fn check_identity(found: &Identity, config: &ServerConfig) -> Result<(), RunErro
     Ok(())
 }
 
-/// Opens the workers' logs and the engine, all in parallel unless the loss of a log must be recorded first.
+/// Opens the workers' logs and the engine, all in parallel unless a lost log must be replaced first.
 pub(crate) fn open(
     dir: &DataDir,
     identity: Identity,
@@ -327,13 +327,15 @@ pub(crate) fn open(
     let open_logs = || set.open_for(workers, |shard| worker_of(shard, workers), open_each);
     let lost = set.lost().map_err(log_failed)?;
     let (engine, logs) = if lost.contains(&true) {
-        let mut engine = open_engine(dir, config)?;
+        let engine = open_engine(dir, config)?;
         // Such a store would take a replica that it has forgotten for a new one, and vote without its entries (P10).
         if Store::is_unformatted(&engine)? && dir.identity()?.is_some() {
             let dir = config.data.clone();
             return Err(RunError::EngineAndLogLost { dir });
         }
-        Store::mark_logs_lost(&mut engine, &lost)?;
+        let records = Store::records_for_lost_logs(&engine)?;
+        set.replace_lost(records, |shard| worker_of(shard, set.count()))
+            .map_err(log_failed)?;
         (Ok(engine), open_logs())
     } else {
         std::thread::scope(|scope| {

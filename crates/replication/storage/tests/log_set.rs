@@ -1,7 +1,7 @@
 //! P9: when a store's number of workers changes, its shards are redistributed over new logs without any loss.
 
 use quorate_storage::disk::{Disk, Fault, SimDisk};
-use quorate_storage::log::{LogSet, OpenError, OpenLog, Recovered, vouched};
+use quorate_storage::log::{LogSet, OpenError, OpenLog, Recovered, RecoveredShard, vouched};
 use quorate_storage::{ShardId, StoreId};
 
 use crate::log_common::{
@@ -203,27 +203,84 @@ fn a_write_that_fails_names_the_file_as_it_lies_in_the_directory() {
 }
 
 #[test]
-fn p10_a_worker_without_segments_has_lost_its_log() {
+fn p10_without_its_marker_an_unfinished_set_lacks_only_whole_logs() {
+    lose_the_marker_at_each_step();
+}
+
+pub(crate) fn lose_the_marker_at_each_step() {
+    let mut unfinished = 0;
+    for step in 1.. {
+        let (disk, model) = filled(1, step);
+        disk.crash_at(step);
+        if open(&disk, 2).is_ok() {
+            break;
+        }
+        disk.crash(step);
+        if disk.remove("set1.unfinished").is_err() {
+            continue;
+        }
+        let set = LogSet::find(disk.clone(), identity(), options(SEGMENT_BYTES)).unwrap();
+        let lost = set.lost().unwrap();
+        unfinished += usize::from(lost.contains(&true));
+        for worker in (0..set.count()).filter(|worker| !lost[*worker]) {
+            let mut own = model.clone();
+            own.retain(|shard, _| worker_of(*shard, set.count()) == worker);
+            assert!(
+                model_of(&set.open(worker).unwrap().1) == own,
+                "a half-written log is noticed\nstep {step}, worker {worker}"
+            );
+        }
+    }
+    assert!(unfinished > 10, "only {unfinished} steps");
+}
+
+#[test]
+fn p10_a_lost_log_is_replaced_whole_or_not_at_all() {
+    replace_a_log_at_each_step();
+}
+
+pub(crate) fn replace_a_log_at_each_step() {
+    let quarantined = RecoveredShard {
+        quarantined: true,
+        ..RecoveredShard::default()
+    };
+    // So many that the records do not fit into the new log's first segment.
+    let records = Recovered {
+        shards: (0..900)
+            .map(|shard| (ShardId(shard), quarantined.clone()))
+            .collect(),
+        ..Recovered::default()
+    };
     for removed in ["set1.1of3.", "set1.1of3.raft-"] {
         for step in 1.. {
-            let (disk, _) = filled(3, step);
-            for name in disk
-                .list()
-                .unwrap()
-                .iter()
-                .filter(|name| name.starts_with(removed))
-            {
-                disk.remove(name).unwrap();
+            let (disk, model) = filled(3, step);
+            for name in disk.list().unwrap() {
+                if name.starts_with(removed) {
+                    disk.remove(&name).unwrap();
+                }
             }
             disk.sync_dir().unwrap();
             let set = LogSet::find(disk.clone(), identity(), options(SEGMENT_BYTES)).unwrap();
             assert_eq!(set.lost().unwrap(), [false, true, false]);
-            // Wherever the power fails while the log is replaced, what is left of the old one is no obstacle.
+            let replace = || set.replace_lost(records.clone(), |shard| worker_of(shard, 3));
             disk.crash_at(step);
-            let is_replaced = set.open(1).is_ok();
+            let is_replaced = replace().is_ok();
             disk.crash(step);
-            assert!(set.open(1).unwrap().1.shards.is_empty());
-            assert_eq!(set.lost().unwrap(), [false; 3]);
+            assert!(!is_replaced || set.lost().unwrap() == [false; 3]);
+            replace().unwrap();
+
+            let mut found = held(open(&disk, 3).unwrap());
+            let replaced = found
+                .shards
+                .iter()
+                .filter(|(shard, _)| worker_of(**shard, 3) == 1);
+            assert!(
+                replaced.filter(|(_, of)| of.quarantined).count() == 300,
+                "a half-written log is noticed\nstep {step}"
+            );
+            found.shards.retain(|shard, _| worker_of(*shard, 3) != 1);
+            assert!(model_of(&found).iter().all(|(shard, of)| model[shard] == *of));
+            assert_only_one_set(&disk);
             if is_replaced {
                 break;
             }

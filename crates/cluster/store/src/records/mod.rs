@@ -6,6 +6,7 @@
 //! | `tombstone` | that a replica was removed (M4) |
 //! | `log_end` | that the log of a removed replica is kept for an archive (Y6) |
 //! | `marks` | that a replica is being rebuilt (P3) |
+//! | `listing` | which replicas the log listed when a lost engine was recreated (P10) |
 //! | `forced` | that a shard was forced to continue without its majority |
 //! | `versions` | the cluster version |
 //! | `atomic` | whether multi-slot writes are atomic |
@@ -17,6 +18,7 @@ pub(crate) mod atomic;
 pub(crate) mod copies;
 pub(crate) mod descriptor;
 pub(crate) mod forced;
+pub(crate) mod listing;
 pub(crate) mod log_end;
 pub(crate) mod marks;
 pub(crate) mod tombstone;

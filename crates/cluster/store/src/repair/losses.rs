@@ -9,6 +9,9 @@
 //! A new replica may lack records because the node crashed before writing them. Only the log can tell that from a loss,
 //! by reporting damage or missing files (P10).
 //!
+//! Whichever of the two is lost, its replacement begins with the other's list of replicas. So the store still knows them
+//! all if it loses the other one before they are rebuilt.
+//!
 //! Codes such as P3 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::RECOVERY_STRIDE;
@@ -17,6 +20,7 @@ use quorate_storage::engine::{Engine, EngineError, View, WriteBatch};
 use quorate_storage::log::{Recovered, RecoveredShard};
 
 use crate::records::descriptor::{Applied, Descriptor};
+use crate::records::listing;
 use crate::records::marks::{load_mark, mark_record};
 use crate::records::tombstone::Tombstone;
 use crate::workers::registry::Registry;
@@ -51,6 +55,28 @@ pub(crate) fn fill_registry(
         }
     }
     Ok(())
+}
+
+/// The records with which a lost log is replaced: each replica that the engine knows of, without term, vote or entries,
+/// and the removed ones. An orphan needs no quarantine in the log, because it gets a mark when it is recreated.
+pub(crate) fn records_after_loss(view: &dyn View) -> Result<Recovered, EngineError> {
+    let mut records = listing::load_all(view)?;
+    for (shard, tombstone) in Tombstone::load_all(view)? {
+        let log = records.shards.entry(shard).or_default();
+        log.tombstone = log.tombstone.max(Some(tombstone.replica));
+    }
+    for of in Descriptor::load_all(view)? {
+        let log = records.shards.entry(of.shard).or_default();
+        if log.replica <= Some(of.replica) {
+            (log.replica, log.quarantined) = (Some(of.replica), true);
+        }
+    }
+    for log in records.shards.values_mut() {
+        if log.replica <= log.tombstone {
+            (log.replica, log.quarantined) = (None, false);
+        }
+    }
+    Ok(records)
 }
 
 /// Marks replicas whose log records were lost, so that they are rebuilt. An earlier mark stays, because its term may be

@@ -15,9 +15,9 @@ use quorate_storage::log::{LogBatch, LogOp, Recovered};
 use quorate_storage::{ClusterId, ShardId, StoreId};
 
 use crate::model::rsm::{CONTROLLER, StateMachine, apply};
-use crate::records::atomic;
 use crate::records::descriptor::{Applied, Descriptor, FIRST, formatted_record};
 use crate::records::marks::mark_record;
+use crate::records::{atomic, listing};
 use crate::repair::losses::mark_in_new_engine;
 use crate::start::first_placement::first_placement;
 
@@ -117,7 +117,12 @@ impl Bootstrap {
         logs: &[&Recovered],
     ) -> Result<(), EngineError> {
         let mut txn = Txn::new(engine);
-        for (key, value) in [formatted_record(), atomic::record(true)] {
+        let listed = logs.iter().flat_map(|log| &log.shards);
+        let listed = listed.map(|(shard, log)| listing::record(*shard, log));
+        for (key, value) in [formatted_record(), atomic::record(true)]
+            .into_iter()
+            .chain(listed)
+        {
             txn.put(key, value);
         }
         for descriptor in self.descriptors(store) {

@@ -47,7 +47,7 @@ use crate::snapshots::Snapshots;
 use crate::store::marks::OnePhaseCommits;
 use crate::time::{SteadyClock, Times};
 use crate::users::UserCopy;
-use crate::workers::division::{WORKERS_MAX, Worker, worker_of};
+use crate::workers::division::{WORKERS_MAX, Worker};
 use crate::workers::registry::Registry;
 use crate::workers::team::{Common, Team};
 
@@ -67,22 +67,16 @@ impl Store {
         Ok(())
     }
 
-    /// Durably quarantines the replicas whose logs are lost (P10). `lost` has a flag for each worker's log, as
-    /// [`LogSet::lost`](quorate_storage::log::LogSet::lost) returns them.
-    ///
-    /// The caller must do so before it creates a new log. Afterwards a new replica that has lost its vote looks like one
-    /// that has not written its first records yet.
-    pub fn mark_logs_lost(engine: &mut dyn Engine, lost: &[bool]) -> Result<(), StoreError> {
-        let descriptors = Descriptor::load_all(engine)?;
-        if descriptors.is_empty() {
-            return Ok(());
+    /// The records with which [`LogSet::replace_lost`](quorate_storage::log::LogSet::replace_lost) must replace lost
+    /// logs (P10). They quarantine the replicas. In an empty log, a new replica that has lost its vote would look like
+    /// one that has not written its first records yet.
+    pub fn records_for_lost_logs(engine: &dyn Engine) -> Result<Recovered, StoreError> {
+        let records = losses::records_after_loss(engine)?;
+        if !records.shards.is_empty() {
+            // A replica must be durable in the engine before it gets log records (P4).
+            engine.durability().make_durable()?;
         }
-        let mut registry = Registry::default();
-        losses::fill_registry(&mut registry, engine, &descriptors, &[])?;
-        let is_hit = |of: &&Descriptor| lost[worker_of(of.shard, lost.len())];
-        losses::mark_lost(engine, &registry, descriptors.iter().filter(is_hit))?;
-        engine.durability().make_durable()?;
-        Ok(())
+        Ok(records)
     }
 
     /// Opens a store from what its engine and its log hold. `process` must differ from that of every earlier process.
@@ -104,7 +98,7 @@ impl Store {
     }
 
     /// [`Store::open`] for a store with several workers. Each gets a handle of the same engine, what its own log held of the
-    /// shards that [`worker_of`] gives it, and a machine.
+    /// shards that [`worker_of`](crate::worker_of) gives it, and a machine.
     ///
     /// # Panics
     ///

@@ -4,10 +4,14 @@
 //! next number. Removing that set's marker file `unfinished` commits the change, and the committed set with the highest
 //! number owns all shards. Older sets are removed only after it has been opened.
 //!
+//! A log that begins with records is written as a draft, and renamed when it is complete. So even if the marker is
+//! lost, a log that lacks some of those records is never taken for a whole one (P10).
+//!
 //! ```text
 //! raft-….log               set 0: one log
 //! set2.0of3.raft-….log     set 2: the log of the first of three workers
 //! set3.unfinished          set 3 is being written
+//! draft.set3.0of2.raft-…   its first log, not yet complete
 //! ```
 //!
 //! Codes such as P9 name rules in `docs/internals/rules.md`.
@@ -22,6 +26,8 @@ use crate::disk::{Disk, PrefixedDisk, is_full};
 use crate::ids::{Identity, ShardId};
 
 const DIRECTORY: &str = "the directory";
+/// What the names of a draft's files begin with, before their log's prefix.
+const DRAFT: &str = "draft.";
 
 /// A worker's log, and what it held.
 pub type OpenLog<D> = (RaftLog<PrefixedDisk<D>>, Recovered);
@@ -40,9 +46,13 @@ pub struct LogSet<D> {
 enum Name {
     Log { set: u64, count: usize },
     Unfinished { set: u64 },
+    Draft,
 }
 
 fn parse(name: &str) -> Option<Name> {
+    if let Some(rest) = name.strip_prefix(DRAFT) {
+        return parse(rest).map(|_| Name::Draft);
+    }
     let Some(rest) = name.strip_prefix("set") else {
         return (!matches!(segment::kind(name), Kind::Other)).then_some(Name::Log { set: 0, count: 1 });
     };
@@ -84,13 +94,42 @@ impl<D: Disk> LogSet<D> {
     }
 
     /// For each worker, whether its log has no segment left (P10). A set is committed only with all its logs, so unless
-    /// the store is new, they were lost. Opening replaces such a log by one that looks as if it had always been empty.
+    /// the store is new, they were lost. Opening would replace such a log by one that looks as if it had always been
+    /// empty, so [`LogSet::replace_lost`] must come first.
     ///
     /// # Errors
     /// As [`RaftLog::open`], in particular if a log has lost only some of its segments.
     pub fn lost(&self) -> Result<Vec<bool>, OpenError> {
-        let is_lost = |worker| self.with_disk_of(worker, |disk| Ok(!chain::exists(&disk, &self.identity)?));
+        let is_lost = |worker| {
+            let prefix = self.prefix(worker);
+            match self.with_files(&prefix, |disk| chain::exists(&disk, &self.identity)) {
+                // A crash has interrupted the renaming of a draft.
+                Err(OpenError::Damaged { .. }) if !self.files(&format!("{DRAFT}{prefix}"))?.is_empty() => {
+                    Ok(true)
+                }
+                exists => exists.map(|exists| !exists),
+            }
+        };
         (0..self.count).map(is_lost).collect()
+    }
+
+    /// Durably replaces each lost log by one that has its worker's part of `held`. After a crash, a log is either
+    /// replaced or still lost.
+    ///
+    /// # Errors
+    /// As [`RaftLog::open`].
+    pub fn replace_lost(
+        &self,
+        held: Recovered,
+        worker_of: impl Fn(ShardId) -> usize,
+    ) -> Result<(), OpenError> {
+        let parts = self.divide(held, worker_of).into_iter().zip(self.lost()?);
+        for (worker, (part, is_lost)) in parts.enumerate() {
+            if is_lost && !part.shards.is_empty() {
+                self.create(worker, &part)?;
+            }
+        }
+        Ok(())
     }
 
     /// What the names of a worker's files begin with.
@@ -102,21 +141,28 @@ impl<D: Disk> LogSet<D> {
         }
     }
 
-    /// Runs `task` on a worker's files, and completes the file's name in an error.
-    fn with_disk_of<T>(
+    /// Runs `task` on the files with this prefix, and completes the file's name in an error.
+    fn with_files<T>(
         &self,
-        worker: usize,
+        prefix: &str,
         task: impl FnOnce(PrefixedDisk<D>) -> Result<T, OpenError>,
     ) -> Result<T, OpenError> {
-        let prefix = self.prefix(worker);
-        task(PrefixedDisk::new(Arc::clone(&self.disk), &prefix)).map_err(|mut error| {
+        task(PrefixedDisk::new(Arc::clone(&self.disk), prefix)).map_err(|mut error| {
             let (OpenError::Io { file, .. }
             | OpenError::WrongStore { file, .. }
             | OpenError::NewerFormat { file, .. }
             | OpenError::Damaged { file, .. }) = &mut error;
-            *file = segment::with_prefix(&prefix, file);
+            *file = segment::with_prefix(prefix, file);
             error
         })
+    }
+
+    /// The names of the files of the log with this prefix.
+    fn files(&self, prefix: &str) -> Result<Vec<String>, OpenError> {
+        let mut names = self.disk.list().map_err(io_at(DIRECTORY))?;
+        let is_of_log = |rest: &str| !matches!(segment::kind(rest), Kind::Other);
+        names.retain(|name| name.strip_prefix(prefix).is_some_and(is_of_log));
+        Ok(names)
     }
 
     /// The number of its logs.
@@ -130,14 +176,18 @@ impl<D: Disk> LogSet<D> {
     /// # Errors
     /// As [`RaftLog::open`].
     pub fn open(&self, worker: usize) -> Result<OpenLog<D>, OpenError> {
+        self.open_files(&self.prefix(worker))
+    }
+
+    fn open_files(&self, prefix: &str) -> Result<OpenLog<D>, OpenError> {
         let options = LogOptions {
             segment_bytes: self.options.segment_bytes / self.count as u64,
             ..self.options
         };
         let (log, mut recovered) =
-            self.with_disk_of(worker, |disk| RaftLog::open(disk, self.identity, options))?;
+            self.with_files(prefix, |disk| RaftLog::open(disk, self.identity, options))?;
         for note in &mut recovered.notes {
-            *note = segment::with_prefix(&self.prefix(worker), note);
+            *note = segment::with_prefix(prefix, note);
         }
         Ok((log, recovered))
     }
@@ -206,6 +256,14 @@ impl<D: Disk> LogSet<D> {
     ) -> Result<(), OpenError> {
         self.disk.create(mark, 0).map_err(io_at(mark))?;
         self.sync_dir()?;
+        for (worker, part) in self.divide(held, worker_of).iter().enumerate() {
+            self.create(worker, part)?;
+        }
+        Ok(())
+    }
+
+    /// Each worker's part of `held`.
+    fn divide(&self, held: Recovered, worker_of: impl Fn(ShardId) -> usize) -> Vec<Recovered> {
         // Damage that may have hit shards which no log lists may concern any worker.
         let empty = Recovered {
             unlisted_quarantined: held.unlisted_quarantined,
@@ -215,33 +273,50 @@ impl<D: Disk> LogSet<D> {
         for (shard, records) in held.shards {
             parts[worker_of(shard)].shards.insert(shard, records);
         }
-        for (worker, part) in parts.iter().enumerate() {
-            let (mut log, _) = self.open(worker)?;
-            log.adopt(part).map_err(open_error)?;
+        parts
+    }
+
+    /// Durably creates a worker's log with the records of `held`, in place of whatever is left of an earlier one.
+    fn create(&self, worker: usize, held: &Recovered) -> Result<(), OpenError> {
+        let prefix = self.prefix(worker);
+        let draft = format!("{DRAFT}{prefix}");
+        // The files of an earlier draft go last, because they excuse those that were already renamed.
+        self.remove_all(&self.files(&prefix)?)?;
+        self.remove_all(&self.files(&draft)?)?;
+        self.open_files(&draft)?.0.adopt(held).map_err(open_error)?;
+        for name in self.files(&draft)? {
+            self.disk
+                .rename(&name, &name[DRAFT.len()..])
+                .map_err(io_at(&name))?;
         }
         self.sync_dir()
     }
 
-    /// Removes older sets, and newer unfinished ones. Each step is durable before the next: this set's commit, the
-    /// removal of the other logs, the removal of their markers.
+    /// Removes drafts, older sets, and newer unfinished ones. Each step is durable before the next: this set's commit,
+    /// the removal of the other logs, the removal of their markers.
     fn remove_others(&self) -> Result<(), OpenError> {
         let names = self.disk.list().map_err(io_at(DIRECTORY))?;
         let (mut logs, mut marks) = (Vec::new(), Vec::new());
-        for name in &names {
-            match parse(name) {
-                Some(Name::Log { set, .. }) if set != self.number => logs.push(name),
+        for name in names {
+            match parse(&name) {
+                Some(Name::Log { set, .. }) if set == self.number => {}
+                Some(Name::Log { .. } | Name::Draft) => logs.push(name),
                 Some(Name::Unfinished { .. }) => marks.push(name),
-                _ => {}
+                None => {}
             }
         }
-        for step in [logs, marks].iter().filter(|step| !step.is_empty()) {
-            self.sync_dir()?;
-            for name in step {
-                self.disk.remove(name).map_err(io_at(name))?;
-            }
-        }
+        self.sync_dir()?;
         // An older set that came back after a power failure would hide the loss of this one.
-        self.sync_dir()
+        self.remove_all(&logs)?;
+        self.remove_all(&marks)
+    }
+
+    /// Durably removes files.
+    fn remove_all(&self, names: &[String]) -> Result<(), OpenError> {
+        for name in names {
+            self.disk.remove(name).map_err(io_at(name))?;
+        }
+        if names.is_empty() { Ok(()) } else { self.sync_dir() }
     }
 
     fn sync_dir(&self) -> Result<(), OpenError> {

@@ -246,12 +246,14 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
                 client_memory::nothing_runs_that_depends_on_a_refused_command();
             }
         }),
-        "workers" => component(&mut || match seed % 6 {
+        "workers" => component(&mut || match seed % 8 {
             0 => workers::send_late(),
             1 => log_set::damage_one_log(),
             2 => workers::hear_of_a_child_early(),
             3 => workers::use_an_old_worker_link(),
             4 => log_losses::lose_files_at_each_step(),
+            5 => log_set::lose_the_marker_at_each_step(),
+            6 => log_set::replace_a_log_at_each_step(),
             _ => log_set::crash_at_each_step(),
         }),
         "admission" | "archives" | "bad-disks" | "batches" | "databases" | "key-spaces" | "locks"
@@ -277,7 +279,8 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
                     _ if suite == "locks" => locks::run(seed),
                     _ if suite == "one-phase" => one_phase::run(seed),
                     _ if suite == "databases" => databases::run(seed),
-                    0 | 2 if suite == "repairs" => repairs::the_log_is_lost_twice(seed),
+                    0 if suite == "repairs" => repairs::the_log_is_lost_twice(seed),
+                    2 if suite == "repairs" => repairs::both_are_lost_in_turn(seed),
                     _ if suite == "repairs" => repairs::only_the_files_show_the_loss(seed),
                     _ if suite == "zones" => zones::run(seed),
                     0 => left_behind::run(seed, &Judged::default()),

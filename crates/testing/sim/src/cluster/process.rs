@@ -103,9 +103,10 @@ impl Process {
             let failed = |error| open_failed(startup.disk, &error);
             let options = startup.log_options.clone();
             let set = LogSet::find(startup.disk.clone(), startup.identity, options).map_err(failed)?;
-            let lost = set.lost().map_err(failed)?;
-            if lost.contains(&true) {
-                Store::mark_logs_lost(&mut ModelEngine::open(startup.engine)?, &lost)?;
+            if set.lost().map_err(failed)?.contains(&true) {
+                let records = Store::records_for_lost_logs(&ModelEngine::open(startup.engine)?)?;
+                set.replace_lost(records, |shard| worker_of(shard, set.count()))
+                    .map_err(failed)?;
             }
             let count = count.unwrap_or(set.count());
             set.open_for(count, |shard| worker_of(shard, count), LogSet::open_each)

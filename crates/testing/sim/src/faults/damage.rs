@@ -223,13 +223,15 @@ fn remove(disk: &SimDisk, names: &[String]) {
     disk.sync_dir().expect(AT_REST);
 }
 
-/// Whether this damage leaves every shard a healthy majority, and the node either its log or its engine.
+/// Whether this damage leaves every shard a healthy majority, and the node a list of its replicas. A start copies that
+/// list from the log to a new engine, or from the engine to a new log. Flipped bits may erase a part of it.
 fn is_survivable(cluster: &Cluster, node: usize, loss: Loss) -> bool {
     let is_damaged = |node: usize| cluster.damaged_replica(node).is_some();
     let state = &cluster.nodes[node];
     let is_in_other_place = |earlier| (earlier == Loss::Engine) != (loss == Loss::Engine);
+    let has_copied_list = !state.damage.is_pending && !state.damage.is_unlisted && loss != Loss::Bits;
     if state.latest_status().is_empty()
-        || is_damaged(node) && state.damage.latest.is_some_and(is_in_other_place)
+        || is_damaged(node) && state.damage.latest.is_some_and(is_in_other_place) && !has_copied_list
     {
         return false;
     }

@@ -111,6 +111,8 @@ fn version_of_row(key: &[u8], value: &Bytes) -> u16 {
         // A store's own rows.
         ([b'm', ..], 9) => value.first() <= Some(&4),
         ([b'a' | b't' | b'f' | b'q', ..], 9) | (b"f" | b"u" | b"v", _) => value.first() == Some(&1),
+        // No release looks at the log's list of replicas unless it knows it.
+        ([b'r', ..], 9) => true,
         ([b'b', ..], 9) | (b"k" | b"va", _) => true,
         // The controller's rows, and the coordinator's decisions.
         ([b'c', _, _, _, _, kind, ..], _) => b"\0abcdgikrstuv".contains(kind),

@@ -25,6 +25,8 @@ rows! { with_one_worker_and_with_three:
     a_shard_that_came_back_loses_its_engine(leave_and_return, World::lose_engine);
     a_child_that_came_back_loses_its_engine(split_leave_and_return, World::lose_engine);
     a_child_that_came_back_loses_its_log(split_leave_and_return, World::lose_log);
+    a_shard_that_came_back_loses_its_log_and_then_its_engine(leave_and_return, lose_log_then_engine);
+    a_shard_that_came_back_loses_its_engine_and_then_its_log(leave_and_return, lose_engine_then_log);
 }
 
 rows! { all_other_members_are_new:
@@ -37,7 +39,39 @@ rows! { two_of_five_are_damaged: two_replicas_are_rebuilt_after_the_shard_has_gr
 rows! { terms_come_before_members: a_replica_is_rebuilt_when_the_members_are_told_after_the_terms(); }
 rows! { the_engine_is_lost_twice: an_engine_is_lost_again_during_the_rebuild(); }
 rows! { the_log_is_lost_twice: a_log_is_lost_again_after_a_replica_was_created(); }
+rows! { both_are_lost_in_turn: the_child_of_a_split_loses_its_log_and_its_engine_in_turn(); }
 rows! { only_the_files_show_the_loss: a_log_is_lost_with_the_only_replica_before_its_snapshot(); }
+
+fn lose_log_then_engine(world: &mut World, node: usize) -> bool {
+    lose_in_turn(world, node, [World::lose_log, World::lose_engine])
+}
+
+fn lose_engine_then_log(world: &mut World, node: usize) -> bool {
+    lose_in_turn(world, node, [World::lose_engine, World::lose_log])
+}
+
+/// The node starts between two losses, but hears from nobody, so nothing is rebuilt before the second one.
+fn lose_in_turn(world: &mut World, node: usize, [first, second]: [Loss; 2]) -> bool {
+    let filter = world.filter(move |passing| {
+        if passing.to == node {
+            Verdict::Drop
+        } else {
+            Verdict::Pass
+        }
+    });
+    assert!(first(world, node));
+    world.start_node(node);
+    world.run_for(SECOND).unwrap();
+    world.crash_power(node);
+    world.unfilter(filter);
+    second(world, node)
+}
+
+/// A replica from a split must not be forgotten, whichever of log and engine is lost first.
+pub(crate) fn both_are_lost_in_turn(seed: u64) -> Result<(), Violation> {
+    with_one_worker_and_with_three(seed + 1, split, lose_log_then_engine)?;
+    with_one_worker_and_with_three(seed + 1, split, lose_engine_then_log)
+}
 
 fn with_one_worker_and_with_three(seed: u64, history: History, loss: Loss) -> Result<(), Violation> {
     a_write_is_on_one_sound_disk(2 * seed - 1, history, loss)?;
@@ -205,7 +239,7 @@ fn lose_the_log_twice(seed: u64) -> Result<(), Violation> {
 /// The node's first replica has not applied anything, so an empty log would be plausible. Creating a new log therefore
 /// destroys the evidence, and the power fails at each step of that.
 pub(crate) fn only_the_files_show_the_loss(seed: u64) -> Result<(), Violation> {
-    let mut steps = [None].into_iter().chain((1..=24).map(Some));
+    let mut steps = [None].into_iter().chain((1..=40).map(Some));
     steps.try_for_each(|step| lose_the_log_of_a_spare_node(seed + step.unwrap_or(0), step))
 }
 
