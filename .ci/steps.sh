@@ -143,7 +143,7 @@ run_ignored() {
 # c_libraries: the `links` names of the crates that compile C. A build that links nothing can override their build scripts.
 c_libraries() {
   cargo metadata --locked --format-version 1 | grep -o '"links":"ring_core[^"]*' | cut -d'"' -f4
-  echo mimalloc quorate-lua
+  echo mimalloc quorate-allocator quorate-lua
 }
 
 # debian PROGRAM[:PACKAGE]...

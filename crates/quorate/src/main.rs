@@ -1,11 +1,11 @@
 //! The `quorate` executable.
 
-mod allocator;
-
 use std::process::ExitCode;
 
+use quorate_allocator::Allocator;
+
 #[global_allocator]
-static ALLOCATOR: allocator::Allocator = allocator::Allocator;
+static ALLOCATOR: Allocator = Allocator;
 
 fn main() -> ExitCode {
     quorate::cli::run()

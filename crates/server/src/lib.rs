@@ -38,7 +38,7 @@
 //! | [`explain`] | explains why a placement change was refused |
 //! | [`json`] | converts lists in RESP replies to JSON, for tools |
 //! | `certificates`, `exposure` | reloads certificates when they change; warns of insecure settings |
-//! | `memory`, `allocator` | how much memory the node may use; returns free memory to the system |
+//! | `memory` | how much memory the node may use |
 //! | `file_system` | warns of a data directory on a file system that loses data or is slow to read |
 //! | `platform` | what differs between Linux and macOS |
 //! | `clock` | the monotonic and wall clocks |
@@ -56,7 +56,6 @@ pub mod offline;
 pub mod status;
 
 mod address_book;
-mod allocator;
 mod calls;
 mod certificates;
 mod client_numbers;

@@ -342,7 +342,7 @@ fn run(shared: &Shared, inbox: &Receiver<Work>, outbox: &Sender<Written>, wake: 
                         if !report(shared.lock().rest().map(|()| Vec::new())) {
                             return;
                         }
-                        crate::allocator::tidy();
+                        quorate_allocator::tidy();
                         // Log GC of idle shards writes too few bytes to trigger housekeeping.
                         Some(Work::Maintain)
                     }

@@ -55,6 +55,7 @@ use self::trackers::Trackers;
 use self::workers::Workers;
 pub(crate) use self::workers::{Message, run_all};
 use crate::calls::Calls;
+use crate::clock;
 use crate::config::{HostPort, ServerConfig};
 use crate::connections::{Connections, PLACES};
 use crate::grpc::MapKeeper;
@@ -67,7 +68,6 @@ use crate::scripts::Scripts;
 use crate::status::{Counters, Shared};
 use crate::users::Users;
 use crate::view::ViewKeeper;
-use crate::{allocator, clock};
 
 /// Wakes the reactor when another thread has completed something.
 pub(crate) const WAKE: Token = Token(0);
@@ -462,7 +462,7 @@ impl Reactor {
             self.workers.free_buffers();
             self.store.free_buffers();
             self.exchange.free_buffers();
-            allocator::tidy();
+            quorate_allocator::tidy();
         }
     }
 

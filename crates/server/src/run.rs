@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::thread::ScopedJoinHandle;
 
+use quorate_allocator::Purger;
 use quorate_controller::Controller;
 use quorate_storage::disk::RealDisk;
 use quorate_storage::engine::{Engine, EngineError, LsmEngine, LsmOptions};
@@ -16,7 +17,6 @@ use quorate_storage::log::{LogError, LogOptions, LogSet, OpenError, OpenLog};
 use quorate_storage::{Identity, StoreId};
 use quorate_store::{Store, StoreError, worker_of};
 
-use crate::allocator::Purger;
 use crate::address_book::AddressBook;
 use crate::certificates::Certificates;
 use crate::config::{ConfigError, ServerConfig};
@@ -375,7 +375,7 @@ fn open_each(set: &LogSet<RealDisk>) -> Result<Vec<OpenLog<RealDisk>>, OpenError
 
 fn open_engine(dir: &DataDir, config: &ServerConfig) -> Result<LsmEngine, RunError> {
     let options = LsmOptions {
-        tidy: crate::allocator::tidy,
+        tidy: quorate_allocator::tidy,
         do_writes_wait: false,
         threads: config.engine_threads,
         open_files: descriptors::tables_max(config.connections_max),

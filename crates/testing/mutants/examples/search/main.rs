@@ -168,7 +168,7 @@ mod workers;
 mod zones;
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: quorate_allocator::Allocator = quorate_allocator::Allocator;
 
 /// Steps with faults in a run of the core.
 const CORE_STEPS: u32 = 12_000;

@@ -9,7 +9,9 @@ use std::alloc::{GlobalAlloc, Layout};
 
 use mimalloc::MiMalloc;
 
-pub(crate) struct Allocator;
+/// For `#[global_allocator]`.
+#[derive(Debug)]
+pub struct Allocator;
 
 // SAFETY: all blocks are mimalloc's, whose functions take each other's blocks. Every one is aligned to a word at least.
 unsafe impl GlobalAlloc for Allocator {
@@ -41,5 +43,15 @@ unsafe impl GlobalAlloc for Allocator {
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         // SAFETY: the caller's contract.
         unsafe { MiMalloc.realloc(block, layout, size) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    /// With large pages, this size would be rounded up to a size class of 320 KiB. The call allocates nothing.
+    #[test]
+    fn the_copy_without_large_pages_is_linked() {
+        // SAFETY: it computes a number.
+        assert_eq!(unsafe { libmimalloc_sys::mi_good_size(272 << 10) }, 272 << 10);
     }
 }

@@ -25,7 +25,7 @@ const PURGE_EVERY: Duration = Duration::from_secs(1);
 const COLLECTIONS: usize = 16;
 
 /// Hands the calling thread's empty pages to the [`Purger`].
-pub(crate) fn tidy() {
+pub fn tidy() {
     (0..COLLECTIONS).for_each(|_| collect(false));
 }
 
@@ -36,12 +36,17 @@ fn collect(is_forced: bool) {
 }
 
 /// The thread that returns free memory to the system. It ends when this is dropped.
-pub(crate) struct Purger {
+#[derive(Debug)]
+pub struct Purger {
     _alive: Sender<()>,
 }
 
 impl Purger {
-    pub(crate) fn start() -> io::Result<Self> {
+    /// Starts the thread.
+    ///
+    /// # Errors
+    /// If the system refuses another thread.
+    pub fn start() -> io::Result<Self> {
         let (alive, dropped) = channel();
         // SAFETY: it stores one aligned word, and other threads work with the old delay as well as with the new one.
         unsafe { mi_option_set(PURGE_DELAY, PURGE_DELAY_MS) };
