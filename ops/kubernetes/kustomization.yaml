@@ -8,7 +8,7 @@ resources:
 # A continuous archive in a bucket: see docs/archive.md.
 # components: [archive]
 images:
-  # No image is published: push yours, and name it here.
+  # Name a release's image here, or one that you have pushed.
   - name: quorate
     newName: registry.example/quorate
     newTag: 0.1.5

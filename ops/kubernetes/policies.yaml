@@ -1,14 +1,4 @@
-# One, however many nodes there are: any two may hold the majority of a shard.
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: quorate
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels:
-      app.kubernetes.io/name: quorate
----
+# Rendered from ops/helm/quorate by scripts/deploy/manifests.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -19,9 +9,23 @@ spec:
       app.kubernetes.io/name: quorate
   policyTypes: [Ingress]
   ingress:
-    - ports: [{port: 7001}, {port: 7031}, {port: 7201}]
+    - ports:
+        - {port: 7001}
+        - {port: 7031}
+        - {port: 7201}
     - ports: [{port: 7101}]
       from:
         - podSelector:
             matchLabels:
               app.kubernetes.io/name: quorate
+---
+# One, however many nodes there are: any two may hold the majority of a shard.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: quorate
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: quorate

@@ -1,3 +1,4 @@
+# Rendered from ops/helm/quorate by scripts/deploy/manifests.
 # The address for applications: any node that can serve.
 apiVersion: v1
 kind: Service
@@ -24,5 +25,5 @@ spec:
   ports:
     - {name: redis, port: 7001, targetPort: redis}
     - {name: sentinel, port: 7031, targetPort: sentinel}
-    - {name: peer, port: 7101, targetPort: peer}
     - {name: web, port: 7201, targetPort: web}
+    - {name: peer, port: 7101, targetPort: peer}

@@ -1,3 +1,4 @@
+# Rendered from ops/helm/quorate by scripts/deploy/manifests.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -46,7 +47,7 @@ spec:
               app.kubernetes.io/name: quorate
       containers:
         - name: quorate
-          image: quorate
+          image: quorate:0.1.5
           command:
             - sh
             - -ec
@@ -54,13 +55,17 @@ spec:
               [ -z "$ZONE" ] || export QUORATE_LABEL="zone=$ZONE"
               if [ -e "$QUORATE_DATA/STORE" ]; then
                 exec quorate serve
-              elif [ -n "$JOIN_TOKEN" ]; then
-                export QUORATE_JOIN_TOKEN="$JOIN_TOKEN"
-                exec quorate serve --join "quorate.$NAMESPACE.svc:7001"
-              else
+              elif [ -z "$JOIN_TOKEN" ] && [ "${POD##*-}" -le 3 ]; then
                 exec quorate serve --store-id "${POD##*-}" --bootstrap-token "$DOMAIN" \
                   --bootstrap "1=quorate-1.$DOMAIN:7101,2=quorate-2.$DOMAIN:7101,3=quorate-3.$DOMAIN:7101"
               fi
+              # The other pods get their own token, once the first three have formed the cluster.
+              cluster=quorate.$NAMESPACE.svc:7001
+              for pause in 1 2 4 8 15 0; do
+                [ -n "$JOIN_TOKEN" ] || JOIN_TOKEN=$(quorate ctl token --endpoints "$cluster") || sleep $pause
+              done
+              export QUORATE_JOIN_TOKEN="${JOIN_TOKEN:?the cluster has given none}"
+              exec quorate serve --join "$cluster"
           env:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -92,8 +97,8 @@ spec:
           ports:
             - {name: redis, containerPort: 7001}
             - {name: sentinel, containerPort: 7031}
-            - {name: peer, containerPort: 7101}
             - {name: web, containerPort: 7201}
+            - {name: peer, containerPort: 7101}
           # An update goes on only when the restarted node knows a leader for every shard, and has caught up. Another
           # restart would not help, so this probe waits for a day.
           startupProbe:
@@ -117,8 +122,11 @@ spec:
               exec:
                 command: [sh, -c, "sleep 5; exec quorate ctl may-stop --wait 86400"]
           resources:
-            requests: {cpu: "1", memory: 2Gi}
-            limits: {memory: 2Gi}
+            limits:
+              memory: 2Gi
+            requests:
+              cpu: "1"
+              memory: 2Gi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -1,3 +1,21 @@
+# Rendered from ops/helm/quorate by scripts/deploy/manifests.
+# The archiver listens on no port. It connects to the client port, which the nodes' policy leaves open.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: quorate-archive
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: quorate-archive
+  policyTypes: [Ingress]
+---
+# It has no rights in Kubernetes. A cloud role for the bucket can be bound to it; see docs/archive.md.
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: quorate-archive
+---
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -30,8 +48,8 @@ spec:
         - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 10}
       containers:
         - name: archive
-          image: quorate
-          command: [quorate, archive, $(DESTINATION), --retention, 7d]
+          image: quorate:0.1.5
+          command: [quorate, archive, $(DESTINATION), --retention, "7d"]
           # DESTINATION, and the AWS_ variables.
           envFrom:
             - secretRef: {name: quorate-archive}
@@ -42,8 +60,11 @@ spec:
             - {name: QUORATE_CACERT, value: /keys/ca.crt}
             - {name: QUORATE_PASSWORD_FILE, value: /keys/password}
           resources:
-            requests: {cpu: 100m, memory: 256Mi}
-            limits: {memory: 1Gi}
+            limits:
+              memory: 1Gi
+            requests:
+              cpu: 100m
+              memory: 256Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -58,22 +79,7 @@ spec:
           secret:
             secretName: quorate
             # Without the nodes' key.
-            items: [{key: ca.crt, path: ca.crt}, {key: password, path: password}]
+            items:
+              - {key: ca.crt, path: ca.crt}
+              - {key: password, path: password}
             defaultMode: 0440
----
-# It has no rights in Kubernetes. A cloud role for the bucket can be bound to it; see docs/archive.md.
-apiVersion: v1
-kind: ServiceAccount
-metadata:
-  name: quorate-archive
----
-# The archiver listens on no port. It connects to the client port, which the nodes' policy leaves open.
-apiVersion: networking.k8s.io/v1
-kind: NetworkPolicy
-metadata:
-  name: quorate-archive
-spec:
-  podSelector:
-    matchLabels:
-      app.kubernetes.io/name: quorate-archive
-  policyTypes: [Ingress]

@@ -1,0 +1,24 @@
+{{- if not .Values.existingSecret }}
+{{- $name := include "quorate.name" . }}
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ $name }}
+  annotations:
+    # The volumes outlast the release, and the cluster in them keeps its password.
+    helm.sh/resource-policy: keep
+data:
+{{- with lookup "v1" "Secret" .Release.Namespace $name }}
+  {{- toYaml .data | nindent 2 }}
+{{- else }}
+  {{- $domain := printf "%s.svc" .Release.Namespace }}
+  {{- $hosts := list $name (printf "%s.%s" $name $domain) (printf "%s.%s.cluster.local" $name $domain) (printf "*.%s-nodes.%s" $name $domain) }}
+  {{- $authority := genCA (printf "%s-ca" $name) 3650 }}
+  {{- $node := genSignedCert $name nil $hosts 3650 $authority }}
+  ca.crt: {{ $authority.Cert | b64enc }}
+  node.crt: {{ $node.Cert | b64enc }}
+  node.key: {{ $node.Key | b64enc }}
+  password: {{ randAlphaNum 48 | b64enc }}
+  cluster.secret: {{ randAlphaNum 64 | b64enc }}
+{{- end }}
+{{- end }}
