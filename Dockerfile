@@ -27,13 +27,16 @@ CMD ["serve"]
 FROM runtime AS prebuilt
 ARG BINARY=target/release/quorate
 COPY ${BINARY} /usr/local/bin/quorate
+# The pattern lets a build go on without the notices. Before you hand such an image to others, make them with scripts/notices.
+COPY LICENSE-APACHE LICENSE-MIT THIRD-PARTY-NOTICE[S] /usr/share/doc/quorate/
 
 FROM rust:1-bookworm AS build
 WORKDIR /src
 COPY . .
 # For `--version`: the repository is not copied.
 ARG QUORATE_COMMIT
-RUN cargo build --release --locked -p quorate
+RUN cargo build --release --locked -p quorate && scripts/notices >THIRD-PARTY-NOTICES
 
 FROM runtime
 COPY --from=build /src/target/release/quorate /usr/local/bin/quorate
+COPY --from=build /src/LICENSE-APACHE /src/LICENSE-MIT /src/THIRD-PARTY-NOTICES /usr/share/doc/quorate/
