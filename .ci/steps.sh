@@ -15,12 +15,13 @@ declare -A minutes_max=()
 
 fail() { echo "$*" >&2; exit 1; }
 
-# main "ALL STEPS" [--resume] [STEP...]
+# main "ALL STEPS" [--list | [--resume] [STEP...]]
 main() {
   local all=$1 resumes=false step
   shift
+  [ "${1:-}" != --list ] || { printf '%s\n' $all && return; }
   [ "${1:-}" != --resume ] || { resumes=true && shift; }
-  for step; do [[ " $all " == *" $step "* ]] || fail "usage: $0 [--resume] [STEP...]; the steps are: $all"; done
+  for step; do [[ " $all " == *" $step "* ]] || fail "usage: $0 [--list | [--resume] [STEP...]]; the steps are: $all"; done
   local steps=${*:-$all}
   mkdir -p "$results"
   for step in $steps; do
@@ -188,3 +189,5 @@ conda_forge() {
   fi
   export "$1=$prefix/bin/$program"
 }
+
+helm_program() { conda_forge HELM kubernetes-helm 4.2.0 helm; }
