@@ -64,22 +64,20 @@ impl UserData {
         Some(item)
     }
 
-    /// Whether an item has a deadline that [`UserData::of_item`] would correct during an import.
-    pub(crate) fn may_be_withheld(item: &Item) -> bool {
-        let (deadline_ms, fields) = match item {
-            Item::Part(Part {
-                deadline_ms,
-                value: Value::TimedHash(fields),
-                ..
-            }) => (deadline_ms, &fields[..]),
-            Item::Part(Part { deadline_ms, .. }) | Item::Stream(Part { deadline_ms, .. }) => {
-                (deadline_ms, &[][..])
-            }
-            _ => return false,
+    /// Whether [`UserData::of_item`] would drop or correct an item during an import.
+    pub(crate) fn may_be_of_import(item: &Item) -> bool {
+        let (Item::Part(Part { key, deadline_ms, .. }) | Item::Stream(Part { key, deadline_ms, .. })) = item
+        else {
+            return false;
         };
-        let mut of_fields = fields.iter().filter_map(|field| field.deadline_ms);
-        deadline_ms.is_some_and(|at_ms| true_deadline(at_ms) != at_ms)
-            || of_fields.any(|at_ms| true_field_deadline(at_ms as i64) != at_ms as i64)
+        let is_withheld = |field: &Field| {
+            field
+                .deadline_ms
+                .is_some_and(|at_ms| true_field_deadline(at_ms as i64) != at_ms as i64)
+        };
+        key.name.starts_with(PREFIX.as_bytes())
+            || deadline_ms.map(true_deadline) != *deadline_ms
+            || matches!(item, Item::Part(Part { value: Value::TimedHash(fields), .. }) if fields.iter().any(is_withheld))
     }
 
     fn is_own(self, key: &[u8]) -> bool {

@@ -77,10 +77,10 @@ impl Export<'_> {
         );
         self.read(&mut cluster, &mut |item| {
             if let Err(refusal) = &import
-                && UserData::may_be_withheld(&item)
+                && UserData::may_be_of_import(&item)
             {
                 return Err(Failure::new(format!(
-                    "a deadline is as distant as those that an import withholds, and this user {refusal}"
+                    "a key has a name or a deadline like those of an import, and this user {refusal}"
                 )));
             }
             let Some(item) = user_data.of_item(item).filter(|item| modules.admits(item)) else {

@@ -84,16 +84,16 @@ fn a_pipe_with_an_unfinished_import_is_refused() {
 fn an_export_that_may_not_look_for_an_import_hands_out_no_withheld_deadline() {
     let cluster = Cluster::alone();
     let mut client = cluster.client(0);
-    fill(&mut client, true);
-    write(
-        &mut client,
-        "SET plain 1 EX 1000; ACL SETUSER few on >pw ~key ~hash ~plain +@all",
-    );
-    for (key, code) in [("plain", 0), ("key", 1), ("hash", 1)] {
-        let mut export = command(
-            &cluster,
-            &format!("export {key} --format rdb --match {key} --user few"),
-        );
+    fill(&mut client, false);
+    write(&mut client, "ACL SETUSER few on >pw ~* +@all -exists");
+    for (keys, code) in [
+        (format!("SET key 1 PXAT {DEADLINE_MS}"), 0),
+        (format!("SET key 1 PXAT {WITHHELD_MS}"), 1),
+        (format!("HSETEX hash PXAT {WITHHELD_MS} FIELDS 1 f 1"), 1),
+        ("SET quorate-import:checkpoint {}".to_owned(), 1),
+    ] {
+        write(&mut client, &format!("FLUSHALL; {keys}"));
+        let mut export = command(&cluster, &format!("export FILE{code} --format rdb --user few"));
         export.env("QUORATE_PASSWORD", "pw");
         let said = finish(export, code).1;
         assert_eq!(
