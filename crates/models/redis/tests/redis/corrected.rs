@@ -106,11 +106,18 @@ const CHANGED_IN_8_8: &[[&str; 3]] = &[
 
 #[test]
 fn commands_follow_redis_8_8_only_once_the_cluster_does() {
+    run_before_and_after_8_8();
+}
+
+pub(crate) fn run_before_and_after_8_8() {
     let version = Feature::Redis88Results.since();
     let mut sides = [version - 2, version - 1, version].map(at_version);
     for [command, before, after] in CHANGED_IN_8_8 {
         let replies = sides.each_mut().map(|side| side.ask(command));
-        assert_eq!(replies, [*before, *before, *after], "{command}");
+        assert!(
+            replies == [*before, *before, *after],
+            "each cluster version has its own results\n{command}: {replies:?}"
+        );
     }
 }
 

@@ -6,7 +6,7 @@
 
 mod bits;
 mod blocking;
-mod corrected;
+pub(crate) mod corrected;
 mod databases;
 mod dump;
 mod events;

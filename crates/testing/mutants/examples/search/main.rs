@@ -100,6 +100,9 @@ mod own_answers;
 #[path = "../../../../raft/tests/safety/properties.rs"]
 #[allow(dead_code, reason = "its tests are not compiled here")]
 mod properties;
+#[path = "../../../../models/redis/tests/redis/mod.rs"]
+#[allow(dead_code, unused_imports, reason = "its tests are not compiled here")]
+mod redis_commands;
 #[path = "../../../sim/tests/lab/repairs.rs"]
 #[allow(dead_code, reason = "its tests are not compiled here")]
 mod repairs;
@@ -231,6 +234,7 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
             log_power_loss::run(seed);
         }),
         "restores" => component(&mut || restores::cuts::run(seed)),
+        "revisions" => component(&mut redis_commands::corrected::run_before_and_after_8_8),
         "sentinel" => component(&mut || sentinel_election::run(seed)),
         "usage" => component(&mut || scheduling::run(seed)),
         "sessions" => component(&mut || {

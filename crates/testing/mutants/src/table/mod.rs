@@ -38,6 +38,7 @@ mod queues;
 mod read_jobs;
 mod recovery;
 mod restores;
+mod revisions;
 mod scheduling;
 mod scripts;
 mod sentinel;
@@ -71,6 +72,7 @@ mod zones;
 /// - `one-phase`: late timestamps of one-phase commits, and a deposed oracle, `crates/testing/sim/tests/lab/one_phase.rs`
 /// - `recovery`: shards that lost their majority for ever, `crates/testing/sim/tests/lab/lost_majority.rs` and `left_behind.rs`
 /// - `restores`: archives of generated histories, restored to many times, `crates/archive/tests/replay`
+/// - `revisions`: commands whose results depend on the cluster version, `crates/models/redis/tests/redis/corrected.rs`
 /// - `scenes`: races of scripts, waits, messages and watches, `crates/testing/sim/tests/queues`
 /// - `schedulers`: most stores are down for long, `crates/testing/sim/tests/lab/schedulers.rs`
 /// - `sentinel`: the election of the Sentinels' master, `crates/frontends/resp/tests/sentinel_election.rs`
@@ -82,7 +84,7 @@ mod zones;
 /// - `usage`: loads, sizes and disks on a model of a cluster, `crates/cluster/controller/tests/usage`
 /// - `workers`: a store's workers and their logs, `crates/testing/sim/tests/workers.rs` and `crates/replication/storage/tests/log_set.rs`
 /// - `zones`: stores in zones join, drain and die, `crates/testing/sim/tests/lab/zones.rs`
-pub const COMPONENT_SUITES: [&str; 30] = [
+pub const COMPONENT_SUITES: [&str; 31] = [
     "admission",
     "bad-disks",
     "archiver",
@@ -102,6 +104,7 @@ pub const COMPONENT_SUITES: [&str; 30] = [
     "recovery",
     "repairs",
     "restores",
+    "revisions",
     "routes",
     "scenes",
     "schedulers",
@@ -190,6 +193,7 @@ pub fn mutants() -> Vec<Mutant> {
         limits::MUTANTS,
         links::MUTANTS,
         restores::MUTANTS,
+        revisions::MUTANTS,
         scripts::MUTANTS,
         sentinel::MUTANTS,
     ]

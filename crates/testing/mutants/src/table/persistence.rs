@@ -294,6 +294,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         area: "persistence",
+        name: "new-log-forgets-the-engines-replicas",
+        breaks: "P10: a replica that was lost with the log votes like a new one if the engine is lost before its rebuild",
+        suite: "repairs",
+        check: "a damaged replica is quarantined",
+        file: "crates/cluster/store/src/repair/losses.rs",
+        original: "(log.replica, log.quarantined) = (`Some(of.replica)`, true);",
+        replacement: "Some(of.replica).filter(|_| of.epoch.version <= 1)",
+    },
+    Mutant {
+        area: "persistence",
         name: "new-engine-forgets-the-logs-replicas",
         breaks: "P10: a replica that was lost with the engine votes like a new one if the log is lost before its rebuild",
         suite: "repairs",
