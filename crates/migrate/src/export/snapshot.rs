@@ -1,5 +1,7 @@
 //! Reads the keys of an export from the backup records of a point-in-time snapshot.
 
+use quorate_model_redis::commands::dump::Value;
+
 use super::walk::Take;
 use crate::cluster::Shape;
 use crate::failure::Failure;
@@ -33,6 +35,19 @@ pub(super) fn read(
             for mut item in records.take(record)? {
                 match &mut item {
                     Item::Stream(part) => put_groups_last(part, &mut groups),
+                    // As in `timed_hash`, a separate last part makes even a small hash be written with commands.
+                    Item::Part(part)
+                        if matches!(part.value, Value::TimedHash(_)) && part.is_first && part.is_last =>
+                    {
+                        let value = std::mem::replace(&mut part.value, Value::TimedHash(Vec::new()));
+                        take(Item::Part(Part {
+                            key: part.key.clone(),
+                            value,
+                            is_last: false,
+                            ..*part
+                        }))?;
+                        part.is_first = false;
+                    }
                     Item::LeftOut(key) => {
                         return Err(Failure::new(format!("a snapshot cannot be exported: {key}")));
                     }

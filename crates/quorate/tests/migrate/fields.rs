@@ -113,8 +113,11 @@ fn redis_and_valkey_take_them_and_give_them_back() {
     for server in ["QUORATE_REDIS_8", "QUORATE_VALKEY"] {
         let redis = Redis::start_of(&std::env::var(server).unwrap(), &[]);
         let mut theirs = redis.client();
-        run(&cluster, &format!("export {}", redis.url()), 0);
-        assert!(described(&mut theirs) == wanted, "{server}");
+        for how in ["", " --snapshot"] {
+            redis.run(&["FLUSHALL"]);
+            run(&cluster, &format!("export {}{how}", redis.url()), 0);
+            assert!(described(&mut theirs) == wanted, "{server}{how}");
+        }
         copy(&mut theirs, &mut ours);
         if server == "QUORATE_REDIS_8" {
             copy(&mut ours, &mut theirs);
