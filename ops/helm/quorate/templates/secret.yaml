@@ -12,7 +12,8 @@ data:
   {{- toYaml .data | nindent 2 }}
 {{- else }}
   {{- $domain := printf "%s.svc" .Release.Namespace }}
-  {{- $hosts := list $name (printf "%s.%s" $name $domain) (printf "%s.%s.cluster.local" $name $domain) (printf "*.%s-nodes.%s" $name $domain) }}
+  {{- /* Nodes know each other's certificates by the first of these names. */}}
+  {{- $hosts := list "node.quorate" $name (printf "%s.%s" $name $domain) (printf "%s.%s.cluster.local" $name $domain) (printf "*.%s-nodes.%s" $name $domain) }}
   {{- $authority := genCA (printf "%s-ca" $name) 3650 }}
   {{- $node := genSignedCert $name nil $hosts 3650 $authority }}
   ca.crt: {{ $authority.Cert | b64enc }}
