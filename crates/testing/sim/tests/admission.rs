@@ -20,6 +20,7 @@ seeded_scenes! {
     a_backlog_of_bytes_stays_at_its_node
     a_backlog_of_bytes_at_the_leader_holds_up_nobody
     a_small_write_follows_the_large_one_that_waits_for_its_window
+    a_small_write_passes_a_narrow_window
     one_value_may_take_several_timeouts_to_send
     the_backlog_of_a_client_that_has_gone_runs
     blocked_clients_are_served_beside_a_backlog
@@ -371,6 +372,19 @@ fn a_small_write_follows_the_large_one_that_waits_for_its_window(seed: u64) -> P
     let lengths = scene.finish(&lengths)?;
     let is_in_order = lengths.iter().all(|length| length == "1");
     expect("the writes of a pipeline keep their order", is_in_order, lengths)?;
+    scene.end()
+}
+
+/// Regression test (seed 1798932869839498 of `overload`): the long values fill the window while they wait at the leader
+/// for the copies before them.
+fn a_small_write_passes_a_narrow_window(seed: u64) -> Played {
+    let mut setup = setup(seed);
+    setup.plan.store.forwarded_bytes_max = 20_000;
+    let mut scene = Scene::start(setup)?;
+    let mut round = repeated(&[COPY], 25);
+    round.push(format!("set {{s}}value {}", "v".repeat(15_000)));
+    let load = scene.send(1, [round.as_slice(); 4].concat());
+    scene.beside(&[load], 1, "set other 1")?;
     scene.end()
 }
 

@@ -15,6 +15,9 @@ use crate::pending::fair_queue::{Client, FairQueue};
 /// A write is small below this fraction of the window: 1 KiB at default settings.
 const SMALL_DIVISOR: usize = 1 << 15;
 
+/// A short key with a short value is small however small the window is.
+const SMALL_BYTES_MIN: usize = 64;
+
 /// A shard, and the store that is taken for its leader.
 pub(super) type Route = (StoreId, ShardId);
 
@@ -38,7 +41,7 @@ pub(super) struct ForwardWindows {
 /// The bytes that a write of this size takes of a window.
 #[inline]
 pub(super) fn counted_bytes(bytes: usize, bytes_max: usize) -> usize {
-    if bytes > bytes_max / SMALL_DIVISOR {
+    if bytes > (bytes_max / SMALL_DIVISOR).max(SMALL_BYTES_MIN) {
         bytes
     } else {
         0
