@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 const CHECKED: &[&str] = &["models/redis", "testing/sim", "cluster/store"];
 
 /// The store's folders and the files beside them. Each imports only those before it.
-const STORE_LAYERS: &str = "time api error error_replies counters shared records pending model io outage workers host \
+const STORE_LAYERS: &str = "time api error error_replies counters shared records pending model io service models outage workers host \
                             replica shards requests snapshots membership replay repair users control start store";
 
 /// The folders and files of the Redis model. Each imports only those before it.

@@ -194,16 +194,17 @@ mod tests {
             store: own,
             incarnation: Incarnation(1),
         };
+        let parts = vec![(engine, recovered, Box::new(Controller::default()) as _)];
         Store::open(
             identity,
             1,
             StoreOptions::default(),
-            engine,
-            recovered,
-            Box::new(Controller::default()),
+            (quorate_ordered_shard::MODELS, quorate_ordered_shard::SERVICES),
+            parts,
             Times::default(),
         )
         .unwrap()
+        .remove(0)
     }
 
     fn ask(args: &str) -> RespValue {

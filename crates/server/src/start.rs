@@ -57,7 +57,14 @@ impl Node {
         let (config, process) = (&self.config, random_u128()? as u64);
         let mut options = config.store_options(random_u128()? as u64);
         options.automatic_first_borders = Remembered::read(&config.data)?.automatic_first_borders;
-        let stores = Store::open_workers(identity, process, options, parts.collect(), clock::now())?;
+        let stores = Store::open(
+            identity,
+            process,
+            options,
+            (quorate_ordered_shard::MODELS, quorate_ordered_shard::SERVICES),
+            parts.collect(),
+            clock::now(),
+        )?;
 
         let polls = stores
             .iter()

@@ -12,6 +12,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use quorate_ordered_shard::offline;
 use quorate_proto::Op;
 use quorate_proto::ordered::{
     Change, CheckStatus, KeyRange, LockInfo, LockKind, OnePhase, OrderedAnswer, OrderedError, OrderedRead,
@@ -190,7 +191,7 @@ fn scan_locks(
         max_ts: u64::MAX,
         limit: 0,
     };
-    match replay.read(shard, &scan)? {
+    match offline::read(replay, shard, &scan)? {
         OrderedAnswer::Locks { locks, rest } => Ok((locks, rest)),
         _ => Err(Fault::Inconsistent(format!(
             "the locks of shard {shard} cannot be read"
@@ -236,7 +237,7 @@ impl Shards {
             rolls_back_missing: false,
             met_pessimistic_lock: false,
         });
-        Ok(match replay.dry_run(self.holder(key), &question)? {
+        Ok(match offline::dry_run(replay, self.holder(key), &question)? {
             OrderedAnswer::Status(TxnStatus::Committed(commit_ts)) => Standing::Committed(commit_ts),
             OrderedAnswer::Status(TxnStatus::RolledBack) => Standing::RolledBack,
             OrderedAnswer::Status(TxnStatus::Forgotten) => Standing::Collected,

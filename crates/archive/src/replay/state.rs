@@ -1,6 +1,7 @@
 //! The result of a replay, read as the parts of a backup.
 
 use bytes::Bytes;
+use quorate_ordered_shard::offline;
 use quorate_proto::ordered::{Found, KeyRange, OrderedAnswer, OrderedPiece, OrderedRead};
 use quorate_proto::{Moment, TIMESTAMP_COUNT_BITS};
 use quorate_request::{KeySpace, Span};
@@ -162,7 +163,7 @@ impl State {
         let shards = shards_of(&self.replay, space)?.into_iter();
         Ok(match space {
             KeySpace::Raw => Box::new(shards.flat_map(|shard| {
-                let pairs = self.replay.raw_pieces(shard.shard).map(|piece| Ok(piece?));
+                let pairs = offline::raw_pieces(&self.replay, shard.shard).map(|piece| Ok(piece?));
                 std::iter::once(Ok(OrderedPiece::RawShard(self.moment(shard)))).chain(pairs)
             })),
             KeySpace::Txn => {
@@ -188,7 +189,7 @@ impl State {
             at: self.read_ts.into(),
             scan: OrderedPiece::scan(range),
         };
-        let OrderedAnswer::Page(page) = self.replay.read(shard, &scan)? else {
+        let OrderedAnswer::Page(page) = offline::read(&self.replay, shard, &scan)? else {
             return Err(Fault::NoCut(
                 "garbage collection had removed versions of `txn` that it needs",
             ));

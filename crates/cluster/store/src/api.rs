@@ -31,28 +31,24 @@ impl RequestId {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Requester {
     ControllerClient,
-    Collector,
+    Models,
     InDoubt,
     Coordinator,
     FollowerReads,
     Users,
     CodeCache,
-    Timestamps,
-    OnePhase,
     CodeFetches,
 }
 
 impl Requester {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 8] = [
         Self::ControllerClient,
-        Self::Collector,
+        Self::Models,
         Self::InDoubt,
         Self::Coordinator,
         Self::FollowerReads,
         Self::Users,
         Self::CodeCache,
-        Self::Timestamps,
-        Self::OnePhase,
         Self::CodeFetches,
     ];
     const IDS_EACH: u64 = 1 << 28;
@@ -162,6 +158,20 @@ impl ClientRequest {
     pub(crate) fn client_number(&self) -> Option<u64> {
         (!self.id.is_own()).then(|| self.client.unwrap_or(self.stream))
     }
+}
+
+/// A request that a model's [`Leader`](crate::models::Leader) or [`Service`](crate::models::Service) makes
+/// of any shard, as a client would. It has no session, so a write must be harmless to repeat.
+#[derive(Clone, Debug)]
+pub struct OwnRequest {
+    /// The sender's number for it, which comes back with its outcome.
+    pub number: u64,
+    /// The shard that it is for.
+    pub target: Target,
+    /// The read or write.
+    pub body: ForwardBody,
+    /// After this time it has an outcome in any case.
+    pub timeout_ms: u32,
 }
 
 /// The fast path, which a driver may try before it makes a [`ClientRequest`] without a session for a key of `slot`. The

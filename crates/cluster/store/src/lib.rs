@@ -3,7 +3,7 @@
 //! The key space is divided into shards, each replicated by its own Raft group. A [`Store`] holds this node's replicas.
 //! It routes clients' requests to the leaders, replicates and applies writes, serves linearizable reads, and carries
 //! out splits, membership changes, snapshots and repairs. The controller, which places the shards, is itself the state
-//! machine of shard 0.
+//! machine of shard 0. To add a data model, see [`models`].
 //!
 //! A *driver* (a reactor thread of the server, or the simulator) passes the store [`Input`]s with the current time,
 //! performs the [`Effects`], and reports when they are done. Nothing here reads a clock, opens a socket or starts a
@@ -30,7 +30,7 @@
 //! | `replica` | one shard's replica: its log, its applied state, its pending writes and reads (rules R) |
 //! | `host` | what all parts above share: the engine, the effects, health (rules H), steps that wait for the disk |
 //! | `workers` | several `Store`s on threads of their own, which are one store to the cluster (rules K) |
-//! | `model` | what requests and entries mean: the controller's commands, and Redis's |
+//! | `model` | what requests and entries mean: the traits for data models, the controller's commands, and Redis's |
 //! | `pending` | requests under way |
 //! | `records` | the store's own rows in the engine |
 //!
@@ -45,6 +45,7 @@ mod host;
 mod io;
 mod membership;
 mod model;
+pub mod models;
 mod outage;
 mod pending;
 mod records;
@@ -52,6 +53,7 @@ mod repair;
 pub mod replay;
 mod replica;
 mod requests;
+mod service;
 mod shards;
 mod shared;
 mod snapshots;

@@ -10,18 +10,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_model_common::{Space, sessions};
-use quorate_proto::ordered::{OrderedAnswer, OrderedPiece, OrderedRead, OrderedWrite};
 use quorate_proto::{Base, BatchId, Command, Op, Prepare, decode_pairs, encode_pair};
 use quorate_raft::{Entry, Index, Payload, ReplicaId};
-use quorate_storage::engine::{Engine, WriteBatch};
+use quorate_storage::engine::{Engine, View, WriteBatch};
 use quorate_storage::{ShardId, StoreId};
 
 use crate::error::StoreError;
 use crate::host::spaces::SpaceList;
 use crate::membership::split;
 use crate::model::coordinator::decisions;
+use crate::model::data_model::ShardData;
 use crate::model::row_copy::RowCopy;
-use crate::model::{self, garbage, merge, offline, prepared, unsplittables};
+use crate::model::{self, Models, garbage, merge, offline, prepared, unsplittables};
 use crate::records::descriptor::{Applied, Descriptor, damaged};
 use crate::replica::detached::Detached;
 use crate::replica::execute::data_of;
@@ -32,6 +32,7 @@ use crate::workers::undeleted::Undeleted;
 /// Shards that are being replayed into one engine. Methods that name a shard panic unless it is among
 /// [`Replay::shards`]; those that return a result fail if the engine does, or if rows or entries are malformed.
 pub struct Replay {
+    models: Models,
     engine: Box<dyn Engine>,
     spaces: SpaceList,
     shards: BTreeMap<ShardId, Detached>,
@@ -48,8 +49,9 @@ pub struct Replay {
 impl Replay {
     /// `engine` must be empty.
     #[must_use]
-    pub fn new(engine: Box<dyn Engine>) -> Self {
+    pub fn new(models: Models, engine: Box<dyn Engine>) -> Self {
         Self {
+            models,
             engine,
             spaces: SpaceList::new(Shared::new(1), Undeleted::default()),
             shards: BTreeMap::new(),
@@ -69,7 +71,10 @@ impl Replay {
         let (base, space) = self.loading.remove(&shard).ok_or_else(|| damaged("base"))?;
         let rows = decode_pairs(pairs).map(|pair| {
             let (key, value) = pair.ok()?;
-            Some((model::import_key(space, &key)?.into(), Some(value)))
+            Some((
+                model::import_key(self.models, &base.span, space, &key)?.into(),
+                Some(value),
+            ))
         });
         let changes = rows.collect::<Option<_>>().ok_or_else(|| damaged("base"))?;
         self.engine.write(WriteBatch { changes })?;
@@ -123,11 +128,11 @@ impl Replay {
             }
             let data = match &next.payload {
                 Payload::ConfChange(change) => {
-                    state.change_members(next, change)?;
+                    state.change_members(self.models, next, change)?;
                     continue;
                 }
                 Payload::Normal(_) if data_of(next).is_some() => {
-                    let batch = state.execute(&*self.engine, self.spaces.fresh(), rest)?;
+                    let batch = state.execute(self.models, &*self.engine, self.spaces.fresh(), rest)?;
                     self.engine.write(batch)?;
                     continue;
                 }
@@ -143,7 +148,8 @@ impl Replay {
                 stamp_ms: state.applied.stamp_ms.max(command.stamp_ms),
             };
             let (parent, table) = ((state.descriptor.clone(), state.sessions), self.spaces.take());
-            if let Ok(halves) = split::execute(&*self.engine, parent, split, StoreId(0), table)? {
+            if let Ok(halves) = split::execute(self.models, &*self.engine, parent, split, StoreId(0), table)?
+            {
                 let child = state.split_off(&halves);
                 self.engine.write_prepared(halves.rows, WriteBatch::default())?;
                 self.shards.entry(split.child).or_insert(child);
@@ -164,12 +170,13 @@ impl Replay {
         let (of_left, of_right) = (of_left.clone(), of_right.clone());
         let mut space = of_left.space;
         if of_left.space != of_right.space {
-            let (copied, kept) = match merge::smaller(&*self.engine, (&of_left, &of_right), u64::MAX)? {
-                Some(smaller) if smaller.shard == left => (&of_left, &of_right),
-                _ => (&of_right, &of_left),
-            };
+            let (copied, kept) =
+                match merge::smaller(self.models, &*self.engine, (&of_left, &of_right), u64::MAX)? {
+                    Some(smaller) if smaller.shard == left => (&of_left, &of_right),
+                    _ => (&of_right, &of_left),
+                };
             space = kept.space;
-            let mut copy = RowCopy::new(copied, space);
+            let mut copy = RowCopy::new(self.models, copied, space);
             // F4: the space may still have flushed rows of the copied span.
             let removals = garbage::removals(&*self.engine, copy.written())?;
             self.engine.write(removals)?;
@@ -178,7 +185,13 @@ impl Replay {
                 self.engine.write(rows)?;
             }
         }
-        let united = unite(&*self.engine, (&of_left, &of_right), space, StoreId(0))?;
+        let united = unite(
+            self.models,
+            &*self.engine,
+            (&of_left, &of_right),
+            space,
+            StoreId(0),
+        )?;
         self.engine.write_prepared(united.rows, WriteBatch::default())?;
         for shard in [left, right] {
             self.ended.extend(
@@ -259,7 +272,7 @@ impl Replay {
         let state = &self.shards[&shard];
         Ok(Some((
             state.applied,
-            model::digest(&*self.engine, &state.descriptor)?,
+            model::digest(self.models, &*self.engine, &state.descriptor)?,
         )))
     }
 
@@ -268,7 +281,14 @@ impl Replay {
         let of = &self.shards[&shard].descriptor;
         let (mut chunk, mut after) = (Vec::new(), None);
         loop {
-            let rows = model::export(&*self.engine, of.spaces(), &of.span, after.as_deref(), 1 << 20)?;
+            let rows = model::export(
+                self.models,
+                &*self.engine,
+                of.spaces(),
+                &of.span,
+                after.as_deref(),
+                1 << 20,
+            )?;
             rows.pairs
                 .iter()
                 .for_each(|(key, value)| encode_pair(&mut chunk, key, value));
@@ -305,26 +325,16 @@ impl Replay {
         )?)
     }
 
-    /// The pairs of a shard of `raw`, as a backup has them.
-    pub fn raw_pieces(&self, shard: ShardId) -> impl Iterator<Item = Result<OrderedPiece, StoreError>> {
-        offline::raw_pieces(&*self.engine, &self.shards[&shard].descriptor).map(|piece| Ok(piece?))
-    }
-
-    /// Answers a read of ordered keys.
-    pub fn read(&self, shard: ShardId, read: &OrderedRead) -> Result<OrderedAnswer, StoreError> {
-        Ok(offline::read_ordered(
+    /// The engine, and where it has the rows of an ordered shard, so that the shard's model can read them.
+    #[must_use]
+    pub fn rows(&self, shard: ShardId) -> (&dyn View, ShardData<'_>) {
+        let of = &self.shards[&shard].descriptor;
+        (
             &*self.engine,
-            &self.shards[&shard].descriptor,
-            read,
-        )?)
-    }
-
-    /// The answer that a write of ordered keys would get. Nothing is changed.
-    pub fn dry_run(&self, shard: ShardId, write: &OrderedWrite) -> Result<OrderedAnswer, StoreError> {
-        Ok(offline::dry_run(
-            &*self.engine,
-            &self.shards[&shard].descriptor,
-            write,
-        )?)
+            ShardData {
+                space: of.space,
+                span: &of.span,
+            },
+        )
     }
 }

@@ -49,6 +49,9 @@ pub struct Exported {
 pub const KEY_BYTES_MAX: usize = quorate_proto::limits::DEFAULT.key;
 const _: () = assert!(KEY_BYTES_MAX + 24 <= quorate_storage::engine::KEY_BYTES_MAX);
 
+/// First byte of every row of an ordered key space, whichever model it has.
+pub const ORDERED: u8 = b'o';
+
 /// First byte of a session's row, and of the totals.
 pub const SESSION: u8 = b's';
 

@@ -17,6 +17,24 @@ pub struct BackupCursor {
 }
 
 impl BackupCursor {
+    /// The cursor as bytes, which are never stored.
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        [&[self.column as u8], &self.key[..]].concat().into()
+    }
+
+    /// The inverse of [`BackupCursor::encode`]. No bytes are the start of a shard.
+    #[must_use]
+    pub fn decode(bytes: &Bytes) -> Self {
+        let column = Column::ALL
+            .into_iter()
+            .find(|column| bytes.first() == Some(&(*column as u8)));
+        column.map_or_else(Self::default, |column| Self {
+            column,
+            key: bytes.slice(1..),
+        })
+    }
+
     /// Reads the piece that begins here, which may be empty. Also returns the next cursor, or `None` at the end.
     ///
     /// # Errors

@@ -112,6 +112,7 @@ pub fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, EngineError
         | Op::ForgetSessions { .. }
         | Op::ForgetSessionsAt(_)
         | Op::Ordered(_)
+        | Op::Opaque(_)
         | Op::Prepare(_)
         | Op::Finish(_)
         | Op::CrossShard(_)

@@ -112,7 +112,7 @@ pub fn query_counting(
         // The store answers these from a view that it keeps open.
         Query::Rest(_) | Query::Backup(_) | Query::Archive(_) => Ok(Read::Answer(Answer::Nil)),
         // These belong to the ordered data model.
-        Query::Ordered(_) | Query::RawBackup { .. } => Ok(Read::Answer(Answer::Nil)),
+        Query::Ordered(_) | Query::Opaque(_) | Query::RawBackup { .. } => Ok(Read::Answer(Answer::Nil)),
         // The leader answers these from what it keeps in memory.
         Query::Wait(_)
         | Query::LockSlots(_)

@@ -132,6 +132,7 @@ pub fn keys_of_query(query: &Query) -> &[Bytes] {
         | Query::Rest(_)
         | Query::Backup(_)
         | Query::Ordered(_)
+        | Query::Opaque(_)
         | Query::RawBackup { .. }
         | Query::Archive(_)
         | Query::Control(_)

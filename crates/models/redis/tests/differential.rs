@@ -185,6 +185,7 @@ impl Model {
             | Op::ForgetSessions { .. }
             | Op::ForgetSessionsAt(_)
             | Op::Ordered(_)
+            | Op::Opaque(_)
             | Op::Prepare(_)
             | Op::Finish(_)
             | Op::CrossShard(_)

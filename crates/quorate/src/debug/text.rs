@@ -433,6 +433,12 @@ fn op(of: &Op) -> String {
         Op::MoveDatabase { database, .. } => {
             format!("(database {database} is copied for a shard of its own)")
         }
+        Op::Opaque(call) => format!(
+            "call of kind {} at {}, {} bytes",
+            call.kind,
+            call.at,
+            call.data.len()
+        ),
         Op::Ordered(write) => format!(
             "(ordered keys: {}, {} keys, {} bytes)",
             write.name(),

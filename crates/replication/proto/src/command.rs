@@ -47,7 +47,7 @@ impl Command {
 }
 
 /// The newest version of a command's bytes that this build reads.
-pub const COMMAND_VERSION: u8 = WITH_DROPPED_ANSWERS;
+pub const COMMAND_VERSION: u8 = WITH_OPAQUE_CALLS;
 
 /// The versions of an entry's encoding. An entry has the cluster version that introduced its operation, and that also
 /// decides how it is applied. Version 1 lacks the wall clock.
@@ -69,6 +69,7 @@ const WITH_ARCHIVES: u8 = 15;
 const WITH_MERGES: u8 = 16;
 const WITH_ARCHIVE_TRACKING: u8 = 17;
 const WITH_DROPPED_ANSWERS: u8 = 18;
+const WITH_OPAQUE_CALLS: u8 = 19;
 
 /// Set in the flags byte when a session follows the time.
 pub(crate) const FLAG_SESSION: u8 = 1;
@@ -189,6 +190,7 @@ pub fn feature_of(source: &[u8]) -> Option<Feature> {
         Some(&WITH_MERGES) => Some(Feature::Merges),
         Some(&WITH_ARCHIVE_TRACKING) => Some(Feature::ArchiveTracking),
         Some(&WITH_DROPPED_ANSWERS) => Some(Feature::DroppedAnswers),
+        Some(&WITH_OPAQUE_CALLS) => Some(Feature::OpaqueCalls),
         _ => None,
     }
 }
@@ -259,6 +261,7 @@ fn op_len_hint(op: &Op) -> usize {
         Op::CrossShard(request) => request.work.bytes(),
         Op::Load { records, .. } => records.len(),
         Op::Ordered(write) => write.bytes(),
+        Op::Opaque(call) => call.at.key().map_or(0, Bytes::len) + call.data.len(),
         Op::Ran(ran) => changes_len(&ran.changes, &ran.publications) + ran.reply.as_bytes().len(),
         Op::Run(run) => arguments_len(run),
         Op::RunIn(run_in) => arguments_len(&run_in.run),

@@ -156,6 +156,8 @@ pub enum Feature {
     /// JSON paths, JSON.MSET, restored floats, sums of scores and random picks give the results of Redis 8.8, and
     /// scripts reach all databases on every layout.
     Redis88Results,
+    /// Requests whose bytes only their data model understands.
+    OpaqueCalls,
 }
 
 impl Feature {
@@ -228,7 +230,7 @@ impl Feature {
             Feature::Admission | Feature::LongElements | Feature::DroppedAnswers | Feature::ReadOnlyForms => {
                 18
             }
-            Feature::Redis88Results => 19,
+            Feature::Redis88Results | Feature::OpaqueCalls => 19,
         }
     }
 }

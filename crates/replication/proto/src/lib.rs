@@ -9,6 +9,7 @@
 //! | [`PeerMessage`] | everything that one store sends to another |
 //! | [`ControlCommand`], [`ControlQuery`] | writes and reads of the controller (shard 0), the counterpart of TiKV's PD |
 //! | [`ordered`] | requests on the ordered key spaces, modelled on TiKV's raw and transactional APIs |
+//! | [`Call`] | what a store knows of a request for the model of an ordered key space |
 //! | [`Feature`] | from which cluster version on a format may be written |
 //! | [`limits`] | how long keys, values, replies, entries and messages may be |
 //!
@@ -23,6 +24,7 @@ mod answer;
 mod archive;
 mod archive_tracking;
 mod backup;
+mod call;
 mod clients;
 mod coalesced_heartbeat;
 mod codec;
@@ -76,6 +78,7 @@ pub use archive::{
 };
 pub use archive_tracking::{ArchiveReport, TrackedArchive, TrackedArchives};
 pub use backup::{BACKUP_MAGIC, BackupQuery, BackupStep, Content, Field, Moment, PAGE_ROWS_MAX, Record};
+pub use call::{Call, OpaqueCall};
 pub use clients::{
     ClientCondition, ClientFilter, ClientsMessage, ClientsQuery, HotKey, SAMPLED_ONE_IN, Seen, SlowCommand,
     Subject,

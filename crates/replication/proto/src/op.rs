@@ -166,6 +166,8 @@ wire! {
         Control(Box<ControlCommand>) = 32,
         /// A write on ordered keys.
         Ordered(Box<OrderedWrite>) = 48,
+        /// A write of another model of an ordered key space.
+        Opaque(Box<crate::OpaqueCall>) = 50,
         /// Like [`Op::ForgetSessions`], for the ordered shard that has this address. Answers the key at which to
         /// continue, or Nil after the last shard.
         ForgetSessionsAt(Address) = 49,
@@ -406,6 +408,7 @@ impl Op {
             Op::DropAnswers(_) => Some(Feature::DroppedAnswers),
             Op::MoveDatabase { .. } => Some(Feature::MovableDatabases),
             Op::Ordered(write) => Some(write.feature()),
+            Op::Opaque(_) => Some(Feature::OpaqueCalls),
             Op::Run(_) | Op::SweepElements { .. } => Some(Feature::DataTypes),
             Op::RunIn(_) | Op::FlushDatabases | Op::SweepDatabases { .. } => Some(Feature::Databases),
             Op::Load { records, .. } => Some(crate::Record::feature_of_all(records)),
@@ -463,6 +466,7 @@ impl Op {
             | Op::DropAnswers(_)
             | Op::Control(_)
             | Op::Ordered(_)
+            | Op::Opaque(_)
             | Op::Run(_)
             | Op::RunIn(_)
             | Op::FlushDatabases

@@ -77,7 +77,10 @@ wire! {
         LockWait(Box<LockWait>) = 57,
         /// A read of ordered keys.
         Ordered(Box<OrderedRead>) = 48,
-        /// A step of a backup of raw keys. A page is an [`OrderedPiece`](crate::ordered::OrderedPiece).
+        /// A read of another model of an ordered key space.
+        Opaque(Box<crate::OpaqueCall>) = 50,
+        /// A step of a backup of an ordered shard. Its model encodes the pages: those of raw keys are
+        /// [`OrderedPiece`](crate::ordered::OrderedPiece)s.
         RawBackup {
             /// The first key that is read. The query is routed by it.
             start: Address,
@@ -210,6 +213,7 @@ impl Query {
     pub fn feature(&self) -> Option<Feature> {
         match self {
             Query::Ordered(read) => Some(read.feature()),
+            Query::Opaque(_) => Some(Feature::OpaqueCalls),
             Query::LockWait(_) => Some(Feature::TikvTransactions),
             Query::Oracle(_) => Some(Feature::TimestampOffers),
             Query::RawBackup { .. } => Some(Feature::OrderedKeys),

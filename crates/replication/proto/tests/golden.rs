@@ -522,6 +522,24 @@ fn tikv_transactions() {
 }
 
 #[test]
+fn opaque_calls() {
+    let call = Box::new(OpaqueCall {
+        at: quorate_request::Address::from_key(quorate_request::KeySpace::Raw, b"key"),
+        kind: 7,
+        frees_space: true,
+        is_urgent: false,
+        data: "arguments".into(),
+    });
+    let bodies = [
+        ForwardBody::Write(Op::Opaque(call.clone())),
+        ForwardBody::Read(Query::Opaque(call)),
+    ];
+    let mut g = Gen::new(54);
+    let cases = peer_cases(bodies.into_iter().map(|body| ("call".into(), g.request(body))));
+    check("opaque_calls.hex", &cases, decode_peer);
+}
+
+#[test]
 fn coordinator() {
     let mut g = Gen::new(22);
     let cases = peer_cases(

@@ -51,7 +51,14 @@ fn two_workers() -> [Store; 2] {
         let machine: Box<dyn StateMachine> = Box::new(Controller::default());
         (engine.clone(), recovered, machine)
     });
-    let workers = Store::open_workers(identity, 1, StoreOptions::default(), parts.collect(), TIMES);
+    let workers = Store::open(
+        identity,
+        1,
+        StoreOptions::default(),
+        (quorate_ordered_shard::MODELS, quorate_ordered_shard::SERVICES),
+        parts.collect(),
+        TIMES,
+    );
     workers.unwrap().try_into().ok().unwrap()
 }
 

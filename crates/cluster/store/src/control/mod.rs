@@ -10,8 +10,6 @@
 //! | `heartbeats`, `sent` | sends store heartbeats, and answers them on the controller's leader |
 //! | `orders` | issues the schedulers' orders, and carries them out on a shard's leader |
 //! | `survey` | measures the sizes of shards |
-//! | `collector` | drives MVCC garbage collection, on the controller's leader |
-//! | `timestamps` | fetches transaction timestamps for this worker's clients |
 //! | `key_spaces` | requests the creation of on-demand key spaces |
 //! | `switching` | raises the cluster version after a rolling upgrade, or holds it |
 //! | `atomic` | distributes the setting that makes multi-slot writes atomic |
@@ -19,7 +17,6 @@
 
 mod atomic;
 pub(crate) mod client;
-pub(crate) mod collector;
 mod copies;
 pub(crate) mod heartbeats;
 mod key_spaces;
@@ -28,7 +25,6 @@ pub(crate) mod sent;
 mod state;
 pub(crate) mod survey;
 mod switching;
-pub(crate) mod timestamps;
 
 pub(crate) use state::Control;
 pub use switching::UpgradeObstacles;

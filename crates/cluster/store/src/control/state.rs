@@ -7,7 +7,6 @@ use quorate_storage::engine::{EngineError, Pair, View};
 use quorate_storage::{ShardId, StoreId};
 
 use super::client::ControllerClient;
-use super::collector::Collector;
 use super::key_spaces::WantedKeySpaces;
 use super::sent::{Heartbeats, LedShards};
 use crate::model::rsm::{CONTROLLER, Leadership, StateMachine, rows};
@@ -19,7 +18,6 @@ pub(crate) struct Control {
     pub(super) machine: Box<dyn StateMachine>,
     pub(crate) client: ControllerClient,
     pub(crate) key_spaces: WantedKeySpaces,
-    pub(crate) collector: Collector,
     pub(super) heartbeats: Heartbeats,
     pub(super) led: LedShards,
     /// The latest report of each other worker, with the tick in which it arrived.
@@ -39,7 +37,6 @@ impl Control {
             machine,
             client: ControllerClient::default(),
             key_spaces: WantedKeySpaces::default(),
-            collector: Collector::default(),
             heartbeats: Heartbeats::default(),
             led: LedShards::default(),
             reports: BTreeMap::new(),

@@ -64,8 +64,8 @@ impl Survey {
         let Some(at) = shards.find(measuring.shard).filter(|at| is_same(&shards[*at])) else {
             return Ok(());
         };
-        let descriptor = shards[at].descriptor().clone();
-        let work = move |rows: &Rows<'_>| Measurement::take(rows, &descriptor);
+        let (models, descriptor) = (host.models, shards[at].descriptor().clone());
+        let work = move |rows: &Rows<'_>| Measurement::take(models, rows, &descriptor);
         let Some(found) = measuring.search.run(host, work)? else {
             self.measuring = Some(measuring);
             return Ok(());

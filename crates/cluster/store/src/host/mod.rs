@@ -56,6 +56,7 @@ use crate::api::{ClientOutcome, RequestId};
 use crate::counters::Counters;
 use crate::error::StoreError;
 use crate::io::{Effects, StoreOptions};
+use crate::model::Models;
 use crate::model::garbage::{self, Garbage};
 use crate::model::rsm::CONTROLLER;
 use crate::pending::cost::Costs;
@@ -79,6 +80,7 @@ pub(crate) struct Host {
     pub(crate) read_budget: ReadBudget,
     pub(crate) actions: PendingActions,
     pub(crate) options: StoreOptions,
+    pub(crate) models: Models,
     pub(crate) engine: Box<dyn Engine>,
     pub(crate) peers: PeerTable,
     pub(crate) round_trips: RoundTrips,
@@ -100,6 +102,7 @@ impl Host {
         process: Process,
         team: Team,
         options: StoreOptions,
+        models: Models,
         engine: Box<dyn Engine>,
     ) -> Result<Self, StoreError> {
         Ok(Self {
@@ -110,6 +113,7 @@ impl Host {
             process,
             team,
             options,
+            models,
             engine,
             actions: PendingActions::default(),
             peers: PeerTable::default(),
@@ -313,7 +317,7 @@ impl Host {
 
     /// Removes the data of these spaces once `batch` is durable, after which nothing refers to them.
     pub(crate) fn drop_spaces(&mut self, batch: BatchSeq, shard: ShardId, spaces: Spaces, span: &Span) {
-        self.drop_data(batch, shard, garbage::all_of(spaces, span));
+        self.drop_data(batch, shard, garbage::all_of(self.models, spaces, span));
     }
 
     pub(crate) fn drop_data(&mut self, batch: BatchSeq, shard: ShardId, garbage: Vec<Garbage>) {

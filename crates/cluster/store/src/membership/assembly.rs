@@ -82,9 +82,9 @@ impl Assembly {
             && let Some(space) = self.common_space(host)?
         {
             let (left, right) = (self.parts[0].descriptor.clone(), self.parts[1].descriptor.clone());
-            let here = host.id();
+            let (models, here) = (host.models, host.id());
             self.uniting = host.begin_search(JobKind::Apply, Wake::Merges, move |rows| {
-                unite(rows, (&left, &right), space, here)
+                unite(models, rows, (&left, &right), space, here)
             });
         }
         Ok(None)
@@ -100,7 +100,7 @@ impl Assembly {
         let mut found = (spaces[0] == spaces[1]).then_some(spaces[0]);
         for (part, other) in [&mut *left, &mut *right].into_iter().zip(spaces) {
             match part.copied_to.take_if(|to| *to != other || found.is_some()) {
-                Some(to) => drop_copy(host, &RowCopy::new(&part.descriptor, to))?,
+                Some(to) => drop_copy(host, &RowCopy::new(host.models, &part.descriptor, to))?,
                 None => found = found.or(part.copied_to),
             }
         }
@@ -116,7 +116,7 @@ impl Assembly {
             kept.descriptor.is_shared = true;
             let (key, value) = kept.descriptor.record();
             host.write(vec![(key, Some(value))])?;
-            self.copy = Some(Copy::new(&copied.descriptor, kept.descriptor.space));
+            self.copy = Some(Copy::new(host.models, &copied.descriptor, kept.descriptor.space));
         }
         if let Some(copy) = &mut self.copy {
             copy.advance(host)?;
@@ -130,11 +130,12 @@ impl Assembly {
         }
         if !self.choosing.is_under_way() {
             let (left, right) = (left.descriptor.clone(), right.descriptor.clone());
+            let models = host.models;
             self.choosing = host.begin_search(JobKind::Apply, Wake::Merges, move |rows| {
                 let large = left
                     .frozen()
                     .map_or(right.shard, |frozen| frozen.merge.copied().0.shard);
-                Ok(smaller(rows, (&left, &right), MERGE_BYTES_MAX)?.map_or(large, |of| of.shard))
+                Ok(smaller(models, rows, (&left, &right), MERGE_BYTES_MAX)?.map_or(large, |of| of.shard))
             });
         }
         Ok(None)
@@ -184,8 +185,12 @@ fn write(
             .flat_map(|part| {
                 let copied = part
                     .copied_to
-                    .map(|to| RowCopy::new(&part.descriptor, to).written());
-                [of_replica(&part.descriptor), copied.unwrap_or_default()].concat()
+                    .map(|to| RowCopy::new(host.models, &part.descriptor, to).written());
+                [
+                    of_replica(host.models, &part.descriptor),
+                    copied.unwrap_or_default(),
+                ]
+                .concat()
             })
             .collect();
         host.write(changes)?

@@ -18,6 +18,7 @@ use quorate_storage::ShardId;
 use quorate_storage::engine::{BatchSeq, EngineError, PreparedBatch, WriteBatch};
 
 use crate::host::Host;
+use crate::model::Models;
 use crate::model::row_copy::RowCopy;
 use crate::pending::jobs::{JobKind, Wake};
 use crate::pending::search::{Search, Searcher};
@@ -50,10 +51,10 @@ pub(crate) struct Copy {
 }
 
 impl Copy {
-    pub(crate) fn new(of: &Descriptor, to: Space) -> Self {
+    pub(crate) fn new(models: Models, of: &Descriptor, to: Space) -> Self {
         Self {
             shard: of.shard,
-            rows: RowCopy::new(of, to),
+            rows: RowCopy::new(models, of, to),
             cleared: None,
             changed: BTreeSet::new(),
             job: Search::default(),
@@ -165,7 +166,7 @@ impl Copies {
             Some((copy, _)) if copy.rows.is_of(of) && copy.target() == to => copy,
             outdated => {
                 outdated.map_or(Ok(()), |(copy, _)| copy.abandon(host))?;
-                Copy::new(of, to)
+                Copy::new(host.models, of, to)
             }
         };
         // Waiting for another copy could deadlock, since other stores may have begun the two in the other order.

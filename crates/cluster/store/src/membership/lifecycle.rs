@@ -171,8 +171,8 @@ fn create(
             .after_batch(batch, shard, Next::WriteFirstRecords(own));
         Stage::Creating { batch }
     };
-    let mut replica =
-        Replica::new(raft, descriptor, applied, SessionTotals::default()).starting_in(stage, None, None);
+    let mut replica = Replica::new(host.models, raft, descriptor, applied, SessionTotals::default())
+        .starting_in(stage, None, None);
     replica.note_addresses([leader]);
     shards.push(replica);
     shards.refresh();
@@ -224,7 +224,7 @@ pub(crate) fn remove(
     changes.push((key, Some(value)));
     shards.add_tombstone(tombstone);
     let batch = host.write(changes)?;
-    let garbage = of_replica(&of);
+    let garbage = of_replica(host.models, &of);
     host.spaces.undeleted.add(&garbage);
     let next = Next::Erase(newest, garbage);
     host.durability.after_batch(batch, shard, next);

@@ -31,6 +31,7 @@ use quorate_storage::{ShardId, StoreId};
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::pending_actions::Purpose;
+use crate::model::Models;
 use crate::model::merge::{are_neighbors, is_migrated, smaller};
 use crate::pending::jobs::{JobKind, Wake};
 use crate::pending::search::Searcher;
@@ -77,8 +78,9 @@ pub(crate) fn request_merge(
     } else {
         MERGE_BYTES_MAX
     };
+    let models = host.models;
     let search = host.begin_search(JobKind::Background, Wake::Nobody, move |rows| {
-        let checked = check(rows, &left, (right, is_automatic), small_bytes)?;
+        let checked = check(models, rows, &left, (right, is_automatic), small_bytes)?;
         Ok(
             checked.and_then(|checked| match checked.are_large && !may_be_large {
                 true => Err(CommandError::TooLargeToMerge),
@@ -121,6 +123,7 @@ pub(crate) fn can_freeze(host: &Host, replica: &Replica) -> Result<(), CommandEr
 
 /// Checks whether this store's replicas of two shards can be merged.
 fn check(
+    models: Models,
     view: &dyn View,
     left: &Descriptor,
     (right, is_automatic): (ShardId, bool),
@@ -144,7 +147,7 @@ fn check(
         CommandError::NotReady
     } else {
         return Ok(Ok(Checked {
-            are_large: smaller(view, (left, &right), small_bytes)?.is_none(),
+            are_large: smaller(models, view, (left, &right), small_bytes)?.is_none(),
             right: side_of(&right),
         }));
     }))
@@ -274,12 +277,34 @@ fn end_plan(host: &mut Host, plan: MergePlan, outcome: Outcome) {
 
 #[cfg(test)]
 mod tests {
-    use quorate_model_common::Space;
+    use bytes::Bytes;
+    use quorate_model_common::{Space, Txn};
+    use quorate_proto::Call;
     use quorate_request::{KeySpace, Span};
     use quorate_storage::engine::{Engine as _, ModelDisk, ModelEngine, WriteBatch};
 
     use super::*;
+    use crate::model::data_model::{DataModel, KeyRanges, ReadAnswer, ShardData};
     use crate::model::garbage::{Garbage, data_in};
+
+    /// Has a row for each key. The check only measures shards.
+    struct Plain;
+
+    const MODELS: Models = Models(|_| &Plain);
+
+    #[rustfmt::skip]
+    impl DataModel for Plain {
+        fn ranges(&self, shard: ShardData<'_>) -> KeyRanges {
+            let row = |key: &[u8]| [&shard.prefix(), key].concat();
+            vec![(row(shard.span.start_key()), row(shard.span.end_key()))]
+        }
+        fn apply(&self, _: &mut Txn<'_>, _: ShardData<'_>, _: u64, _: Call<'_>) -> Result<Answer, EngineError> { unreachable!() }
+        fn read(&self, _: &dyn View, _: ShardData<'_>, _: Call<'_>) -> Result<ReadAnswer, EngineError> { unreachable!() }
+        fn key_of_row(&self, _: &[u8]) -> Option<Vec<u8>> { unreachable!() }
+        fn split(&self, _: &mut Txn<'_>, _: ShardData<'_>, _: ShardData<'_>) -> Result<(), EngineError> { unreachable!() }
+        fn merge(&self, _: &mut Txn<'_>, _: ShardData<'_>, _: ShardData<'_>) -> Result<(), EngineError> { unreachable!() }
+        fn backup_page(&self, _: &dyn View, _: ShardData<'_>, _: &Bytes) -> Result<(Bytes, Option<Bytes>), EngineError> { unreachable!() }
+    }
 
     /// Checks the merge of two shards of raw keys, each of which has one value of the given size.
     fn check_sizes(left_bytes: u64, right_bytes: u64) -> Result<bool, CommandError> {
@@ -287,12 +312,13 @@ mod tests {
         let mut create = |id: u64, span: Span, bytes: u64| {
             let members = vec![(ReplicaId(1), StoreId(1))];
             let of = Descriptor::initial((ShardId(id), ReplicaId(1)), span, members, Space(1));
-            let first_row = data_in(of.spaces(), &of.span)
-                .into_iter()
-                .find_map(|range| match range {
-                    Garbage::Keys(_, (start, end)) if start < end => Some(start),
-                    _ => None,
-                });
+            let first_row =
+                data_in(MODELS, of.spaces(), &of.span)
+                    .into_iter()
+                    .find_map(|range| match range {
+                        Garbage::Keys(_, (start, end)) if start < end => Some(start),
+                        _ => None,
+                    });
             let (key, value) = of.record();
             let changes = vec![
                 (key, Some(value)),
@@ -303,7 +329,7 @@ mod tests {
         };
         let left = create(1, Span::from_keys(KeySpace::Raw, b"a", b"m"), left_bytes);
         let right = create(2, Span::from_keys(KeySpace::Raw, b"m", b"z"), right_bytes);
-        let checked = check(&engine, &left, (right.shard, false), MERGE_BYTES_MAX).unwrap();
+        let checked = check(MODELS, &engine, &left, (right.shard, false), MERGE_BYTES_MAX).unwrap();
         checked.map(|checked| checked.are_large)
     }
 

@@ -38,7 +38,7 @@ use quorate_storage::{ShardId, StoreId};
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::durability::Next;
-use crate::model::{prepared, unsplittables};
+use crate::model::{Models, prepared, unsplittables};
 use crate::pending::jobs::{JobKind, Wake};
 use crate::records::descriptor::{Applied, Descriptor, FIRST};
 use crate::replica::Replica;
@@ -101,8 +101,9 @@ pub(crate) fn begin_split(host: &mut Host, replica: &mut Replica) -> Result<(), 
     };
     let (parent, sessions, stamp_ms) = (replica.descriptor().clone(), replica.sessions(), command.stamp_ms);
     let (view, here, table) = (host.engine.snapshot(), host.id(), host.spaces.take());
+    let models = host.models;
     let work = move || -> Result<JobOutput, StoreError> {
-        let halves = execute(&*view, (parent, sessions), &split, here, table)?;
+        let halves = execute(models, &*view, (parent, sessions), &split, here, table)?;
         Ok(JobOutput::Split(Box::new(PreparedSplit { stamp_ms, halves })))
     };
     replica.backlog.wait_for(Running {
@@ -116,6 +117,7 @@ pub(crate) fn begin_split(host: &mut Host, replica: &mut Replica) -> Result<(), 
 
 /// Computes both shards of a split on the store `here`, or why it is refused. The child's sessions go into `table`.
 pub(crate) fn execute(
+    models: Models,
     view: &dyn View,
     (parent, sessions): (Descriptor, SessionTotals),
     split: &Split,
@@ -133,7 +135,7 @@ pub(crate) fn execute(
         Ok(()) => {
             let staged = unsplittables::staged_space(view, &parent, &split.border)?;
             let child = child_of(&parent, split, here, staged.unwrap_or(table));
-            Ok(halves(view, parent, sessions, child)?)
+            Ok(halves(models, view, parent, sessions, child)?)
         }
         Err(error) => Err(error),
     })
@@ -294,7 +296,8 @@ pub(crate) fn start_new_replica(
     let state = first_state(before);
     let raft = new_core(&host.options, &child, applied, state, FIRST, Vec::new())?;
     let stage = Stage::Creating { batch };
-    let mut replica = Replica::new(raft, child, applied, sessions).starting_in(stage, None, None);
+    let mut replica =
+        Replica::new(host.models, raft, child, applied, sessions).starting_in(stage, None, None);
     replica.inherit_watches(applied.index, watches, times.mono_us);
     if campaigns {
         replica

@@ -198,7 +198,10 @@ fn measure(host: &mut Host, shards: &mut Shards, times: Times, at: usize) -> Res
     else {
         return Ok(());
     };
-    match search.run(host, move |rows: &Rows<'_>| Measurement::take(rows, &descriptor))? {
+    let models = host.models;
+    match search.run(host, move |rows: &Rows<'_>| {
+        Measurement::take(models, rows, &descriptor)
+    })? {
         Some(found) => request_split_ids(host, shards, times, at, &found.middle().unwrap_or(middle)),
         None => Ok(()),
     }

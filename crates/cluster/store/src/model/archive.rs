@@ -71,7 +71,7 @@ pub(crate) fn page_after(log: &Log, mut page: LogPage, (index, term): (Index, Te
 
 fn open_base(context: &Context<'_>) -> Answer {
     let (descriptor, applied) = (context.shard.descriptor, context.shard.applied);
-    let first = Place::Rows(export, descriptor.spaces(), None);
+    let first = Place::Rows((export, context.models), descriptor.spaces(), None);
     let moment = context.moment(descriptor.span.start(), &first);
     let base = Box::new(Base {
         shard: descriptor.shard,

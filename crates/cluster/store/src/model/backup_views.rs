@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_model_common::{Exported, Space, Spaces};
-use quorate_model_ordered::{BackupCursor, Shard};
 use quorate_model_redis::backup::{self, Cursor};
 use quorate_model_redis::{KeyCounts, ReadTime};
 use quorate_proto::{
@@ -20,6 +19,7 @@ use quorate_request::Span;
 use quorate_storage::StoreId;
 use quorate_storage::engine::{Engine, EngineError, Snapshot, View};
 
+use super::data_model::{DataModel, Models, ShardData};
 use super::reading::{Found, Reading};
 use super::verdicts::Served;
 use crate::pending::jobs::JobKind;
@@ -67,14 +67,15 @@ pub(crate) enum Opener {
 /// Where a page begins.
 pub(crate) enum Place {
     Slots((Spaces, ReadTime), Cursor),
-    Raw(Space, BackupCursor),
+    /// The cursor of an ordered shard's model.
+    Model(&'static dyn DataModel, Space, Bytes),
     /// An archive's base: the rows after this one, as a Raft snapshot carries them.
-    Rows(Export, Spaces, Option<Bytes>),
+    Rows((Export, Models), Spaces, Option<Bytes>),
 }
 
 /// Reads about so many bytes of a shard's rows after a given one. It is passed in, since it knows all models and they know
 /// this module.
-type Export = fn(&dyn View, Spaces, &Span, Option<&[u8]>, usize) -> Result<Exported, EngineError>;
+type Export = fn(Models, &dyn View, Spaces, &Span, Option<&[u8]>, usize) -> Result<Exported, EngineError>;
 
 impl BackupViews {
     /// `first` seeds the view numbers. It must differ between processes, so that none mistakes another's view for its
@@ -196,26 +197,20 @@ impl Pages {
                 self.next = page.next.map(|next| Place::Slots(*state, next));
                 Ok(Answer::Bulk(page.records))
             }
-            Some(Place::Rows(export, spaces, after)) => {
-                let Exported { pairs, more } = export(view, *spaces, span, after.as_deref(), ROWS_BYTES)?;
-                self.next = more.map(|last| Place::Rows(*export, *spaces, Some(last)));
+            Some(Place::Rows(reader @ (export, models), spaces, after)) => {
+                let Exported { pairs, more } =
+                    export(*models, view, *spaces, span, after.as_deref(), ROWS_BYTES)?;
+                self.next = more.map(|last| Place::Rows(*reader, *spaces, Some(last)));
                 let mut bytes = Vec::new();
                 for (key, value) in &pairs {
                     encode_pair(&mut bytes, key, value);
                 }
                 Ok(Answer::Bulk(bytes.into()))
             }
-            Some(Place::Raw(space, from)) => {
-                let shard = Shard {
-                    space: *space,
-                    start: span.start_key(),
-                    end: span.end_key(),
-                };
-                let (piece, next) = from.read(view, shard)?;
-                self.next = next.map(|next| Place::Raw(*space, next));
-                let mut bytes = Vec::new();
-                piece.encode(&mut bytes);
-                Ok(Answer::Bulk(bytes.into()))
+            Some(Place::Model(model, space, cursor)) => {
+                let (page, next) = model.backup_page(view, ShardData { space: *space, span }, cursor)?;
+                self.next = next.map(|next| Place::Model(*model, *space, next));
+                Ok(Answer::Bulk(page))
             }
         }
     }

@@ -11,6 +11,7 @@ use quorate_request::Address;
 use quorate_storage::engine::Engine;
 
 use super::backup_views::{Opener, Place};
+use super::data_model::Models;
 use super::rsm::StateMachine;
 use super::services::Services;
 use super::verdicts::Served;
@@ -54,6 +55,7 @@ impl ShardState<'_> {
 /// What a model needs to serve a request.
 pub(crate) struct Context<'a> {
     pub(crate) shard: ShardState<'a>,
+    pub(crate) models: Models,
     pub(crate) times: Times,
     /// The version of the cluster that is in force.
     pub(crate) cluster_version: u16,
@@ -88,7 +90,7 @@ impl Context<'_> {
             index: self.shard.applied.index,
             wall_ms: match first {
                 Place::Slots((_, time), _) => time.wall_ms,
-                Place::Raw(..) | Place::Rows(..) => self.times.wall_ms,
+                Place::Model(..) | Place::Rows(..) => self.times.wall_ms,
             },
         }
     }

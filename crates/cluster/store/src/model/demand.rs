@@ -7,8 +7,7 @@ use std::mem::discriminant;
 
 use quorate_model_redis::scripts::{ScriptCall, scripted};
 use quorate_model_redis::{self as kv};
-use quorate_proto::ordered::OrderedWrite;
-use quorate_proto::{CrossShard, ForwardBody, Op, Query, Run, Work};
+use quorate_proto::{Call, CrossShard, ForwardBody, Op, Query, Run, Work};
 use quorate_storage::engine::View;
 use rustc_hash::FxHasher;
 
@@ -55,11 +54,10 @@ pub(crate) fn of_write(view: &dyn View, shard: &Descriptor, op: &Op) -> Demand {
         (Op::Prepare(prepare), _) => prepare.changes.len(),
         (Op::Each(pairs), _) => pairs.len(),
         (Op::Sweep { due }, _) => due.len(),
-        (Op::Ordered(write), _) => {
-            discriminant(&**write).hash(&mut kind);
-            write.keys().count()
-        }
-        _ => 1,
+        (op, _) => op.call().map_or(1, |call| {
+            call.hash_kind(&mut kind);
+            call.keys().count()
+        }),
     };
     discriminant(op).hash(&mut kind);
     of_size(kind, items as u64, bytes)
@@ -140,32 +138,9 @@ impl Model {
         };
         match op {
             Op::Prepare(_) | Op::Finish(_) | Op::Control(_) | Op::Settle { .. } | Op::SettleAt(_) => true,
-            Op::Ordered(write) => ends_locks(write),
+            op if op.call().is_some_and(Call::is_urgent) => true,
             op => (op.commands().zip(self.sequencer()))
                 .is_some_and(|((_, run), sequencer)| sequencer.has_woken(run.seed)),
         }
-    }
-}
-
-/// Whether a write ends the locks of a transaction on ordered keys, or keeps them from expiring.
-fn ends_locks(write: &OrderedWrite) -> bool {
-    match write {
-        OrderedWrite::Commit { .. }
-        | OrderedWrite::Rollback { .. }
-        | OrderedWrite::CheckStatus(_)
-        | OrderedWrite::Resolve { .. }
-        | OrderedWrite::ResolveKeys { .. }
-        | OrderedWrite::PessimisticRollback { .. }
-        | OrderedWrite::PessimisticRollbackRange { .. }
-        | OrderedWrite::Heartbeat { .. } => true,
-        OrderedWrite::RawWrite { .. }
-        | OrderedWrite::RawDeleteRange { .. }
-        | OrderedWrite::RawCompareAndSwap { .. }
-        | OrderedWrite::Prewrite(_)
-        | OrderedWrite::PessimisticLock(_)
-        | OrderedWrite::CommitInOnePhase(_)
-        | OrderedWrite::DestroyRange { .. }
-        | OrderedWrite::RaiseSafePoint { .. }
-        | OrderedWrite::Collect { .. } => false,
     }
 }

@@ -13,10 +13,12 @@ use quorate_model_redis::{self as kv, EntryTime};
 use quorate_proto::{Answer, Command, CommandError, EntryMark, ForwardBody, Op, Prepare, Publication, Query};
 use quorate_storage::engine::EngineError;
 
+use super::backup_views::Place;
 use super::context::{Context, ShardState, Tick};
 use super::coordinator::decisions;
+use super::data_model::Models;
 use super::execution::Applying;
-use super::following::reading_as_follower;
+use super::key_space::{self, KeySpaceShard};
 use super::notes::{Lookups, Note};
 use super::reading::{Found, Reading};
 use super::redis::Redis;
@@ -28,7 +30,7 @@ use super::redis::summary::Summary;
 use super::redis::watching::bound_watches;
 use super::rsm::{self, CONTROLLER};
 use super::verdicts::{Admission, Served};
-use super::{archive, controller, ordered};
+use super::{archive, controller};
 use crate::pending::jobs::JobKind;
 use crate::pending::search::Searcher;
 use crate::pending::waiters::PendingRead;
@@ -40,8 +42,8 @@ pub(crate) enum Model {
     /// check its reads and writes like any other shard's.
     Controller(Redis),
     Redis(Redis),
-    /// A shard of `raw` or `txn`. It has no sequencer and no background work.
-    Ordered,
+    /// A shard of an ordered key space.
+    KeySpace(KeySpaceShard),
     /// The log of commit decisions. Its leader runs a [coordinator](super::coordinator). No applied
     /// entry after the given one has published anything.
     Coordinator(EntryMark),
@@ -57,9 +59,9 @@ pub(crate) enum Written<'a> {
 
 /// Writes and reads.
 impl Model {
-    pub(crate) fn of(descriptor: &Descriptor, applied: Applied) -> Self {
-        if descriptor.span.key_space().is_some() {
-            return Self::Ordered;
+    pub(crate) fn of(models: Models, descriptor: &Descriptor, applied: Applied) -> Self {
+        if let Some(model) = models.of(&descriptor.span) {
+            return Self::KeySpace(KeySpaceShard::new(model));
         }
         if descriptor.span.is_coordinator() {
             return Self::Coordinator(unknown_through(descriptor, applied));
@@ -76,7 +78,7 @@ impl Model {
     fn keys(&self) -> Option<&Redis> {
         match self {
             Self::Controller(keys) | Self::Redis(keys) => Some(keys),
-            Self::Ordered | Self::Coordinator(_) => None,
+            Self::KeySpace(_) | Self::Coordinator(_) => None,
         }
     }
 
@@ -84,7 +86,7 @@ impl Model {
     fn keys_mut(&mut self) -> Option<&mut Redis> {
         match self {
             Self::Controller(keys) | Self::Redis(keys) => Some(keys),
-            Self::Ordered | Self::Coordinator(_) => None,
+            Self::KeySpace(_) | Self::Coordinator(_) => None,
         }
     }
 
@@ -97,6 +99,15 @@ impl Model {
     #[inline]
     pub(crate) fn sequencer_mut(&mut self) -> Option<&mut Sequencer> {
         self.keys_mut().map(|keys| &mut keys.sequencer)
+    }
+
+    /// The state of an ordered shard.
+    #[inline]
+    pub(crate) fn key_space(&mut self) -> Option<&mut KeySpaceShard> {
+        match self {
+            Self::KeySpace(shard) => Some(shard),
+            _ => None,
+        }
     }
 
     /// The slots that a cross-shard batch has locked, if the model takes part in such batches.
@@ -134,7 +145,7 @@ impl Model {
                 let leases = &mut keys.sequencer.function_leases;
                 leases.admit_change(&context.shard, context.times.mono_us)
             }
-            (Self::Controller(_) | Self::Redis(_) | Self::Ordered | Self::Coordinator(_), _) => {
+            (Self::Controller(_) | Self::Redis(_) | Self::KeySpace(_) | Self::Coordinator(_), _) => {
                 Admission::Now
             }
         }
@@ -191,7 +202,7 @@ impl Model {
                 }
                 Ok(Answer::Ok)
             }
-            (Self::Ordered, op) => ordered::apply(&mut batch.txn, descriptor, op),
+            (Self::KeySpace(shard), op) => shard.apply(&mut batch.txn, descriptor, stamp_ms, op),
             (Self::Controller(keys) | Self::Redis(keys), op) => {
                 keys.apply(batch, descriptor, EntryTime::of(stamp_ms, command), op)
             }
@@ -231,7 +242,7 @@ impl Model {
             (Self::Coordinator(last), Note::Published(entry, publications)) => {
                 outbox.add(shard.descriptor.shard, shard.raft, last, entry, publications);
             }
-            (Self::Coordinator(_) | Self::Ordered, _) => {}
+            (Self::Coordinator(_) | Self::KeySpace(_), _) => {}
         }
     }
 
@@ -240,7 +251,7 @@ impl Model {
     pub(crate) fn lookups(&self, descriptor: &Descriptor, notes: &[Note]) -> Option<Lookups> {
         match self {
             Self::Redis(keys) => keys.lookups(descriptor, notes).map(Lookups),
-            Self::Controller(_) | Self::Ordered | Self::Coordinator(_) => None,
+            Self::Controller(_) | Self::KeySpace(_) | Self::Coordinator(_) => None,
         }
     }
 
@@ -285,26 +296,27 @@ impl Model {
                 | Query::LockWait(_),
             ) => Ok(controller::serve(context, &read.query)),
             (Self::Controller(keys) | Self::Redis(keys), _) => keys.serve(context, view, read),
-            (Self::Ordered, Query::RawBackup { start, step }) => {
-                Ok(ordered::serve_backup(context, start, *step))
+            (Self::KeySpace(shard), Query::RawBackup { start, step }) => {
+                let first = Place::Model(shard.model, context.shard.descriptor.space, Bytes::new());
+                Ok(context.serve_backup(start, *step, first))
             }
             (Self::Coordinator(_), _) => Ok(Served::answer(Answer::Nil)),
-            (Self::Ordered, _) => ordered::serve(view, context.shard.descriptor, read),
+            (Self::KeySpace(shard), query) => {
+                let state = (context.shard.descriptor, *context.shard.applied);
+                let found = key_space::read(shard.model, view, state, query);
+                found.map(|found| context.services.served(found, read.bytes_max))
+            }
         };
         if !served.as_ref().is_err_and(EngineError::is_would_block) {
             return served;
         }
-        let (shard, wall_ms) = (&context.shard, context.times.wall_ms);
-        let reading = match self.keys_mut() {
-            Some(keys) => keys.reading(context, read),
-            // Leaders and followers read ordered keys alike.
-            None => reading_as_follower(
-                context.engine,
-                shard.descriptor,
-                *shard.applied,
-                wall_ms,
-                &read.query,
-            ),
+        let reading = match self {
+            Self::Controller(keys) | Self::Redis(keys) => keys.reading(context, read),
+            Self::KeySpace(shard) => {
+                let state = (context.shard.descriptor, *context.shard.applied);
+                key_space::reading(shard.model, context.engine, state, &read.query)
+            }
+            Self::Coordinator(_) => unreachable!("a coordinator's shard reads no rows"),
         };
         Ok(Served::Job(reading, JobKind::after(view)))
     }
@@ -370,16 +382,23 @@ impl Model {
     pub(crate) fn is_idle(&self) -> bool {
         match self {
             Self::Redis(keys) => keys.sequencer.is_idle(),
+            Self::KeySpace(shard) => shard
+                .leading
+                .as_ref()
+                .is_none_or(|leading| leading.next_work_ms().is_some()),
             // A coordinator's batches and timers are the worker's, which ticks them while the shard hibernates too.
-            Self::Ordered | Self::Coordinator(_) => true,
+            Self::Coordinator(_) => true,
             Self::Controller(_) => false,
         }
     }
 
     /// The steady time of the leader's next background work; `None` while it has some, or does not know.
     pub(crate) fn next_work_ms(&self, shard: &ShardState<'_>) -> Option<u64> {
-        self.keys()
-            .map_or(Some(u64::MAX), |keys| keys.next_sweep_ms(shard))
+        match self {
+            Self::Controller(keys) | Self::Redis(keys) => keys.next_sweep_ms(shard),
+            Self::KeySpace(own) => own.next_work_ms(shard.raft.term()),
+            Self::Coordinator(_) => Some(u64::MAX),
+        }
     }
 
     /// Whether the leader may still find large keys in old encodings.
@@ -401,13 +420,13 @@ impl Model {
 
     /// Resets the model after a Raft snapshot was installed. A new replica learns its model only from its first
     /// snapshot.
-    pub(crate) fn snapshot_installed(&mut self, descriptor: &Descriptor, applied: Applied) {
+    pub(crate) fn snapshot_installed(&mut self, models: Models, descriptor: &Descriptor, applied: Applied) {
         match self.keys_mut() {
-            _ if descriptor.span.is_coordinator() => *self = Self::of(descriptor, applied),
+            _ if descriptor.span.is_coordinator() => *self = Self::of(models, descriptor, applied),
             Some(keys) if descriptor.span.key_space().is_none() => {
                 keys.snapshot_installed(descriptor, applied)
             }
-            _ => *self = Self::of(descriptor, applied),
+            _ => *self = Self::of(models, descriptor, applied),
         }
     }
 }

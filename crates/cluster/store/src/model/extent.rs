@@ -22,15 +22,15 @@ pub(crate) struct Extent {
 impl Extent {
     /// `None` if the write names no keys.
     pub(crate) fn of_op(span: &Span, op: &Op) -> Option<Self> {
-        match op {
-            Op::Ordered(write) => Self::of_keys(span, write.keys().map(|key| &key[..])),
-            op => Self::of_slots(kv::slots_of_op(op), unsplittables::of_op(op)),
+        match op.call() {
+            Some(write) => Self::of_keys(span, write.keys().map(|key| &key[..])),
+            None => Self::of_slots(kv::slots_of_op(op), unsplittables::of_op(op)),
         }
     }
 
     /// `None` if the read names no keys.
     pub(crate) fn of_query(span: &Span, query: &Query) -> Option<Self> {
-        let Query::Ordered(read) = query else {
+        let Some(read) = query.call() else {
             return Self::of_slots(kv::slots_of_query(query), unsplittables::of_query(query));
         };
         // Clients cut an open range off at the shard's borders, which say nothing about where the scan ends.
@@ -39,7 +39,7 @@ impl Extent {
             .into_iter()
             .flat_map(|KeyRange { start, end }| [start, end]);
         let ends = ends.filter(|key| span.start_key() < &key[..] && span.contains_key(key));
-        Self::of_keys(span, read.keys().iter().chain(ends).map(|key| &key[..]))
+        Self::of_keys(span, read.keys().chain(ends).map(|key| &key[..]))
     }
 
     pub(crate) fn of_slot(slot: u16) -> Self {

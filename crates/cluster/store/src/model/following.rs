@@ -6,7 +6,8 @@ use quorate_model_redis::{self as kv, KeyCounts, Read, ReadTime};
 use quorate_proto::{Answer, ForwardBody, Query, RunIn};
 use quorate_storage::engine::{Engine, EngineError, View};
 
-use super::ordered;
+use super::data_model::Models;
+use super::key_space;
 use super::reading::{Found, Reading};
 use super::requests::needs_quorum;
 use crate::records::descriptor::{Applied, Descriptor};
@@ -29,55 +30,52 @@ pub(crate) fn suits_follower(body: &ForwardBody) -> bool {
                 && kv::watches::asked(query).is_none()
                 && kv::scripts::scripted_read(query).is_none()
         }
-        Query::Ordered(_) => !needs_quorum(query),
-        _ => false,
+        query => query.call().is_some() && !needs_quorum(query),
     }
 }
 
 /// Prepares [`serve_as_follower`] for a background job.
 pub(crate) fn reading_as_follower(
+    models: Models,
     engine: &dyn Engine,
-    descriptor: &Descriptor,
-    applied: Applied,
+    (descriptor, applied): (&Descriptor, Applied),
     wall_ms: u64,
     query: &Query,
 ) -> Box<Reading> {
     let (descriptor, query) = (descriptor.clone(), query.clone());
     Reading::now(engine, move |view| {
-        let mut counts = KeyCounts::default();
-        let answer = serve_as_follower(view, &descriptor, applied, wall_ms, &query, &mut counts)?;
-        Ok(answer.map_or(Found::ForLeader, |answer| Found::Answer(answer, counts)))
+        serve_as_follower(models, view, (&descriptor, applied), wall_ms, &query)
     })
 }
 
-/// Answers a follower read. Returns `None` if it turns out to need the leader.
+/// Serves a follower read. The result is [`Found::ForLeader`] if it turns out to need the leader.
 pub(crate) fn serve_as_follower(
+    models: Models,
     view: &dyn View,
-    descriptor: &Descriptor,
-    applied: Applied,
+    (descriptor, applied): (&Descriptor, Applied),
     wall_ms: u64,
     query: &Query,
-    counts: &mut KeyCounts,
-) -> Result<Option<Answer>, EngineError> {
-    if let Query::Ordered(call) = query {
-        return Ok(Some(
-            quorate_model_ordered::read(view, ordered::shard_of(descriptor), call)?.into(),
-        ));
+) -> Result<Found, EngineError> {
+    if let Some(model) = models.of(&descriptor.span) {
+        return key_space::read(model, view, (descriptor, applied), query);
     }
     let time = ReadTime {
         shard_ms: applied.stamp_ms,
         wall_ms,
     };
     if let Some(part) = kv::part(view, descriptor.spaces(), time, query, None)? {
-        *counts += part.counts;
         // The further parts of a long reply are asked of the leader, so it must have the view.
-        return Ok(part.next.is_none().then_some(Answer::Reply(part.tokens)));
+        return Ok(match part.next {
+            None => Found::Answer(Answer::Reply(part.tokens), part.counts),
+            Some(_) => Found::ForLeader,
+        });
     }
+    let mut counts = KeyCounts::default();
     Ok(
-        match kv::query_counting(view, descriptor.spaces(), time, query, counts)? {
-            Read::Answer(answer) => Some(answer),
+        match kv::query_counting(view, descriptor.spaces(), time, query, &mut counts)? {
+            Read::Answer(answer) => Found::Answer(answer, counts),
             // T2: the key or field must be removed through the log first.
-            Read::ExpiredByWall { .. } => None,
+            Read::ExpiredByWall { .. } => Found::ForLeader,
         },
     )
 }

@@ -5,13 +5,14 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use quorate_model_common::layout::range_of;
+use quorate_model_common::layout::{self, range_of};
 use quorate_model_common::{Space, Spaces};
 use quorate_model_redis as kv;
 use quorate_request::{Address, KeySpace, Span, UnsplittableSet};
 use quorate_storage::engine::{EngineError, View, WriteBatch};
 
-use super::{ordered, unsplittables};
+use super::data_model::{DataModel, Models, ShardData};
+use super::unsplittables;
 use crate::records::descriptor::Descriptor;
 
 /// Keys that nothing refers to.
@@ -34,7 +35,7 @@ const DATA: [Range; 5] = [
     kv::garbage_range,
     kv::key_stats::slot_counts_range,
 ];
-const ORDERED: Range = |space| range_of(quorate_model_ordered::KIND, space);
+const ORDERED: Range = |space| range_of(layout::ORDERED, space);
 const SESSIONS: [Range; 11] = [
     kv::session_range,
     kv::answer_range,
@@ -78,16 +79,16 @@ fn slots_of(space: Space, spans: Vec<Span>) -> Vec<Garbage> {
 }
 
 /// The data of a span of ordered keys.
-fn keys_of(space: Space, span: &Span) -> Vec<Garbage> {
-    let ranges = ordered::ranges(space, span).into_iter();
+fn keys_of(model: &dyn DataModel, space: Space, span: &Span) -> Vec<Garbage> {
+    let ranges = model.ranges(ShardData { space, span }).into_iter();
     ranges.map(|range| Garbage::Keys(space, range)).collect()
 }
 
 /// The data of a shard of any key space.
-pub(crate) fn data_in(spaces: Spaces, span: &Span) -> Vec<Garbage> {
-    match span.key_space() {
+pub(crate) fn data_in(models: Models, spaces: Spaces, span: &Span) -> Vec<Garbage> {
+    match models.of(span) {
         None => data_of(spaces),
-        Some(_) => keys_of(spaces.data, span),
+        Some(model) => keys_of(model, spaces.data, span),
     }
 }
 
@@ -97,16 +98,16 @@ pub(crate) fn sessions_of(space: Space) -> Vec<Garbage> {
 }
 
 /// The data and exactly-once sessions of a shard.
-pub(crate) fn all_of(spaces: Spaces, span: &Span) -> Vec<Garbage> {
-    let mut all = data_in(spaces, span);
+pub(crate) fn all_of(models: Models, spaces: Spaces, span: &Span) -> Vec<Garbage> {
+    let mut all = data_in(models, spaces, span);
     all.extend(sessions_of(spaces.sessions));
     all
 }
 
 /// All keys of a replica that ends.
-pub(crate) fn of_replica(of: &Descriptor) -> Vec<Garbage> {
+pub(crate) fn of_replica(models: Models, of: &Descriptor) -> Vec<Garbage> {
     [
-        all_of(of.spaces(), &of.span),
+        all_of(models, of.spaces(), &of.span),
         staged_by(of.sessions, &of.span, of.given_away),
     ]
     .concat()
@@ -125,7 +126,11 @@ pub(crate) fn staged_by(sessions: Space, span: &Span, given_away: UnsplittableSe
 
 /// Finds keys that belong to no shard, without reading those that do. For spaces that several shards share, it returns
 /// the slots that no shard has, whether or not they hold keys.
-pub(crate) fn unreferenced(view: &dyn View, descriptors: &[Descriptor]) -> Result<Vec<Garbage>, EngineError> {
+pub(crate) fn unreferenced(
+    models: Models,
+    view: &dyn View,
+    descriptors: &[Descriptor],
+) -> Result<Vec<Garbage>, EngineError> {
     let mut found = Vec::new();
     let staging_spaces =
         |of: &Descriptor| unsplittables::staging_spaces(of.sessions, &of.span, of.given_away);
@@ -166,8 +171,8 @@ pub(crate) fn unreferenced(view: &dyn View, descriptors: &[Descriptor]) -> Resul
         let holes = key_space
             .map_or(Span::ALL_SLOTS, Span::whole)
             .gaps(sharing.map(|descriptor| &descriptor.span));
-        if key_space.is_some() {
-            found.extend(holes.iter().flat_map(|hole| keys_of(space, hole)));
+        if let Some(model) = key_space.map(models.0) {
+            found.extend(holes.iter().flat_map(|hole| keys_of(model, space, hole)));
         } else if !holes.is_empty() {
             found.extend(slots_of(space, holes));
         }

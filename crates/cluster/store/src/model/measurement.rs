@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use quorate_request::Address;
 use quorate_storage::engine::{EngineError, View};
 
+use super::data_model::Models;
 use super::rows::{address_of_row, data_ranges};
 use crate::records::descriptor::Descriptor;
 
@@ -21,14 +22,14 @@ pub(crate) struct Measurement {
 
 impl Measurement {
     /// Measures a shard. On a snapshot of the engine, the work does not grow with the shard's size.
-    pub(crate) fn take(view: &dyn View, of: &Descriptor) -> Result<Self, EngineError> {
+    pub(crate) fn take(models: Models, view: &dyn View, of: &Descriptor) -> Result<Self, EngineError> {
         let mut all = Self::default();
-        for (start, end) in data_ranges(of) {
+        for (start, end) in data_ranges(models, of) {
             let sample = view.sample_size(&start, &end)?;
             all.rows_read += sample.rows_read;
             all.is_rough |= sample.is_rough;
             for (row, bytes) in sample.points {
-                *all.histogram.entry(address_of_row(of, &row)).or_default() += bytes;
+                *all.histogram.entry(address_of_row(models, of, &row)).or_default() += bytes;
             }
         }
         Ok(all)

@@ -12,7 +12,7 @@ use quorate_model_redis::{Generations, key_stats};
 use quorate_proto::SessionTotals;
 use quorate_storage::engine::{EngineError, View};
 
-use super::ordered::shard_of;
+use super::data_model::{Models, ShardData};
 use super::redis::participant::prepared;
 use super::rows::data_ranges;
 use crate::records::descriptor::Descriptor;
@@ -43,9 +43,14 @@ pub(crate) fn is_migrated(view: &dyn View, of: &Descriptor) -> Result<bool, Engi
 }
 
 /// The bytes of a shard's data, or `None` if they exceed `limit`.
-fn bytes_within(view: &dyn View, of: &Descriptor, limit: u64) -> Result<Option<u64>, EngineError> {
+fn bytes_within(
+    models: Models,
+    view: &dyn View,
+    of: &Descriptor,
+    limit: u64,
+) -> Result<Option<u64>, EngineError> {
     let mut bytes = 0;
-    for (start, end) in data_ranges(of) {
+    for (start, end) in data_ranges(models, of) {
         for pair in view.scan(&start, &end) {
             let (key, value) = pair?;
             bytes += (key.len() + value.len()) as u64;
@@ -59,14 +64,18 @@ fn bytes_within(view: &dyn View, of: &Descriptor, limit: u64) -> Result<Option<u
 
 /// The shard with less data, unless both have more than `bytes_max`. The work is proportional to its size.
 pub(crate) fn smaller<'a>(
+    models: Models,
     view: &dyn View,
     (left, right): (&'a Descriptor, &'a Descriptor),
     bytes_max: u64,
 ) -> Result<Option<&'a Descriptor>, EngineError> {
     let mut limit = FIRST_LIMIT_BYTES.min(bytes_max);
     loop {
-        let of_right = bytes_within(view, right, limit)?;
-        match (bytes_within(view, left, of_right.unwrap_or(limit))?, of_right) {
+        let of_right = bytes_within(models, view, right, limit)?;
+        match (
+            bytes_within(models, view, left, of_right.unwrap_or(limit))?,
+            of_right,
+        ) {
             (Some(_), _) => return Ok(Some(left)),
             (None, Some(_)) => return Ok(Some(right)),
             (None, None) if limit == bytes_max => return Ok(None),
@@ -77,6 +86,7 @@ pub(crate) fn smaller<'a>(
 
 /// Writes the rows of `merged`, which has the session space of `left`, and a data space with the rows of both. Returns the totals of its sessions.
 pub(crate) fn join(
+    models: Models,
     txn: &mut Txn<'_>,
     view: &dyn View,
     (left, right): (&Descriptor, &Descriptor),
@@ -85,12 +95,12 @@ pub(crate) fn join(
     let totals = sessions::unite(txn, view, (left.sessions, right.sessions))?;
     sessions::put_totals(txn, merged.sessions, &totals);
 
-    if merged.span.key_space().is_some() {
-        let [left, right] = [left, right].map(|of| quorate_model_ordered::Shard {
+    if let Some(model) = models.of(&merged.span) {
+        let [left, right] = [left, right].map(|of| ShardData {
             space: merged.space,
-            ..shard_of(of)
+            span: &of.span,
         });
-        quorate_model_ordered::merge(txn, left, right)?;
+        model.merge(txn, left, right)?;
     } else {
         key_stats::merge(txn, merged.spaces(), &left.span.slots(), &right.span.slots())?;
         let last = Generations::new(right.sessions).last(txn)?;

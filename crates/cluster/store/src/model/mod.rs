@@ -1,4 +1,5 @@
-//! The data models: what requests and log entries mean. No other part of the store knows a data model (docs/adr/0017).
+//! What requests and log entries mean (docs/adr/0017). The models of the ordered key spaces are other crates, behind
+//! the traits of [`crate::models`]. Those of Redis's keys and of the controller are here.
 //!
 //! Each replica has a [`Model`]. The store routes a request, looks up its exactly-once session, replicates it or
 //! confirms leadership, and then calls the model. The model gets the engine, a transaction and the state of its shard.
@@ -6,7 +7,9 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `dispatch` | [`Model`]: the interface between a replica and its model |
+//! | `data_model`, `leader` | the traits that such a model implements for its shards |
+//! | `key_space`, `leading` | the store's side of those traits |
+//! | `dispatch` | [`Model`]: chooses the model of a replica |
 //! | `context`, `verdicts`, `notes` | a model's inputs and outputs |
 //! | `execution` | what surrounds every write: its session's answer, key tracking, and the copy of a moving database |
 //! | `requests` | properties of a request that need no replica, such as its address |
@@ -21,7 +24,6 @@
 //! | `services`, `worker_io` | state that a worker's models share, and how it reaches other stores |
 //! | `controller`, [`rsm`] | the controller's model, and the interface to its state machine |
 //! | `redis` | the Redis model |
-//! | `ordered` | the model of the `raw` and `txn` key spaces |
 //! | `coordinator` | the coordinator of cross-shard transactions |
 //! | `two_phase` | the answers between a coordinator and its participants |
 //! | `rounds` | the work that the driver runs on script threads |
@@ -35,17 +37,20 @@ mod backup_views;
 mod context;
 mod controller;
 pub(crate) mod coordinator;
+pub(crate) mod data_model;
 pub(crate) mod demand;
 mod dispatch;
 mod execution;
 mod extent;
 mod following;
 pub(crate) mod garbage;
+mod key_space;
+pub(crate) mod leader;
+mod leading;
 mod measurement;
 pub(crate) mod merge;
 mod notes;
 pub(crate) mod offline;
-mod ordered;
 mod reading;
 mod redis;
 mod requests;
@@ -62,10 +67,12 @@ mod worker_io;
 
 pub(crate) use archive::{empty_page, page_after};
 pub(crate) use context::{Context, ShardState, Tick};
+pub(crate) use data_model::Models;
 pub(crate) use dispatch::{Model, Written, bound_memory};
 pub(crate) use execution::{Applying, Execution, Notifications};
 pub(crate) use extent::Extent;
 pub(crate) use following::{reading_as_follower, serve_as_follower, suits_follower};
+pub(crate) use leading::Leading;
 pub(crate) use measurement::Measurement;
 pub(crate) use notes::{Lookups, Note};
 /// Redis's commands, for the crates above the store.
@@ -91,8 +98,8 @@ pub(crate) use requests::{
 };
 pub use rounds::{Round, RoundResult};
 pub(crate) use rounds::{RoundEnd, RoundOf};
-pub use rows::{digest, feature_of_pair, value};
-pub(crate) use rows::{export, import_key, split_off};
+pub use rows::{digest, value};
+pub(crate) use rows::{export, feature_of_row, import_key, split_off};
 pub(crate) use services::Services;
 pub(crate) use verdicts::{Admission, Encoded, Released, Served};
 pub(crate) use worker_io::WorkerIo;

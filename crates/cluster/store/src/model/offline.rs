@@ -1,18 +1,14 @@
-//! Reads a shard that no replica serves, with the answers that a backup would get from its leader.
+//! Reads a shard of Redis's keys that no replica serves, with the answers that a backup would get from its leader.
 
 use bytes::Bytes;
-use quorate_model_common::Txn;
 use quorate_model_common::layout::malformed;
-use quorate_model_ordered::BackupCursor;
 use quorate_model_redis::backup::{self, Cursor};
 use quorate_model_redis::commands::dump::libraries;
 use quorate_model_redis::request::{Internal, Step, wire};
 use quorate_model_redis::{self as kv, Read, ReadTime};
-use quorate_proto::ordered::{OrderedAnswer, OrderedPiece, OrderedRead, OrderedWrite};
 use quorate_proto::{Answer, ForwardBody, Token};
 use quorate_storage::engine::{EngineError, View};
 
-use super::ordered::shard_of;
 use crate::records::descriptor::{Applied, Descriptor};
 
 fn time_of(applied: Applied, wall_ms: u64) -> ReadTime {
@@ -54,36 +50,4 @@ pub(crate) fn functions(
         return Ok((!codes.is_empty()).then_some(dump));
     }
     Err(malformed("libraries of functions"))
-}
-
-/// The pairs of a shard of `raw`.
-pub(crate) fn raw_pieces<'a>(
-    view: &'a dyn View,
-    of: &'a Descriptor,
-) -> impl Iterator<Item = Result<OrderedPiece, EngineError>> + 'a {
-    let mut cursor = Some(BackupCursor::default());
-    std::iter::from_fn(move || {
-        let read = cursor.take()?.read(view, shard_of(of));
-        Some(read.map(|(piece, next)| {
-            cursor = next;
-            piece
-        }))
-    })
-}
-
-pub(crate) fn read_ordered(
-    view: &dyn View,
-    of: &Descriptor,
-    read: &OrderedRead,
-) -> Result<OrderedAnswer, EngineError> {
-    quorate_model_ordered::read(view, shard_of(of), read)
-}
-
-/// The answer that a write would get. Nothing is changed.
-pub(crate) fn dry_run(
-    view: &dyn View,
-    of: &Descriptor,
-    write: &OrderedWrite,
-) -> Result<OrderedAnswer, EngineError> {
-    quorate_model_ordered::apply(&mut Txn::new(view), shard_of(of), write)
 }

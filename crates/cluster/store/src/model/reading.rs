@@ -6,6 +6,7 @@ use bytes::Bytes;
 use quorate_model_common::{Budgeted, Spaces, panics};
 use quorate_model_redis::{KeyCounts, Part, ReadTime};
 use quorate_proto::Answer;
+use quorate_raft::Index;
 use quorate_storage::engine::{Engine, EngineError, Snapshot, View};
 
 type Work = Box<dyn Fn(&dyn View) -> Result<Found, EngineError> + Send>;
@@ -19,6 +20,8 @@ pub(crate) struct Reading {
 /// The result of a [`Reading`]. `Expired` and `Partial` need the leader's in-memory state: see `Model::conclude`.
 pub(crate) enum Found {
     Answer(Answer, KeyCounts),
+    /// The answer of a long poll that has found no change in the entries up to this index.
+    Unchanged(Answer, Index),
     /// The length of an answer that exceeded its limit.
     TooLong(u32),
     /// A follower cannot answer.
@@ -32,7 +35,7 @@ impl Found {
     /// Drops an answer that exceeds its limit. A job does so at once, since thousands of results may wait for the reactor.
     pub(crate) fn within(self, bytes_max: Option<u32>) -> Self {
         let bytes = match &self {
-            Self::Answer(answer, _) => answer.bytes(),
+            Self::Answer(answer, _) | Self::Unchanged(answer, _) => answer.bytes(),
             Self::Partial(PartialRead::FirstPart(part, _)) => part.tokens.as_bytes().len(),
             _ => 0,
         };

@@ -5,13 +5,12 @@
 
 use bytes::Bytes;
 use quorate_model_redis as kv;
-use quorate_proto::ordered::OrderedRead;
-use quorate_proto::{ArchiveQuery, Command, Feature, ForwardBody, Manage, Op, OracleQuery, Query};
+use quorate_proto::{ArchiveQuery, Call, Command, Feature, ForwardBody, Manage, Op, OracleQuery, Query};
 use quorate_request::{Address, KeySpace};
 use quorate_storage::StoreId;
 use siphasher::sip::SipHasher13;
 
-use super::{ordered, unsplittables};
+use super::unsplittables;
 use crate::api::Target;
 use crate::records::descriptor::Descriptor;
 
@@ -31,10 +30,6 @@ impl Target {
     }
 }
 
-fn is_ordered(op: &Op) -> bool {
-    matches!(op, Op::Ordered(_))
-}
-
 /// Whether a read needs a quorum even under a leader lease. Transactions and MVCC garbage collection write data based
 /// on these answers, and stored data must never depend on clocks.
 #[inline]
@@ -42,8 +37,7 @@ pub(crate) fn needs_quorum(query: &Query) -> bool {
     match query {
         Query::TxnTimestamps { .. } => true,
         Query::Release(release) => release.batch_writes,
-        Query::Ordered(read) => matches!(**read, OrderedRead::ScanLocks { .. }),
-        _ => false,
+        query => query.call().is_some_and(Call::needs_quorum),
     }
 }
 
@@ -51,11 +45,10 @@ pub(crate) fn needs_quorum(query: &Query) -> bool {
 #[inline]
 pub(crate) fn address_of_op(op: &Op) -> Option<Address> {
     kv::address_of_op(op).or_else(|| match op {
-        Op::Ordered(write) => Some(ordered::address_of_write(write)),
         Op::Prepare(prepare) => Some(prepare.at.clone()),
         Op::Finish(finish) => Some(finish.at.clone()),
         Op::SettleAt(address) | Op::ForgetSessionsAt(address) => Some(address.clone()),
-        _ => None,
+        op => op.call().map(Call::address),
     })
 }
 
@@ -63,11 +56,10 @@ pub(crate) fn address_of_op(op: &Op) -> Option<Address> {
 #[inline]
 pub(crate) fn address_of_query(query: &Query) -> Option<Address> {
     kv::address_of_query(query).or_else(|| match query {
-        Query::Ordered(read) => Some(ordered::address_of_read(read)),
         Query::LockSlots(lock) => Some(lock.at.clone()),
         Query::Release(release) => Some(release.at.clone()),
         Query::RawBackup { start, .. } => Some(start.clone()),
-        _ => None,
+        query => query.call().map(Call::address),
     })
 }
 
@@ -187,7 +179,7 @@ pub(crate) fn question_about(op: &Op) -> Option<Op> {
         // their keys are called.
         Op::RunIn(_) | Op::FlushDatabases => Some(Bytes::new()),
         Op::CrossShard(cross_shard) => return kv::cross_shard::question_about(cross_shard),
-        Op::Ordered(_) => return address_of_op(op).map(Op::SettleAt),
+        op if op.call().is_some() => return address_of_op(op).map(Op::SettleAt),
         // It has an answer for each key.
         Op::Each(_) => return None,
         op => op.keys().next().cloned(),
@@ -244,7 +236,7 @@ pub(crate) fn frees_space(op: &Op) -> bool {
         | Op::SettleAt(_)
         // These are small, and something that frees space may wait for them.
         | Op::Control(_) => true,
-        Op::Ordered(write) => write.frees_space(),
+        Op::Ordered(_) | Op::Opaque(_) => op.call().is_some_and(Call::frees_space),
         Op::Prepare(prepare) => prepare.frees_space,
         // Refusing these would leave slots locked, even against deletes.
         Op::Finish(_) | Op::Decide(_) => true,
@@ -275,7 +267,7 @@ pub(crate) fn frees_space(op: &Op) -> bool {
 
 /// Whether a write names keys, rather than being meant for its shard as a whole.
 pub(crate) fn is_on_keys(op: &Op) -> bool {
-    op.keys().next().is_some() || is_ordered(op)
+    op.keys().next().is_some() || op.call().is_some()
 }
 
 /// A rough measure of the work of applying a write that may share a log entry; 1 for a SET. `None` for a write that
@@ -289,7 +281,8 @@ pub(crate) fn weight_in_shared_entry(op: &Op) -> Option<usize> {
         (Op::GetExpire { .. } | Op::GetDelete { .. } | Op::Set { get: true, .. }, _) => 4 * COMMAND,
         (Op::Set { .. }, _) => 1,
         (Op::Each(pairs), _) => pairs.len(),
-        (Op::Ran(_) | Op::Ordered(_), _) => COMMAND,
+        (Op::Ran(_), _) => COMMAND,
+        _ if op.call().is_some() => COMMAND,
         _ if !is_on_keys(op) => return None,
         (_, Some((_, run))) => COMMAND * run.commands.len(),
         (_, None) => 1,

@@ -12,6 +12,7 @@ use quorate_model_redis as kv;
 use quorate_request::Span;
 use quorate_storage::engine::{EngineError, View, WriteBatch};
 
+use super::data_model::Models;
 use super::garbage::{Garbage, data_in};
 use crate::records::descriptor::Descriptor;
 
@@ -22,6 +23,7 @@ type Range = (Vec<u8>, Vec<u8>);
 
 #[derive(Clone, Debug)]
 pub(crate) struct RowCopy {
+    models: Models,
     from: Spaces,
     span: Span,
     to: Space,
@@ -41,13 +43,18 @@ fn own_part(of: &Descriptor) -> Spaces {
 }
 
 impl RowCopy {
-    pub(crate) fn new(of: &Descriptor, to: Space) -> Self {
+    pub(crate) fn new(models: Models, of: &Descriptor, to: Space) -> Self {
         let from = own_part(of);
-        let ranges = Vec::from_iter(data_in(from, &of.span).into_iter().map(|data| match data {
-            Garbage::Keys(_, range) => range,
-            Garbage::Expiry(space, ..) => kv::expiry_range(space),
-        }));
+        let ranges = Vec::from_iter(
+            data_in(models, from, &of.span)
+                .into_iter()
+                .map(|data| match data {
+                    Garbage::Keys(_, range) => range,
+                    Garbage::Expiry(space, ..) => kv::expiry_range(space),
+                }),
+        );
         Self {
+            models,
             from,
             span: of.span.clone(),
             to,
@@ -73,6 +80,7 @@ impl RowCopy {
     /// The rows that the copy may have written.
     pub(crate) fn written(&self) -> Vec<Garbage> {
         data_in(
+            self.models,
             Spaces {
                 data: self.to,
                 ..self.from

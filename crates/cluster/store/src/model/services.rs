@@ -2,12 +2,12 @@
 
 use quorate_model_redis::KeyCounts;
 use quorate_model_redis::commands::count_receivers;
-use quorate_proto::ordered::OrderedAnswer;
 use quorate_proto::{Answer, ArchiveQuery, ForwardBody, Op, Outcome, Query};
 use quorate_storage::engine::{Engine, EngineError};
 use quorate_storage::{ClusterId, Identity};
 
 use super::backup_views::BackupViews;
+use super::reading::Found;
 use super::redis::code_cache::CodeCache;
 use super::redis::listings::Listings;
 use super::redis::long_replies::LongReplies;
@@ -70,12 +70,8 @@ impl Services {
             ForwardBody::Read(Query::Listing { number, page }) => {
                 self.listings.further_page(*number, page, now_us)
             }
-            // Refuse an oversized write before it reaches a peer or a log.
-            ForwardBody::Write(Op::Ordered(write)) => write
-                .check()
-                .err()
-                .map(|error| Served::answer(OrderedAnswer::from(error).into())),
-            _ => None,
+            // Refuse an oversized call before it reaches a peer or a log.
+            body => body.call()?.refusal().map(Served::answer),
         }
     }
 
@@ -92,6 +88,16 @@ impl Services {
         }
         self.key_counts += counts;
         Served::answer(answer)
+    }
+
+    /// The result of a read whose findings need nothing of a leader's state. Any other read is sent to the leader.
+    pub(crate) fn served(&mut self, found: Found, bytes_max: Option<u32>) -> Served {
+        match found.within(bytes_max) {
+            Found::Answer(answer, counts) => self.answer_within(answer, counts, None),
+            Found::Unchanged(answer, index) => Served::Held(Box::new(answer), index),
+            Found::TooLong(bytes) => Served::Done(Outcome::TooLong(bytes)),
+            Found::ForLeader | Found::Expired(..) | Found::Partial(_) => Served::ELSEWHERE,
+        }
     }
 
     /// Adds to a write what only its leader knows: how many clients receive its messages.

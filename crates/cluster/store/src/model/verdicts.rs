@@ -27,6 +27,8 @@ pub(crate) enum Served {
     /// The read must be served again after the requests that wait in the sequencer. The write that it needs, if there is
     /// one, must not pass them either.
     AfterQueue(Option<Box<Op>>),
+    /// A long poll gets this answer once an entry after this index is applied, or when its time is over.
+    Held(Box<Answer>, Index),
     /// The rows are still to be read, on the reactor if the budget allows it.
     Reading(Box<Reading>),
     /// The rows must be read by a job of this kind.

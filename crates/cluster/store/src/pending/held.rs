@@ -42,7 +42,11 @@ impl Held {
     }
 
     pub(crate) fn add_ahead(&mut self, cost: Cost) {
-        self.ahead_rows += cost.rows();
+        self.add_rows_ahead(cost.rows());
+    }
+
+    pub(crate) fn add_rows_ahead(&mut self, rows: u64) {
+        self.ahead_rows += rows;
     }
 
     pub(crate) fn add_aside(&mut self, client: Option<Client>, cost: Cost, progress_us: u64) {

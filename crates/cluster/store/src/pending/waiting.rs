@@ -9,7 +9,7 @@
 //! | `quorate_member::Reads` | a quorum to confirm the leader (read index), or an index to be applied |
 //! | `store::read_queue` | a job that reads its rows, or an earlier read of its connection |
 //! | `store::follower_reads` | the leader's read index |
-//! | `store::one_phase` | the timestamp of a one-phase commit |
+//! | a model's `Leader` | whatever the model needs, such as the timestamp of a one-phase commit |
 //! | `model::coordinator` | a cross-shard batch |
 //!
 //! Each renews its requests' [deadlines](super::deadline) while its work moves. [`Timeouts`] says when a wait is over, and

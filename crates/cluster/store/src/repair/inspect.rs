@@ -15,7 +15,7 @@ use quorate_storage::log::{Recovered, RecoveredShard};
 use crate::records::descriptor::{Applied, Descriptor};
 use crate::records::marks::load_mark;
 
-pub use crate::model::{digest, feature_of_pair, value};
+pub use crate::model::{digest, value};
 
 /// What a store holds of one shard.
 #[derive(Clone, Debug)]

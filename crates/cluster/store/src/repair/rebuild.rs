@@ -338,7 +338,7 @@ pub(crate) fn follow(
     let state = fresh_state(lost_term, applied.index);
     let base = (applied.index, applied.term);
     let raft = new_core(&host.options, descriptor, applied, state, base, Vec::new())?;
-    let replica = Replica::new(raft, descriptor.clone(), applied, old.sessions());
+    let replica = Replica::new(host.models, raft, descriptor.clone(), applied, old.sessions());
     let untrusted = Some(Untrusted::since(lost_term));
     let forced = old.recovery().forced;
     shards.replace(at, replica.starting_in(Stage::Serving, untrusted, forced));

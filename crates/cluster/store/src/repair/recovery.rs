@@ -270,7 +270,11 @@ fn force(
     let batch = host.engine.write(changes)?;
     registry.written(replica.descriptor());
     if !trimmed.span.is_empty() {
-        host.drop_data(batch, recovery.shard, data_in(trimmed.spaces(), &trimmed.span));
+        host.drop_data(
+            batch,
+            recovery.shard,
+            data_in(host.models, trimmed.spaces(), &trimmed.span),
+        );
     }
     host.durability
         .after_batch(batch, recovery.shard, Next::LeadAlone(recovery.replica));
@@ -360,7 +364,8 @@ fn create_empty(
     let state = forced.raise(first_state(HardState::default()));
     let raft = new_core(&host.options, &descriptor, applied, state, FIRST, Vec::new())?;
     let stage = Stage::Creating { batch };
-    let replica = Replica::new(raft, descriptor, applied, totals).starting_in(stage, None, Some(forced));
+    let replica =
+        Replica::new(host.models, raft, descriptor, applied, totals).starting_in(stage, None, Some(forced));
     shards.push(replica);
     shards.refresh();
     host.routes_changed();

@@ -22,7 +22,7 @@ use super::operations::WorkingShard;
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::spaces::FreshSpaces;
-use crate::model::{self, Execution, Lookups, Model, Notifications, Summary};
+use crate::model::{self, Execution, Lookups, Model, Models, Notifications, Summary};
 use crate::pending::jobs::{JobKind, Wake};
 use crate::records::descriptor::{Applied, Descriptor};
 
@@ -48,6 +48,7 @@ pub(crate) enum Cause {
 
 /// A job's copy of the replica's state.
 struct ReplicaCopy {
+    models: Models,
     descriptor: Descriptor,
     applied: Applied,
     sessions: SessionTotals,
@@ -69,7 +70,7 @@ impl ReplicaCopy {
     fn apply(&self, view: &dyn View, entries: &[Entry]) -> Result<JobOutput, StoreError> {
         let (view, mut model) = (
             Budgeted::waiting(view, 0),
-            Model::of(&self.descriptor, self.applied),
+            Model::of(self.models, &self.descriptor, self.applied),
         );
         let fetched = Fetched::default();
         let fetching = Fetching {
@@ -98,7 +99,7 @@ impl ReplicaCopy {
     /// Dry-runs each command as if it were the next, only to load its rows into the cache. A command may thus meet
     /// a state that it will never run on, so a panic is only returned (O4).
     fn fetch(&self, view: &dyn View, commands: Vec<Command>) -> Option<EngineError> {
-        let mut model = Model::of(&self.descriptor, self.applied);
+        let mut model = Model::of(self.models, &self.descriptor, self.applied);
         let next = (self.applied.index.next(), self.applied.term);
         let notifications = Notifications {
             key_events: self.key_events,
@@ -152,6 +153,7 @@ impl Replica {
             entries.push(entry.clone());
         }
         let origin = Arc::new(ReplicaCopy {
+            models: host.models,
             descriptor: self.descriptor.clone(),
             applied: self.applied,
             sessions: self.sessions,

@@ -15,7 +15,7 @@ use super::split::{Halves, narrow};
 use crate::error::StoreError;
 use crate::host::spaces::FreshSpaces;
 use crate::io::StoreOptions;
-use crate::model::{Execution, Model, Note, Notifications};
+use crate::model::{Execution, Model, Models, Note, Notifications};
 use crate::records::descriptor::{Applied, Descriptor};
 
 /// A run starts no further entry after this many rows, which bounds the memory of its batch.
@@ -34,13 +34,14 @@ impl Detached {
     /// the rows to write.
     pub(crate) fn execute(
         &mut self,
+        models: Models,
         view: &dyn View,
         spaces: &FreshSpaces,
         entries: &[Entry],
     ) -> Result<WriteBatch, StoreError> {
         let (view, mut model) = (
             Budgeted::waiting(view, 0),
-            Model::of(&self.descriptor, self.applied),
+            Model::of(models, &self.descriptor, self.applied),
         );
         let run = Run::without_results(
             Execution::new(
@@ -80,7 +81,12 @@ impl Detached {
     }
 
     /// Applies a membership change. It touches no rows, but whether a later split takes effect depends on it.
-    pub(crate) fn change_members(&mut self, entry: &Entry, change: &ConfChange) -> Result<(), StoreError> {
+    pub(crate) fn change_members(
+        &mut self,
+        models: Models,
+        entry: &Entry,
+        change: &ConfChange,
+    ) -> Result<(), StoreError> {
         // The new configuration comes from a Raft core. This one is a follower that is no member.
         let descriptor = Descriptor {
             replica: ReplicaId(u64::MAX),
@@ -101,7 +107,7 @@ impl Detached {
             (index, term),
             Vec::new(),
         )?;
-        let mut replica = Replica::new(core, descriptor, self.applied, self.sessions);
+        let mut replica = Replica::new(models, core, descriptor, self.applied, self.sessions);
         apply_change(&mut replica, entry.index, change)?;
         self.descriptor = replica.descriptor;
         (self.applied.index, self.applied.term) = (entry.index, entry.term);

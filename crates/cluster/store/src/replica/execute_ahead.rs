@@ -14,7 +14,7 @@ use super::operations::WorkingShard;
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::spaces::FreshSpaces;
-use crate::model::{Change, Execution, Executor, LogState, Model, Notifications, Overlaid};
+use crate::model::{Change, Execution, Executor, LogState, Model, Models, Notifications, Overlaid};
 use crate::records::descriptor::Descriptor;
 
 /// About the most rows that are read or written. Entries that need more take so long that waiting for their
@@ -22,11 +22,14 @@ use crate::records::descriptor::Descriptor;
 const ROWS_MAX: u64 = 1 << 16;
 
 pub(crate) fn executor(host: &Host) -> Executor {
-    let spaces = host.spaces.fresh().clone();
-    Box::new(move |descriptor, view, state, entries| execute(descriptor, &spaces, view, state, entries))
+    let (models, spaces) = (host.models, host.spaces.fresh().clone());
+    Box::new(move |descriptor, view, state, entries| {
+        execute(models, descriptor, &spaces, view, state, entries)
+    })
 }
 
 fn execute(
+    models: Models,
     descriptor: &Descriptor,
     spaces: &FreshSpaces,
     view: Overlaid<'_>,
@@ -38,7 +41,7 @@ fn execute(
         return Ok(None);
     }
     let budgeted = Budgeted::waiting(view.base, 0);
-    let (view, mut model) = (view.on(&budgeted), Model::of(descriptor, state.last));
+    let (view, mut model) = (view.on(&budgeted), Model::of(models, descriptor, state.last));
     let mut run = Run::without_results(
         Execution::new(&view, descriptor, state.sessions, Notifications::default(), None),
         WorkingShard::new(&mut model, descriptor, state.last, spaces),

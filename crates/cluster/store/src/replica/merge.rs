@@ -15,7 +15,7 @@ use quorate_storage::{ShardId, StoreId};
 
 use super::steps::is_settled;
 use crate::model::garbage::{Garbage, data_in, sessions_of};
-use crate::model::{self, Applying, Note};
+use crate::model::{self, Applying, Models, Note};
 use crate::records::descriptor::{Applied, Descriptor};
 
 /// The first state of a merged shard on one store.
@@ -116,6 +116,7 @@ pub(super) fn apply_merge_step(
 /// Computes the merged shard on the store `here`, from both frozen shards. The data space `space` must have the rows of both.
 /// Reads their session tables, so it runs in a background job.
 pub(crate) fn unite(
+    models: Models,
     view: &dyn View,
     (left, right): (&Descriptor, &Descriptor),
     space: Space,
@@ -135,7 +136,7 @@ pub(crate) fn unite(
 
     let mut garbage = sessions_of(right.sessions);
     for copied in [left, right].into_iter().filter(|of| of.space != space) {
-        garbage.extend(data_in(copied.spaces(), &copied.span));
+        garbage.extend(data_in(models, copied.spaces(), &copied.span));
     }
     let own = merge.replicas.iter().find(|(_, store)| *store == here);
     let own = own.map(|(replica, _)| *replica).unwrap_or_default();
@@ -158,7 +159,7 @@ pub(crate) fn unite(
         )
     };
     let mut txn = Txn::new(view);
-    let sessions = model::merge::join(&mut txn, view, (left, right), &descriptor)?;
+    let sessions = model::merge::join(models, &mut txn, view, (left, right), &descriptor)?;
     Ok(United {
         descriptor,
         applied: Applied::first(frozen.stamp_ms.max(other.stamp_ms)), // T1

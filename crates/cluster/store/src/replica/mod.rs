@@ -51,7 +51,8 @@ pub(crate) mod execute_ahead;
 pub(crate) mod fetched;
 mod idle;
 mod lag;
-pub(crate) mod lease;
+pub(crate) mod leading;
+mod lease;
 pub(crate) mod load;
 mod load_sample;
 mod log_progress;
@@ -87,8 +88,8 @@ use quorate_storage::StoreId;
 use quorate_storage::engine::BatchSeq;
 
 use crate::host::Host;
-use crate::model::Model;
 use crate::model::unsplittables::GivenUp;
+use crate::model::{Model, Models};
 use crate::outage::Outage;
 use crate::pending::search::Search;
 use crate::pending::waiters::{PendingRead, PendingWrite, Waiter};
@@ -247,6 +248,7 @@ pub(crate) struct Replica {
 
 impl Replica {
     pub(crate) fn new(
+        models: Models,
         raft: Member<PendingRead>,
         descriptor: Descriptor,
         applied: Applied,
@@ -267,7 +269,7 @@ impl Replica {
             admission: AdmissionQueue::default(),
             window: Window::default(),
             progress: LogProgress::default(),
-            model: Model::of(&descriptor, applied),
+            model: Model::of(models, &descriptor, applied),
             backlog: Backlog::default(),
             session_expiry: SessionExpiry::default(),
             raft,
@@ -318,6 +320,7 @@ impl Replica {
     /// outcome cannot be known here.
     pub(crate) fn adopt_snapshot(
         &mut self,
+        models: Models,
         space: Space,
         header: SnapshotHeader,
         sessions: SessionTotals,
@@ -353,7 +356,8 @@ impl Replica {
         self.applied.index = meta.index;
         self.applied.term = meta.term;
         self.applied.stamp_ms = self.applied.stamp_ms.max(header.stamp_ms);
-        self.model.snapshot_installed(&self.descriptor, self.applied);
+        self.model
+            .snapshot_installed(models, &self.descriptor, self.applied);
         self.lag.snapshot_installed();
         self.skip_writes(meta.index)
     }

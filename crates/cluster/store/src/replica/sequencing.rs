@@ -210,6 +210,7 @@ impl Replica {
     /// entry that they wait for may never be committed.
     pub(crate) fn interrupt(&mut self, host: &mut Host, cause: Interruption) {
         self.with_sequencer(host, |sequencer, _, _| sequencer.interrupt(cause));
+        self.interrupt_kept(host, cause);
         for read in self.raft.reads_mut().take_all() {
             host.interrupt(Waiting::Read(read), cause);
         }

@@ -5,7 +5,7 @@ use quorate_model_common::{Txn, sessions};
 use quorate_proto::{CommandError, OnDemand, SessionTotals};
 use quorate_storage::engine::{EngineError, PreparedBatch, View};
 
-use crate::model;
+use crate::model::{self, Models};
 use crate::records::descriptor::Descriptor;
 
 /// The result of executing a split entry: the two shards, or why the split is refused.
@@ -37,6 +37,7 @@ pub(super) fn narrow(parent: &mut Descriptor, child: &Descriptor) {
 
 /// Gives the child the sessions of its slots, and the rows that its model needs.
 pub(crate) fn halves(
+    models: Models,
     view: &dyn View,
     mut parent: Descriptor,
     mut kept: SessionTotals,
@@ -54,7 +55,7 @@ pub(crate) fn halves(
     };
     sessions::put_totals(&mut txn, tables.0, &kept);
     sessions::put_totals(&mut txn, tables.1, &given);
-    model::split_off(&mut txn, &parent, &child)?;
+    model::split_off(models, &mut txn, &parent, &child)?;
     let rows = PreparedBatch::new(txn.into_batch())?;
     Ok(Halves {
         child,

@@ -6,7 +6,7 @@ use quorate_proto::encode_pair;
 use quorate_request::Span;
 use quorate_storage::engine::{EngineError, View};
 
-use crate::model;
+use crate::model::{self, Models};
 
 /// The content of a chunk.
 pub(super) struct Chunk {
@@ -20,6 +20,7 @@ pub(super) struct Chunk {
 
 /// Reads up to `count` chunks of about `bytes` each, or fewer if large values make them oversized.
 pub(super) fn read_chunks(
+    models: Models,
     view: &dyn View,
     (spaces, span): (Spaces, &Span),
     mut after: Option<Bytes>,
@@ -27,7 +28,7 @@ pub(super) fn read_chunks(
 ) -> Result<Vec<Chunk>, EngineError> {
     let (mut chunks, mut total) = (Vec::new(), 0);
     loop {
-        let Exported { pairs, more } = model::export(view, spaces, span, after.as_deref(), bytes)?;
+        let Exported { pairs, more } = model::export(models, view, spaces, span, after.as_deref(), bytes)?;
         let mut encoded = Vec::new();
         for (key, value) in &pairs {
             encode_pair(&mut encoded, key, value);

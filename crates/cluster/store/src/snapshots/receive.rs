@@ -26,8 +26,8 @@ use super::state::{Receiving, Snapshots};
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::durability::Next;
-use crate::model;
 use crate::model::garbage::staged_by;
+use crate::model::{self, Models};
 use crate::replica::Replica;
 use crate::shards::Shards;
 use crate::time::Times;
@@ -181,7 +181,7 @@ impl Snapshots {
         if chunk.seq != receiving.next_seq || receiving.complete {
             return Ok(Some(receiving.next_seq));
         }
-        let Some(pairs) = pairs_in(receiving.space, chunk) else {
+        let Some(pairs) = pairs_in(host.models, receiving.space, chunk) else {
             self.discard(host, chunk.shard);
             return Ok(None);
         };
@@ -191,7 +191,7 @@ impl Snapshots {
         let next = receiving.next_seq;
         let features = pairs
             .iter()
-            .filter_map(|(key, value)| model::feature_of_pair(key, value));
+            .filter_map(|(key, value)| model::feature_of_row(host.models, &chunk.header.span, key, value));
         let of_span = OnDemand::of(&chunk.header.span).map(Feature::of_key_space);
         let of_state = (chunk.header.merge_state != MergeState::default()).then_some(Feature::Merges);
         let newest = features
@@ -229,7 +229,7 @@ impl Snapshots {
         let old_copy = staged_by(old.sessions, &span, replica.descriptor().given_away);
         let sessions = sessions::totals(&staged.excerpt, staged.space)?;
         let given_away = model::unsplittables::given_away(&staged.excerpt, staged.space)?;
-        let skipped = replica.adopt_snapshot(staged.space, staged.header, sessions, given_away);
+        let skipped = replica.adopt_snapshot(host.models, staged.space, staged.header, sessions, given_away);
         let records = [replica.descriptor().record(), replica.applied().record(shard)];
         let records = records.into_iter().map(|(key, value)| (key, Some(value)));
         let batch = host.write(records.collect())?;
@@ -271,14 +271,17 @@ fn acknowledge(host: &mut Host, to: StoreId, chunk: &SnapshotChunk, next: Option
 }
 
 /// The pairs of a chunk, with their keys in `space` and in ascending order; `None` if the chunk is damaged.
-fn pairs_in(space: Space, chunk: &SnapshotChunk) -> Option<Vec<Pair>> {
+fn pairs_in(models: Models, space: Space, chunk: &SnapshotChunk) -> Option<Vec<Pair>> {
     if crc32c::crc32c(&chunk.pairs) != chunk.crc {
         return None;
     }
     let pairs = decode_pairs(chunk.pairs.clone());
     let staged = pairs.map(|pair| {
         let (key, value) = pair.ok()?;
-        Some((model::import_key(space, &key)?.into(), value))
+        Some((
+            model::import_key(models, &chunk.header.span, space, &key)?.into(),
+            value,
+        ))
     });
     let mut pairs: Vec<Pair> = staged.collect::<Option<_>>()?;
     // The rows of a moving database's copy are sent together, but belong between the others.

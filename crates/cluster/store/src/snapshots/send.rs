@@ -58,16 +58,16 @@ fn next_chunk(
     if sending.reading.is_under_way() {
         return Ok(None);
     }
-    let (spaces, span) = (sending.spaces, sending.header.span.clone());
+    let (models, spaces, span) = (host.models, sending.spaces, sending.header.span.clone());
     let (rows, bytes) = (host.read_budget.rows(), host.options.snapshot_chunk_bytes);
     let view = Budgeted::new(&*sending.view, rows);
-    let chunks = read_chunks(&view, (spaces, &span), after.clone(), (1, bytes));
+    let chunks = read_chunks(models, &view, (spaces, &span), after.clone(), (1, bytes));
     host.read_budget.spend(rows - view.left());
     if !chunks.as_ref().is_err_and(EngineError::is_would_block) {
         return Ok(chunks?.pop());
     }
     let view = sending.view.clone();
-    let work = move || read_chunks(&*view, (spaces, &span), after, (WINDOW, bytes));
+    let work = move || read_chunks(models, &*view, (spaces, &span), after, (WINDOW, bytes));
     sending.reading = Search::of(host.begin_job(JobKind::Background, wake, work));
     Ok(None)
 }

@@ -10,7 +10,6 @@ use crate::model::{self, Sequencer};
 use crate::pending::cost::Cost;
 use crate::pending::fair_queue::Client;
 use crate::pending::waiters::{ForLeader, Waiter};
-use crate::pending::waiting::Waiting;
 use crate::replica::admission::estimate;
 use crate::time::Times;
 
@@ -106,17 +105,7 @@ impl Store {
         let shard = replica.descriptor().shard;
         let mut held = replica.held_by_sequencer(self.host.timeouts(times));
         self.coordinator.add_held(shard, &mut held);
-        for queued in self
-            .one_phase
-            .shards
-            .get(&shard)
-            .iter()
-            .flat_map(|commits| &commits.queue)
-        {
-            if let Waiting::Write(commit) = &queued.request {
-                held.add_ahead(commit.write.cost);
-            }
-        }
+        held.add_rows_ahead(replica.kept_rows());
         replica.admission.held = held;
     }
 

@@ -13,14 +13,14 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use quorate_model_common::Budgeted;
-use quorate_model_common::counts::KeyCounts;
 use quorate_model_common::panics::contain;
 use quorate_proto::{Answer, ForwardBody, Query, ReadIndex};
 use quorate_storage::ShardId;
 use quorate_storage::engine::EngineError;
 
 use super::read_context::ReadContext;
-use super::read_queue::{ReadQueue, Reader};
+use super::read_queue::ReadQueue;
+use super::reader::Reader;
 use crate::api::{ClientOutcome, ClientRequest, RequestId, Requester, Target};
 use crate::error::StoreError;
 use crate::host::Host;
@@ -198,19 +198,23 @@ fn serve(context: &mut ReadContext<'_>, read: &FollowerRead, wall_ms: u64) -> Re
         return Ok(Served::ELSEWHERE);
     };
     let (host, descriptor, applied) = (&mut *context.host, replica.descriptor(), replica.applied());
-    let (rows, mut counts) = (host.read_budget.rows(), KeyCounts::default());
+    let (models, rows) = (host.models, host.read_budget.rows());
     let view = Budgeted::new(&*host.engine, rows);
-    let answer =
-        contain(|| model::serve_as_follower(&view, descriptor, applied, wall_ms, &read.query, &mut counts));
+    let found =
+        contain(|| model::serve_as_follower(models, &view, (descriptor, applied), wall_ms, &read.query));
     host.read_budget.spend(rows - view.left());
-    Ok(match answer {
+    Ok(match found {
         Err(error) if error.is_would_block() => {
-            let reading =
-                model::reading_as_follower(&*host.engine, descriptor, applied, wall_ms, &read.query);
+            let reading = model::reading_as_follower(
+                models,
+                &*host.engine,
+                (descriptor, applied),
+                wall_ms,
+                &read.query,
+            );
             Served::Job(reading, JobKind::after(&view))
         }
         Err(error) => host.fail_read(error)?,
-        Ok(Some(answer)) => context.services.answer_within(answer, counts, read.bytes_max),
-        Ok(None) => Served::ELSEWHERE,
+        Ok(found) => context.services.served(found, read.bytes_max),
     })
 }

@@ -2,14 +2,14 @@
 //!
 //! Once it is admitted (see `admission`), a write is checked against its exactly-once session, the model's admission rules and the free disk space, and then
 //! goes to the replica to be proposed. A read is confirmed by the lease or a read index, and then served. Either may
-//! first have to wait in the sequencer.
+//! first have to wait in the sequencer, or at its model's `Leader`.
 //!
 //! Codes such as E9 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{Answer, CoordinatorReason, ForwardBody, Op, Outcome, Query, Session, SessionWrite};
 
 use super::Store;
-use super::read_queue::{Reader, Sender};
+use super::reader::{Reader, Sender};
 use crate::api::{ClientOutcome, ClientRequest, Target};
 use crate::error::StoreError;
 use crate::membership::manage::manage;
@@ -38,11 +38,12 @@ impl Store {
         {
             return Ok(());
         }
-        if matches!(request.body, ForwardBody::Read(Query::TxnTimestamps { .. })) {
-            return match self.take_for_round(times, request) {
-                Some(request) => self.route_all(times, vec![request]),
-                None => Ok(()),
-            };
+        // Services see no request for Redis's keys, which must be cheap.
+        if !matches!(request.target, Target::Slot(_)) {
+            match self.offer_to_services(times, request) {
+                Some(passed) => request = passed,
+                None => return Ok(()),
+            }
         }
         if matches!(request.target, Target::Shard(shard) if self.host.worker().has(shard))
             && let Some(answer) = self.read_kept_log(&request.body)
@@ -54,6 +55,12 @@ impl Store {
             self.serve_unrouted(times, Sender::Client(request.id), deadline, served);
             return Ok(());
         }
+        self.route(times, request)
+    }
+
+    /// Sends a request to its shard's leader, which may be here.
+    #[inline(always)]
+    pub(super) fn route(&mut self, times: Times, request: ClientRequest) -> Result<(), StoreError> {
         match self
             .requests
             .arrive(&mut self.host, &self.shards, times, request, AnswerLimit::Any)
@@ -146,8 +153,8 @@ impl Store {
                     replica.enqueue(&mut self.host, Waiting::Read(read));
                     return Ok(());
                 }
-                if !self.one_phase.is_empty() {
-                    return self.lead_read_past_marks(times, at, read);
+                if replica.model.key_space().is_some() {
+                    return self.lead_by_model(times, at, Waiting::Read(read));
                 }
                 self.lead_read(times, at, in_order, read)
             }
@@ -230,8 +237,8 @@ impl Store {
             in_order,
             version: replica.descriptor().epoch.version,
         };
-        if matches!(queued.op, Op::Ordered(_)) {
-            return self.lead_ordered_write(times, at, in_order, queued);
+        if replica.model.key_space().is_some() {
+            return self.lead_by_model(times, at, Waiting::Write(queued));
         }
         self.services.complete(&mut queued.op);
         if replica.intercepts_write(&queued.op) {
@@ -268,7 +275,7 @@ impl Store {
     /// Serves the reads whose index is applied.
     #[inline(always)]
     pub(super) fn serve_applied(&mut self, times: Times, at: usize) -> Result<(), StoreError> {
-        if !self.shards[at].raft.reads().has_confirmed() && !self.read_queue.awaits_write() {
+        if !self.shards[at].raft.reads().has_confirmed() && !self.read_queue.awaits_entries() {
             return Ok(());
         }
         let (mut context, queue, _) = self.read_context();

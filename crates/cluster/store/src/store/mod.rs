@@ -19,8 +19,10 @@
 //! | `fast_path` | serves requests that have nothing to wait for, without routing them |
 //! | `follower_reads` | serves reads as a follower |
 //! | `read_queue`, `read_turns` | serve confirmed reads, long and cold ones by jobs for which clients take turns |
-//! | `one_phase`, `marks` | commit transactions on ordered keys in one phase |
-//! | `oracle` | fetches and offers transaction timestamps |
+//! | `long_polls` | delays the answers of reads that wait for a change |
+//! | `models`, `model_services`, `model_requests` | drive the models of the ordered key spaces |
+//! | `oracle` | offers transaction timestamps |
+//! | `reader` | the ways by which the answer of a read goes back |
 //! | `read_context` | the components that serving a read borrows from the store |
 //! | `rounds` | takes the requests that a sequencer releases, and has the driver run scripts |
 //! | `jobs` | delivers the results of background jobs |
@@ -57,10 +59,12 @@ mod jobs;
 mod leader_requests;
 mod limited_reads;
 mod log_gc;
-mod marks;
+mod long_polls;
 mod may_stop;
 mod merges;
-mod one_phase;
+mod model_requests;
+mod model_services;
+mod models;
 mod open;
 mod oracle;
 mod peers;
@@ -68,6 +72,7 @@ mod pubsub;
 mod read_context;
 mod read_queue;
 mod read_turns;
+mod reader;
 mod regions;
 mod rounds;
 mod status;
@@ -93,7 +98,6 @@ use crate::api::{ClientOutcome, RequestId, Requester};
 use crate::control::Control;
 use crate::control::orders::take_order;
 use crate::control::survey::Survey;
-use crate::control::timestamps::Timestamps;
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::durability::Next;
@@ -122,7 +126,8 @@ use crate::store::ended_logs::EndedLogs;
 use crate::store::follower_reads::FollowerReads;
 use crate::store::hibernation::Hibernation;
 use crate::store::in_doubt::InDoubt;
-use crate::store::marks::OnePhaseCommits;
+use crate::store::model_requests::ModelRequests;
+use crate::store::model_services::ModelServices;
 use crate::store::read_context::ReadContext;
 use crate::store::read_queue::ReadQueue;
 use crate::store::worker_sync::WorkerSync;
@@ -131,7 +136,7 @@ use crate::users::UserCopy;
 use crate::workers::division::FIRST_WORKER;
 use crate::workers::notes::{Note, Path};
 
-/// All shards of one node, or those of one of its workers ([`Store::open_workers`]).
+/// All shards of one node, or those of one of its workers ([`Store::open`]).
 pub struct Store {
     host: Host,
     shards: Shards,
@@ -141,8 +146,8 @@ pub struct Store {
     read_queue: ReadQueue,
     saturations: Saturations,
     in_doubt: InDoubt,
-    one_phase: OnePhaseCommits,
-    timestamps: Timestamps,
+    model_services: ModelServices,
+    model_requests: ModelRequests,
     snapshots: Snapshots,
     archive_hold: ArchiveHold,
     ended_logs: EndedLogs,
@@ -415,11 +420,6 @@ impl Store {
                     .take_read_index(host, shards, reply.0, &reply.1)?,
                 Requester::Coordinator => self.coordinator.answered(times, reply.0, &reply.1),
                 Requester::InDoubt => self.in_doubt.answered(host, shards, times, reply.0, &reply.1),
-                Requester::Collector => {
-                    if let Some(request) = self.control.collector.ended(&host.options, reply.1) {
-                        self.client(times, request)?;
-                    }
-                }
                 Requester::Users => {
                     self.update_users(|store| {
                         store
@@ -429,11 +429,7 @@ impl Store {
                 }
                 Requester::CodeCache => self.services.code_cache.renewed(reply.0, &reply.1),
                 Requester::CodeFetches => self.requests.code_fetched(shards, reply.0, &reply.1),
-                Requester::Timestamps => {
-                    let requests = self.timestamps.answered(host, shards, times, reply.0, &reply.1);
-                    self.route_all(times, requests)?;
-                }
-                Requester::OnePhase => self.take_commit_timestamp(times, reply.0, &reply.1)?,
+                Requester::Models => self.model_request_ended(times, reply.0, &reply.1)?,
                 Requester::ControllerClient => self.take_controller_answer(times, reply)?,
             }
         }
@@ -514,7 +510,7 @@ impl Store {
             || self.to_apply.has_work(&self.host.options)
             || self.requests.has_ready()
             || self.follower_reads.has_new()
-            || self.timestamps.has_new()
+            || self.model_services.has_new()
             || self.coordinator.is_due()
     }
 
@@ -556,7 +552,7 @@ impl Store {
     /// Requests of this node's clients that are not answered yet.
     #[must_use]
     pub fn under_way(&self) -> usize {
-        self.requests.under_way() + self.timestamps.waiting()
+        self.requests.under_way() + self.model_services.kept()
     }
 
     /// Whether a stopping node may exit: no other store could take over a shard that it leads, and no request waits for
@@ -584,8 +580,7 @@ impl Store {
         let (mut context, queue, _) = self.read_context();
         queue.shut_down(&mut context);
         self.abandon_withheld_answers();
-        self.one_phase.shut_down(&mut self.host);
-        self.abandon_timestamps();
+        self.model_services.shut_down(&mut self.host);
         for at in 0..self.shards.len() {
             self.shards[at].give_up_writes(&mut self.host, UnknownReason::ShuttingDown);
             self.interrupt_replica(at, Interruption::Shutdown);

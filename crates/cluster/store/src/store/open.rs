@@ -15,10 +15,11 @@ use super::ended_logs::EndedLogs;
 use super::follower_reads::FollowerReads;
 use super::hibernation::Hibernation;
 use super::in_doubt::InDoubt;
+use super::model_requests::ModelRequests;
+use super::model_services::ModelServices;
 use super::worker_sync::WorkerSync;
 use crate::control::Control;
 use crate::control::survey::Survey;
-use crate::control::timestamps::Timestamps;
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::durability::Next;
@@ -26,10 +27,10 @@ use crate::host::process::Process;
 use crate::io::StoreOptions;
 use crate::membership::assembly::Assemblies;
 use crate::membership::lifecycle::UnknownShards;
-use crate::model::Services;
 use crate::model::garbage::{self, Garbage};
 use crate::model::rsm::{CONTROLLER, StateMachine};
 use crate::model::unsplittables::allocated_space;
+use crate::model::{Models, Services};
 use crate::pending::saturation::Saturations;
 use crate::records::descriptor::{self, Applied, Descriptor};
 use crate::records::forced::Forced;
@@ -41,10 +42,10 @@ use crate::repair::{losses, rebuild};
 use crate::replica::Replica;
 use crate::replica::consensus::new_core;
 use crate::requests::{Requests, ReturnedQueues, spread};
+use crate::service;
 use crate::shards::Shards;
 use crate::shared::Shared;
 use crate::snapshots::Snapshots;
-use crate::store::marks::OnePhaseCommits;
 use crate::time::{SteadyClock, Times};
 use crate::users::UserCopy;
 use crate::workers::division::{WORKERS_MAX, Worker};
@@ -79,41 +80,28 @@ impl Store {
         Ok(records)
     }
 
-    /// Opens a store from what its engine and its log hold. `process` must differ from that of every earlier process.
+    /// Opens a store from what its engine and its logs hold, and returns its workers. Each of `parts` is a handle of the same
+    /// engine, what a worker's log held of the shards that [`worker_of`](crate::worker_of) gives it, and an instance of the
+    /// controller's state machine, whose state is replaced. `process` must differ from that of every earlier process.
     ///
     /// The caller must have made the engine durable since opening it. Otherwise the store could acknowledge data that
-    /// only the page cache holds (P1), or reset the log to it (P5). `machine` is the controller's state machine; its
-    /// state is replaced.
-    pub fn open(
-        identity: Identity,
-        process: u64,
-        options: StoreOptions,
-        engine: impl Engine + 'static,
-        recovered: Recovered,
-        machine: Box<dyn StateMachine>,
-        times: Times,
-    ) -> Result<Self, StoreError> {
-        let parts = vec![(engine, recovered, machine)];
-        Ok(Self::open_workers(identity, process, options, parts, times)?.remove(0))
-    }
-
-    /// [`Store::open`] for a store with several workers. Each gets a handle of the same engine, what its own log held of the
-    /// shards that [`worker_of`](crate::worker_of) gives it, and a machine.
+    /// only the page cache holds (P1), or reset the log to it (P5).
     ///
     /// # Panics
     ///
     /// If the number of workers is not between 1 and [`WORKERS_MAX`].
-    pub fn open_workers(
+    pub fn open(
         identity: Identity,
         process: u64,
         mut options: StoreOptions,
+        (models, services): (Models, service::Services),
         parts: Vec<(impl Engine + 'static, Recovered, Box<dyn StateMachine>)>,
         times: Times,
     ) -> Result<Vec<Self>, StoreError> {
         let count = parts.len();
         assert!((1..=WORKERS_MAX).contains(&count), "{count} workers");
         let descriptors = Descriptor::load_all(&parts[0].0)?;
-        let mut garbage = garbage::unreferenced(&parts[0].0, &descriptors)?;
+        let mut garbage = garbage::unreferenced(models, &parts[0].0, &descriptors)?;
         let used = descriptors.iter().flat_map(|of| [of.space, of.sessions]);
         let left = garbage.iter().map(Garbage::space);
         let (mut engines, rest): (Vec<Box<dyn Engine>>, Vec<_>) = parts
@@ -154,6 +142,7 @@ impl Store {
                     Process::new(identity, process, times.mono_us),
                     Team::new(worker, common.clone()),
                     options.clone(),
+                    models,
                     engine,
                 )?,
                 shards: Shards::default(),
@@ -174,8 +163,8 @@ impl Store {
                 saturations: Saturations::default(),
                 in_doubt: InDoubt::default(),
                 returned: ReturnedQueues::default(),
-                one_phase: OnePhaseCommits::default(),
-                timestamps: Timestamps::default(),
+                model_services: ModelServices::new(services),
+                model_requests: ModelRequests::default(),
                 to_apply: Default::default(),
                 buffers: Buffers::new(),
             };
@@ -317,7 +306,10 @@ impl Store {
             let next = Next::FinishCreation(descriptor.replica);
             self.host.durability.after_log(LogToken(1), shard, next);
         }
-        Ok(Replica::new(raft, descriptor, applied, sessions).starting_in(stage, untrusted, forced))
+        Ok(
+            Replica::new(self.host.models, raft, descriptor, applied, sessions)
+                .starting_in(stage, untrusted, forced),
+        )
     }
 
     /// Finishes the creation of a replica (P4) if the engine has it and the log has no records of it. Returns the log with

@@ -1,59 +1,17 @@
-//! Connects the rounds in which this worker fetches transaction timestamps (`control::timestamps`) to the routing of
-//! requests, and answers the queries of such rounds at the replicas of shard 0 (D5).
+//! Answers the queries by which a node fetches transaction timestamps in one round trip, at the replicas of shard 0 (D5).
 //!
 //! Codes such as D5 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{Answer, Feature, ForwardBody, OracleAnswer, OracleQuery, Outcome, Query};
+use quorate_proto::{Answer, OracleAnswer, OracleQuery, Outcome, Query};
 
 use super::Store;
-use crate::api::{ClientOutcome, ClientRequest, Refusal, Target};
 use crate::error::StoreError;
 use crate::model::rsm::{CONTROLLER, Leadership, Response};
-use crate::pending::routed::{AnswerLimit, OrderingQueueKey};
 use crate::pending::waiters::PendingRead;
 use crate::time::Times;
 
 impl Store {
-    /// Keeps a request for transaction timestamps for the next round. Returns any other request.
-    #[inline(never)]
-    pub(super) fn take_for_round(&mut self, times: Times, request: ClientRequest) -> Option<ClientRequest> {
-        let (stream, target) = (request.stream, request.target);
-        // The request must not overtake an earlier one of its connection that has taken the ordinary way.
-        let may_share = target == Target::Shard(CONTROLLER)
-            && self.host.knows(Feature::TimestampOffers)
-            && !self
-                .requests
-                .has_ordering_queue(OrderingQueueKey { stream, target });
-        match request.body {
-            ForwardBody::Read(Query::TxnTimestamps { count }) if may_share => {
-                self.timestamps.take(&self.host, times, request, count)
-            }
-            _ => Some(request),
-        }
-    }
-
-    /// Sends requests to their shards, without gathering them in a round.
-    pub(super) fn route_all(&mut self, times: Times, requests: Vec<ClientRequest>) -> Result<(), StoreError> {
-        for request in requests {
-            let (host, shards) = (&mut self.host, &self.shards);
-            if let Some(request) = self
-                .requests
-                .arrive(host, shards, times, request, AnswerLimit::Any)
-            {
-                self.take_as_leader(times, request)?;
-            }
-        }
-        Ok(())
-    }
-
-    pub(super) fn abandon_timestamps(&mut self) {
-        for request in self.timestamps.give_up(Times::default()) {
-            self.host
-                .reply(request.id, ClientOutcome::NotApplied(Refusal::ShuttingDown));
-        }
-    }
-
-    /// Answers a round's query from this replica's state, without confirming anything.
+    /// Answers a query from this replica's state, without confirming anything.
     #[inline(never)]
     pub(super) fn answer_for_round(
         &mut self,

@@ -11,7 +11,7 @@ use quorate_raft::{Index, MessageBody};
 use quorate_storage::StoreId;
 
 use super::Store;
-use super::read_queue::Sender;
+use super::reader::Sender;
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::pending_actions::Instruction;

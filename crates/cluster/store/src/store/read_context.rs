@@ -33,6 +33,7 @@ impl ReadContext<'_> {
         let (model, shard) = self.shards[replica_index].model_and_state();
         let context = Context {
             shard,
+            models: self.host.models,
             times,
             cluster_version: self.host.version.in_force(),
             engine: &*self.host.engine,
@@ -113,13 +114,11 @@ impl ReadContext<'_> {
         found: Found,
     ) -> Served {
         match (found, leader) {
-            (Found::Answer(answer, counts), _) => self.services.answer_within(answer, counts, bytes_max),
-            (Found::TooLong(bytes), _) => Served::Done(Outcome::TooLong(bytes)),
-            (found, Some((replica_index, read))) => {
+            (found @ (Found::Expired(..) | Found::Partial(_)), Some((replica_index, read))) => {
                 let (model, mut context) = self.model(times, replica_index);
                 model.conclude(&mut context, read, reading, found)
             }
-            (_, None) => Served::ELSEWHERE,
+            (found, _) => self.services.served(found, bytes_max),
         }
     }
 

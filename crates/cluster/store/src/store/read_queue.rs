@@ -14,24 +14,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model_common::Budgeted;
 use quorate_proto::{CoordinatorReason, Delay, Outcome};
-use quorate_raft::{Index, Term};
+use quorate_raft::Index;
 use quorate_storage::ShardId;
 use quorate_storage::engine::EngineError;
 
+use super::long_polls::LongPolls;
 use super::read_context::ReadContext;
 use super::read_turns::{Pool, Task, Turns};
-use crate::api::{ClientOutcome, Refusal, RequestId};
+use super::reader::{Leadership, Reader, answer_at_leader};
 use crate::host::Host;
-use crate::model::rsm::CONTROLLER;
 use crate::model::{self, AwaitedScript, Found, Reading, Round, RoundOf, ScriptReadEnd, Served};
-use crate::pending::deadline::Deadline;
-use crate::pending::fair_queue::{Backlog, Client};
+use crate::pending::fair_queue::Backlog;
 use crate::pending::jobs::{Awaited, JobKind, Wake};
-use crate::pending::waiters::{FollowerRead, PendingRead, ReadGroup, ReadPlace, Waiter};
-use crate::pending::waiting::{Interruption, Progress, Timeouts, Waiting};
-use crate::replica::Replica;
+use crate::pending::waiters::{PendingRead, ReadGroup, ReadPlace};
+use crate::pending::waiting::{Interruption, Waiting};
 use crate::time::Times;
-use crate::workers::notes::Note;
 
 /// The budget of a medium job, as a multiple of the reactor's.
 const MEDIUM_FACTOR: u64 = 128;
@@ -45,35 +42,7 @@ pub(super) struct ReadQueue {
     turns: BTreeMap<Pool, Turns>,
     /// The number in the newest place.
     last_number: u64,
-}
-
-/// A read, and the way by which its answer goes back.
-pub(super) enum Reader {
-    Leader(PendingRead, Leadership),
-    Follower {
-        read: FollowerRead,
-        since_us: u64,
-    },
-    /// A request that this node answers without a shard, such as the next page of a backup.
-    Unrouted {
-        sender: Sender,
-        since_us: u64,
-        deadline: Deadline,
-    },
-}
-
-/// Who has sent a [`Reader::Unrouted`].
-pub(super) enum Sender {
-    Client(RequestId),
-    Peer(Waiter),
-}
-
-/// The leadership under which a read was confirmed. An election or a split ends it.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Leadership {
-    shard: ShardId,
-    term: Term,
-    version: u64,
+    long_polls: LongPolls,
 }
 
 enum State {
@@ -165,10 +134,16 @@ impl ReadQueue {
                 (self.turns(host, Pool::Scripts)).add(host, reader.client(), (place, task), times.mono_us);
                 (place, reader, state)
             }
-            (served @ (Served::Done(_) | Served::ForSequencer), Some(place), reader, _) => {
-                (place, reader, State::Ready(served))
-            }
+            (
+                served @ (Served::Done(_) | Served::ForSequencer | Served::Held(..)),
+                Some(place),
+                reader,
+                _,
+            ) => (place, reader, State::Ready(served)),
             (Served::Done(outcome), None, reader, _) => return reader.answer(context, outcome),
+            (Served::Held(answer, seen), None, reader, _) => {
+                return self.long_polls.hold(context, reader, *answer, seen);
+            }
             (Served::ForSequencer, None, Reader::Leader(read, _), Some(replica_index)) => {
                 context.shards[replica_index]
                     .with_sequencer(host, |sequencer, shard, _| sequencer.serve(shard, times, read));
@@ -326,9 +301,9 @@ impl ReadQueue {
         Ok(())
     }
 
-    /// Whether any read waits for a write to be applied.
-    pub(super) fn awaits_write(&self) -> bool {
-        !self.awaiting_write.is_empty()
+    /// Whether any read waits for an entry to be applied.
+    pub(super) fn awaits_entries(&self) -> bool {
+        !self.awaiting_write.is_empty() || !self.long_polls.is_empty()
     }
 
     /// Serves the reads that a replica has confirmed and whose index it has applied, and those here whose write is applied.
@@ -346,6 +321,10 @@ impl ReadQueue {
         }
         if !self.awaiting_write.is_empty() {
             self.serve_again(context, times)?;
+        }
+        if !self.long_polls.is_empty() {
+            self.long_polls
+                .applied(context, context.shards[replica_index].descriptor().shard);
         }
         Ok(())
     }
@@ -435,6 +414,7 @@ impl ReadQueue {
                 self.answer_in_order(context, times, first);
             }
         }
+        self.long_polls.tick(context, timeouts);
         for turns in self.turns.values_mut() {
             turns.drop_ended(|place| !self.reads.contains_key(place));
         }
@@ -445,15 +425,12 @@ impl ReadQueue {
     pub(super) fn backlogs(&self, host: &Host) -> impl Iterator<Item = (ShardId, Backlog)> {
         let rows = host.options.work_rows_max.max(1);
         let all = self.turns.values().flat_map(move |turns| turns.backlogs(rows));
-        all.filter_map(|(place, backlog)| match &self.reads.get(&place)?.0 {
-            Reader::Leader(_, leadership) => Some((leadership.shard, backlog)),
-            Reader::Follower { read, .. } => Some((read.shard, backlog)),
-            Reader::Unrouted { .. } => None,
-        })
+        all.filter_map(|(place, backlog)| Some((self.reads.get(&place)?.0.shard()?, backlog)))
     }
 
     /// Ends all reads. Lost leadership and splits need no such call: a view that was taken before them is still valid.
     pub(super) fn shut_down(&mut self, context: &mut ReadContext<'_>) {
+        self.long_polls.answer_all(context);
         for (reader, _) in std::mem::take(&mut self.reads).into_values() {
             reader.interrupt(context, Interruption::Shutdown);
         }
@@ -465,186 +442,6 @@ impl ReadQueue {
 
     fn after(&self, (group, number): ReadPlace) -> impl Iterator<Item = (&ReadPlace, &(Reader, State))> {
         self.reads.range((group, number + 1)..=(group, u64::MAX))
-    }
-}
-
-impl Leadership {
-    fn of(replica: &Replica) -> Self {
-        Self {
-            shard: replica.descriptor().shard,
-            term: replica.raft.term(),
-            version: replica.descriptor().epoch.version,
-        }
-    }
-}
-
-impl Reader {
-    /// The group within which answers keep their order. A forwarded read does not name its connection, so all reads
-    /// that may be of one connection share a group.
-    fn group(&self) -> ReadGroup {
-        match self {
-            Self::Leader(read, Leadership { shard, .. }) => {
-                match (&read.waiter, model::slot_of_query(&read.query)) {
-                    (Waiter::Client(ticket), _) => ReadGroup::OrderingQueue(ticket.ordering_queue),
-                    (Waiter::Peer { store, .. }, Some(slot)) if *shard != CONTROLLER => {
-                        ReadGroup::Slot(*store, slot)
-                    }
-                    (Waiter::Peer { store, .. }, _) => ReadGroup::Shard(*store, *shard),
-                    (Waiter::Session(_) | Waiter::None | Waiter::SetBatch(_), _) => ReadGroup::None,
-                }
-            }
-            Self::Follower { read, .. } => ReadGroup::Following(read.worker, read.ordering_queue),
-            Self::Unrouted { .. } => ReadGroup::None,
-        }
-    }
-
-    /// Whether an earlier read of the same group may be of the same connection.
-    fn is_in_order(&self) -> bool {
-        match self {
-            Self::Leader(read, _) => read.in_order,
-            Self::Follower { .. } => true,
-            Self::Unrouted { .. } => false,
-        }
-    }
-
-    fn bytes_max(&self) -> Option<u32> {
-        match self {
-            Self::Leader(read, _) => read.bytes_max,
-            Self::Follower { read, .. } => read.bytes_max,
-            Self::Unrouted { .. } => None,
-        }
-    }
-
-    fn client(&self) -> Option<Client> {
-        match self {
-            Self::Leader(read, _) => read.client,
-            Self::Follower { read, .. } => read.client,
-            Self::Unrouted { .. } => None,
-        }
-    }
-
-    fn renew(&mut self, context: &mut ReadContext<'_>, progress_us: u64, now_us: u64) {
-        let host = &mut *context.host;
-        match self {
-            Self::Leader(read, _) => host.renew(&read.waiter, &mut read.deadline, progress_us, now_us),
-            Self::Unrouted {
-                sender: Sender::Peer(waiter),
-                deadline,
-                ..
-            } => host.renew(waiter, deadline, progress_us, now_us),
-            Self::Unrouted { deadline, .. } => host.renew(&Waiter::None, deadline, progress_us, now_us),
-            // Its worker keeps it like a forwarded request.
-            Self::Follower { read, .. } => {
-                let store = host.id();
-                if read.deadline.renew(progress_us, now_us) {
-                    let (id, left_ms) = (read.id, read.deadline.left_ms(now_us));
-                    if read.worker == host.worker().number {
-                        context.requests.prolong(host, id, now_us, left_ms);
-                    } else {
-                        host.tell_of_progress(&Waiter::Peer { store, id }, read.deadline, now_us);
-                    }
-                }
-            }
-        }
-    }
-
-    fn has_expired(&self, timeouts: Timeouts) -> bool {
-        match self {
-            Self::Leader(read, _) => read.has_expired(timeouts),
-            Self::Follower { read, since_us } => timeouts.has_expired(*since_us, read.deadline),
-            Self::Unrouted {
-                since_us, deadline, ..
-            } => timeouts.has_expired(*since_us, *deadline),
-        }
-    }
-
-    /// The place of the replica that has confirmed the read, unless it was deposed or split since.
-    fn leader(&self, context: &ReadContext<'_>) -> Option<(usize, &PendingRead)> {
-        let Self::Leader(read, leadership) = self else {
-            return None;
-        };
-        let replica_index = context.shards.find(leadership.shard)?;
-        (context.shards[replica_index].serves()
-            && Leadership::of(&context.shards[replica_index]) == *leadership)
-            .then_some((replica_index, read))
-    }
-
-    fn interrupt(self, context: &mut ReadContext<'_>, cause: Interruption) {
-        match self {
-            Self::Leader(read, _) => context.host.interrupt(Waiting::Read(read), cause),
-            Self::Unrouted {
-                sender: Sender::Client(id),
-                ..
-            } if cause == Interruption::Shutdown => {
-                let outcome = ClientOutcome::NotApplied(Refusal::ShuttingDown);
-                context.host.out.replies.push((id, outcome));
-            }
-            reader => reader.answer(context, cause.outcome(Progress::NotProposed)),
-        }
-    }
-
-    fn answer(self, context: &mut ReadContext<'_>, outcome: Outcome) {
-        match self {
-            Self::Leader(read, leadership) => answer_at_leader(context, leadership.shard, read, outcome),
-            Self::Follower { read, .. } => answer_at_follower(context, &read, outcome),
-            Self::Unrouted {
-                sender: Sender::Peer(waiter),
-                ..
-            } => context.host.answer(waiter, outcome),
-            Self::Unrouted {
-                sender: Sender::Client(id),
-                ..
-            } => {
-                let outcome = match outcome {
-                    Outcome::Done(answer) => ClientOutcome::Done(answer),
-                    Outcome::Delayed(delay) => ClientOutcome::NotApplied(Refusal::Delayed(delay)),
-                    _ => ClientOutcome::NotApplied(Refusal::Busy),
-                };
-                context.host.out.replies.push((id, outcome));
-            }
-        }
-    }
-}
-
-#[inline(always)]
-fn answer_at_leader(context: &mut ReadContext<'_>, shard: ShardId, read: PendingRead, outcome: Outcome) {
-    match (outcome, read.request) {
-        // The read goes back to its ordering queue at once, so that the next read of its connection finds it there.
-        (
-            outcome @ (Outcome::TooLong(_) | Outcome::NotLeader { .. } | Outcome::NeedsCoordinator(_)),
-            Some(routed),
-        ) => {
-            context
-                .requests
-                .attempt_ended_here(context.host, *routed, outcome);
-        }
-        // The removal of an expired key may have published an event.
-        (outcome @ Outcome::Done(_), _) if read.has_awaited_write => {
-            context.answer_after_delivery(shard, read.waiter, outcome, read.deadline);
-        }
-        // The return of an earlier write may still be among the pending actions, so rule 5 of `ordering_queues` is checked
-        // again after those.
-        (outcome @ Outcome::Done(_), request) if read.in_order => {
-            context.host.answer(read.waiter.retrying(request), outcome)
-        }
-        (outcome, _) => context.host.answer(read.waiter, outcome),
-    }
-}
-
-/// Passes the outcome to the worker of the read's client. Without an outcome, that worker asks the leader.
-fn answer_at_follower(context: &mut ReadContext<'_>, read: &FollowerRead, outcome: Outcome) {
-    let host = &mut *context.host;
-    let outcome = Some(outcome).filter(|outcome| !matches!(outcome, Outcome::NotLeader { .. }));
-    match outcome {
-        Some(Outcome::Done(_)) if read.may_be_stale => host.counters.reads_stale += 1,
-        Some(Outcome::Done(_)) => host.counters.reads_by_follower += 1,
-        _ => {}
-    }
-    if read.worker == host.worker().number {
-        context.requests.follower_answered(host, read.id, outcome);
-    } else {
-        host.team
-            .tell(read.worker, Note::FollowerAnswer(read.id, outcome));
     }
 }
 

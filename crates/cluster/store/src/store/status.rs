@@ -203,7 +203,7 @@ impl Store {
         let replica = &self.shards[at];
         Ok(Some((
             replica.applied(),
-            model::digest(&*self.host.engine, replica.descriptor())?,
+            model::digest(self.host.models, &*self.host.engine, replica.descriptor())?,
         )))
     }
 
@@ -214,9 +214,9 @@ impl Store {
     ) -> impl FnOnce() -> Result<Option<(Applied, u64)>, StoreError> + Send + use<> {
         let replica = self.shards.get(shard);
         let state = replica.map(|replica| (replica.applied(), replica.descriptor().clone()));
-        let view = self.host.engine.snapshot();
+        let (models, view) = (self.host.models, self.host.engine.snapshot());
         move || match state {
-            Some((applied, descriptor)) => Ok(Some((applied, model::digest(&*view, &descriptor)?))),
+            Some((applied, descriptor)) => Ok(Some((applied, model::digest(models, &*view, &descriptor)?))),
             None => Ok(None),
         }
     }

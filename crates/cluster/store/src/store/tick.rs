@@ -1,11 +1,9 @@
 //! The store's periodic work: Raft ticks, timeouts, expiry, log compaction, and the timers of all other components.
 
-use quorate_proto::{Answer, ControlQuery, Feature, Traffic, Unsplittable};
-use quorate_request::KeySpace;
+use quorate_proto::{Feature, Traffic, Unsplittable};
 
 use super::Store;
 use crate::api::ClientRequest;
-use crate::control::heartbeats::leadership;
 use crate::error::StoreError;
 use crate::membership::split::campaign_for_child;
 use crate::membership::split_checker::split_tick;
@@ -14,6 +12,7 @@ use crate::model;
 use crate::repair::rebuild;
 use crate::replica::Replica;
 use crate::replica::stage::Stage;
+use crate::service::ServiceEvent;
 use crate::time::Times;
 
 /// Ticks between checks of the size of a shard's log.
@@ -34,8 +33,7 @@ impl Store {
             .tick(&mut self.host, &mut self.shards, times, now_ms)?;
         self.visit_hibernating(times);
         // Before the replicas, which must end these requests in this tick if a pause has used up their time.
-        let late = self.timestamps.tick(times);
-        self.route_all(times, late)?;
+        self.tell_services(times, ServiceEvent::Tick)?;
         for nth in 0..self.shards.awake_indexes().len() {
             let at = self.shards.awake_indexes()[nth];
             self.tick_core(times, at)?;
@@ -77,7 +75,7 @@ impl Store {
         let (mut context, queue, _) = self.read_context();
         queue.tick(&mut context, times)?;
         self.saturation_tick(times.mono_us);
-        self.tick_one_phase(times)?;
+        self.tick_leaders(times, now_ms)?;
         self.tick_coordinator(times);
         self.finish_handovers(times)?;
         self.end_late_withheld_answers(times);
@@ -110,10 +108,7 @@ impl Store {
             self.users.vouch(&mut self.host, times.mono_us);
             None
         };
-        let safe_point = self.safe_point_to_collect(times);
-        self.control.collector.report(safe_point, &mut self.host.counters);
-        let collection = self.control.collector.tick(&self.host.options, safe_point);
-        for request in asked_again.into_iter().chain(question).chain(collection) {
+        for request in asked_again.into_iter().chain(question) {
             self.client(times, request)?;
         }
         self.renew_cached_code(times)?;
@@ -153,20 +148,6 @@ impl Store {
                 .users
                 .tick(&mut store.host, times.mono_us, store.control.machine().users())
         })?)
-    }
-
-    /// The safe point, if this store leads the controller and there are transactional keys.
-    fn safe_point_to_collect(&self, times: Times) -> Option<u64> {
-        let leadership = leadership(&self.shards, times).filter(|_| !self.host.is_stopping())?;
-        // A request would create the key space.
-        self.shards.runs_in(KeySpace::Txn).next()?;
-        match self
-            .control
-            .unconfirmed_answer(leadership, &ControlQuery::SafePoint)
-        {
-            Answer::Int(point) => Some(point as u64),
-            _ => None,
-        }
     }
 
     /// Ticks the core, if the replica takes part.

@@ -16,6 +16,7 @@ use super::pubsub::progress;
 use crate::error::StoreError;
 use crate::membership::split_checker::drop_split_plan;
 use crate::pending::waiting::{Interruption, Progress};
+use crate::service::ServiceEvent;
 use crate::time::Times;
 
 impl Store {
@@ -28,9 +29,8 @@ impl Store {
                 self.client(times, request)?;
             }
         }
-        if self.timestamps.has_new() {
-            let queries = self.timestamps.begin(&self.host, &self.shards);
-            self.route_all(times, queries)?;
+        if self.model_services.has_new() {
+            self.tell_services(times, ServiceEvent::EndOfTurn)?;
         }
         if self.coordinator.is_due() {
             self.coordinate(times)?;

@@ -397,16 +397,16 @@ impl Node {
             seed: own.0,
             ..options.clone()
         };
-        let store = Store::open(
+        let parts = vec![(engine, recovered, Box::new(machine) as _)];
+        let workers = Store::open(
             identity,
             own.0,
             options,
-            engine,
-            recovered,
-            Box::new(machine),
+            (quorate_ordered_shard::MODELS, quorate_ordered_shard::SERVICES),
+            parts,
             Times::default(),
-        )
-        .unwrap();
+        );
+        let store = workers.unwrap().remove(0);
         Self {
             store,
             disk,

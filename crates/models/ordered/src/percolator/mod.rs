@@ -93,7 +93,7 @@
 //!
 //! Before any shard collects, all older locks must be resolved on all shards. Otherwise a primary's version could be
 //! removed while a secondary is still locked, and a committed transaction would appear to have been rolled back. The
-//! store's `control/collector.rs` drives these steps in order.
+//! collector in `quorate-ordered-shard` drives these steps in order.
 //!
 //! # Not implemented
 //!

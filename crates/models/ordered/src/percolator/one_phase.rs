@@ -2,7 +2,7 @@
 //!
 //! No reader ever meets a lock of such a transaction. What keeps it out of snapshots that were already read is the
 //! shard's leader: it holds back requests for the keys, and only then fetches the commit timestamp (D4). That part is
-//! in the store's `one_phase.rs`.
+//! in the crate `quorate-ordered-shard`.
 //!
 //! Codes such as D4 name rules in `docs/internals/rules.md`.
 

@@ -14,7 +14,7 @@ use super::record::Head;
 use crate::Shard;
 
 /// The first byte of every row of this model.
-pub const KIND: u8 = b'o';
+pub const KIND: u8 = quorate_model_common::layout::ORDERED;
 
 const PREFIX_BYTES: usize = HEADER_BYTES + 1;
 const TS_BYTES: usize = 8;

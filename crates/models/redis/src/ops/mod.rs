@@ -73,6 +73,7 @@ pub fn resolve(mut op: Op, now_ms: u64) -> Op {
         | Op::ForgetSessions { .. }
         | Op::ForgetSessionsAt(_)
         | Op::Ordered(_)
+        | Op::Opaque(_)
         | Op::Prepare(_)
         | Op::Finish(_)
         | Op::CrossShard(_)

@@ -50,7 +50,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "overload",
         check: "a client that asks little does not wait",
         file: "crates/cluster/store/src/pending/held.rs",
-        original: "self.ahead_rows += `cost.rows()`;",
+        original: "self.ahead_rows += `rows`;",
         replacement: "0",
     },
     Mutant {
@@ -70,7 +70,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "locks",
         check: "what ends a lock does not wait",
         file: "crates/cluster/store/src/model/demand.rs",
-        original: "Op::Ordered(write) => `ends_locks(write)`",
+        original: "op if `op.call().is_some_and(Call::is_urgent)` => true",
         replacement: "false",
     },
     Mutant {

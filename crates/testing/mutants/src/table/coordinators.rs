@@ -260,8 +260,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "batches",
         check: "idle shards sleep",
         file: "crates/cluster/store/src/model/dispatch.rs",
-        original: "Self::Ordered | Self::Coordinator(_) => `true`,",
-        replacement: "matches!(self, Self::Ordered)",
+        original: "Self::Coordinator(_) => `true`, Self::Controller(_) => false",
+        replacement: "false",
     },
     Mutant {
         area: "coordinators",

@@ -50,8 +50,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "follower-scenes",
         check: "an expired key goes to the leader",
         file: "crates/cluster/store/src/model/following.rs",
-        original: "Read::ExpiredByWall { .. } => `None`,",
-        replacement: "matches!(query, Query::Get { .. }).then_some(Answer::Nil)",
+        original: "Read::ExpiredByWall { .. } => `Found::ForLeader`,",
+        replacement: "if matches!(query, Query::Get { .. }) { Found::Answer(Answer::Nil, counts) } else { Found::ForLeader }",
     },
     Mutant {
         area: "reads",

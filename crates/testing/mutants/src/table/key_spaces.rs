@@ -40,7 +40,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "key-spaces",
         check: "assertion",
         file: "crates/cluster/store/src/model/rows.rs",
-        original: "`ordered::split_off(txn, parent, child)`",
+        original: "`model.split(txn, data_of(parent), data_of(child))`",
         replacement: "Ok(())",
     },
     Mutant {
@@ -50,8 +50,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "key-spaces",
         check: "equal positions have equal digests",
         file: "crates/cluster/store/src/model/rows.rs",
-        original: "if `span.key_space().is_some()` {",
-        replacement: "false",
+        original: "if let Some(model) = `models.of(span)` {",
+        replacement: "models.of(span).filter(|_| false)",
     },
     Mutant {
         area: "key spaces",
@@ -70,7 +70,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "key-spaces",
         check: "what has moved leaves nothing behind",
         file: "crates/cluster/store/src/model/garbage.rs",
-        original: "`keys_of(spaces.data, span)`",
+        original: "`keys_of(model, spaces.data, span)`",
         replacement: "Vec::new()",
     },
     Mutant {
@@ -80,7 +80,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "key-spaces",
         check: "equal positions have equal digests",
         file: "crates/cluster/store/src/model/garbage.rs",
-        original: "`ordered::ranges(space, span)`",
+        original: "`model.ranges(ShardData { space, span })`",
         replacement: "vec![ORDERED(space)]",
     },
     Mutant {
@@ -162,5 +162,25 @@ pub(super) const MUTANTS: &[Mutant] = &[
         file: "crates/cluster/store/src/membership/split.rs",
         original: "|own| `is_first` &&",
         replacement: "true",
+    },
+    Mutant {
+        area: "key spaces",
+        name: "long-poll-misses-a-change",
+        breaks: "a client that waits for a change is not told of it",
+        suite: "example",
+        check: "a change ends a watch",
+        file: "crates/cluster/store/src/store/long_polls.rs",
+        original: "`!is_unchanged(context, shard, poll.seen) ||` is_due",
+        replacement: "",
+    },
+    Mutant {
+        area: "key spaces",
+        name: "long-poll-times-out",
+        breaks: "a client that waits for a change gets an error if there is none",
+        suite: "example",
+        check: "a watch ends with an answer before its timeout",
+        file: "crates/cluster/store/src/store/long_polls.rs",
+        original: "is_stopping || `reader.has_expired(timeouts)`",
+        replacement: "(reader.has_expired(timeouts) && false)",
     },
 ];

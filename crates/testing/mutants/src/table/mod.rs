@@ -65,6 +65,7 @@ mod zones;
 /// - `health`: which replicas count as current, and whether a node may stop, `crates/cluster/store/tests/store/health.rs`
 /// - `holds`: the scenes of holds, jobs and the fast path, `crates/cluster/store/tests/store`
 /// - `databases`: a database gets a shard of its own, `crates/testing/sim/tests/lab/databases.rs`
+/// - `example`: the example model, with its long polls and its expiry, `crates/testing/sim/tests/lab/example_model.rs`
 /// - `key-spaces`: ordered shards begin, split, move and are repaired, `crates/testing/sim/tests/lab/key_spaces.rs`
 /// - `locks`: pushed commits, rollbacks without keys and deadlocks, `crates/testing/sim/tests/lab/locks.rs`
 /// - `log`: the Raft log on a disk that loses power, `crates/replication/storage/tests/log_power_loss.rs`
@@ -84,7 +85,7 @@ mod zones;
 /// - `usage`: loads, sizes and disks on a model of a cluster, `crates/cluster/controller/tests/usage`
 /// - `workers`: a store's workers and their logs, `crates/testing/sim/tests/workers.rs` and `crates/replication/storage/tests/log_set.rs`
 /// - `zones`: stores in zones join, drain and die, `crates/testing/sim/tests/lab/zones.rs`
-pub const COMPONENT_SUITES: [&str; 31] = [
+pub const COMPONENT_SUITES: [&str; 32] = [
     "admission",
     "bad-disks",
     "archiver",
@@ -93,6 +94,7 @@ pub const COMPONENT_SUITES: [&str; 31] = [
     "controller",
     "core",
     "databases",
+    "example",
     "follower-scenes",
     "health",
     "holds",
@@ -203,5 +205,5 @@ pub fn mutants() -> Vec<Mutant> {
 /// All texts that are replaced: one for each mutant, and another one for a bug that takes two.
 #[must_use]
 pub fn places() -> Vec<Mutant> {
-    [mutants(), consensus::SECOND_PLACES.to_vec()].concat()
+    [&mutants(), consensus::SECOND_PLACES, one_phase::SECOND_PLACES].concat()
 }

@@ -9,7 +9,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "D4: a read overtakes a commit that waits for its timestamp",
         suite: "one-phase",
         check: "a snapshot has exactly the commits up to its timestamp",
-        file: "crates/cluster/store/src/store/marks.rs",
+        file: "crates/cluster/ordered-shard/src/one_phase.rs",
         original: "Mark { queued: 1.., .. } => `Wait::Queue`",
         replacement: "Wait::Nothing",
     },
@@ -19,8 +19,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "D4: a read does not wait for a one-phase commit that is in the log",
         suite: "one-phase",
         check: "a snapshot has exactly the commits up to its timestamp",
-        file: "crates/cluster/store/src/store/one_phase.rs",
-        original: "in_order || `wait == Wait::Log`",
+        file: "crates/cluster/ordered-shard/src/one_phase.rs",
+        original: "if `wait == Wait::Log` {",
         replacement: "false",
     },
     Mutant {
@@ -29,8 +29,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "D4: a read that has waited for the timestamp does not wait for the entry",
         suite: "one-phase",
         check: "a snapshot has exactly the commits up to its timestamp",
-        file: "crates/cluster/store/src/store/one_phase.rs",
-        original: "self.lead_read(times, at, `true`, read)?",
+        file: "crates/cluster/store/src/store/models.rs",
+        original: "self.go_on(times, replica_index, request.waiting, `true`)?",
         replacement: "false",
     },
     Mutant {
@@ -39,7 +39,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "D4: only reads that name a key wait for its commit",
         suite: "one-phase",
         check: "a snapshot has exactly the commits up to its timestamp",
-        file: "crates/cluster/store/src/store/marks.rs",
+        file: "crates/cluster/ordered-shard/src/one_phase.rs",
         original: "`range.contains(key)`",
         replacement: "false",
     },
@@ -49,9 +49,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "D4: a follower reads without a commit that has a lower timestamp",
         suite: "one-phase",
         check: "a snapshot has exactly the commits up to its timestamp",
-        file: "crates/cluster/store/src/store/one_phase.rs",
-        original: "Query::ReadIndex => `commits.wait_of([].iter(), None, true, applied).max(Wait::Log)`",
-        replacement: "Wait::Nothing",
+        file: "crates/cluster/ordered-shard/src/one_phase.rs",
+        original: "`self.marks.is_empty() && self.queue.is_empty()` { return Wait::Nothing;",
+        replacement: "request.is_read_index() || self.marks.is_empty() && self.queue.is_empty()",
     },
     Mutant {
         area: "ordered keys",
@@ -59,9 +59,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "D4: a pessimistic lock reads a key ahead of a commit with a lower timestamp",
         suite: "one-phase",
         check: "a snapshot has exactly the commits up to its timestamp",
-        file: "crates/cluster/store/src/store/one_phase.rs",
-        original: "if `!must_queue` && awaits.is_none()",
-        replacement: "true",
+        file: "crates/cluster/ordered-shard/src/one_phase.rs",
+        original: "if `wait < Wait::Queue` && awaits.is_none()",
+        replacement: "wait < Wait::Queue || request.op_mut().is_some()",
     },
     Mutant {
         area: "ordered keys",
@@ -69,9 +69,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "D4: a commit keeps a timestamp from before another replica led",
         suite: "one-phase",
         check: "a snapshot has exactly the commits up to its timestamp",
-        file: "crates/cluster/store/src/store/marks.rs",
-        original: "`replica.is_some_and(|replica| replica.serves() && replica.raft.term() == term)`",
-        replacement: "replica.is_some()",
+        file: "crates/cluster/store/src/replica/leading.rs",
+        original: "take_if(`|leading| Some(leading.term()) != term`)",
+        replacement: "|_| term.is_some() && false",
     },
     Mutant {
         area: "ordered keys",
@@ -99,8 +99,26 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "D5: a deposed oracle gives a transaction an old timestamp",
         suite: "one-phase",
         check: "timestamps never fall",
-        file: "crates/cluster/store/src/control/timestamps.rs",
+        file: "crates/cluster/ordered-shard/src/timestamps.rs",
         original: "`*term <= offer.term`",
         replacement: "true",
+    },
+];
+
+/// Further places of the mutants above.
+pub(super) const SECOND_PLACES: &[Mutant] = &[
+    Mutant {
+        name: "marks-outlive-their-term",
+        file: "crates/cluster/store/src/model/key_space.rs",
+        original: "if std::mem::replace(&mut self.led_in, term) `!= term` {",
+        replacement: "== Term(0)",
+        ..MUTANTS[0]
+    },
+    Mutant {
+        name: "marks-outlive-their-term",
+        file: "crates/cluster/store/src/store/models.rs",
+        original: "Some(replica_index) if `self.shards[replica_index].raft.term() == term` =>",
+        replacement: "self.shards[replica_index].raft.term() >= term",
+        ..MUTANTS[0]
     },
 ];

@@ -111,7 +111,7 @@ pub(crate) fn meaning(body: &ForwardBody) -> Meaning {
         | Op::DropAnswers(_)
         | Op::ForgetSessions { .. }
         | Op::ForgetSessionsAt(_)
-        | Op::Ordered(_)
+        | Op::Ordered(_) | Op::Opaque(_)
         // No simulated client restores a backup.
         | Op::Load { .. }
         // The result of a script. Its keys are checked in `queues`.

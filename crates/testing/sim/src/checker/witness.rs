@@ -102,9 +102,8 @@ impl Witness {
             Payload::ConfChange(_) => vec![None],
             Payload::Normal(data) => {
                 // Ordered key spaces have their own checker.
-                let is_ordered = |op: &Op| {
-                    matches!(op, Op::Ordered(_)) || op.feature() == Some(proto::Feature::OrderedKeys)
-                };
+                let is_ordered =
+                    |op: &Op| op.call().is_some() || op.feature() == Some(proto::Feature::OrderedKeys);
                 let commands = Commands::decode(data)
                     .flatten()
                     .filter(|command| !is_ordered(&command.op));

@@ -212,6 +212,7 @@ impl Node {
             workers: sim.plan.workers[(self.at + self.life as usize) % sim.plan.workers.len()],
             machines: sim.plan.nodes + sim.plan.spares,
             options,
+            models: sim.plan.models,
             log_options: sim.plan.log.clone(),
             large_batch_bytes: sim.plan.disk.large_batch_bytes,
             prices: sim.plan.prices,

@@ -17,6 +17,7 @@ use quorate_storage::disk::{Disk, SimDisk, is_down};
 use quorate_storage::engine::{Engine, ModelDisk, ModelEngine};
 use quorate_storage::log::{LogOptions, LogSet, OpenError};
 use quorate_storage::{Identity, ShardId, StoreId};
+use quorate_store::models::{Models, Services};
 use quorate_store::rsm::StateMachine;
 use quorate_store::{
     Bootstrap, Counters, Input, Registration, ReplicaStatus, Store, StoreOptions, Times, worker_of,
@@ -90,6 +91,7 @@ pub(crate) struct Startup<'a> {
     pub(crate) large_batch_bytes: Option<u64>,
     pub(crate) prices: Option<Prices>,
     pub(crate) bootstrap: &'a Bootstrap,
+    pub(crate) models: (Models, Services),
     pub(crate) disk: &'a SimDisk,
     pub(crate) engine: &'a ModelDisk,
     /// A process started from these disks before.
@@ -154,10 +156,11 @@ impl Process {
             let machine: Box<dyn StateMachine> = Box::new(Controller::default());
             (engine.clone(), recovered, machine)
         });
-        let stores = Store::open_workers(
+        let stores = Store::open(
             startup.identity,
             startup.process,
             startup.options.clone(),
+            startup.models,
             parts.collect(),
             times,
         )?;

@@ -10,6 +10,7 @@ use quorate_storage::ShardId;
 use quorate_store::SLOTS;
 use quorate_store::kv::dedicated::MoveState;
 use quorate_store::kv::{self, Space};
+use quorate_store::models::{Models, ShardData};
 use quorate_store::rsm::CONTROLLER;
 
 use crate::cluster::{Cluster, Node, Process};
@@ -24,7 +25,7 @@ pub(super) fn left_behind(cluster: &Cluster) -> Result<Option<String>, Violation
     for (at, node) in cluster.nodes.iter().enumerate() {
         let is_store = node.service.is_some() && node.told_removed == 0;
         if let Some(process) = node.process.as_ref().filter(|_| is_store)
-            && let Some(what) = left_on(node, process)?
+            && let Some(what) = left_on(cluster.sim.plan.models.0, node, process)?
         {
             return Ok(Some(format!("node {} holds {what}", at + 1)));
         }
@@ -74,7 +75,7 @@ pub(super) fn unswept(cluster: &Cluster) -> Result<Option<String>, Violation> {
     Ok(None)
 }
 
-fn left_on(node: &Node, process: &Process) -> Result<Option<String>, Violation> {
+fn left_on(models: Models, node: &Node, process: &Process) -> Result<Option<String>, Violation> {
     let mut spaces = BTreeSet::new();
     let mut owned: Vec<(Space, Span)> = Vec::new();
     for replica in &node.status {
@@ -99,15 +100,8 @@ fn left_on(node: &Node, process: &Process) -> Result<Option<String>, Violation> 
     };
     let ranges = owned
         .iter()
-        .filter(|(_, span)| span.key_space().is_some())
-        .flat_map(|(space, span)| {
-            ordered::ranges(ordered::Shard {
-                space: *space,
-                start: span.start_key(),
-                end: span.end_key(),
-            })
-        });
-    let ranges = Vec::from_iter(ranges);
+        .filter_map(|(space, span)| Some(models.of(span)?.ranges(ShardData { space: *space, span })));
+    let ranges = Vec::from_iter(ranges.flatten());
     let is_owned = |kind: u8, key: &[u8]| match kind {
         ordered::KIND => ranges
             .iter()

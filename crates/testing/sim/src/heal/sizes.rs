@@ -1,8 +1,8 @@
 //! Liveness check: the controller knows the size of every shard within a fifth (M7 in `docs/internals/rules.md`).
 
-use quorate_model_ordered as ordered;
 use quorate_storage::ShardId;
 use quorate_store::kv;
+use quorate_store::models::ShardData;
 
 use crate::cluster::Cluster;
 use crate::violation::Violation;
@@ -41,12 +41,11 @@ fn true_bytes(cluster: &Cluster, shard: ShardId) -> Result<Option<u64>, Violatio
     let Some((store, of)) = store.and_then(|store| Some((store, store.descriptor(shard)?))) else {
         return Ok(None);
     };
-    let ranges = match of.span.key_space() {
-        Some(_) => Vec::from_iter(ordered::ranges(ordered::Shard {
+    let ranges = match cluster.sim.plan.models.0.of(&of.span) {
+        Some(model) => model.ranges(ShardData {
             space: of.space,
-            start: of.span.start_key(),
-            end: of.span.end_key(),
-        })),
+            span: &of.span,
+        }),
         None => vec![
             kv::own_keys(&of.spaces()),
             kv::own_elements(&of.spaces()),

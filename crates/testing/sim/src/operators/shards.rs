@@ -62,6 +62,18 @@ impl Shards {
         body: ForwardBody,
         session: Option<Session>,
     ) -> RequestId {
+        self.send_to(cluster, (node, ReadFrom::Leader), target, body, session)
+    }
+
+    /// Like [`Self::send`], and says which replica may answer a read.
+    pub(crate) fn send_to(
+        &mut self,
+        cluster: &mut Cluster,
+        (node, read_from): (usize, ReadFrom),
+        target: Target,
+        body: ForwardBody,
+        session: Option<Session>,
+    ) -> RequestId {
         let id = self.next_id();
         let request = ClientRequest {
             id,
@@ -70,7 +82,7 @@ impl Shards {
             body,
             session,
             mode: RouteMode::Proxy,
-            read_from: ReadFrom::Leader,
+            read_from,
             timeout_ms: TIMEOUT_MS,
             limit_ms: None,
             // As with the calls of one connection of gRPC, they keep no order, but take turns together.

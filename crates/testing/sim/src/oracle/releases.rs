@@ -11,7 +11,7 @@ use quorate_proto::{
     PeerMessage, PubSubMessage, Query, TimedLockedSlots, feature_of,
 };
 use quorate_raft::{MessageBody, Payload};
-use quorate_store::inspect::feature_of_pair;
+use quorate_store::kv;
 use quorate_store::kv::has_several_slots;
 
 use crate::cluster::{Cluster, Turn, node_of};
@@ -129,7 +129,9 @@ fn version_of_row(key: &[u8], value: &Bytes) -> u16 {
         _ => false,
     };
     match is_listed {
-        true => feature_of_pair(key, value).map_or(CLUSTER_VERSION_MIN, Feature::since),
+        true => kv::feature_of_pair(key, value)
+            .or_else(|| quorate_model_ordered::feature_of_pair(key, value))
+            .map_or(CLUSTER_VERSION_MIN, Feature::since),
         false => CLUSTER_VERSION_MAX,
     }
 }

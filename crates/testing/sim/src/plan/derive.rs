@@ -108,6 +108,7 @@ impl Plan {
         let has_idle_periods = profile != Profile::Calm && (1..=3).contains(&store.sleep_after_ticks);
         let is_whole = is_full && options.is_whole();
         let mut plan = Self {
+            models: (quorate_ordered_shard::MODELS, quorate_ordered_shard::SERVICES),
             nodes,
             first: first_stores(seed, nodes, is_placed),
             spares,

@@ -21,6 +21,7 @@ use quorate_proto::limits::SizeLimits;
 use quorate_proto::{Labels, ZONE};
 use quorate_resp::ClientLimits;
 use quorate_storage::log::LogOptions;
+use quorate_store::models::{Models, Services};
 use quorate_store::{LeaseTiming, StoreOptions};
 use quorate_transport::QueueLimits;
 
@@ -241,6 +242,8 @@ pub struct UpgradePlan {
 /// All parameters of a run.
 #[derive(Clone, Debug)]
 pub struct Plan {
+    /// The models of the ordered key spaces, and their services.
+    pub models: (Models, Services),
     /// Stores of the cluster.
     pub nodes: u64,
     /// The number of founding stores. The others join one by one.

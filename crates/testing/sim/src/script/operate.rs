@@ -29,6 +29,14 @@ impl World {
             .send(&mut self.cluster, node, target, body, None)
     }
 
+    /// As [`World::request`], for a read that the node's own replica may answer.
+    pub fn request_follower(&mut self, node: usize, target: Target, body: ForwardBody) -> RequestId {
+        let via = (node, quorate_store::ReadFrom::Follower);
+        self.operators
+            .shards
+            .send_to(&mut self.cluster, via, target, body, None)
+    }
+
     /// As [`World::request`], for a write under a session.
     pub fn request_under(
         &mut self,

@@ -172,7 +172,7 @@ impl Redis {
         let partial = match found {
             Found::Partial(partial) => partial,
             Found::Expired(database, key) => return self.remove_expired(shard, (database, key)),
-            Found::Answer(..) | Found::TooLong(_) | Found::ForLeader => {
+            Found::Answer(..) | Found::Unchanged(..) | Found::TooLong(_) | Found::ForLeader => {
                 unreachable!("the store needs no model for these")
             }
         };

@@ -17,12 +17,12 @@ use quorate_proto::ordered::{
     CheckStatus, KeyRange, LockInfo, LockKind, OrderedAnswer, OrderedError, OrderedRead, OrderedWrite,
     ScanPage, TxnStatus,
 };
-use quorate_proto::{Answer, ForwardBody, Query, SafePointCommand, TIMESTAMP_COUNT_BITS};
-
-use crate::api::{ClientOutcome, ClientRequest, Requester, Target};
-use crate::counters::Counters;
-use crate::io::StoreOptions;
-use crate::model::rsm::CONTROLLER;
+use quorate_proto::{
+    Answer, ControlQuery, ForwardBody, KeySpace, Query, SafePointCommand, TIMESTAMP_COUNT_BITS,
+};
+use quorate_store::models::{Node, OwnRequest, Service, ServiceAction, ServiceEvent};
+use quorate_store::rsm::CONTROLLER;
+use quorate_store::{ClientOutcome, Counters, StoreOptions, Target, Times};
 
 const TIMEOUT_MS: u32 = 2_000;
 const LOCKS_PER_SCAN: u32 = 256;
@@ -59,10 +59,33 @@ enum GcStep {
     Collect(KeyRange),
 }
 
+impl Service for Collector {
+    fn on(&mut self, node: &mut dyn Node, _times: Times, event: ServiceEvent<'_>) -> Vec<ServiceAction> {
+        let request = match event {
+            ServiceEvent::Tick => {
+                let safe_point = safe_point_to_collect(node);
+                self.report(safe_point, node.counters());
+                self.tick(node.options(), safe_point)
+            }
+            ServiceEvent::Answered(_, outcome) => self.ended(node.options(), outcome.clone()),
+            ServiceEvent::EndOfTurn => None,
+        };
+        Vec::from_iter(request.map(ServiceAction::Ask))
+    }
+}
+
+/// The safe point, if this store leads the controller and there are transactional keys.
+fn safe_point_to_collect(node: &dyn Node) -> Option<u64> {
+    match node.ask_own_controller(&ControlQuery::SafePoint)? {
+        Answer::Int(point) if node.has_key_space(KeySpace::Txn) => Some(point as u64),
+        _ => None,
+    }
+}
+
 impl Collector {
     /// Starts a pass if one is due, or retries a failed step. `safe_point` is the controller's safe point, or `None` if
     /// this store should not collect.
-    pub(crate) fn tick(&mut self, options: &StoreOptions, safe_point: Option<u64>) -> Option<ClientRequest> {
+    fn tick(&mut self, options: &StoreOptions, safe_point: Option<u64>) -> Option<OwnRequest> {
         self.paused_ticks += 1;
         let Some(safe_point) = safe_point else {
             self.step = None;
@@ -81,14 +104,14 @@ impl Collector {
     }
 
     /// Sets the gauges. `safe_point` is as for [`Collector::tick`].
-    pub(crate) fn report(&self, safe_point: Option<u64>, counters: &mut Counters) {
+    fn report(&self, safe_point: Option<u64>, counters: &mut Counters) {
         let micros = |ts: u64| (ts >> TIMESTAMP_COUNT_BITS) * 1000;
         counters.safe_point_us = safe_point.map_or(0, micros);
         counters.collected_us = safe_point.map_or(0, |_| micros(self.collected));
     }
 
     /// Handles the outcome of the collector's request, and returns the next request.
-    pub(crate) fn ended(&mut self, options: &StoreOptions, outcome: ClientOutcome) -> Option<ClientRequest> {
+    fn ended(&mut self, options: &StoreOptions, outcome: ClientOutcome) -> Option<OwnRequest> {
         self.is_under_way = false;
         let ClientOutcome::Done(answer) = outcome else {
             return None;
@@ -162,7 +185,7 @@ impl Collector {
         })
     }
 
-    fn request(&mut self, options: &StoreOptions) -> Option<ClientRequest> {
+    fn request(&mut self, options: &StoreOptions) -> Option<OwnRequest> {
         let step = self.step.as_ref()?;
         let body = match step {
             GcStep::Timestamp => ForwardBody::Read(Query::TxnTimestamps { count: 1 }),
@@ -212,8 +235,12 @@ impl Collector {
             _ => Target::of_ordered(&body),
         };
         self.is_under_way = true;
-        let id = Requester::Collector.id(0);
-        Some(ClientRequest::own(id, target, body, TIMEOUT_MS))
+        Some(OwnRequest {
+            number: 0,
+            target,
+            body,
+            timeout_ms: TIMEOUT_MS,
+        })
     }
 }
 

@@ -13,16 +13,12 @@
 
 use std::collections::BTreeMap;
 
-use quorate_proto::{Answer, ForwardBody, OracleAnswer, OracleQuery, Query, TIMESTAMPS_MAX};
+use quorate_proto::{Answer, Feature, ForwardBody, OracleAnswer, OracleQuery, Query, TIMESTAMPS_MAX};
 use quorate_raft::{ReplicaId, Term};
 use quorate_storage::StoreId;
-
-use crate::api::{ClientOutcome, ClientRequest, RequestId, Requester, Target};
-use crate::host::Host;
-use crate::model::rsm::CONTROLLER;
-use crate::replica::Replica;
-use crate::shards::Shards;
-use crate::time::Times;
+use quorate_store::models::{Node, OwnRequest, Service, ServiceAction, ServiceEvent};
+use quorate_store::rsm::CONTROLLER;
+use quorate_store::{ClientOutcome, ClientRequest, Target, Times};
 
 /// The most timestamps in a round.
 const ROUND_MAX: u32 = TIMESTAMPS_MAX / 2;
@@ -37,7 +33,7 @@ pub(crate) struct Timestamps {
     /// How many requests `new` and `rounds` have.
     waiting: usize,
     /// The round of each query that is under way, and whether the query asks for the offer.
-    asked: BTreeMap<RequestId, (u64, bool)>,
+    asked: BTreeMap<u64, (u64, bool)>,
     queries_sent: u64,
     /// The stores of the voters other than the leader, according to the last offer.
     followers: Vec<StoreId>,
@@ -80,16 +76,17 @@ impl Round {
     }
 }
 
-impl Timestamps {
-    /// Keeps a request for `count` timestamps for the next round. Returns it if it must take the ordinary way.
-    pub(crate) fn take(
-        &mut self,
-        host: &Host,
-        times: Times,
-        request: ClientRequest,
-        count: u32,
-    ) -> Option<ClientRequest> {
-        if !(1..=ROUND_MAX).contains(&count) || self.waiting >= host.options.requests_max {
+impl Service for Timestamps {
+    /// Keeps a request for timestamps for the next round, unless it must take the ordinary way.
+    fn intercept(&mut self, node: &dyn Node, times: Times, request: ClientRequest) -> Option<ClientRequest> {
+        let ForwardBody::Read(Query::TxnTimestamps { count }) = request.body else {
+            return Some(request);
+        };
+        // The request must not overtake an earlier one of its connection that has taken the ordinary way.
+        let may_share = request.target == Target::Shard(CONTROLLER)
+            && node.knows(Feature::TimestampOffers)
+            && !node.has_routed(request.stream, request.target);
+        if !may_share || !(1..=ROUND_MAX).contains(&count) || self.waiting >= node.options().requests_max {
             return Some(request);
         }
         self.waiting += 1;
@@ -101,18 +98,25 @@ impl Timestamps {
         None
     }
 
-    #[inline]
-    pub(crate) fn has_new(&self) -> bool {
-        !self.new.is_empty()
+    fn on(&mut self, node: &mut dyn Node, times: Times, event: ServiceEvent<'_>) -> Vec<ServiceAction> {
+        match event {
+            ServiceEvent::EndOfTurn => self.begin(node),
+            ServiceEvent::Answered(query, outcome) => self.answered(node, times, query, outcome),
+            ServiceEvent::Tick if self.rounds.values().any(|round| round.until_us <= times.mono_us) => {
+                self.give_up(times)
+            }
+            ServiceEvent::Tick => Vec::new(),
+        }
     }
 
-    /// How many requests have no answer yet.
-    pub(crate) fn waiting(&self) -> usize {
-        self.waiting
+    fn take_back(&mut self) -> Vec<ClientRequest> {
+        self.take_all().into_iter().map(|wanted| wanted.request).collect()
     }
+}
 
+impl Timestamps {
     /// Begins the rounds for the requests of this turn. Returns the queries to send.
-    pub(crate) fn begin(&mut self, host: &Host, shards: &Shards) -> Vec<ClientRequest> {
+    fn begin(&mut self, node: &dyn Node) -> Vec<ServiceAction> {
         let mut queries = Vec::new();
         while !self.new.is_empty() {
             let (mut count, mut taken) = (0, 0);
@@ -126,7 +130,7 @@ impl Timestamps {
             let requests = Vec::from_iter(self.new.drain(..taken));
             let until_us = |wanted: &Wanted| {
                 let half_us = u64::from(wanted.request.timeout_ms) * 500;
-                wanted.since_us + half_us.min(host.options.election_timeout_us() / 2)
+                wanted.since_us + half_us.min(node.options().election_timeout_us() / 2)
             };
             let round = Round {
                 until_us: requests.iter().map(until_us).min().unwrap_or(0),
@@ -138,56 +142,58 @@ impl Timestamps {
             };
             let number = self.queries_sent;
             self.rounds.insert(number, round);
-            queries.push(self.query(host, number, OracleQuery::Offer { count }));
-            queries.extend(self.ask_followers(host, shards, number));
+            queries.push(self.query(node, number, OracleQuery::Offer { count }));
+            queries.extend(self.ask_followers(node, number));
         }
         queries
     }
 
     /// The queries for the terms of the followers that a round needs and has not asked yet.
-    fn ask_followers(&mut self, host: &Host, shards: &Shards, number: u64) -> Vec<ClientRequest> {
+    fn ask_followers(&mut self, node: &dyn Node, number: u64) -> Vec<ServiceAction> {
         let Some(round) = self.rounds.get_mut(&number) else {
             return Vec::new();
         };
-        let has_own =
-            shards.get(CONTROLLER).is_some_and(Replica::is_readable) || shards.neighbor(CONTROLLER).is_some();
+        let has_own = node.has_replica(CONTROLLER);
         // Of three voters, the leader and a replica on this store are a majority.
-        let needs_only_own = has_own && self.followers.len() <= 2 && self.followers.contains(&host.id());
+        let needs_only_own = has_own && self.followers.len() <= 2 && self.followers.contains(&node.id());
         let is_needed = |store: &StoreId| {
-            if *store == host.id() {
+            if *store == node.id() {
                 has_own
             } else {
-                !needs_only_own && host.peers.is_up(*store)
+                !needs_only_own && node.is_up(*store)
             }
         };
         let stores = self.followers.iter().copied().filter(is_needed);
         let stores = Vec::from_iter(stores.filter(|store| !round.asked.contains(store)));
         round.asked.extend(&stores);
         round.open += stores.len();
-        let ask = |store| self.query(host, number, OracleQuery::Term(store));
+        let ask = |store| self.query(node, number, OracleQuery::Term(store));
         stores.into_iter().map(ask).collect()
     }
 
-    fn query(&mut self, host: &Host, round: u64, query: OracleQuery) -> ClientRequest {
+    fn query(&mut self, node: &dyn Node, round: u64, query: OracleQuery) -> ServiceAction {
         self.queries_sent += 1;
-        let id = Requester::Timestamps.id(self.queries_sent);
-        self.asked
-            .insert(id, (round, matches!(query, OracleQuery::Offer { .. })));
-        let timeout_ms = (host.options.election_timeout_us() / 1000) as u32;
-        let body = ForwardBody::Read(Query::Oracle(query));
-        ClientRequest::own(id, Target::Shard(CONTROLLER), body, timeout_ms)
+        self.asked.insert(
+            self.queries_sent,
+            (round, matches!(query, OracleQuery::Offer { .. })),
+        );
+        ServiceAction::Ask(OwnRequest {
+            number: self.queries_sent,
+            target: Target::Shard(CONTROLLER),
+            body: ForwardBody::Read(Query::Oracle(query)),
+            timeout_ms: (node.options().election_timeout_us() / 1000) as u32,
+        })
     }
 
-    /// Takes the outcome of a round's query, and answers the requests that are confirmed. Returns what must be sent.
-    pub(crate) fn answered(
+    /// Takes the outcome of a round's query, and answers the requests that are confirmed.
+    fn answered(
         &mut self,
-        host: &mut Host,
-        shards: &Shards,
+        node: &mut dyn Node,
         times: Times,
-        id: RequestId,
+        query: u64,
         outcome: &ClientOutcome,
-    ) -> Vec<ClientRequest> {
-        let Some((number, is_offer)) = self.asked.remove(&id) else {
+    ) -> Vec<ServiceAction> {
+        let Some((number, is_offer)) = self.asked.remove(&query) else {
             return Vec::new();
         };
         let Some(round) = self.rounds.get_mut(&number) else {
@@ -198,7 +204,7 @@ impl Timestamps {
             ClientOutcome::Done(Answer::Bulk(encoded)) => OracleAnswer::decode(encoded).ok(),
             _ => None,
         };
-        let mut requests = Vec::new();
+        let mut actions = Vec::new();
         match (answer, outcome) {
             (Some(OracleAnswer::Term { replica, term }), _) => _ = round.terms.insert(replica, term),
             (
@@ -217,7 +223,7 @@ impl Timestamps {
                 });
                 self.followers = stores;
                 if round.confirmed().is_none() {
-                    requests = self.ask_followers(host, shards, number);
+                    actions = self.ask_followers(node, number);
                 }
             }
             (None, ClientOutcome::Done(Answer::Int(first))) => {
@@ -236,53 +242,48 @@ impl Timestamps {
             // An offer that was requested again may have come after a later round's. A connection would see its
             // timestamps fall.
             if first < self.next {
-                requests.extend(self.give_up(times));
+                actions.extend(self.give_up(times));
                 break;
             }
             self.next = first;
-            host.counters.timestamp_rounds += 1;
+            node.counters().timestamp_rounds += 1;
             for wanted in round.remove().requests {
-                host.reply(
+                actions.push(ServiceAction::Answer(
                     wanted.request.id,
-                    ClientOutcome::Done(Answer::Int(self.next as i64)),
-                );
+                    Answer::Int(self.next as i64),
+                ));
                 self.next += u64::from(wanted.count);
                 self.waiting -= 1;
             }
         }
         let is_hopeless = |round: &Round| round.open == 0 && round.confirmed().is_none();
         if self.rounds.get(&number).is_some_and(is_hopeless) {
-            requests.extend(self.give_up(times));
+            actions.extend(self.give_up(times));
         }
-        requests
+        actions
     }
 
-    /// Returns the requests that are to take the ordinary way, because a round has taken too long.
-    pub(crate) fn tick(&mut self, times: Times) -> Vec<ClientRequest> {
-        if self.rounds.values().any(|round| round.until_us <= times.mono_us) {
-            self.give_up(times)
-        } else {
-            Vec::new()
-        }
+    /// Sends all requests the ordinary way, in their order and with the time that they have left.
+    fn give_up(&mut self, times: Times) -> Vec<ServiceAction> {
+        let release = |Wanted {
+                           mut request,
+                           since_us,
+                           ..
+                       }| {
+            let waited_ms = times.mono_us.saturating_sub(since_us).div_ceil(1000);
+            request.timeout_ms = u64::from(request.timeout_ms).saturating_sub(waited_ms) as u32;
+            ServiceAction::Release(request)
+        };
+        self.take_all().into_iter().map(release).collect()
     }
 
-    /// Takes out all requests, in their order and with the time that they have left.
-    pub(crate) fn give_up(&mut self, times: Times) -> Vec<ClientRequest> {
+    fn take_all(&mut self) -> Vec<Wanted> {
         // A forced recovery of the controller may set the timestamps back.
         (self.waiting, self.next) = (0, 0);
         let rounds = std::mem::take(&mut self.rounds).into_values();
-        let all = rounds.flat_map(|round| round.requests).chain(self.new.drain(..));
-        all.map(
-            |Wanted {
-                 mut request,
-                 since_us,
-                 ..
-             }| {
-                let waited_ms = times.mono_us.saturating_sub(since_us).div_ceil(1000);
-                request.timeout_ms = u64::from(request.timeout_ms).saturating_sub(waited_ms) as u32;
-                request
-            },
-        )
-        .collect()
+        rounds
+            .flat_map(|round| round.requests)
+            .chain(self.new.drain(..))
+            .collect()
     }
 }

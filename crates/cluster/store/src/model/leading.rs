@@ -1,0 +1,92 @@
+//! Runs a model's [`Leader`] for one term, and accounts for the requests that it keeps.
+
+use quorate_raft::Term;
+
+use super::leader::{Leader, LeaderAction, LeaderEvent, LeaderState, Request};
+use crate::pending::waiting::Waiting;
+
+pub(crate) struct Leading {
+    term: Term,
+    leader: Box<dyn Leader>,
+    /// How many requests the leader keeps.
+    kept: usize,
+    /// The cost at which they were admitted.
+    kept_rows: u64,
+}
+
+fn rows_of(request: &Request) -> u64 {
+    match &request.waiting {
+        Waiting::Write(queued) => queued.write.cost.rows(),
+        Waiting::Read(_) => 0,
+    }
+}
+
+impl Leading {
+    pub(super) fn new(term: Term, leader: Box<dyn Leader>) -> Self {
+        Self {
+            term,
+            leader,
+            kept: 0,
+            kept_rows: 0,
+        }
+    }
+
+    pub(crate) fn term(&self) -> Term {
+        self.term
+    }
+
+    pub(crate) fn kept_rows(&self) -> u64 {
+        self.kept_rows
+    }
+
+    /// See [`Leader::next_work_ms`]. Kept requests need ticks to time out.
+    pub(super) fn next_work_ms(&self) -> Option<u64> {
+        self.leader.next_work_ms().filter(|_| self.kept == 0)
+    }
+
+    pub(crate) fn intercept(&mut self, shard: &mut LeaderState<'_>, waiting: Waiting) -> Option<Request> {
+        let mut request = Request {
+            waiting,
+            follows_log: false,
+        };
+        request.follows_log = request.is_in_order();
+        let rows = rows_of(&request);
+        let passed = self.leader.intercept(shard, request);
+        if passed.is_none() {
+            (self.kept, self.kept_rows) = (self.kept + 1, self.kept_rows + rows);
+        }
+        passed
+    }
+
+    pub(crate) fn on(&mut self, shard: &mut LeaderState<'_>, event: LeaderEvent<'_>) {
+        self.leader.on(shard, event);
+    }
+
+    pub(crate) fn poll(&mut self, shard: &mut LeaderState<'_>) -> Option<LeaderAction> {
+        let action = self.leader.poll(shard)?;
+        if let LeaderAction::Release(request) | LeaderAction::Retry(request) = &action {
+            self.forget(request);
+        }
+        Some(action)
+    }
+
+    /// Takes back the requests that `which` selects.
+    pub(crate) fn take_back(&mut self, which: impl Fn(&Waiting) -> bool) -> Vec<Waiting> {
+        if self.kept == 0 {
+            return Vec::new();
+        }
+        let requests = self.leader.take_back(&|request| which(&request.waiting));
+        requests.iter().for_each(|request| self.forget(request));
+        requests.into_iter().map(|request| request.waiting).collect()
+    }
+
+    pub(crate) fn take_back_all(&mut self) -> Vec<Waiting> {
+        let requests = self.take_back(|_| true);
+        assert_eq!(self.kept, 0, "a model has dropped a request without an outcome");
+        requests
+    }
+
+    fn forget(&mut self, request: &Request) {
+        (self.kept, self.kept_rows) = (self.kept - 1, self.kept_rows - rows_of(request));
+    }
+}

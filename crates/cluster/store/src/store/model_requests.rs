@@ -1,0 +1,53 @@
+//! Remembers the requests that the models' leaders and services make, so that each outcome gets back to its sender.
+
+use std::collections::BTreeMap;
+
+use quorate_raft::Term;
+use quorate_storage::ShardId;
+
+use crate::api::{ClientRequest, OwnRequest, RequestId, Requester, Target};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sender {
+    /// A later leader numbers its requests anew, and must not get this one's outcomes.
+    Leader(ShardId, Term),
+    /// The service with this position.
+    Service(usize),
+}
+
+/// The models' requests that are under way.
+#[derive(Default)]
+pub(super) struct ModelRequests {
+    sent: u64,
+    /// Each with its sender, the sender's number for it, and its target.
+    open: BTreeMap<RequestId, (Sender, u64, Target)>,
+}
+
+impl ModelRequests {
+    /// Returns the request to send.
+    pub(super) fn begin(&mut self, sender: Sender, request: OwnRequest) -> ClientRequest {
+        let OwnRequest {
+            number,
+            target,
+            body,
+            timeout_ms,
+        } = request;
+        self.sent += 1;
+        let id = Requester::Models.id(self.sent);
+        self.open.insert(id, (sender, number, target));
+        ClientRequest::own(id, target, body, timeout_ms)
+    }
+
+    /// The sender of a request that has ended, and its number for it.
+    pub(super) fn end(&mut self, id: RequestId) -> Option<(Sender, u64)> {
+        self.open.remove(&id).map(|(sender, number, _)| (sender, number))
+    }
+
+    /// A shard from which the sender awaits an answer.
+    pub(super) fn awaited_by(&self, sender: Sender) -> Option<ShardId> {
+        self.open.values().find_map(|open| match *open {
+            (of, _, Target::Shard(shard)) if of == sender => Some(shard),
+            _ => None,
+        })
+    }
+}
