@@ -176,6 +176,8 @@ pub(crate) struct QueuedWrite {
     pub(crate) write: NewWrite,
     /// When the write arrived at the leader.
     pub(crate) since_us: u64,
+    /// When it first yielded to blocked clients (W6).
+    pub(crate) yields_since_us: Option<u64>,
     /// Whether earlier requests of the write's connection were in flight when it arrived.
     pub(crate) in_order: bool,
     /// The shard's version when the write arrived.

@@ -40,7 +40,7 @@ pub(crate) const OPTIONAL_WAIT_US: u64 = 250_000;
 /// How long a write yields to blocked clients (W6). It outlasts the reservation of one client whose node is dead.
 const YIELD_US_MAX: u64 = 1_000_000;
 
-/// When a request stops yielding to blocked clients. It keeps half of its time for itself.
+/// When a request that yields to blocked clients from `since_us` on stops doing so. It keeps half of its time for itself.
 pub(crate) fn yields_until_us(since_us: u64, deadline: Deadline) -> u64 {
     since_us + YIELD_US_MAX.min(deadline.at_us().saturating_sub(since_us) / 2)
 }

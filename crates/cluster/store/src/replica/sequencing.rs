@@ -95,6 +95,7 @@ impl Replica {
             session,
             write,
             since_us: times.mono_us,
+            yields_since_us: None,
             in_order: false,
             version: self.descriptor.epoch.version,
         };

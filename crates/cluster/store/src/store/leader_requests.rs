@@ -234,6 +234,7 @@ impl Store {
             session,
             write,
             since_us: times.mono_us,
+            yields_since_us: None,
             in_order,
             version: replica.descriptor().epoch.version,
         };

@@ -108,6 +108,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         area: AREA,
+        name: "backlog-does-not-yield",
+        breaks: "W5: writes that have waited for a slow script overtake blocked clients",
+        suite: "batches",
+        check: REPLY,
+        file: "crates/cluster/store/src/model/redis/yielding.rs",
+        original: "`queued.yields_since_us.unwrap_or(now_us)`",
+        replacement: "queued.since_us",
+    },
+    Mutant {
+        area: AREA,
         name: "write-yields-without-a-limit",
         breaks: "W6: a write waits for each client of a dead node in turn",
         suite: "batches",

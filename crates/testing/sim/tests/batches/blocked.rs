@@ -15,6 +15,7 @@ scenes! {
     each_blocking_command_is_served_before_a_deletion
     no_route_overtakes_a_blocked_client
     transactions_of_one_batch_do_not_overtake_it
+    writes_behind_a_slow_script_do_not_overtake_it
     nobody_is_served_inside_a_transaction_or_a_script
     clients_of_other_databases_are_served_first
     a_client_that_renews_its_wait_is_served_first
@@ -156,6 +157,30 @@ fn no_route_overtakes_a_blocked_client(seed: u64) -> Played {
         &["rpush a x; lpop {a}3"],
         ["x", "x"],
     )?;
+    stage.end()
+}
+
+/// Regression test (seed 19 of the route `one-shard`): the script takes longer than a write may yield.
+fn writes_behind_a_slow_script_do_not_overtake_it(seed: u64) -> Played {
+    let mut stage = stage(seed)?;
+    stage.hinder_wakeups(Verdict::Delay(20 * MILLISECOND));
+    for (node, script, pipeline) in [
+        (A, "eval return~1 1 a", "rpush a x; del a"),
+        (
+            COORDINATOR,
+            "eval return~1 2 a c",
+            "multi; rpush a x; del c; exec; del a c",
+        ),
+    ] {
+        let client = stage.block(B, "blpop a 4")?;
+        stage.world.set_round_us(1_300 * MILLISECOND);
+        let slow = stage.send(node, script);
+        stage.pass(100)?;
+        stage.world.set_round_us(MILLISECOND);
+        expect(&stage.ask(node, pipeline)?, "0")?;
+        expect(&stage.reply(slow)?, "1")?;
+        expect(&stage.reply(client)?, "[a x]")?;
+    }
     stage.end()
 }
 

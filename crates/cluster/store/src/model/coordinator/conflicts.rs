@@ -59,6 +59,7 @@ impl Batch {
         let must_leave = |member: &mut Member| {
             if std::mem::take(&mut member.must_yield) {
                 member.yields += 1;
+                member.yields_since_us.get_or_insert(env.times.mono_us);
                 member.paused_until_us =
                     env.times.mono_us + shared.pace.pause_us(member.yields, env.timeouts.tick_us);
                 origins.insert(member.origin);

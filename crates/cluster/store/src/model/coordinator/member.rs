@@ -63,6 +63,8 @@ pub(crate) struct Member {
     /// Whether it must leave its batch to let a blocked client go first (W5), and how often it has done so.
     pub(super) must_yield: bool,
     pub(super) yields: u32,
+    /// When it first had to yield (W6).
+    pub(super) yields_since_us: Option<u64>,
     /// It joins no batch before this time, because that would probably fail like the last.
     pub(super) paused_until_us: u64,
     /// Whether it shares a batch only with transactions that it has a lock or a connection in common with.
@@ -114,6 +116,7 @@ impl Member {
             refusals: if needs_all_shards { REFUSALS_MAX } else { 0 },
             must_yield: false,
             yields: 0,
+            yields_since_us: None,
             paused_until_us: 0,
             is_apart: false,
             waits_for: None,

@@ -84,8 +84,10 @@ impl Sequencer {
 
     /// Whether a write yields to a client that has arrived at `first_us`.
     fn yields_to(&self, first_us: Option<u64>, queued: &QueuedWrite) -> bool {
+        // Its wait for other writes does not count, or a backlog would overtake all blocked clients.
+        let now_us = self.yielding.now_us;
         first_us.is_some_and(|first_us| first_us <= queued.since_us)
-            && self.yielding.now_us < yields_until_us(queued.since_us, queued.write.deadline)
+            && now_us < yields_until_us(queued.yields_since_us.unwrap_or(now_us), queued.write.deadline)
             && !(queued.op.commands()).is_some_and(|(_, run)| self.waits.is_woken(run.seed))
     }
 
@@ -118,11 +120,12 @@ impl Sequencer {
 
 /// Setting requests aside, and taking them back.
 impl Sequencer {
-    pub(super) fn set_aside(&mut self, request: Waiting) {
-        if let Waiting::Write(queued) = &request
-            && queued.since_us >= self.yielding.burst_end_us
-        {
-            self.yielding.pushes += self.pushes_of(&queued.op);
+    pub(super) fn set_aside(&mut self, mut request: Waiting) {
+        if let Waiting::Write(queued) = &mut request {
+            (queued.yields_since_us).get_or_insert(queued.since_us.max(self.yielding.now_us));
+            if queued.since_us >= self.yielding.burst_end_us {
+                self.yielding.pushes += self.pushes_of(&queued.op);
+            }
         }
         self.yielding.push(request);
     }

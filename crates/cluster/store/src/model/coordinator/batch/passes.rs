@@ -54,7 +54,8 @@ impl Batch {
     fn run_pass(&mut self, signals: Signals, env: &Environment<'_>, out: &mut Outbox) {
         let left = &self.admitted.members[self.executor.count()..];
         let arrival_us = |member: &Member| {
-            (env.times.mono_us < yields_until_us(member.since_us, member.deadline)).then_some(member.since_us)
+            let since_us = member.yields_since_us.unwrap_or(env.times.mono_us);
+            (env.times.mono_us < yields_until_us(since_us, member.deadline)).then_some(member.since_us)
         };
         self.executor.precedence.arrivals_us = left.iter().map(arrival_us).collect();
         out.output.passes.push(Pass {
