@@ -6,6 +6,8 @@
 //!
 //! Measures how a leader handles commands and heartbeats, on one thread, without a log or a network.
 
+#![allow(clippy::disallowed_methods, reason = "it measures time")]
+
 use std::time::Instant;
 
 use quorate_controller::Controller;

@@ -7,6 +7,8 @@
 //! Prints the time of each tenth of PAIRS (a hundred million) pushes and pops, while LENGTH (100,000) elements wait.
 //! DIRECTORY must not exist, and is removed at the end.
 
+#![allow(clippy::disallowed_methods, reason = "it measures time")]
+
 use std::error::Error;
 use std::ops::Range;
 use std::time::{Duration, Instant};

@@ -1,6 +1,7 @@
 //! The integration tests of this crate. They form one program, so that they are linked once and run in parallel.
 
 #![allow(clippy::unwrap_used, reason = "in tests an unwrap is an assertion")]
+#![allow(clippy::disallowed_methods, reason = "a real Redis is the reference")]
 
 mod costs;
 mod cross_shard;

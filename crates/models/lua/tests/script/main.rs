@@ -1,6 +1,7 @@
 //! Tests of the interpreter's public interface: comparisons with a real Redis, the sandbox, and the limits.
 
 #![allow(clippy::unwrap_used, reason = "in tests an unwrap is an assertion")]
+#![allow(clippy::disallowed_methods, reason = "a test chooses the size of its stack")]
 
 mod generated;
 mod limits;
