@@ -34,15 +34,16 @@ fn replicas(node: &Node) -> Vec<Value> {
     report["shards"].as_array().unwrap().clone()
 }
 
-/// The shards whose quarantine is recorded in the engine of a stopped node.
+/// The shards whose quarantine is recorded in the log or the engine of a stopped node.
 fn marked(node: &Node) -> Vec<u64> {
     let rows = replicas(node).into_iter();
-    let rows = rows.filter(|row| row["remarks"].to_string().contains("being rebuilt"));
+    let is_marked = |remarks: String| remarks.contains("quarantined") || remarks.contains("being rebuilt");
+    let rows = rows.filter(|row| is_marked(row["remarks"].to_string()));
     rows.map(|row| row["shard"].as_u64().unwrap()).collect()
 }
 
 /// A replica that a split has just made may have no log records yet, so only the missing files show the loss. Once the
-/// node has replaced them, only its engine does.
+/// node has replaced them, the new log must show it.
 #[test]
 fn the_loss_of_one_workers_log_is_recorded_and_loses_no_write() {
     let mut cluster = Cluster::start(3, &["--workers", &WORKERS.to_string(), "--schedule=off"]);
@@ -70,7 +71,9 @@ fn the_loss_of_one_workers_log_is_recorded_and_loses_no_write() {
         .iter()
         .for_each(|path| fs::remove_file(path).unwrap());
     node.start();
-    until("the log is replaced", || !log_files(node, &segments).is_empty());
+    until("the log is replaced", || {
+        !log_files(node, &segments).is_empty() && log_files(node, "draft.").is_empty()
+    });
     node.kill();
     assert_eq!(marked(node), hit);
 
