@@ -32,17 +32,21 @@ fn a_backlog_outlasts_its_timeout_and_operators_see_whose_it_is() {
     until("requests have waited for two timeouts", || {
         metric(node, "store_longest_wait_seconds") > 3.0
     });
-    let named = format!("100 % from {id} at store {}", follower + 1);
+    // The script has a share too, which depends on measured costs.
+    let named = format!("% from {id} at store {}", follower + 1);
     let (code, status, _) = ctl(&cluster, follower, "status");
-    assert!(code == Some(0) && status.contains(&named), "{status}");
+    let heaviest = status.find("% from").map_or("", |at| &status[at..]);
+    assert!(code == Some(0) && heaviest.starts_with(&named), "{status}");
     until("the status page has it", || {
         http(&cluster.nodes[follower], "GET", "/v1/health", "")
             .1
             .to_string()
             .contains(&named)
     });
-    let sample = format!("store=\"{}\",client=\"{id}\"}} 1\n", follower + 1);
-    assert!(page(node, "/metrics").contains(&sample));
+    let labels = format!("store=\"{}\",client=\"{id}\"}} ", follower + 1);
+    let metrics = page(node, "/metrics");
+    let share = metrics.lines().find_map(|line| line.split_once(&labels));
+    assert!(share.unwrap().1.parse::<f64>().unwrap() > 0.5, "{share:?}");
 
     until("it is killed", || {
         Line::open(&cluster, leader, 0).send("SCRIPT KILL").read() == "+OK"
