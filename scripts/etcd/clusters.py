@@ -1,0 +1,125 @@
+"""Clusters that serve etcd's API on loopback, of Quorate or of etcd, and the faults that strike them."""
+
+import os
+import random
+import signal
+import subprocess
+import time
+import urllib.request
+from concurrent.futures import Future, wait
+from typing import Self
+
+from nodes import Nodes, free_base, until
+
+API_OFFSET, PEER_OFFSET = 10, 100
+GROUP_BASE = 7000
+
+
+def iptables(rule: str) -> None:
+    subprocess.check_call(["iptables", *rule.split()])
+
+
+class Cluster(Nodes):
+    """Quorate's nodes, which serve within a `with`."""
+
+    def __init__(self, binary: str, count: int = 3, progress_ms: int = 600_000, cuttable: bool = False) -> None:
+        super().__init__(free_base(count), count)
+        self.binary, self.progress_ms, self.cuttable = binary, progress_ms, cuttable
+
+    def __enter__(self) -> Self:
+        try:
+            for number in self.numbers:
+                if self.cuttable:
+                    # On loopback all connections have the same address. So the firewall tells the nodes by their groups.
+                    owner = f"-m owner --gid-owner {GROUP_BASE + number}"
+                    iptables(f"-A OUTPUT {owner} -m conntrack --ctstate NEW -j CONNMARK --set-mark {number}")
+                self.launch(number)
+            self.wait_serving()
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, *failure: object) -> None:
+        if any(failure):
+            for number in self.processes:
+                print(f"The log of node {number} ends:\n{self.log(number)[-1000:]}")
+        super().__exit__()
+        if self.cuttable:
+            iptables("--flush")
+
+    def address(self, number: int) -> str:
+        return f"127.0.0.1:{self.port(number) + API_OFFSET}"
+
+    def addresses(self) -> str:
+        return ",".join(map(self.address, self.numbers))
+
+    def launcher(self, number: int) -> list[str]:
+        return ["setpriv", "--clear-groups", "--regid", str(GROUP_BASE + number)] if self.cuttable else []
+
+    def launch(self, number: int) -> None:
+        self.flags = ["--etcd-listen", self.address(number), "--etcd-progress-ms", str(self.progress_ms)]
+        self.start(*self.launcher(number), self.binary, only=number)
+
+    def check_alive(self) -> None:
+        for number, process in self.processes.items():
+            if process.poll() is not None:
+                raise SystemExit(f"node {number} has ended: {self.log(number)[-2000:]}")
+
+    def wait_serving(self) -> None:
+        """Waits until each node answers a linearizable read."""
+
+        def serves(number: int) -> bool:
+            self.check_alive()
+            try:
+                urllib.request.urlopen(f"http://{self.address(number)}/v3/kv/range", b'{"key": "AA=="}', timeout=2).close()
+            except OSError:
+                return False
+            return True
+
+        until("all nodes serve", lambda: all(map(serves, self.numbers)), 60)
+
+    def strike(self, fault: str, number: int, seconds: float) -> None:
+        """A kill, a pause or a partition, and the recovery from it. A node that is cut off still hears its clients."""
+        process = self.processes[number]
+        if fault == "kill":
+            process.kill()
+            process.wait()
+            time.sleep(seconds)
+            self.launch(number)
+        elif fault == "pause":
+            process.send_signal(signal.SIGSTOP)
+            time.sleep(seconds)
+            process.send_signal(signal.SIGCONT)
+        else:
+            port = self.port(number) + PEER_OFFSET
+            iptables(f"-A INPUT -p tcp -m multiport --ports {port} -j DROP")
+            iptables(f"-A INPUT -p tcp -m connmark --mark {number} -j DROP")
+            time.sleep(seconds)
+            iptables("--flush INPUT")
+        self.wait_serving()
+
+    def strike_until(self, end: Future[str], faults: list[str], chance: random.Random, rest: float) -> int:
+        """Each fault strikes every node in turn, and so the leader too. Returns their number."""
+        count, first = 0, chance.randrange(len(self.numbers))
+        while not wait([end], rest).done:
+            turn, place = divmod(count, len(self.numbers))
+            fault, number = faults[turn % len(faults)], self.numbers[(first + place) % len(self.numbers)]
+            print(f"{fault} of node {number}", flush=True)
+            self.strike(fault, number, chance.uniform(1.5, 3.5))
+            count += 1
+        return count
+
+
+class Etcd(Cluster):
+    """The same of a real etcd."""
+
+    def launch(self, number: int) -> None:
+        peers = {one: f"http://127.0.0.1:{self.port(one) + PEER_OFFSET}" for one in self.numbers}
+        words = [*self.launcher(number), self.binary, f"--name={number}", f"--data-dir={self.directory}/{number}", "--log-level=warn"]
+        words += [f"--{flag}-client-urls=http://{self.address(number)}" for flag in ("listen", "advertise")]
+        words += [f"--{flag}-peer-urls={peers[number]}" for flag in ("listen", "initial-advertise")]
+        words += ["--initial-cluster=" + ",".join(f"{one}={url}" for one, url in peers.items())]
+        words += [f"--watch-progress-notify-interval={self.progress_ms}ms"]
+        with open(self.directory / f"{number}.log", "a") as log:
+            self.processes[number] = subprocess.Popen(words, stdout=log, stderr=log, env={"PATH": os.environ["PATH"]})
