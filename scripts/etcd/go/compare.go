@@ -43,7 +43,7 @@ func compare() {
 		tested:    nodes[0], reference: dial(*referenceList),
 		counted: map[string]int{}, differences: map[string]int{}, examples: map[string]string{},
 	}
-	parts := []func(){c.emptyStore, c.badInput, c.gateway, c.longRanges, c.expiry}
+	parts := []func(){c.emptyStore, c.badInput, c.gateway, c.longRanges, c.expiry, c.locks, c.elections}
 	for _, part := range append(parts, slices.Repeat([]func(){c.program}, *programs)...) {
 		c.tested = pick(&c.generator, nodes...)
 		part()
@@ -130,9 +130,8 @@ func (c *comparer) compareStores() {
 
 // startOver makes both stores empty at one revision, so that a run can find further differences.
 func (c *comparer) startOver() {
-	servers := []*server{c.tested, c.reference}
 	c.revision = max(revisionOf(c.tested), revisionOf(c.reference)) + 3
-	for _, s := range servers {
+	for _, s := range c.servers() {
 		s.call(kvDeleteRange, &pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
 		for _, id := range leaseIDs {
 			s.call(leaseRevoke, &pb.LeaseRevokeRequest{ID: id})
@@ -320,9 +319,7 @@ func (c *comparer) expiry() {
 	c.both(leaseGrant, &pb.LeaseGrantRequest{ID: 1, TTL: 3})
 	c.both(kvPut, &pb.PutRequest{Key: []byte("c"), Lease: 1})
 	c.both(kvPut, &pb.PutRequest{Key: []byte("b"), Lease: 1})
-	for _, s := range []*server{c.tested, c.reference} {
-		eventually(10*time.Second, func() bool { return revisionOf(s) > c.revision })
-	}
+	c.awaitRevision()
 	c.both(leaseTTL, &pb.LeaseTimeToLiveRequest{ID: 1, Keys: true})
 	w.settle()
 }

@@ -32,19 +32,19 @@ type method struct {
 }
 
 var (
-	kvRange        = method{"KV/Range", "kv/range", &pb.RangeResponse{}}
-	kvRangeStream  = method{"KV/RangeStream", "", &pb.RangeStreamResponse{}}
-	kvPut          = method{"KV/Put", "kv/put", &pb.PutResponse{}}
-	kvDeleteRange  = method{"KV/DeleteRange", "kv/deleterange", &pb.DeleteRangeResponse{}}
-	kvTxn          = method{"KV/Txn", "kv/txn", &pb.TxnResponse{}}
-	kvCompact      = method{"KV/Compact", "kv/compaction", &pb.CompactionResponse{}}
-	leaseGrant     = method{"Lease/LeaseGrant", "lease/grant", &pb.LeaseGrantResponse{}}
-	leaseRevoke    = method{"Lease/LeaseRevoke", "lease/revoke", &pb.LeaseRevokeResponse{}}
-	leaseKeepAlive = method{"Lease/LeaseKeepAlive", "lease/keepalive", &pb.LeaseKeepAliveResponse{}}
-	leaseTTL       = method{"Lease/LeaseTimeToLive", "lease/timetolive", &pb.LeaseTimeToLiveResponse{}}
-	leaseLeases    = method{"Lease/LeaseLeases", "lease/leases", &pb.LeaseLeasesResponse{}}
-	alarm          = method{"Maintenance/Alarm", "maintenance/alarm", &pb.AlarmResponse{}}
-	authenticate   = method{"Auth/Authenticate", "auth/authenticate", &pb.AuthenticateResponse{}}
+	kvRange        = method{"etcdserverpb.KV/Range", "kv/range", &pb.RangeResponse{}}
+	kvRangeStream  = method{"etcdserverpb.KV/RangeStream", "", &pb.RangeStreamResponse{}}
+	kvPut          = method{"etcdserverpb.KV/Put", "kv/put", &pb.PutResponse{}}
+	kvDeleteRange  = method{"etcdserverpb.KV/DeleteRange", "kv/deleterange", &pb.DeleteRangeResponse{}}
+	kvTxn          = method{"etcdserverpb.KV/Txn", "kv/txn", &pb.TxnResponse{}}
+	kvCompact      = method{"etcdserverpb.KV/Compact", "kv/compaction", &pb.CompactionResponse{}}
+	leaseGrant     = method{"etcdserverpb.Lease/LeaseGrant", "lease/grant", &pb.LeaseGrantResponse{}}
+	leaseRevoke    = method{"etcdserverpb.Lease/LeaseRevoke", "lease/revoke", &pb.LeaseRevokeResponse{}}
+	leaseKeepAlive = method{"etcdserverpb.Lease/LeaseKeepAlive", "lease/keepalive", &pb.LeaseKeepAliveResponse{}}
+	leaseTTL       = method{"etcdserverpb.Lease/LeaseTimeToLive", "lease/timetolive", &pb.LeaseTimeToLiveResponse{}}
+	leaseLeases    = method{"etcdserverpb.Lease/LeaseLeases", "lease/leases", &pb.LeaseLeasesResponse{}}
+	alarm          = method{"etcdserverpb.Maintenance/Alarm", "maintenance/alarm", &pb.AlarmResponse{}}
+	authenticate   = method{"etcdserverpb.Auth/Authenticate", "auth/authenticate", &pb.AuthenticateResponse{}}
 )
 
 type server struct {
@@ -77,11 +77,15 @@ func answerOf(message proto.Message, err error) answer {
 	return answer{normalize(tree), show(message), message}
 }
 
-// call joins the parts of a stream, since each server may cut them as it likes.
 func (s *server) call(m method, request proto.Message) answer {
-	ctx, cancel := context.WithTimeout(context.Background(), callLimit)
+	return s.callUntil(context.Background(), m, request)
+}
+
+// callUntil joins the parts of a stream, since each server may cut them as it likes.
+func (s *server) callUntil(ctx context.Context, m method, request proto.Message) answer {
+	ctx, cancel := context.WithTimeout(ctx, callLimit)
 	defer cancel()
-	name, whole := "/etcdserverpb."+m.name, m.response.ProtoReflect().New().Interface()
+	name, whole := "/"+m.name, m.response.ProtoReflect().New().Interface()
 	if m != kvRangeStream && m != leaseKeepAlive {
 		return answerOf(whole, s.conn.Invoke(ctx, name, request, whole))
 	}
