@@ -10,7 +10,6 @@ import (
 	"math"
 	"math/rand/v2"
 	"slices"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/encoding/protojson"
@@ -43,9 +42,11 @@ func compare() {
 		tested:    nodes[0], reference: dial(*referenceList),
 		counted: map[string]int{}, differences: map[string]int{}, examples: map[string]string{},
 	}
-	parts := []func(){c.emptyStore, c.badInput, c.gateway, c.longRanges, c.expiry, c.locks, c.elections}
+	parts := []func(){c.emptyStore, c.badInput, c.gateway, c.longRanges, c.expiry, c.locks, c.elections, func() { c.ownWrites(nodes) }}
 	for _, part := range append(parts, slices.Repeat([]func(){c.program}, *programs)...) {
 		c.tested = pick(&c.generator, nodes...)
+		// From here on, not even its serializable reads may be stale.
+		revisionOf(c.tested)
 		part()
 		if c.compareStores(); c.diverged {
 			c.startOver()
@@ -90,13 +91,6 @@ func (c *comparer) bothByJSON(m method, request proto.Message) answer {
 func (c *comparer) exchange(m method, what, text string, request proto.Message, send func(*server) answer) answer {
 	c.counted[what]++
 	reference, tested := send(c.reference), send(c.tested)
-	if r, ok := request.(*pb.RangeRequest); ok && r.Serializable {
-		// Such a read may be stale for a while.
-		eventually(time.Second, func() bool {
-			tested = send(c.tested)
-			return difference(tested.tree, reference.tree) == ""
-		})
-	}
 	failed := reference.message == nil && reference.tree.(map[string]any)["status"] != 200
 	if failed {
 		c.counted["of all these, errors"]++
@@ -310,6 +304,19 @@ func (c *comparer) longRanges() {
 	w.create(&pb.WatchCreateRequest{Key: prefix, RangeEnd: end, PrevKv: true})
 	c.both(kvDeleteRange, &pb.DeleteRangeRequest{Key: prefix, RangeEnd: end, PrevKv: true})
 	w.settle()
+}
+
+// ownWrites checks that no node is behind what it has answered itself. The transactions of Go's concurrency package rely on that.
+func (c *comparer) ownWrites(nodes []*server) {
+	put, read := &pb.PutRequest{Key: []byte("a")}, &pb.RangeRequest{Key: []byte("a"), Serializable: true}
+	writeAndRead := func(s *server) answer {
+		s.call(kvPut, put)
+		return s.call(kvRange, read)
+	}
+	for _, node := range slices.Repeat(nodes, 20) {
+		c.counted["serializable read after a write"]++
+		c.judge("serializable read after a write", show(read), writeAndRead(node), writeAndRead(c.reference))
+	}
 }
 
 func (c *comparer) expiry() {

@@ -138,10 +138,7 @@ func (g *generator) branch(depth int) (ops []*pb.RequestOp) {
 	for range g.IntN(4) {
 		switch choice := g.IntN(10); {
 		case choice < 3:
-			r := g.rangeRequest()
-			// A Txn of serializable reads may be stale.
-			r.Serializable = false
-			ops = append(ops, rangeOp(r))
+			ops = append(ops, rangeOp(g.rangeRequest()))
 		case choice < 7:
 			ops = append(ops, putOp(g.putRequest()))
 		case choice < 8 || depth == 0:
