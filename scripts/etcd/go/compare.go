@@ -9,16 +9,26 @@ import (
 	"maps"
 	"math"
 	"math/rand/v2"
+	"regexp"
 	"slices"
+	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 )
 
-var programs = flag.Int("programs", 40, "how many random programs to compare")
+var (
+	programs  = flag.Int("programs", 40, "how many random programs to compare")
+	testsEtcd = flag.Bool("on-etcd", false, "the cluster under test is etcd too")
+)
 
-const stepsPerProgram = 200
+const (
+	stepsPerProgram = 200
+	// Quorate's own limits, which are lower than etcd's.
+	keyBytesMax = 8 << 10
+	nestingMax  = 49
+)
 
 var everything = &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}
 
@@ -29,6 +39,8 @@ type comparer struct {
 	counted           map[string]int
 	differences       map[string]int    // by their kind
 	examples          map[string]string // the shortest of each kind
+	// Revisions that may have deleted and put one key. After a compaction at such a one, a read of that key ends etcd 3.7.4.
+	fragile map[int64]bool
 }
 
 func compare() {
@@ -40,9 +52,9 @@ func compare() {
 	c := &comparer{
 		generator: generator{Rand: rand.New(rand.NewPCG(*seed, 0)), revision: 1},
 		tested:    nodes[0], reference: dial(*referenceList),
-		counted: map[string]int{}, differences: map[string]int{}, examples: map[string]string{},
+		counted: map[string]int{}, differences: map[string]int{}, examples: map[string]string{}, fragile: map[int64]bool{},
 	}
-	parts := []func(){c.emptyStore, c.badInput, c.gateway, c.longRanges, c.expiry, c.locks, c.elections, func() { c.ownWrites(nodes) }}
+	parts := []func(){c.emptyStore, c.badInput, c.ownLimits, c.gateway, c.longRanges, c.expiry, c.locks, c.elections, func() { c.ownWrites(nodes) }}
 	for _, part := range append(parts, slices.Repeat([]func(){c.program}, *programs)...) {
 		c.tested = pick(&c.generator, nodes...)
 		// From here on, not even its serializable reads may be stale.
@@ -91,6 +103,8 @@ func (c *comparer) bothByJSON(m method, request proto.Message) answer {
 func (c *comparer) exchange(m method, what, text string, request proto.Message, send func(*server) answer) answer {
 	c.counted[what]++
 	reference, tested := send(c.reference), send(c.tested)
+	want(!strings.HasPrefix(reference.text, "Unavailable") && !strings.HasPrefix(reference.text, "Unknown: Post"),
+		"etcd has failed with %s: %s\n  the tested cluster has answered: %s", text, reference.text, tested.text)
 	failed := reference.message == nil && reference.tree.(map[string]any)["status"] != 200
 	if failed {
 		c.counted["of all these, errors"]++
@@ -156,11 +170,17 @@ func (c *comparer) program() {
 		case choice < 44:
 			send(kvRange, c.rangeRequest())
 		case choice < 51:
-			c.both(kvRangeStream, c.rangeRequest())
+			c.both(kvRangeStream, c.streamRequest())
 		case choice < 55:
 			send(kvDeleteRange, c.deleteRequest())
 		case choice < 80:
-			send(kvTxn, c.txnRequest(2))
+			txn := c.txnRequest(2)
+			for _, put := range putsOfDeletedKeys(txn) {
+				// etcd 3.7.4 panics if a put wants to keep a part of a key that is gone.
+				put.IgnoreValue, put.IgnoreLease = false, false
+				c.fragile[c.revision+1] = true
+			}
+			send(kvTxn, txn)
 		case choice < 85:
 			send(leaseGrant, &pb.LeaseGrantRequest{ID: lease, TTL: pick[int64](&c.generator, 3600, 86400, 9e9, 9e9+1)})
 		case choice < 87:
@@ -174,7 +194,11 @@ func (c *comparer) program() {
 		case choice < 94:
 			// A compaction would cancel the watches that happen to be behind.
 			w.settle()
-			send(kvCompact, &pb.CompactionRequest{Revision: c.anyRevision(), Physical: c.percent(30)})
+			revision := c.anyRevision()
+			for c.fragile[revision] {
+				revision--
+			}
+			send(kvCompact, &pb.CompactionRequest{Revision: revision, Physical: c.percent(30)})
 		case choice < 99:
 			w.create(c.watchRequest())
 		default:
@@ -217,20 +241,14 @@ func (c *comparer) badInput() {
 		c.both(kvTxn, &pb.TxnRequest{Compare: slices.Repeat([]*pb.Compare{{Key: a}}, count)})
 		c.both(kvTxn, &pb.TxnRequest{Success: []*pb.RequestOp{txnOp(&pb.TxnRequest{Success: reads(count)})}})
 	}
-	for _, depth := range []int{20, 127, 129} {
-		nested := &pb.TxnRequest{Success: reads(1)}
-		for range depth {
-			nested = &pb.TxnRequest{Success: []*pb.RequestOp{txnOp(nested)}}
-		}
-		c.both(kvTxn, nested)
-	}
+	c.both(kvTxn, nestedTxn(nestingMax))
 	// Below the limit of a request, above it, and above that of a gRPC message.
 	for _, size := range []int{1500 << 10, 1540 << 10, 3 << 20} {
 		put := &pb.PutRequest{Key: a, Value: bytes.Repeat(a, size)}
 		c.both(kvPut, put)
 		c.both(kvTxn, &pb.TxnRequest{Success: []*pb.RequestOp{putOp(put)}})
 	}
-	long := bytes.Repeat([]byte("k"), 100_000)
+	long := bytes.Repeat([]byte("k"), keyBytesMax)
 	c.both(kvPut, &pb.PutRequest{Key: long})
 	c.both(kvDeleteRange, &pb.DeleteRangeRequest{Key: long, PrevKv: true})
 	c.both(kvDeleteRange, &pb.DeleteRangeRequest{Key: a, PrevKv: true})
@@ -249,6 +267,26 @@ func (c *comparer) badInput() {
 	w.create(&pb.WatchCreateRequest{Key: a, RangeEnd: a})
 	c.both(kvPut, &pb.PutRequest{Key: a})
 	w.settle()
+}
+
+func nestedTxn(depth int) *pb.TxnRequest {
+	if depth == 0 {
+		return &pb.TxnRequest{Success: []*pb.RequestOp{rangeOp(&pb.RangeRequest{Key: []byte("a")})}}
+	}
+	return &pb.TxnRequest{Success: []*pb.RequestOp{txnOp(nestedTxn(depth - 1))}}
+}
+
+// ownLimits has the requests that etcd serves and Quorate refuses.
+func (c *comparer) ownLimits() {
+	if *testsEtcd {
+		return
+	}
+	refused := func(m method, request proto.Message, pattern string) {
+		got := c.tested.call(m, request)
+		want(regexp.MustCompile(pattern).MatchString(got.text), "%s beyond a limit has got %.300s, not %s", m.name, got.text, pattern)
+	}
+	refused(kvPut, &pb.PutRequest{Key: make([]byte, keyBytesMax+1)}, `^InvalidArgument: quorate: a key may have at most 8 KiB$`)
+	refused(kvTxn, nestedTxn(nestingMax+1), `^InvalidArgument: `)
 }
 
 func (c *comparer) gateway() {
@@ -304,6 +342,12 @@ func (c *comparer) longRanges() {
 	w.create(&pb.WatchCreateRequest{Key: prefix, RangeEnd: end, PrevKv: true})
 	c.both(kvDeleteRange, &pb.DeleteRangeRequest{Key: prefix, RangeEnd: end, PrevKv: true})
 	w.settle()
+	fits := func(s *watchStream) answer {
+		s.Lock()
+		defer s.Unlock()
+		return answer{tree: s.largest[0] <= 2<<20, text: fmt.Sprint(s.largest[0], " bytes")}
+	}
+	c.judge("Watch's largest fragment", "a revision of 3 MB", fits(w.streams[0]), fits(w.streams[1]))
 }
 
 // ownWrites checks that no node is behind what it has answered itself. The transactions of Go's concurrency package rely on that.

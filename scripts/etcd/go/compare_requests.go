@@ -5,6 +5,7 @@ package main
 import (
 	"math"
 	"math/rand/v2"
+	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
@@ -71,10 +72,23 @@ func (g *generator) rangeRequest() *pb.RangeRequest {
 	}
 	if g.percent(35) {
 		r.SortOrder, r.SortTarget = pb.RangeRequest_SortOrder(g.IntN(3)), pb.RangeRequest_SortTarget(g.IntN(5))
+		// With a target but no order, etcd 3.7.4 sorts only the first keys up to the limit. Quorate sorts them all.
+		if r.SortOrder == pb.RangeRequest_NONE && r.Limit > 0 {
+			r.SortOrder = pb.RangeRequest_ASCEND
+		}
 	}
 	if g.percent(25) {
 		r.MinModRevision, r.MaxModRevision = g.sometimesRevision(35), g.sometimesRevision(35)
 		r.MinCreateRevision, r.MaxCreateRevision = g.sometimesRevision(35), g.sometimesRevision(35)
+	}
+	return r
+}
+
+func (g *generator) streamRequest() *pb.RangeRequest {
+	r := g.rangeRequest()
+	// With a target but no order, etcd 3.7.4 sorts each part by itself, and so loses or repeats keys.
+	if r.SortOrder == pb.RangeRequest_NONE {
+		r.SortTarget = pb.RangeRequest_KEY
 	}
 	return r
 }
@@ -156,6 +170,25 @@ func (g *generator) txnRequest(depth int) *pb.TxnRequest {
 		r.Compare = append(r.Compare, g.comparison())
 	}
 	return r
+}
+
+// putsOfDeletedKeys looks at all branches. etcd refuses most such requests, but not if the deleted range has no end, for example.
+func putsOfDeletedKeys(txn *pb.TxnRequest) (puts []*pb.PutRequest) {
+	ops := slices.Concat(txn.Success, txn.Failure)
+	for i := 0; i < len(ops); i++ {
+		ops = slices.Concat(ops, ops[i].GetRequestTxn().GetSuccess(), ops[i].GetRequestTxn().GetFailure())
+	}
+	for _, first := range ops {
+		for _, second := range ops {
+			if put, deletion := first.GetRequestPut(), second.GetRequestDeleteRange(); put != nil && deletion != nil {
+				key, start, end := string(put.Key), string(deletion.Key), string(deletion.RangeEnd)
+				if key == start || key > start && (key < end || end == "\x00") {
+					puts = append(puts, put)
+				}
+			}
+		}
+	}
+	return puts
 }
 
 func (g *generator) watchRequest() *pb.WatchCreateRequest {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
 )
 
 const watchLimit = 5 * time.Second
@@ -21,6 +22,7 @@ type watchStream struct {
 	sync.Mutex
 	received  map[int64][]answer // by watch id, since the last comparison
 	delivered map[int64]int64    // the last revision that each watch has received in full
+	largest   map[int64]int      // the bytes of its largest response
 	created   []*pb.WatchResponse
 	cancels   int
 	progress  int64
@@ -31,6 +33,7 @@ func openWatchStream(ctx context.Context, s *server) *watchStream {
 		Watch_WatchClient: get(pb.NewWatchClient(s.conn).Watch(ctx)),
 		received:          map[int64][]answer{},
 		delivered:         map[int64]int64{},
+		largest:           map[int64]int{},
 	}
 	go func() {
 		for ended := false; !ended; {
@@ -49,6 +52,7 @@ func openWatchStream(ctx context.Context, s *server) *watchStream {
 
 func (w *watchStream) record(r *pb.WatchResponse) {
 	id := r.WatchId
+	w.largest[id] = max(w.largest[id], proto.Size(r))
 	add := func(a answer) { w.received[id] = append(w.received[id], a) }
 	switch {
 	case r.Created:
