@@ -82,6 +82,9 @@ func (c *comparer) judge(what, request string, tested, reference answer) bool {
 	}
 	kind := what + found
 	example := fmt.Sprintf("  request: %.1500s\n  tested:  %.1500s\n  etcd:    %.1500s", request, tested.text, reference.text)
+	if c.differences[kind] == 0 {
+		fmt.Printf("found at revision %d: %s\n", c.revision, kind)
+	}
 	if c.differences[kind]++; c.differences[kind] == 1 || len(example) < len(c.examples[kind]) {
 		c.examples[kind] = example
 	}
