@@ -61,7 +61,7 @@ fn verify(destination: &Path) -> (Option<i32>, Value) {
 }
 
 /// Writes to the cluster until the archive is sound and its report is as wanted.
-fn verified(cluster: &Cluster, destination: &Path, is_wanted: impl Fn(&Value) -> bool) -> Value {
+pub(crate) fn verified(cluster: &Cluster, destination: &Path, is_wanted: impl Fn(&Value) -> bool) -> Value {
     let (mut client, mut found) = (cluster.client(0), (None, Value::Null));
     until("the archive is as wanted", || {
         assert_eq!(ask(&mut client, "SET greeting hello"), ok());

@@ -24,6 +24,7 @@ mod dev;
 mod diagnosis;
 mod docs;
 mod documents;
+mod etcd;
 mod failover;
 mod flushes;
 mod follower_reads;

@@ -71,7 +71,7 @@ impl Bootstrap {
 /// Where a key space is served by gRPC.
 #[derive(Clone, PartialEq, Debug)]
 pub struct GrpcPort {
-    /// The key space whose regions the placement driver (PD) calls report on this port.
+    /// The key space. For those of TiKV, it is the one whose regions the placement driver (PD) calls report on this port.
     pub space: quorate_proto::KeySpace,
     /// The address that is bound.
     pub listen: SocketAddr,

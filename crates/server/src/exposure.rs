@@ -3,6 +3,8 @@
 
 use std::net::SocketAddr;
 
+use quorate_proto::KeySpace;
+
 use crate::config::ServerConfig;
 
 const DAY_S: u64 = 86_400;
@@ -37,7 +39,11 @@ pub(crate) fn warnings(config: &ServerConfig, is_open: bool, left_s: Option<u64>
             ));
         }
     }
-    if !config.grpc.is_empty() && !is_open && !needs_certificate {
+    let serves_tikv = config
+        .grpc
+        .iter()
+        .any(|port| KeySpace::TIKV.contains(&port.space));
+    if serves_tikv && !is_open && !needs_certificate {
         warnings
             .push("gRPC serves nobody: its clients log in by certificate; set --tls-client-ca".to_owned());
     }

@@ -1,8 +1,9 @@
-//! The gRPC ports: their sockets, TLS and threads. The protocol is in [`quorate_grpc`].
+//! The gRPC ports: their sockets, TLS and threads. The protocols are in [`quorate_grpc`] and [`quorate_etcd`].
 //!
 //! There are as many threads as workers, and each accepts connections on all ports. Its single-threaded runtime runs
 //! tasks in the order in which they become ready, so the responses from one reactor turn share a socket write.
 
+mod etcd;
 mod history_file;
 mod map;
 mod metrics;
@@ -68,6 +69,13 @@ struct Server {
     permits: Semaphore,
 }
 
+/// What a port speaks.
+#[derive(Clone)]
+enum Protocol {
+    Tikv(KeySpace),
+    Etcd(Arc<quorate_etcd::Server>),
+}
+
 /// Binds the ports and serves them.
 pub(crate) fn spawn(
     config: &ServerConfig,
@@ -93,10 +101,16 @@ pub(crate) fn spawn(
         reserved_bytes: config.low_space_bytes,
         files_max: descriptors::share(FILES_MAX, 32),
     });
+    let etcd = (config.grpc.iter().any(|port| port.space == KeySpace::Etcd))
+        .then(|| etcd::front_end(config, &server));
     let mut listeners = Vec::new();
     for port in &config.grpc {
         let failed = RunError::bind("gRPC", port.listen);
-        listeners.push((port.space, descriptors::listen(port.listen).map_err(failed)?));
+        let protocol = match etcd.as_ref().filter(|_| port.space == KeySpace::Etcd) {
+            Some(front_end) => Protocol::Etcd(Arc::clone(front_end)),
+            None => Protocol::Tikv(port.space),
+        };
+        listeners.push((protocol, descriptors::listen(port.listen).map_err(failed)?));
         tracing::info!(key_space = %port.space, address = %port.listen, "serving gRPC");
     }
     let mut saving = Some(history_file::keep_saved(config.data.clone(), keeper.subscribe()));
@@ -112,17 +126,17 @@ pub(crate) fn spawn(
 /// Starts a thread that accepts connections, and also runs `task`.
 fn start_thread(
     server: &Arc<Server>,
-    listeners: &[(KeySpace, std::net::TcpListener)],
+    listeners: &[(Protocol, std::net::TcpListener)],
     task: Option<impl Future<Output = ()> + Send + 'static>,
 ) -> io::Result<(oneshot::Sender<()>, JoinHandle<()>)> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    for (space, listener) in listeners {
+    for (protocol, listener) in listeners {
         let _context = runtime.enter();
         runtime.spawn(accept(
             Arc::clone(server),
-            *space,
+            protocol.clone(),
             TcpListener::from_std(listener.try_clone()?)?,
         ));
     }
@@ -149,14 +163,19 @@ impl Server {
     }
 }
 
-async fn accept(server: Arc<Server>, space: KeySpace, mut listener: TcpListener) {
+async fn accept(server: Arc<Server>, protocol: Protocol, mut listener: TcpListener) {
     loop {
         let (socket, address) = tokio::select! {
             accepted = axum::serve::Listener::accept(&mut listener) => accepted,
             () = server.closing() => return,
         };
         if server.permits.available_permits() > 0 {
-            tokio::spawn(serve_connection(Arc::clone(&server), space, socket, address));
+            tokio::spawn(serve_connection(
+                Arc::clone(&server),
+                protocol.clone(),
+                socket,
+                address,
+            ));
             // Lets the new task take its permit, and lets another thread accept the next connection.
             tokio::task::yield_now().await;
             continue;
@@ -174,7 +193,7 @@ async fn accept(server: Arc<Server>, space: KeySpace, mut listener: TcpListener)
 
 async fn serve_connection(
     server: Arc<Server>,
-    space: KeySpace,
+    protocol: Protocol,
     socket: TcpStream,
     address: SocketAddr,
 ) -> io::Result<()> {
@@ -186,24 +205,44 @@ async fn serve_connection(
         timeout(HANDSHAKE_MAX, socket.peek(&mut first)).await??;
         tls = tls.filter(|_| first == [quorate_tls::HANDSHAKE]);
     }
-    let mut client = Client {
-        server: Arc::clone(&server),
-        caller: Caller { address, login: None },
-        is_encrypted: tls.is_some(),
-    };
+    let (is_encrypted, mut name) = (tls.is_some(), None::<Arc<str>>);
     let socket: Box<dyn Socket> = match tls {
         None => Box::new(socket),
         Some(mut config) => {
-            Arc::make_mut(&mut config).alpn_protocols = vec![b"h2".to_vec()];
+            // gRPC clients offer only HTTP/2. Those that offer both want etcd's JSON gateway.
+            let json = matches!(protocol, Protocol::Etcd(_)).then(|| b"http/1.1".to_vec());
+            Arc::make_mut(&mut config).alpn_protocols = json.into_iter().chain([b"h2".to_vec()]).collect();
             let socket = timeout(HANDSHAKE_MAX, TlsAcceptor::from(config).accept(socket)).await??;
-            let name = quorate_tls::node::client_name(socket.get_ref().1);
-            client.caller.login = name.map(|name| Proof::Certificate(name.into()));
+            name = quorate_tls::node::client_name(socket.get_ref().1).map(Into::into);
             Box::new(socket)
         }
     };
     let metrics = &server.shared.grpc;
     metrics.connections_open.fetch_add(1, Relaxed);
-    quorate_grpc::serve(socket, space, Box::new(client), Arc::clone(&metrics.memory)).await;
+    match protocol {
+        Protocol::Tikv(space) => {
+            let caller = Caller {
+                address,
+                login: name.map(Proof::Certificate),
+            };
+            let client = Client {
+                server: Arc::clone(&server),
+                caller,
+                is_encrypted,
+            };
+            quorate_grpc::serve(socket, space, Box::new(client), Arc::clone(&metrics.memory)).await;
+        }
+        Protocol::Etcd(front_end) => {
+            let login = name.map_or(quorate_etcd::Login::None, quorate_etcd::Login::Certificate);
+            quorate_etcd::serve(
+                socket,
+                front_end,
+                quorate_etcd::Caller { address, login },
+                is_encrypted,
+            )
+            .await;
+        }
+    }
     metrics.connections_open.fetch_sub(1, Relaxed);
     Ok(())
 }

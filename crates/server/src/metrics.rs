@@ -9,6 +9,8 @@ use quorate_resp::histogram::{BOUNDS_US, Histogram};
 use quorate_storage::engine::EngineFigures;
 use quorate_store::Counter;
 
+use quorate_proto::KeySpace;
+
 use crate::grpc;
 use crate::health::{Saturation, WaitingClient};
 use crate::process::Usage;
@@ -24,7 +26,7 @@ const ALSO_WITH_COUNT: [&str; 4] = [
 ];
 
 /// All metrics in Prometheus's text format. Names are `quorate_<component>_<what>_<unit>`, except for the standard
-/// `process_…` metrics.
+/// `process_…` metrics and those that etcd has.
 #[must_use]
 pub fn prometheus(shared: &Shared) -> String {
     let mut out = Exposition::default();
@@ -62,6 +64,15 @@ pub fn prometheus(shared: &Shared) -> String {
         out.health(shared);
         out.saturation(&status.shards);
         out.shards(&status.shards);
+        out.etcd(
+            shared
+                .grpc
+                .etcd
+                .get()
+                .and_then(std::sync::Weak::upgrade)
+                .as_deref(),
+            &status,
+        );
     }
     out.text
 }
@@ -163,6 +174,56 @@ impl Exposition {
                 &format!("method=\"{method}\",result=\"{}\",", ending.name()),
                 histogram,
             );
+        }
+    }
+
+    /// These have etcd's names, so that its usual alerts and dashboards work. They have samples only on nodes with a port for
+    /// its clients, and most only once its key space exists.
+    fn etcd(&mut self, front_end: Option<&quorate_etcd::Server>, status: &NodeStatus) {
+        let exists = status
+            .routes
+            .iter()
+            .any(|route| route.span.key_space() == Some(KeySpace::Etcd));
+        let facts = front_end.filter(|_| exists).map(quorate_etcd::Server::facts);
+        let watches = front_end.map(quorate_etcd::Server::watches);
+        for (name, help, value) in [
+            (
+                "etcd_server_has_leader",
+                "1 if this node knows a leader of etcd's key space.",
+                facts.map(|facts| u64::from(facts.leader != 0)),
+            ),
+            (
+                "etcd_server_is_leader",
+                "1 if this node leads etcd's key space.",
+                facts.map(|facts| u64::from(facts.leader == status.store)),
+            ),
+            (
+                "etcd_server_leader_changes_seen_total",
+                "The term of this node's replica of etcd's key space. It rises with each election and each move of the leader.",
+                facts.map(|facts| facts.term),
+            ),
+            (
+                "etcd_debugging_mvcc_watcher_total",
+                "Watches of etcd's clients on this node now.",
+                watches.map(|(all, _)| all as u64),
+            ),
+            (
+                "etcd_debugging_mvcc_slow_watcher_total",
+                "Those of them that have events to send.",
+                watches.map(|(_, behind)| behind as u64),
+            ),
+        ] {
+            // Despite their names, etcd's counts of watchers are gauges.
+            let is_counter = name.ends_with("_seen_total");
+            self.head(name, help, if is_counter { "counter" } else { "gauge" });
+            value
+                .into_iter()
+                .for_each(|value| self.line(name, "", value as f64));
+        }
+        let name = "etcd_disk_wal_fsync_duration_seconds";
+        self.head(name, "Syncs of the Raft log, under etcd's name.", "histogram");
+        if front_end.is_some() {
+            self.histogram(name, "", &status.sync_times);
         }
     }
 

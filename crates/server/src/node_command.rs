@@ -199,7 +199,7 @@ mod tests {
             identity,
             1,
             StoreOptions::default(),
-            (quorate_ordered_shard::MODELS, quorate_ordered_shard::SERVICES),
+            (quorate_models::MODELS, quorate_models::SERVICES),
             parts,
             Times::default(),
         )

@@ -61,7 +61,7 @@ impl Node {
             identity,
             process,
             options,
-            (quorate_ordered_shard::MODELS, quorate_ordered_shard::SERVICES),
+            (quorate_models::MODELS, quorate_models::SERVICES),
             parts.collect(),
             clock::now(),
         )?;

@@ -96,7 +96,7 @@ impl State {
         Ok(self.replay.functions(slot_shards(&self.replay)?[0].shard)?)
     }
 
-    /// The ordered key spaces that have keys.
+    /// The ordered key spaces that have keys. That of etcd always has at least its revision.
     ///
     /// # Errors
     ///
@@ -105,7 +105,9 @@ impl State {
         let mut occupied = Vec::new();
         for space in KeySpace::ALL {
             for piece in self.pieces(space)? {
-                if matches!(piece?, OrderedPiece::RawPairs { pairs, .. } | OrderedPiece::TxnPairs(pairs) if !pairs.is_empty())
+                let piece = piece?;
+                if matches!(piece, OrderedPiece::EtcdPage(_))
+                    || matches!(piece, OrderedPiece::RawPairs { pairs, .. } | OrderedPiece::TxnPairs(pairs) if !pairs.is_empty())
                 {
                     occupied.push(space);
                     break;
@@ -166,6 +168,12 @@ impl State {
                 let pairs = offline::raw_pieces(&self.replay, shard.shard).map(|piece| Ok(piece?));
                 std::iter::once(Ok(OrderedPiece::RawShard(self.moment(shard)))).chain(pairs)
             })),
+            KeySpace::Etcd => {
+                let pieces = shards
+                    .take(1)
+                    .flat_map(|shard| quorate_etcd_shard::offline_pieces(&self.replay, shard.shard));
+                Box::new(pieces.map(|piece| Ok(piece?)))
+            }
             KeySpace::Txn => {
                 let snapshot = OrderedPiece::Snapshot(self.time_ms << TIMESTAMP_COUNT_BITS);
                 let pairs = shards.flat_map(move |shard| {

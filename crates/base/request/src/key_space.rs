@@ -1,20 +1,25 @@
-//! The two ordered key spaces, which are sharded by key range rather than by hash slot.
+//! The ordered key spaces, which are sharded by key range rather than by hash slot.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// An ordered key space. Its shards are ranges of keys, and it shares no key with the other one or with Redis's slots.
+/// An ordered key space. Its shards are ranges of keys, and it shares no key with the others or with Redis's slots.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum KeySpace {
     /// Plain key-value pairs, as in TiKV's raw API.
     Raw,
     /// Transactional keys with MVCC, as in TiKV's transactional API.
     Txn,
+    /// etcd's keys. Its addresses are not those keys, but the names of whole key spaces of etcd, each of which has one
+    /// counter of revisions and so cannot be split. Clients use the one with the empty name.
+    Etcd,
 }
 
 impl KeySpace {
-    /// Both, in order.
-    pub const ALL: [Self; 2] = [Self::Raw, Self::Txn];
+    /// All, in order.
+    pub const ALL: [Self; 3] = [Self::Raw, Self::Txn, Self::Etcd];
+    /// Those of TiKV's API, which operators may split and merge at any key.
+    pub const TIKV: [Self; 2] = [Self::Raw, Self::Txn];
 
     /// The name that operators and clients use.
     #[must_use]
@@ -22,6 +27,7 @@ impl KeySpace {
         match self {
             Self::Raw => "raw",
             Self::Txn => "txn",
+            Self::Etcd => "etcd",
         }
     }
 }
@@ -30,7 +36,7 @@ impl FromStr for KeySpace {
     type Err = &'static str;
 
     fn from_str(name: &str) -> Result<Self, Self::Err> {
-        let named = Self::ALL
+        let named = Self::TIKV
             .into_iter()
             .find(|space| space.name().eq_ignore_ascii_case(name));
         named.ok_or("the key space is neither raw nor txn")

@@ -10,8 +10,9 @@ use quorate_store::models::{DataModel, KeyRanges, Leader, ReadAnswer, ShardData}
 
 use crate::one_phase::OnePhaseCommits;
 
-/// TiKV's raw pairs and transactions. It answers the calls of other models with nil.
-pub(crate) struct Ordered;
+/// TiKV's model, for both of its key spaces.
+#[derive(Debug)]
+pub struct Ordered;
 
 /// A shard as the functions of `quorate-model-ordered` take it.
 pub(crate) fn shard_of(data: ShardData<'_>) -> Shard<'_> {

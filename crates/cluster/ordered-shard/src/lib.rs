@@ -17,11 +17,8 @@ pub mod offline;
 mod one_phase;
 mod timestamps;
 
-use data_model::Ordered;
-use quorate_store::models::{Models, Services};
-
-/// TiKV's model for both ordered key spaces.
-pub const MODELS: Models = Models(|_| &Ordered);
+pub use data_model::Ordered;
+use quorate_store::models::Services;
 
 /// The services that its transactions need.
 pub const SERVICES: Services = || {

@@ -12,6 +12,7 @@
 //! | `rule` | parses the arguments of `ACL SETUSER` |
 //! | `password` | password hashes |
 //! | `user`, `table` | one user; all users, and changes to them |
+//! | `token` | stands for a password for some time, on any node |
 //! | `backup` | dumps and restores users |
 //! | `login` | a connection's user, as the table changes |
 
@@ -23,6 +24,7 @@ mod password;
 mod rule;
 mod selector;
 mod table;
+mod token;
 mod user;
 
 pub use backup::{Existing, Restored};

@@ -7,7 +7,7 @@ use ring::digest::{SHA256, digest};
 
 /// A password's SHA-256, by which Redis identifies it. It is easy to brute-force, so it is never stored or shown.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Digest([u8; 32]);
+pub struct Digest(pub(crate) [u8; 32]);
 
 impl fmt::Debug for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

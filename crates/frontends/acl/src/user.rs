@@ -107,6 +107,10 @@ impl User {
         self.passwords.as_ref().map(Vec::len)
     }
 
+    pub(crate) fn first_password(&self) -> Option<SlowHash> {
+        self.passwords.as_ref()?.first().copied()
+    }
+
     pub(crate) fn has_passwords(&self) -> bool {
         self.passwords().is_some_and(|count| count > 0)
     }

@@ -9,6 +9,7 @@
 //! | `request` | typed requests: the permission that each needs, and what it asks of the store |
 //! | [`arguments`] | parses ids, slots and tokens |
 //! | [`ordered`] | calls on ordered keys, and the permissions that they need |
+//! | [`etcd`] | the same for etcd's key space |
 //! | `outcome` | typed answers and failures |
 //! | `field` | rows with named fields |
 //! | `listing` | the controller's lists, as such rows |
@@ -16,6 +17,7 @@
 //! | `survey` | merges the reports of all nodes: hot keys, slow commands, whether a node may stop |
 
 pub mod arguments;
+pub mod etcd;
 pub mod ordered;
 
 mod audit;

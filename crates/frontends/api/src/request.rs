@@ -14,6 +14,7 @@ use quorate_store::rsm::CONTROLLER;
 use quorate_store::{ShardRoute, Target};
 
 use crate::arguments::{self, Invalid};
+use crate::etcd;
 use crate::gate::{Forbidden, authorize, quoted};
 use crate::listing::Listing;
 use crate::ordered::Call;
@@ -63,6 +64,8 @@ pub enum Request {
     Recover(BTreeSet<StoreId>, Vec<String>),
     /// A call on ordered keys, which has its own permission rules.
     Ordered(Call),
+    /// The same for etcd's key space.
+    Etcd(etcd::Call),
     /// A request like the inner one whose argument could not be parsed. As with a command, the permission is checked
     /// before the error is reported.
     Malformed(Box<Request>, Invalid),
@@ -101,6 +104,7 @@ impl Request {
             Self::Merge(_) | Self::MergeAt(..) => ("quorate|merge", ""),
             Self::Losses(_) | Self::Recover(..) => ("quorate|recover", ""),
             Self::Ordered(call) => return call.authorize(user),
+            Self::Etcd(call) => return call.authorize(user),
             Self::Malformed(like, _) => return like.authorize(user),
         };
         let request = quorate_acl::Request {
@@ -135,6 +139,7 @@ impl Request {
             | Self::Archives
             | Self::Holds
             | Self::Ordered(_)
+            | Self::Etcd(_)
             | Self::Plan(_) => return None,
             Self::Place(command) => format!("PLACE {}", placement_words(command).join(" ")),
             Self::SetStore(store, Service::Draining) => format!("STORE DRAIN {store}"),
@@ -178,6 +183,14 @@ impl Request {
             body: ForwardBody::Read(Query::Control(ControlQuery::Merge(border))),
             expected: Expected::Read,
         };
+        let on_keys = |(target, body)| Prepared {
+            target,
+            expected: match body {
+                ForwardBody::Read(_) => Expected::Read,
+                _ => Expected::Write,
+            },
+            body,
+        };
         Ok(Some(match self {
             Self::Observe | Self::Survey(_) => return Ok(None),
             Self::Stores(store) => list(store.map_or(ControlQuery::Stores, ControlQuery::FindStore)),
@@ -216,19 +229,9 @@ impl Request {
                     shards: shards.collect::<Result<_, _>>()?,
                 })
             }
-            Self::Ordered(call) => {
-                let Some((target, body)) = call.into_body() else {
-                    return Ok(None);
-                };
-                let expected = match body {
-                    ForwardBody::Read(_) => Expected::Read,
-                    _ => Expected::Write,
-                };
-                Prepared {
-                    target,
-                    body,
-                    expected,
-                }
+            Self::Ordered(call) => return Ok(call.into_body().map(on_keys)),
+            Self::Etcd(call) => {
+                return Ok(call.body().map(|body| on_keys((Target::of_ordered(&body), body))));
             }
             Self::Malformed(_, invalid) => return Err(invalid),
         }))

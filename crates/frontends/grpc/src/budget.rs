@@ -111,7 +111,7 @@ pub(crate) struct Windows<'a> {
 }
 
 /// A connection's share of the node's message memory.
-pub(crate) struct Budget {
+pub struct Budget {
     node: Arc<Memory>,
     used: AtomicUsize,
     disk_usage: DiskUsage,
@@ -122,7 +122,8 @@ impl Budget {
         &self.node.pd_clients
     }
 
-    pub(crate) fn new(node: Arc<Memory>) -> Arc<Self> {
+    /// The share of a new connection.
+    pub fn new(node: Arc<Memory>) -> Arc<Self> {
         Arc::new(Self {
             node,
             used: AtomicUsize::new(0),
@@ -131,7 +132,7 @@ impl Budget {
     }
 
     /// Reserves memory for a message, or fails at a limit. A small message needs no charge.
-    pub(crate) fn charge(self: &Arc<Self>, bytes: usize) -> Result<Option<Charge>, Status> {
+    pub fn charge(self: &Arc<Self>, bytes: usize) -> Result<Option<Charge>, Status> {
         if bytes <= FREE_BYTES_MAX {
             return Ok(None);
         }
@@ -149,7 +150,7 @@ impl Budget {
     }
 
     /// Charges for a buffer as long as any part of it lives.
-    pub(crate) fn hold(self: &Arc<Self>, buffer: Bytes) -> Result<Bytes, Status> {
+    pub fn hold(self: &Arc<Self>, buffer: Bytes) -> Result<Bytes, Status> {
         Ok(match self.charge(buffer.len())? {
             Some(charge) => Bytes::from_owner(Held {
                 buffer,
@@ -186,7 +187,7 @@ impl Budget {
 }
 
 /// Memory that counts as used until this is dropped.
-pub(crate) struct Charge {
+pub struct Charge {
     budget: Arc<Budget>,
     bytes: usize,
 }

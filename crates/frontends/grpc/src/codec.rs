@@ -35,7 +35,7 @@ impl Decoder for Verbatim {
 }
 
 /// Receives the request of a unary call.
-pub(crate) async fn only_request(
+pub async fn only_request(
     request: http::Request<impl http_body::Body<Data = Bytes, Error = Status> + Send + 'static>,
     budget: &Arc<Budget>,
     bytes_max: usize,
@@ -57,7 +57,8 @@ pub(crate) async fn only_request(
     message.ok_or_else(|| Status::internal("the call has no request"))
 }
 
-pub(crate) fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
+/// Decodes a request, unless it has too many fields.
+pub fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
     check_fields(&message)?;
     M::decode(message).map_err(malformed)
 }

@@ -103,7 +103,7 @@ async fn answer(session: &Session, request: pb::Request) -> Result<Reply, Failur
     );
     pages.is_reverse = is_descending;
     pages.keys_only = !needs_values;
-    let (mut spool, mut page, mut page_rows) = (Spool::new(session), Pairs::new(), FIRST_PAGE_ROWS);
+    let (mut spool, mut page, mut page_rows) = (Spool::new(&session.budget), Pairs::new(), FIRST_PAGE_ROWS);
     loop {
         let rows_wanted = job.rows_wanted().saturating_sub(page.len() as u64);
         let read = async {
@@ -122,7 +122,7 @@ async fn answer(session: &Session, request: pb::Request) -> Result<Reply, Failur
     }
     drop(pages);
     job.finish(pool, &mut spool).await?;
-    Ok(spool.finish()?)
+    Ok(spool.finish().map_err(Error::from)?)
 }
 
 /// What to read, in the order in which the evaluation needs it.

@@ -15,7 +15,6 @@ use tonic::{Status, Streaming};
 
 use crate::budget::{Budget, Charge};
 use crate::codec::Verbatim;
-use crate::session::Session;
 use crate::status::broken;
 
 /// A gRPC message starts with a compression flag and a four-byte length.
@@ -25,7 +24,7 @@ const ARRIVAL_MAX: Duration = Duration::from_secs(60);
 
 /// The requests of a streaming call. Each request gets a new decoder, because a tonic decoder keeps its largest buffer,
 /// and streams last for days.
-pub(crate) struct Inbox {
+pub struct Inbox {
     body: Metered,
     encoding: Option<CompressionEncoding>,
     decoder: Option<Streaming<Bytes>>,
@@ -33,7 +32,8 @@ pub(crate) struct Inbox {
 }
 
 impl Inbox {
-    pub(crate) fn new(session: &Session, request: http::Request<Metered>) -> Self {
+    /// `is_closing` rises when the node shuts down.
+    pub fn new(request: http::Request<Metered>, is_closing: watch::Receiver<bool>) -> Self {
         let encoding = request.headers().get("grpc-encoding");
         Self {
             encoding: encoding
@@ -41,12 +41,12 @@ impl Inbox {
                 .then_some(CompressionEncoding::Gzip),
             body: request.into_body(),
             decoder: None,
-            is_closing: session.is_closing.clone(),
+            is_closing,
         }
     }
 
     /// The next request. There is none once the node shuts down. This is cancel-safe: nothing is lost if the future is dropped.
-    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+    pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         let decoder = self.decoder.get_or_insert_with(|| {
             let meter = self.body.meter();
             let codec = Verbatim(Arc::clone(&meter.budget));
@@ -66,7 +66,7 @@ impl Inbox {
 /// The body of a request. tonic allocates the length that a message's prefix announces, so that length is charged
 /// before tonic sees the prefix.
 #[derive(Clone)]
-pub(crate) struct Metered(Arc<Mutex<Meter>>);
+pub struct Metered(Arc<Mutex<Meter>>);
 
 struct Meter {
     stream: RecvStream,
@@ -80,7 +80,8 @@ struct Meter {
 }
 
 impl Metered {
-    pub(crate) fn new(stream: RecvStream, budget: Arc<Budget>, bytes_max: usize) -> Self {
+    /// A body whose messages may have up to `bytes_max` bytes each.
+    pub fn new(stream: RecvStream, budget: Arc<Budget>, bytes_max: usize) -> Self {
         Self(Arc::new(Mutex::new(Meter {
             stream,
             budget,

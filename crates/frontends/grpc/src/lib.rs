@@ -5,7 +5,8 @@
 //!
 //! | module | subject |
 //! | --- | --- |
-//! | `connection` | HTTP/2: a task for each call, cancellation, dead clients |
+//! | `http2` | a task for each call, cancellation, dead clients |
+//! | `connection` | logins, and the way from a call to its method |
 //! | `inbox`, `outbox`, `codec` | connect tonic to HTTP/2 and to prost |
 //! | `budget`, `timer` | memory limits for messages; metrics |
 //! | `methods`, `fields` | the table of calls; the table of their fields, which every request is checked against |
@@ -32,6 +33,7 @@ mod errors;
 mod etcd;
 mod fields;
 mod health;
+mod http2;
 mod inbox;
 mod map;
 mod messages;
@@ -56,9 +58,20 @@ mod tinykv;
 mod txn;
 
 pub use budget::Memory;
-pub use connection::{Socket, serve};
+pub use connection::serve;
 pub use coprocessor::Pool;
+pub use http2::Socket;
 pub use map::{Map, Reach};
 pub use session::{Node, Pending, Unknown};
 pub use temp_file::Disk;
 pub use timer::Ending;
+
+/// gRPC without any methods: connections, messages and their memory. The front end for etcd's clients uses it too.
+pub mod transport {
+    pub use crate::budget::{Budget, Charge};
+    pub use crate::codec::{decode, only_request};
+    pub use crate::http2::{Service, serve_connection};
+    pub use crate::inbox::{Inbox, Metered};
+    pub use crate::outbox::Outbox;
+    pub use crate::reply::{Overflow, Reply, Spool};
+}

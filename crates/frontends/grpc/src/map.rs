@@ -69,8 +69,26 @@ impl Map {
         }
     }
 
+    /// The ids of the cluster and of this store.
+    #[must_use]
+    pub fn ids(&self) -> (u64, StoreId) {
+        (self.cluster, self.own)
+    }
+
+    /// The stores that have an address for a key space, each with that address.
+    pub fn addresses(&self, space: KeySpace) -> impl Iterator<Item = (StoreId, &str)> {
+        (self.stores.keys()).filter_map(move |store| Some((*store, self.address(*store, space)?.as_str())))
+    }
+
+    /// The first region of a key space, if that exists.
+    #[must_use]
+    pub fn first_region(&self, space: KeySpace) -> Option<&Region> {
+        self.regions(space).first().map(|located| &located.region)
+    }
+
     pub(crate) fn by_id(&self, id: u64) -> Option<&Located> {
-        self.by_id.get(&id).map(|at| &self.regions[*at])
+        let located = self.by_id.get(&id).map(|at| &self.regions[*at]);
+        located.filter(|located| KeySpace::TIKV.contains(&located.space))
     }
 
     pub(crate) fn regions(&self, space: KeySpace) -> &[Located] {

@@ -26,7 +26,8 @@ const READ_BYTES: usize = 128 << 10;
 /// A call fails if its client takes nothing for this long, which frees the memory and the file of its response.
 const STALL_MAX: Duration = Duration::from_secs(60);
 
-pub(crate) struct Outbox {
+/// The responses of a call.
+pub struct Outbox {
     respond: SendResponse<Bytes>,
     /// Set once the headers are sent.
     stream: Option<SendStream<Bytes>>,
@@ -43,7 +44,7 @@ impl Outbox {
     }
 
     /// Sends the headers, once. Some clients of streams wait for them before their first request.
-    pub(crate) fn open(&mut self) -> Result<&mut SendStream<Bytes>, Status> {
+    pub fn open(&mut self) -> Result<&mut SendStream<Bytes>, Status> {
         if let Some(ref mut stream) = self.stream {
             return Ok(stream);
         }
@@ -61,7 +62,7 @@ impl Outbox {
 
     /// Sends a response that is charged to the budget already. After an error only a part of it may have been sent, so
     /// the call must end with that status.
-    pub(crate) async fn reply(&mut self, reply: Reply) -> Result<(), Status> {
+    pub async fn reply(&mut self, reply: Reply) -> Result<(), Status> {
         // A gRPC message starts with a compression flag and its length.
         let mut joined = Vec::with_capacity(FRAME_BYTES.min(5 + reply.bytes()));
         joined.put_u8(0);
@@ -117,7 +118,7 @@ impl Outbox {
     }
 
     /// Waits until the client cancels the call or is gone.
-    pub(crate) async fn cancelled(&mut self) -> Status {
+    pub async fn cancelled(&mut self) -> Status {
         let _ = poll_fn(|context| match &mut self.stream {
             Some(stream) => stream.poll_reset(context),
             None => self.respond.poll_reset(context),
@@ -128,10 +129,7 @@ impl Outbox {
 
     /// Runs `work` until it finishes or the client cancels. The caller pins it, so that the task stores the future only
     /// once.
-    pub(crate) async fn unless_cancelled<F: Future>(
-        &mut self,
-        work: Pin<&mut F>,
-    ) -> Result<F::Output, Status> {
+    pub async fn unless_cancelled<F: Future>(&mut self, work: Pin<&mut F>) -> Result<F::Output, Status> {
         tokio::select! {
             biased;
             done = work => Ok(done),
@@ -140,7 +138,7 @@ impl Outbox {
     }
 
     /// Ends the call with a status. Fails only if the client is gone.
-    pub(crate) fn end(&mut self, status: Status) -> Result<(), Status> {
+    pub fn end(&mut self, status: Status) -> Result<(), Status> {
         let Some(stream) = &mut self.stream else {
             return self
                 .respond

@@ -18,7 +18,6 @@ use tonic::Status;
 use crate::budget::Budget;
 use crate::codec::encode;
 use crate::errors::Error;
-use crate::session::Session;
 use crate::temp_file::TempFile;
 
 /// The longest response. Protocol buffers allow 2 GiB, which leaves room for the other responses of a batch.
@@ -35,7 +34,7 @@ const CHUNK_BYTES: usize = 128 << 10;
 
 /// An encoded message: the concatenation of its chunks.
 #[derive(Default)]
-pub(crate) struct Reply {
+pub struct Reply {
     chunks: VecDeque<Chunk>,
     bytes: usize,
     /// Whether the chunks in memory are charged to the memory budget.
@@ -65,12 +64,13 @@ impl Reply {
         }
     }
 
-    pub(crate) fn bytes(&self) -> usize {
+    /// Its length.
+    pub fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// A message that has this one as its only field.
-    pub(crate) fn nested(mut self, field: u32) -> Self {
+    pub fn nested(mut self, field: u32) -> Self {
         let mut header = Vec::new();
         encode_key(field, WireType::LengthDelimited, &mut header);
         encode_varint(self.bytes as u64, &mut header);
@@ -86,7 +86,7 @@ impl Reply {
     }
 
     /// Charges the message to the memory budget until it has been sent.
-    pub(crate) fn held(mut self, budget: &Arc<Budget>) -> Result<Self, Status> {
+    pub fn held(mut self, budget: &Arc<Budget>) -> Result<Self, Status> {
         if !std::mem::replace(&mut self.is_held, true) {
             for chunk in &mut self.chunks {
                 if let Chunk::Memory(bytes) = chunk {
@@ -97,13 +97,25 @@ impl Reply {
         Ok(self)
     }
 
+    /// Reads the whole message into memory.
+    pub async fn into_bytes(self) -> io::Result<Bytes> {
+        let mut whole = Vec::with_capacity(self.bytes);
+        for chunk in self.chunks {
+            match chunk {
+                Chunk::Memory(bytes) => whole.extend_from_slice(&bytes),
+                Chunk::File(file, range) => whole.extend_from_slice(&file.read(range).await?),
+            }
+        }
+        Ok(whole.into())
+    }
+
     pub(crate) fn into_chunks(self) -> impl Iterator<Item = Chunk> {
         self.chunks.into_iter()
     }
 }
 
 /// Builds the response to a read, field by field, in bounded memory. It never waits for the client.
-pub(crate) struct Spool {
+pub struct Spool {
     budget: Arc<Budget>,
     stored: Reply,
     /// How much of `stored` is in memory.
@@ -114,9 +126,10 @@ pub(crate) struct Spool {
 }
 
 impl Spool {
-    pub(crate) fn new(session: &Session) -> Self {
+    /// An empty response, whose memory is charged to `budget`.
+    pub fn new(budget: &Arc<Budget>) -> Self {
         Self {
-            budget: Arc::clone(&session.budget),
+            budget: Arc::clone(budget),
             stored: Reply::default(),
             memory_bytes: 0,
             file: None,
@@ -125,25 +138,26 @@ impl Spool {
     }
 
     /// Adds a message as the field with this number.
-    pub(crate) async fn field(&mut self, number: u32, message: &impl Message) -> Result<(), Error> {
+    pub async fn field(&mut self, number: u32, message: &impl Message) -> Result<(), Overflow> {
         encoding::message::encode(number, message, &mut self.buffer);
         self.store_if_full().await
     }
 
     /// Adds encoded fields.
-    pub(crate) async fn write(&mut self, fields: &[u8]) -> Result<(), Error> {
+    pub async fn write(&mut self, fields: &[u8]) -> Result<(), Overflow> {
         self.buffer.extend_from_slice(fields);
         self.store_if_full().await
     }
 
-    pub(crate) fn finish(mut self) -> Result<Reply, Error> {
+    /// The whole response.
+    pub fn finish(mut self) -> Result<Reply, Overflow> {
         let last = self.take_buffer()?;
         self.stored.append(Reply::encoded(last));
         self.stored.is_held = true;
         Ok(self.stored)
     }
 
-    async fn store_if_full(&mut self) -> Result<(), Error> {
+    async fn store_if_full(&mut self) -> Result<(), Overflow> {
         if self.buffer.len() < CHUNK_BYTES {
             return Ok(());
         }
@@ -153,13 +167,13 @@ impl Spool {
             match self.write_to_file(chunk.clone()).await {
                 Ok(()) => return Ok(()),
                 Err(error) if memory_bytes > ANSWER_BYTES_MAX => {
-                    return Err(Error::invalid(format!(
+                    return Err(Overflow::TooLarge(format!(
                         "cannot write a large response to a temporary file: {error}; ask for fewer rows"
                     )));
                 }
                 // A node with a full disk still serves responses of ordinary size.
                 Err(_) if self.budget.is_below(REFUSE_FROM_PERCENT) => {}
-                Err(_) => return Err(busy()),
+                Err(_) => return Err(Overflow::Busy),
             }
         }
         self.memory_bytes = memory_bytes;
@@ -167,14 +181,14 @@ impl Spool {
         Ok(())
     }
 
-    fn take_buffer(&mut self) -> Result<Bytes, Error> {
+    fn take_buffer(&mut self) -> Result<Bytes, Overflow> {
         if self.stored.bytes + self.buffer.len() > REPLY_BYTES_MAX {
-            return Err(Error::invalid(format!(
+            return Err(Overflow::TooLarge(format!(
                 "a response may have at most {REPLY_BYTES_MAX} bytes: ask for fewer rows"
             )));
         }
         let chunk = std::mem::take(&mut self.buffer).into_boxed_slice();
-        self.budget.hold(chunk.into()).map_err(|_| busy())
+        self.budget.hold(chunk.into()).map_err(|_| Overflow::Busy)
     }
 
     async fn write_to_file(&mut self, chunk: Bytes) -> io::Result<()> {
@@ -195,7 +209,31 @@ impl Spool {
     }
 }
 
-/// A region error, which makes clients repeat the read after a pause.
-fn busy() -> Error {
-    Error::region("too many large responses are under way; try again", |_| ())
+/// Why a [`Spool`] cannot take a response.
+pub enum Overflow {
+    /// The response is too large, for this reason.
+    TooLarge(String),
+    /// Other responses have taken the memory.
+    Busy,
+}
+
+const BUSY: &str = "too many large responses are under way; try again";
+
+impl From<Overflow> for Error {
+    fn from(overflow: Overflow) -> Self {
+        match overflow {
+            Overflow::TooLarge(why) => Self::invalid(why),
+            // A region error makes clients repeat the read after a pause.
+            Overflow::Busy => Self::region(BUSY, |_| ()),
+        }
+    }
+}
+
+impl From<Overflow> for Status {
+    fn from(overflow: Overflow) -> Self {
+        match overflow {
+            Overflow::TooLarge(why) => Self::resource_exhausted(why),
+            Overflow::Busy => Self::unavailable(BUSY),
+        }
+    }
 }

@@ -64,9 +64,9 @@ impl Output {
     }
 
     async fn reply(self, session: &Session, pages: Pages<'_>) -> Result<Reply, Error> {
-        let mut spool = Spool::new(session);
+        let mut spool = Spool::new(&session.budget);
         self.write(pages, &mut spool).await?;
-        spool.finish()
+        Ok(spool.finish()?)
     }
 }
 
@@ -103,7 +103,7 @@ pub(crate) async fn raw_ranges(session: &Session, request: pb::RawBatchScanReque
         Scope::for_scan(session, Raw, request.context)?,
         column(&request.cf)?,
     );
-    let (mut spool, mut ranges) = (Spool::new(session), request.ranges.into_iter().peekable());
+    let (mut spool, mut ranges) = (Spool::new(&session.budget), request.ranges.into_iter().peekable());
     while let Some(pb::KeyRange { start_key, end_key }) = ranges.next() {
         // As in TiKV, a range without an end stops where the next one starts.
         let end_key = match ranges.peek() {
@@ -115,7 +115,7 @@ pub(crate) async fn raw_ranges(session: &Session, request: pb::RawBatchScanReque
         (pages.is_reverse, pages.keys_only) = (request.reverse, request.key_only);
         Output::first(request.each_limit).write(pages, &mut spool).await?;
     }
-    spool.finish()
+    Ok(spool.finish()?)
 }
 
 pub(crate) async fn raw_keys(session: &Session, request: pb::RawBatchGetRequest) -> Result<Reply, Error> {
@@ -153,7 +153,10 @@ pub(crate) async fn txn_keys(session: &Session, request: pb::BatchGetRequest) ->
 }
 
 pub(crate) async fn locks(session: &Session, request: pb::ScanLockRequest) -> Result<Reply, Error> {
-    let (scope, mut spool) = (Scope::new(session, Txn, request.context)?, Spool::new(session));
+    let (scope, mut spool) = (
+        Scope::new(session, Txn, request.context)?,
+        Spool::new(&session.budget),
+    );
     let mut left = scope.clamp(KeyRange::new(request.start_key, request.end_key));
     let mut limit = if request.limit == 0 {
         u32::MAX
@@ -174,7 +177,7 @@ pub(crate) async fn locks(session: &Session, request: pb::ScanLockRequest) -> Re
             spool.field(LOCKS_FIELD, &lock_info(lock)).await?;
         }
     }
-    spool.finish()
+    Ok(spool.finish()?)
 }
 
 /// The range of a scan request. A reverse scan starts below its `start` and goes down to its `end`.

@@ -65,7 +65,7 @@ pub(crate) async fn regions(
     checked_map(session, request.header).await?;
     let space = session.space;
     let plain = |key: Bytes| match space {
-        KeySpace::Raw => Some(key),
+        KeySpace::Raw | KeySpace::Etcd => Some(key),
         KeySpace::Txn => quorate_model_ordered::decode_key(&key).map(Bytes::from),
     };
     let keys = Option::<Vec<_>>::from_iter(request.split_keys.into_iter().map(plain));

@@ -23,8 +23,10 @@ const ONLY_KEYS: u32 = 1;
 const WITH_USERS: u32 = 1;
 const WITH_FUNCTIONS: u32 = 2;
 const WITH_ORDERED: u32 = 4;
+/// The ordered keys include etcd's.
+const WITH_ETCD: u32 = 8;
 /// The newest that this build reads.
-const VERSION: u32 = ONLY_KEYS + WITH_USERS + WITH_FUNCTIONS + WITH_ORDERED;
+const VERSION: u32 = ONLY_KEYS + WITH_USERS + WITH_FUNCTIONS + WITH_ORDERED + WITH_ETCD;
 
 /// Added to the version in a file that has deadlines of fields, so that older builds refuse it at once. That is known only
 /// at the end, so checksums do not depend on it.
@@ -82,7 +84,12 @@ impl Writer {
         let version = ONLY_KEYS
             + users.map_or(0, |_| WITH_USERS)
             + functions.map_or(0, |_| WITH_FUNCTIONS)
-            + ordered.first().map_or(0, |_| WITH_ORDERED);
+            + ordered.first().map_or(0, |_| WITH_ORDERED)
+            + if ordered.contains(&KeySpace::Etcd) {
+                WITH_ETCD
+            } else {
+                0
+            };
         out.write_all(MAGIC)?;
         out.write_all(&version.to_le_bytes())?;
         let mut writer = Self {

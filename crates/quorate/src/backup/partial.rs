@@ -53,6 +53,8 @@ enum Space {
     Raw,
     /// The ordered keys with transactions
     Txn,
+    /// etcd's keys and leases; needs --replace-ordered
+    Etcd,
 }
 
 impl Selection {
@@ -79,7 +81,17 @@ pub(super) fn restore(
         None | Some(Space::Redis) => None,
         Some(Space::Raw) => Some(KeySpace::Raw),
         Some(Space::Txn) => Some(KeySpace::Txn),
+        Some(Space::Etcd) => Some(KeySpace::Etcd),
     };
+    let is_whole = (replace_ordered || selection.dry_run)
+        && selection.patterns.is_empty()
+        && selection.database.is_none();
+    if space == Some(KeySpace::Etcd) && !is_whole {
+        return Err(Failure::usage(
+            "etcd's keys share one history, so they are restored only all together, in place of the present ones: give \
+             --replace-ordered, and neither --match nor --database",
+        ));
+    }
     if space.is_some() && selection.database.is_some() {
         return Err(Failure::usage(
             "raw and txn have no databases; --database is for Redis's keys",
@@ -87,7 +99,7 @@ pub(super) fn restore(
     }
     if space.is_none() && replace_ordered {
         return Err(Failure::usage(
-            "--replace-ordered is for raw and txn; --existing replace overwrites Redis's keys",
+            "--replace-ordered is for raw, txn and etcd; --existing replace overwrites Redis's keys",
         ));
     }
     let old_keys = match selection.existing {
@@ -143,7 +155,9 @@ fn redis_keys(
     let nodes = nodes(&common.target, common.target.timeout().saturating_mul(DEADLINE))?;
     let file = rereadable(file, path)?;
     if selection.key_space.is_none() && reader(&file, path)?.ordered.is_some() {
-        eprintln!("quorate: the backup's ordered keys are left out; --key-space raw or txn restores them");
+        eprintln!(
+            "quorate: the backup's ordered keys are left out; --key-space raw, txn or etcd restores them"
+        );
     }
     let restore = Restore {
         choices: Choices {

@@ -24,7 +24,7 @@ pub(super) async fn take(
     let name = to.name().to_owned();
     let failed = |error: io::Error| Failure::new(format!("cannot write {name}: {error}"));
     let functions = super::functions::dump(cluster).await?;
-    let spaces = ordered::occupied(cluster).await?;
+    let spaces = ordered::needed(cluster).await?;
     let mut writer =
         Writer::begin(to.file(), users.as_deref(), functions.as_deref(), &spaces).map_err(failed)?;
     to.keep().map_err(failed)?;

@@ -85,7 +85,7 @@ fn file_with(users: Option<&[u8]>, frames: &[Frame]) -> Vec<u8> {
 
 fn file_with_ordered(pieces: &[OrderedPiece]) -> Vec<u8> {
     let mut out = Vec::new();
-    let mut writer = Writer::begin(&mut out, None, None, &KeySpace::ALL).unwrap();
+    let mut writer = Writer::begin(&mut out, None, None, &KeySpace::TIKV).unwrap();
     for piece in pieces {
         let mut bytes = Vec::new();
         piece.encode(&mut bytes);

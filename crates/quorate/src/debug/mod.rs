@@ -241,7 +241,7 @@ fn digest(args: &DigestArgs) -> Result<(), Failure> {
         .filter(|report| args.shard.is_none_or(|shard| report.shard.0 == shard))
     {
         let Some(state) = &report.state else { continue };
-        let digest = inspect::digest(quorate_ordered_shard::MODELS, offline.engine(), &state.descriptor)
+        let digest = inspect::digest(quorate_models::MODELS, offline.engine(), &state.descriptor)
             .map_err(|error| failure(offline.engine_failed(error)))?;
         rows.push((report.shard.0, state.applied.index.0, format!("{digest:016x}")));
     }

@@ -46,7 +46,7 @@ pub struct DevArgs {
     /// Directory for the data and the log files of the nodes
     #[arg(long, default_value = "quorate-dev", value_name = "DIR")]
     data: PathBuf,
-    /// First port for clients; the ports for peers begin 100 above it, those for HTTP 200, those for Sentinel 30, those for gRPC 50 and 150
+    /// First port for clients; the ports for peers begin 100 above it, those for HTTP 200, those for Sentinel 30, those for gRPC 50 and 150, those for etcd's clients 70
     #[arg(long, default_value_t = 7001, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1024..=65_000))]
     base_port: u16,
     /// Number of shards of a new cluster, 1 to 16384 [default: 8]
@@ -274,6 +274,12 @@ fn print_hints(nodes: &[Node], mode: RedisMode) {
             println!("TiKV's clients use 127.0.0.1:{raw} for raw keys, and 127.0.0.1:{txn} for transactions")
         }
         None => println!("gRPC is off, because its ports are taken; choose others with --base-port"),
+    }
+    match nodes.iter().find_map(|node| node.ports().etcd) {
+        Some(port) => println!(
+            "etcd's clients use 127.0.0.1:{port}: etcdctl --endpoints 127.0.0.1:{port} put greeting hello"
+        ),
+        None => println!("etcd's API is off, because its ports are taken; choose others with --base-port"),
     }
     println!(
         "\nWatch the cluster at http://127.0.0.1:{}/",

@@ -18,7 +18,7 @@ const TAIL_LINES: usize = 12;
 /// Unless this variable is set, the nodes split among them the cache size that a single node would use.
 const CACHE_BYTES: &str = "QUORATE_CACHE_BYTES";
 /// Settings for a single node. In the environment they would affect all nodes.
-pub(super) const NOT_INHERITED: [&str; 21] = [
+pub(super) const NOT_INHERITED: [&str; 23] = [
     "QUORATE_CONFIG",
     "QUORATE_DATA",
     "QUORATE_LISTEN",
@@ -38,6 +38,8 @@ pub(super) const NOT_INHERITED: [&str; 21] = [
     "QUORATE_GRPC_TXN",
     "QUORATE_ADVERTISE_GRPC_RAW",
     "QUORATE_ADVERTISE_GRPC_TXN",
+    "QUORATE_ETCD_LISTEN",
+    "QUORATE_ADVERTISE_ETCD",
     "QUORATE_SENTINEL_LISTEN",
     "QUORATE_ADVERTISE_SENTINEL",
 ];
@@ -50,6 +52,8 @@ pub(super) struct Ports {
     pub(super) http: u16,
     /// For raw and transactional keys. `None` if one of them is taken.
     pub(super) grpc: Option<[u16; 2]>,
+    /// For etcd's clients. `None` if it is taken.
+    pub(super) etcd: Option<u16>,
     /// `None` if it is taken, or if the node is not to be a Sentinel.
     pub(super) sentinel: Option<u16>,
 }
@@ -61,12 +65,14 @@ impl Ports {
         let is_free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
         // In a large cluster, the gRPC ports may collide with other nodes' ports.
         let has_grpc = (nodes..100).contains(&(50 + n)) && grpc.into_iter().all(is_free);
+        let has_etcd = nodes <= 20 && is_free(base + 70 + n);
         let has_sentinel = is_sentinel && (nodes..50).contains(&(30 + n)) && is_free(base + 30 + n);
         Self {
             client: base + n,
             peer: base + 100 + n,
             http: base + 200 + n,
             grpc: has_grpc.then_some(grpc),
+            etcd: has_etcd.then_some(base + 70 + n),
             sentinel: has_sentinel.then_some(base + 30 + n),
         }
     }
@@ -157,6 +163,7 @@ impl Node {
         for (flag, port) in ["--grpc-raw", "--grpc-txn"]
             .into_iter()
             .zip(ports.grpc.into_iter().flatten())
+            .chain(ports.etcd.map(|port| ("--etcd-listen", port)))
             .chain(ports.sentinel.map(|port| ("--sentinel-listen", port)))
         {
             command.arg(flag).arg(format!("127.0.0.1:{port}"));

@@ -4,7 +4,7 @@
 //! A few features only change messages between two stores. They are used as soon as both stores support them, even
 //! before the switch.
 
-use quorate_request::{OnDemand, Unsplittable};
+use quorate_request::{KeySpace, OnDemand, Unsplittable};
 
 /// The first cluster version.
 pub const CLUSTER_VERSION_MIN: u16 = 1;
@@ -158,6 +158,8 @@ pub enum Feature {
     Redis88Results,
     /// Requests whose bytes only their data model understands.
     OpaqueCalls,
+    /// etcd's key space.
+    Etcd,
 }
 
 impl Feature {
@@ -165,6 +167,7 @@ impl Feature {
     #[must_use]
     pub const fn of_key_space(space: OnDemand) -> Self {
         match space {
+            OnDemand::Ordered(KeySpace::Etcd) => Self::Etcd,
             OnDemand::Ordered(_) => Self::OrderedKeys,
             OnDemand::Unsplittable(Unsplittable::FurtherCoordinator(_)) => Self::Coordinators,
             OnDemand::Unsplittable(_) => Self::CrossShard,
@@ -230,7 +233,7 @@ impl Feature {
             Feature::Admission | Feature::LongElements | Feature::DroppedAnswers | Feature::ReadOnlyForms => {
                 18
             }
-            Feature::Redis88Results | Feature::OpaqueCalls => 19,
+            Feature::Redis88Results | Feature::OpaqueCalls | Feature::Etcd => 19,
         }
     }
 }

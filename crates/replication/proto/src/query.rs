@@ -216,7 +216,10 @@ impl Query {
             Query::Opaque(_) => Some(Feature::OpaqueCalls),
             Query::LockWait(_) => Some(Feature::TikvTransactions),
             Query::Oracle(_) => Some(Feature::TimestampOffers),
-            Query::RawBackup { .. } => Some(Feature::OrderedKeys),
+            Query::RawBackup { start, .. } => Some(match start.key_space() {
+                Some(space) => Feature::of_key_space(space.into()),
+                None => Feature::OrderedKeys,
+            }),
             Query::Run(_) => Some(Feature::DataTypes),
             Query::TxnTimestamps { .. } => Some(Feature::OrderedKeys),
             Query::RunIn(_) | Query::ScanIn(_) | Query::Rest(_) => Some(Feature::Databases),

@@ -12,9 +12,10 @@ use std::sync::mpsc::{Receiver, channel};
 use mio::Waker;
 use quorate_acl::{Login, SlowHash};
 use quorate_api::{
-    Access, Admission, Attempt, Audit, Denied, Done, Expected, Fault, Outcome, Refusal, Request, ordered, who,
+    Access, Admission, Attempt, Audit, Denied, Done, Expected, Fault, Outcome, Refusal, Request, etcd,
+    ordered, who,
 };
-use quorate_proto::{ForwardBody, KeySpace, Subject};
+use quorate_proto::{Feature, ForwardBody, KeySpace, Subject};
 use quorate_store::{ClientOutcome, ClientRequest, ReadFrom, RequestId, RouteMode, ShardRoute};
 
 use super::{Call, CallSender, Proof};
@@ -25,6 +26,7 @@ use crate::users::logins::Credentials;
 /// wrapping counter above them.
 pub(crate) const FIRST_ID: RequestId = RequestId(RequestId::DRIVER_MAX.0 - u32::MAX as u64);
 const OLD_NODES: &str = "NOTAPPLIED ordered keys are served once all nodes run a version that has them";
+const WITHOUT_ETCD: &str = "NOTAPPLIED etcd's API is served once all nodes run a version that has it";
 const NEW_CLUSTER: &str =
     "LOADING a new cluster serves ordered keys as soon as all its first nodes have connected";
 const WORKER_BITS: u32 = 8;
@@ -146,7 +148,7 @@ impl Calls {
                 self.waiting.push(active);
                 continue;
             }
-            if context.awaits_version && matches!(request, Request::Ordered(_)) {
+            if context.awaits_version && matches!(request, Request::Ordered(_) | Request::Etcd(_)) {
                 // Half of the time is left for the request itself, or for the refusal to reach its caller.
                 let since_ms = *active.awaits_version_since_ms.get_or_insert(context.wall_ms);
                 if context.wall_ms.abs_diff(since_ms) < u64::from(context.timeout_ms / 2) {
@@ -219,6 +221,20 @@ impl Calls {
                 }
                 ordered::Call::Locate(space) => wanted = space,
                 _ => {}
+            }
+        }
+        if let Request::Etcd(call) = &request {
+            if context.cluster_version < Feature::Etcd.since() {
+                let why = if context.awaits_version {
+                    NEW_CLUSTER
+                } else {
+                    WITHOUT_ETCD
+                };
+                self.answer(active, Err(Fault::Unavailable.because(why)));
+                return None;
+            }
+            if let etcd::Call::Read(_, from) = call {
+                read_from = *from;
             }
         }
         let prepared = match request.prepare(context.routes, context.replicas) {

@@ -73,6 +73,12 @@ impl ServerConfig {
                 layer.advertise_grpc_txn,
                 &advertise_listen,
             )?,
+            grpc_port(
+                KeySpace::Etcd,
+                layer.etcd_listen,
+                layer.advertise_etcd,
+                &advertise_listen,
+            )?,
         ];
         let grpc = Vec::from_iter(grpc.into_iter().flatten());
         check_distinct_grpc(&settings, &grpc)?;
@@ -220,6 +226,7 @@ fn grpc_settings(space: KeySpace) -> [&'static str; 2] {
     match space {
         KeySpace::Raw => ["grpc_raw", "advertise_grpc_raw"],
         KeySpace::Txn => ["grpc_txn", "advertise_grpc_txn"],
+        KeySpace::Etcd => ["etcd_listen", "advertise_etcd"],
     }
 }
 
@@ -254,7 +261,7 @@ fn optional_port(
         port: listen.port(),
     });
     let advertised = advertised(told_name, told.or(usual), listen, false)?.address;
-    // DNS's limit. Two such addresses fit into the handshake.
+    // DNS's limit.
     if advertised.host.len() > 253 {
         return Err(invalid(told_name, &advertised, "a host has at most 253 bytes"));
     }
@@ -282,6 +289,18 @@ fn check_sentinel_port(
 }
 
 fn check_distinct_grpc(settings: &Settings, ports: &[GrpcPort]) -> Result<(), ConfigError> {
+    // The addresses are announced in the peers' handshake, which has room for no more.
+    const HOSTS_BYTES_MAX: usize = 640;
+    if let [.., last] = ports
+        && ports.iter().map(|port| port.advertised.host.len()).sum::<usize>() > HOSTS_BYTES_MAX
+    {
+        let [_, name] = grpc_settings(last.space);
+        return Err(invalid(
+            name,
+            &last.advertised,
+            "the hosts of the three key spaces have at most 640 bytes together",
+        ));
+    }
     let mut taken = vec![settings.listen, settings.peer, settings.http];
     for port in ports {
         if taken.contains(&port.listen) {

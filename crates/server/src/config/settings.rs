@@ -159,6 +159,24 @@ settings! {
         grpc_guard_dangerous: Switch as bool = Switch::Off;
     }
 
+    "etcd" {
+        /// Address for etcd's clients, by gRPC and as JSON; see [etcd.md](../etcd.md).
+        etcd_listen: Address;
+        /// Address that is reported to them in the list of members. If `--etcd-listen` is `0.0.0.0`, the default has the
+        /// host of `--advertise-listen`.
+        #[arg(hide_short_help = true)]
+        advertise_etcd: Address = "`--etcd-listen`";
+        /// Largest request that writes, like etcd's `--max-request-bytes`.
+        #[arg(hide_short_help = true)]
+        etcd_request_bytes_max: Size as usize = ByteSize::kib(1536), in ByteSize::kib(1)..=ByteSize::mib(10);
+        /// Most operations in a branch of a transaction, like etcd's `--max-txn-ops`.
+        #[arg(hide_short_help = true)]
+        etcd_txn_ops_max: Count as usize = 128, in 1..=16_384;
+        /// How often a watch without events is told the revision, if it has asked for that.
+        #[arg(hide_short_help = true)]
+        etcd_progress_ms: Milliseconds as u32 = 600_000, in 100..=86_400_000;
+    }
+
     "Security" {
         /// File with the password of the default user. Others must not be able to read it.
         ///

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use quorate_grpc::{Ending, Memory, Unknown};
 use quorate_resp::histogram::Histogram;
@@ -21,6 +21,8 @@ pub(crate) struct Metrics {
     pub(crate) unknown_calls: AtomicU64,
     pub(crate) unknown_fields: AtomicU64,
     pub(crate) memory: Arc<Memory>,
+    /// The front end for etcd's clients, if the node has a port for them.
+    pub(crate) etcd: OnceLock<Weak<quorate_etcd::Server>>,
     durations: Mutex<Durations>,
     logged_unknown: Mutex<BTreeSet<String>>,
 }
@@ -33,6 +35,7 @@ impl Default for Metrics {
             unknown_calls: AtomicU64::default(),
             unknown_fields: AtomicU64::default(),
             memory: Arc::new(Memory::new(crate::memory::usable_bytes())),
+            etcd: OnceLock::new(),
             durations: Mutex::default(),
             logged_unknown: Mutex::default(),
         }

@@ -278,6 +278,10 @@ counts! {
         range_rollbacks: u64,
         /// Deadlocks that were reported to a waiter.
         deadlocks: u64,
+        /// Revisions of etcd's key space that were checked.
+        etcd_revisions: u64,
+        /// Leases of etcd that have expired.
+        etcd_expiries: u64,
         /// Splits at a key.
         splits: u64,
         /// Reads and writes of raw keys.

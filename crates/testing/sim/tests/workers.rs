@@ -55,7 +55,7 @@ fn two_workers() -> [Store; 2] {
         identity,
         1,
         StoreOptions::default(),
-        (quorate_ordered_shard::MODELS, quorate_ordered_shard::SERVICES),
+        (quorate_models::MODELS, quorate_models::SERVICES),
         parts.collect(),
         TIMES,
     );

@@ -1,11 +1,12 @@
 //! [`Leader`]: what a model keeps in memory at a shard's leader.
 
-use quorate_proto::{Call, Op, Query};
+use quorate_proto::{Call, Op, OpaqueCall, Query};
 use quorate_raft::Index;
 use quorate_request::Span;
 
 use crate::api::{ClientOutcome, OwnRequest};
 use crate::counters::Counters;
+use crate::pending::waiters::{PendingRead, QueuedWrite};
 use crate::pending::waiting::Waiting;
 
 /// The state of a model at the leader of one shard. It lasts for one term, so no other leader has taken a request since it
@@ -94,6 +95,29 @@ impl Request {
         match &mut self.waiting {
             Waiting::Read(_) => None,
             Waiting::Write(write) => Some(&mut write.op),
+        }
+    }
+
+    /// The call of a read or a write, if it is opaque. As with [`Request::op_mut`], the leader may add to it.
+    pub fn opaque_mut(&mut self) -> Option<&mut OpaqueCall> {
+        match &mut self.waiting {
+            Waiting::Read(PendingRead {
+                query: Query::Opaque(call),
+                ..
+            })
+            | Waiting::Write(QueuedWrite {
+                op: Op::Opaque(call), ..
+            }) => Some(call),
+            _ => None,
+        }
+    }
+
+    /// When the leader took it, by the monotonic clock.
+    #[must_use]
+    pub fn since_us(&self) -> u64 {
+        match &self.waiting {
+            Waiting::Read(read) => read.since_us,
+            Waiting::Write(write) => write.since_us,
         }
     }
 

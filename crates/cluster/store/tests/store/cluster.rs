@@ -402,7 +402,7 @@ impl Node {
             identity,
             own.0,
             options,
-            (quorate_ordered_shard::MODELS, quorate_ordered_shard::SERVICES),
+            (quorate_models::MODELS, quorate_models::SERVICES),
             parts,
             Times::default(),
         );

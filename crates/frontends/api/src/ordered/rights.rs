@@ -98,7 +98,7 @@ fn may_destroy(user: &User) -> Result<(), Forbidden> {
 }
 
 /// Readers and writers alike need regions (shards of ordered keys), timestamps and the safe point.
-pub(super) fn may_look_up(user: &User) -> Result<(), Forbidden> {
+pub(crate) fn may_look_up(user: &User) -> Result<(), Forbidden> {
     may(user, "set", [], None).or_else(|_| may(user, "get", [], None))
 }
 
@@ -107,7 +107,7 @@ pub(super) fn may_change_safe_point(user: &User) -> Result<(), Forbidden> {
     may(user, "del", [], Some(&KeyRange::default()))
 }
 
-pub(super) fn may<'a>(
+pub(crate) fn may<'a>(
     user: &User,
     command: &str,
     keys: impl IntoIterator<Item = &'a Bytes>,

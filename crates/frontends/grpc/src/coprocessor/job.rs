@@ -85,7 +85,10 @@ impl Job {
             let (is_done, state) = pool.run(move || Ok((state.run_slice(step)?, state))).await?;
             let state = self.state.insert(state);
             self.rows_wanted = state.evaluation.rows_wanted();
-            spool.write(&std::mem::take(&mut state.answer)).await?;
+            spool
+                .write(&std::mem::take(&mut state.answer))
+                .await
+                .map_err(Error::from)?;
             if is_done {
                 return Ok(());
             }

@@ -39,6 +39,7 @@ pub(super) async fn write(
         // Raises the timestamp oracle, as the values may contain timestamps.
         (OrderedPiece::Snapshot(_), _) => load::prepare(cluster, &piece).await.map(|()| 0),
         (OrderedPiece::RawShard(_) | OrderedPiece::End { .. }, _) => Ok(0),
+        (OrderedPiece::EtcdPage(_), _) => unreachable!("etcd's key space is only restored as a whole"),
     }
 }
 

@@ -10,8 +10,8 @@ use quorate_proto::ordered::{
 };
 use quorate_request::KeySpace;
 
-use super::Tally;
 use super::calls::{self, refused, restore_step};
+use super::{Tally, etcd};
 use crate::backup::cluster::Cluster;
 use crate::backup::pace::Pace;
 use crate::cli::Failure;
@@ -25,6 +25,10 @@ pub(super) type Pair = (Bytes, Bytes);
 pub(in crate::backup) async fn clear(cluster: &Cluster) -> Result<(), Failure> {
     for space in super::existing(cluster).await? {
         clear_space(cluster, space).await?;
+        // The backup may lack this key space, and then nothing else would open it.
+        if space == KeySpace::Etcd {
+            etcd::open(cluster).await?;
+        }
     }
     Ok(())
 }
@@ -38,6 +42,7 @@ pub(super) async fn clear_space(cluster: &Cluster, space: KeySpace) -> Result<()
             Ok(())
         }
         KeySpace::Txn => on_all_keys(cluster, |range| OrderedWrite::DestroyRange { range }).await,
+        KeySpace::Etcd => etcd::clear(cluster).await,
     }
 }
 
@@ -52,6 +57,9 @@ pub(in crate::backup) async fn prepare(cluster: &Cluster, piece: &OrderedPiece) 
             .ask(&restore_step("RAISE").arg(ts.to_string()))
             .await
             .map(drop),
+        OrderedPiece::EtcdPage(page) if etcd::decode_page(page).is_ok_and(|page| page.is_first) => {
+            etcd::clear(cluster).await
+        }
         _ => Ok(()),
     };
     prepared.map_err(or_too_old)
@@ -82,6 +90,7 @@ pub(in crate::backup) async fn load(cluster: &Cluster, piece: OrderedPiece) -> R
             by_shards(cluster, &pairs, put).await
         }
         OrderedPiece::TxnPairs(pairs) if !pairs.is_empty() => commit(cluster, &pairs).await,
+        OrderedPiece::EtcdPage(page) => etcd::load(cluster, &page).await,
         _ => Ok(()),
     }
 }
@@ -119,6 +128,7 @@ pub(in crate::backup) async fn finish(cluster: &Cluster, wanted: &Tally) -> Resu
     for space in spaces.iter().rev() {
         match space {
             KeySpace::Raw => forget_sessions(cluster).await?,
+            KeySpace::Etcd => {}
             // Raise the safe point, because a read at an earlier timestamp would miss restored keys (B3).
             KeySpace::Txn => {
                 let ts = calls::timestamp(cluster).await?;
@@ -133,6 +143,10 @@ pub(in crate::backup) async fn finish(cluster: &Cluster, wanted: &Tally) -> Resu
             found.keys(),
             wanted.keys()
         )));
+    }
+    // Only now, because leases expire from then on.
+    if spaces.contains(&KeySpace::Etcd) {
+        etcd::open(cluster).await?;
     }
     Ok(())
 }

@@ -4,16 +4,18 @@
 //! | --- | --- |
 //! | `calls` | sends the steps |
 //! | `tally` | checks that pieces are whole, and counts them |
-//! | `raw`, `txn` | read a key space |
+//! | `shards`, `txn` | read a key space: by views of its shards, or at a timestamp |
+//! | `etcd` | the steps on etcd's key space |
 //! | `load` | writes pieces into a cluster that no client uses |
 //! | `partial` | restores one key space, or some of its keys |
 //! | `live` | writes pairs while clients use the key space |
 
 mod calls;
+mod etcd;
 mod live;
 mod load;
 mod partial;
-mod raw;
+mod shards;
 mod tally;
 mod txn;
 
@@ -61,8 +63,9 @@ pub(super) async fn read(
     };
     for space in spaces {
         match space {
-            KeySpace::Raw => raw::read(&mut reading).await?,
+            KeySpace::Raw => shards::read_raw(&mut reading).await?,
             KeySpace::Txn => txn::read(&mut reading).await?,
+            KeySpace::Etcd => shards::read_etcd(&mut reading).await?,
         }
     }
     reading.pass(&reading.tally.end())?;
@@ -101,6 +104,15 @@ impl Reading<'_> {
 
 /// The key spaces that have a key or a lock.
 pub(super) async fn occupied(cluster: &Cluster) -> Result<Vec<KeySpace>, Failure> {
+    select(cluster, false).await
+}
+
+/// The key spaces that a backup needs. That of etcd counts without keys too, because its revision must not repeat.
+pub(super) async fn needed(cluster: &Cluster) -> Result<Vec<KeySpace>, Failure> {
+    select(cluster, true).await
+}
+
+async fn select(cluster: &Cluster, with_empty_etcd: bool) -> Result<Vec<KeySpace>, Failure> {
     let mut spaces = Vec::new();
     for space in existing(cluster).await? {
         let mut has_keys = false;
@@ -114,6 +126,7 @@ pub(super) async fn occupied(cluster: &Cluster) -> Result<Vec<KeySpace>, Failure
                 let ts = calls::timestamp(cluster).await?;
                 has_keys = finds_any(cluster, |scan| OrderedRead::Scan { at: ts.into(), scan }).await?;
             }
+            KeySpace::Etcd => has_keys = with_empty_etcd || etcd::has_keys(cluster).await?,
         }
         spaces.extend(has_keys.then_some(space));
     }

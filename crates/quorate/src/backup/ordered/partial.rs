@@ -66,9 +66,7 @@ impl Restore<'_> {
         for piece in pieces {
             let piece = piece?;
             tally.add(&piece).map_err(inconsistent)?;
-            chosen += self
-                .chosen(piece)
-                .map_or(0, |piece| pairs_of(&piece).len() as u64);
+            chosen += self.chosen(piece).map_or(0, |piece| size_of(&piece).0);
             self.observer
                 .progress(Progress::default(), "checking the backup".to_owned());
         }
@@ -121,12 +119,11 @@ impl Restore<'_> {
             let Some(piece) = self.chosen(piece?) else {
                 continue;
             };
-            let pairs = pairs_of(&piece);
-            let count = pairs.len() as u64;
+            let (count, bytes) = size_of(&piece);
             if let Some(pause) = pace.pause() {
                 tokio::time::sleep(pause).await;
             }
-            pace.count(pairs.iter().map(|(key, value)| key.len() + value.len()).sum());
+            pace.count(bytes);
             let written = match self.old_keys {
                 OldKeys::Keep => live::write(cluster, piece, Existing::Keep).await?,
                 OldKeys::Replace => live::write(cluster, piece, Existing::Replace).await?,
@@ -155,16 +152,26 @@ impl Restore<'_> {
         match (self.space, &mut piece) {
             (KeySpace::Raw, OrderedPiece::RawPairs { pairs, .. })
             | (KeySpace::Txn, OrderedPiece::TxnPairs(pairs)) => pairs.retain(is_chosen),
-            (KeySpace::Raw, OrderedPiece::RawShard(_)) | (KeySpace::Txn, OrderedPiece::Snapshot(_)) => {}
+            (KeySpace::Raw, OrderedPiece::RawShard(_))
+            | (KeySpace::Txn, OrderedPiece::Snapshot(_))
+            | (KeySpace::Etcd, OrderedPiece::EtcdPage(_)) => {}
             _ => return None,
         }
         Some(piece)
     }
 }
 
-fn pairs_of(piece: &OrderedPiece) -> &[Pair] {
+/// The number of a piece's keys, and their size with the values.
+fn size_of(piece: &OrderedPiece) -> (u64, usize) {
     match piece {
-        OrderedPiece::RawPairs { pairs, .. } | OrderedPiece::TxnPairs(pairs) => pairs,
-        OrderedPiece::RawShard(_) | OrderedPiece::Snapshot(_) | OrderedPiece::End { .. } => &[],
+        OrderedPiece::RawPairs { pairs, .. } | OrderedPiece::TxnPairs(pairs) => (
+            pairs.len() as u64,
+            pairs.iter().map(|(key, value)| key.len() + value.len()).sum(),
+        ),
+        OrderedPiece::EtcdPage(page) => (
+            super::etcd::decode_page(page).map_or(0, |page| page.kvs.len() as u64),
+            page.len(),
+        ),
+        OrderedPiece::RawShard(_) | OrderedPiece::Snapshot(_) | OrderedPiece::End { .. } => (0, 0),
     }
 }

@@ -3,8 +3,12 @@
 //!
 //! Codes such as B1 name rules in `docs/internals/rules.md`.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use indicatif::HumanCount;
+use prost::Message;
+use quorate_model_etcd::check_page;
 use quorate_proto::ordered::{Column, Limit, OrderedPiece};
 use quorate_request::{KeySpace, Span};
 use serde_json::{Value, json};
@@ -12,14 +16,19 @@ use xxhash_rust::xxh3::xxh3_64_with_seed as hash;
 
 use crate::backup::contents::Sum;
 
-/// In digests, `txn` counts as a fourth column family.
+/// In digests, `txn` counts as a fourth column family, and `etcd` as a fifth.
 const TXN: u64 = Column::ALL.len() as u64;
+const ETCD: u64 = TXN + 1;
 
 #[derive(Clone, Debug, Default)]
 pub(in crate::backup) struct Tally {
     raw: Sum,
     txn: Sum,
     raw_shards: u64,
+    etcd: Sum,
+    /// The revision of etcd's key space, once it has begun, and the ids of its leases.
+    revision: Option<i64>,
+    leases: BTreeSet<i64>,
     /// The span of the last raw shard.
     span: Option<Span>,
     snapshot_ts: Option<u64>,
@@ -38,6 +47,10 @@ impl Tally {
             });
         let lacks_shards = self.span.as_ref().is_some_and(|span| !span.end_key().is_empty());
         match (piece, self.snapshot_ts) {
+            (OrderedPiece::EtcdPage(page), _) if !lacks_shards => self.add_etcd(page)?,
+            _ if self.revision.is_some() && !matches!(piece, OrderedPiece::End { .. }) => {
+                return Err("a piece of the ordered keys is out of place".into());
+            }
             (OrderedPiece::RawShard(moment), None) => {
                 let span = &moment.span;
                 if *span.start() != due || span.is_empty() || !span.is_valid() {
@@ -89,30 +102,72 @@ impl Tally {
         Ok(())
     }
 
+    /// The digest leaves the revision out, because a restore raises it.
+    fn add_etcd(&mut self, page: &Bytes) -> Result<(), String> {
+        let page = super::etcd::decode_page(page)?;
+        let before = self.revision.replace(page.revision);
+        if check_page(&page).is_err() || before != (!page.is_first).then_some(page.revision) {
+            return Err("a page of etcd's keys is malformed, or of another revision".into());
+        }
+        for lease in &page.leases {
+            if !self.leases.insert(lease.id) {
+                return Err("a lease is there twice".into());
+            }
+            self.etcd.digest = self
+                .etcd
+                .digest
+                .wrapping_add(hash(&lease.encode_to_vec(), ETCD + 1));
+        }
+        for pair in &page.kvs {
+            if self.last.replace((ETCD, pair.key.clone())) >= self.last {
+                return Err("the ordered keys do not ascend".into());
+            } else if pair.lease != 0 && !self.leases.contains(&pair.lease) {
+                return Err("a key's lease is missing".into());
+            }
+            Limit::Value
+                .check(pair.value.len())
+                .map_err(|error| error.to_string())?;
+            self.etcd.keys += 1;
+            self.etcd.digest = self.etcd.digest.wrapping_add(hash(&pair.encode_to_vec(), ETCD));
+        }
+        Ok(())
+    }
+
     pub(in crate::backup) fn keys(&self) -> u64 {
-        self.raw.keys + self.txn.keys
+        self.raw.keys + self.txn.keys + self.etcd.keys
     }
 
     /// The end marker for the pieces so far, with their count and digest.
     pub(in crate::backup) fn end(&self) -> OrderedPiece {
         OrderedPiece::End {
             keys: self.keys(),
-            digest: self.raw.digest.wrapping_add(self.txn.digest),
+            digest: self
+                .raw
+                .digest
+                .wrapping_add(self.txn.digest)
+                .wrapping_add(self.etcd.digest),
         }
     }
 
     /// The same with the keys of only one key space.
     pub(super) fn only(mut self, space: KeySpace) -> Self {
-        match space {
-            KeySpace::Raw => (self.txn, self.snapshot_ts) = (Sum::default(), None),
-            KeySpace::Txn => (self.raw, self.span) = (Sum::default(), None),
+        if space != KeySpace::Raw {
+            (self.raw, self.span) = Default::default();
+        }
+        if space != KeySpace::Txn {
+            (self.txn, self.snapshot_ts) = Default::default();
+        }
+        if space != KeySpace::Etcd {
+            (self.etcd, self.revision) = Default::default();
         }
         self
     }
 
     pub(super) fn spaces(&self) -> Vec<KeySpace> {
         let raw = self.span.iter().map(|_| KeySpace::Raw);
-        raw.chain(self.snapshot_ts.map(|_| KeySpace::Txn)).collect()
+        raw.chain(self.snapshot_ts.map(|_| KeySpace::Txn))
+            .chain(self.revision.map(|_| KeySpace::Etcd))
+            .collect()
     }
 
     /// The lines for the text report.
@@ -128,10 +183,15 @@ impl Tally {
             .span
             .as_ref()
             .map(|_| line("raw", self.raw, format!("from {} shards", self.raw_shards)));
-        raw.into_iter().chain(
-            self.snapshot_ts
-                .map(|ts| line("txn", self.txn, format!("at timestamp {ts}"))),
-        )
+        raw.into_iter()
+            .chain(
+                self.snapshot_ts
+                    .map(|ts| line("txn", self.txn, format!("at timestamp {ts}"))),
+            )
+            .chain(
+                self.revision
+                    .map(|revision| line("etcd", self.etcd, format!("at revision {revision}"))),
+            )
     }
 
     /// The timestamp is a string, because many readers of JSON round such numbers.
@@ -140,6 +200,7 @@ impl Tally {
         json!({
             "raw": { "keys": self.raw.keys, "digest": digest(self.raw), "shards": self.raw_shards },
             "txn": { "keys": self.txn.keys, "digest": digest(self.txn), "timestamp": self.snapshot_ts.map(|ts| ts.to_string()) },
+            "etcd": { "keys": self.etcd.keys, "digest": digest(self.etcd), "leases": self.leases.len(), "revision": self.revision.map(|revision| revision.to_string()) },
         })
     }
 }

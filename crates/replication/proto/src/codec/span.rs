@@ -10,7 +10,7 @@ const ORDERED: u64 = 1 << 16;
 
 wire! {
     extern:
-    enum KeySpace { Raw = 1, Txn = 2 }
+    enum KeySpace { Raw = 1, Txn = 2, Etcd = 3 }
 }
 
 /// Encoded as the number of an ordered key space, or as the slot of an unsplittable one.
@@ -31,6 +31,7 @@ impl Wire for OnDemand {
         match number {
             1 => Ok(KeySpace::Raw.into()),
             2 => Ok(KeySpace::Txn.into()),
+            3 => Ok(KeySpace::Etcd.into()),
             slot => Unsplittable::at(slot)
                 .map(Self::Unsplittable)
                 .ok_or(DecodeError { what, at, problem }),

@@ -31,6 +31,8 @@ wire! {
             /// Their digest.
             digest: u64 as Fixed,
         } = 5,
+        /// A page of etcd's key space, in the encoding of its model.
+        EtcdPage(Bytes) = 6,
     }
 }
 

@@ -60,6 +60,9 @@ mod cross_shard;
 #[path = "../../../sim/tests/lab/databases.rs"]
 #[allow(dead_code, unused_imports, reason = "its tests are not compiled here")]
 mod databases;
+#[path = "../../../sim/tests/lab/etcd_leases.rs"]
+#[allow(dead_code, unused_imports, reason = "its tests are not compiled here")]
+mod etcd_leases;
 #[path = "../../../sim/tests/lab/example_model.rs"]
 #[allow(dead_code, unused_imports, reason = "its tests are not compiled here")]
 mod example_model;
@@ -263,9 +266,9 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
             6 => log_set::replace_a_log_at_each_step(),
             _ => log_set::crash_at_each_step(),
         }),
-        "admission" | "archives" | "bad-disks" | "batches" | "databases" | "example" | "key-spaces"
-        | "locks" | "merges" | "one-phase" | "recovery" | "repairs" | "routes" | "scenes" | "schedulers"
-        | "sizes" | "slow-links" | "timing" | "zones" => {
+        "admission" | "archives" | "bad-disks" | "batches" | "databases" | "etcd-leases" | "example"
+        | "key-spaces" | "locks" | "merges" | "one-phase" | "recovery" | "repairs" | "routes" | "scenes"
+        | "schedulers" | "sizes" | "slow-links" | "timing" | "zones" => {
             let mut result = Ok(());
             component(&mut || {
                 result = match seed % 4 {
@@ -282,6 +285,7 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
                     _ if suite == "slow-links" => play_in_turn(slow_links::SCENES, seed),
                     _ if suite == "timing" => timing::cut_off_a_patient_leader(seed),
                     _ if suite == "key-spaces" => key_spaces::run(seed),
+                    _ if suite == "etcd-leases" => etcd_leases::run(seed),
                     _ if suite == "example" => example_model::run(seed),
                     _ if suite == "merges" => merges::SCENES[seed as usize % merges::SCENES.len()](seed),
                     _ if suite == "locks" => locks::run(seed),
@@ -357,6 +361,7 @@ fn seeds(options: &Options, suite: &str) -> u64 {
         "batches" => 2 * batches::all().len() as u64,
         "holds" => store_scenes().len() as u64,
         "key-spaces" => 64,
+        "etcd-leases" => 8,
         "locks" => 12,
         "one-phase" => 14,
         "merges" => 4 * merges::SCENES.len() as u64,

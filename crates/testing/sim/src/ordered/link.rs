@@ -18,6 +18,7 @@ use quorate_store::ClientOutcome;
 
 use super::isolation::Record;
 use super::keys::{Wanted, any_key, last_key};
+use super::revisions::Revisions;
 use super::waits::Waits;
 use crate::counts::OrderedCounts;
 use crate::linearizability::{History, Unit};
@@ -52,6 +53,7 @@ pub(super) struct Shared {
     pub(super) transactions: BTreeMap<u64, Record>,
     pub(super) raw: History,
     pub(super) waits: Waits,
+    pub(super) etcd: Revisions,
     /// The highest safe point that a client has asked for.
     pub(super) released_ts: u64,
     /// The timestamps of all snapshots that a client has tried to hold.
@@ -81,6 +83,7 @@ impl SimLink {
             transactions: BTreeMap::new(),
             raw: History::new(Unit::Microseconds),
             waits: Waits::default(),
+            etcd: Revisions::default(),
             released_ts: 0,
             holds: Vec::new(),
             counts: OrderedCounts::default(),

@@ -6,13 +6,16 @@
 //! | `link` | a client's connection, which delays requests and simulates crashes |
 //! | `transactions`, `raw` | the client programs |
 //! | `tikv` | programs that use locks as TiKV's Go client does |
+//! | `etcd`, `revisions` | the clients of etcd's key space, and the checker of its history |
 //! | `keys`, `splits` | the keys and ranges, and splits between them |
 //! | `isolation`, `waits` | the checkers for snapshot isolation and for deadlocks |
 
+mod etcd;
 mod isolation;
 mod keys;
 mod link;
 mod raw;
+mod revisions;
 mod splits;
 mod tikv;
 mod transactions;
@@ -22,7 +25,7 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
-use quorate_proto::{Feature, ForwardBody, UnknownReason};
+use quorate_proto::{Call, Feature, ForwardBody, UnknownReason};
 use quorate_resp::ordered::target_of;
 use quorate_store::{ClientOutcome, ClientRequest, Input, ReadFrom, Refusal, RequestId, RouteMode, Target};
 
@@ -56,6 +59,16 @@ impl Ordered {
             pending: BTreeMap::new(),
             requests: 0,
         };
+        if plan.etcd_clients > 0 {
+            for client in 0..plan.etcd_clients {
+                ordered.begin(cluster, Box::pin(etcd::client(link.clone(), client)));
+            }
+            ordered.begin(cluster, Box::pin(etcd::recorder(link.clone())));
+            ordered.begin(cluster, Box::pin(etcd::watcher(link.clone())));
+            for holder in 1..=2 {
+                ordered.begin(cluster, Box::pin(etcd::holder(link.clone(), holder)));
+            }
+        }
         if plan.clients == 0 {
             return ordered;
         }
@@ -82,6 +95,12 @@ impl Ordered {
 
     /// Starts the programs that read all keys and check the history. The other programs must have ended.
     pub(crate) fn begin_final_check(&mut self, cluster: &mut Cluster) {
+        if self.link.plan.etcd_clients > 0 {
+            self.begin(cluster, Box::pin(etcd::last(self.link.clone())));
+        }
+        if self.link.plan.clients == 0 {
+            return;
+        }
         self.begin(cluster, Box::pin(transactions::last(self.link.clone())));
         self.begin(cluster, Box::pin(raw::last(self.link.clone())));
     }
@@ -150,7 +169,14 @@ impl Ordered {
     fn send(&mut self, cluster: &mut Cluster, program: Option<usize>, body: ForwardBody) {
         let node = self.link.below(cluster.nodes.len() as u64) as usize;
         let process = cluster.nodes[node].process.as_ref();
-        if !process.is_some_and(|process| process.stores().all(|store| store.knows(Feature::OrderedKeys))) {
+        let opaque = match body.call() {
+            Some(Call::Opaque(call)) => Some(call),
+            _ => None,
+        };
+        let feature = opaque.map_or(Feature::OrderedKeys, |_| Feature::Etcd);
+        // Only the leader keeps the time of leases.
+        let needs_leader = opaque.is_some_and(quorate_model_etcd::is_for_leader);
+        if !process.is_some_and(|process| process.stores().all(|store| store.knows(feature))) {
             if let Some(program) = program {
                 cluster
                     .sim
@@ -174,7 +200,7 @@ impl Ordered {
         let request = ClientRequest {
             id,
             stream: id.0,
-            target: if is_change {
+            target: if is_change || feature == Feature::Etcd {
                 Target::of_ordered(&body)
             } else {
                 target_of(&body)
@@ -182,7 +208,7 @@ impl Ordered {
             body,
             session: None,
             mode: RouteMode::Proxy,
-            read_from: if self.link.one_in(8) {
+            read_from: if self.link.one_in(if feature == Feature::Etcd { 2 } else { 8 }) && !needs_leader {
                 ReadFrom::Follower
             } else {
                 ReadFrom::Leader

@@ -98,7 +98,8 @@ impl Plan {
             // With a limit of two requests, two blocked clients would starve all others.
             store.requests_max = store.requests_max.max(1_000);
         }
-        let ordered = (workloads.ordered && load.clients > 0).then(|| ordered_plan(extra_rng));
+        let ordered = (workloads.ordered && load.clients > 0)
+            .then(|| ordered_plan(seed, profile, extra_rng, !uses(Fault::BadClock)));
         if ordered.is_some() {
             store.requests_max = store.requests_max.max(1_000);
             store.txn_retention_ms = *extra_rng.pick(&[0, 300, 1_000, 2_000]);
@@ -108,7 +109,7 @@ impl Plan {
         let has_idle_periods = profile != Profile::Calm && (1..=3).contains(&store.sleep_after_ticks);
         let is_whole = is_full && options.is_whole();
         let mut plan = Self {
-            models: (quorate_ordered_shard::MODELS, quorate_ordered_shard::SERVICES),
+            models: (quorate_models::MODELS, quorate_models::SERVICES),
             nodes,
             first: first_stores(seed, nodes, is_placed),
             spares,
@@ -306,7 +307,7 @@ fn sizes(profile: Profile, is_full: bool) -> &'static [u64] {
         Profile::Everything | Profile::Moves | Profile::Splits | Profile::Queues => {
             &[3, 3, 3, 3, 4, 5, 5, 5, 6, 7]
         }
-        Profile::Ordered => &[3, 3, 3, 4, 4, 5],
+        Profile::Ordered | Profile::Etcd => &[3, 3, 3, 4, 4, 5],
         Profile::Placement => &[3, 4, 5, 5, 6, 6, 7],
         _ => &[1, 2, 3, 3, 3, 3, 4, 5, 5, 7],
     }
@@ -421,7 +422,7 @@ fn placing(seed: u64, profile: Profile) -> (u64, Vec<(Fault, u64)>) {
     let is_placed = match profile {
         Profile::Placement => true,
         Profile::Everything => rng.one_in(2),
-        Profile::Queues | Profile::Ordered | Profile::Transactions => rng.one_in(4),
+        Profile::Queues | Profile::Ordered | Profile::Etcd | Profile::Transactions => rng.one_in(4),
         _ => false,
     };
     if is_placed {
@@ -589,9 +590,14 @@ fn queue_plan(seed: u64, profile: Profile, is_full: bool) -> QueuePlan {
     }
 }
 
-fn ordered_plan(rng: &mut Rng) -> OrderedPlan {
+fn ordered_plan(seed: u64, profile: Profile, rng: &mut Rng, has_sound_clocks: bool) -> OrderedPlan {
+    let clients = rng.range(3, 6);
+    let has_etcd =
+        profile == Profile::Etcd || profile == Profile::Everything && Rng::new(seed ^ 0xE7CD).one_in(2);
     OrderedPlan {
-        clients: rng.range(3, 6),
+        clients: if profile == Profile::Etcd { 0 } else { clients },
+        etcd_clients: if has_etcd { clients } else { 0 },
+        has_sound_clocks,
         think_us_max: rng.range(100_000, 300_000),
         lock_ttl_ms: rng.range_log(30, 500),
         mishap_one_in: rng.range(4, 16),

@@ -164,6 +164,10 @@ pub struct QueuePlan {
 pub struct OrderedPlan {
     /// The number of clients that run transactions.
     pub clients: u64,
+    /// The number of clients that write etcd's keys. If there are any, further ones watch, compact and hold leases.
+    pub etcd_clients: u64,
+    /// Whether all clocks keep within the drift bound, so that a lease lasts for its TTL.
+    pub has_sound_clocks: bool,
     /// Virtual time between two of a client's transactions, at most, in microseconds.
     pub think_us_max: u64,
     /// The time to live of their locks.

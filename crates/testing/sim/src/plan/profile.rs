@@ -44,6 +44,8 @@ pub enum Profile {
     /// Clients send several times the work that the cluster finishes within their timeout (rules A6 to A11). Two thirds of the
     /// seeds have no faults, and there no command may fail.
     Overload,
+    /// etcd's transactions, watches, leases and compaction under all faults.
+    Etcd,
 }
 
 const NETWORK: &[Fault] = &[
@@ -180,7 +182,7 @@ const PLACEMENT: &[Fault] = &[
 
 impl Profile {
     /// All profiles.
-    pub const ALL: [Profile; 16] = [
+    pub const ALL: [Profile; 17] = [
         Profile::Calm,
         Profile::Lossy,
         Profile::Crashy,
@@ -197,6 +199,7 @@ impl Profile {
         Profile::Transactions,
         Profile::Limits,
         Profile::Overload,
+        Profile::Etcd,
     ];
 
     /// The profile's name on the command line.
@@ -219,6 +222,7 @@ impl Profile {
             Profile::Transactions => "transactions",
             Profile::Limits => "limits",
             Profile::Overload => "overload",
+            Profile::Etcd => "etcd",
         }
     }
 
@@ -246,6 +250,7 @@ impl Profile {
             | Profile::Queues
             | Profile::Followers
             | Profile::Ordered
+            | Profile::Etcd
             | Profile::Limits => {
                 let mut all = [
                     NETWORK,

@@ -14,7 +14,7 @@ pub(super) struct Workloads {
     pub(super) queues: bool,
     /// Followers may serve the reads of strings and collections.
     pub(super) follower_reads: bool,
-    /// Clients of the two ordered key spaces: MVCC transactions on `txn`, and plain reads and writes on `raw`.
+    /// Clients of the ordered key spaces: MVCC transactions on `txn`, plain reads and writes on `raw`, or those of `etcd`.
     pub(super) ordered: bool,
     /// Cross-shard transactions. Their clients flush database 0, so no other Redis workload runs with them.
     pub(super) transactions: bool,
@@ -32,7 +32,7 @@ impl Workloads {
         Self {
             queues: has(Profile::Queues, 3) && !transactions,
             follower_reads: has(Profile::Followers, 3),
-            ordered: has(Profile::Ordered, 6),
+            ordered: has(Profile::Ordered, 6) || profile == Profile::Etcd,
             transactions,
             moves_databases: profile == Profile::Everything && !transactions && rng.one_in(3),
         }

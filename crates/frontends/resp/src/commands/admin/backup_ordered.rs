@@ -1,9 +1,13 @@
-//! QUORATE BACKUP ORDERED and RESTORE ORDERED: the backup steps for the ordered key spaces `raw` and `txn`.
+//! QUORATE BACKUP ORDERED and RESTORE ORDERED: the backup steps for the ordered key spaces `raw`, `txn` and `etcd`.
 //!
 //! Their calls and answers are passed as bulk strings in the binary encoding that nodes use among themselves.
 
+use quorate_api::etcd::NAME;
+use quorate_model_etcd::Write;
 use quorate_proto::ordered::{Limit, OrderedRead, OrderedWrite};
-use quorate_proto::{BackupStep, ControlCommand, ControlQuery, ForwardBody, Op, Query, SafePointCommand};
+use quorate_proto::{
+    BackupStep, ControlCommand, ControlQuery, Feature, ForwardBody, Op, Query, SafePointCommand,
+};
 use quorate_request::{Address, KeySpace};
 
 use super::listings;
@@ -15,10 +19,11 @@ use crate::wire::Args;
 
 const BACKUP_USAGE: Failure = Failure::Fixed(
     "ERR usage: QUORATE BACKUP ORDERED CONFIG, KNOWN, OPEN <key>, PAGE <key> <view> <page>, KEEP <key> <view>, CLOSE <key> \
-     <view>, TIMESTAMP, HOLD <timestamp> <milliseconds>, READ <call> or STATUS <call>",
+     <view>, TIMESTAMP, HOLD <timestamp> <milliseconds>, READ <call>, STATUS <call>, or ETCD with OPEN, PAGE, KEEP or CLOSE",
 );
-const RESTORE_USAGE: Failure =
-    Failure::Fixed("ERR usage: QUORATE RESTORE ORDERED FORGET <key>, RAISE <timestamp> or WRITE <call>");
+const RESTORE_USAGE: Failure = Failure::Fixed(
+    "ERR usage: QUORATE RESTORE ORDERED FORGET <key>, RAISE <timestamp>, WRITE <call> or ETCD <kind> <call>",
+);
 
 /// Whether a QUORATE BACKUP or RESTORE has the subcommand ORDERED.
 pub(crate) fn is_ordered_step(args: &Args) -> bool {
@@ -56,6 +61,7 @@ pub(crate) fn backup(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
         })?,
         (b"keep", 6) => of_raw(BackupStep::Keep { view: view()? })?,
         (b"close", 6) => of_raw(BackupStep::Close { view: view()? })?,
+        (b"etcd", 5..) => etcd_view(ctx, args)?,
         (b"timestamp", 4) => ForwardBody::Read(Query::TxnTimestamps { count: 1 }),
         (b"hold", 6) => {
             ctx.audit(args);
@@ -90,6 +96,7 @@ pub(crate) fn restore(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
             above: number(args, 4)?,
         })),
         (b"write", 5) => Op::Ordered(Box::new(write(args).ok_or(RESTORE_USAGE)?)),
+        (b"etcd", 6) => return restore_etcd(ctx, args),
         _ => return Err(RESTORE_USAGE),
     };
     // A restore makes many writes. Only the first, which clears a whole key space, is audited.
@@ -97,6 +104,50 @@ pub(crate) fn restore(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
         audit(ctx, args);
     }
     ordered::send(ctx, ForwardBody::Write(op), Shape::Encoded)
+}
+
+fn check_etcd_version(ctx: &CommandContext<'_>) -> Handled {
+    if !ctx.node.knows(Feature::Etcd) {
+        return Err(Failure::Fixed(
+            "CLUSTERDOWN the cluster has no key space for etcd yet; upgrade all nodes",
+        ));
+    }
+    Ok(())
+}
+
+/// A step of reading etcd's key space.
+fn etcd_view(ctx: &mut CommandContext<'_>, args: &Args) -> Result<ForwardBody, Failure> {
+    check_etcd_version(ctx)?;
+    let view = || integer(args.get(5));
+    let step = match (args.get(4).to_ascii_lowercase().as_slice(), args.len()) {
+        (b"open", 5) => {
+            audit(ctx, args);
+            BackupStep::Open
+        }
+        (b"page", 7) => BackupStep::Page {
+            view: view()?,
+            page: number(args, 6)?,
+        },
+        (b"keep", 6) => BackupStep::Keep { view: view()? },
+        (b"close", 6) => BackupStep::Close { view: view()? },
+        _ => return Err(BACKUP_USAGE),
+    };
+    let start = Address::from_key(KeySpace::Etcd, NAME);
+    Ok(ForwardBody::Read(Query::RawBackup { start, step }))
+}
+
+fn restore_etcd(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
+    check_etcd_version(ctx)?;
+    let kind = u8::try_from(number(args, 4)?).map_err(|_| RESTORE_USAGE)?;
+    let write = match Write::decode_parts(kind, args.bytes(5)) {
+        Some(write @ Write::Load(_)) => write,
+        Some(write @ (Write::Clear(_) | Write::Open(_))) => {
+            audit(ctx, args);
+            write
+        }
+        _ => return Err(RESTORE_USAGE),
+    };
+    ordered::send(ctx, write.body(NAME), Shape::Plain)
 }
 
 /// Audits a step without its arguments, which contain keys.

@@ -231,7 +231,9 @@ fn shape_of(body: &ForwardBody) -> Shape {
 pub fn target_of(body: &ForwardBody) -> Target {
     match body {
         ForwardBody::Read(Query::Ordered(_) | Query::RawBackup { .. })
-        | ForwardBody::Write(Op::Ordered(_) | Op::ForgetSessionsAt(_)) => Target::of_ordered(body),
+        | ForwardBody::Write(Op::Ordered(_) | Op::Opaque(_) | Op::ForgetSessionsAt(_)) => {
+            Target::of_ordered(body)
+        }
         _ => Target::Shard(CONTROLLER),
     }
 }

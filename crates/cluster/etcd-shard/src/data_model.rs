@@ -1,0 +1,107 @@
+//! etcd's model as a [`DataModel`].
+
+use bytes::Bytes;
+use quorate_model_common::Txn;
+use quorate_model_etcd::{self as etcd, Error, Read, Rows, Write};
+use quorate_proto::ordered::OrderedPiece;
+use quorate_proto::{Answer, Call, OpaqueCall};
+use quorate_storage::ShardId;
+use quorate_storage::engine::{EngineError, View};
+use quorate_store::StoreError;
+use quorate_store::models::{DataModel, KeyRanges, Leader, ReadAnswer, ShardData};
+use quorate_store::replay::Replay;
+
+use crate::leader::EtcdLeader;
+
+/// etcd's model.
+#[derive(Debug)]
+pub struct Etcd;
+
+fn rows_of(shard: ShardData<'_>) -> Rows {
+    Rows::new(shard.prefix(), shard.span.start_key())
+}
+
+fn decode<T>(shard: ShardData<'_>, call: Call<'_>, decode: fn(&OpaqueCall) -> Option<T>) -> Result<T, Error> {
+    match call {
+        Call::Opaque(call) if call.at == *shard.span.start() => decode(call).ok_or(Error::Malformed),
+        _ => Err(Error::UnknownKeySpace),
+    }
+}
+
+/// The pieces of a backup of a shard that an archive's replay has rebuilt.
+pub fn offline_pieces(
+    replay: &Replay,
+    shard: ShardId,
+) -> impl Iterator<Item = Result<OrderedPiece, StoreError>> {
+    let (view, data) = replay.rows(shard);
+    let mut cursor = Some(Bytes::new());
+    std::iter::from_fn(move || {
+        let read = etcd::backup_page(view, &rows_of(data), &cursor.take()?);
+        Some(read.map_err(StoreError::from).map(|(page, next)| {
+            cursor = next;
+            OrderedPiece::EtcdPage(page)
+        }))
+    })
+}
+
+impl DataModel for Etcd {
+    fn apply(
+        &self,
+        txn: &mut Txn<'_>,
+        shard: ShardData<'_>,
+        stamp_ms: u64,
+        call: Call<'_>,
+    ) -> Result<Answer, EngineError> {
+        match decode(shard, call, Write::decode) {
+            Ok(write) => etcd::apply(txn, &rows_of(shard), stamp_ms, &write),
+            Err(error) => Ok(error.into()),
+        }
+    }
+
+    fn read(&self, view: &dyn View, shard: ShardData<'_>, call: Call<'_>) -> Result<ReadAnswer, EngineError> {
+        Ok(match decode(shard, call, Read::decode) {
+            Ok(read) => match etcd::read(view, &rows_of(shard), &read)? {
+                (answer, true) => ReadAnswer::AtNextChange(answer),
+                (answer, false) => ReadAnswer::Now(answer),
+            },
+            Err(error) => ReadAnswer::Now(error.into()),
+        })
+    }
+
+    fn lead(&self) -> Option<Box<dyn Leader>> {
+        Some(Box::<EtcdLeader>::default())
+    }
+
+    fn ranges(&self, shard: ShardData<'_>) -> KeyRanges {
+        vec![Rows::of_names(
+            &shard.prefix(),
+            shard.span.start_key(),
+            shard.span.end_key(),
+        )]
+    }
+
+    fn key_of_row(&self, row: &[u8]) -> Option<Vec<u8>> {
+        etcd::name_of_row(row)
+    }
+
+    /// All rows of a key space have its name, so a split or a merge has nothing to divide or to join.
+    fn split(&self, _: &mut Txn<'_>, _: ShardData<'_>, _: ShardData<'_>) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    fn merge(&self, _: &mut Txn<'_>, _: ShardData<'_>, _: ShardData<'_>) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    fn backup_page(
+        &self,
+        view: &dyn View,
+        shard: ShardData<'_>,
+        cursor: &Bytes,
+    ) -> Result<(Bytes, Option<Bytes>), EngineError> {
+        let (page, next) = etcd::backup_page(view, &rows_of(shard), cursor)?;
+        let mut piece = Vec::new();
+        OrderedPiece::EtcdPage(page).encode(&mut piece);
+        Ok((piece.into(), next))
+    }
+}

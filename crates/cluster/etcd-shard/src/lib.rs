@@ -1,0 +1,16 @@
+//! Runs etcd's data model in the store.
+//!
+//! `quorate-model-etcd` has the calls as functions on rows. This crate implements the store's
+//! [traits](quorate_store::models) with them. A shard serves the key space whose name is the shard's first key.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | `data_model` | applies and reads |
+//! | `leader` | stamps calls with its clock, and starts expiry and the sweep |
+//! | `timers` | when each lease needs attention |
+
+mod data_model;
+mod leader;
+mod timers;
+
+pub use data_model::{Etcd, offline_pieces};

@@ -1,0 +1,174 @@
+//! What clients ask at their start and for health: members, status, alarms, versions and logins.
+
+use http::StatusCode;
+use quorate_acl::Digest;
+use quorate_api::etcd::Call;
+use quorate_api::ordered::ReadFrom;
+use quorate_model_etcd::Read;
+use quorate_model_etcd::messages::etcd::{
+    AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, AuthStatusResponse,
+    AuthenticateRequest, AuthenticateResponse, Done, Empty, HealthCheckResponse, Member, MemberListResponse,
+    StatusResponse,
+};
+use quorate_model_etcd::messages::inner::State;
+use serde_json::json;
+use tonic::{Code, Status};
+
+use crate::node::Login;
+use crate::session::{Session, wall_ms};
+
+/// The version of etcd whose API is served. Clients choose their calls by it, and some parse it as three plain numbers.
+const VERSION: &str = "3.7.0";
+/// Clients log in again when a token has ended. A stream that is open goes on.
+const TOKEN_MS: u64 = 3_600_000;
+
+/// The state as the local replica has it, so that a node without a leader can still say how it is.
+async fn state(session: &Session) -> Result<State, Status> {
+    session
+        .read_serializable(Read::State(Empty {}), |state: &State| state.revision)
+        .await
+}
+
+pub(crate) async fn members(session: &Session, _: Empty) -> Result<MemberListResponse, Status> {
+    session.call(Call::MayRead(Vec::new())).await?;
+    let scheme = if session.is_encrypted { "https" } else { "http" };
+    let member = |(id, address)| Member {
+        id,
+        name: format!("store-{id}"),
+        peer_urls: Vec::new(),
+        client_urls: vec![format!("{scheme}://{address}")],
+    };
+    let members = session.server.node.members().into_iter().map(member).collect();
+    Ok(MemberListResponse {
+        header: session.header(0),
+        members,
+    })
+}
+
+pub(crate) async fn status(session: &Session, _: Empty) -> Result<StatusResponse, Status> {
+    let (state, facts) = (state(session).await?, session.server.node.facts());
+    let member_id = session.server.options.member_id;
+    let errors = [
+        (facts.leader == 0).then(|| "etcdserver: no leader".to_owned()),
+        facts
+            .is_disk_full
+            .then(|| format!("memberID:{member_id} alarm:NOSPACE")),
+    ];
+    Ok(StatusResponse {
+        header: session.header(state.revision),
+        version: VERSION.into(),
+        db_size: state.bytes.cast_signed(),
+        leader: facts.leader,
+        raft_index: facts.commit,
+        raft_term: facts.term,
+        raft_applied_index: facts.applied,
+        errors: errors.into_iter().flatten().collect(),
+        db_size_in_use: state.bytes.cast_signed(),
+        storage_version: VERSION.into(),
+        downgrade_info: Some(Empty {}),
+    })
+}
+
+/// The only alarm is that of a full disk. It ends by itself, so there is nothing to disarm.
+pub(crate) async fn alarm(session: &Session, request: AlarmRequest) -> Result<AlarmResponse, Status> {
+    if request.action == AlarmAction::ACTIVATE {
+        return Err(Status::unimplemented(
+            "Quorate raises an alarm only by itself, while a disk is full",
+        ));
+    }
+    let header = session.header(state(session).await?.revision);
+    let is_listed = request.action == AlarmAction::GET && request.alarm != AlarmType::CORRUPT;
+    let alarm = AlarmMember {
+        member_id: session.server.options.member_id,
+        alarm: AlarmType::NOSPACE,
+    };
+    let alarms = Vec::from_iter((is_listed && session.server.node.facts().is_disk_full).then_some(alarm));
+    Ok(AlarmResponse { header, alarms })
+}
+
+/// Does nothing, because the engine reclaims space by itself. Maintenance scripts can stay as they are.
+pub(crate) async fn defragment(session: &Session, _: Empty) -> Result<Done, Status> {
+    Ok(Done {
+        header: session.header(state(session).await?.revision),
+    })
+}
+
+#[allow(clippy::unused_async, reason = "all methods have one form")]
+pub(crate) async fn auth_status(session: &Session, _: Empty) -> Result<AuthStatusResponse, Status> {
+    Ok(AuthStatusResponse {
+        header: session.header(0),
+        enabled: session.has_users(),
+    })
+}
+
+pub(crate) async fn authenticate(
+    session: &Session,
+    request: AuthenticateRequest,
+) -> Result<AuthenticateResponse, Status> {
+    if !session.has_users() {
+        return Err(Status::failed_precondition(
+            "etcdserver: authentication is not enabled",
+        ));
+    }
+    let (mut session, password) = (session.clone(), Digest::of(request.password.as_bytes()));
+    session.caller.login = Login::Password(request.name.clone().into(), password);
+    let failed =
+        || Status::invalid_argument("etcdserver: authentication failed, invalid user ID or password");
+    match session.call(Call::MayRead(Vec::new())).await {
+        Err(status) if status.code() == Code::Unauthenticated => return Err(failed()),
+        // A refusal by the user's rules shows that the password is right.
+        Err(status) if status.code() != Code::PermissionDenied => return Err(status),
+        _ => {}
+    }
+    let users = session.server.node.users();
+    let user = users.get(request.name.as_bytes()).ok_or_else(failed)?;
+    Ok(AuthenticateResponse {
+        header: session.header(0),
+        token: user.token(password, wall_ms() + TOKEN_MS),
+    })
+}
+
+/// gRPC's standard health check.
+#[allow(clippy::unused_async, reason = "all methods have one form")]
+pub(crate) async fn health(session: &Session, _: Empty) -> Result<HealthCheckResponse, Status> {
+    const SERVING: i32 = 1;
+    const NOT_SERVING: i32 = 2;
+    Ok(HealthCheckResponse {
+        status: if session.server.node.facts().is_serving {
+            SERVING
+        } else {
+            NOT_SERVING
+        },
+    })
+}
+
+/// The pages for probes, which need no login. A node is healthy if a linearizable read succeeds.
+pub(crate) async fn page(session: &Session, path: &str) -> Option<(StatusCode, String)> {
+    let read = match path {
+        "/version" => {
+            let versions = json!({ "etcdserver": VERSION, "etcdcluster": VERSION, "storage": VERSION });
+            return Some((StatusCode::OK, versions.to_string()));
+        }
+        "/livez" => Ok(State::default()),
+        "/health" | "/readyz" => {
+            session
+                .as_node()
+                .read(Read::State(Empty {}), ReadFrom::Follower)
+                .await
+        }
+        _ => return None,
+    };
+    let reason = read.as_ref().err().map_or("", Status::message);
+    let text = match path {
+        "/health" => json!({ "health": read.is_ok().to_string(), "reason": reason }).to_string(),
+        _ => format!("{}\n", if read.is_ok() { "ok" } else { reason }),
+    };
+    Some((
+        if read.is_ok() {
+            StatusCode::OK
+        } else {
+            StatusCode::SERVICE_UNAVAILABLE
+        },
+        text,
+    ))
+}

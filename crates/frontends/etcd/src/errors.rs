@@ -1,0 +1,67 @@
+//! etcd's status codes and texts. Its clients recognize an error by both.
+
+use quorate_api::etcd::is_disk_full;
+use quorate_api::{Failed, Fault};
+use quorate_model_etcd::Error;
+use tonic::{Code, Status};
+
+use crate::node::{Facts, Login};
+
+pub(crate) fn no_leader() -> Status {
+    Status::unavailable("etcdserver: no leader")
+}
+
+pub(crate) fn stopping() -> Status {
+    Status::unavailable("etcdserver: server stopped")
+}
+
+pub(crate) fn no_login() -> Status {
+    Status::invalid_argument("etcdserver: user name is empty")
+}
+
+pub(crate) fn invalid_token() -> Status {
+    Status::unauthenticated("etcdserver: invalid auth token")
+}
+
+pub(crate) fn is(status: &Status, error: Error) -> bool {
+    status.message() == error.to_string()
+}
+
+/// The status for a refusal by the model.
+pub(crate) fn refusal(error: Error) -> Status {
+    let code = match error {
+        Error::EmptyKey
+        | Error::KeyNotFound
+        | Error::ValueProvided
+        | Error::LeaseProvided
+        | Error::TooManyOps
+        | Error::DuplicateKey
+        | Error::InvalidSort
+        | Error::RequestTooLarge
+        | Error::KeyTooLong => Code::InvalidArgument,
+        Error::Compacted | Error::FutureRevision | Error::TtlTooLarge => Code::OutOfRange,
+        Error::LeaseNotFound | Error::UnknownKeySpace => Code::NotFound,
+        Error::LeaseExists | Error::NotRestoring => Code::FailedPrecondition,
+        Error::ResponseTooLarge | Error::WriteTooLarge => Code::ResourceExhausted,
+        Error::Restoring => Code::Unavailable,
+        Error::OtherKeys => Code::Aborted,
+        Error::Malformed => Code::Internal,
+    };
+    Status::new(code, error.to_string())
+}
+
+/// The status for a call that has not reached the model, or whose outcome is unknown.
+pub(crate) fn failure(failed: Failed, login: &Login, facts: Facts) -> Status {
+    match failed.fault {
+        Fault::Unauthenticated if matches!(login, Login::Password(..)) => invalid_token(),
+        Fault::Unauthenticated => no_login(),
+        Fault::Forbidden => Status::permission_denied("etcdserver: permission denied"),
+        Fault::Refused => Status::invalid_argument(failed.text),
+        Fault::Unavailable if is_disk_full(&failed) => {
+            Status::resource_exhausted("etcdserver: mvcc: database space exceeded")
+        }
+        Fault::Unavailable if !facts.is_supported => Status::unavailable(failed.text),
+        Fault::Unavailable if facts.leader == 0 => no_leader(),
+        Fault::Unavailable | Fault::Unknown => Status::unavailable("etcdserver: request timed out"),
+    }
+}

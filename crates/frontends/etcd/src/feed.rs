@@ -1,0 +1,251 @@
+//! The node's recent events, and the cursors of all its watches. This is only bookkeeping: `subscription` does the reads.
+//!
+//! A watch is either *caught up*, and has had all its events up to the feed's revision, or *behind*. A new event does not
+//! go into a queue of the watch. It only puts the watch behind, at that event's revision, and wakes its stream. The stream
+//! takes the events from the recent ones when its client can read them, or from the shard if they are no longer here.
+//! So a slow client costs no memory, and misses nothing.
+
+use std::collections::{HashMap, VecDeque};
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_model_etcd::Keys;
+use quorate_model_etcd::messages::etcd::Event;
+use quorate_model_etcd::messages::inner::{EventsPage, EventsQuery};
+use tokio::sync::{mpsc, watch};
+
+use crate::index::Index;
+
+/// The memory of the recent events.
+const RECENT_BYTES_MAX: usize = 16 << 20;
+/// A watch gets about this much at once, or a whole revision.
+const BATCH_BYTES: usize = 1 << 20;
+
+/// Tells a stream which of its watches are behind. Each is in the channel at most once.
+pub(crate) type Waker = mpsc::UnboundedSender<u64>;
+
+#[derive(Default)]
+pub(crate) struct Feed {
+    /// Where the next poll begins; `None` while nothing polls.
+    cursor: Option<(i64, u32)>,
+    /// All events up to this revision have been seen.
+    pub(crate) revision: watch::Sender<i64>,
+    /// Rises with each poll that fails.
+    pub(crate) failures: watch::Sender<u64>,
+    /// All events from the revision `recent_from` up to the cursor.
+    recent: VecDeque<Event>,
+    recent_from: i64,
+    recent_bytes: usize,
+    watches: HashMap<u64, Watch>,
+    index: Index,
+    added: u64,
+}
+
+struct Watch {
+    /// Its keys, and its next event if it is behind. Otherwise it wants no event before that.
+    query: EventsQuery,
+    is_behind: bool,
+    /// The revision at its creation. Older events come from the shard, which knows what is compacted.
+    created_at: i64,
+    waker: Waker,
+}
+
+impl Watch {
+    fn keys(&self) -> Keys<'_> {
+        Keys::of(&self.query.key, &self.query.range_end)
+    }
+
+    fn fall_behind(&mut self, id: u64, revision: i64) {
+        (self.query.revision, self.is_behind) = (self.query.revision.max(revision), true);
+        // If this fails, the stream has ended and is about to remove its watches.
+        let _ = self.waker.send(id);
+    }
+}
+
+/// Where the next events of a watch are.
+pub(crate) enum Backlog {
+    /// Here. They are whole revisions, and perhaps none. The number is the feed's revision.
+    Recent(Vec<Event>, i64),
+    /// In the shard. [`Feed::advance`] must follow.
+    Stored(EventsQuery),
+}
+
+pub(crate) fn revision_of(event: &Event) -> i64 {
+    event.kv.as_ref().map_or(0, |pair| pair.mod_revision)
+}
+
+fn key_of(event: &Event) -> &[u8] {
+    event.kv.as_ref().map_or(&[], |pair| &pair.key)
+}
+
+fn bytes_of(event: &Event) -> usize {
+    event.encoded_len() + size_of::<Event>()
+}
+
+/// Watches.
+impl Feed {
+    pub(crate) fn watches(&self) -> (usize, usize) {
+        (
+            self.watches.len(),
+            self.watches.values().filter(|watch| watch.is_behind).count(),
+        )
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.watches.len()
+    }
+
+    /// Adds a watch when the key space has `revision`. Returns its id, and whether the caller must begin to poll.
+    pub(crate) fn add(&mut self, query: EventsQuery, revision: i64, waker: Waker) -> (u64, bool) {
+        let is_first = self.cursor.is_none();
+        if is_first {
+            self.restart(revision);
+        }
+        self.added += 1;
+        let mut watch = Watch {
+            query,
+            is_behind: true,
+            created_at: revision,
+            waker,
+        };
+        watch.fall_behind(self.added, 0);
+        self.index.add(watch.keys(), self.added);
+        self.watches.insert(self.added, watch);
+        (self.added, is_first)
+    }
+
+    pub(crate) fn remove(&mut self, id: u64) {
+        if let Some(watch) = self.watches.remove(&id) {
+            self.index.remove(watch.keys(), id);
+        }
+    }
+
+    /// The revision up to which a watch has had all its events, if it is caught up and has had no later ones.
+    pub(crate) fn caught_up_to(&self, id: u64) -> Option<i64> {
+        let revision = *self.revision.borrow();
+        let watch = self.watches.get(&id)?;
+        (!watch.is_behind && watch.query.revision <= revision + 1).then_some(revision)
+    }
+
+    /// Takes the next events of a watch that is behind.
+    pub(crate) fn backlog(&mut self, id: u64) -> Option<Backlog> {
+        let (watch, (end, _)) = (self.watches.get(&id)?, self.cursor?);
+        let EventsQuery {
+            revision: from,
+            position,
+            ..
+        } = watch.query;
+        let is_recent = self.recent_from <= from && watch.created_at < from;
+        if position > 0 || self.has_seen(from) && !(is_recent && from < end) {
+            return Some(Backlog::Stored(watch.query.clone()));
+        }
+        let first = self.recent.partition_point(|event| revision_of(event) < from);
+        let (mut events, mut bytes, mut next) = (Vec::<Event>::new(), 0, end.max(from));
+        for event in self
+            .recent
+            .range(first..)
+            .take_while(|event| revision_of(event) < end)
+        {
+            if bytes >= BATCH_BYTES && events.last().map(revision_of) != Some(revision_of(event)) {
+                next = revision_of(event);
+                break;
+            }
+            if watch.keys().contains(key_of(event)) {
+                let prev_kv = event.prev_kv.clone().filter(|_| watch.query.prev_kv);
+                events.push(Event {
+                    r#type: event.r#type,
+                    kv: event.kv.clone(),
+                    prev_kv,
+                });
+                bytes += bytes_of(event);
+            }
+        }
+        self.advance(id, (next, 0));
+        Some(Backlog::Recent(events, end - 1))
+    }
+
+    /// Whether the poll has passed any event of this revision.
+    fn has_seen(&self, revision: i64) -> bool {
+        self.cursor.is_some_and(|cursor| (revision, 0) < cursor)
+    }
+
+    /// Moves the cursor of a watch that is behind. In the middle of a revision, its stream must go on unasked.
+    pub(crate) fn advance(&mut self, id: u64, (revision, position): (i64, u32)) {
+        let has_more = self.has_seen(revision);
+        let Some(watch) = self.watches.get_mut(&id) else {
+            return;
+        };
+        assert!(
+            watch.is_behind && watch.query.revision <= revision,
+            "a watch never goes back"
+        );
+        (watch.query.revision, watch.query.position, watch.is_behind) = (revision, position, position > 0);
+        if has_more && position == 0 {
+            watch.fall_behind(id, revision);
+        }
+    }
+}
+
+/// The poll.
+impl Feed {
+    /// The query for the next poll. `None` ends the polling, because no watch is left.
+    pub(crate) fn next_poll(&mut self) -> Option<EventsQuery> {
+        if self.watches.is_empty() {
+            (self.cursor, self.recent, self.recent_bytes) = (None, VecDeque::new(), 0);
+        }
+        let ((revision, position), all) = (self.cursor?, Bytes::from_static(&[0]));
+        Some(EventsQuery {
+            key: all.clone(),
+            range_end: all,
+            revision,
+            position,
+            prev_kv: true,
+            follows: true,
+        })
+    }
+
+    fn restart(&mut self, revision: i64) {
+        (self.cursor, self.recent_from, self.recent_bytes) = (Some((revision + 1, 0)), revision + 1, 0);
+        self.recent.clear();
+        self.revision.send_replace(revision);
+    }
+
+    pub(crate) fn poll_failed(&mut self) {
+        self.failures.send_modify(|failures| *failures += 1);
+    }
+
+    /// Takes the answer to a poll.
+    pub(crate) fn polled(&mut self, page: EventsPage) {
+        let revision = *self.revision.borrow();
+        if page.next_revision == 0 {
+            // The events are compacted. Each watch finds out for itself whether it needed them.
+            for (id, watch) in self.watches.iter_mut().filter(|(_, watch)| !watch.is_behind) {
+                watch.fall_behind(*id, revision + 1);
+            }
+            return self.restart(page.state.map_or(revision, |state| state.revision));
+        }
+        for event in page.events {
+            let (key, revision) = (key_of(&event), revision_of(&event));
+            for id in self.index.candidates(key) {
+                let watch = self
+                    .watches
+                    .get_mut(&id)
+                    .expect("the index has only watches that exist");
+                if !watch.is_behind && watch.query.revision <= revision && watch.keys().contains(key) {
+                    watch.fall_behind(id, revision);
+                }
+            }
+            self.recent_bytes += bytes_of(&event);
+            self.recent.push_back(event);
+        }
+        while self.recent_bytes > RECENT_BYTES_MAX
+            && let Some(oldest) = self.recent.pop_front()
+        {
+            self.recent_bytes -= bytes_of(&oldest);
+            self.recent_from = revision_of(&oldest) + 1;
+        }
+        assert!(revision < page.next_revision, "the feed never goes back");
+        self.cursor = Some((page.next_revision, page.next_position));
+        self.revision.send_replace(page.next_revision - 1);
+    }
+}

@@ -1,0 +1,243 @@
+//! The JSON gateway: the same methods as POST requests of HTTP/1.1, and etcd's pages for its version and health.
+//!
+//! Requests are translated to protocol buffers and responses back, so the handlers know nothing of JSON. A stream sends a
+//! line for each response.
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::pin::{Pin, pin};
+use std::sync::LazyLock;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Method as Verb, Request, Response, StatusCode, header};
+use http_body::Frame;
+use http_body_util::{BodyExt, Either, Full};
+use hyper::body::Incoming;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use prost::Message;
+use prost_reflect::{
+    DescriptorPool, DeserializeOptions, DynamicMessage, MessageDescriptor, SerializeOptions,
+};
+use quorate_grpc::Socket;
+use quorate_grpc::transport::Reply;
+use quorate_model_etcd::messages::DESCRIPTOR;
+use serde_json::json;
+use tokio::sync::{mpsc, watch};
+use tokio::time::timeout;
+use tonic::{Code, Status};
+
+use crate::cluster;
+use crate::exchange::{Requests, Responses};
+use crate::methods::{self, Handler, Method};
+use crate::session::Session;
+
+/// How long a connection may be idle, or take for a request's head or body.
+const WAIT_MAX: Duration = Duration::from_secs(120);
+const HEAD_BYTES_MAX: usize = 64 << 10;
+/// A response is translated in memory, so a longer one is refused.
+const RESPONSE_BYTES_MAX: usize = 32 << 20;
+/// The most `{` of a request, each of which takes far more memory than its text.
+const OBJECTS_MAX: usize = 1 << 15;
+
+type Body = Either<Full<Bytes>, Lines>;
+
+/// Serves a connection until it ends. `session` gets a flag that rises when the node shuts down.
+pub(crate) async fn serve(socket: Box<dyn Socket>, session: impl FnOnce(watch::Receiver<bool>) -> Session) {
+    let (close_streams, is_closing) = watch::channel(false);
+    let session = &session(is_closing);
+    let service = hyper::service::service_fn(|request| async move {
+        Ok::<_, Infallible>(
+            answer(session, request)
+                .await
+                .unwrap_or_else(|status| failure(&status)),
+        )
+    });
+    let mut http = hyper::server::conn::http1::Builder::new();
+    http.timer(TokioTimer::new())
+        .header_read_timeout(WAIT_MAX)
+        .max_buf_size(HEAD_BYTES_MAX);
+    let mut connection = pin!(http.serve_connection(TokioIo::new(socket), service));
+    tokio::select! {
+        _ = connection.as_mut() => return,
+        () = session.server.node.closing() => {}
+    }
+    close_streams.send_replace(true);
+    connection.as_mut().graceful_shutdown();
+    let _ = connection.await;
+}
+
+async fn answer(connection: &Session, request: Request<Incoming>) -> Result<Response<Body>, Status> {
+    let path = request.uri().path();
+    if matches!(*request.method(), Verb::GET | Verb::HEAD) {
+        let (status, text) = cluster::page(connection, path)
+            .await
+            .ok_or_else(|| Status::not_found("Not Found"))?;
+        return Ok(response(status, Either::Left(text.into())));
+    }
+    let method = methods::by_json_path(path)?;
+    let (session, bytes_max) = method.admit(connection, request.headers())?;
+    // Base64 takes four bytes for three.
+    let text = timeout(
+        WAIT_MAX,
+        read_body(&session, request.into_body(), bytes_max / 2 * 3),
+    )
+    .await;
+    let mut requests = from_json(
+        method,
+        &text.map_err(|_| Status::deadline_exceeded("the request is incomplete"))??,
+    )?;
+    let body = match method.handler {
+        Handler::Unary(handler) => {
+            let request = session.budget.hold(requests.pop_front().unwrap_or_default())?;
+            let reply = method.timed(&session, handler(&session, request)).await?;
+            Either::Left(to_json(&session, method, reply, ["", ""]).await?.into())
+        }
+        Handler::Stream(handler) => {
+            let ((replies, mut replied), (lines, receiver)) = (mpsc::channel(1), mpsc::channel(1));
+            tokio::spawn(async move {
+                let translate = async {
+                    while let Some(reply) = replied.recv().await {
+                        let line = to_json(&session, method, reply, ["{\"result\":", "}\n"]).await?;
+                        let _ = timeout(WAIT_MAX, lines.send(line))
+                            .await
+                            .map_err(|_| Status::unavailable("the client does not read"))?;
+                    }
+                    Ok(())
+                };
+                let handle =
+                    async { Ok(handler(&session, Requests::Json(requests), Responses::Json(replies)).await) };
+                let ended: Result<_, Status> = tokio::select! {
+                    ended = async { tokio::try_join!(handle, translate) } => ended,
+                    () = lines.closed() => return,
+                };
+                if let Err(status) = ended.and_then(|(handled, ())| handled) {
+                    let error = json!({ "code": status.code() as i32, "grpc_code": status.code() as i32, "message": status.message() });
+                    let _ = timeout(
+                        WAIT_MAX,
+                        lines.send(format!("{}\n", json!({ "error": error })).into()),
+                    )
+                    .await;
+                }
+            });
+            Either::Right(Lines(receiver))
+        }
+    };
+    Ok(response(StatusCode::OK, body))
+}
+
+/// Reads a request's body, and charges it to the connection's memory while it arrives.
+async fn read_body(session: &Session, mut body: Incoming, bytes_max: usize) -> Result<Vec<u8>, Status> {
+    let (mut text, mut _charge) = (Vec::new(), None);
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        text.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
+        if text.len() > bytes_max {
+            return Err(Status::resource_exhausted(
+                "grpc: received message larger than max",
+            ));
+        }
+        _charge = session.budget.charge(text.len())?;
+    }
+    Ok(text)
+}
+
+fn descriptor(name: &str) -> MessageDescriptor {
+    static POOL: LazyLock<DescriptorPool> =
+        LazyLock::new(|| DescriptorPool::decode(DESCRIPTOR).expect("a generated descriptor"));
+    POOL.get_message_by_name(&format!("etcd.{name}"))
+        .expect("the table of methods names messages that exist")
+}
+
+/// Encodes each of the JSON values in a text.
+fn from_json(method: &Method, text: &[u8]) -> Result<VecDeque<Bytes>, Status> {
+    if text.iter().filter(|byte| matches!(byte, b'{' | b',')).count() > OBJECTS_MAX {
+        return Err(Status::invalid_argument("the request has too many fields"));
+    }
+    let (descriptor, options) = (
+        descriptor(method.messages[0]),
+        DeserializeOptions::new().deny_unknown_fields(false),
+    );
+    let encode = |value: serde_json::Result<serde_json::Value>| {
+        let message = DynamicMessage::deserialize_with_options(descriptor.clone(), value?, &options)?;
+        Ok(message.encode_to_vec().into())
+    };
+    let requests: serde_json::Result<_> = serde_json::Deserializer::from_slice(text)
+        .into_iter()
+        .map(encode)
+        .collect();
+    requests.map_err(|error| Status::invalid_argument(error.to_string()))
+}
+
+/// Translates a response, and puts it between two texts.
+async fn to_json(
+    session: &Session,
+    method: &Method,
+    reply: Reply,
+    [before, after]: [&str; 2],
+) -> Result<Bytes, Status> {
+    let internal = |error: &dyn std::fmt::Display| Status::internal(error.to_string());
+    if reply.bytes() > RESPONSE_BYTES_MAX {
+        return Err(Status::resource_exhausted(
+            "quorate: a response in JSON may have at most 32 MiB; set a limit, or use gRPC",
+        ));
+    }
+    let encoded = reply.into_bytes().await.map_err(|error| internal(&error))?;
+    let message =
+        DynamicMessage::decode(descriptor(method.messages[1]), encoded).map_err(|error| internal(&error))?;
+    let (mut text, options) = (
+        Vec::from(before),
+        SerializeOptions::new().use_proto_field_name(true),
+    );
+    let written = message.serialize_with_options(&mut serde_json::Serializer::new(&mut text), &options);
+    written.map_err(|error| internal(&error))?;
+    text.extend_from_slice(after.as_bytes());
+    session.budget.hold(text.into())
+}
+
+fn response(status: StatusCode, body: Body) -> Response<Body> {
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
+    (response.headers_mut()).insert(
+        header::CONTENT_TYPE,
+        header::HeaderValue::from_static("application/json"),
+    );
+    response
+}
+
+/// Clients of older versions of etcd look for the text under `error`.
+fn failure(status: &Status) -> Response<Body> {
+    let http_status = match status.code() {
+        Code::InvalidArgument | Code::OutOfRange | Code::FailedPrecondition => StatusCode::BAD_REQUEST,
+        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+        Code::PermissionDenied => StatusCode::FORBIDDEN,
+        Code::NotFound => StatusCode::NOT_FOUND,
+        Code::Aborted => StatusCode::CONFLICT,
+        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+        Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
+        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
+        _ => StatusCode::INTERNAL_SERVER_ERROR,
+    };
+    let text =
+        json!({ "error": status.message(), "code": status.code() as i32, "message": status.message() });
+    response(http_status, Either::Left(text.to_string().into()))
+}
+
+/// The body of a stream.
+struct Lines(mpsc::Receiver<Bytes>);
+
+impl http_body::Body for Lines {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        self.0
+            .poll_recv(context)
+            .map(|line| line.map(|line| Ok(Frame::data(line))))
+    }
+}

@@ -1,0 +1,113 @@
+//! Puts, deletes, transactions and compaction. A put or a delete runs as a transaction with one operation.
+
+use bytes::Bytes;
+use prost::Message;
+use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
+use quorate_api::ordered::ReadFrom;
+use quorate_grpc::transport::decode;
+use quorate_model_etcd::messages::etcd::{
+    CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, Done, PutRequest, PutResponse, RequestOp,
+    ResponseOp, TxnRequest, TxnResponse,
+};
+use quorate_model_etcd::messages::inner::State;
+use quorate_model_etcd::{Error, Operation, Read, Write, check_txn};
+use tonic::Status;
+
+use crate::errors::refusal;
+use crate::session::{Session, revision_of};
+
+/// The most comparisons and operations at all depths of a transaction, unless one list may have more.
+const ITEMS_MAX: usize = 1 << 14;
+
+pub(crate) async fn txn(session: &Session, request: TxnRequest) -> Result<TxnResponse, Status> {
+    let options = &session.server.options;
+    check_txn(&request, options.txn_ops_max).map_err(refusal)?;
+    let mut response: TxnResponse = if !request.may_write() {
+        let is_serializable =
+            |operation: Operation<'_>| matches!(operation, Operation::Range(range) if range.serializable);
+        let may_be_stale =
+            request.any(&is_serializable) && !request.any(&|operation| !is_serializable(operation));
+        match may_be_stale {
+            true => {
+                session
+                    .read_serializable(Read::Txn(request), |txn: &TxnResponse| revision_of(&txn.header))
+                    .await?
+            }
+            false => session.read(Read::Txn(request), ReadFrom::Follower).await?,
+        }
+    } else if request.encoded_len() <= options.request_bytes_max {
+        session.write(Write::Txn(request)).await?
+    } else {
+        return Err(refusal(Error::RequestTooLarge));
+    };
+    session.complete(&mut response.header);
+    Ok(response)
+}
+
+/// Counts the operations before it decodes them, because one of two bytes takes hundreds in memory.
+pub(crate) async fn encoded_txn(session: &Session, request: Bytes) -> Result<TxnResponse, Status> {
+    let mut left = ITEMS_MAX.max(3 * session.server.options.txn_ops_max);
+    if request.len() > 2 * left {
+        count_items(&request, &mut left).ok_or_else(|| refusal(Error::TooManyOps))?;
+    }
+    txn(session, decode(request)?).await
+}
+
+/// Subtracts the items of an encoded transaction from `left`. `None` if there are more.
+fn count_items(txn: &[u8], left: &mut usize) -> Option<()> {
+    const NESTED: u32 = 4;
+    let mut txns = vec![txn];
+    while let Some(txn) = txns.pop() {
+        for (number, item) in fields(txn) {
+            *left = left.checked_sub(1)?;
+            let nested = fields(item).filter(|(inner, _)| number != 1 && *inner == NESTED);
+            txns.extend(nested.map(|(_, nested)| nested));
+        }
+    }
+    Some(())
+}
+
+/// The fields of a message that have a length, up to the first that is malformed.
+fn fields(mut message: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
+    std::iter::from_fn(move || {
+        loop {
+            let (number, kind) = decode_key(&mut message).ok()?;
+            if kind == WireType::LengthDelimited {
+                let length = usize::try_from(decode_varint(&mut message).ok()?).ok()?;
+                return Some((number, message.split_off(..length)?));
+            }
+            skip_field(kind, number, &mut message, DecodeContext::default()).ok()?;
+        }
+    })
+}
+
+async fn only(session: &Session, operation: impl Into<RequestOp>) -> Result<ResponseOp, Status> {
+    let mut response = txn(session, TxnRequest::of(operation)).await?;
+    Ok(response.responses.pop().unwrap_or_default())
+}
+
+pub(crate) async fn put(session: &Session, request: PutRequest) -> Result<PutResponse, Status> {
+    let mut response = only(session, request).await?.response_put.unwrap_or_default();
+    session.complete(&mut response.header);
+    Ok(response)
+}
+
+pub(crate) async fn delete(
+    session: &Session,
+    request: DeleteRangeRequest,
+) -> Result<DeleteRangeResponse, Status> {
+    let mut response = only(session, request)
+        .await?
+        .response_delete_range
+        .unwrap_or_default();
+    session.complete(&mut response.header);
+    Ok(response)
+}
+
+/// `physical` makes no difference: no read can tell whether the old rows are removed yet.
+pub(crate) async fn compact(session: &Session, request: CompactionRequest) -> Result<Done, Status> {
+    let state: State = session.write(Write::Compact(request)).await?;
+    Ok(Done {
+        header: session.header(state.revision),
+    })
+}

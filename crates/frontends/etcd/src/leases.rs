@@ -1,0 +1,171 @@
+//! Grants, renews, lists and revokes leases. The shard's leader keeps their time, so it answers all reads here.
+
+use quorate_api::etcd::Call;
+use quorate_api::ordered::ReadFrom;
+use quorate_grpc::transport::{Reply, Spool};
+use quorate_model_etcd::messages::etcd::{
+    Done, Empty, LeaseGrantRequest, LeaseGrantResponse, LeaseId, LeaseTimeToLiveRequest,
+    LeaseTimeToLiveResponse,
+};
+use quorate_model_etcd::messages::inner::{LeaseCall, LeaseStatus, LeasesPage, LeasesQuery, Revoke, State};
+use quorate_model_etcd::{Error, Read, Write, granted_ttl};
+use ring::rand::{SecureRandom, SystemRandom};
+use tonic::Status;
+
+use crate::errors::{self, refusal};
+use crate::exchange::{Requests, Responses};
+use crate::node::Login;
+use crate::session::Session;
+
+/// The numbers of the fields of a `LeaseLeasesResponse`.
+const HEADER: u32 = 1;
+const LEASES: u32 = 2;
+
+fn call_on(id: i64) -> LeaseCall {
+    LeaseCall {
+        id,
+        ..LeaseCall::default()
+    }
+}
+
+fn random_id() -> Result<i64, Status> {
+    let mut bytes = [0; 8];
+    SystemRandom::new()
+        .fill(&mut bytes)
+        .map_err(|_| Status::internal("the system has no random numbers"))?;
+    Ok((i64::from_le_bytes(bytes) & i64::MAX).max(1))
+}
+
+pub(crate) async fn grant(
+    session: &Session,
+    request: LeaseGrantRequest,
+) -> Result<LeaseGrantResponse, Status> {
+    let ttl = granted_ttl(request.ttl).map_err(refusal)?;
+    let id = if request.id == 0 { random_id()? } else { request.id };
+    let status: LeaseStatus = session
+        .write(Write::Grant(LeaseCall { ttl, ..call_on(id) }))
+        .await?;
+    Ok(LeaseGrantResponse {
+        header: session.header(status.revision),
+        id,
+        ttl,
+    })
+}
+
+/// Answers each renewal in turn. An unknown lease gets the TTL 0.
+pub(crate) async fn keep_alive(
+    session: &Session,
+    mut requests: Requests,
+    mut responses: Responses<'_>,
+) -> Result<(), Status> {
+    while let Some(LeaseId { id }) = requests.next().await? {
+        let mut status: LeaseStatus = session
+            .read(Read::KeepAlive(call_on(id)), ReadFrom::Leader)
+            .await?;
+        if status.has_checkpoint {
+            status = session.write(Write::Renew(call_on(id))).await?;
+        }
+        let response = LeaseGrantResponse {
+            header: session.header(status.revision),
+            id,
+            ttl: status.ttl,
+        };
+        responses.send(session, response).await?;
+    }
+    Ok(())
+}
+
+/// Reads a lease with its keys. The caller must check the client's permissions for them.
+async fn with_keys(session: &Session, id: i64) -> Result<LeaseStatus, Status> {
+    let call = LeaseCall {
+        lists_keys: true,
+        ..call_on(id)
+    };
+    session.as_node().read(Read::Lease(call), ReadFrom::Leader).await
+}
+
+pub(crate) async fn time_to_live(
+    session: &Session,
+    request: LeaseTimeToLiveRequest,
+) -> Result<LeaseTimeToLiveResponse, Status> {
+    let status = if request.keys {
+        let status = with_keys(session, request.id).await?;
+        let is_limited = !is_unrestricted(session);
+        let keys = status.keys.iter().filter(|_| is_limited);
+        session
+            .call(Call::MayRead(
+                keys.map(|key| (key.clone(), Default::default())).collect(),
+            ))
+            .await?;
+        status
+    } else {
+        session
+            .read(Read::Lease(call_on(request.id)), ReadFrom::Leader)
+            .await?
+    };
+    Ok(LeaseTimeToLiveResponse {
+        header: session.header(status.revision),
+        id: request.id,
+        ttl: if status.ttl == 0 {
+            -1
+        } else {
+            status.left_ms / 1000
+        },
+        granted_ttl: status.ttl,
+        keys: status.keys,
+    })
+}
+
+/// Whether the client's user may do everything.
+fn is_unrestricted(session: &Session) -> bool {
+    let users = session.server.node.users();
+    let name = match &session.caller.login {
+        Login::Certificate(name) if users.get(name.as_bytes()).is_some() => name.as_bytes(),
+        Login::Password(name, _) => name,
+        _ => quorate_acl::DEFAULT,
+    };
+    users
+        .get(name)
+        .is_some_and(|user| quorate_acl::Login::new(user).allows_all())
+}
+
+/// A user with limited permissions names the keys that the revocation deletes, and tries again if there are others by then.
+pub(crate) async fn revoke(session: &Session, LeaseId { id }: LeaseId) -> Result<Done, Status> {
+    loop {
+        let is_limited = !is_unrestricted(session);
+        let keys = if is_limited {
+            with_keys(session, id).await?.keys
+        } else {
+            Vec::new()
+        };
+        match session
+            .write::<State>(Write::Revoke(Revoke { id, is_limited, keys }))
+            .await
+        {
+            Err(status) if errors::is(&status, Error::OtherKeys) => {}
+            state => {
+                return Ok(Done {
+                    header: session.header(state?.revision),
+                });
+            }
+        }
+    }
+}
+
+pub(crate) async fn list(session: &Session, _: Empty) -> Result<Reply, Status> {
+    let (mut spool, mut from_id) = (Spool::new(&session.budget), 0);
+    loop {
+        let page: LeasesPage = session
+            .read(Read::Leases(LeasesQuery { from_id }), ReadFrom::Follower)
+            .await?;
+        for lease in &page.leases {
+            spool.field(LEASES, &LeaseId { id: lease.id }).await?;
+            from_id = lease.id.cast_unsigned().wrapping_add(1);
+        }
+        if !page.has_more {
+            let header = session.header(page.state.unwrap_or_default().revision);
+            spool.field(HEADER, &header.unwrap_or_default()).await?;
+            return Ok(spool.finish()?);
+        }
+    }
+}

@@ -1,0 +1,40 @@
+//! The front end for etcd's clients (`docs/etcd.md`, ADR 66). One port serves gRPC and the JSON gateway.
+//!
+//! It checks a request, makes typed calls through a [`Node`], and encodes the outcome. The workers check permissions, and
+//! the shard of the key space keeps revisions and leases.
+//!
+//! | module | subject |
+//! | --- | --- |
+//! | `connection`, `gateway` | tell gRPC from HTTP/1.1, and serve each |
+//! | `exchange` | the messages of a streaming call, on either |
+//! | `methods` | the table of calls |
+//! | `node`, `server`, `session` | what the front end needs of its node; what all connections share; a call's client |
+//! | `errors` | etcd's codes and texts |
+//! | `kv`, `range` | puts, deletes and transactions; ranges of any size, read in pages |
+//! | `watch` | the protocol of a watch stream |
+//! | `subscription`, `feed`, `index` | cursors into the events; the node's one poll for new events; which watches they concern |
+//! | `leases` | grants, renewals and revocations |
+//! | `recipes` | locks and elections, built from the calls above |
+//! | `cluster` | members, status and logins |
+
+mod cluster;
+mod connection;
+mod errors;
+mod exchange;
+mod feed;
+mod gateway;
+mod index;
+mod kv;
+mod leases;
+mod methods;
+mod node;
+mod range;
+mod recipes;
+mod server;
+mod session;
+mod subscription;
+mod watch;
+
+pub use connection::serve;
+pub use node::{Caller, Facts, Login, Node, Options};
+pub use server::Server;

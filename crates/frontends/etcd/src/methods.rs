@@ -1,0 +1,200 @@
+//! The table of etcd's methods: their paths for gRPC and for the JSON gateway, their messages, and their handlers.
+
+use std::time::Instant;
+
+use bytes::Bytes;
+use quorate_grpc::transport::{Reply, decode};
+use quorate_grpc::{Ending, Pending};
+use tonic::{Code, Status};
+
+use crate::exchange::{Requests, Responses};
+use crate::session::Session;
+use crate::{cluster, kv, leases, range, recipes, watch};
+
+pub(crate) struct Method {
+    /// Its path for gRPC, without the package.
+    name: &'static str,
+    /// Its path in the gateway, after the version.
+    json_path: &'static str,
+    /// The names of its request and its response.
+    pub(crate) messages: [&'static str; 2],
+    pub(crate) handler: Handler,
+}
+
+type Streaming = for<'a> fn(&'a Session, Requests, Responses<'a>) -> Pending<'a, Result<(), Status>>;
+
+pub(crate) enum Handler {
+    Unary(fn(&Session, Bytes) -> Pending<'_, Result<Reply, Status>>),
+    Stream(Streaming),
+}
+
+macro_rules! methods {
+    ($($name:literal, $json_path:literal, $request:ident, $response:ident, $kind:ident $handler:path;)*) => {
+        &[$(Method {
+            name: $name,
+            json_path: $json_path,
+            messages: [stringify!($request), stringify!($response)],
+            handler: methods!(@$kind $handler),
+        }),*]
+    };
+    (@unary $handler:path) => {
+        Handler::Unary(|session, request| Box::pin(async move { Ok($handler(session, decode(request)?).await?.into()) }))
+    };
+    (@encoded $handler:path) => {
+        Handler::Unary(|session, request| Box::pin(async move { Ok($handler(session, request).await?.into()) }))
+    };
+    (@stream $handler:path) => {
+        Handler::Stream(|session, requests, responses| Box::pin($handler(session, requests, responses)))
+    };
+}
+
+static METHODS: &[Method] = methods! {
+    "KV/Range", "kv/range", RangeRequest, RangeResponse, unary range::unary;
+    "KV/Txn", "kv/txn", TxnRequest, TxnResponse, encoded kv::encoded_txn;
+    "KV/Put", "kv/put", PutRequest, PutResponse, unary kv::put;
+    "KV/DeleteRange", "kv/deleterange", DeleteRangeRequest, DeleteRangeResponse, unary kv::delete;
+    "KV/RangeStream", "", RangeRequest, RangeStreamResponse, stream range::stream;
+    "KV/Compact", "kv/compaction", CompactionRequest, Done, unary kv::compact;
+    "Watch/Watch", "watch", WatchRequest, WatchResponse, stream watch::serve;
+    "Lease/LeaseGrant", "lease/grant", LeaseGrantRequest, LeaseGrantResponse, unary leases::grant;
+    "Lease/LeaseRevoke", "lease/revoke", LeaseId, Done, unary leases::revoke;
+    "Lease/LeaseKeepAlive", "lease/keepalive", LeaseId, LeaseGrantResponse, stream leases::keep_alive;
+    "Lease/LeaseTimeToLive", "lease/timetolive", LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, unary leases::time_to_live;
+    "Lease/LeaseLeases", "lease/leases", Empty, LeaseLeasesResponse, unary leases::list;
+    "Lock/Lock", "lock/lock", LockRequest, LockResponse, unary recipes::lock;
+    "Lock/Unlock", "lock/unlock", UnlockRequest, Done, unary recipes::unlock;
+    "Election/Campaign", "election/campaign", CampaignRequest, CampaignResponse, unary recipes::campaign;
+    "Election/Proclaim", "election/proclaim", ProclaimRequest, Done, unary recipes::proclaim;
+    "Election/Leader", "election/leader", LeaderRequest, LeaderResponse, unary recipes::leader;
+    "Election/Observe", "election/observe", LeaderRequest, LeaderResponse, stream recipes::observe;
+    "Election/Resign", "election/resign", ResignRequest, Done, unary recipes::resign;
+    "Cluster/MemberList", "cluster/member/list", Empty, MemberListResponse, unary cluster::members;
+    "Maintenance/Status", "maintenance/status", Empty, StatusResponse, unary cluster::status;
+    "Maintenance/Alarm", "maintenance/alarm", AlarmRequest, AlarmResponse, unary cluster::alarm;
+    "Maintenance/Defragment", "maintenance/defragment", Empty, Done, unary cluster::defragment;
+    "Auth/AuthStatus", "auth/status", Empty, AuthStatusResponse, unary cluster::auth_status;
+    "Auth/Authenticate", "auth/authenticate", AuthenticateRequest, AuthenticateResponse, unary cluster::authenticate;
+    "Health/Check", "", Empty, HealthCheckResponse, unary cluster::health;
+};
+
+/// What to use instead of the methods that are not served, by how their paths begin for gRPC and in the gateway.
+const ADVICE: &[(&str, &str, &str)] = &[
+    (
+        "Cluster/",
+        "cluster/",
+        "add a node with `quorate serve --join`, and remove one with `quorate ctl store`",
+    ),
+    (
+        "Auth/",
+        "auth/",
+        "manage users with ACL SETUSER on the Redis port",
+    ),
+    (
+        "Maintenance/Snapshot",
+        "maintenance/snapshot",
+        "take a backup with `quorate backup`",
+    ),
+    (
+        "Maintenance/MoveLeader",
+        "maintenance/transfer",
+        "move a leader with `quorate ctl transfer`",
+    ),
+    (
+        "Maintenance/Hash",
+        "maintenance/hash",
+        "compare replicas with `quorate debug digest`",
+    ),
+    (
+        "Maintenance/Downgrade",
+        "maintenance/downgrade",
+        "keep an upgrade reversible with `--hold-upgrades`",
+    ),
+];
+
+fn unimplemented(path: &str, advice: Option<&(&str, &str, &str)>) -> Status {
+    let advice = advice.map_or(String::new(), |(_, _, advice)| format!("; {advice}"));
+    Status::unimplemented(format!("Quorate does not serve {path:.128}{advice}"))
+}
+
+/// The method with this path for gRPC.
+pub(crate) fn by_path(path: &str) -> Result<&'static Method, Status> {
+    let packages = [
+        "/etcdserverpb.",
+        "/v3lockpb.",
+        "/v3electionpb.",
+        "/grpc.health.v1.",
+    ];
+    let name = packages
+        .iter()
+        .find_map(|package| path.strip_prefix(package))
+        .unwrap_or_default();
+    let method = METHODS.iter().find(|method| method.name == name);
+    method.ok_or_else(|| unimplemented(path, ADVICE.iter().find(|(start, ..)| name.starts_with(start))))
+}
+
+/// The method with this path in the gateway.
+pub(crate) fn by_json_path(path: &str) -> Result<&'static Method, Status> {
+    let rest = path
+        .strip_prefix("/v3/")
+        .or(path.strip_prefix("/v3beta/"))
+        .unwrap_or_default();
+    // Some methods of leases have a second, older path.
+    let rest = rest
+        .strip_prefix("kv/")
+        .filter(|rest| rest.starts_with("lease/"))
+        .unwrap_or(rest);
+    let method = METHODS
+        .iter()
+        .find(|method| !rest.is_empty() && method.json_path == rest);
+    method.ok_or_else(
+        || match ADVICE.iter().find(|(_, start, _)| rest.starts_with(start)) {
+            None => Status::not_found("Not Found"),
+            advice => unimplemented(path, advice),
+        },
+    )
+}
+
+impl Method {
+    /// The session for a call with these headers, and the size limit of its requests.
+    pub(crate) fn admit(
+        &self,
+        connection: &Session,
+        headers: &http::HeaderMap,
+    ) -> Result<(Session, usize), Status> {
+        // Enough for a name and a password.
+        const WITHOUT_LOGIN_BYTES_MAX: usize = 1 << 10;
+        // As in etcd, a request that is a little too large is read, and gets an error that its client recognizes.
+        const EXCESS_BYTES: usize = 512 << 10;
+        if self.name.starts_with("Auth/") || self.name.starts_with("Health/") {
+            return Ok((connection.clone(), WITHOUT_LOGIN_BYTES_MAX));
+        }
+        Ok((
+            connection.logged_in(headers)?,
+            connection.server.options.request_bytes_max + EXCESS_BYTES,
+        ))
+    }
+
+    /// Runs a unary call, and counts it.
+    pub(crate) async fn timed(
+        &self,
+        session: &Session,
+        call: Pending<'_, Result<Reply, Status>>,
+    ) -> Result<Reply, Status> {
+        let began = Instant::now();
+        let replied = call.await.and_then(|reply| reply.held(&session.budget));
+        let ending = match replied.as_ref().map_err(Status::code) {
+            Ok(_) => Ending::Ok,
+            Err(Code::Unavailable | Code::Internal | Code::ResourceExhausted) => Ending::Failed,
+            Err(_) => Ending::Refused,
+        };
+        session.server.node.count(self.name, ending, began.elapsed());
+        // etcd's locks and elections pass on the refusals of their inner calls without a code.
+        let is_recipe = self.name.starts_with("Lock/") || self.name.starts_with("Election/");
+        replied.map_err(|status| match ending {
+            Ending::Refused if is_recipe && status.code() != Code::Unauthenticated => {
+                Status::unknown(status.message())
+            }
+            _ => status,
+        })
+    }
+}

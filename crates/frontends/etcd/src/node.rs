@@ -1,0 +1,82 @@
+//! What the front end needs of its node.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_acl::{Digest, Table};
+use quorate_api::Outcome;
+use quorate_api::etcd::Call;
+use quorate_grpc::{Ending, Pending};
+
+/// The node that the front end runs in.
+pub trait Node: Send + Sync {
+    /// Makes a typed call in a client's name. Dropping the future cancels it.
+    fn call(&self, caller: &Caller, call: Call) -> Pending<'_, Outcome>;
+    /// The users as the node knows them. They decide nothing by themselves, because the workers check every call.
+    fn users(&self) -> Arc<Table>;
+    /// The state of the node and of the key space's shard.
+    fn facts(&self) -> Facts;
+    /// The ids of the nodes that serve etcd's clients, each with its `host:port`.
+    fn members(&self) -> Vec<(u64, String)>;
+    /// Records a finished call in the metrics.
+    fn count(&self, method: &'static str, ending: Ending, took: Duration);
+    /// Waits until the node, which is shutting down, wants its clients to leave.
+    fn closing(&self) -> Pending<'_, ()>;
+}
+
+/// The client of a call.
+#[derive(Clone)]
+pub struct Caller {
+    /// Its address.
+    pub address: SocketAddr,
+    /// How it logs in.
+    pub login: Login,
+}
+
+/// What a client offers as proof of its user.
+#[derive(Clone)]
+pub enum Login {
+    /// Nothing. It is the default user, if that needs no password.
+    None,
+    /// The name in its verified certificate.
+    Certificate(Arc<str>),
+    /// A name and a password.
+    Password(Vec<u8>, Digest),
+    /// The call is the front end's own, and needs no permission.
+    ThisNode,
+}
+
+/// What a node knows without asking others.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Facts {
+    /// Whether the cluster's version has etcd's key space.
+    pub is_supported: bool,
+    /// Whether clients should use this node.
+    pub is_serving: bool,
+    /// Whether its disk is full.
+    pub is_disk_full: bool,
+    /// The store that leads the shard; 0 if none is known.
+    pub leader: u64,
+    /// The term of the local replica; 0 if there is none.
+    pub term: u64,
+    /// Its commit index.
+    pub commit: u64,
+    /// Its applied index.
+    pub applied: u64,
+}
+
+/// The front end's settings.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// The `cluster_id` of responses.
+    pub cluster_id: u64,
+    /// Their `member_id`.
+    pub member_id: u64,
+    /// The largest request that writes.
+    pub request_bytes_max: usize,
+    /// The most operations in a branch of a transaction.
+    pub txn_ops_max: usize,
+    /// How often a quiet watch is told the revision, if it has asked for that.
+    pub progress_interval: Duration,
+}

@@ -1,0 +1,189 @@
+//! Ranges of any size, in bounded memory. The shard answers a page at a time, and all pages are read at the revision of
+//! the first.
+//!
+//! etcd's responses count all keys of the range, however few they return. Kubernetes lists in pages, each of which would
+//! count the rest again. So the node remembers how many keys it has left for the request that it expects next.
+
+use quorate_api::ordered::ReadFrom;
+use quorate_grpc::transport::{Reply, Spool};
+use quorate_model_etcd::messages::etcd::{KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget};
+use quorate_model_etcd::messages::inner::{RangePage, RangeQuery};
+use quorate_model_etcd::{Error, Read, check_range};
+use tonic::Status;
+
+use crate::errors::{self, refusal};
+use crate::exchange::{Requests, Responses};
+use crate::server::RangeAt;
+use crate::session::{Session, revision_of};
+
+/// The number of the field `kvs` in a `RangeResponse`, and of that response in a `RangeStreamResponse`.
+const KVS: u32 = 2;
+const PART: u32 = 1;
+/// The most remembered counts, and the most bytes of the keys of one.
+const COUNTS_MAX: usize = 4_096;
+const COUNT_KEY_BYTES_MAX: usize = 2 << 10;
+/// How often a read of the newest revision begins anew, because a compaction has passed it between two pages.
+const RESTARTS_MAX: u32 = 3;
+
+struct Pages<'a> {
+    session: &'a Session,
+    /// What is left to read.
+    rest: Option<RangeRequest>,
+    /// The header, `more` and `count` of the response.
+    summary: RangeResponse,
+    returned: i64,
+}
+
+impl<'a> Pages<'a> {
+    fn new(session: &'a Session, request: RangeRequest) -> Result<Self, Status> {
+        check_range(&request).map_err(refusal)?;
+        Ok(Self {
+            session,
+            rest: Some(request),
+            summary: RangeResponse::default(),
+            returned: 0,
+        })
+    }
+
+    /// Reads the next page. After the last one, `rest` is `None`.
+    async fn next(&mut self) -> Result<Vec<KeyValue>, Status> {
+        let Some(mut request) = self.rest.take() else {
+            return Ok(Vec::new());
+        };
+        let is_first = self.summary.header.is_none();
+        let is_plain =
+            request.sort_target == SortTarget::KEY && !request.has_filters() && !request.count_only;
+        let returns_all = is_plain && request.limit <= 0;
+        let is_paged = is_plain && request.limit > 0 && request.sort_order != SortOrder::DESCEND;
+        let remembered = (is_first && is_paged && request.revision > 0)
+            .then(|| self.session.server.counts().remove(&name_of(&request)))
+            .flatten();
+        let skips_count = !is_first || returns_all || remembered.is_some();
+        let read = Read::Range(RangeQuery {
+            request: Some(request.clone()),
+            skips_count,
+        });
+        let page: RangePage = if is_first && request.serializable {
+            let revision = |page: &RangePage| {
+                page.response
+                    .as_ref()
+                    .map_or(0, |range| revision_of(&range.header))
+            };
+            self.session.read_serializable(read, revision).await?
+        } else {
+            self.session.read(read, ReadFrom::Follower).await?
+        };
+        let RangeResponse {
+            header,
+            kvs,
+            more,
+            count,
+        } = page.response.unwrap_or_default();
+        if is_first {
+            self.summary.header = self.session.header(revision_of(&header));
+            self.summary.count = remembered.unwrap_or(count);
+        }
+        self.returned += kvs.len() as i64;
+        self.summary.more = more;
+        if returns_all {
+            self.summary.count = self.returned;
+        }
+        if let Some(last) = kvs.last().filter(|_| more) {
+            if request.revision <= 0 {
+                request.revision = revision_of(&header);
+            }
+            match request.sort_order {
+                SortOrder::DESCEND => request.range_end = last.key.to_vec().into(),
+                _ => request.key = [&last.key[..], &[0]].concat().into(),
+            }
+            if page.is_cut {
+                request.limit = (request.limit.max(0) - kvs.len() as i64).max(0);
+                self.rest = Some(request);
+            } else if is_paged {
+                self.remember(&request);
+            }
+        }
+        Ok(kvs)
+    }
+
+    fn remember(&self, next: &RangeRequest) {
+        let mut counts = self.session.server.counts();
+        if counts.len() >= COUNTS_MAX {
+            counts.clear();
+        }
+        if next.key.len() + next.range_end.len() <= COUNT_KEY_BYTES_MAX {
+            counts.insert(name_of(next), self.summary.count - self.returned);
+        }
+    }
+
+    /// Adds the next page to a response, and after the last one the summary.
+    async fn spool_next(&mut self, spool: &mut Spool) -> Result<(), Status> {
+        for pair in self.next().await? {
+            spool.field(KVS, &pair).await?;
+        }
+        if self.rest.is_none() {
+            spool.write(&prost::Message::encode_to_vec(&self.summary)).await?;
+        }
+        Ok(())
+    }
+}
+
+fn name_of(request: &RangeRequest) -> RangeAt {
+    (request.revision, request.key.to_vec(), request.range_end.to_vec())
+}
+
+pub(crate) async fn unary(session: &Session, request: RangeRequest) -> Result<Reply, Status> {
+    let mut restarts = 0;
+    loop {
+        let (mut pages, mut spool) = (Pages::new(session, request.clone())?, Spool::new(&session.budget));
+        while pages.rest.is_some() {
+            match pages.spool_next(&mut spool).await {
+                Ok(()) if pages.rest.is_none() => return Ok(spool.finish()?),
+                Ok(()) => {}
+                Err(status)
+                    if errors::is(&status, Error::Compacted)
+                        && request.revision <= 0
+                        && restarts < RESTARTS_MAX =>
+                {
+                    restarts += 1;
+                }
+                Err(status) => return Err(status),
+            }
+        }
+    }
+}
+
+/// Sends each page as it is read.
+pub(crate) async fn stream(
+    session: &Session,
+    mut requests: Requests,
+    mut responses: Responses<'_>,
+) -> Result<(), Status> {
+    let request: RangeRequest = requests.only().await?;
+    check_range(&request).map_err(refusal)?;
+    if request.sort_order != SortOrder::NONE
+        && (request.sort_order, request.sort_target) != (SortOrder::ASCEND, SortTarget::KEY)
+    {
+        return Err(Status::unimplemented(
+            "RangeStream does not support custom sort orders",
+        ));
+    } else if request.has_filters() {
+        return Err(Status::unimplemented(
+            "RangeStream does not support revision filters",
+        ));
+    }
+    let mut pages = Pages::new(session, request)?;
+    while pages.rest.is_some() {
+        let mut spool = Spool::new(&session.budget);
+        pages.spool_next(&mut spool).await?;
+        responses.send(session, spool.finish()?.nested(PART)).await?;
+    }
+    Ok(())
+}
+
+/// The first page of a range, for the front end's own small reads.
+pub(crate) async fn first_page(session: &Session, request: RangeRequest) -> Result<RangeResponse, Status> {
+    let mut pages = Pages::new(session, request)?;
+    let kvs = pages.next().await?;
+    Ok(RangeResponse { kvs, ..pages.summary })
+}

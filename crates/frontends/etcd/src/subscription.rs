@@ -1,0 +1,162 @@
+//! The watches of one call, and the task that polls the shard for all watches of the node.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_api::ordered::ReadFrom;
+use quorate_model_etcd::Read;
+use quorate_model_etcd::messages::etcd::Event;
+use quorate_model_etcd::messages::inner::{EventsPage, EventsQuery, State};
+use tokio::sync::{mpsc, watch};
+use tokio::time::sleep;
+use tonic::Status;
+
+use crate::errors;
+use crate::feed::{Backlog, Waker};
+use crate::session::Session;
+
+/// The most watches of a node. Each takes about 400 bytes.
+const WATCHES_MAX: usize = 1_000_000;
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// Some watches. Dropping this removes them.
+pub(crate) struct Subscription<'a> {
+    session: &'a Session,
+    ids: BTreeSet<u64>,
+    waker: Waker,
+    behind: mpsc::UnboundedReceiver<u64>,
+    failures: watch::Receiver<u64>,
+}
+
+/// The next events of a watch.
+pub(crate) enum Batch {
+    Events {
+        events: Vec<Event>,
+        /// The key space's revision.
+        revision: i64,
+        /// Whether the last revision goes on in the next batch, which the caller must then read at once.
+        is_cut: bool,
+    },
+    /// They are gone, because the history before this revision is compacted.
+    Compacted(i64),
+}
+
+impl<'a> Subscription<'a> {
+    pub(crate) fn new(session: &'a Session) -> Self {
+        let (waker, behind) = mpsc::unbounded_channel();
+        let failures = session.server.feed().failures.subscribe();
+        Self {
+            session,
+            ids: BTreeSet::new(),
+            waker,
+            behind,
+            failures,
+        }
+    }
+
+    /// Checks that the client may watch these keys, and returns the state of the key space by a linearizable read.
+    pub(crate) async fn prepare(&self, key: &Bytes, range_end: &Bytes) -> Result<State, Status> {
+        if self.session.server.feed().len() >= WATCHES_MAX {
+            return Err(Status::resource_exhausted("etcdserver: too many requests"));
+        }
+        let query = EventsQuery {
+            key: key.clone(),
+            range_end: range_end.clone(),
+            revision: i64::MAX,
+            ..EventsQuery::default()
+        };
+        let page: EventsPage = self.session.read(Read::Events(query), ReadFrom::Follower).await?;
+        Ok(page.state.unwrap_or_default())
+    }
+
+    /// Adds a watch, and returns its id. `revision` is what a read of its keys has just shown.
+    pub(crate) fn add(&mut self, query: EventsQuery, revision: i64) -> u64 {
+        let (id, must_poll) = self
+            .session
+            .server
+            .feed()
+            .add(query, revision, self.waker.clone());
+        if must_poll {
+            tokio::spawn(poll(self.session.as_node()));
+        }
+        self.ids.insert(id);
+        id
+    }
+
+    pub(crate) fn remove(&mut self, id: u64) {
+        self.ids.remove(&id);
+        self.session.server.feed().remove(id);
+    }
+
+    /// Waits for a watch that may have events, which must then be [read](Self::read). Fails if the call is to end. This is
+    /// cancel-safe.
+    pub(crate) async fn ready(&mut self) -> Result<u64, Status> {
+        loop {
+            tokio::select! {
+                biased;
+                Some(id) = self.behind.recv() => if self.ids.contains(&id) { return Ok(id) },
+                status = self.session.stopping() => return Err(status),
+                _ = self.failures.changed(), if self.session.needs_leader => return Err(errors::no_leader()),
+            }
+        }
+    }
+
+    pub(crate) async fn read(&self, id: u64) -> Result<Batch, Status> {
+        let backlog = self.session.server.feed().backlog(id);
+        let query = match backlog.expect("the feed polls while it has a watch") {
+            Backlog::Recent(events, revision) => {
+                return Ok(Batch::Events {
+                    events,
+                    revision,
+                    is_cut: false,
+                });
+            }
+            Backlog::Stored(query) => query,
+        };
+        let page: EventsPage = self.session.read(Read::Events(query), ReadFrom::Follower).await?;
+        let state = page.state.unwrap_or_default();
+        if page.next_revision == 0 {
+            return Ok(Batch::Compacted(state.compacted));
+        }
+        self.session
+            .server
+            .feed()
+            .advance(id, (page.next_revision, page.next_position));
+        Ok(Batch::Events {
+            events: page.events,
+            revision: state.revision,
+            is_cut: page.next_position > 0,
+        })
+    }
+
+    /// The revision up to which all watches have had their events, if none has had a later one.
+    pub(crate) fn caught_up_to(&self) -> Option<i64> {
+        let feed = self.session.server.feed();
+        self.ids
+            .iter()
+            .try_fold(None, |_, id| feed.caught_up_to(*id).map(Some))?
+    }
+}
+
+impl Drop for Subscription<'_> {
+    fn drop(&mut self) {
+        let mut feed = self.session.server.feed();
+        self.ids.iter().for_each(|id| feed.remove(*id));
+    }
+}
+
+/// Polls the leader, which holds the read until there is a write. A follower would learn of a commit only with the next
+/// heartbeat, and one that is cut off would stay silent.
+async fn poll(session: Session) {
+    let next_poll = || session.server.feed().next_poll();
+    while let Some(query) = next_poll() {
+        match session.read(Read::Events(query), ReadFrom::Leader).await {
+            Ok(page) => session.server.feed().polled(page),
+            Err(_) => {
+                session.server.feed().poll_failed();
+                sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Compaction forgets the history before a revision.
+//!
+//! The request only stores that revision. Later, the *sweep* removes the rows in small log entries. It goes through the
+//! old events, each of which names the version that it has replaced, so its work is proportional to the garbage. The events
+//! of the compacted revision itself stay, because a watch may start there.
+
+use quorate_model_common::Txn;
+
+use crate::error::{Error, Stop};
+use crate::messages::inner::State;
+use crate::rows::{EventId, Rows};
+
+/// A step of the sweep removes this many events, and a quarter more than were added since the step before. So it
+/// outruns the writers, and takes a fixed share of their work.
+const STEP_MIN: u64 = 128;
+const STEP_MAX: u64 = 8_192;
+
+impl State {
+    pub(crate) fn sweep_cursor(&self) -> EventId {
+        EventId {
+            revision: self.swept_revision,
+            position: self.swept_position,
+        }
+    }
+
+    /// Whether the sweep has work.
+    #[must_use]
+    pub fn has_garbage(&self) -> bool {
+        self.swept_revision < self.compacted
+    }
+}
+
+pub(crate) fn compact(state: &mut State, revision: i64) -> Result<State, Stop> {
+    if revision <= state.compacted {
+        return Err(Error::Compacted.into());
+    } else if revision > state.revision {
+        return Err(Error::FutureRevision.into());
+    }
+    if !state.has_garbage() {
+        state.new_events = 0;
+    }
+    state.compacted = revision;
+    Ok(state.clone())
+}
+
+pub(crate) fn sweep(txn: &mut Txn<'_>, rows: &Rows, state: &mut State) -> Result<State, Stop> {
+    let new_events = state.new_events;
+    let step = (STEP_MIN + new_events + new_events / 4).min(STEP_MAX);
+    let end = EventId::first_of(state.compacted.max(0));
+    let old = rows
+        .events(txn, state.sweep_cursor(), end)
+        .take(step as usize + 1);
+    let mut old = old.collect::<Result<Vec<_>, _>>()?;
+    let next = old
+        .split_off(old.len().min(step as usize))
+        .first()
+        .map_or(end, |(id, _)| *id);
+    for (id, change) in old {
+        let key = &change.key;
+        rows.delete_event(txn, id);
+        if let Some((replaced, value_bytes)) = change.replaced {
+            rows.delete_version(txn, key, replaced);
+            state.bytes -= key.len() as u64 + u64::from(value_bytes);
+        }
+        // All older versions are gone now, so the tombstone has nothing left to hide.
+        if change.is_delete {
+            rows.delete_version(txn, key, id);
+            state.bytes -= key.len() as u64;
+            if rows.head(txn, key)?.is_some_and(|head| head.id == id) {
+                rows.delete_head(txn, key);
+            }
+        }
+    }
+    (state.swept_revision, state.swept_position) = (next.revision, next.position);
+    state.new_events = new_events.saturating_sub(step);
+    Ok(State {
+        new_events,
+        ..state.clone()
+    })
+}

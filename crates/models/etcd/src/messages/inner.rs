@@ -1,0 +1,175 @@
+// Generated from inner.proto by scripts/grpc-messages.
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct State {
+    #[prost(int64, tag = "1")]
+    pub revision: i64,
+    #[prost(int64, tag = "2")]
+    pub compacted: i64,
+    #[prost(int64, tag = "3")]
+    pub swept_revision: i64,
+    #[prost(uint32, tag = "4")]
+    pub swept_position: u32,
+    #[prost(uint64, tag = "5")]
+    pub new_events: u64,
+    #[prost(uint64, tag = "6")]
+    pub bytes: u64,
+    #[prost(bool, tag = "7")]
+    pub is_restoring: bool,
+    #[prost(uint64, tag = "8")]
+    pub restore: u64,
+    #[prost(bytes = "bytes", tag = "9")]
+    pub clear_from: bytes::Bytes,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct RangeQuery {
+    #[prost(message, tag = "1")]
+    pub request: Option<super::etcd::RangeRequest>,
+    #[prost(bool, tag = "2")]
+    pub skips_count: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct RangePage {
+    #[prost(message, tag = "1")]
+    pub response: Option<super::etcd::RangeResponse>,
+    #[prost(bool, tag = "2")]
+    pub is_cut: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct EventsQuery {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub range_end: bytes::Bytes,
+    #[prost(int64, tag = "3")]
+    pub revision: i64,
+    #[prost(uint32, tag = "4")]
+    pub position: u32,
+    #[prost(bool, tag = "5")]
+    pub prev_kv: bool,
+    #[prost(bool, tag = "6")]
+    pub follows: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct EventsPage {
+    #[prost(message, repeated, tag = "1")]
+    pub events: Vec<super::etcd::Event>,
+    #[prost(int64, tag = "2")]
+    pub next_revision: i64,
+    #[prost(uint32, tag = "3")]
+    pub next_position: u32,
+    #[prost(message, tag = "4")]
+    pub state: Option<State>,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct LeaderTime {
+    #[prost(uint64, tag = "1")]
+    pub start_us: u64,
+    #[prost(uint64, tag = "2")]
+    pub now_us: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Lease {
+    #[prost(int64, tag = "1")]
+    pub id: i64,
+    #[prost(int64, tag = "2")]
+    pub ttl: i64,
+    #[prost(uint64, tag = "3")]
+    pub used_ms: u64,
+    #[prost(message, tag = "4")]
+    pub at: Option<LeaderTime>,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Renewed {
+    #[prost(int64, tag = "1")]
+    pub id: i64,
+    #[prost(uint64, tag = "2")]
+    pub at_us: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct LeaseCall {
+    #[prost(int64, tag = "1")]
+    pub id: i64,
+    #[prost(int64, tag = "2")]
+    pub ttl: i64,
+    #[prost(bool, tag = "3")]
+    pub lists_keys: bool,
+    #[prost(message, tag = "4")]
+    pub now: Option<LeaderTime>,
+    #[prost(uint64, tag = "5")]
+    pub renewed_us: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct LeaseStatus {
+    #[prost(int64, tag = "1")]
+    pub revision: i64,
+    #[prost(int64, tag = "2")]
+    pub ttl: i64,
+    #[prost(int64, tag = "3")]
+    pub left_ms: i64,
+    #[prost(bool, tag = "4")]
+    pub has_checkpoint: bool,
+    #[prost(bytes = "bytes", repeated, tag = "5")]
+    pub keys: Vec<bytes::Bytes>,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Revoke {
+    #[prost(int64, tag = "1")]
+    pub id: i64,
+    #[prost(bool, tag = "2")]
+    pub is_limited: bool,
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub keys: Vec<bytes::Bytes>,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Expire {
+    #[prost(message, tag = "1")]
+    pub now: Option<LeaderTime>,
+    #[prost(message, repeated, tag = "2")]
+    pub leases: Vec<Renewed>,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct LeasesQuery {
+    #[prost(uint64, tag = "1")]
+    pub from_id: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct LeasesPage {
+    #[prost(message, repeated, tag = "1")]
+    pub leases: Vec<Lease>,
+    #[prost(bool, tag = "2")]
+    pub has_more: bool,
+    #[prost(message, tag = "3")]
+    pub state: Option<State>,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct BackupPage {
+    #[prost(int64, tag = "1")]
+    pub revision: i64,
+    #[prost(message, repeated, tag = "2")]
+    pub leases: Vec<Lease>,
+    #[prost(message, repeated, tag = "3")]
+    pub kvs: Vec<super::etcd::KeyValue>,
+    #[prost(bool, tag = "4")]
+    pub is_first: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct RestoreStep {
+    #[prost(uint64, tag = "1")]
+    pub restore: u64,
+}

@@ -1,0 +1,72 @@
+//! Writes the changes of one revision.
+
+use bytes::Bytes;
+use quorate_model_common::Txn;
+
+use crate::messages::inner::State;
+use crate::rows::{Change, EventId, Record, Rows};
+
+/// The changes that share a revision. The key space's revision rises with the first of them.
+pub(crate) struct Writer<'a, 'b> {
+    pub(crate) txn: &'a mut Txn<'b>,
+    pub(crate) rows: &'a Rows,
+    pub(crate) state: &'a mut State,
+    next: EventId,
+}
+
+impl<'a, 'b> Writer<'a, 'b> {
+    pub(crate) fn new(txn: &'a mut Txn<'b>, rows: &'a Rows, state: &'a mut State) -> Self {
+        let next = EventId::first_of(state.revision + 1);
+        Self {
+            txn,
+            rows,
+            state,
+            next,
+        }
+    }
+
+    /// Sets a key. `old` is its version so far, if it exists.
+    pub(crate) fn put(&mut self, key: &Bytes, old: Option<Record>, value: &[u8], lease: i64) {
+        let record = Record {
+            id: self.next,
+            create_revision: old.map_or(self.next.revision, |old| old.create_revision),
+            version: old.map_or(1, |old| old.version + 1),
+            lease,
+            value_bytes: value.len() as u32,
+        };
+        self.change(key, old, record, value);
+    }
+
+    /// Deletes a key that exists.
+    pub(crate) fn delete(&mut self, key: &Bytes, old: Record) {
+        self.change(
+            key,
+            Some(old),
+            Record {
+                id: self.next,
+                ..Record::default()
+            },
+            &[],
+        );
+    }
+
+    fn change(&mut self, key: &Bytes, old: Option<Record>, new: Record, value: &[u8]) {
+        assert!(
+            old.is_none_or(|old| old.is_live() && old.id < new.id),
+            "{new:?} replaces {old:?}"
+        );
+        let change = Change {
+            key: key.clone(),
+            is_delete: !new.is_live(),
+            replaced: old.map(|old| (old.id, old.value_bytes)),
+        };
+        self.rows.put_version(self.txn, key, &new, value);
+        self.rows.put_event(self.txn, new.id, &change);
+        self.rows
+            .reattach(self.txn, key, old.map_or(0, |old| old.lease), new.lease);
+        self.next.position += 1;
+        self.state.revision = new.id.revision;
+        self.state.new_events += 1;
+        self.state.bytes += (key.len() + value.len()) as u64;
+    }
+}

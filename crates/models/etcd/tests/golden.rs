@@ -1,0 +1,306 @@
+//! The model on a map of rows: its stored bytes, what the sweep and a restore leave, and calls with arbitrary bytes.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_model_common::Txn;
+use quorate_model_etcd::messages::etcd::{
+    CompactionRequest, DeleteRangeRequest, Empty, PutRequest, RangeRequest, SortTarget, TxnRequest,
+    TxnResponse,
+};
+use quorate_model_etcd::messages::inner::{
+    BackupPage, LeaderTime, LeaseCall, LeaseStatus, RangePage, RangeQuery, RestoreStep, Revoke, State,
+};
+use quorate_model_etcd::{Error, Read, Rows, Write, apply, backup_page, decode_answer, name_of_row, read};
+use quorate_proto::Answer;
+use quorate_random::Rng;
+use quorate_storage::engine::{EngineError, Pairs, View};
+
+const PREFIX: &[u8] = &[b'.'; quorate_model_common::layout::HEADER_BYTES];
+const STAMP_MS: u64 = 1_800_000_000_000;
+
+#[derive(Default, Clone, PartialEq, Debug)]
+struct Map(BTreeMap<Vec<u8>, Bytes>);
+
+impl View for Map {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        assert!(
+            key.len() <= usize::from(u16::MAX),
+            "the engine takes no longer key"
+        );
+        Ok(self.0.get(key).cloned())
+    }
+
+    fn scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
+        assert!(
+            start.len().max(end.len()) <= usize::from(u16::MAX),
+            "the engine takes no longer key"
+        );
+        Box::new(
+            (self.0.range(start.to_vec()..end.to_vec()))
+                .map(|(key, value)| Ok((key.clone().into(), value.clone()))),
+        )
+    }
+
+    fn scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
+        Box::new(Vec::from_iter(self.scan(start, end)).into_iter().rev())
+    }
+}
+
+fn rows() -> Rows {
+    Rows::new(PREFIX.to_vec(), b"")
+}
+
+impl Map {
+    fn apply(&mut self, write: &Write) -> Answer {
+        let mut txn = Txn::new(self);
+        let answer = apply(&mut txn, &rows(), STAMP_MS, write).expect("the rows are sound");
+        for (key, value) in txn.into_batch().changes {
+            match value {
+                Some(value) => self.0.insert(key.into(), value),
+                None => self.0.remove(&key[..]),
+            };
+        }
+        answer
+    }
+
+    fn write<M: Message + Default>(&mut self, write: Write) -> M {
+        decode_answer(self.apply(&write)).expect("the write is accepted")
+    }
+
+    fn read<M: Message + Default>(&self, call: Read) -> Result<M, Error> {
+        decode_answer(read(self, &rows(), &call).expect("the rows are sound").0)
+    }
+
+    fn range(&self, request: RangeRequest) -> Result<RangePage, Error> {
+        self.read(Read::Range(RangeQuery {
+            request: Some(request),
+            skips_count: false,
+        }))
+    }
+
+    fn state(&self) -> State {
+        self.read(Read::State(Empty {}))
+            .expect("the state can always be read")
+    }
+
+    fn backup(&self) -> Vec<BackupPage> {
+        let mut cursor = Some(Bytes::new());
+        let page = || {
+            let (page, next) = backup_page(self, &rows(), &cursor.take()?).expect("the rows are sound");
+            cursor = next;
+            BackupPage::decode(page).ok()
+        };
+        std::iter::from_fn(page).collect()
+    }
+}
+
+fn put(key: impl Into<Bytes>, value: impl Into<Bytes>, lease: i64) -> Write {
+    Write::Txn(TxnRequest::of(PutRequest {
+        key: key.into(),
+        value: value.into(),
+        lease,
+        ..PutRequest::default()
+    }))
+}
+
+fn delete(key: impl Into<Bytes>, range_end: impl Into<Bytes>, prev_kv: bool) -> Write {
+    Write::Txn(TxnRequest::of(DeleteRangeRequest {
+        key: key.into(),
+        range_end: range_end.into(),
+        prev_kv,
+    }))
+}
+
+fn grant(id: i64) -> Write {
+    let now = Some(LeaderTime {
+        start_us: 1,
+        now_us: 2,
+    });
+    Write::Grant(LeaseCall {
+        id,
+        ttl: 9,
+        now,
+        ..LeaseCall::default()
+    })
+}
+
+fn all_at(revision: i64) -> RangeRequest {
+    RangeRequest {
+        key: "\0".into(),
+        range_end: "\0".into(),
+        revision,
+        ..RangeRequest::default()
+    }
+}
+
+fn random_write(rng: &mut Rng) -> Write {
+    let key = |rng: &mut Rng| Vec::from_iter((0..rng.range(1, 3)).map(|_| *rng.pick(&[0, 1, 255])));
+    let id = *rng.pick(&[1, 2, -1]);
+    match rng.below(10) {
+        0 => grant(id),
+        1 => Write::Revoke(Revoke {
+            id,
+            ..Revoke::default()
+        }),
+        2 => delete(key(rng), key(rng), false),
+        3 => delete(key(rng), "", true),
+        nth => put(key(rng), key(rng), if nth < 6 { id } else { 0 }),
+    }
+}
+
+/// Replicas of all releases must store these bytes.
+#[test]
+fn calls_rows_and_answers_keep_their_bytes() {
+    let (mut map, mut text) = (Map::default(), String::new());
+    for write in [
+        grant(7),
+        put("a\0", "v", 7),
+        put("b", "w", 0),
+        delete("b", "", true),
+    ] {
+        let ((kind, data), Answer::Bulk(answer)) = (write.encode(), map.apply(&write)) else {
+            panic!("an answer is bytes")
+        };
+        text += &format!("{kind} {data:x} -> {answer:x}\n");
+    }
+    for (key, value) in &map.0 {
+        assert_eq!(name_of_row(key), Some(Vec::new()));
+        text += &format!("{:x} = {value:x}\n", Bytes::copy_from_slice(&key[PREFIX.len()..]));
+    }
+    assert_eq!(text.replace(" \n", "\n"), include_str!("golden.txt"));
+}
+
+#[test]
+fn the_sweep_changes_no_read_and_leaves_only_what_a_restore_would_write() {
+    for seed in 0..60 {
+        let (mut rng, mut map) = (Rng::new(seed), Map::default());
+        for _ in 0..rng.range(1, 600) {
+            map.apply(&random_write(&mut rng));
+        }
+        map.write::<TxnResponse>(put("last", "", 0));
+        let newest = map.state().revision;
+        for revision in [rng.range(1, newest as u64 - 1) as i64, newest] {
+            let reads = |map: &Map| Vec::from_iter((revision..=newest).map(|at| map.range(all_at(at))));
+            let before = reads(&map);
+            map.write::<State>(Write::Compact(CompactionRequest {
+                revision,
+                physical: false,
+            }));
+            while map.state().has_garbage() {
+                map.write::<State>(Write::Sweep(Empty {}));
+                assert_eq!(reads(&map), before, "seed {seed}");
+            }
+        }
+        let mut restored = Map::default();
+        restore(&mut restored, 1, &map.backup());
+        // Besides the state, only the event of the compacted revision, and the leases' times, may differ.
+        assert_eq!(map.0.len(), restored.0.len() + 1, "seed {seed}");
+        assert_eq!(map.state().bytes, restored.state().bytes, "seed {seed}");
+    }
+}
+
+fn restore(map: &mut Map, restore: u64, pages: &[BackupPage]) {
+    while !map
+        .write::<State>(Write::Clear(RestoreStep { restore }))
+        .clear_from
+        .is_empty()
+    {}
+    for page in pages {
+        assert_eq!(map.range(all_at(0)), Err(Error::Restoring));
+        map.write::<Empty>(Write::Load(page.clone()));
+    }
+    map.write::<State>(Write::Open(RestoreStep { restore }));
+}
+
+#[test]
+fn a_restore_replaces_everything_and_repeats_no_revision() {
+    let mut map = Map::default();
+    map.write::<LeaseStatus>(grant(1));
+    (0..3_000).for_each(|nth| _ = map.apply(&put(format!("{nth}"), vec![7; 200], nth % 2)));
+    let (pages, pairs) = (map.backup(), map.range(all_at(0)).unwrap().response.unwrap().kvs);
+    assert!(pages.len() > 3, "{} pages", pages.len());
+    for number in [1, 2] {
+        map.apply(&put("lost", "", 0));
+        let lost = map.state().revision;
+        restore(&mut map, number, &pages);
+        // Steps that arrive late do nothing.
+        (0..=number).for_each(|restore| _ = map.apply(&Write::Clear(RestoreStep { restore })));
+        assert_eq!(map.range(all_at(0)).unwrap().response.unwrap().kvs, pairs);
+        assert_eq!(map.range(all_at(lost)), Err(Error::Compacted));
+        assert!(map.state().revision >= STAMP_MS as i64 * 1000);
+    }
+    map.write::<State>(Write::Revoke(Revoke {
+        id: 1,
+        ..Revoke::default()
+    }));
+    assert_eq!(map.range(all_at(0)).unwrap().response.unwrap().count, 1_500);
+}
+
+#[test]
+fn what_is_too_large_is_refused_and_changes_nothing() {
+    let mut map = Map::default();
+    (0..40).for_each(|nth| _ = map.apply(&put(format!("{nth}"), vec![0; 1 << 20], 0)));
+    let (before, long) = (map.clone(), Bytes::from(vec![0; 100_000]));
+    let Write::Txn(mut both) = put("new", "", 0) else {
+        unreachable!()
+    };
+    both.success.push(all_at(0).into());
+    for (write, error) in [
+        (Write::Txn(both), Error::ResponseTooLarge),
+        (delete("\0", "\0", true), Error::ResponseTooLarge),
+        (put(long.clone(), "", 0), Error::KeyTooLong),
+    ] {
+        assert_eq!(decode_answer::<Empty>(map.apply(&write)), Err(error));
+        assert!(map == before);
+    }
+    assert!(map.range(all_at(0)).unwrap().is_cut);
+    assert_eq!(
+        map.range(RangeRequest {
+            sort_target: SortTarget::MOD,
+            ..all_at(0)
+        }),
+        Err(Error::ResponseTooLarge)
+    );
+    let from_long = map.range(RangeRequest {
+        key: long,
+        count_only: true,
+        ..all_at(2)
+    });
+    assert_eq!(from_long.unwrap().response.unwrap().count, 1);
+}
+
+/// Any peer can send any bytes.
+#[test]
+fn no_call_panics_or_damages_the_rows() {
+    let (mut rng, mut map) = (Rng::new(1), Map::default());
+    let reads = [Read::Range(RangeQuery {
+        request: Some(all_at(3)),
+        skips_count: true,
+    })
+    .encode()];
+    for _ in 0..30_000 {
+        let (kind, data) = if rng.one_in(3) {
+            rng.pick(&reads).clone()
+        } else {
+            random_write(&mut rng).encode()
+        };
+        let (kind, mut data) = (
+            if rng.one_in(2) { kind } else { rng.below(40) as u8 },
+            data.to_vec(),
+        );
+        for _ in 0..rng.below(3) {
+            let at = rng.below(data.len() as u64) as usize;
+            data[at] = rng.below(256) as u8;
+        }
+        if let Some(call) = Read::decode_parts(kind, data.clone().into()) {
+            read(&map, &rows(), &call).expect("the rows are sound");
+        } else if let Some(write) = Write::decode_parts(kind, data.into()) {
+            map.apply(&write);
+        }
+        if map.state().is_restoring || map.0.len() > 500 {
+            map = Map::default();
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! The node as the front end for etcd's clients sees it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_acl::Table;
+use quorate_api::etcd::Call;
+use quorate_api::{Outcome, Request};
+use quorate_etcd::{Facts, Login, Node, Options};
+use quorate_grpc::{Ending, Pending};
+use quorate_proto::{Feature, KeySpace};
+
+use super::Server;
+use crate::calls::{Caller, Proof};
+use crate::config::ServerConfig;
+
+pub(super) fn front_end(config: &ServerConfig, server: &Arc<Server>) -> Arc<quorate_etcd::Server> {
+    let (cluster_id, member_id) = server.map.borrow().ids();
+    let options = Options {
+        cluster_id,
+        member_id: member_id.0,
+        request_bytes_max: config.etcd_request_bytes_max,
+        txn_ops_max: config.etcd_txn_ops_max,
+        progress_interval: Duration::from_millis(config.etcd_progress_ms.into()),
+    };
+    let metrics = &server.shared.grpc;
+    let front_end = quorate_etcd::Server::new(
+        Box::new(ThisNode(Arc::clone(server))),
+        options,
+        Arc::clone(&metrics.memory),
+    );
+    metrics.etcd.get_or_init(|| Arc::downgrade(&front_end));
+    front_end
+}
+
+struct ThisNode(Arc<Server>);
+
+impl Node for ThisNode {
+    fn call(&self, caller: &quorate_etcd::Caller, call: Call) -> Pending<'_, Outcome> {
+        let login = match &caller.login {
+            Login::None => None,
+            Login::Certificate(name) => Some(Proof::Certificate(Arc::clone(name))),
+            Login::Password(name, password) => Some(Proof::Password((name.clone(), *password))),
+            Login::ThisNode => Some(Proof::ThisNode),
+        };
+        let caller = Caller {
+            address: caller.address,
+            login,
+        };
+        Box::pin(self.0.dispatcher.call(caller, Request::Etcd(call)))
+    }
+
+    fn users(&self) -> Arc<Table> {
+        self.0.shared.users().clone().unwrap_or_default()
+    }
+
+    fn facts(&self) -> Facts {
+        let (region, status) = (
+            self.0.map.borrow().first_region(KeySpace::Etcd).cloned(),
+            self.0.shared.status(),
+        );
+        let (region, status) = (region.as_ref(), status.as_deref());
+        let replica = status
+            .zip(region)
+            .and_then(|(status, region)| status.shards.iter().find(|row| row.shard == region.shard.0));
+        let [term, commit, applied] = replica.map_or([0; 3], |row| [row.term, row.commit, row.applied]);
+        Facts {
+            is_supported: status.is_some_and(|status| status.cluster_version >= Feature::Etcd.since()),
+            is_serving: self.0.shared.serving().is_ok(),
+            is_disk_full: status.is_some_and(|status| status.disk_full),
+            leader: region.and_then(|region| region.leader).map_or(0, |store| store.0),
+            term,
+            commit,
+            applied,
+        }
+    }
+
+    fn members(&self) -> Vec<(u64, String)> {
+        let map = self.0.map.borrow();
+        map.addresses(KeySpace::Etcd)
+            .map(|(store, address)| (store.0, address.to_owned()))
+            .collect()
+    }
+
+    fn count(&self, method: &'static str, ending: Ending, took: Duration) {
+        let mut durations = self.0.shared.grpc.durations();
+        durations
+            .entry((method, ending))
+            .or_default()
+            .record(took.as_micros() as u64, 1);
+    }
+
+    fn closing(&self) -> Pending<'_, ()> {
+        Box::pin(self.0.closing())
+    }
+}
