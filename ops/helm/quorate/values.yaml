@@ -49,6 +49,10 @@ grpc:
   # Serves TiKV's raw clients at port 7051, and its transactional ones at 7151.
   enabled: false
 
+etcd:
+  # Serves etcd's clients at port 2379.
+  enabled: false
+
 archive:
   enabled: false
   # A secret with DESTINATION and the AWS_ variables. If empty, the release's name and `-archive`.

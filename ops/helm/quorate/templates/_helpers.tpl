@@ -24,6 +24,9 @@ web: 7201
 grpc-raw: 7051
 grpc-txn: 7151
 {{- end }}
+{{- if .Values.etcd.enabled }}
+etcd: 2379
+{{- end }}
 {{- end -}}
 
 {{/* The variables with which `quorate` commands log in. */}}

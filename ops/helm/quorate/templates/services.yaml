@@ -14,6 +14,9 @@ spec:
     - {name: grpc-raw, port: 7051, targetPort: grpc-raw}
     - {name: grpc-txn, port: 7151, targetPort: grpc-txn}
     {{- end }}
+    {{- if .Values.etcd.enabled }}
+    - {name: etcd, port: 2379, targetPort: etcd}
+    {{- end }}
 ---
 # A name for each node.
 apiVersion: v1

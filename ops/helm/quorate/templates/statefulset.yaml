@@ -103,6 +103,9 @@ spec:
             - {name: QUORATE_GRPC_RAW, value: "0.0.0.0:7051"}
             - {name: QUORATE_GRPC_TXN, value: "0.0.0.0:7151"}
             {{- end }}
+            {{- if .Values.etcd.enabled }}
+            - {name: QUORATE_ETCD_LISTEN, value: "0.0.0.0:2379"}
+            {{- end }}
             {{- if .Values.tls.enabled }}
             - {name: QUORATE_TLS_CA, value: /keys/ca.crt}
             - {name: QUORATE_TLS_CERT, value: /keys/node.crt}
