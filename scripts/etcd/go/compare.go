@@ -27,7 +27,7 @@ const (
 	stepsPerProgram = 200
 	// Quorate's own limits, which are lower than etcd's.
 	keyBytesMax = 8 << 10
-	nestingMax  = 49
+	nestingMax  = 48
 )
 
 var everything = &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}
@@ -289,7 +289,7 @@ func (c *comparer) ownLimits() {
 		want(regexp.MustCompile(pattern).MatchString(got.text), "%s beyond a limit has got %.300s, not %s", m.name, got.text, pattern)
 	}
 	refused(kvPut, &pb.PutRequest{Key: make([]byte, keyBytesMax+1)}, `^InvalidArgument: quorate: a key may have at most 8 KiB$`)
-	refused(kvTxn, nestedTxn(nestingMax+1), `^InvalidArgument: `)
+	refused(kvTxn, nestedTxn(nestingMax+1), `^InvalidArgument: etcdserver: too many operations in txn request$`)
 }
 
 func (c *comparer) gateway() {
