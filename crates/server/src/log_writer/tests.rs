@@ -141,6 +141,8 @@ fn auto_placement_moves_to_the_thread_and_back_without_one_write_overtaking_anot
     assert_eq!(writer.submit(&mut vec![batch(3)]).unwrap(), None);
     drop(busy);
     wait_for(&mut writer, &wakes, LogToken(3)).unwrap();
+    // The thread reports a write before it lets go of the log.
+    drop(shared.lock());
 
     writer.shared.average_us.store(0, Ordering::Relaxed);
     assert_eq!(writer.submit(&mut vec![batch(4)]).unwrap(), Some(LogToken(4)));
