@@ -48,3 +48,29 @@ impl Table {
         Some((name, Digest(xor(sealed, pad))))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_opens_until_its_end_and_only_unchanged() {
+        let table = Table::default();
+        let token = table.get(b"default").unwrap().token(Digest::of(b"secret"), 10);
+        assert_eq!(
+            table.open_token(&token, 9),
+            Some((b"default".to_vec(), Digest([0; 32])))
+        );
+        assert_eq!(table.open_token(&token, 10), None);
+        for wrong in [
+            &token.replace(".10.", ".11.")[..],
+            &token[1..],
+            &token[..token.len() - 1],
+            "",
+            "é.1..",
+            "...",
+        ] {
+            assert_eq!(table.open_token(wrong, 0), None, "{wrong}");
+        }
+    }
+}

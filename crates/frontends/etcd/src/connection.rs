@@ -66,7 +66,7 @@ impl Service for Session {
                 outbox.reply(reply).await?;
             }
             Handler::Stream(handler) => {
-                let requests = Requests::Grpc(Inbox::new(request, session.is_closing.clone()));
+                let requests = Requests::Grpc(Box::new(Inbox::new(request, session.is_closing.clone())));
                 handler(&session, requests, Responses::Grpc(outbox)).await?;
                 if *session.is_closing.borrow() {
                     return Err(errors::stopping());

@@ -11,7 +11,7 @@ use tonic::Status;
 use crate::session::Session;
 
 pub(crate) enum Requests {
-    Grpc(Inbox),
+    Grpc(Box<Inbox>),
     /// HTTP/1.1 sends all requests before the first response.
     Json(VecDeque<Bytes>),
 }

@@ -249,3 +249,151 @@ impl Feed {
         self.revision.send_replace(page.next_revision - 1);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_model_etcd::messages::etcd::KeyValue;
+    use quorate_model_etcd::messages::inner::State;
+    use quorate_random::Rng;
+
+    use super::*;
+
+    /// A shard's history, which answers with pages of any length.
+    struct Shard {
+        events: Vec<((i64, u32), Event)>,
+        revision: i64,
+        /// A poll from before this revision is told that it is compacted. Watches are not, so they must get everything.
+        swept: i64,
+    }
+
+    impl Shard {
+        fn write(&mut self, rng: &mut Rng, long: &Bytes) {
+            self.revision += 1;
+            for position in 0..rng.range(1, 4) as u32 {
+                let value = if rng.one_in(6) { long.clone() } else { Bytes::new() };
+                let (key, version) = (vec![rng.range(1, 5) as u8].into(), position.into());
+                let kv = Some(KeyValue {
+                    key,
+                    value,
+                    version,
+                    mod_revision: self.revision,
+                    ..KeyValue::default()
+                });
+                self.events.push((
+                    (self.revision, position),
+                    Event {
+                        kv,
+                        ..Event::default()
+                    },
+                ));
+            }
+        }
+
+        fn page(&self, query: &EventsQuery, most: usize) -> EventsPage {
+            let (start, keys) = (
+                (query.revision, query.position),
+                Keys::of(&query.key, &query.range_end),
+            );
+            let state = Some(State {
+                revision: self.revision,
+                ..State::default()
+            });
+            if query.follows && query.revision < self.swept {
+                return EventsPage {
+                    state,
+                    ..EventsPage::default()
+                };
+            }
+            let mut rest = self.events.iter().filter(|(id, _)| *id >= start);
+            let events = rest.by_ref().take(most).map(|(_, event)| event.clone());
+            let events = events.filter(|event| keys.contains(key_of(event))).collect();
+            let (next_revision, next_position) = rest
+                .next()
+                .map_or((self.revision + 1, 0).max(start), |(id, _)| *id);
+            EventsPage {
+                events,
+                next_revision,
+                next_position,
+                state,
+            }
+        }
+    }
+
+    fn ids(events: &[Event]) -> Vec<(i64, i64)> {
+        let pairs = events.iter().filter_map(|event| event.kv.as_ref());
+        pairs.map(|pair| (pair.mod_revision, pair.version)).collect()
+    }
+
+    #[test]
+    fn each_watch_gets_its_events_once_and_in_order_however_reads_interleave() {
+        let long = Bytes::from(vec![0; RECENT_BYTES_MAX / 3]);
+        for seed in 0..300 {
+            let (mut rng, mut feed, (waker, mut behind)) =
+                (Rng::new(seed), Feed::default(), mpsc::unbounded_channel());
+            let mut shard = Shard {
+                events: Vec::new(),
+                revision: 1,
+                swept: 0,
+            };
+            let (mut watches, mut cut) = (HashMap::<u64, (EventsQuery, Vec<Event>)>::new(), None);
+            for step in 0.. {
+                let is_ending = step >= 300;
+                match rng.below(20) {
+                    0..4 if !is_ending => shard.write(&mut rng, &long),
+                    4 if !is_ending && rng.one_in(4) => shard.swept = shard.revision,
+                    5 if !is_ending => {
+                        let (key, end) = (rng.range(1, 5) as u8, rng.range(0, 5) as u8);
+                        let range_end = if rng.one_in(2) { vec![end] } else { Vec::new() }.into();
+                        let revision = rng.range(1, shard.revision as u64 + 3) as i64;
+                        let query = EventsQuery {
+                            key: vec![key].into(),
+                            range_end,
+                            revision,
+                            ..EventsQuery::default()
+                        };
+                        // The read that has shown the revision may be a moment old.
+                        let (id, _) = feed.add(
+                            query.clone(),
+                            (shard.revision - rng.below(3) as i64).max(1),
+                            waker.clone(),
+                        );
+                        watches.insert(id, (query, Vec::new()));
+                    }
+                    6..11 => {
+                        if let Some(query) = feed.next_poll() {
+                            feed.polled(shard.page(&query, rng.range(1, 6) as usize));
+                        }
+                    }
+                    _ => {
+                        if let Some(id) = cut.take().or_else(|| behind.try_recv().ok()) {
+                            let events = match feed.backlog(id).unwrap() {
+                                Backlog::Recent(events, _) => events,
+                                Backlog::Stored(query) => {
+                                    let page = shard.page(&query, rng.range(1, 6) as usize);
+                                    feed.advance(id, (page.next_revision, page.next_position));
+                                    cut = (page.next_position > 0).then_some(id);
+                                    page.events
+                                }
+                            };
+                            watches.get_mut(&id).unwrap().1.extend(events);
+                        }
+                    }
+                }
+                let is_done = is_ending
+                    && cut.is_none()
+                    && behind.is_empty()
+                    && *feed.revision.borrow() == shard.revision;
+                for (id, (query, got)) in &watches {
+                    if let Some(revision) = feed.caught_up_to(*id).or(is_done.then_some(shard.revision)) {
+                        let mut due = shard.page(query, usize::MAX).events;
+                        due.retain(|event| revision_of(event) <= revision);
+                        assert_eq!(ids(got), ids(&due), "seed {seed}, watch {id}");
+                    }
+                }
+                if is_done || is_ending && watches.is_empty() {
+                    break;
+                }
+            }
+        }
+    }
+}

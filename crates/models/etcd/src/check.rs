@@ -9,6 +9,9 @@ use crate::keys::Keys;
 use crate::messages::etcd::{PutRequest, RangeRequest, RequestOp, SortOrder, SortTarget, TxnRequest};
 use crate::txn::Operation;
 
+/// The most transactions within each other, besides the outermost. The response to a deeper one could not be decoded.
+const DEPTH_MAX: usize = 48;
+
 fn require(condition: bool, error: Error) -> Result<(), Error> {
     condition.then_some(()).ok_or(error)
 }
@@ -45,7 +48,7 @@ fn check_put(request: &PutRequest) -> Result<(), Error> {
 /// # Errors
 /// The first rule that it breaks.
 pub fn check_txn(txn: &TxnRequest, ops_max: usize) -> Result<(), Error> {
-    check_operations(txn, ops_max)?;
+    check_operations(txn, ops_max, DEPTH_MAX)?;
     for branch in [&txn.success, &txn.failure] {
         if branch.len() > 1 || branch.iter().any(|op| op.request_txn.is_some()) {
             changes_of(branch)?;
@@ -54,7 +57,7 @@ pub fn check_txn(txn: &TxnRequest, ops_max: usize) -> Result<(), Error> {
     Ok(())
 }
 
-fn check_operations(txn: &TxnRequest, ops_max: usize) -> Result<(), Error> {
+fn check_operations(txn: &TxnRequest, ops_max: usize, depth_max: usize) -> Result<(), Error> {
     let longest = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
     let left = ops_max.checked_sub(longest).ok_or(Error::TooManyOps)?;
     require(
@@ -65,7 +68,9 @@ fn check_operations(txn: &TxnRequest, ops_max: usize) -> Result<(), Error> {
         Operation::Range(range) => check_range(range),
         Operation::Put(put) => check_put(put),
         Operation::Delete(delete) => require(!delete.key.is_empty(), Error::EmptyKey),
-        Operation::Txn(nested) => check_operations(nested, left),
+        Operation::Txn(nested) => {
+            check_operations(nested, left, depth_max.checked_sub(1).ok_or(Error::TooManyOps)?)
+        }
     })
 }
 

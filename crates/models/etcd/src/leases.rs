@@ -41,7 +41,7 @@ impl Lease {
     }
 
     /// The lease as of `now`. `renewed_us` is the time of the last renewal that this leader has seen, or 0.
-    fn as_of(self, now: Option<&LeaderTime>, renewed_us: u64) -> Self {
+    fn aged(self, now: Option<&LeaderTime>, renewed_us: u64) -> Self {
         let Some(now) = now else { return self };
         let ms_since = |then_us: u64| now.now_us.saturating_sub(then_us) / 1000;
         let recorded = self.at.as_ref().filter(|at| at.start_us == now.start_us);
@@ -121,7 +121,7 @@ pub(crate) fn status(
         return Ok(unknown(state));
     };
     let has_checkpoint = lease.used_ms > 0;
-    let mut status = lease.as_of(call.now.as_ref(), call.renewed_us).status(state);
+    let mut status = lease.aged(call.now.as_ref(), call.renewed_us).status(state);
     status.has_checkpoint = has_checkpoint;
     if call.lists_keys {
         let mut room = Room::new();
@@ -204,7 +204,7 @@ pub(crate) fn expire(
             ..Lease::default()
         };
         page.leases.push(
-            match lease.map(|lease| lease.as_of(expire.now.as_ref(), renewed.at_us)) {
+            match lease.map(|lease| lease.aged(expire.now.as_ref(), renewed.at_us)) {
                 None => gone,
                 Some(lease) if lease.left_ms() == 0 => remove(txn, rows, state, lease.id).map(|()| gone)?,
                 Some(lease) => {

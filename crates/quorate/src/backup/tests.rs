@@ -149,8 +149,8 @@ fn is_refused_unless_whole(bytes: Vec<u8>) {
     }
     assert!(read(&[&bytes[..], &bytes].concat()).is_err());
     let mut newer = bytes;
-    newer[12] = 9;
-    assert!(matches!(read(&newer), Err(Refusal::Newer(9))));
+    newer[12] = 17;
+    assert!(matches!(read(&newer), Err(Refusal::Newer(17))));
     assert!(matches!(read(b"REDIS0010"), Err(Refusal::Foreign)));
 }
 
