@@ -9,11 +9,12 @@ import (
 	"maps"
 	"math"
 	"math/rand/v2"
-	"regexp"
 	"slices"
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 )
@@ -284,12 +285,11 @@ func (c *comparer) ownLimits() {
 	if *testsEtcd {
 		return
 	}
-	refused := func(m method, request proto.Message, pattern string) {
-		got := c.tested.call(m, request)
-		want(regexp.MustCompile(pattern).MatchString(got.text), "%s beyond a limit has got %.300s, not %s", m.name, got.text, pattern)
+	refused := func(m method, request proto.Message, text string) {
+		c.judge(m.name+" beyond a limit", show(request), c.tested.call(m, request), answerOf(nil, status.Error(codes.InvalidArgument, text)))
 	}
-	refused(kvPut, &pb.PutRequest{Key: make([]byte, keyBytesMax+1)}, `^InvalidArgument: quorate: a key may have at most 8 KiB$`)
-	refused(kvTxn, nestedTxn(nestingMax+1), `^InvalidArgument: etcdserver: too many operations in txn request$`)
+	refused(kvPut, &pb.PutRequest{Key: make([]byte, keyBytesMax+1)}, "quorate: a key may have at most 8 KiB")
+	refused(kvTxn, nestedTxn(nestingMax+1), "etcdserver: too many operations in txn request")
 }
 
 func (c *comparer) gateway() {
