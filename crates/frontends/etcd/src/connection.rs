@@ -49,6 +49,8 @@ pub async fn serve(socket: Box<dyn Socket>, server: Arc<Server>, caller: Caller,
 impl Service for Session {
     /// A client's watches, renewals and waits for locks each keep a stream.
     const STREAMS_MAX: u32 = 4_096;
+    /// Go's client renews all its leases at once.
+    const HAS_BURSTS: bool = true;
 
     async fn call(&self, request: http::Request<RecvStream>, outbox: &mut Outbox) -> Result<(), Status> {
         let method = methods::by_path(request.uri().path())?;

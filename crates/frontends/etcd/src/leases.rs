@@ -1,5 +1,6 @@
 //! Grants, renews, lists and revokes leases. The shard's leader keeps their time, so it answers all reads here.
 
+use futures_util::stream::{FuturesOrdered, StreamExt};
 use quorate_api::etcd::Call;
 use quorate_api::ordered::ReadFrom;
 use quorate_grpc::transport::{Reply, Spool};
@@ -20,6 +21,8 @@ use crate::session::Session;
 /// The numbers of the fields of a `LeaseLeasesResponse`.
 const HEADER: u32 = 1;
 const LEASES: u32 = 2;
+/// The most renewals of a stream that are under way.
+const RENEWALS_MAX: usize = 64;
 
 fn call_on(id: i64) -> LeaseCall {
     LeaseCall {
@@ -52,27 +55,45 @@ pub(crate) async fn grant(
     })
 }
 
-/// Answers each renewal in turn. An unknown lease gets the TTL 0.
+/// Answers the renewals in their order. Several are under way at once, because one client may have thousands of leases.
 pub(crate) async fn keep_alive(
     session: &Session,
     mut requests: Requests,
     mut responses: Responses<'_>,
 ) -> Result<(), Status> {
-    while let Some(LeaseId { id }) = requests.next().await? {
-        let mut status: LeaseStatus = session
-            .read(Read::KeepAlive(call_on(id)), ReadFrom::Leader)
-            .await?;
-        if status.has_checkpoint {
-            status = session.write(Write::Renew(call_on(id))).await?;
+    let (mut renewals, mut has_requests) = (FuturesOrdered::new(), true);
+    loop {
+        tokio::select! {
+            biased;
+            request = requests.next(), if has_requests && renewals.len() < RENEWALS_MAX => match request? {
+                Some(LeaseId { id }) => renewals.push_back(renew(session, id)),
+                None => has_requests = false,
+            },
+            Some(first) = renewals.next() => {
+                // Calls under way hold the node's permits, so they must end before a client that does not read can stall them.
+                let rest: Vec<_> = renewals.by_ref().collect().await;
+                for response in [first].into_iter().chain(rest) {
+                    responses.send(session, response?).await?;
+                }
+            }
+            else => return Ok(()),
         }
-        let response = LeaseGrantResponse {
-            header: session.header(status.revision),
-            id,
-            ttl: status.ttl,
-        };
-        responses.send(session, response).await?;
     }
-    Ok(())
+}
+
+/// An unknown lease gets the TTL 0.
+async fn renew(session: &Session, id: i64) -> Result<LeaseGrantResponse, Status> {
+    let mut status: LeaseStatus = session
+        .read(Read::KeepAlive(call_on(id)), ReadFrom::Leader)
+        .await?;
+    if status.has_checkpoint {
+        status = session.write(Write::Renew(call_on(id))).await?;
+    }
+    Ok(LeaseGrantResponse {
+        header: session.header(status.revision),
+        id,
+        ttl: status.ttl,
+    })
 }
 
 /// Reads a lease with its keys. The caller must check the client's permissions for them.

@@ -30,6 +30,7 @@ pub async fn serve(socket: Box<dyn Socket>, space: KeySpace, node: Box<dyn Node>
 
 impl Service for Session {
     const STREAMS_MAX: u32 = 256;
+    const HAS_BURSTS: bool = false;
 
     async fn call(&self, request: http::Request<RecvStream>, outbox: &mut Outbox) -> Result<(), Status> {
         call(&self.for_call(request.headers()), request, outbox).await

@@ -18,6 +18,10 @@ use tonic::Status;
 use crate::budget::{Budget, Memory};
 use crate::outbox::Outbox;
 
+/// `h2` closes a connection whose unread frames exceed a budget, in which each counts as 256 bytes. With this window, flow
+/// control stops a stream of the shortest messages before that.
+const BURST_WINDOW_BYTES: u32 = 128 << 10;
+const BURST_BUDGET_BYTES: usize = BURST_WINDOW_BYTES as usize / 7 * 256;
 const HEADER_BYTES_MAX: u32 = 16 << 10;
 /// How long a connection may stay without a login.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -35,6 +39,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Socket for S {}
 pub trait Service: Send + Sync + 'static {
     /// The most concurrent calls. Clients queue further ones.
     const STREAMS_MAX: u32;
+    /// Whether clients may send thousands of messages of a few bytes on a stream, without waiting for responses.
+    const HAS_BURSTS: bool;
 
     /// Serves a call, and ends it unless it fails.
     fn call(
@@ -57,11 +63,17 @@ pub async fn serve_connection<S: Service>(
     service: impl FnOnce(Arc<Budget>, watch::Receiver<bool>) -> S,
 ) {
     let windows = memory.windows();
-    let handshake = h2::server::Builder::new()
+    let mut builder = h2::server::Builder::new();
+    builder.initial_window_size(windows.call_bytes);
+    if S::HAS_BURSTS {
+        builder
+            .initial_window_size(windows.call_bytes.min(BURST_WINDOW_BYTES))
+            .data_frame_budget(BURST_BUDGET_BYTES);
+    }
+    let handshake = builder
         .max_concurrent_streams(S::STREAMS_MAX)
         // A client may cancel all its calls at once, and then those that it had queued.
         .max_pending_accept_reset_streams(4 * S::STREAMS_MAX as usize)
-        .initial_window_size(windows.call_bytes)
         .initial_connection_window_size(windows.connection_bytes)
         .max_header_list_size(HEADER_BYTES_MAX)
         .max_send_buffer_size(16 << 10)
