@@ -10,9 +10,9 @@ use crate::error::{Error, Stop};
 use crate::messages::inner::State;
 use crate::rows::{EventId, Rows};
 
-/// A step of the sweep removes this many events, and a quarter more than were added since the step before. So it
+/// A step of the sweep removes this many events, and an eighth more than were added since the step before. So it
 /// outruns the writers, and takes a fixed share of their work.
-const STEP_MIN: u64 = 128;
+const STEP_MIN: u64 = 64;
 const STEP_MAX: u64 = 8_192;
 
 impl State {
@@ -45,7 +45,7 @@ pub(crate) fn compact(state: &mut State, revision: i64) -> Result<State, Stop> {
 
 pub(crate) fn sweep(txn: &mut Txn<'_>, rows: &Rows, state: &mut State) -> Result<State, Stop> {
     let new_events = state.new_events;
-    let step = (STEP_MIN + new_events + new_events / 4).min(STEP_MAX);
+    let step = (STEP_MIN + new_events + new_events / 8).min(STEP_MAX);
     let end = EventId::first_of(state.compacted.max(0));
     let old = rows
         .events(txn, state.sweep_cursor(), end)

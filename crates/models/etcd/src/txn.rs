@@ -297,6 +297,10 @@ impl Running<'_, '_> {
     fn put(&mut self, put: &PutRequest) -> Result<PutResponse, Stop> {
         let (view, rows) = (&*self.writer.txn, self.writer.rows);
         let old = rows.head(view, &put.key)?.filter(Record::is_live);
+        // An earlier operation of the transaction may have deleted the key.
+        if old.is_none() && (put.ignore_value || put.ignore_lease) {
+            return Err(Error::KeyNotFound.into());
+        }
         let needed = old.filter(|_| put.prev_kv || put.ignore_value);
         let previous = needed
             .map(|old| rows.version(view, &put.key, old.id))

@@ -239,7 +239,7 @@ fn a_restore_replaces_everything_and_repeats_no_revision() {
 }
 
 #[test]
-fn what_is_too_large_is_refused_and_changes_nothing() {
+fn a_refusal_changes_nothing_even_halfway_through_a_transaction() {
     let mut map = Map::default();
     (0..40).for_each(|nth| _ = map.apply(&put(format!("{nth}"), vec![0; 1 << 20], 0)));
     let (before, long) = (map.clone(), Bytes::from(vec![0; 100_000]));
@@ -247,7 +247,19 @@ fn what_is_too_large_is_refused_and_changes_nothing() {
         unreachable!()
     };
     both.success.push(all_at(0).into());
+    let Write::Txn(mut lost) = delete("0", "\0", false) else {
+        unreachable!()
+    };
+    lost.success.push(
+        PutRequest {
+            key: "1".into(),
+            ignore_value: true,
+            ..PutRequest::default()
+        }
+        .into(),
+    );
     for (write, error) in [
+        (Write::Txn(lost), Error::KeyNotFound),
         (Write::Txn(both), Error::ResponseTooLarge),
         (delete("\0", "\0", true), Error::ResponseTooLarge),
         (put(long.clone(), "", 0), Error::KeyTooLong),
