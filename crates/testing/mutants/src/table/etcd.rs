@@ -90,7 +90,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "etcd-leases",
         check: "a lease expires",
         file: "crates/models/etcd/src/leases.rs",
-        original: "by_row = `self.used_ms +` ms_since",
-        replacement: "",
+        original: "by_row = `self.used_ms` + ms_since",
+        replacement: "0",
     },
 ];

@@ -170,8 +170,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "example",
         check: "a change ends a watch",
         file: "crates/cluster/store/src/store/long_polls.rs",
-        original: "`!is_unchanged(context, shard, poll.seen) ||` is_due",
-        replacement: "",
+        original: "`!is_unchanged(context, shard, poll.seen)` || is_due",
+        replacement: "false",
     },
     Mutant {
         area: "key spaces",

@@ -70,8 +70,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "one-phase",
         check: "a snapshot has exactly the commits up to its timestamp",
         file: "crates/cluster/store/src/replica/leading.rs",
-        original: "take_if(`|leading| Some(leading.term()) != term`)",
-        replacement: "|_| term.is_some() && false",
+        original: "take_if(|leading| `Some(leading.term()) != term`)",
+        replacement: "Some(leading.term()) != term && false",
     },
     Mutant {
         area: "ordered keys",
@@ -110,8 +110,8 @@ pub(super) const SECOND_PLACES: &[Mutant] = &[
     Mutant {
         name: "marks-outlive-their-term",
         file: "crates/cluster/store/src/model/key_space.rs",
-        original: "if std::mem::replace(&mut self.led_in, term) `!= term` {",
-        replacement: "== Term(0)",
+        original: "if `std::mem::replace(&mut self.led_in, term) != term` {",
+        replacement: "std::mem::replace(&mut self.led_in, term) == Term(0)",
         ..MUTANTS[0]
     },
     Mutant {
