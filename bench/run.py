@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures a build of Quorate beside Valkey, Kvrocks and etcd. docs/performance.md has the methods and the results."""
+"""Measures a build of Quorate beside Valkey and Kvrocks. docs/performance.md has the methods and the results."""
 
 import argparse
 import contextlib
@@ -43,7 +43,6 @@ PARTS = {
     "documents": Part("JSON and Bloom filters", partial(commands.measure, workloads=DOCUMENTS, valkey=False), "kvrocks load"),
     "pipelines": Part("pipelines that are hard to batch", pipelines.measure),
     "backlogs": Part("large backlogs, and waiting on many keys", backlogs.measure, "valkey"),
-    "etcd": Part("reads and writes beside etcd", strings.measure_etcd, "etcd kvload"),
     "keys": Part("millions of keys, in their steady state", strings.measure_many_keys, "kvload"),
     "trips": Part("round trips between nodes; needs bullmq and ioredis in NODE_PATH", trips.measure),
     "simulated": Part("3, 9 and 27 simulated nodes", simulated.measure),
@@ -52,11 +51,10 @@ PARTS = {
 PROGRAMS = {
     "valkey": os.environ.get("QUORATE_VALKEY", "valkey-server"),
     "kvrocks": "kvrocks",
-    "etcd": "etcd",
     "load": "redis-benchmark",
     "kvload": str(pathlib.Path(__file__).parent / "kvload/target/release/kvload"),
 }
-VERSIONED = {"binary": "Quorate", "valkey": "Valkey", "kvrocks": "Kvrocks", "etcd": "etcd"}
+VERSIONED = {"binary": "Quorate", "valkey": "Valkey", "kvrocks": "Kvrocks"}
 
 
 def parse_arguments() -> argparse.Namespace:

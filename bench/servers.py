@@ -8,7 +8,6 @@ import subprocess
 import sys
 import tempfile
 import time
-import urllib.request
 from collections.abc import Callable, Sequence
 
 from nodes import Nodes, free_base, until
@@ -76,25 +75,6 @@ def start_with_replicas(stack: contextlib.ExitStack, name: str, command: list[st
         ask(port, "SLAVEOF", "127.0.0.1", master)
     until(f"{name} has its replicas", lambda: all(b"master_link_status:up" in ask(port, "INFO") for port in ports[1:]))
     return Server(name, [master], processes)
-
-
-def start_etcd(stack: contextlib.ExitStack, program: str) -> Server:
-    base, url = free_base(3), "http://127.0.0.1:{}".format
-    ports = [base, base + 1, base + 2]
-    members = ",".join(f"n{port}={url(port + 100)}" for port in ports)
-
-    def command(port: int) -> list[str]:
-        urls = [f"--{flag}-client-urls={url(port)}" for flag in ("listen", "advertise")]
-        urls += [f"--{flag}-peer-urls={url(port + 100)}" for flag in ("listen", "initial-advertise")]
-        return [program, f"--name=n{port}", f"--initial-cluster={members}", *urls]
-
-    def is_ready() -> bool:
-        try:
-            return all(urllib.request.urlopen(f"{url(port)}/health", timeout=10).read() for port in ports)
-        except OSError:
-            return False
-
-    return Server("etcd", ports, start_processes(stack, list(map(command, ports)), is_ready))
 
 
 def start_processes(stack: contextlib.ExitStack, commands: list[list[str]], is_ready: Callable[[], bool]) -> list[subprocess.Popen[bytes]]:

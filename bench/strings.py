@@ -1,4 +1,4 @@
-"""Reads and writes of single keys under kvload: beside etcd, and with millions of keys."""
+"""Reads and writes of single keys under kvload, with millions of keys."""
 
 import argparse
 import contextlib
@@ -12,13 +12,13 @@ import time
 from typing import Any
 
 import report
-from servers import Server, start_etcd, start_quorate
+from servers import Server, start_quorate
 from workloads import KEYS
 
 
 def run_kvload(given: argparse.Namespace, server: Server, turn: int, keys: int, flags: str) -> Any:
     """Exits after any error or miss."""
-    flags += f" --proto={'etcd' if server.name == 'etcd' else 'resp'} --endpoints=127.0.0.1:{server.port(turn)} --no-cluster-slots"
+    flags += f" --proto=resp --endpoints=127.0.0.1:{server.port(turn)} --no-cluster-slots"
     flags += f" --keys={keys} --seed={time.time_ns()} --op-timeout-ms=60000"
     result = json.loads(subprocess.check_output([given.kvload, "--json", *flags.split()]))
     if result["errors"] or result["misses"]:
@@ -27,8 +27,7 @@ def run_kvload(given: argparse.Namespace, server: Server, turn: int, keys: int, 
 
 
 def load(given: argparse.Namespace, server: Server, keys: int) -> float:
-    clients = "--clients=512" if server.name == "etcd" else "--clients=16 --pipeline=128"
-    return float(run_kvload(given, server, 0, keys, f"--op=load {clients}")["ops_per_s"])
+    return float(run_kvload(given, server, 0, keys, "--op=load --clients=16 --pipeline=128")["ops_per_s"])
 
 
 def compare(given: argparse.Namespace, sides: list[tuple[Server, int]], flags: str, figure: str = "ops_per_s") -> list[float]:
@@ -41,20 +40,6 @@ def compare(given: argparse.Namespace, sides: list[tuple[Server, int]], flags: s
 
     turns = [[run(*side, turn) for side in sides] for turn in range(given.rounds)]
     return list(map(statistics.median, zip(*turns, strict=True)))
-
-
-def measure_etcd(stack: contextlib.ExitStack, given: argparse.Namespace) -> None:
-    sides = [(start_quorate(stack, given.binary), KEYS), (start_etcd(stack, given.etcd), KEYS)]
-    for side in sides:
-        load(given, *side)
-    report.print_heading("workload", "Quorate", "ratio to etcd")
-    for name, flags, figure in [
-        ("linearizable reads per second, 64 clients", "--op=get --clients=64", "ops_per_s"),
-        ("writes per second, 64 clients", "--op=put --clients=64", "ops_per_s"),
-        ("median latency of a write in µs, 1 client", "--op=put --clients=1", "p50_us"),
-    ]:
-        ours, theirs = compare(given, sides, flags, figure)
-        report.print_row(name, report.rate(ours), report.ratio(ours / theirs))
 
 
 def settle(given: argparse.Namespace, server: Server, keys: int) -> None:
