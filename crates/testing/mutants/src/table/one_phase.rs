@@ -109,6 +109,13 @@ pub(super) const MUTANTS: &[Mutant] = &[
 pub(super) const SECOND_PLACES: &[Mutant] = &[
     Mutant {
         name: "marks-outlive-their-term",
+        file: "crates/cluster/store/src/replica/leading.rs",
+        original: "request in `self.last_leading()`.into_iter().flat_map(Leading::take_back_all)",
+        replacement: "self.last_leading().filter(|_| cause == Interruption::Shutdown)",
+        ..MUTANTS[0]
+    },
+    Mutant {
+        name: "marks-outlive-their-term",
         file: "crates/cluster/store/src/model/key_space.rs",
         original: "if `std::mem::replace(&mut self.led_in, term) != term` {",
         replacement: "std::mem::replace(&mut self.led_in, term) == Term(0)",

@@ -181,6 +181,21 @@ fn writes_behind_a_slow_script_do_not_overtake_it(seed: u64) -> Played {
         expect(&stage.reply(slow)?, "1")?;
         expect(&stage.reply(client)?, "[a x]")?;
     }
+    // The script's cost is known by now, so these writes are admitted at once, and wait in the sequencer.
+    for _ in 0..20 {
+        stage.check(A, "eval return~2 1 a", "2")?;
+    }
+    let client = stage.block(B, "blpop a 4")?;
+    stage.world.set_round_us(1_300 * MILLISECOND);
+    let slow = stage.send(A, "eval return~2 1 a");
+    stage.pass(20)?;
+    stage.world.set_round_us(MILLISECOND);
+    let push = stage.send(A, "rpush a x");
+    stage.pass(20)?;
+    stage.check(A, "del a", "0")?;
+    expect(&stage.reply(push)?, "1")?;
+    expect(&stage.reply(slow)?, "2")?;
+    expect(&stage.reply(client)?, "[a x]")?;
     stage.end()
 }
 

@@ -78,6 +78,9 @@ fn a_renewed_lease_lasts_and_a_failover_takes_no_time_from_it(seed: u64) -> Resu
     let (renewed_us, leader) = (world.now_us(), world.await_leader(shard)?);
     world.crash(leader);
     world.run_for(SECOND)?;
+    let status: LeaseStatus = told(&mut world, Read::Lease(call(0)).body(b""))?.unwrap();
+    let until_us = world.now_us() + status.left_ms as u64 * MILLISECOND;
+    assert!(until_us >= renewed_us + 3 * SECOND, "a lease lasts for its TTL");
     while exists(&mut world)? {
         assert!(world.now_us() < renewed_us + 10 * SECOND, "a lease expires");
         world.run_for(100 * MILLISECOND)?;
