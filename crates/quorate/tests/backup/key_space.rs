@@ -85,7 +85,7 @@ fn raw_keys_and_redis_keys_come_back_separately() {
             2,
             "cannot be used with",
         ),
-        ("redis --replace-ordered", &bytes, 2, "is for raw and txn"),
+        ("redis --replace-ordered", &bytes, 2, "is for raw, txn and etcd"),
         ("txn --users", &bytes, 2, "cannot be used with"),
     ] {
         let command = tool(&cluster, &format!("restore --key-space {flags}"), "-");
