@@ -46,7 +46,7 @@ pub(crate) enum Chunk {
     File(Arc<TempFile>, Range<usize>),
 }
 
-/// Not for encoded messages: prost takes `Bytes` and `Vec<u8>` for messages with one field. See [`Reply::encoded`].
+/// Not for encoded messages: prost takes `Bytes` and `Vec<u8>` for messages with one field. See `Reply::encoded`.
 impl<M: Message> From<M> for Reply {
     fn from(message: M) -> Self {
         Self::encoded(encode(&message))
