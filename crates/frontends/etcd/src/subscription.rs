@@ -95,8 +95,9 @@ impl<'a> Subscription<'a> {
         loop {
             tokio::select! {
                 biased;
-                Some(id) = self.behind.recv() => if self.ids.contains(&id) { return Ok(id) },
+                // The shutdown comes first, or a stream that always has events would never notice it.
                 status = self.session.stopping() => return Err(status),
+                Some(id) = self.behind.recv() => if self.ids.contains(&id) { return Ok(id) },
                 _ = self.failures.changed(), if self.session.needs_leader => return Err(errors::no_leader()),
             }
         }
