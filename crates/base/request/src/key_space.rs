@@ -16,9 +16,9 @@ pub enum KeySpace {
 }
 
 impl KeySpace {
-    /// All, in order.
+    /// All ordered key spaces, in the order of their addresses.
     pub const ALL: [Self; 3] = [Self::Raw, Self::Txn, Self::Etcd];
-    /// Those of TiKV's API, which operators may split and merge at any key.
+    /// The key spaces that TiKV's clients use. Unlike `Etcd`, their shards can be split and merged at any client key.
     pub const TIKV: [Self; 2] = [Self::Raw, Self::Txn];
 
     /// The name that operators and clients use.

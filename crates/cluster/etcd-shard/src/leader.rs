@@ -20,8 +20,9 @@ const SWEEP_DELAY_US: u64 = 1_000_000;
 pub(crate) struct EtcdLeader {
     /// See [`LeaderTime::start_us`]. 0 before the first request or tick.
     start_us: u64,
-    /// The latest reading of the monotonic clock, and both clocks at the last tick.
+    /// The latest reading of the monotonic clock.
     now_us: u64,
+    /// The wall clock in milliseconds and the monotonic clock in microseconds, at the last tick.
     tick: (u64, u64),
     timers: Timers,
     /// Whether all stored leases have timers. Until then, where the listing goes on.

@@ -101,6 +101,7 @@ calls! {
 /// Whether the shard's leader takes note of a call, or completes it. Others pass it without being decoded.
 #[must_use]
 pub fn is_for_leader(call: &OpaqueCall) -> bool {
+    // The kinds of transactions, sweeps and revocations, and of the reads that do not concern leases.
     !matches!(call.kind & !WITH_RANGES, 1 | 3 | 6 | 32..=35)
 }
 

@@ -1,4 +1,4 @@
-//! Requests on the two ordered key spaces: `raw`, a plain ordered key-value store, and `txn`, with MVCC and Percolator
+//! Requests on TiKV's two key spaces: `raw`, a plain ordered key-value store, and `txn`, with MVCC and Percolator
 //! transactions. They correspond to TiKV's raw and transactional APIs. The kind of a request determines its key space.
 //!
 //! The front ends send these requests for their clients. A request goes to one shard. If it names keys, all must belong
