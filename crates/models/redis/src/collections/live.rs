@@ -14,7 +14,7 @@ use crate::keys::Keys;
 use crate::layout::malformed;
 use crate::txn::Order;
 
-/// After this many random picks have hit expired fields, any live field is accepted.
+/// After this many random picks have hit expired fields, the live ones are counted off instead.
 const PICKS_MAX: usize = 64;
 /// Listing fields through their deadlines sorts their names in memory. These are the limit for that, and the
 /// overhead per name.
@@ -194,6 +194,17 @@ impl<'c> Live<'c> {
             match self.all.random(keys)? {
                 Some((member, _)) if self.hides(keys, &member)? => {}
                 picked => return Ok(picked),
+            }
+        }
+        // The deadlines do not have the fields that never expire, so only a scan reaches all. Older revisions prefer some.
+        if picks > 0 && keys.follows_redis_8_8() {
+            let count = self.count(keys)?;
+            if count > ranks.end - ranks.start {
+                let mut skipped = 0..keys.random.below(count);
+                return self
+                    .iter(keys)
+                    .find(|found| found.is_err() || skipped.next().is_none())
+                    .transpose();
             }
         }
         if !ranks.is_empty() {

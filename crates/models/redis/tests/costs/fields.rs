@@ -99,6 +99,19 @@ fn fields_with_later_deadlines_are_read_without_the_expired_ones() {
 }
 
 #[test]
+fn the_few_live_fields_among_many_expired_ones_are_picked_evenly() {
+    let mut shard = crowded(0);
+    shard.run("hset k a 1 b 2 c 3;hsetex k pxat 9000 fields 1 d 4");
+    shard.now_ms = 2000;
+    let mut pick = || match &shard.ask_revised("hrandfield k")[..] {
+        [Token::Bulk(field)] => field.escape_ascii().to_string(),
+        other => panic!("{other:?}"),
+    };
+    let (picks, fields) = (Vec::from_iter((0..100).map(|_| pick())), shard.run("hkeys k"));
+    quorate_testing::uniform::assert_uniform("hrandfield", &fields, &picks);
+}
+
+#[test]
 fn a_hash_whose_last_field_goes_is_buried_whole() {
     for (database, before, last) in [
         (0, "ping", "ping"),
