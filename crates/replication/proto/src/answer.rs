@@ -245,6 +245,9 @@ wire! {
         /// [`LargeMerges`](crate::Feature::LargeMerges).
         #[error("ERR two shards can be merged only if one of them has at most 16 MiB, until all nodes are upgraded")]
         TooLargeToMerge = 215,
+        /// The shard's data model needs the border at its start.
+        #[error("ERR the shard of a key space is merged only after that is deleted, and then automatically")]
+        BorderInUse = 219,
         /// The result would be longer than a value may be.
         #[error("ERR string exceeds maximum allowed size (proto-max-bulk-len)")]
         TooLong = 5,

@@ -90,6 +90,7 @@ pub(crate) fn manage(
             shards[at].take_write(host, times, Op::Merge(MergeStep::KeepStart), None, write);
             return Ok(());
         }
+        Manage::ReleaseStart if host.models.owns_start_of(&descriptor.span) => Err(CommandError::BorderInUse),
         Manage::ReleaseStart => {
             shards[at].take_write(host, times, Op::Merge(MergeStep::ReleaseStart), None, write);
             return Ok(());

@@ -136,6 +136,8 @@ fn check(
         CommandError::NotNeighbors
     } else if is_automatic && !right.merge_state.is_start_automatic {
         CommandError::ShardChanged
+    } else if models.owns_start_of(&right.span) && !right.merge_state.is_start_automatic {
+        CommandError::BorderInUse
     } else if right.frozen().is_some() {
         CommandError::MergeUnderWay
     } else if !is_settled(&right.conf_state, &right.membership)

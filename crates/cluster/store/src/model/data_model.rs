@@ -41,6 +41,11 @@ pub trait DataModel: Sync {
         None
     }
 
+    /// Whether only the model's [`Leader`] may allow a shard to be merged with the one before it. Otherwise operators may too.
+    fn owns_borders(&self) -> bool {
+        false
+    }
+
     /// The ranges that have all rows of a shard, in ascending order. The store measures, copies, compares and deletes a
     /// shard by them. Those of two shards must not overlap, and together they must be those of their merge.
     fn ranges(&self, shard: ShardData<'_>) -> KeyRanges;
@@ -81,6 +86,11 @@ impl Models {
     #[must_use]
     pub fn of(self, span: &Span) -> Option<&'static dyn DataModel> {
         span.key_space().map(self.0)
+    }
+
+    /// See [`DataModel::owns_borders`].
+    pub(crate) fn owns_start_of(self, span: &Span) -> bool {
+        self.of(span).is_some_and(DataModel::owns_borders)
     }
 }
 

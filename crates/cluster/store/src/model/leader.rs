@@ -71,6 +71,10 @@ pub enum LeaderAction {
     Retry(Request),
     /// Sends a request.
     Ask(OwnRequest),
+    /// Forbids the scheduler to merge the shard with the one before it. This takes effect in the log, before the next write.
+    KeepStart,
+    /// Allows that merge.
+    ReleaseStart,
 }
 
 /// A client's read or write at its shard's leader. Nothing of it is in the log yet.

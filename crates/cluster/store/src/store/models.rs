@@ -1,6 +1,8 @@
 //! Drives the models of the ordered key spaces: passes requests and events to their leaders and services, and does what
 //! these ask (see [`crate::models`]).
 
+use quorate_proto::{MergeStep, Op};
+
 use super::Store;
 use super::model_requests::Sender;
 use super::model_services::{ModelServices, ThisNode};
@@ -79,6 +81,10 @@ impl Store {
             match action {
                 LeaderAction::Release(request) => self.go_on(times, replica_index, request.waiting, true)?,
                 LeaderAction::Retry(request) => self.host.interrupt(request.waiting, Interruption::Busy),
+                LeaderAction::KeepStart => self.change_start(times, replica_index, MergeStep::KeepStart),
+                LeaderAction::ReleaseStart => {
+                    self.change_start(times, replica_index, MergeStep::ReleaseStart)
+                }
                 LeaderAction::Ask(request) => {
                     let shard = self.shards[replica_index].descriptor().shard;
                     self.ask_for_model(times, Sender::Leader(shard, term), request)?;
@@ -86,6 +92,10 @@ impl Store {
             }
         }
         Ok(())
+    }
+
+    fn change_start(&mut self, times: Times, replica_index: usize, step: MergeStep) {
+        self.shards[replica_index].take_own_write(&mut self.host, times, Op::Merge(step));
     }
 
     /// Proposes a write, or confirms a read. With `follows_log` the read waits for all writes that were taken before.
