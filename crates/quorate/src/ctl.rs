@@ -13,6 +13,7 @@ mod atomic;
 mod borders;
 mod compact;
 mod database;
+pub(crate) mod etcd;
 pub(crate) mod losses;
 mod may_stop;
 mod merge;
@@ -118,6 +119,9 @@ enum Command {
         #[arg(long, requires = "database")]
         own_shard: bool,
     },
+    /// Create, list and delete the key spaces of etcd's clients
+    #[command(subcommand)]
+    Etcd(etcd::Etcd),
     /// Show or set whether MSET, DEL, UNLINK and flushes over several slots are atomic
     #[command(
         after_help = "It is on in a new cluster and off in an upgraded one. With off, these commands run slot by slot and do \
@@ -251,6 +255,7 @@ fn dispatch(target: &Target, mut command: Command, format: Format) -> Result<(),
             own_shard: true,
         } => database::give_own_shard(target, database, format),
         Command::Database { database, .. } => database::run(target, database, format),
+        Command::Etcd(command) => etcd::run(target, command, format),
         Command::Atomic { state } => atomic::run(target, state.as_deref(), json),
         Command::Compact { store } => compact::run(target, store.id(target)?, json),
         Command::Hotkeys => surveys::hot_keys(target, format),

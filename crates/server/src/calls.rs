@@ -22,7 +22,8 @@ use std::time::Duration;
 
 use mio::Waker;
 use quorate_api::{Failed, Fault, Outcome, Request};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use quorate_etcd::Permit;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 
 pub(crate) use self::worker::{CallContext, Calls, FIRST_ID, Step, TIMEOUTS_MAX, worker_of};
@@ -51,7 +52,7 @@ struct Call {
     caller: Caller,
     requests: VecDeque<Request>,
     outcomes: mpsc::Sender<Outcome>,
-    _permit: Arc<OwnedSemaphorePermit>,
+    _permit: Permit,
 }
 
 /// The sending end of a worker's [`Calls`].
@@ -104,8 +105,17 @@ impl Dispatcher {
         let Ok(Ok(permit)) = timeout(self.wait_max, Arc::clone(&self.permits).acquire_owned()).await else {
             return Err(Fault::Unavailable.because("BUSY too many requests under way; nothing was done"));
         };
+        self.start(caller, requests, Arc::new(permit))
+    }
+
+    /// Like [`Dispatcher::call`], for a front end that has permits of its own.
+    pub(crate) async fn call_with(&self, caller: Caller, request: Request, permit: Permit) -> Outcome {
+        self.start(caller, vec![request], permit)?.take().await
+    }
+
+    fn start(&self, caller: Caller, requests: Vec<Request>, permit: Permit) -> Result<Outcomes, Failed> {
         let worker = self.workers[self.calls.fetch_add(1, Ordering::Relaxed) % self.workers.len()].clone();
-        let (permit, left, (outcomes, from_worker)) = (Arc::new(permit), requests.len(), mpsc::channel(1));
+        let (left, (outcomes, from_worker)) = (requests.len(), mpsc::channel(1));
         let call = Call {
             caller,
             requests: requests.into(),
@@ -132,7 +142,7 @@ pub(crate) struct Outcomes {
     from_worker: mpsc::Receiver<Outcome>,
     left: usize,
     wait_max: Duration,
-    _permit: Arc<OwnedSemaphorePermit>,
+    _permit: Permit,
 }
 
 impl Outcomes {

@@ -78,6 +78,12 @@ fn spare_for_clients(limit: u64, segments: u64) -> usize {
     usize::try_from(limit - (OWN + segments).min(limit.div_ceil(2))).unwrap_or(usize::MAX)
 }
 
+/// The descriptors that are left beside so many clients and log segments, and the engine's tables.
+pub(crate) fn left(clients: usize, segments: u64) -> usize {
+    let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    spare_for_clients(limit, segments).saturating_sub(clients + tables_max(clients))
+}
+
 /// The connection limit for HTTP or gRPC: `usual`, but at most the open file limit divided by `share`.
 pub(crate) fn share(usual: usize, share: u64) -> usize {
     let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);

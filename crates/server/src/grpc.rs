@@ -1,6 +1,6 @@
 //! The gRPC ports: their sockets, TLS and threads. The protocols are in [`quorate_grpc`] and [`quorate_etcd`].
 //!
-//! There are as many threads as workers, and each accepts connections on all ports. Its single-threaded runtime runs
+//! Each thread accepts connections on all ports. Its single-threaded runtime runs
 //! tasks in the order in which they become ready, so the responses from one reactor turn share a socket write.
 
 mod etcd;
@@ -31,12 +31,15 @@ use crate::calls::TIMEOUTS_MAX;
 use crate::calls::{CallSender, Caller, Dispatcher, Proof};
 use crate::certificates::Certificates;
 use crate::config::ServerConfig;
-use crate::run::RunError;
+use crate::run::{RunError, log_segments_max};
 use crate::status::Shared;
 use crate::{clock, descriptors};
 
-/// The most open connections. They also never take more than a sixteenth of the open file limit.
+/// The most open connections of TiKV's clients. They also never take more than a sixteenth of the open file limit.
 const CONNECTIONS_MAX: usize = 2048;
+/// The most connections of etcd's clients, and the node's memory that each needs. A kube-apiserver has about 64 to every node.
+const ETCD_CONNECTIONS_MAX: usize = 65_536;
+const ETCD_CONNECTION_BYTES: u64 = 128 << 10;
 /// The most typed calls in progress, for each worker. Further calls wait.
 const UNDER_WAY_MAX: usize = 512;
 /// The most temporary files for large responses. They also never take more than 1/32 of the open file limit.
@@ -66,7 +69,8 @@ struct Server {
     certificates: Arc<Certificates>,
     diagnosis: Arc<Diagnosis>,
     serves_plain: bool,
-    permits: Semaphore,
+    tikv_permits: Semaphore,
+    etcd_permits: Semaphore,
 }
 
 /// What a port speaks.
@@ -87,6 +91,14 @@ pub(crate) fn spawn(
 ) -> Result<Threads, RunError> {
     let wait_max =
         Duration::from_millis(u64::from(TIMEOUTS_MAX) * u64::from(config.request_timeout_ms) + 1000);
+    let (connections_max, files_max) = (
+        descriptors::share(CONNECTIONS_MAX, 16),
+        descriptors::share(FILES_MAX, 32),
+    );
+    let etcd_connections_max = descriptors::left(config.connections_max, log_segments_max(config))
+        .saturating_sub(connections_max + files_max)
+        .min((crate::memory::usable_bytes() / ETCD_CONNECTION_BYTES) as usize)
+        .clamp(connections_max, ETCD_CONNECTIONS_MAX);
     let server = Arc::new(Server {
         dispatcher: Dispatcher::new(workers.to_vec(), UNDER_WAY_MAX * workers.len(), wait_max),
         map: keeper.subscribe(),
@@ -94,15 +106,16 @@ pub(crate) fn spawn(
         certificates: Arc::clone(certificates),
         diagnosis: Arc::clone(diagnosis),
         serves_plain: config.security.serves_plain(),
-        permits: Semaphore::new(descriptors::share(CONNECTIONS_MAX, 16)),
+        tikv_permits: Semaphore::new(connections_max),
+        etcd_permits: Semaphore::new(etcd_connections_max),
     });
     shared.grpc.memory.overflow_to(Disk {
         directory: config.data.clone(),
         reserved_bytes: config.low_space_bytes,
-        files_max: descriptors::share(FILES_MAX, 32),
+        files_max,
     });
     let etcd = (config.grpc.iter().any(|port| port.space == KeySpace::Etcd))
-        .then(|| etcd::front_end(config, &server));
+        .then(|| etcd::front_end(config, &server, wait_max));
     let mut listeners = Vec::new();
     for port in &config.grpc {
         let failed = RunError::bind("gRPC", port.listen);
@@ -110,12 +123,12 @@ pub(crate) fn spawn(
             Some(front_end) => Protocol::Etcd(Arc::clone(front_end)),
             None => Protocol::Tikv(port.space),
         };
+        let connections_max = server.permits(&protocol).available_permits();
         listeners.push((protocol, descriptors::listen(port.listen).map_err(failed)?));
-        tracing::info!(key_space = %port.space, address = %port.listen, "serving gRPC");
+        tracing::info!(key_space = %port.space, address = %port.listen, connections_max, "serving gRPC");
     }
     let mut saving = Some(history_file::keep_saved(config.data.clone(), keeper.subscribe()));
-    let threads = workers
-        .iter()
+    let threads = (0..config.grpc_threads.max(workers.len()))
         .map(|_| start_thread(&server, &listeners, saving.take()))
         .collect::<io::Result<_>>();
     threads
@@ -156,6 +169,14 @@ fn start_thread(
 }
 
 impl Server {
+    /// A permit for each connection.
+    fn permits(&self, protocol: &Protocol) -> &Semaphore {
+        match protocol {
+            Protocol::Tikv(_) => &self.tikv_permits,
+            Protocol::Etcd(_) => &self.etcd_permits,
+        }
+    }
+
     /// Waits until the node closes its ports.
     async fn closing(&self) {
         let mut is_closing = self.shared.is_closing.subscribe();
@@ -169,7 +190,7 @@ async fn accept(server: Arc<Server>, protocol: Protocol, mut listener: TcpListen
             accepted = axum::serve::Listener::accept(&mut listener) => accepted,
             () = server.closing() => return,
         };
-        if server.permits.available_permits() > 0 {
+        if server.permits(&protocol).available_permits() > 0 {
             tokio::spawn(serve_connection(
                 Arc::clone(&server),
                 protocol.clone(),
@@ -197,7 +218,10 @@ async fn serve_connection(
     socket: TcpStream,
     address: SocketAddr,
 ) -> io::Result<()> {
-    let _permit = server.permits.try_acquire().map_err(io::Error::other)?;
+    let _permit = server
+        .permits(&protocol)
+        .try_acquire()
+        .map_err(io::Error::other)?;
     socket.set_nodelay(true)?;
     let mut tls = server.certificates.get().clients;
     if tls.is_some() && server.serves_plain {

@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 
 mod api;
 mod changes;
+mod etcd;
 mod health;
 mod listener;
 mod node;

@@ -185,32 +185,32 @@ impl Exposition {
             .iter()
             .any(|route| route.span.key_space() == Some(KeySpace::Etcd));
         let facts = front_end.filter(|_| exists).map(quorate_etcd::Server::facts);
-        let watches = front_end.map(quorate_etcd::Server::watches);
+        let watches = front_end.map(|server| server.watches().iter().map(|(_, count)| *count as u64).sum());
         for (name, help, value) in [
             (
                 "etcd_server_has_leader",
-                "1 if this node knows a leader of etcd's key space.",
+                "1 if this node knows a leader of etcd's default key space.",
                 facts.map(|facts| u64::from(facts.leader != 0)),
             ),
             (
                 "etcd_server_is_leader",
-                "1 if this node leads etcd's key space.",
+                "1 if this node leads etcd's default key space.",
                 facts.map(|facts| u64::from(facts.leader == status.store)),
             ),
             (
                 "etcd_server_leader_changes_seen_total",
-                "The term of this node's replica of etcd's key space. It rises with each election and each move of the leader.",
+                "The term of this node's replica of etcd's default key space. It rises with each election and each move of the leader.",
                 facts.map(|facts| facts.term),
             ),
             (
                 "etcd_debugging_mvcc_watcher_total",
                 "Watches of etcd's clients on this node now.",
-                watches.map(|(all, _)| all as u64),
+                watches,
             ),
             (
                 "etcd_debugging_mvcc_slow_watcher_total",
                 "Those of them that have events to send.",
-                watches.map(|(_, behind)| behind as u64),
+                front_end.map(|server| server.slow_watches() as u64),
             ),
         ] {
             // Despite their names, etcd's counts of watchers are gauges.

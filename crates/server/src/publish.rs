@@ -127,6 +127,15 @@ impl Publisher {
         &self.shared
     }
 
+    /// The names of etcd's key spaces that have watches on this node, each with their number.
+    pub(crate) fn etcd_watches(&self) -> Vec<(bytes::Bytes, u64)> {
+        let front_end = self.shared.grpc.etcd.get().and_then(std::sync::Weak::upgrade);
+        let watches = front_end.into_iter().flat_map(|server| server.watches());
+        watches
+            .map(|(name, count)| (name.to_string().into(), count as u64))
+            .collect()
+    }
+
     /// This node's part of the verdict on the cluster, once it has published a status.
     pub(crate) fn health_report(&self, view: &NodeView, wall_ms: u64) -> Option<NodeReport> {
         let status = self.shared.status()?;

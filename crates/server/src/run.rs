@@ -223,7 +223,7 @@ pub fn run_and_notify(
 
 /// The most segments that the log can have. Each needs a descriptor (`docs/reference/node.md`, "How large the log
 /// becomes").
-fn log_segments_max(config: &ServerConfig) -> u64 {
+pub(crate) fn log_segments_max(config: &ServerConfig) -> u64 {
     let kept = config.log_retention_bytes;
     (2 * (kept + kept / 4 + (64 << 20)) / config.log_segment_bytes + 6) * config.workers as u64
 }

@@ -169,9 +169,8 @@ impl State {
                 std::iter::once(Ok(OrderedPiece::RawShard(self.moment(shard)))).chain(pairs)
             })),
             KeySpace::Etcd => {
-                let pieces = shards
-                    .take(1)
-                    .flat_map(|shard| quorate_etcd_shard::offline_pieces(&self.replay, shard.shard));
+                let pieces =
+                    shards.flat_map(|shard| quorate_etcd_shard::offline_pieces(&self.replay, shard.shard));
                 Box::new(pieces.map(|piece| Ok(piece?)))
             }
             KeySpace::Txn => {

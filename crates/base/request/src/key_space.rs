@@ -11,7 +11,7 @@ pub enum KeySpace {
     /// Transactional keys with MVCC, as in TiKV's transactional API.
     Txn,
     /// etcd's keys. Its addresses are not those keys, but the names of whole key spaces of etcd, each of which has one
-    /// counter of revisions and so cannot be split. Clients use the one with the empty name.
+    /// counter of revisions and so cannot be split. Each has a shard that begins at its name.
     Etcd,
 }
 

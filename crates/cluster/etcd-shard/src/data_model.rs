@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_model_common::Txn;
-use quorate_model_etcd::{self as etcd, Error, Read, Rows, Write};
+use quorate_model_etcd::{self as etcd, Error, Read, Rows, Write, id_of};
 use quorate_proto::ordered::OrderedPiece;
 use quorate_proto::{Answer, Call, OpaqueCall};
 use quorate_storage::ShardId;
@@ -21,27 +21,39 @@ fn rows_of(shard: ShardData<'_>) -> Rows {
     Rows::new(shard.prefix(), shard.span.start_key())
 }
 
-fn decode<T>(shard: ShardData<'_>, call: Call<'_>, decode: fn(&OpaqueCall) -> Option<T>) -> Result<T, Error> {
+/// A call, and the id that it names.
+fn decode<T>(
+    shard: ShardData<'_>,
+    call: Call<'_>,
+    decode: fn(&OpaqueCall) -> Option<T>,
+) -> Result<(T, Option<u64>), Error> {
     match call {
-        Call::Opaque(call) if call.at == *shard.span.start() => decode(call).ok_or(Error::Malformed),
+        Call::Opaque(call) if call.at == *shard.span.start() => Ok((
+            decode(call).ok_or(Error::Malformed)?,
+            id_of(call.kind, &call.data),
+        )),
         _ => Err(Error::UnknownKeySpace),
     }
 }
 
-/// The pieces of a backup of a shard that an archive's replay has rebuilt.
+/// The pieces of a backup of a shard that an archive's replay has rebuilt. There are none if the shard has no key space, or
+/// one whose restore or import was unfinished.
 pub fn offline_pieces(
     replay: &Replay,
     shard: ShardId,
 ) -> impl Iterator<Item = Result<OrderedPiece, StoreError>> {
     let (view, data) = replay.rows(shard);
     let mut cursor = Some(Bytes::new());
-    std::iter::from_fn(move || {
-        let read = etcd::backup_page(view, &rows_of(data), &cursor.take()?);
-        Some(read.map_err(StoreError::from).map(|(page, next)| {
-            cursor = next;
-            OrderedPiece::EtcdPage(page)
-        }))
-    })
+    std::iter::from_fn(
+        move || match etcd::backup_page(view, &rows_of(data), &cursor.take()?) {
+            Ok((page, _)) if page.revision == 0 || page.is_unfinished => None,
+            Ok((page, next)) => {
+                cursor = next;
+                Some(Ok(page.into_piece()))
+            }
+            Err(error) => Some(Err(error.into())),
+        },
+    )
 }
 
 impl DataModel for Etcd {
@@ -53,14 +65,14 @@ impl DataModel for Etcd {
         call: Call<'_>,
     ) -> Result<Answer, EngineError> {
         match decode(shard, call, Write::decode) {
-            Ok(write) => etcd::apply(txn, &rows_of(shard), stamp_ms, &write),
+            Ok((write, id)) => etcd::apply(txn, &rows_of(shard), id, stamp_ms, &write),
             Err(error) => Ok(error.into()),
         }
     }
 
     fn read(&self, view: &dyn View, shard: ShardData<'_>, call: Call<'_>) -> Result<ReadAnswer, EngineError> {
         Ok(match decode(shard, call, Read::decode) {
-            Ok(read) => match etcd::read(view, &rows_of(shard), &read)? {
+            Ok((read, id)) => match etcd::read(view, &rows_of(shard), id, &read)? {
                 (answer, true) => ReadAnswer::AtNextChange(answer),
                 (answer, false) => ReadAnswer::Now(answer),
             },
@@ -70,6 +82,10 @@ impl DataModel for Etcd {
 
     fn lead(&self) -> Option<Box<dyn Leader>> {
         Some(Box::<EtcdLeader>::default())
+    }
+
+    fn owns_borders(&self) -> bool {
+        true
     }
 
     fn ranges(&self, shard: ShardData<'_>) -> KeyRanges {
@@ -101,7 +117,7 @@ impl DataModel for Etcd {
     ) -> Result<(Bytes, Option<Bytes>), EngineError> {
         let (page, next) = etcd::backup_page(view, &rows_of(shard), cursor)?;
         let mut piece = Vec::new();
-        OrderedPiece::EtcdPage(page).encode(&mut piece);
+        page.into_piece().encode(&mut piece);
         Ok((piece.into(), next))
     }
 }

@@ -1,13 +1,19 @@
 //! What the leader of an etcd key space keeps in memory: the clock and the timers of its leases, and whether compacted
-//! rows await the sweep. It has at most one request of its own under way for each of these.
+//! or deleted rows await removal. It has at most one request of its own under way for each kind of work.
+
+use std::hash::{Hash, Hasher};
 
 use quorate_model_etcd::messages::etcd::Empty;
-use quorate_model_etcd::messages::inner::{Expire, LeaderTime, LeaseCall, LeasesPage, LeasesQuery, State};
-use quorate_model_etcd::{Error, Read, TTL_MIN, Write, decode_answer, is_for_leader};
+use quorate_model_etcd::messages::inner::{
+    Expire, ImportStep, LeaderTime, LeaseCall, LeasesPage, LeasesQuery, State,
+};
+use quorate_model_etcd::{Error, Read, TTL_MIN, Write, decode_answer, id_of, is_for_leader};
 use quorate_proto::OpaqueCall;
 use quorate_store::models::{Leader, LeaderAction, LeaderEvent, LeaderState, OwnRequest, Request};
 use quorate_store::{ClientOutcome, Target};
+use siphasher::sip::SipHasher13;
 
+use crate::creations::Creations;
 use crate::timers::Timers;
 
 const TIMEOUT_MS: u32 = 2_000;
@@ -25,19 +31,38 @@ pub(crate) struct EtcdLeader {
     /// The wall clock in milliseconds and the monotonic clock in microseconds, at the last tick.
     tick: (u64, u64),
     timers: Timers,
-    /// Whether all stored leases have timers. Until then, where the listing goes on.
-    has_listed: bool,
+    phase: Phase,
+    /// The next lease to list.
     next_id: u64,
+    creations: Creations,
     /// When the sweep may go on, if it has work.
     sweep_us: Option<u64>,
     /// When the last compaction passed.
     compacted_us: u64,
-    /// Whether a restore is under way, during which there is no work.
-    is_restoring: bool,
     listing: Task,
     expiring: Task,
     sweeping: Task,
+    purging: Task,
+    splitting: Task,
     asked: u64,
+}
+
+/// What the leader knows of its key space.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+enum Phase {
+    /// Nothing yet. It is reading the stored leases.
+    #[default]
+    Listing,
+    /// The key space has this id, and all its leases have timers.
+    Serving(u64),
+    /// A restore or an import is under way, during which there is no work.
+    Restoring,
+    /// The key space is deleted or was never created, but may have rows.
+    Purging,
+    /// No row is left, and the shard's border is to be released.
+    Purged,
+    /// The shard waits to be merged, or for a new key space.
+    Vacant,
 }
 
 /// A kind of work.
@@ -81,9 +106,15 @@ impl EtcdLeader {
         (call.now, call.renewed_us) = (self.now(), self.timers.renewed_us(call.id));
     }
 
+    /// Finds out anew whether the key space exists. The answers to earlier requests cannot tell.
+    fn list_again(&mut self) {
+        (self.phase, self.next_id) = (Phase::Listing, 0);
+        (self.listing, self.purging) = Default::default();
+    }
+
     fn renew(&mut self, call: &mut LeaseCall) {
         // The lease may be stored, and not listed yet.
-        if !self.has_listed && !self.timers.has(call.id) {
+        if !matches!(self.phase, Phase::Serving(_)) && !self.timers.has(call.id) {
             self.timers.note_grant(call.id, TTL_MIN, self.now_us);
         }
         self.timers.renew(call.id, self.now_us);
@@ -91,7 +122,7 @@ impl EtcdLeader {
     }
 
     /// Returns the write as it goes into the log, if that differs.
-    fn complete(&mut self, mut write: Write) -> Option<Write> {
+    fn complete(&mut self, shard: &LeaderState<'_>, mut write: Write) -> Option<Write> {
         match &mut write {
             Write::Grant(call) => {
                 self.timers.note_grant(call.id, call.ttl, self.now_us);
@@ -108,36 +139,52 @@ impl EtcdLeader {
                 return None;
             }
             // The restored leases get their whole TTL, as under a new leader. Answers to earlier requests are ignored.
-            Write::Open(_) => {
-                let Self {
-                    now_us, tick, asked, ..
-                } = *self;
-                *self = Self {
-                    start_us: now_us,
-                    now_us,
-                    tick,
-                    asked,
-                    ..Self::default()
-                };
+            Write::Open(_) | Write::Import(ImportStep { ends: true, .. }) => {
+                (self.start_us, self.timers) = (self.now_us, Timers::default());
+                (self.expiring, self.sweeping) = Default::default();
+                self.list_again();
                 return None;
             }
-            Write::Txn(_) | Write::Sweep(_) | Write::Revoke(_) | Write::Clear(_) | Write::Load(_) => {
+            Write::Create(create) => {
+                let mut id = SipHasher13::new();
+                (shard.span.start_key(), shard.last_taken.0, self.tick, self.now_us).hash(&mut id);
+                create.id = id.finish();
+                self.list_again();
+            }
+            Write::Delete(_) => {
+                self.list_again();
+                return None;
+            }
+            Write::Txn(_)
+            | Write::Sweep(_)
+            | Write::Revoke(_)
+            | Write::Clear(_)
+            | Write::Load(_)
+            | Write::Import(_)
+            | Write::Purge(_)
+            | Write::SetQuota(_) => {
                 return None;
             }
         }
         Some(write)
     }
 
-    fn see(&mut self, call: &mut OpaqueCall) {
+    fn see(&mut self, shard: &LeaderState<'_>, call: &mut OpaqueCall) {
+        let id = id_of(call.kind, &call.data);
+        // The model will refuse a call for another key space, which must not renew a lease of this one.
+        let is_for_other_id = matches!((self.phase, id), (Phase::Serving(own), Some(id)) if id != own);
+        if is_for_other_id || call.at != *shard.span.start() {
+            return;
+        }
         let encoded = match (Write::decode(call), Read::decode(call)) {
-            (Some(write), _) => self.complete(write).map(|write| write.encode()),
+            (Some(write), _) => self.complete(shard, write).map(|write| write.encode(id)),
             (_, Some(Read::KeepAlive(mut lease))) => {
                 self.renew(&mut lease);
-                Some(Read::KeepAlive(lease).encode())
+                Some(Read::KeepAlive(lease).encode(id))
             }
             (_, Some(Read::Lease(mut lease))) => {
                 self.stamp(&mut lease);
-                Some(Read::Lease(lease).encode())
+                Some(Read::Lease(lease).encode(id))
             }
             _ => None,
         };
@@ -147,7 +194,9 @@ impl EtcdLeader {
     }
 
     fn answered(&mut self, number: u64, outcome: &ClientOutcome) -> Result<(), Error> {
-        let (listed, expired, swept) = (
+        self.splitting.end(number);
+        let (purged, listed, expired, swept) = (
+            self.purging.end(number),
             self.listing.end(number),
             self.expiring.end(number),
             self.sweeping.end(number),
@@ -155,8 +204,25 @@ impl EtcdLeader {
         let ClientOutcome::Done(answer) = outcome else {
             return Ok(());
         };
-        if listed.is_some() {
-            let page: LeasesPage = decode_answer(answer.clone())?;
+        if purged.is_some() {
+            match decode_answer::<State>(answer.clone()) {
+                Err(Error::UnknownKeySpace) => self.phase = Phase::Purged,
+                Ok(state) if state.is_deleted => {}
+                _ => self.list_again(),
+            }
+        } else if listed.is_some() {
+            let page: LeasesPage = match decode_answer(answer.clone()) {
+                Ok(page) => page,
+                Err(error) => {
+                    self.phase = if error == Error::Restoring {
+                        Phase::Restoring
+                    } else {
+                        Phase::Purging
+                    };
+                    self.sweep_us = None;
+                    return Ok(());
+                }
+            };
             // The rows do not count the time since this leader's start, and no renewal can make a timer due sooner.
             page.leases
                 .iter()
@@ -165,8 +231,12 @@ impl EtcdLeader {
                 .leases
                 .last()
                 .map_or(0, |last| last.id.cast_unsigned().wrapping_add(1));
-            (self.has_listed, self.listing.may_begin) = (!page.has_more, true);
-            if page.state.is_some_and(|state| state.has_garbage()) {
+            let state = page.state.unwrap_or_default();
+            self.listing.may_begin = true;
+            if !page.has_more {
+                self.phase = Phase::Serving(state.id);
+            }
+            if state.has_garbage() {
                 self.sweep_us.get_or_insert(self.now_us + SWEEP_DELAY_US);
             }
         } else if let Some(asked_us) = expired {
@@ -188,18 +258,22 @@ impl EtcdLeader {
 }
 
 impl Leader for EtcdLeader {
-    fn intercept(&mut self, _shard: &mut LeaderState<'_>, mut request: Request) -> Option<Request> {
+    fn intercept(&mut self, shard: &mut LeaderState<'_>, mut request: Request) -> Option<Request> {
         self.read_clock(request.since_us());
         if let Some(call) = request.opaque_mut().filter(|call| is_for_leader(call)) {
-            self.see(call);
+            self.see(shard, call);
+            if matches!(Write::decode(call), Some(Write::Create(_))) {
+                self.creations.add(request);
+                return None;
+            }
             // A renewal must fail if the expiry of its lease is in the log already, and must notice a checkpoint there.
             request.follow_earlier_writes();
         }
         Some(request)
     }
 
-    fn take_back(&mut self, _which: &dyn Fn(&Request) -> bool) -> Vec<Request> {
-        Vec::new()
+    fn take_back(&mut self, which: &dyn Fn(&Request) -> bool) -> Vec<Request> {
+        self.creations.take_back(which)
     }
 
     fn on(&mut self, _shard: &mut LeaderState<'_>, event: LeaderEvent<'_>) {
@@ -207,13 +281,20 @@ impl Leader for EtcdLeader {
             LeaderEvent::Tick { steady_ms, mono_us } => {
                 self.read_clock(mono_us);
                 self.tick = (steady_ms, mono_us);
-                for task in [&mut self.listing, &mut self.expiring, &mut self.sweeping] {
+                for task in [
+                    &mut self.listing,
+                    &mut self.expiring,
+                    &mut self.sweeping,
+                    &mut self.purging,
+                    &mut self.splitting,
+                ] {
                     task.may_begin = true;
                 }
             }
             LeaderEvent::Answered(number, outcome) => {
-                if self.answered(number, outcome) == Err(Error::Restoring) {
-                    self.is_restoring = true;
+                // The key space refuses work while it is restored or deleted.
+                if self.answered(number, outcome).is_err() {
+                    self.list_again();
                 }
             }
         }
@@ -221,9 +302,20 @@ impl Leader for EtcdLeader {
 
     fn poll(&mut self, shard: &mut LeaderState<'_>) -> Option<LeaderAction> {
         let (name, now_us) = (shard.span.start_key(), self.now_us);
-        let (task, body) = if self.is_restoring {
+        let (task, body) = if let Some(action) = self.creations.poll(shard.span) {
+            return Some(action);
+        } else if self.phase == Phase::Purged {
+            (self.phase, self.timers) = (Phase::Vacant, Timers::default());
+            return Some(LeaderAction::ReleaseStart);
+        } else if let Some(split) = self.creations.split()
+            && self.splitting.is_ready()
+        {
+            (&mut self.splitting, split)
+        } else if self.phase == Phase::Purging && self.purging.is_ready() {
+            (&mut self.purging, Write::Purge(Empty {}).body(name))
+        } else if !matches!(self.phase, Phase::Listing | Phase::Serving(_)) {
             return None;
-        } else if self.listing.is_ready() && !self.has_listed {
+        } else if self.listing.is_ready() && self.phase == Phase::Listing {
             (
                 &mut self.listing,
                 Read::Leases(LeasesQuery {
@@ -249,10 +341,12 @@ impl Leader for EtcdLeader {
     }
 
     fn next_work_ms(&self) -> Option<u64> {
-        if self.is_restoring {
+        if matches!(self.phase, Phase::Restoring | Phase::Vacant) {
             return Some(u64::MAX);
         }
-        let is_idle = self.has_listed && self.sweep_us.is_none() && self.expiring.open.is_none();
+        let is_idle = matches!(self.phase, Phase::Serving(_))
+            && self.sweep_us.is_none()
+            && self.expiring.open.is_none();
         let (steady_ms, mono_us) = self.tick;
         let due_ms = |due_us: u64| steady_ms + due_us.saturating_sub(mono_us) / 1000;
         is_idle.then(|| self.timers.next_us().map_or(u64::MAX, due_ms))

@@ -6,9 +6,11 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | `data_model` | applies and reads |
-//! | `leader` | stamps calls with its clock, and starts expiry and the sweep |
+//! | `leader` | stamps calls with its clock, and starts expiry, the sweep and the purge |
+//! | `creations` | gives each new key space a shard |
 //! | `timers` | when each lease needs attention |
 
+mod creations;
 mod data_model;
 mod leader;
 mod timers;

@@ -86,7 +86,8 @@ impl Restored {
     pub fn feature(&self) -> Feature {
         let selectors = self.users.iter().flat_map(User::selectors);
         let rules = Vec::from_iter(selectors.map(|selector| selector.describe("~")));
-        feature_of(rules.iter().map(Vec::as_slice))
+        let binds = self.users.iter().any(|user| user.etcd_key_space().is_some());
+        feature_of(rules.iter().map(Vec::as_slice), binds)
     }
 
     /// Adds the users to the table, as change `number`. The table may have changed since the dump was read.

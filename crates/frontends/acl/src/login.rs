@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use crate::selector::Selector;
 use crate::table::Table;
 use crate::user::User;
 
@@ -19,7 +18,7 @@ impl Login {
     #[must_use]
     pub fn new(user: &Arc<User>) -> Self {
         Self {
-            allows_all: user.selectors().iter().any(Selector::allows_all),
+            allows_all: user.has_all_rights() && user.etcd_key_space().is_none(),
             user: Arc::clone(user),
         }
     }

@@ -12,6 +12,9 @@ const WORDS_MAX: usize = 2048;
 const BYTES_MAX: usize = 64 << 10;
 const PASSWORDS_MAX: usize = 32;
 
+/// How the rule begins that binds a user to an etcd key space.
+pub(crate) const BINDING: &str = "etcd=";
+
 /// What is wrong with a rule, in Redis's words.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum Problem {
@@ -37,6 +40,8 @@ pub(crate) enum Problem {
     Hash,
     #[error("Allowing first-arg of a subcommand is not supported")]
     FirstArgument,
+    #[error("Invalid name of an etcd key space")]
+    KeySpace,
 }
 
 /// The error reply for a refused change. It may quote a rule with a password, so it must not be logged.
@@ -139,7 +144,11 @@ impl Rules {
             .rules
             .iter()
             .filter(|rule| matches!(rule.text[..], [b'+' | b'-' | b'(', ..]));
-        feature_of(rules.map(|rule| &rule.text[..]))
+        let binds = self
+            .rules
+            .iter()
+            .any(|rule| rule.text.to_ascii_lowercase().starts_with(BINDING.as_bytes()));
+        feature_of(rules.map(|rule| &rule.text[..]), binds)
     }
 
     /// Hashes the passwords with a function of the user's name and the digest. Must be called before the rules are
@@ -155,11 +164,13 @@ pub(crate) fn has_spaces(text: &[u8]) -> bool {
     text.iter().any(|byte| matches!(byte, 0 | b'\t'..=b'\r' | b' '))
 }
 
-/// The newest feature among the commands that these rules name.
-pub(crate) fn feature_of<'a>(rules: impl Iterator<Item = &'a [u8]>) -> Feature {
+/// The newest feature among the commands that these rules name, and the binding to a key space if there is one.
+pub(crate) fn feature_of<'a>(rules: impl Iterator<Item = &'a [u8]>, binds: bool) -> Feature {
     let words = rules.flat_map(|rule| rule.split(|byte| b"()".contains(byte) || has_spaces(&[*byte])));
     let named =
         words.filter_map(|word| catalog::feature_of(word.strip_prefix(b"+").or(word.strip_prefix(b"-"))?));
-    let newest = named.max_by_key(|feature| feature.since());
+    let newest = named
+        .chain(binds.then_some(Feature::Etcd))
+        .max_by_key(|feature| feature.since());
     newest.unwrap_or(Feature::Users)
 }

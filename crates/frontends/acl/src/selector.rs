@@ -47,6 +47,8 @@ pub struct Request<'a> {
     pub keys: Vec<(&'a [u8], Rights)>,
     /// The pub/sub channels.
     pub channels: Channels<'a>,
+    /// The key space, if the request is a call of etcd's API.
+    pub etcd: Option<&'a quorate_model_etcd::Name>,
 }
 
 /// Why a request is refused. If several selectors refuse it, the greatest reason is reported.

@@ -42,7 +42,9 @@ impl Table {
         let (name, end_ms) = (parts.next()?, parts.next()?.parse().ok()?);
         let byte = |digits| u8::from_str_radix(str::from_utf8(digits).ok()?, 16).ok();
         let name = name.as_bytes().chunks(2).map(byte).collect::<Option<Vec<u8>>>()?;
-        let (pad, tag) = pad_and_tag(self.get(&name)?, end_ms);
+        // A user who logs in only by certificate has no secret, so anybody could compute its tag.
+        let user = self.get(&name).filter(|user| user.passwords() != Some(0))?;
+        let (pad, tag) = pad_and_tag(user, end_ms);
         let is_valid = now_ms < end_ms && parts.next()? == tag;
         let sealed = from_hex(parts.next()?.as_bytes()).filter(|_| is_valid)?;
         Some((name, Digest(xor(sealed, pad))))

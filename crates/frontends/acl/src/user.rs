@@ -1,7 +1,9 @@
 //! One ACL user: its flags, passwords and selectors, its permission checks, and its encoding.
 
+use quorate_model_etcd::Name;
+
 use crate::password::{SlowHash, from_hex, hex};
-use crate::rule::{Problem, Rule};
+use crate::rule::{BINDING, Problem, Rule};
 use crate::selector::{Denial, Request, Rights, Selector};
 
 /// Shown where Redis shows the SHA-256 of a password.
@@ -24,6 +26,8 @@ pub struct User {
     pub(crate) salt: Option<u128>,
     /// Redis's `sanitize-payload` flag for RESTORE. It is only listed: payloads are always checked.
     sanitizes: Option<bool>,
+    /// The etcd key space that the user is bound to. Its rules then apply only there, and it may do nothing else.
+    etcd: Option<Name>,
     /// Never empty.
     selectors: Vec<Selector>,
 }
@@ -39,6 +43,7 @@ impl User {
             passwords: Some(Vec::new()),
             salt: None,
             sanitizes: None,
+            etcd: None,
             selectors: vec![Selector::nothing()],
         }
     }
@@ -121,11 +126,30 @@ impl User {
         &self.selectors
     }
 
+    /// The etcd key space that the user is bound to. Other users have the default one.
+    #[must_use]
+    pub fn etcd_key_space(&self) -> Option<&Name> {
+        self.etcd.as_ref()
+    }
+
+    /// Whether the user may do everything in its etcd key space.
+    #[must_use]
+    pub fn has_all_rights(&self) -> bool {
+        self.selectors.iter().any(Selector::allows_all)
+    }
+
     /// Checks whether the user may run a command.
     ///
     /// # Errors
     /// The part of the request that is not allowed.
     pub fn authorize(&self, request: &Request<'_>) -> Result<(), Denial> {
+        let is_in_reach = match &self.etcd {
+            Some(own) => request.etcd == Some(own),
+            None => request.etcd.is_none_or(|name| *name == Name::DEFAULT),
+        };
+        if !is_in_reach {
+            return Err(Denial::Command);
+        }
         let mut told = Denial::Command;
         for selector in &self.selectors {
             match selector.authorize(request) {
@@ -139,7 +163,7 @@ impl User {
     /// Whether one of the user's patterns allows reading a key.
     #[must_use]
     pub fn may_read_key(&self, key: &[u8]) -> bool {
-        self.selectors.iter().any(|selector| selector.reads_key(key))
+        self.etcd.is_none() && self.selectors.iter().any(|selector| selector.reads_key(key))
     }
 
     /// Whether the user may run a command that also reads keys which it does not name.
@@ -173,6 +197,10 @@ impl User {
             b"nopass" => self.passwords = None,
             b"resetpass" => self.passwords = Some(Vec::new()),
             b"clearselectors" => self.selectors.truncate(1),
+            b"resetetcd" => self.etcd = None,
+            text if text.starts_with(BINDING.as_bytes()) => {
+                self.etcd = Some(Name::parse(&rule.text[BINDING.len()..]).map_err(|_| Problem::KeySpace)?);
+            }
             b"reset" => {
                 *self = Self {
                     sanitizes: Some(true),
@@ -204,11 +232,11 @@ impl User {
 
     /// The user's flags, as Redis lists them.
     #[must_use]
-    pub fn flags(&self) -> Vec<&'static str> {
+    pub fn flags(&self) -> Vec<String> {
         self.flags_with(self.sanitizes.or(Some(true)))
     }
 
-    fn flags_with(&self, sanitizes: Option<bool>) -> Vec<&'static str> {
+    fn flags_with(&self, sanitizes: Option<bool>) -> Vec<String> {
         let mut flags = vec![if self.is_on { "on" } else { "off" }];
         flags.extend(self.passwords.is_none().then_some("nopass"));
         flags.extend(sanitizes.map(|does| {
@@ -218,7 +246,8 @@ impl User {
                 "skip-sanitize-payload"
             }
         }));
-        flags
+        let binding = self.etcd.as_ref().map(|name| format!("{BINDING}{name}"));
+        flags.into_iter().map(str::to_owned).chain(binding).collect()
     }
 
     /// The user's line in `ACL LIST`. It contains no secret.

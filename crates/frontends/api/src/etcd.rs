@@ -1,20 +1,101 @@
-//! Calls on etcd's key space, and the permissions that they need. As for ordered keys, each is checked as `get`, `set` or
+//! Calls on etcd's key spaces, and the permissions that they need. As for ordered keys, each is checked as `get`, `set` or
 //! `del` on its keys.
 
 use bytes::Bytes;
 use quorate_acl::User;
-use quorate_model_etcd::messages::etcd::TxnRequest;
-use quorate_model_etcd::{Keys, Operation, Read, Write};
-use quorate_proto::ForwardBody;
+use quorate_model_etcd::messages::etcd::{Empty, TxnRequest};
+use quorate_model_etcd::messages::inner::{Create, Quota, State};
+use quorate_model_etcd::{Error, Keys, Name, Operation, Read, Write, decode_answer};
 use quorate_proto::ordered::KeyRange;
+use quorate_proto::{Answer, ForwardBody};
 use quorate_store::{ReadFrom, Refusal, error_replies};
 
+use crate::field::{Field, Row};
 use crate::gate::Forbidden;
-use crate::ordered::{may, may_look_up};
-use crate::outcome::Failed;
+use crate::ordered::{may, may_in};
+use crate::outcome::{Failed, Fault};
 
-/// The name of the key space that clients use.
-pub const NAME: &[u8] = b"";
+/// The key space that a call is for.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Destination {
+    /// Its name. The caller's user must be bound to it.
+    pub name: Name,
+    /// With an id, the call is refused by a later key space of the same name.
+    pub id: Option<u64>,
+}
+
+/// An operator's request about a key space. [`describe`] reads its answer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Admin {
+    /// Reads its state at the nearest replica, which needs no leader.
+    Show,
+    /// Creates it, with a quota of so many bytes or 0 for none.
+    Create(u64),
+    /// Changes its quota.
+    SetQuota(u64),
+    /// Deletes it.
+    Delete,
+}
+
+impl Admin {
+    /// A change needs the same rights as a restore, which can replace any key space.
+    pub(crate) fn authorize(self, user: &User) -> Result<(), Forbidden> {
+        match self {
+            Self::Show => may(user, "quorate|map", [], None),
+            _ => may(user, "quorate|restore", [], Some(&KeyRange::default())),
+        }
+    }
+
+    /// The request for the store.
+    #[must_use]
+    pub fn body(self, name: &Name) -> ForwardBody {
+        let write = match self {
+            Self::Show => return Read::State(Empty {}).body(name.address()),
+            Self::Create(quota_bytes) => Write::Create(Create {
+                quota_bytes,
+                ..Create::default()
+            }),
+            Self::SetQuota(bytes) => Write::SetQuota(Quota { bytes }),
+            Self::Delete => Write::Delete(Empty {}),
+        };
+        write.body(name.address())
+    }
+}
+
+/// The state of a key space, from the answer to an [`Admin`] request. `None` if there is no such key space.
+///
+/// # Errors
+/// Why the request was refused.
+pub fn describe(answer: Answer) -> Result<Option<Row>, Failed> {
+    let state: State = match decode_answer(answer) {
+        Ok(state) => state,
+        Err(Error::UnknownKeySpace) => return Ok(None),
+        Err(error @ Error::BeingDeleted) => {
+            return Err(Fault::Unavailable.because(format!("BUSY {}", error.reason())));
+        }
+        Err(error) => return Err(Fault::Refused.because(format!("ERR {}", error.reason()))),
+    };
+    let conditions = [
+        (state.is_deleted, "deleting"),
+        (state.import.is_some(), "importing"),
+        (state.is_restoring, "restoring"),
+        (state.is_full(), "full"),
+    ];
+    let condition = conditions
+        .into_iter()
+        .find_map(|(holds, name)| holds.then_some(name));
+    Ok(Some(vec![
+        ("state", Field::Text(condition.unwrap_or("serving").into())),
+        ("revision", Field::Number(state.revision.try_into().ok())),
+        ("compacted", Field::Number(state.compacted.try_into().ok())),
+        ("bytes", Field::Number(Some(state.used_bytes()))),
+        (
+            "quota-bytes",
+            Field::Number(Some(state.quota_bytes).filter(|bytes| *bytes > 0)),
+        ),
+        ("leases", Field::Number(Some(state.leases))),
+    ]))
+}
 
 /// A typed request about etcd's keys. The store's answer is passed on unchanged.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -28,50 +109,62 @@ pub enum Call {
 }
 
 impl Call {
-    pub(crate) fn authorize(&self, user: &User) -> Result<(), Forbidden> {
-        let may_delete_all = || may(user, "del", [], Some(&KeyRange::default()));
+    pub(crate) fn authorize(&self, user: &User, name: &Name) -> Result<(), Forbidden> {
+        let may_run = |command| may_in(user, Some(name), command, [], None);
+        let may_look_up = || may_run("set").or_else(|_| may_run("get"));
+        let may_delete_all = || may_in(user, Some(name), "del", [], Some(&KeyRange::default()));
         match self {
             Self::MayRead(ranges) => {
                 ranges
                     .iter()
-                    .try_for_each(|(key, end)| may_use(user, "get", key, end))?;
-                may_look_up(user)
+                    .try_for_each(|(key, end)| may_use(user, name, "get", key, end))?;
+                may_look_up()
             }
-            Self::Read(Read::Txn(txn), _) | Self::Write(Write::Txn(txn)) => authorize_txn(user, txn),
+            Self::Read(Read::Txn(txn), _) | Self::Write(Write::Txn(txn)) => authorize_txn(user, name, txn),
             Self::Read(Read::Range(query), _) => (query.request.iter())
-                .try_for_each(|range| may_use(user, "get", &range.key, &range.range_end)),
-            Self::Read(Read::Events(query), _) => may_use(user, "get", &query.key, &query.range_end),
+                .try_for_each(|range| may_use(user, name, "get", &range.key, &range.range_end)),
+            Self::Read(Read::Events(query), _) => may_use(user, name, "get", &query.key, &query.range_end),
             // Only the answer shows which keys a lease has. The front end asks as the node, and checks them then.
             Self::Read(Read::Lease(call) | Read::KeepAlive(call), _) if call.lists_keys => {
-                may(user, "get", [], Some(&KeyRange::default()))
+                may_in(user, Some(name), "get", [], Some(&KeyRange::default()))
             }
-            Self::Read(Read::State(_) | Read::Lease(_) | Read::Leases(_), _) => may_look_up(user),
+            Self::Read(Read::State(_) | Read::Lease(_) | Read::Leases(_), _) => may_look_up(),
             Self::Read(Read::KeepAlive(_), _) | Self::Write(Write::Grant(_) | Write::Renew(_)) => {
-                may(user, "set", [], None)
+                may_run("set")
             }
-            Self::Write(Write::Revoke(revoke)) if revoke.is_limited => may(user, "del", &revoke.keys, None),
+            Self::Write(Write::Revoke(revoke)) if revoke.is_limited => {
+                may_in(user, Some(name), "del", &revoke.keys, None)
+            }
             Self::Write(Write::Revoke(_) | Write::Compact(_) | Write::Sweep(_) | Write::Expire(_)) => {
                 may_delete_all()
             }
-            Self::Write(Write::Clear(_) | Write::Load(_) | Write::Open(_)) => {
-                may(user, "quorate|restore", [], None)
-            }
+            Self::Write(
+                Write::Clear(_)
+                | Write::Load(_)
+                | Write::Open(_)
+                | Write::Import(_)
+                | Write::Create(_)
+                | Write::Delete(_)
+                | Write::Purge(_)
+                | Write::SetQuota(_),
+            ) => Admin::Delete.authorize(user),
         }
     }
 
     /// The request for the store. `None` if the store is not involved.
-    pub(crate) fn body(&self) -> Option<ForwardBody> {
+    pub(crate) fn body(&self, to: &Destination) -> Option<ForwardBody> {
         match self {
             Self::MayRead(_) => None,
-            Self::Read(read, _) => Some(read.body(NAME)),
-            Self::Write(write) => Some(write.body(NAME)),
+            Self::Read(read, _) => Some(read.body_with_id(to.name.address(), to.id)),
+            Self::Write(write) => Some(write.body_with_id(to.name.address(), to.id)),
         }
     }
 }
 
 /// Both branches are checked, whichever will run.
-fn authorize_txn(user: &User, txn: &TxnRequest) -> Result<(), Forbidden> {
-    (txn.compare.iter()).try_for_each(|compare| may_use(user, "get", &compare.key, &compare.range_end))?;
+fn authorize_txn(user: &User, name: &Name, txn: &TxnRequest) -> Result<(), Forbidden> {
+    (txn.compare.iter())
+        .try_for_each(|compare| may_use(user, name, "get", &compare.key, &compare.range_end))?;
     for op in txn.success.iter().chain(&txn.failure) {
         let none = &Bytes::new();
         let (command, key, end, reads_too) = match op.operation() {
@@ -79,26 +172,32 @@ fn authorize_txn(user: &User, txn: &TxnRequest) -> Result<(), Forbidden> {
             Ok(Operation::Put(put)) => ("set", &put.key, none, put.prev_kv),
             Ok(Operation::Delete(delete)) => ("del", &delete.key, &delete.range_end, delete.prev_kv),
             Ok(Operation::Txn(nested)) => {
-                authorize_txn(user, nested)?;
+                authorize_txn(user, name, nested)?;
                 continue;
             }
             Err(_) => continue,
         };
-        may_use(user, command, key, end)?;
+        may_use(user, name, command, key, end)?;
         if reads_too {
-            may_use(user, "get", key, end)?;
+            may_use(user, name, "get", key, end)?;
         }
     }
     Ok(())
 }
 
-fn may_use(user: &User, command: &str, key: &Bytes, range_end: &Bytes) -> Result<(), Forbidden> {
+fn may_use(user: &User, name: &Name, command: &str, key: &Bytes, range_end: &Bytes) -> Result<(), Forbidden> {
     let end = match Keys::of(key, range_end) {
-        Keys::One(_) => return may(user, command, [key], None),
+        Keys::One(_) => return may_in(user, Some(name), command, [key], None),
         Keys::From(_) => Bytes::new(),
         Keys::Between(..) => range_end.clone(),
     };
-    may(user, command, [], Some(&KeyRange::new(key.clone(), end)))
+    may_in(
+        user,
+        Some(name),
+        command,
+        [],
+        Some(&KeyRange::new(key.clone(), end)),
+    )
 }
 
 /// Whether a write has failed because a disk is full, for which etcd's clients know an error of its own.

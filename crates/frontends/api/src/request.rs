@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use quorate_acl::User;
+use quorate_model_etcd::Name;
 use quorate_proto::{
     ControlCommand, ControlQuery, ForwardBody, KeySpace, Manage, Op, PlacementCommand, Query,
     SafePointCommand, Service, ShardLookup, Subject,
@@ -64,8 +65,10 @@ pub enum Request {
     Recover(BTreeSet<StoreId>, Vec<String>),
     /// A call on ordered keys, which has its own permission rules.
     Ordered(Call),
-    /// The same for etcd's key space.
-    Etcd(etcd::Call),
+    /// The same for one of etcd's key spaces.
+    Etcd(etcd::Destination, etcd::Call),
+    /// Shows, creates, changes or deletes such a key space.
+    EtcdAdmin(Name, etcd::Admin),
     /// A request like the inner one whose argument could not be parsed. As with a command, the permission is checked
     /// before the error is reported.
     Malformed(Box<Request>, Invalid),
@@ -104,7 +107,8 @@ impl Request {
             Self::Merge(_) | Self::MergeAt(..) => ("quorate|merge", ""),
             Self::Losses(_) | Self::Recover(..) => ("quorate|recover", ""),
             Self::Ordered(call) => return call.authorize(user),
-            Self::Etcd(call) => return call.authorize(user),
+            Self::Etcd(to, call) => return call.authorize(user, &to.name),
+            Self::EtcdAdmin(_, admin) => return admin.authorize(user),
             Self::Malformed(like, _) => return like.authorize(user),
         };
         let request = quorate_acl::Request {
@@ -139,8 +143,12 @@ impl Request {
             | Self::Archives
             | Self::Holds
             | Self::Ordered(_)
-            | Self::Etcd(_)
+            | Self::Etcd(..)
+            | Self::EtcdAdmin(_, etcd::Admin::Show)
             | Self::Plan(_) => return None,
+            Self::EtcdAdmin(name, etcd::Admin::Create(quota)) => format!("ETCD CREATE {name} {quota}"),
+            Self::EtcdAdmin(name, etcd::Admin::SetQuota(quota)) => format!("ETCD QUOTA {name} {quota}"),
+            Self::EtcdAdmin(name, etcd::Admin::Delete) => format!("ETCD DELETE {name}"),
             Self::Place(command) => format!("PLACE {}", placement_words(command).join(" ")),
             Self::SetStore(store, Service::Draining) => format!("STORE DRAIN {store}"),
             Self::SetStore(store, Service::Active) => format!("STORE UNDRAIN {store}"),
@@ -230,8 +238,14 @@ impl Request {
                 })
             }
             Self::Ordered(call) => return Ok(call.into_body().map(on_keys)),
-            Self::Etcd(call) => {
-                return Ok(call.body().map(|body| on_keys((Target::of_ordered(&body), body))));
+            Self::EtcdAdmin(name, admin) => {
+                let body = admin.body(&name);
+                on_keys((Target::of_ordered(&body), body))
+            }
+            Self::Etcd(to, call) => {
+                return Ok(call
+                    .body(&to)
+                    .map(|body| on_keys((Target::of_ordered(&body), body))));
             }
             Self::Malformed(_, invalid) => return Err(invalid),
         }))

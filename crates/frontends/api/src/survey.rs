@@ -1,9 +1,10 @@
-//! Surveys: answers that are merged from one report per node. They cover hot keys, slow commands, health, and whether a
-//! node may stop.
+//! Surveys: answers that are merged from one report per node. They cover hot keys, slow commands, health, etcd's watches,
+//! and whether a node may stop.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use quorate_proto::{HotKey, SAMPLED_ONE_IN, Seen, SlowCommand, StopReport, Subject};
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::{ShardRoute, obstacles_to_stop};
@@ -23,6 +24,7 @@ pub struct Survey {
     hot: BTreeMap<(u8, u64), HotKey>,
     stop: BTreeMap<StoreId, StopReport>,
     health: Vec<Row>,
+    watches: BTreeMap<Bytes, u64>,
 }
 
 impl Survey {
@@ -38,6 +40,12 @@ impl Survey {
                 ("store", Field::Number(Some(from.0))),
                 ("report", Field::Text(report)),
             ]),
+            Seen::EtcdWatches(all) => {
+                for (name, count) in all {
+                    let sum = self.watches.entry(name).or_default();
+                    *sum = sum.saturating_add(count);
+                }
+            }
             Seen::HotKeys(all) => {
                 for key in all {
                     let sum = self.hot.entry((key.database, key.digest));
@@ -74,6 +82,15 @@ impl Survey {
                 ("shards", obstacles.map(obstacle).collect())
             }
             Subject::Health => ("reports", self.health),
+            Subject::EtcdWatches => {
+                let row = |(name, count)| {
+                    vec![
+                        ("name", Field::Text(name)),
+                        ("watches", Field::Number(Some(count))),
+                    ]
+                };
+                ("key-spaces", self.watches.into_iter().map(row).collect())
+            }
             Subject::SlowCommands => {
                 self.slow.sort_by_key(|(_, command)| Reverse(command.wall_ms));
                 (
@@ -111,6 +128,7 @@ pub fn survey_right(subject: Subject) -> (&'static str, &'static str) {
     match subject {
         Subject::SlowCommands => ("slowlog|get", "get"),
         Subject::HotKeys => ("monitor", ""),
+        Subject::EtcdWatches => ("quorate|map", ""),
         Subject::Health | Subject::Stop { reserves: false } => ("quorate|status", ""),
         // A reservation holds up the restarts of other nodes.
         Subject::Stop { reserves: true } => ("quorate|store", ""),

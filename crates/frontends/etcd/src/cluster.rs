@@ -2,7 +2,7 @@
 
 use http::StatusCode;
 use quorate_acl::Digest;
-use quorate_api::etcd::Call;
+use quorate_api::etcd::{Call, Destination};
 use quorate_api::ordered::ReadFrom;
 use quorate_model_etcd::Read;
 use quorate_model_etcd::messages::etcd::{
@@ -46,43 +46,46 @@ pub(crate) async fn members(session: &Session, _: Empty) -> Result<MemberListRes
 }
 
 pub(crate) async fn status(session: &Session, _: Empty) -> Result<StatusResponse, Status> {
-    let (state, facts) = (state(session).await?, session.server.node.facts());
+    let (state, facts) = (state(session).await?, session.facts());
     let member_id = session.server.options.member_id;
     let errors = [
         (facts.leader == 0).then(|| "etcdserver: no leader".to_owned()),
-        facts
-            .is_disk_full
-            .then(|| format!("memberID:{member_id} alarm:NOSPACE")),
+        (facts.is_disk_full || state.is_full()).then(|| format!("memberID:{member_id} alarm:NOSPACE")),
     ];
     Ok(StatusResponse {
         header: session.header(state.revision),
         version: VERSION.into(),
-        db_size: state.bytes.cast_signed(),
+        db_size: state.used_bytes().cast_signed(),
         leader: facts.leader,
         raft_index: facts.commit,
         raft_term: facts.term,
         raft_applied_index: facts.applied,
         errors: errors.into_iter().flatten().collect(),
-        db_size_in_use: state.bytes.cast_signed(),
+        db_size_in_use: state.used_bytes().cast_signed(),
+        db_size_quota: state.quota_bytes.try_into().unwrap_or(i64::MAX),
         storage_version: VERSION.into(),
         downgrade_info: Some(Empty {}),
     })
 }
 
-/// The only alarm is that of a full disk. It ends by itself, so there is nothing to disarm.
+/// The only alarm is that of a full disk or key space. It ends by itself, so there is nothing to disarm.
 pub(crate) async fn alarm(session: &Session, request: AlarmRequest) -> Result<AlarmResponse, Status> {
     if request.action == AlarmAction::ACTIVATE {
         return Err(Status::unimplemented(
-            "Quorate raises an alarm only by itself, while a disk is full",
+            "Quorate raises an alarm only by itself, while a disk or a key space is full",
         ));
     }
-    let header = session.header(state(session).await?.revision);
+    let state = state(session).await?;
+    let (header, is_full) = (
+        session.header(state.revision),
+        state.is_full() || session.facts().is_disk_full,
+    );
     let is_listed = request.action == AlarmAction::GET && request.alarm != AlarmType::CORRUPT;
     let alarm = AlarmMember {
         member_id: session.server.options.member_id,
         alarm: AlarmType::NOSPACE,
     };
-    let alarms = Vec::from_iter((is_listed && session.server.node.facts().is_disk_full).then_some(alarm));
+    let alarms = Vec::from_iter((is_listed && is_full).then_some(alarm));
     Ok(AlarmResponse { header, alarms })
 }
 
@@ -114,7 +117,11 @@ pub(crate) async fn authenticate(
     session.caller.login = Login::Password(request.name.clone().into(), password);
     let failed =
         || Status::invalid_argument("etcdserver: authentication failed, invalid user ID or password");
-    match session.call(Call::MayRead(Vec::new())).await {
+    let own = Destination {
+        name: session.key_space().unwrap_or_default(),
+        id: None,
+    };
+    match session.call_on(own, Call::MayRead(Vec::new())).await {
         Err(status) if status.code() == Code::Unauthenticated => return Err(failed()),
         // A refusal by the user's rules shows that the password is right.
         Err(status) if status.code() != Code::PermissionDenied => return Err(status),
@@ -134,7 +141,7 @@ pub(crate) async fn health(session: &Session, _: Empty) -> Result<HealthCheckRes
     const SERVING: i32 = 1;
     const NOT_SERVING: i32 = 2;
     Ok(HealthCheckResponse {
-        status: if session.server.node.facts().is_serving {
+        status: if session.facts().is_serving {
             SERVING
         } else {
             NOT_SERVING

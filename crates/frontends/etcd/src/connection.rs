@@ -29,6 +29,8 @@ pub async fn serve(socket: Box<dyn Socket>, server: Arc<Server>, caller: Caller,
     };
     let (is_http2, memory) = (first.starts_with(b"PR"), Arc::clone(&server.memory));
     let session = |budget, is_closing| Session {
+        tenant: Arc::clone(&server.anonymous),
+        slot: Arc::default(),
         server,
         caller,
         budget,
@@ -54,7 +56,7 @@ impl Service for Session {
 
     async fn call(&self, request: http::Request<RecvStream>, outbox: &mut Outbox) -> Result<(), Status> {
         let method = methods::by_path(request.uri().path())?;
-        let (session, bytes_max) = method.admit(self, request.headers())?;
+        let (session, bytes_max) = method.admit(self, request.headers()).await?;
         let request = request.map(|stream| Metered::new(stream, Arc::clone(&session.budget), bytes_max));
         match method.handler {
             Handler::Unary(handler) => {
@@ -62,7 +64,7 @@ impl Service for Session {
                     let request = only_request(request, &session.budget, bytes_max)
                         .await
                         .map_err(as_in_go)?;
-                    method.timed(&session, handler(&session, request)).await
+                    method.timed(&session, handler, request).await
                 };
                 let reply = outbox.unless_cancelled(pin!(reply)).await??;
                 outbox.reply(reply).await?;
@@ -82,9 +84,9 @@ impl Service for Session {
         self.server.node.closing().await;
     }
 
-    /// Each call brings its own login.
+    /// Each call brings its own login, so only a connection beyond its tenant's share is closed.
     async fn is_unwanted(&self) -> bool {
-        false
+        matches!(self.slot.get(), Some(None))
     }
 }
 

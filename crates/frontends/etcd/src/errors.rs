@@ -19,6 +19,14 @@ pub(crate) fn no_login() -> Status {
     Status::invalid_argument("etcdserver: user name is empty")
 }
 
+pub(crate) fn too_many_requests() -> Status {
+    Status::resource_exhausted("etcdserver: too many requests")
+}
+
+pub(crate) fn timed_out() -> Status {
+    Status::unavailable("etcdserver: request timed out")
+}
+
 pub(crate) fn invalid_token() -> Status {
     Status::unauthenticated("etcdserver: invalid auth token")
 }
@@ -38,12 +46,18 @@ pub(crate) fn refusal(error: Error) -> Status {
         | Error::DuplicateKey
         | Error::InvalidSort
         | Error::RequestTooLarge
+        | Error::InvalidName
         | Error::KeyTooLong => Code::InvalidArgument,
         Error::Compacted | Error::FutureRevision | Error::TtlTooLarge => Code::OutOfRange,
         Error::LeaseNotFound | Error::UnknownKeySpace => Code::NotFound,
-        Error::LeaseExists | Error::NotRestoring => Code::FailedPrecondition,
-        Error::ResponseTooLarge | Error::WriteTooLarge => Code::ResourceExhausted,
-        Error::Restoring => Code::Unavailable,
+        Error::LeaseExists
+        | Error::KeySpaceExists
+        | Error::NotEmpty
+        | Error::OtherImport
+        | Error::Diverged
+        | Error::NotRestoring => Code::FailedPrecondition,
+        Error::NoSpace | Error::ResponseTooLarge | Error::WriteTooLarge => Code::ResourceExhausted,
+        Error::Restoring | Error::BeingDeleted => Code::Unavailable,
         Error::OtherKeys => Code::Aborted,
         Error::Malformed => Code::Internal,
     };
@@ -57,11 +71,9 @@ pub(crate) fn failure(failed: Failed, login: &Login, facts: Facts) -> Status {
         Fault::Unauthenticated => no_login(),
         Fault::Forbidden => Status::permission_denied("etcdserver: permission denied"),
         Fault::Refused => Status::invalid_argument(failed.text),
-        Fault::Unavailable if is_disk_full(&failed) => {
-            Status::resource_exhausted("etcdserver: mvcc: database space exceeded")
-        }
+        Fault::Unavailable if is_disk_full(&failed) => refusal(Error::NoSpace),
         Fault::Unavailable if !facts.is_supported => Status::unavailable(failed.text),
         Fault::Unavailable if facts.leader == 0 => no_leader(),
-        Fault::Unavailable | Fault::Unknown => Status::unavailable("etcdserver: request timed out"),
+        Fault::Unavailable | Fault::Unknown => timed_out(),
     }
 }

@@ -1,4 +1,4 @@
-//! The node's recent events, and the cursors of all its watches. This is only bookkeeping: `subscription` does the reads.
+//! A key space's recent events, and the cursors of its watches on this node. This is only bookkeeping: `subscription` does the reads.
 //!
 //! A watch is either *caught up*, and has had all its events up to the feed's revision, or *behind*. A new event does not
 //! go into a queue of the watch. It only puts the watch behind, at that event's revision, and wakes its stream. The stream
@@ -16,7 +16,8 @@ use tokio::sync::{mpsc, watch};
 
 use crate::index::Index;
 
-/// The memory of the recent events.
+/// The memory of the recent events of all key spaces, which they divide evenly, and of one.
+const ALL_RECENT_BYTES_MAX: usize = 64 << 20;
 const RECENT_BYTES_MAX: usize = 16 << 20;
 /// A watch gets about this much at once, or a whole revision.
 const BATCH_BYTES: usize = 1 << 20;
@@ -30,8 +31,8 @@ pub(crate) struct Feed {
     cursor: Option<(i64, u32)>,
     /// All events up to this revision have been seen.
     pub(crate) revision: watch::Sender<i64>,
-    /// Rises with each poll that fails.
-    pub(crate) failures: watch::Sender<u64>,
+    /// Sent after each poll that fails: whether the reason is that the key space is gone.
+    pub(crate) is_deleted: watch::Sender<bool>,
     /// All events from the revision `recent_from` up to the cursor.
     recent: VecDeque<Event>,
     recent_from: i64,
@@ -84,15 +85,8 @@ fn bytes_of(event: &Event) -> usize {
 
 /// Watches.
 impl Feed {
-    pub(crate) fn watches(&self) -> (usize, usize) {
-        (
-            self.watches.len(),
-            self.watches.values().filter(|watch| watch.is_behind).count(),
-        )
-    }
-
-    pub(crate) fn len(&self) -> usize {
-        self.watches.len()
+    pub(crate) fn behind(&self) -> usize {
+        self.watches.values().filter(|watch| watch.is_behind).count()
     }
 
     /// Adds a watch when the key space has `revision`. Returns its id, and whether the caller must begin to poll.
@@ -210,12 +204,8 @@ impl Feed {
         self.revision.send_replace(revision);
     }
 
-    pub(crate) fn poll_failed(&mut self) {
-        self.failures.send_modify(|failures| *failures += 1);
-    }
-
-    /// Takes the answer to a poll.
-    pub(crate) fn polled(&mut self, page: EventsPage) {
+    /// Takes the answer to a poll. `feeds` is the number of key spaces that are polled.
+    pub(crate) fn polled(&mut self, page: EventsPage, feeds: usize) {
         let revision = *self.revision.borrow();
         if page.next_revision == 0 {
             // The events are compacted. Each watch finds out for itself whether it needed them.
@@ -238,7 +228,7 @@ impl Feed {
             self.recent_bytes += bytes_of(&event);
             self.recent.push_back(event);
         }
-        while self.recent_bytes > RECENT_BYTES_MAX
+        while self.recent_bytes > RECENT_BYTES_MAX.min(ALL_RECENT_BYTES_MAX / feeds)
             && let Some(oldest) = self.recent.pop_front()
         {
             self.recent_bytes -= bytes_of(&oldest);
@@ -361,7 +351,10 @@ mod tests {
                     }
                     6..11 => {
                         if let Some(query) = feed.next_poll() {
-                            feed.polled(shard.page(&query, rng.range(1, 6) as usize));
+                            feed.polled(
+                                shard.page(&query, rng.range(1, 6) as usize),
+                                rng.range(1, 20) as usize,
+                            );
                         }
                     }
                     _ => {

@@ -22,6 +22,7 @@ use prost_reflect::{
 };
 use quorate_grpc::Socket;
 use quorate_grpc::transport::Reply;
+use quorate_grpc::transport::Service as _;
 use quorate_model_etcd::messages::DESCRIPTOR;
 use serde_json::json;
 use tokio::sync::{mpsc, watch};
@@ -48,11 +49,15 @@ pub(crate) async fn serve(socket: Box<dyn Socket>, session: impl FnOnce(watch::R
     let (close_streams, is_closing) = watch::channel(false);
     let session = &session(is_closing);
     let service = hyper::service::service_fn(|request| async move {
-        Ok::<_, Infallible>(
-            answer(session, request)
-                .await
-                .unwrap_or_else(|status| failure(&status)),
-        )
+        let mut response = answer(session, request)
+            .await
+            .unwrap_or_else(|status| failure(&status));
+        if session.is_unwanted().await {
+            response
+                .headers_mut()
+                .insert(http::header::CONNECTION, http::HeaderValue::from_static("close"));
+        }
+        Ok::<_, Infallible>(response)
     });
     let mut http = hyper::server::conn::http1::Builder::new();
     http.timer(TokioTimer::new())
@@ -77,7 +82,7 @@ async fn answer(connection: &Session, request: Request<Incoming>) -> Result<Resp
         return Ok(response(status, Either::Left(text.into())));
     }
     let method = methods::by_json_path(path)?;
-    let (session, bytes_max) = method.admit(connection, request.headers())?;
+    let (session, bytes_max) = method.admit(connection, request.headers()).await?;
     // Base64 takes four bytes for three.
     let text = timeout(
         WAIT_MAX,
@@ -91,7 +96,7 @@ async fn answer(connection: &Session, request: Request<Incoming>) -> Result<Resp
     let body = match method.handler {
         Handler::Unary(handler) => {
             let request = session.budget.hold(requests.pop_front().unwrap_or_default())?;
-            let reply = method.timed(&session, handler(&session, request)).await?;
+            let reply = method.timed(&session, handler, request).await?;
             Either::Left(to_json(&session, method, reply, ["", ""]).await?.into())
         }
         Handler::Stream(handler) => {

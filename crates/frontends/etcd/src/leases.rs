@@ -15,7 +15,6 @@ use tonic::Status;
 
 use crate::errors::{self, refusal};
 use crate::exchange::{Requests, Responses};
-use crate::node::Login;
 use crate::session::Session;
 
 /// The numbers of the fields of a `LeaseLeasesResponse`.
@@ -139,15 +138,7 @@ pub(crate) async fn time_to_live(
 
 /// Whether the client's user may do everything.
 fn is_unrestricted(session: &Session) -> bool {
-    let users = session.server.node.users();
-    let name = match &session.caller.login {
-        Login::Certificate(name) if users.get(name.as_bytes()).is_some() => name.as_bytes(),
-        Login::Password(name, _) => name,
-        _ => quorate_acl::DEFAULT,
-    };
-    users
-        .get(name)
-        .is_some_and(|user| quorate_acl::Login::new(user).allows_all())
+    session.user().is_ok_and(|user| user.has_all_rights())
 }
 
 /// A user with limited permissions names the keys that the revocation deletes, and tries again if there are others by then.

@@ -9,10 +9,11 @@
 //! | `exchange` | the messages of a streaming call, on either |
 //! | `methods` | the table of calls |
 //! | `node`, `server`, `session` | what the front end needs of its node; what all connections share; a call's client |
+//! | `tenant` | what the clients of one key space share, and their part of the node |
 //! | `errors` | etcd's codes and texts |
 //! | `kv`, `range` | puts, deletes and transactions; ranges of any size, read in pages |
 //! | `watch` | the protocol of a watch stream |
-//! | `subscription`, `feed`, `index` | cursors into the events; the node's one poll for new events; which watches they concern |
+//! | `subscription`, `feed`, `index` | cursors into the events; a key space's one poll for new events; which watches they concern |
 //! | `leases` | grants, renewals and revocations |
 //! | `recipes` | locks and elections, built from the calls above |
 //! | `cluster` | members, status and logins |
@@ -33,8 +34,9 @@ mod recipes;
 mod server;
 mod session;
 mod subscription;
+mod tenant;
 mod watch;
 
 pub use connection::serve;
-pub use node::{Caller, Facts, Login, Node, Options};
+pub use node::{Caller, Facts, Login, Node, Options, Permit};
 pub use server::Server;

@@ -3,13 +3,15 @@
 use std::time::Instant;
 
 use bytes::Bytes;
+use quorate_api::ordered::ReadFrom;
 use quorate_grpc::transport::{Reply, decode};
 use quorate_grpc::{Ending, Pending};
+use quorate_model_etcd::Error;
 use tonic::{Code, Status};
 
 use crate::exchange::{Requests, Responses};
 use crate::session::Session;
-use crate::{cluster, kv, leases, range, recipes, watch};
+use crate::{cluster, errors, kv, leases, range, recipes, watch};
 
 pub(crate) struct Method {
     /// Its path for gRPC, without the package.
@@ -21,10 +23,11 @@ pub(crate) struct Method {
     pub(crate) handler: Handler,
 }
 
+type Unary = fn(&Session, Bytes) -> Pending<'_, Result<Reply, Status>>;
 type Streaming = for<'a> fn(&'a Session, Requests, Responses<'a>) -> Pending<'a, Result<(), Status>>;
 
 pub(crate) enum Handler {
-    Unary(fn(&Session, Bytes) -> Pending<'_, Result<Reply, Status>>),
+    Unary(Unary),
     Stream(Streaming),
 }
 
@@ -156,7 +159,7 @@ pub(crate) fn by_json_path(path: &str) -> Result<&'static Method, Status> {
 
 impl Method {
     /// The session for a call with these headers, and the size limit of its requests.
-    pub(crate) fn admit(
+    pub(crate) async fn admit(
         &self,
         connection: &Session,
         headers: &http::HeaderMap,
@@ -168,8 +171,13 @@ impl Method {
         if self.name.starts_with("Auth/") || self.name.starts_with("Health/") {
             return Ok((connection.clone(), WITHOUT_LOGIN_BYTES_MAX));
         }
+        let mut session = connection.logged_in(headers).await?;
+        // A stream cannot be repeated if its key space turns out to have been replaced.
+        if matches!(self.handler, Handler::Stream(_)) {
+            Box::pin(session.find_tenant(ReadFrom::Follower)).await?;
+        }
         Ok((
-            connection.logged_in(headers)?,
+            session,
             connection.server.options.request_bytes_max + EXCESS_BYTES,
         ))
     }
@@ -178,10 +186,22 @@ impl Method {
     pub(crate) async fn timed(
         &self,
         session: &Session,
-        call: Pending<'_, Result<Reply, Status>>,
+        handler: Unary,
+        request: Bytes,
     ) -> Result<Reply, Status> {
         let began = Instant::now();
-        let replied = call.await.and_then(|reply| reply.held(&session.budget));
+        let replied = match handler(session, request.clone()).await {
+            // The key space was deleted, perhaps long before this call, and another may have its name.
+            Err(status) if errors::is(&status, Error::UnknownKeySpace) => {
+                let mut session = session.clone();
+                match Box::pin(session.find_tenant(ReadFrom::Follower)).await {
+                    Ok(()) => handler(&session, request).await,
+                    Err(status) => Err(status),
+                }
+            }
+            replied => replied,
+        };
+        let replied = replied.and_then(|reply| reply.held(&session.budget));
         let ending = match replied.as_ref().map_err(Status::code) {
             Ok(_) => Ending::Ok,
             Err(Code::Unavailable | Code::Internal | Code::ResourceExhausted) => Ending::Failed,

@@ -6,17 +6,23 @@ use std::time::Duration;
 
 use quorate_acl::{Digest, Table};
 use quorate_api::Outcome;
-use quorate_api::etcd::Call;
+use quorate_api::etcd::{Call, Destination};
 use quorate_grpc::{Ending, Pending};
+use quorate_model_etcd::Name;
+
+/// A place among the calls in progress, until it is dropped.
+pub type Permit = Arc<dyn Send + Sync>;
 
 /// The node that the front end runs in.
 pub trait Node: Send + Sync {
-    /// Makes a typed call in a client's name. Dropping the future cancels it.
-    fn call(&self, caller: &Caller, call: Call) -> Pending<'_, Outcome>;
+    /// Makes a typed call in a client's name. Dropping the future cancels it. The node keeps the permit while it works on the call.
+    fn call(&self, caller: &Caller, to: Destination, call: Call, permit: Permit) -> Pending<'_, Outcome>;
     /// The users as the node knows them. They decide nothing by themselves, because the workers check every call.
     fn users(&self) -> Arc<Table>;
-    /// The state of the node and of the key space's shard.
-    fn facts(&self) -> Facts;
+    /// The state of the node and of a key space's shard.
+    fn facts(&self, name: &Name) -> Facts;
+    /// Whether a shard begins at this name, as far as the node knows.
+    fn has_shard(&self, name: &Name) -> bool;
     /// The ids of the nodes that serve etcd's clients, each with its `host:port`.
     fn members(&self) -> Vec<(u64, String)>;
     /// Records a finished call in the metrics.
@@ -67,9 +73,9 @@ pub struct Facts {
 }
 
 /// The front end's settings.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// The `cluster_id` of responses.
+    /// The `cluster_id` of responses, before the key space's id is mixed in.
     pub cluster_id: u64,
     /// Their `member_id`.
     pub member_id: u64,
@@ -79,4 +85,10 @@ pub struct Options {
     pub txn_ops_max: usize,
     /// How often a quiet watch is told the revision, if it has asked for that.
     pub progress_interval: Duration,
+    /// The most connections that the node accepts.
+    pub connections_max: usize,
+    /// The most typed calls in progress, besides a few for each key space.
+    pub calls_max: usize,
+    /// How long a call waits to be among those.
+    pub wait_max: Duration,
 }

@@ -13,14 +13,14 @@ use tonic::Status;
 
 use crate::errors::{self, refusal};
 use crate::exchange::{Requests, Responses};
-use crate::server::RangeAt;
 use crate::session::{Session, revision_of};
+use crate::tenant::RangeAt;
 
 /// The number of the field `kvs` in a `RangeResponse`, and of that response in a `RangeStreamResponse`.
 const KVS: u32 = 2;
 const PART: u32 = 1;
-/// The most remembered counts, and the most bytes of the keys of one.
-const COUNTS_MAX: usize = 4_096;
+/// The most remembered counts of a key space, and the most bytes of the keys of one.
+const COUNTS_MAX: usize = 256;
 const COUNT_KEY_BYTES_MAX: usize = 2 << 10;
 /// How often a read of the newest revision begins anew, because a compaction has passed it between two pages.
 const RESTARTS_MAX: u32 = 3;
@@ -56,12 +56,13 @@ impl<'a> Pages<'a> {
         let returns_all = is_plain && request.limit <= 0;
         let is_paged = is_plain && request.limit > 0 && request.sort_order != SortOrder::DESCEND;
         let remembered = (is_first && is_paged && request.revision > 0)
-            .then(|| self.session.server.counts().remove(&name_of(&request)))
+            .then(|| self.session.tenant.counts().remove(&name_of(&request)))
             .flatten();
         let skips_count = !is_first || returns_all || remembered.is_some();
         let read = Read::Range(RangeQuery {
             request: Some(request.clone()),
             skips_count,
+            reads_import: false,
         });
         let page: RangePage = if is_first && request.serializable {
             let revision = |page: &RangePage| {
@@ -107,7 +108,7 @@ impl<'a> Pages<'a> {
     }
 
     fn remember(&self, next: &RangeRequest) {
-        let mut counts = self.session.server.counts();
+        let mut counts = self.session.tenant.counts();
         if counts.len() >= COUNTS_MAX {
             counts.clear();
         }

@@ -141,7 +141,7 @@ async fn contend(
     while let RangeResponse { header, kvs, .. } = range::first_page(session, before.clone()).await?
         && let [KeyValue { key, .. }] = &kvs[..]
     {
-        let mut changes = Changes::after(session, &get(key), revision_of(&header));
+        let mut changes = Changes::after(session, &get(key), revision_of(&header))?;
         changes.next().await?;
     }
     let own = range::first_page(session, get(&holder.key)).await?;
@@ -161,7 +161,7 @@ struct Changes<'a>(Subscription<'a>);
 
 impl<'a> Changes<'a> {
     /// Watches the keys of a read, which has shown this revision.
-    fn after(session: &'a Session, read: &RangeRequest, revision: i64) -> Self {
+    fn after(session: &'a Session, read: &RangeRequest, revision: i64) -> Result<Self, Status> {
         let (key, range_end) = (read.key.clone(), read.range_end.clone());
         let mut subscription = Subscription::new(session);
         subscription.add(
@@ -172,8 +172,8 @@ impl<'a> Changes<'a> {
                 ..EventsQuery::default()
             },
             revision,
-        );
-        Self(subscription)
+        )?;
+        Ok(Self(subscription))
     }
 
     /// Waits for changes, and returns their revisions. `None` if they are compacted, which ends the watch.
@@ -276,9 +276,13 @@ pub(crate) async fn observe(
     loop {
         for revision in revisions {
             let response = leader_at(session, &name, revision).await?;
-            changes.get_or_insert_with(|| {
-                Changes::after(session, &oldest(&name), revision_of(&response.header))
-            });
+            if changes.is_none() {
+                changes = Some(Changes::after(
+                    session,
+                    &oldest(&name),
+                    revision_of(&response.header),
+                )?);
+            }
             if response.kv.is_some() && response.kv != told {
                 told.clone_from(&response.kv);
                 responses.send(session, response).await?;

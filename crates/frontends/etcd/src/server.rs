@@ -1,57 +1,91 @@
 //! What all connections of a node share.
 
-use std::collections::HashMap;
-use std::sync::atomic::AtomicI64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
+use quorate_api::etcd::Destination;
 use quorate_grpc::Memory;
+use quorate_model_etcd::Name;
 
-use crate::feed::Feed;
 use crate::node::{Facts, Node, Options};
-
-/// Names a range at a revision: the revision, its key and its range end.
-pub(crate) type RangeAt = (i64, Vec<u8>, Vec<u8>);
+use crate::tenant::{Resources, Tenant};
 
 /// The front end of one node.
 pub struct Server {
     pub(crate) node: Box<dyn Node>,
     pub(crate) options: Options,
     pub(crate) memory: Arc<Memory>,
-    /// The highest revision that this node has told a client.
-    pub(crate) told_revision: AtomicI64,
-    feed: Mutex<Feed>,
-    /// How many keys are left for the clients that are reading a range in pages.
-    counts: Mutex<HashMap<RangeAt, i64>>,
+    /// The tenant of calls that need no login. They go to the default key space, whatever its id.
+    pub(crate) anonymous: Arc<Tenant>,
+    /// How many key spaces are polled for events.
+    pub(crate) polls: AtomicUsize,
+    resources: Resources,
+    /// The key spaces that clients have used. Their ids may be out of date, which the shard then tells.
+    tenants: RwLock<BTreeMap<Name, Arc<Tenant>>>,
 }
 
 impl Server {
     /// A front end whose messages are charged to `memory`.
     pub fn new(node: Box<dyn Node>, options: Options, memory: Arc<Memory>) -> Arc<Self> {
+        let resources = Resources::new(&options);
         Arc::new(Self {
             node,
             options,
             memory,
-            told_revision: AtomicI64::new(0),
-            feed: Mutex::default(),
-            counts: Mutex::default(),
+            anonymous: Tenant::new(Destination::default(), &resources),
+            polls: AtomicUsize::new(0),
+            resources,
+            tenants: RwLock::default(),
         })
     }
 
-    /// How many watches there are, and how many of them have events to send.
-    pub fn watches(&self) -> (usize, usize) {
-        self.feed().watches()
+    /// The key spaces that have watches on this node, each with their number.
+    pub fn watches(&self) -> Vec<(Name, usize)> {
+        let tenants = self.tenants();
+        let counts = tenants
+            .iter()
+            .map(|(name, tenant)| (name.clone(), tenant.watches.used()));
+        counts.filter(|(_, count)| *count > 0).collect()
     }
 
-    /// The state of the node and of the key space's shard.
+    /// How many watches have events to send.
+    pub fn slow_watches(&self) -> usize {
+        let tenants = Vec::from_iter(self.tenants().values().cloned());
+        tenants.iter().map(|tenant| tenant.feed().behind()).sum()
+    }
+
+    /// The state of the node and of the default key space's shard.
     pub fn facts(&self) -> Facts {
-        self.node.facts()
+        self.node.facts(&Name::DEFAULT)
     }
 
-    pub(crate) fn feed(&self) -> MutexGuard<'_, Feed> {
-        self.feed.lock().unwrap_or_else(PoisonError::into_inner)
+    fn tenants(&self) -> RwLockReadGuard<'_, BTreeMap<Name, Arc<Tenant>>> {
+        self.tenants.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn counts(&self) -> MutexGuard<'_, HashMap<RangeAt, i64>> {
-        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
+    /// The tenant that was last known to have this name. It has no id unless its key space was found.
+    pub(crate) fn tenant(&self, name: &Name) -> Arc<Tenant> {
+        let known = self.tenants().get(name).cloned();
+        known.unwrap_or_else(|| self.learn(name, None))
+    }
+
+    /// Notes which key space has a name, and returns its tenant.
+    pub(crate) fn learn(&self, name: &Name, id: Option<u64>) -> Arc<Tenant> {
+        let mut tenants = self.tenants.write().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = tenants.get(name).filter(|known| known.key_space.id == id) {
+            return Arc::clone(known);
+        }
+        // Nobody tells the node of a deletion, so those whose shards are gone are dropped here.
+        tenants.retain(|name, tenant| Arc::strong_count(tenant) > 1 || self.node.has_shard(name));
+        let tenant = Tenant::new(
+            Destination {
+                name: name.clone(),
+                id,
+            },
+            &self.resources,
+        );
+        tenants.insert(name.clone(), Arc::clone(&tenant));
+        tenant
     }
 }

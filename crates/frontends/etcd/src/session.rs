@@ -1,29 +1,36 @@
 //! What a call knows of its client and its node.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use http::HeaderMap;
 use prost::Message;
+use quorate_acl::User;
 use quorate_api::Done;
-use quorate_api::etcd::Call;
+use quorate_api::etcd::{Call, Destination};
 use quorate_api::ordered::ReadFrom;
 use quorate_grpc::transport::Budget;
-use quorate_model_etcd::messages::etcd::ResponseHeader;
-use quorate_model_etcd::{Error, Read, Write, decode_answer};
+use quorate_model_etcd::messages::etcd::{Empty, ResponseHeader};
+use quorate_model_etcd::messages::inner::State;
+use quorate_model_etcd::{Error, Name, Read, Write, decode_answer};
 use tokio::sync::watch;
+use tokio::time::timeout;
 use tonic::{Code, Status};
 
 use crate::errors::{self, refusal};
-use crate::node::{Caller, Login};
+use crate::node::{Caller, Facts, Login};
 use crate::server::Server;
+use crate::tenant::{Slot, Tenant};
 
 /// A connection's state. Each call has a copy, with what the call's headers say.
 #[derive(Clone)]
 pub(crate) struct Session {
     pub(crate) server: Arc<Server>,
     pub(crate) caller: Caller,
+    pub(crate) tenant: Arc<Tenant>,
+    /// The connection counts for the tenant of its first call. `None` inside if that had too many.
+    pub(crate) slot: Arc<OnceLock<Option<Slot>>>,
     pub(crate) budget: Arc<Budget>,
     pub(crate) is_encrypted: bool,
     /// The client wants its streams to end when the node loses the leader, so that it can go elsewhere.
@@ -40,25 +47,97 @@ pub(crate) fn wall_ms() -> u64 {
 impl Session {
     /// The session of a call with these headers. It fails if the client cannot have a user, so that such a client gets no
     /// memory for its request.
-    pub(crate) fn logged_in(&self, headers: &HeaderMap) -> Result<Self, Status> {
+    pub(crate) async fn logged_in(&self, headers: &HeaderMap) -> Result<Self, Status> {
         let mut session = self.clone();
         session.needs_leader = ["hasleader", "grpc-metadata-hasleader"]
             .iter()
             .any(|name| headers.get(*name).is_some_and(|value| value == "true"));
         let token = headers.get("token").or(headers.get(http::header::AUTHORIZATION));
-        let users = self.server.node.users();
         if let Some(token) = token.filter(|_| self.has_users()) {
+            let users = self.server.node.users();
             let token = token.to_str().unwrap_or_default().trim_start_matches("Bearer ");
             let (name, password) = users
                 .open_token(token, wall_ms())
                 .ok_or_else(errors::invalid_token)?;
             session.caller.login = Login::Password(name, password);
-        } else if matches!(self.caller.login, Login::None)
-            && quorate_acl::Login::without_password(&users).is_none()
+        }
+        let name = session.key_space()?;
+        session.enter(self.server.tenant(&name));
+        // The local replica is asked first, so that a node without a leader can say how it is.
+        if session.tenant.key_space.id.is_none()
+            && Box::pin(session.find_tenant(ReadFrom::Stale)).await.is_err()
         {
-            return Err(errors::no_login());
+            Box::pin(session.find_tenant(ReadFrom::Follower)).await?;
+        }
+        if self
+            .slot
+            .get_or_init(|| session.tenant.connections.take())
+            .is_none()
+        {
+            return Err(Status::unavailable(format!(
+                "quorate: the key space {name} has too many connections to this node"
+            )));
         }
         Ok(session)
+    }
+
+    /// The user that the client claims to be. The workers check its password.
+    pub(crate) fn user(&self) -> Result<Arc<User>, Status> {
+        let users = self.server.node.users();
+        let user = match &self.caller.login {
+            Login::Password(name, _) => users.get(name).ok_or_else(errors::invalid_token),
+            // As the default user, a tenant with a wrong certificate would silently get another key space.
+            Login::Certificate(name) => users.get(name.as_bytes()).filter(|user| user.accepts_certificate()).ok_or_else(|| {
+                Status::permission_denied(format!("quorate: the client certificate is for {name:?}, which is no enabled user; see ACL SETUSER"))
+            }),
+            Login::None | Login::ThisNode => Some(users.default_user()).filter(|user| user.is_open()).ok_or_else(errors::no_login),
+        };
+        user.cloned()
+    }
+
+    /// The name of the key space that the client's user has.
+    pub(crate) fn key_space(&self) -> Result<Name, Status> {
+        Ok(self.user()?.etcd_key_space().cloned().unwrap_or_default())
+    }
+
+    fn enter(&mut self, tenant: Arc<Tenant>) {
+        (self.budget, self.tenant) = (self.budget.for_tenant(&tenant.memory), tenant);
+    }
+
+    /// Goes on with the key space that has the tenant's name now.
+    pub(crate) async fn find_tenant(&mut self, from: ReadFrom) -> Result<(), Status> {
+        let name = self.tenant.key_space.name.clone();
+        let (node, any) = (
+            self.as_node(),
+            Destination {
+                name: name.clone(),
+                id: None,
+            },
+        );
+        match node
+            .call_on(any, Call::Read(Read::State(Empty {}), from))
+            .await
+            .and_then(decode::<State>)
+        {
+            Ok(state) if !state.is_deleted => {
+                self.enter(self.server.learn(&name, Some(state.id)));
+                Ok(())
+            }
+            Err(status) if !errors::is(&status, Error::UnknownKeySpace) => Err(status),
+            _ => {
+                // Without an id no write gets as far as the log, which may be a neighbor's by now.
+                if from != ReadFrom::Stale {
+                    self.server.learn(&name, None);
+                }
+                Err(Status::not_found(format!(
+                    "quorate: the user's key space {name} does not exist; see `quorate ctl etcd create`"
+                )))
+            }
+        }
+    }
+
+    pub(crate) fn facts(&self) -> Facts {
+        self.server.node.facts(&self.tenant.key_space.name)
     }
 
     /// Whether it matters who a client is.
@@ -78,9 +157,9 @@ impl Session {
     /// The term is constant. Clients use it to recognize a stale member, but not every node has a replica and knows the term.
     pub(crate) fn header(&self, revision: i64) -> Option<ResponseHeader> {
         let options = &self.server.options;
-        self.server.told_revision.fetch_max(revision, Relaxed);
+        self.tenant.told_revision.fetch_max(revision, Relaxed);
         Some(ResponseHeader {
-            cluster_id: options.cluster_id,
+            cluster_id: options.cluster_id ^ self.tenant.key_space.id.unwrap_or(0),
             member_id: options.member_id,
             revision,
             raft_term: 1,
@@ -93,19 +172,18 @@ impl Session {
     }
 
     pub(crate) async fn call(&self, call: Call) -> Result<Done, Status> {
-        let outcome = self.server.node.call(&self.caller, call).await;
-        outcome.map_err(|failed| errors::failure(failed, &self.caller.login, self.server.node.facts()))
+        self.call_on(self.tenant.key_space.clone(), call).await
     }
 
-    async fn answer<M: Message + Default>(&self, call: Call) -> Result<M, Status> {
-        match self.call(call).await? {
-            Done::Answer(answer) => decode_answer(answer).map_err(refusal),
-            _ => Err(refusal(Error::Malformed)),
-        }
+    pub(crate) async fn call_on(&self, to: Destination, call: Call) -> Result<Done, Status> {
+        let permit = timeout(self.server.options.wait_max, self.tenant.permit(&call)).await;
+        let permit = permit.map_err(|_| errors::timed_out())?;
+        let outcome = self.server.node.call(&self.caller, to, call, permit).await;
+        outcome.map_err(|failed| errors::failure(failed, &self.caller.login, self.facts()))
     }
 
     pub(crate) async fn read<M: Message + Default>(&self, read: Read, from: ReadFrom) -> Result<M, Status> {
-        self.answer(Call::Read(read, from)).await
+        decode(self.call(Call::Read(read, from)).await?)
     }
 
     /// A read that need not be linearizable. `revision` finds the key space's revision in its answer.
@@ -117,13 +195,15 @@ impl Session {
         read: Read,
         revision: fn(&M) -> i64,
     ) -> Result<M, Status> {
-        let told = self.server.told_revision.load(Relaxed);
+        let told = self.tenant.told_revision.load(Relaxed);
         let stale = self.read(read.clone(), ReadFrom::Stale).await;
         let is_behind = match &stale {
             Ok(answer) => revision(answer) < told,
-            Err(status) => errors::is(status, Error::FutureRevision),
+            Err(status) => [Error::FutureRevision, Error::UnknownKeySpace]
+                .into_iter()
+                .any(|error| errors::is(status, error)),
         };
-        if !is_behind || self.server.node.facts().leader == 0 {
+        if !is_behind || self.facts().leader == 0 {
             return stale;
         }
         match self.read(read, ReadFrom::Follower).await {
@@ -133,13 +213,20 @@ impl Session {
     }
 
     pub(crate) async fn write<M: Message + Default>(&self, write: Write) -> Result<M, Status> {
-        self.answer(Call::Write(write)).await
+        decode(self.call(Call::Write(write)).await?)
     }
 
     /// Waits until the node shuts down, and returns the status that makes the client go elsewhere.
     pub(crate) async fn stopping(&self) -> Status {
         let _ = self.is_closing.clone().wait_for(|is_closing| *is_closing).await;
         errors::stopping()
+    }
+}
+
+fn decode<M: Message + Default>(done: Done) -> Result<M, Status> {
+    match done {
+        Done::Answer(answer) => decode_answer(answer).map_err(refusal),
+        _ => Err(refusal(Error::Malformed)),
     }
 }
 

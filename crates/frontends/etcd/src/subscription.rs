@@ -1,13 +1,14 @@
-//! The watches of one call, and the task that polls the shard for all watches of the node.
+//! The watches of one call, and the task that polls the shard for all watches of a key space.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_api::ordered::ReadFrom;
-use quorate_model_etcd::Read;
 use quorate_model_etcd::messages::etcd::Event;
 use quorate_model_etcd::messages::inner::{EventsPage, EventsQuery, State};
+use quorate_model_etcd::{Error, Read};
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 use tonic::Status;
@@ -15,18 +16,18 @@ use tonic::Status;
 use crate::errors;
 use crate::feed::{Backlog, Waker};
 use crate::session::Session;
+use crate::tenant::Slot;
 
-/// The most watches of a node. Each takes about 400 bytes.
-const WATCHES_MAX: usize = 1_000_000;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Some watches. Dropping this removes them.
 pub(crate) struct Subscription<'a> {
     session: &'a Session,
-    ids: BTreeSet<u64>,
+    ids: BTreeMap<u64, Slot>,
     waker: Waker,
     behind: mpsc::UnboundedReceiver<u64>,
-    failures: watch::Receiver<u64>,
+    /// Changes with each poll that fails.
+    is_deleted: watch::Receiver<bool>,
 }
 
 /// The next events of a watch.
@@ -45,21 +46,18 @@ pub(crate) enum Batch {
 impl<'a> Subscription<'a> {
     pub(crate) fn new(session: &'a Session) -> Self {
         let (waker, behind) = mpsc::unbounded_channel();
-        let failures = session.server.feed().failures.subscribe();
+        let is_deleted = session.tenant.feed().is_deleted.subscribe();
         Self {
             session,
-            ids: BTreeSet::new(),
+            ids: BTreeMap::new(),
             waker,
             behind,
-            failures,
+            is_deleted,
         }
     }
 
     /// Checks that the client may watch these keys, and returns the state of the key space by a linearizable read.
     pub(crate) async fn prepare(&self, key: &Bytes, range_end: &Bytes) -> Result<State, Status> {
-        if self.session.server.feed().len() >= WATCHES_MAX {
-            return Err(Status::resource_exhausted("etcdserver: too many requests"));
-        }
         let query = EventsQuery {
             key: key.clone(),
             range_end: range_end.clone(),
@@ -71,22 +69,32 @@ impl<'a> Subscription<'a> {
     }
 
     /// Adds a watch, and returns its id. `revision` is what a read of its keys has just shown.
-    pub(crate) fn add(&mut self, query: EventsQuery, revision: i64) -> u64 {
+    pub(crate) fn add(&mut self, query: EventsQuery, revision: i64) -> Result<u64, Status> {
+        let slot = self
+            .session
+            .tenant
+            .watches
+            .take()
+            .ok_or_else(errors::too_many_requests)?;
         let (id, must_poll) = self
             .session
-            .server
+            .tenant
             .feed()
             .add(query, revision, self.waker.clone());
         if must_poll {
-            tokio::spawn(poll(self.session.as_node()));
+            // The poll may outlive this connection.
+            tokio::spawn(poll(Session {
+                slot: Default::default(),
+                ..self.session.as_node()
+            }));
         }
-        self.ids.insert(id);
-        id
+        self.ids.insert(id, slot);
+        Ok(id)
     }
 
     pub(crate) fn remove(&mut self, id: u64) {
         self.ids.remove(&id);
-        self.session.server.feed().remove(id);
+        self.session.tenant.feed().remove(id);
     }
 
     /// Waits for a watch that may have events, which must then be [read](Self::read). Fails if the call is to end. This is
@@ -97,14 +105,18 @@ impl<'a> Subscription<'a> {
                 biased;
                 // The shutdown comes first, or a stream that always has events would never notice it.
                 status = self.session.stopping() => return Err(status),
-                Some(id) = self.behind.recv() => if self.ids.contains(&id) { return Ok(id) },
-                _ = self.failures.changed(), if self.session.needs_leader => return Err(errors::no_leader()),
+                Some(id) = self.behind.recv() => if self.ids.contains_key(&id) { return Ok(id) },
+                _ = self.is_deleted.changed() => if *self.is_deleted.borrow() {
+                    return Err(errors::refusal(Error::UnknownKeySpace));
+                } else if self.session.needs_leader {
+                    return Err(errors::no_leader());
+                },
             }
         }
     }
 
     pub(crate) async fn read(&self, id: u64) -> Result<Batch, Status> {
-        let backlog = self.session.server.feed().backlog(id);
+        let backlog = self.session.tenant.feed().backlog(id);
         let query = match backlog.expect("the feed polls while it has a watch") {
             Backlog::Recent(events, revision) => {
                 return Ok(Batch::Events {
@@ -118,10 +130,10 @@ impl<'a> Subscription<'a> {
         let page: EventsPage = self.session.read(Read::Events(query), ReadFrom::Follower).await?;
         let state = page.state.unwrap_or_default();
         if page.next_revision == 0 {
-            return Ok(Batch::Compacted(state.compacted));
+            return Ok(Batch::Compacted(state.first_event()));
         }
         self.session
-            .server
+            .tenant
             .feed()
             .advance(id, (page.next_revision, page.next_position));
         Ok(Batch::Events {
@@ -133,31 +145,35 @@ impl<'a> Subscription<'a> {
 
     /// The revision up to which all watches have had their events, if none has had a later one.
     pub(crate) fn caught_up_to(&self) -> Option<i64> {
-        let feed = self.session.server.feed();
+        let feed = self.session.tenant.feed();
         self.ids
-            .iter()
+            .keys()
             .try_fold(None, |_, id| feed.caught_up_to(*id).map(Some))?
     }
 }
 
 impl Drop for Subscription<'_> {
     fn drop(&mut self) {
-        let mut feed = self.session.server.feed();
-        self.ids.iter().for_each(|id| feed.remove(*id));
+        let mut feed = self.session.tenant.feed();
+        self.ids.keys().for_each(|id| feed.remove(*id));
     }
 }
 
 /// Polls the leader, which holds the read until there is a write. A follower would learn of a commit only with the next
 /// heartbeat, and one that is cut off would stay silent.
 async fn poll(session: Session) {
-    let next_poll = || session.server.feed().next_poll();
+    let next_poll = || session.tenant.feed().next_poll();
+    let polls = &session.server.polls;
+    polls.fetch_add(1, Relaxed);
     while let Some(query) = next_poll() {
         match session.read(Read::Events(query), ReadFrom::Leader).await {
-            Ok(page) => session.server.feed().polled(page),
-            Err(_) => {
-                session.server.feed().poll_failed();
+            Ok(page) => session.tenant.feed().polled(page, polls.load(Relaxed)),
+            Err(status) => {
+                let is_deleted = errors::is(&status, Error::UnknownKeySpace);
+                session.tenant.feed().is_deleted.send_replace(is_deleted);
                 sleep(RETRY_PAUSE).await;
             }
         }
     }
+    polls.fetch_sub(1, Relaxed);
 }

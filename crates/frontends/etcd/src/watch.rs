@@ -73,7 +73,7 @@ pub(crate) async fn serve<'a>(
     let period = session.server.options.progress_interval;
     let mut ticks = interval_at(Instant::now() + period, period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut feed_revision, mut has_requests) = (session.server.feed().revision.subscribe(), true);
+    let (mut feed_revision, mut has_requests) = (session.tenant.feed().revision.subscribe(), true);
     loop {
         tokio::select! {
             // The watches live on when the client closes its side.
@@ -199,10 +199,11 @@ impl Stream<'_> {
             prev_kv: request.prev_kv,
             ..EventsQuery::default()
         };
-        let (id, response) = (
-            self.subscription.add(query, state.revision),
-            self.response(request.watch_id, state.revision),
-        );
+        let id = match self.subscription.add(query, state.revision) {
+            Ok(id) => id,
+            Err(status) => return Ok(Err(reason(status)?)),
+        };
+        let response = self.response(request.watch_id, state.revision);
         self.by_watch_id.insert(request.watch_id, id);
         self.watches.insert(
             id,
@@ -348,7 +349,7 @@ impl Stream<'_> {
             .iter_mut()
             .filter_map(|(id, watch)| is_quiet(watch).then_some((*id, watch.request.watch_id)));
         for (id, watch_id) in Vec::from_iter(quiet) {
-            let revision = self.session.server.feed().caught_up_to(id);
+            let revision = self.session.tenant.feed().caught_up_to(id);
             if let Some(revision) = revision {
                 let response = self.response(watch_id, revision);
                 self.send(response).await?;

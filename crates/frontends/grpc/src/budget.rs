@@ -1,4 +1,4 @@
-//! Memory limits for gRPC messages, per connection and per node. They follow the memory that the node may use.
+//! Memory limits for gRPC messages, per connection, per tenant and per node. They follow the memory that the node may use.
 //!
 //! A message that exceeds a limit is refused, not queued. If it waited, its bytes would fill the connection's flow
 //! control window, and block the very messages whose memory it waits for.
@@ -110,11 +110,25 @@ pub(crate) struct Windows<'a> {
     _permit: Option<SemaphorePermit<'a>>,
 }
 
+/// Whether a tenant may have `own` units of a resource, if all together then have `all` of the `most` that there are. It may
+/// have three times what is left. So one tenant gets three quarters, and each further one leaves room too.
+#[must_use]
+pub fn is_fair_share(own: usize, all: usize, most: usize) -> bool {
+    all + own / 3 <= most
+}
+
+/// The memory and the temporary files of a connection, or of all connections of a tenant.
+#[derive(Default)]
+pub struct Usage {
+    bytes: AtomicUsize,
+    disk: DiskUsage,
+}
+
 /// A connection's share of the node's message memory.
 pub struct Budget {
     node: Arc<Memory>,
-    used: AtomicUsize,
-    disk_usage: DiskUsage,
+    own: Arc<Usage>,
+    tenant: Option<Arc<Usage>>,
 }
 
 impl Budget {
@@ -126,9 +140,27 @@ impl Budget {
     pub fn new(node: Arc<Memory>) -> Arc<Self> {
         Arc::new(Self {
             node,
-            used: AtomicUsize::new(0),
-            disk_usage: DiskUsage::default(),
+            own: Arc::default(),
+            tenant: None,
         })
+    }
+
+    /// The same share, for calls that also count towards a tenant's.
+    pub fn for_tenant(&self, tenant: &Arc<Usage>) -> Arc<Self> {
+        Arc::new(Self {
+            node: Arc::clone(&self.node),
+            own: Arc::clone(&self.own),
+            tenant: Some(Arc::clone(tenant)),
+        })
+    }
+
+    /// The bytes of the connection, of its tenant, and of the node.
+    fn counters(&self) -> [Option<&AtomicUsize>; 3] {
+        [
+            Some(&self.own.bytes),
+            self.tenant.as_ref().map(|tenant| &tenant.bytes),
+            Some(&self.node.used),
+        ]
     }
 
     /// Reserves memory for a message, or fails at a limit. A small message needs no charge.
@@ -136,12 +168,14 @@ impl Budget {
         if bytes <= FREE_BYTES_MAX {
             return Ok(None);
         }
-        let [own, all] = [&self.used, &self.node.used].map(|used| used.fetch_add(bytes, Relaxed) + bytes);
+        let [own, tenant, all] = self
+            .counters()
+            .map(|used| used.map_or(0, |used| used.fetch_add(bytes, Relaxed) + bytes));
         let charge = Charge {
             budget: Arc::clone(self),
             bytes,
         };
-        if own > self.node.connection_bytes_max() || all > self.node.bytes_max {
+        if own > self.node.connection_bytes_max() || !is_fair_share(tenant, all, self.node.bytes_max) {
             return Err(Status::resource_exhausted(
                 "too many large messages are under way; try again",
             ));
@@ -162,7 +196,7 @@ impl Budget {
 
     /// Whether the connection and the node each use less than this percentage of their limit.
     pub(crate) fn is_below(&self, percent: usize) -> bool {
-        self.used.load(Relaxed) < self.node.connection_bytes_max() / 100 * percent
+        self.own.bytes.load(Relaxed) < self.node.connection_bytes_max() / 100 * percent
             && self.node.used_bytes() < self.node.bytes_max / 100 * percent
     }
 
@@ -171,9 +205,12 @@ impl Budget {
         self.node.disk.get().ok_or_else(missing)
     }
 
-    /// The connection's temporary files, and the node's.
+    /// The temporary files of the connection, or of its tenant if it has one, and those of the node.
     pub(crate) fn disk_usage(&self) -> [&DiskUsage; 2] {
-        [&self.disk_usage, &self.node.disk_usage]
+        [
+            &self.tenant.as_ref().unwrap_or(&self.own).disk,
+            &self.node.disk_usage,
+        ]
     }
 
     pub(crate) fn coprocessor(&self) -> &Pool {
@@ -205,8 +242,9 @@ impl AsRef<[u8]> for Held {
 
 impl Drop for Charge {
     fn drop(&mut self) {
-        self.budget.used.fetch_sub(self.bytes, Relaxed);
-        self.budget.node.used.fetch_sub(self.bytes, Relaxed);
+        for used in self.budget.counters().into_iter().flatten() {
+            used.fetch_sub(self.bytes, Relaxed);
+        }
     }
 }
 
@@ -234,6 +272,22 @@ mod tests {
             drop(connections);
             assert_eq!(node.used_bytes(), 0);
         }
+    }
+
+    #[test]
+    fn a_tenant_leaves_room_however_many_connections_it_has() {
+        let node = Arc::new(Memory::new(u64::MAX));
+        let tenants = [(); 3].map(|()| {
+            let tenant = Arc::default();
+            let charge = || {
+                Budget::new(Arc::clone(&node))
+                    .for_tenant(&tenant)
+                    .charge(1 << 20)
+                    .ok()
+            };
+            Vec::from_iter(std::iter::from_fn(charge))
+        });
+        assert_eq!(tenants.each_ref().map(Vec::len), [192, 48, 12]);
     }
 
     #[test]

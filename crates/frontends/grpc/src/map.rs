@@ -80,10 +80,10 @@ impl Map {
         (self.stores.keys()).filter_map(move |store| Some((*store, self.address(*store, space)?.as_str())))
     }
 
-    /// The first region of a key space, if that exists.
+    /// The region that has a key, which must not be one of `txn`.
     #[must_use]
-    pub fn first_region(&self, space: KeySpace) -> Option<&Region> {
-        self.regions(space).first().map(|located| &located.region)
+    pub fn region_with(&self, space: KeySpace, key: &[u8]) -> Option<&Region> {
+        self.region_at(space, key).map(|located| &located.region)
     }
 
     pub(crate) fn by_id(&self, id: u64) -> Option<&Located> {

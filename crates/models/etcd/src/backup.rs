@@ -7,14 +7,17 @@
 use bytes::{Buf, Bytes};
 use prost::Message;
 use quorate_model_common::Txn;
+use quorate_proto::ordered::OrderedPiece;
 use quorate_storage::engine::{EngineError, View};
 
-use crate::check::check_key;
+use crate::check::check_pair;
 use crate::error::{Error, Stop};
 use crate::keys::Keys;
 use crate::leases::{granted_ttl, some_leases};
-use crate::messages::etcd::Empty;
+use crate::lifecycle::{FIRST_ROW, clear_some_rows};
+use crate::messages::etcd::{Empty, KeyValue};
 use crate::messages::inner::{BackupPage, Lease, RestoreStep, State};
+use crate::name::Name;
 use crate::range::{live, page_bytes};
 use crate::rows::{EventId, Record, Rows};
 
@@ -22,13 +25,13 @@ use crate::rows::{EventId, Record, Rows};
 const LEASES: u8 = 0;
 const KEYS: u8 = 1;
 
-const CLEARED_ROWS_MAX: usize = 4_096;
 /// The least by which a restore raises the revision.
 const REVISION_GAP: i64 = 1_000_000_000;
 /// A backup with a higher revision is refused, so that counting on from it cannot overflow.
 const REVISION_MAX: i64 = i64::MAX / 2;
 
-/// Reads a page of a backup, and the cursor of the next one. The first cursor is empty.
+/// Reads a page of a backup, and the cursor of the next one. The first cursor is empty. If the key space does not exist,
+/// its only page is empty too.
 ///
 /// # Errors
 /// If the engine cannot be read, or a row is damaged.
@@ -36,9 +39,15 @@ pub fn backup_page(
     view: &dyn View,
     rows: &Rows,
     cursor: &[u8],
-) -> Result<(Bytes, Option<Bytes>), EngineError> {
+) -> Result<(BackupPage, Option<Bytes>), EngineError> {
+    let Some(state) = rows.state(view)?.filter(|state| !state.is_deleted) else {
+        return Ok((BackupPage::default(), None));
+    };
     let mut page = BackupPage {
-        revision: rows.state(view)?.revision,
+        revision: state.revision,
+        name: rows.name().to_vec().into(),
+        quota_bytes: state.quota_bytes,
+        is_unfinished: state.is_restoring,
         is_first: cursor.is_empty(),
         ..BackupPage::default()
     };
@@ -69,7 +78,15 @@ pub fn backup_page(
         };
         page.leases = leases.into_iter().map(renewed).collect();
     }
-    Ok((page.encode_to_vec().into(), next.map(Bytes::from)))
+    Ok((page, next.map(Bytes::from)))
+}
+
+impl BackupPage {
+    /// The page as a backup has it.
+    #[must_use]
+    pub fn into_piece(self) -> OrderedPiece {
+        OrderedPiece::EtcdPage(self.encode_to_vec().into())
+    }
 }
 
 /// Checks that a page has only what a key space can hold.
@@ -81,8 +98,9 @@ pub fn check_page(page: &BackupPage) -> Result<(), Error> {
         lease.id != 0 && granted_ttl(lease.ttl) == Ok(lease.ttl) && lease.used_ms == 0 && lease.at.is_none()
     };
     let mut is_sound = (1..=REVISION_MAX).contains(&page.revision) && page.leases.iter().all(is_lease);
+    Name::at(&page.name).ok_or(Error::InvalidName)?;
     for pair in &page.kvs {
-        check_key(&pair.key)?;
+        check_pair(pair)?;
         is_sound &= (1..=pair.mod_revision).contains(&pair.create_revision)
             && pair.mod_revision <= page.revision
             && (1..=REVISION_MAX).contains(&pair.version);
@@ -98,15 +116,11 @@ pub(crate) fn clear(
     step: &RestoreStep,
 ) -> Result<State, Stop> {
     if step.restore == state.restore + 1 {
-        (state.restore, state.is_restoring, state.bytes) = (step.restore, true, 0);
-        state.clear_from = Bytes::from_static(&[0]);
+        (state.restore, state.is_restoring, state.clear_from) = (step.restore, true, FIRST_ROW);
+        (state.bytes, state.leases, state.import) = (0, 0, None);
     }
-    if step.restore == state.restore && !state.clear_from.is_empty() {
-        let found = rows.all(txn, &state.clear_from).take(CLEARED_ROWS_MAX + 1);
-        let mut found = found.collect::<Result<Vec<_>, _>>()?;
-        let rest = found.split_off(found.len().min(CLEARED_ROWS_MAX));
-        found.into_iter().for_each(|(_, row)| txn.delete(row));
-        state.clear_from = rest.first().map_or_else(Bytes::new, |(cursor, _)| cursor.clone());
+    if step.restore == state.restore && state.import.is_none() && !state.clear_from.is_empty() {
+        clear_some_rows(txn, rows, state)?;
     }
     Ok(state.clone())
 }
@@ -118,12 +132,37 @@ pub(crate) fn load(
     page: &BackupPage,
 ) -> Result<Empty, Stop> {
     check_page(page)?;
-    if !state.is_restoring || !state.clear_from.is_empty() {
+    if !state.is_restoring || state.import.is_some() || !state.clear_from.is_empty() {
         return Err(Error::NotRestoring.into());
     }
     state.revision = state.revision.max(page.revision);
-    page.leases.iter().for_each(|lease| rows.put_lease(txn, lease));
-    for pair in &page.kvs {
+    state.quota_bytes = page.quota_bytes;
+    load_leases(txn, rows, state, &page.leases)?;
+    load_pairs(txn, rows, state, &page.kvs)?;
+    Ok(Empty {})
+}
+
+pub(crate) fn load_leases(
+    txn: &mut Txn<'_>,
+    rows: &Rows,
+    state: &mut State,
+    leases: &[Lease],
+) -> Result<(), EngineError> {
+    for lease in leases {
+        state.leases += u64::from(rows.lease(txn, lease.id)?.is_none());
+        rows.put_lease(txn, lease);
+    }
+    Ok(())
+}
+
+/// Stores keys with the revisions that they have, and without events.
+pub(crate) fn load_pairs(
+    txn: &mut Txn<'_>,
+    rows: &Rows,
+    state: &mut State,
+    pairs: &[KeyValue],
+) -> Result<(), EngineError> {
+    for pair in pairs {
         // A page that is sent twice changes nothing.
         if rows.head(txn, &pair.key)?.is_some() {
             continue;
@@ -139,13 +178,17 @@ pub(crate) fn load(
         rows.reattach(txn, &pair.key, 0, pair.lease);
         state.bytes += (pair.key.len() + pair.value.len()) as u64;
     }
-    Ok(Empty {})
+    Ok(())
 }
 
 /// The lost cluster may have counted on after the backup, and so may an earlier restore of it. But none has made a million
 /// revisions a second. So the time in microseconds is above them all. It is exact as a JSON number until the year 2255.
 pub(crate) fn open(state: &mut State, step: &RestoreStep, stamp_ms: u64) -> Result<State, Stop> {
-    if !state.is_restoring || step.restore != state.restore || !state.clear_from.is_empty() {
+    if !state.is_restoring
+        || state.import.is_some()
+        || step.restore != state.restore
+        || !state.clear_from.is_empty()
+    {
         return Ok(state.clone());
     }
     let by_time = stamp_ms.saturating_mul(1000).min(REVISION_MAX.cast_unsigned());
@@ -155,8 +198,9 @@ pub(crate) fn open(state: &mut State, step: &RestoreStep, stamp_ms: u64) -> Resu
         compacted: revision,
         swept_revision: revision,
         bytes: state.bytes,
+        leases: state.leases,
         restore: state.restore,
-        ..State::default()
+        ..State::new(state.id, state.quota_bytes)
     };
     Ok(state.clone())
 }

@@ -1,5 +1,7 @@
 //! The model's requests and answers. To the store, a request is an [`OpaqueCall`] that is routed by the name of its key
 //! space. An answer is a byte, 0 or the number of an [`Error`], followed by a message.
+//!
+//! A request may also name the id of its key space, and is then refused by any other that has or gets the same name.
 
 use bytes::{Buf, Bytes};
 use prost::Message;
@@ -10,15 +12,18 @@ use quorate_storage::engine::EngineError;
 use crate::error::{Error, Stop};
 use crate::messages::etcd::{CompactionRequest, Empty, TxnRequest};
 use crate::messages::inner::{
-    BackupPage, EventsQuery, Expire, LeaseCall, LeasesQuery, RangeQuery, RestoreStep, Revoke,
+    BackupPage, Create, EventsQuery, Expire, ImportStep, LeaseCall, LeasesQuery, Quota, RangeQuery,
+    RestoreStep, Revoke,
 };
 use crate::txn::Operation;
 
 /// Added to the kind of a transaction that names a range, so that admission control learns its cost separately.
 const WITH_RANGES: u8 = 128;
+/// Added to the kind of a call whose data begins with the id of its key space.
+const WITH_ID: u8 = 64;
 
 macro_rules! calls {
-    ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident($message:ty) = $kind:literal,)* }) => {
+    ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident($message:ty) = $kind:literal $(by $mark:ident)?,)* }) => {
         $(#[$doc])*
         #[derive(Clone, PartialEq, Eq, Debug)]
         pub enum $name {
@@ -34,18 +39,35 @@ macro_rules! calls {
 
             /// The inverse of [`Self::encode`].
             #[must_use]
-            pub fn decode_parts(kind: u8, data: Bytes) -> Option<Self> {
-                match kind & !WITH_RANGES {
+            pub fn decode_parts(kind: u8, mut data: Bytes) -> Option<Self> {
+                if kind & WITH_ID != 0 {
+                    data.try_get_u64().ok()?;
+                }
+                match kind & !(WITH_RANGES | WITH_ID) {
                     $($kind => <$message>::decode(data).ok().map(Self::$variant),)*
                     _ => None,
                 }
             }
 
-            /// The kind and the data of its call.
+            /// The kind and the data of its call, for the key space with this id, or for any.
             #[must_use]
-            pub fn encode(&self) -> (u8, Bytes) {
+            pub fn encode(&self, id: Option<u64>) -> (u8, Bytes) {
                 match self {
-                    $(Self::$variant(message) => ($kind, message.encode_to_vec().into()),)*
+                    $(Self::$variant(message) => encode($kind, id, message),)*
+                }
+            }
+
+            /// The request for whichever key space has this name.
+            #[must_use]
+            pub fn body(&self, name: &[u8]) -> ForwardBody {
+                self.body_with_id(name, None)
+            }
+
+            /// Whether calls of this kind are marked `leader` in the table.
+            fn is_for_leader(kind: u8) -> bool {
+                match kind {
+                    $($kind => stringify!($($mark)?) == "leader",)*
+                    _ => false,
                 }
             }
         }
@@ -58,23 +80,33 @@ calls! {
         /// Also a single put or delete. `TxnResponse`.
         Txn(TxnRequest) = 1,
         /// `State`.
-        Compact(CompactionRequest) = 2,
+        Compact(CompactionRequest) = 2 by leader,
         /// Removes some rows of compacted revisions. `State`, whose `new_events` are those before the step.
         Sweep(Empty) = 3,
         /// `LeaseStatus`.
-        Grant(LeaseCall) = 4,
+        Grant(LeaseCall) = 4 by leader,
         /// Renews a lease that has a checkpoint. `LeaseStatus`.
-        Renew(LeaseCall) = 5,
+        Renew(LeaseCall) = 5 by leader,
         /// `State`.
         Revoke(Revoke) = 6,
         /// `LeasesPage`.
-        Expire(Expire) = 7,
+        Expire(Expire) = 7 by leader,
         /// Begins a restore, and deletes some of the old rows. `State`.
         Clear(RestoreStep) = 8,
         /// Adds a page of the backup. `Empty`.
         Load(BackupPage) = 9,
         /// Ends the restore. `State`.
-        Open(RestoreStep) = 10,
+        Open(RestoreStep) = 10 by leader,
+        /// Makes an empty key space. Its leader first gives it a shard. `State`.
+        Create(Create) = 11 by leader,
+        /// Deletes the key space, and some of its rows. `State`.
+        Delete(Empty) = 12 by leader,
+        /// Removes further rows if the key space is deleted. `State`.
+        Purge(Empty) = 13,
+        /// `State`.
+        SetQuota(Quota) = 14,
+        /// `State`.
+        Import(ImportStep) = 15 by leader,
     }
 }
 
@@ -90,19 +122,32 @@ calls! {
         /// `EventsPage`.
         Events(EventsQuery) = 35,
         /// `LeaseStatus`.
-        Lease(LeaseCall) = 36,
+        Lease(LeaseCall) = 36 by leader,
         /// The same, but the leader counts it as a renewal.
-        KeepAlive(LeaseCall) = 37,
+        KeepAlive(LeaseCall) = 37 by leader,
         /// `LeasesPage`.
-        Leases(LeasesQuery) = 38,
+        Leases(LeasesQuery) = 38 by leader,
     }
 }
 
 /// Whether the shard's leader takes note of a call, or completes it. Others pass it without being decoded.
 #[must_use]
 pub fn is_for_leader(call: &OpaqueCall) -> bool {
-    // The kinds of transactions, sweeps and revocations, and of the reads that do not concern leases.
-    !matches!(call.kind & !WITH_RANGES, 1 | 3 | 6 | 32..=35)
+    let kind = call.kind & !(WITH_RANGES | WITH_ID);
+    Write::is_for_leader(kind) || Read::is_for_leader(kind)
+}
+
+/// The id of the key space that a call with this kind and data is for, if it names one.
+#[must_use]
+pub fn id_of(kind: u8, mut data: &[u8]) -> Option<u64> {
+    data.try_get_u64().ok().filter(|_| kind & WITH_ID != 0)
+}
+
+fn encode(kind: u8, id: Option<u64>, message: &impl Message) -> (u8, Bytes) {
+    let mut data = Vec::with_capacity(id.map_or(0, |_| size_of::<u64>()) + message.encoded_len());
+    data.extend(id.into_iter().flat_map(u64::to_be_bytes));
+    message.encode_raw(&mut data);
+    (kind | id.map_or(0, |_| WITH_ID), data.into())
 }
 
 fn call(name: &[u8], (kind, data): (u8, Bytes)) -> Box<OpaqueCall> {
@@ -116,13 +161,13 @@ fn call(name: &[u8], (kind, data): (u8, Bytes)) -> Box<OpaqueCall> {
 }
 
 impl Write {
-    /// The request for the key space with this name.
+    /// The request for the key space with this name, and with this id if one is given.
     #[must_use]
-    pub fn body(&self, name: &[u8]) -> ForwardBody {
-        let mut call = call(name, self.encode());
+    pub fn body_with_id(&self, name: &[u8], id: Option<u64>) -> ForwardBody {
+        let mut call = call(name, self.encode(id));
         call.frees_space = match self {
             Self::Txn(txn) => !txn.any(&|operation| matches!(operation, Operation::Put(_))),
-            Self::Grant(_) | Self::Load(_) => false,
+            Self::Grant(_) | Self::Load(_) | Self::Create(_) | Self::Import(_) => false,
             _ => true,
         };
         // A lease must not expire, nor outlive its holder, because other writes have a backlog.
@@ -135,10 +180,10 @@ impl Write {
 }
 
 impl Read {
-    /// The request for the key space with this name.
+    /// The request for the key space with this name, and with this id if one is given.
     #[must_use]
-    pub fn body(&self, name: &[u8]) -> ForwardBody {
-        ForwardBody::Read(Query::Opaque(call(name, self.encode())))
+    pub fn body_with_id(&self, name: &[u8], id: Option<u64>) -> ForwardBody {
+        ForwardBody::Read(Query::Opaque(call(name, self.encode(id))))
     }
 }
 

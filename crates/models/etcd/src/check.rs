@@ -3,16 +3,19 @@
 use std::collections::BTreeSet;
 
 use quorate_proto::limits;
+use quorate_proto::ordered::Limit;
 
 use crate::error::Error;
 use crate::keys::Keys;
-use crate::messages::etcd::{PutRequest, RangeRequest, RequestOp, SortOrder, SortTarget, TxnRequest};
+use crate::messages::etcd::{
+    KeyValue, PutRequest, RangeRequest, RequestOp, SortOrder, SortTarget, TxnRequest,
+};
 use crate::txn::Operation;
 
 /// The most transactions within each other, besides the outermost. The response to a deeper one could not be decoded.
 const DEPTH_MAX: usize = 48;
 
-fn require(condition: bool, error: Error) -> Result<(), Error> {
+pub(crate) fn require(condition: bool, error: Error) -> Result<(), Error> {
     condition.then_some(()).ok_or(error)
 }
 
@@ -31,6 +34,14 @@ pub fn check_range(request: &RangeRequest) -> Result<(), Error> {
 pub(crate) fn check_key(key: &[u8]) -> Result<(), Error> {
     require(!key.is_empty(), Error::EmptyKey)?;
     require(key.len() <= limits::current().ordered_key, Error::KeyTooLong)
+}
+
+/// Checks the sizes of a pair that comes from elsewhere.
+pub(crate) fn check_pair(pair: &KeyValue) -> Result<(), Error> {
+    check_key(&pair.key)?;
+    Limit::Value
+        .check(pair.value.len())
+        .map_err(|_| Error::RequestTooLarge)
 }
 
 fn check_put(request: &PutRequest) -> Result<(), Error> {

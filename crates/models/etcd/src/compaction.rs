@@ -23,6 +23,12 @@ impl State {
         }
     }
 
+    /// The first revision at which a watch can start.
+    #[must_use]
+    pub fn first_event(&self) -> i64 {
+        self.compacted.max(self.swept_revision)
+    }
+
     /// Whether the sweep has work.
     #[must_use]
     pub fn has_garbage(&self) -> bool {
@@ -46,7 +52,7 @@ pub(crate) fn compact(state: &mut State, revision: i64) -> Result<State, Stop> {
 pub(crate) fn sweep(txn: &mut Txn<'_>, rows: &Rows, state: &mut State) -> Result<State, Stop> {
     let new_events = state.new_events;
     let step = (STEP_MIN + new_events + new_events / 8).min(STEP_MAX);
-    let end = EventId::first_of(state.compacted.max(0));
+    let end = EventId::first_of(state.first_event());
     let old = rows
         .events(txn, state.sweep_cursor(), end)
         .take(step as usize + 1);
@@ -58,17 +64,29 @@ pub(crate) fn sweep(txn: &mut Txn<'_>, rows: &Rows, state: &mut State) -> Result
     for (id, change) in old {
         let key = &change.key;
         rows.delete_event(txn, id);
-        if let Some((replaced, value_bytes)) = change.replaced {
+        state.bytes -= change.garbage_bytes();
+        if id.revision == state.replaced_at {
+            state.replaced_bytes -= change.garbage_bytes();
+        }
+        if let Some((replaced, _)) = change.replaced {
             rows.delete_version(txn, key, replaced);
-            state.bytes -= key.len() as u64 + u64::from(value_bytes);
         }
         // All older versions are gone now, so the tombstone has nothing left to hide.
         if change.is_delete {
             rows.delete_version(txn, key, id);
-            state.bytes -= key.len() as u64;
             if rows.head(txn, key)?.is_some_and(|head| head.id == id) {
                 rows.delete_head(txn, key);
             }
+        }
+    }
+    // A full key space cannot make a further revision, so what its last delete has replaced must stop counting now.
+    if next == end
+        && end.revision == state.compacted
+        && std::mem::replace(&mut state.replaced_at, end.revision) != end.revision
+    {
+        state.replaced_bytes = 0;
+        for found in rows.events(txn, end, EventId::first_of(end.revision + 1)) {
+            state.replaced_bytes += found?.1.garbage_bytes();
         }
     }
     (state.swept_revision, state.swept_position) = (next.revision, next.position);

@@ -35,11 +35,26 @@ errors! {
     KeyTooLong = 14, "quorate: a key may have at most 8 KiB";
     ResponseTooLarge = 15, "quorate: the response would exceed 32 MiB; read a range by itself, in the order of its keys, or with a limit";
     WriteTooLarge = 16, "quorate: the request deletes too many keys for one revision; delete the range in parts";
-    Restoring = 17, "quorate: the key space is being restored from a backup";
+    Restoring = 17, "quorate: the key space is being restored or imported";
     NotRestoring = 18, "quorate: no restore is under way";
     OtherKeys = 19, "quorate: the keys of the lease have changed";
     UnknownKeySpace = 20, "quorate: there is no such key space";
     Malformed = 21, "quorate: the request or its answer cannot be decoded";
+    NoSpace = 22, "etcdserver: mvcc: database space exceeded";
+    KeySpaceExists = 23, "quorate: the key space exists already";
+    BeingDeleted = 24, "quorate: a key space of this name is still being deleted; try again";
+    InvalidName = 25, "quorate: the name of a key space has 1 to 63 letters, digits, '-', '_' and '.', and begins with a letter or digit";
+    NotEmpty = 26, "quorate: the key space has been written to; import into a new one, or delete it first";
+    OtherImport = 27, "quorate: another import or a restore has taken over the key space";
+    Diverged = 28, "quorate: the source's changes do not follow from what was imported";
+}
+
+impl Error {
+    /// The text without the server's name, for operators.
+    #[must_use]
+    pub fn reason(self) -> String {
+        self.to_string().trim_start_matches("quorate: ").to_owned()
+    }
 }
 
 /// Why a call ends early.

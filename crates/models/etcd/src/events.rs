@@ -32,7 +32,7 @@ pub(crate) fn page(
     let oldest = if query.follows {
         state.sweep_cursor()
     } else {
-        EventId::first_of(state.compacted)
+        EventId::first_of(state.first_event())
     };
     if start.revision <= 0 {
         return Err(Error::Malformed.into());

@@ -87,7 +87,7 @@ fn unknown(state: &State) -> LeaseStatus {
 pub(crate) fn grant(
     txn: &mut Txn<'_>,
     rows: &Rows,
-    state: &State,
+    state: &mut State,
     call: &LeaseCall,
 ) -> Result<LeaseStatus, Stop> {
     let ttl = granted_ttl(call.ttl)?;
@@ -95,7 +95,10 @@ pub(crate) fn grant(
         return Err(Error::LeaseNotFound.into());
     } else if rows.lease(txn, call.id)?.is_some() {
         return Err(Error::LeaseExists.into());
+    } else if state.is_full() {
+        return Err(Error::NoSpace.into());
     }
+    state.leases += 1;
     Ok(begin(txn, rows, call, ttl).status(state))
 }
 
@@ -180,6 +183,7 @@ pub(crate) fn revoke(
 fn remove(txn: &mut Txn<'_>, rows: &Rows, state: &mut State, id: i64) -> Result<(), EngineError> {
     let keys = rows.attached(txn, id).collect::<Result<Vec<_>, _>>()?;
     rows.delete_lease(txn, id);
+    state.leases = state.leases.saturating_sub(1);
     let mut writer = Writer::new(txn, rows, state);
     for key in keys {
         let head = rows.head(writer.txn, &key)?.filter(|head| head.lease == id);

@@ -6,6 +6,7 @@
 //! | --- | --- |
 //! | [`messages`] | etcd's requests and responses, and the model's own |
 //! | `calls` | the [`Read`]s and [`Write`]s, and how they travel through the store |
+//! | `name`, `lifecycle`, `quota` | naming key spaces; creating and deleting them; limiting their size |
 //! | `check` | the rules that a request must meet whatever is stored |
 //! | `keys` | etcd's notation for ranges of keys |
 //! | `rows` | the layout in the engine |
@@ -14,6 +15,7 @@
 //! | `compaction` | forgetting history, and removing its rows in small steps |
 //! | `leases` | granting, renewing and expiring leases |
 //! | `backup` | the pages of a backup, and restoring them |
+//! | `import` | taking over the keys, events and leases of a running etcd |
 
 mod backup;
 mod calls;
@@ -21,9 +23,13 @@ mod check;
 mod compaction;
 mod error;
 mod events;
+mod import;
 mod keys;
 mod leases;
+mod lifecycle;
 pub mod messages;
+mod name;
+mod quota;
 mod range;
 mod rows;
 mod txn;
@@ -34,24 +40,61 @@ use quorate_proto::Answer;
 use quorate_storage::engine::{EngineError, View};
 
 pub use self::backup::{backup_page, check_page};
-pub use self::calls::{Read, Write, decode_answer, is_for_leader};
+pub use self::calls::{Read, Write, decode_answer, id_of, is_for_leader};
 use self::calls::{answer, settle};
 pub use self::check::{check_range, check_txn};
 pub use self::error::Error;
 use self::error::Stop;
 pub use self::keys::Keys;
 pub use self::leases::{TTL_MIN, granted_ttl};
+use self::messages::inner::State;
+pub use self::name::Name;
 pub use self::rows::{Rows, name_of_row};
 pub use self::txn::Operation;
 
-/// Applies a write. `stamp_ms` is the time of its log entry. A write that is refused changes nothing.
+/// Applies a write. `id` is the [id that its call names](id_of), and `stamp_ms` the time of its log entry. A write that is
+/// refused changes nothing.
 ///
 /// # Errors
 /// If the engine cannot be read, or a row is damaged.
-pub fn apply(txn: &mut Txn<'_>, rows: &Rows, stamp_ms: u64, write: &Write) -> Result<Answer, EngineError> {
-    let mut state = rows.state(txn)?;
-    let (before, savepoint) = (state.clone(), txn.savepoint());
+pub fn apply(
+    txn: &mut Txn<'_>,
+    rows: &Rows,
+    id: Option<u64>,
+    stamp_ms: u64,
+    write: &Write,
+) -> Result<Answer, EngineError> {
+    let savepoint = txn.savepoint();
+    let answered = change(txn, rows, id, stamp_ms, write);
+    if answered.is_err() {
+        txn.roll_back(savepoint);
+    }
+    txn.release();
+    settle(answered)
+}
+
+fn change(
+    txn: &mut Txn<'_>,
+    rows: &Rows,
+    id: Option<u64>,
+    stamp_ms: u64,
+    write: &Write,
+) -> Result<Answer, Stop> {
+    if let Write::Create(create) = write {
+        return lifecycle::create(txn, rows, create).map(answer);
+    }
+    let mut state = state_with_id(txn, rows, id)?;
+    let before = state.clone();
     let answered = match write {
+        Write::Create(_) => unreachable!("a creation needs no state"),
+        Write::Purge(_) if !state.is_deleted => return Ok(answer(state)),
+        Write::Delete(_) | Write::Purge(_) => return lifecycle::delete(txn, rows, state).map(answer),
+        _ if state.is_deleted => Err(Error::UnknownKeySpace.into()),
+        Write::SetQuota(quota) => {
+            state.quota_bytes = quota.bytes;
+            Ok(answer(state.clone()))
+        }
+        Write::Import(step) => import::step(txn, rows, &mut state, step).map(answer),
         Write::Clear(step) => backup::clear(txn, rows, &mut state, step).map(answer),
         Write::Load(page) => backup::load(txn, rows, &mut state, page).map(answer),
         Write::Open(step) => backup::open(&mut state, step, stamp_ms).map(answer),
@@ -59,39 +102,55 @@ pub fn apply(txn: &mut Txn<'_>, rows: &Rows, stamp_ms: u64, write: &Write) -> Re
         Write::Txn(request) => txn::write(txn, rows, &mut state, request).map(answer),
         Write::Compact(request) => compaction::compact(&mut state, request.revision).map(answer),
         Write::Sweep(_) => compaction::sweep(txn, rows, &mut state).map(answer),
-        Write::Grant(call) => leases::grant(txn, rows, &state, call).map(answer),
+        Write::Grant(call) => leases::grant(txn, rows, &mut state, call).map(answer),
         Write::Renew(call) => leases::renew(txn, rows, &state, call).map(answer),
         Write::Revoke(revoke) => leases::revoke(txn, rows, &mut state, revoke).map(answer),
         Write::Expire(expire) => leases::expire(txn, rows, &mut state, expire).map(answer),
-    };
-    if answered.is_err() {
-        txn.roll_back(savepoint);
-    } else if state != before {
+    }?;
+    if state != before {
+        // No client has seen the revisions of an unfinished import.
         assert!(
-            before.revision <= state.revision && state.compacted <= state.revision,
+            (before.revision <= state.revision || before.import.is_some())
+                && state.compacted <= state.revision,
             "revisions never fall, and compaction never passes them: {before:?}, then {state:?}"
         );
         rows.put_state(txn, &state);
     }
-    txn.release();
-    settle(answered)
+    Ok(answered)
 }
 
 /// Answers a read. The flag says that the reader waits for a write, and that there has been none.
 ///
 /// # Errors
 /// As [`apply`].
-pub fn read(view: &dyn View, rows: &Rows, read: &Read) -> Result<(Answer, bool), EngineError> {
-    let state = rows.state(view)?;
-    let answered: Result<Answer, Stop> = match read {
-        Read::State(_) => Ok(answer(state.clone())),
-        _ if state.is_restoring => Err(Error::Restoring.into()),
-        Read::Range(query) => range::page(view, rows, &state, query).map(answer),
-        Read::Txn(request) => txn::read(view, rows, &state, request).map(answer),
-        Read::Events(query) => events::page(view, rows, &state, query).map(answer),
-        Read::Lease(call) | Read::KeepAlive(call) => leases::status(view, rows, &state, call).map(answer),
-        Read::Leases(query) => leases::page(view, rows, &state, query.from_id).map(answer),
-    };
-    let waits = matches!(read, Read::Events(query) if query.follows && query.revision > state.revision);
+pub fn read(
+    view: &dyn View,
+    rows: &Rows,
+    id: Option<u64>,
+    read: &Read,
+) -> Result<(Answer, bool), EngineError> {
+    let mut waits = false;
+    let answered = state_with_id(view, rows, id).and_then(|state| {
+        waits = !state.is_deleted
+            && matches!(read, Read::Events(query) if query.follows && query.revision > state.revision);
+        let is_of_import =
+            matches!(read, Read::Range(query) if query.reads_import) && state.imported_revision().is_some();
+        match read {
+            Read::State(_) => Ok(answer(state)),
+            _ if state.is_deleted => Err(Error::UnknownKeySpace.into()),
+            _ if state.is_restoring && !is_of_import => Err(Error::Restoring.into()),
+            Read::Range(query) => range::page(view, rows, &state, query).map(answer),
+            Read::Txn(request) => txn::read(view, rows, &state, request).map(answer),
+            Read::Events(query) => events::page(view, rows, &state, query).map(answer),
+            Read::Lease(call) | Read::KeepAlive(call) => leases::status(view, rows, &state, call).map(answer),
+            Read::Leases(query) => leases::page(view, rows, &state, query.from_id).map(answer),
+        }
+    });
     Ok((settle(answered)?, waits))
+}
+
+/// An id ends with the deletion of its key space. Calls without one also find a key space that is being purged.
+fn state_with_id(view: &dyn View, rows: &Rows, id: Option<u64>) -> Result<State, Stop> {
+    let is_meant = |state: &State| id.is_none_or(|id| id == state.id && !state.is_deleted);
+    Ok(rows.state(view)?.filter(is_meant).ok_or(Error::UnknownKeySpace)?)
 }

@@ -129,6 +129,15 @@ pub(crate) struct Change {
 }
 
 impl Change {
+    /// The size of the versions that go with this event: the replaced one, and the tombstone of a delete.
+    pub(crate) fn garbage_bytes(&self) -> u64 {
+        let key_bytes = self.key.len() as u64;
+        let replaced = self
+            .replaced
+            .map_or(0, |(_, value_bytes)| key_bytes + u64::from(value_bytes));
+        replaced + u64::from(self.is_delete) * key_bytes
+    }
+
     fn encode(&self) -> Vec<u8> {
         let (id, bytes) = self.replaced.unwrap_or_default();
         numbers(
@@ -211,6 +220,7 @@ fn bounded(key: &[u8]) -> &[u8] {
 #[derive(Debug)]
 pub struct Rows {
     prefix: Vec<u8>,
+    name: Vec<u8>,
 }
 
 impl Rows {
@@ -219,7 +229,14 @@ impl Rows {
     pub fn new(mut prefix: Vec<u8>, name: &[u8]) -> Self {
         prefix.put_u8(0);
         put_terminated(&mut prefix, name);
-        Self { prefix }
+        Self {
+            prefix,
+            name: name.to_vec(),
+        }
+    }
+
+    pub(crate) fn name(&self) -> &[u8] {
+        &self.name
     }
 
     /// The range of the engine with the key spaces whose names are in `[start, end)`. An empty `end` is open.
@@ -256,15 +273,18 @@ impl Rows {
         rows.map(|pair| pair.map(|(row, _)| (row.slice(self.prefix.len()..), row)))
     }
 
-    pub(crate) fn state(&self, view: &dyn View) -> Result<State, EngineError> {
+    /// `None` if the key space does not exist. The default one exists without a row.
+    pub(crate) fn state(&self, view: &dyn View) -> Result<Option<State>, EngineError> {
         match view.get(&self.row(STATE, &[]))? {
-            Some(bytes) => State::decode(bytes).map_err(|_| malformed("state of an etcd key space")),
-            None => Ok(State {
-                revision: 1,
-                compacted: -1,
-                ..State::default()
-            }),
+            Some(bytes) => State::decode(bytes)
+                .map(Some)
+                .map_err(|_| malformed("state of an etcd key space")),
+            None => Ok(self.name.is_empty().then(|| State::new(0, 0))),
         }
+    }
+
+    pub(crate) fn delete_state(&self, txn: &mut Txn<'_>) {
+        txn.delete(self.row(STATE, &[]));
     }
 
     pub(crate) fn put_state(&self, txn: &mut Txn<'_>, state: &State) {
@@ -439,6 +459,24 @@ impl Rows {
         };
         let rows = view.scan(&self.row(ATTACHMENT, &lease.to_be_bytes()), &end);
         rows.map(|pair| Ok(self.rest(&pair?.0, size_of::<i64>())))
+    }
+
+    /// The first lease from this id on that has a key.
+    pub(crate) fn next_attached_lease(
+        &self,
+        view: &dyn View,
+        from_id: u64,
+    ) -> Result<Option<i64>, EngineError> {
+        let mut rows = view.scan(
+            &self.row(ATTACHMENT, &from_id.to_be_bytes()),
+            &self.row(ATTACHMENT + 1, &[]),
+        );
+        let id = |(row, _)| {
+            self.rest(&row, 0)
+                .try_get_i64()
+                .map_err(|_| malformed("key of an etcd lease"))
+        };
+        rows.next().map(|pair| pair.and_then(id)).transpose()
     }
 
     /// Moves a key from one lease to another. 0 stands for none.

@@ -174,7 +174,10 @@ fn decide(
                 return Err(Error::Compacted.into());
             }
             Operation::Range(range) => state.check_revision(range.revision)?,
-            Operation::Put(put) => check_put(view, rows, put)?,
+            Operation::Put(put) => {
+                state.check_room_for(put)?;
+                check_put(view, rows, put)?;
+            }
             Operation::Delete(_) => {}
             Operation::Txn(nested) => decide(view, rows, state, nested, verdicts)?,
         }

@@ -16,7 +16,15 @@ pub(crate) struct Writer<'a, 'b> {
 
 impl<'a, 'b> Writer<'a, 'b> {
     pub(crate) fn new(txn: &'a mut Txn<'b>, rows: &'a Rows, state: &'a mut State) -> Self {
-        let next = EventId::first_of(state.revision + 1);
+        Self::at(txn, rows, state, 0)
+    }
+
+    /// Goes on with the present revision after so many changes, or begins the next one if that is 0.
+    pub(crate) fn at(txn: &'a mut Txn<'b>, rows: &'a Rows, state: &'a mut State, position: u32) -> Self {
+        let next = EventId {
+            revision: state.revision + i64::from(position == 0),
+            position,
+        };
         Self {
             txn,
             rows,
@@ -25,8 +33,8 @@ impl<'a, 'b> Writer<'a, 'b> {
         }
     }
 
-    /// Sets a key. `old` is its version so far, if it exists.
-    pub(crate) fn put(&mut self, key: &Bytes, old: Option<Record>, value: &[u8], lease: i64) {
+    /// Sets a key, and returns the new version. `old` is its version so far, if it exists.
+    pub(crate) fn put(&mut self, key: &Bytes, old: Option<Record>, value: &[u8], lease: i64) -> Record {
         let record = Record {
             id: self.next,
             create_revision: old.map_or(self.next.revision, |old| old.create_revision),
@@ -35,6 +43,7 @@ impl<'a, 'b> Writer<'a, 'b> {
             value_bytes: value.len() as u32,
         };
         self.change(key, old, record, value);
+        record
     }
 
     /// Deletes a key that exists.

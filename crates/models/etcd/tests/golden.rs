@@ -1,4 +1,4 @@
-//! The model on a map of rows: its stored bytes, what the sweep and a restore leave, and calls with arbitrary bytes.
+//! The model on a map of rows: its stored bytes, what the sweep, a restore and an import leave, quotas, and calls with arbitrary bytes.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,8 @@ use quorate_model_etcd::messages::etcd::{
     TxnResponse,
 };
 use quorate_model_etcd::messages::inner::{
-    BackupPage, LeaderTime, LeaseCall, LeaseStatus, RangePage, RangeQuery, RestoreStep, Revoke, State,
+    BackupPage, BeginImport, EventsPage, EventsQuery, ImportStep, LeaderTime, LeaseCall, LeaseStatus, Quota,
+    RangePage, RangeQuery, RestoreStep, Revoke, State,
 };
 use quorate_model_etcd::{Error, Read, Rows, Write, apply, backup_page, decode_answer, name_of_row, read};
 use quorate_proto::Answer;
@@ -55,7 +56,7 @@ fn rows() -> Rows {
 impl Map {
     fn apply(&mut self, write: &Write) -> Answer {
         let mut txn = Txn::new(self);
-        let answer = apply(&mut txn, &rows(), STAMP_MS, write).expect("the rows are sound");
+        let answer = apply(&mut txn, &rows(), None, STAMP_MS, write).expect("the rows are sound");
         for (key, value) in txn.into_batch().changes {
             match value {
                 Some(value) => self.0.insert(key.into(), value),
@@ -70,13 +71,14 @@ impl Map {
     }
 
     fn read<M: Message + Default>(&self, call: Read) -> Result<M, Error> {
-        decode_answer(read(self, &rows(), &call).expect("the rows are sound").0)
+        decode_answer(read(self, &rows(), None, &call).expect("the rows are sound").0)
     }
 
     fn range(&self, request: RangeRequest) -> Result<RangePage, Error> {
         self.read(Read::Range(RangeQuery {
             request: Some(request),
             skips_count: false,
+            reads_import: false,
         }))
     }
 
@@ -85,12 +87,33 @@ impl Map {
             .expect("the state can always be read")
     }
 
+    fn events(&self, revision: i64) -> EventsPage {
+        let query = EventsQuery {
+            key: "\0".into(),
+            range_end: "\0".into(),
+            revision,
+            prev_kv: true,
+            ..EventsQuery::default()
+        };
+        self.read(Read::Events(query)).expect("the key space is open")
+    }
+
+    /// Sends the next step of an import twice, as after a lost answer.
+    fn import(&mut self, run: u64, step: ImportStep) -> Result<State, Error> {
+        let number = self.state().import.map_or(1, |import| import.step + 1);
+        let write = Write::Import(ImportStep { run, number, ..step });
+        let (answer, once) = (decode_answer(self.apply(&write)), self.clone());
+        self.apply(&write);
+        assert!(*self == once);
+        answer
+    }
+
     fn backup(&self) -> Vec<BackupPage> {
         let mut cursor = Some(Bytes::new());
         let page = || {
             let (page, next) = backup_page(self, &rows(), &cursor.take()?).expect("the rows are sound");
             cursor = next;
-            BackupPage::decode(page).ok()
+            Some(page)
         };
         std::iter::from_fn(page).collect()
     }
@@ -160,7 +183,7 @@ fn calls_rows_and_answers_keep_their_bytes() {
         put("b", "w", 0),
         delete("b", "", true),
     ] {
-        let ((kind, data), Answer::Bulk(answer)) = (write.encode(), map.apply(&write)) else {
+        let ((kind, data), Answer::Bulk(answer)) = (write.encode(None), map.apply(&write)) else {
             panic!("an answer is bytes")
         };
         text += &format!("{kind} {data:x} -> {answer:x}\n");
@@ -198,6 +221,11 @@ fn the_sweep_changes_no_read_and_leaves_only_what_a_restore_would_write() {
         // Besides the state, only the event of the compacted revision, and the leases' times, may differ.
         assert_eq!(map.0.len(), restored.0.len() + 1, "seed {seed}");
         assert_eq!(map.state().bytes, restored.state().bytes, "seed {seed}");
+        assert_eq!(
+            map.state().used_bytes(),
+            restored.state().used_bytes(),
+            "seed {seed}"
+        );
     }
 }
 
@@ -290,16 +318,21 @@ fn no_call_panics_or_damages_the_rows() {
     let reads = [Read::Range(RangeQuery {
         request: Some(all_at(3)),
         skips_count: true,
+        reads_import: false,
     })
-    .encode()];
+    .encode(None)];
     for _ in 0..30_000 {
         let (kind, data) = if rng.one_in(3) {
             rng.pick(&reads).clone()
         } else {
-            random_write(&mut rng).encode()
+            random_write(&mut rng).encode(None)
         };
         let (kind, mut data) = (
-            if rng.one_in(2) { kind } else { rng.below(40) as u8 },
+            if rng.one_in(2) {
+                kind
+            } else {
+                (rng.below(40) + 64 * rng.below(2)) as u8
+            },
             data.to_vec(),
         );
         for _ in 0..rng.below(3) {
@@ -307,12 +340,137 @@ fn no_call_panics_or_damages_the_rows() {
             data[at] = rng.below(256) as u8;
         }
         if let Some(call) = Read::decode_parts(kind, data.clone().into()) {
-            read(&map, &rows(), &call).expect("the rows are sound");
+            read(&map, &rows(), None, &call).expect("the rows are sound");
         } else if let Some(write) = Write::decode_parts(kind, data.into()) {
             map.apply(&write);
         }
         if map.state().is_restoring || map.0.len() > 500 {
             map = Map::default();
         }
+    }
+}
+
+#[test]
+fn a_full_key_space_takes_only_what_leads_to_room() {
+    let mut map = Map::default();
+    map.write::<State>(Write::SetQuota(Quota { bytes: 1_000 }));
+    map.write::<LeaseStatus>(grant(1));
+    map.write::<TxnResponse>(put("large", vec![0; 900], 0));
+    for write in [put("a", "", 0), grant(2), put("compact_rev_key", vec![0; 21], 0)] {
+        assert_eq!(decode_answer::<Empty>(map.apply(&write)), Err(Error::NoSpace));
+    }
+    assert_eq!(map.range(all_at(0)).unwrap().response.unwrap().count, 1);
+    map.write::<TxnResponse>(delete("large", "", false));
+    map.write::<TxnResponse>(put("compact_rev_key", "3", 0));
+    assert!(map.state().is_full(), "the history counts");
+    map.write::<State>(Write::Compact(CompactionRequest {
+        revision: 3,
+        physical: false,
+    }));
+    map.write::<State>(Write::Sweep(Empty {}));
+    map.write::<TxnResponse>(put("a", "", 0));
+}
+
+#[test]
+fn a_deletion_leaves_no_row_and_ends_the_id() {
+    let mut map = Map::default();
+    map.write::<LeaseStatus>(grant(1));
+    (0..3_000).for_each(|nth| _ = map.apply(&put(format!("{nth}"), "", 1)));
+    map.write::<State>(Write::Delete(Empty {}));
+    while map.state().is_deleted {
+        assert_eq!(map.range(all_at(0)), Err(Error::UnknownKeySpace));
+        map.write::<State>(Write::Purge(Empty {}));
+    }
+    assert!(map.state().is_unused() && map.0.len() == 1);
+    let (answer, _) = read(&map, &rows(), Some(0), &Read::State(Empty {})).unwrap();
+    assert_eq!(answer, Error::UnknownKeySpace.into());
+}
+
+#[test]
+fn an_import_in_any_steps_has_the_history_since_its_copy_and_notices_a_gap() {
+    let nothing = ImportStep::default;
+    let begin = |revision, last_run| ImportStep {
+        begin: Some(BeginImport {
+            source: 9,
+            revision,
+            last_run,
+        }),
+        ..nothing()
+    };
+    for seed in 0..40 {
+        let (mut rng, mut source, mut map) = (Rng::new(seed), Map::default(), Map::default());
+        (0..200).for_each(|_| _ = source.apply(&random_write(&mut rng)));
+        assert_eq!(source.import(1, begin(5, 0)), Err(Error::NotEmpty));
+        let (newest, mut run) = (source.state().revision, 2);
+        let first = rng.range(2, newest as u64 - 2) as i64;
+        // The first copy is abandoned.
+        for (run, revision) in [(1, newest), (run, first)] {
+            map.import(run, begin(revision, run - 1)).unwrap();
+            let kvs = source.range(all_at(revision)).unwrap().response.unwrap().kvs;
+            map.import(
+                run,
+                ImportStep {
+                    kvs,
+                    ends_copy: true,
+                    ..nothing()
+                },
+            )
+            .unwrap();
+        }
+        let events = source.events(first + 2).events;
+        assert_eq!(
+            map.import(run, ImportStep { events, ..nothing() }),
+            Err(Error::Diverged)
+        );
+        let mut left = source.events(first + 1).events;
+        while !left.is_empty() {
+            let events = Vec::from_iter(left.drain(..left.len().min(rng.range(1, 4) as usize)));
+            let [last, next] =
+                [events.last(), left.first()].map(|event| Some(event?.kv.as_ref()?.mod_revision));
+            map.import(
+                run,
+                ImportStep {
+                    events,
+                    is_cut: last == next,
+                    ..nothing()
+                },
+            )
+            .unwrap();
+            map.import(run + 1, begin(0, run)).unwrap();
+            assert_eq!(map.import(run, nothing()), Err(Error::OtherImport));
+            assert_eq!(map.range(all_at(0)), Err(Error::Restoring));
+            run += 1;
+        }
+        let state = map
+            .import(
+                run,
+                ImportStep {
+                    ends: true,
+                    ..nothing()
+                },
+            )
+            .unwrap();
+        for revision in first..=newest {
+            assert_eq!(
+                map.range(all_at(revision)),
+                source.range(all_at(revision)),
+                "seed {seed}"
+            );
+        }
+        assert_eq!(map.events(first + 1).events, source.events(first + 1).events);
+        assert_eq!(
+            map.events(first).next_revision,
+            0,
+            "the copy lacks the events of its own revision"
+        );
+        let pairs = map.range(all_at(0)).unwrap().response.unwrap().kvs;
+        let attached = [1, 2, -1]
+            .into_iter()
+            .filter(|id| pairs.iter().any(|pair| pair.lease == *id));
+        assert_eq!(
+            state.leases,
+            attached.count() as u64,
+            "a key never outlives its lease"
+        );
     }
 }

@@ -43,6 +43,7 @@ use std::time::Instant;
 
 use clap::{Args, Subcommand};
 use quorate_migrate::UserData;
+use quorate_model_etcd::Name;
 use quorate_server::config::ByteSize;
 
 use crate::archive::{Checks, S3Args, Source};
@@ -77,6 +78,9 @@ pub struct BackupArgs {
     /// Take each shard at a moment of its own; needs no coordinator, but may catch only part of a cross-shard transaction
     #[arg(long)]
     shard_by_shard: bool,
+    /// Take only this one of etcd's key spaces, and no other keys
+    #[arg(long, value_name = "NAME", value_parser = crate::ctl::etcd::parse_name, conflicts_with_all = ["users", "shard_by_shard"])]
+    etcd_key_space: Option<Name>,
     #[command(flatten)]
     common: Common,
     #[command(flatten)]
@@ -118,7 +122,7 @@ pub struct RestoreArgs {
     /// Restore that time even if a clock was wrong then. The moment may be off by as much as the clock was
     #[arg(long, requires = "at")]
     ignore_clocks: bool,
-    /// First delete all keys of the ordered key spaces, or of the one that --key-space names
+    /// First delete all keys of the ordered key spaces, or of the one that --key-space or --etcd-key-space names
     #[arg(long, conflicts_with_all = ["database", "into", "patterns", "existing", "dry_run", "users", "functions"])]
     replace_ordered: bool,
     #[command(flatten)]
@@ -204,7 +208,15 @@ pub fn backup(args: BackupArgs) -> Result<(), Failure> {
             Timing::OneMomentIfKnown
         };
         Ok((
-            take::take(&cluster, destination, users, timing, rate).await?,
+            take::take(
+                &cluster,
+                destination,
+                users,
+                args.etcd_key_space.as_ref(),
+                timing,
+                rate,
+            )
+            .await?,
             is_stream,
         ))
     })?;
@@ -278,16 +290,17 @@ pub fn restore(args: RestoreArgs) -> Result<(), Failure> {
     }
     let report = block_on(async {
         let cluster = Cluster::connect(&args.common.target).await?;
-        let mut user_data = UserData { is_of_import: false };
+        let (mut user_data, mut wanted) = (UserData { is_of_import: false }, None);
         if is_file {
-            user_data = user_data_of(&verify(&file, &path)?);
+            let report = verify(&file, &path)?;
+            (user_data, wanted) = (user_data_of(&report), report.ordered);
             io::Seek::rewind(&mut file).map_err(|error| about(&path, error))?;
         }
         if let Some(database) = restore::occupied_database(&cluster).await? {
             return Err(restore::not_empty(database, is_file));
         }
         if args.replace_ordered {
-            let cleared = ordered::clear(&cluster).await;
+            let cleared = ordered::clear(&cluster, &wanted.unwrap_or_default()).await;
             cleared.map_err(|failure| failure.with_code(UNKNOWN))?;
         }
         restore::check_no_ordered_keys(&cluster).await?;

@@ -10,6 +10,7 @@ use std::time::Instant;
 
 use clap::{Args, ValueEnum};
 use quorate_migrate::{Choices, Page, Restore, Tally, UserData};
+use quorate_model_etcd::Name;
 use quorate_proto::ordered::OrderedPiece;
 use quorate_request::KeySpace;
 
@@ -18,6 +19,7 @@ use super::format::{Piece, Reader};
 use super::ordered::{self, OldKeys};
 use super::{Common, about, block_on, user_data_of, verify};
 use crate::cli::Failure;
+use crate::ctl::etcd::parse_name;
 use crate::migrate::{Existing, Screen, nodes, report, verdict};
 
 pub(super) const HEADING: &str = "Into a cluster that has data";
@@ -27,6 +29,13 @@ pub(super) struct Selection {
     /// Only this key space [default with the flags below: redis]
     #[arg(long, help_heading = HEADING, value_name = "NAME", conflicts_with_all = ["users", "functions"])]
     key_space: Option<Space>,
+    /// Only this one of etcd's key spaces; it is created if need be
+    #[arg(long, help_heading = HEADING, value_name = "NAME", value_parser = parse_name)]
+    #[arg(conflicts_with_all = ["key_space", "database", "patterns", "existing", "users", "functions"])]
+    etcd_key_space: Option<Name>,
+    /// Restore that key space under this name
+    #[arg(long = "as", help_heading = HEADING, value_name = "NAME", value_parser = parse_name, requires = "etcd_key_space")]
+    new_name: Option<Name>,
     /// Only this database, as Redis clients number it
     #[arg(long, help_heading = HEADING, value_name = "N", value_parser = clap::value_parser!(u64).range(..16))]
     database: Option<u64>,
@@ -53,14 +62,14 @@ enum Space {
     Raw,
     /// The ordered keys with transactions
     Txn,
-    /// etcd's keys and leases; needs --replace-ordered
+    /// All key spaces of etcd, in place of the cluster's; needs --replace-ordered
     Etcd,
 }
 
 impl Selection {
     pub(super) fn is_given(&self) -> bool {
         let chooses_keys = self.key_space.is_some() || self.database.is_some() || !self.patterns.is_empty();
-        chooses_keys || self.existing.is_some() || self.dry_run
+        chooses_keys || self.etcd_key_space.is_some() || self.existing.is_some() || self.dry_run
     }
 
     fn patterns(&self) -> Vec<Vec<u8>> {
@@ -78,7 +87,8 @@ pub(super) fn restore(
 ) -> Result<(), Failure> {
     let begun = Instant::now();
     let space = match selection.key_space {
-        None | Some(Space::Redis) => None,
+        None => selection.etcd_key_space.as_ref().map(|_| KeySpace::Etcd),
+        Some(Space::Redis) => None,
         Some(Space::Raw) => Some(KeySpace::Raw),
         Some(Space::Txn) => Some(KeySpace::Txn),
         Some(Space::Etcd) => Some(KeySpace::Etcd),
@@ -86,10 +96,10 @@ pub(super) fn restore(
     let is_whole = (replace_ordered || selection.dry_run)
         && selection.patterns.is_empty()
         && selection.database.is_none();
-    if space == Some(KeySpace::Etcd) && !is_whole {
+    if matches!(selection.key_space, Some(Space::Etcd)) && !is_whole {
         return Err(Failure::usage(
             "etcd's keys share one history, so they are restored only all together, in place of the present ones: give \
-             --replace-ordered, and neither --match nor --database",
+             --replace-ordered, and neither --match nor --database. --etcd-key-space restores one key space",
         ));
     }
     if space.is_some() && selection.database.is_some() {
@@ -113,6 +123,8 @@ pub(super) fn restore(
         Some(space) => {
             let restore = ordered::Restore {
                 space,
+                etcd: (selection.etcd_key_space.clone())
+                    .map(|name| (name.clone(), selection.new_name.clone().unwrap_or(name))),
                 patterns: selection.patterns(),
                 old_keys,
                 rate: common.rate,

@@ -136,6 +136,8 @@ wire! {
         /// What the verdict on the cluster's health needs of a node. Only for nodes that know
         /// [`Feature::HealthReports`](crate::Feature::HealthReports).
         Health = 220,
+        /// The watches of etcd's clients. Only for nodes that know [`Feature::Etcd`](crate::Feature::Etcd).
+        EtcdWatches = 221,
     }
 
     /// One node's data for a [`Subject`].
@@ -149,6 +151,8 @@ wire! {
         Stop(Box<StopReport>) = 150,
         /// The node's health as JSON, so that a release can add a fact without a new cluster version.
         Health(Bytes) = 220,
+        /// The names of the key spaces that have watches, each with their number.
+        EtcdWatches(Vec<(Bytes, u64)>) = 221,
     }
 
     /// An entry of a slow log. Its texts are printable ASCII.

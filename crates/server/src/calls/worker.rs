@@ -148,7 +148,12 @@ impl Calls {
                 self.waiting.push(active);
                 continue;
             }
-            if context.awaits_version && matches!(request, Request::Ordered(_) | Request::Etcd(_)) {
+            if context.awaits_version
+                && matches!(
+                    request,
+                    Request::Ordered(_) | Request::Etcd(..) | Request::EtcdAdmin(..)
+                )
+            {
                 // Half of the time is left for the request itself, or for the refusal to reach its caller.
                 let since_ms = *active.awaits_version_since_ms.get_or_insert(context.wall_ms);
                 if context.wall_ms.abs_diff(since_ms) < u64::from(context.timeout_ms / 2) {
@@ -223,7 +228,7 @@ impl Calls {
                 _ => {}
             }
         }
-        if let Request::Etcd(call) = &request {
+        if let Request::Etcd(..) | Request::EtcdAdmin(..) = &request {
             if context.cluster_version < Feature::Etcd.since() {
                 let why = if context.awaits_version {
                     NEW_CLUSTER
@@ -233,8 +238,10 @@ impl Calls {
                 self.answer(active, Err(Fault::Unavailable.because(why)));
                 return None;
             }
-            if let etcd::Call::Read(_, from) = call {
-                read_from = *from;
+            match request {
+                Request::Etcd(_, etcd::Call::Read(_, from)) => read_from = from,
+                Request::EtcdAdmin(_, etcd::Admin::Show) => read_from = ReadFrom::Stale,
+                _ => {}
             }
         }
         let prepared = match request.prepare(context.routes, context.replicas) {

@@ -38,6 +38,11 @@ fn default_workers() -> u32 {
     std::thread::available_parallelism().map_or(1, |cores| (cores.get() / 4).clamp(1, 8) as u32)
 }
 
+/// HTTP/2 and TLS take more of a call's processor time than the worker does.
+fn default_grpc_threads() -> u32 {
+    std::thread::available_parallelism().map_or(1, |cores| (cores.get() / 2).clamp(1, 16) as u32)
+}
+
 settings! {
     "Identity" {
         /// Directory for all data of the node; required.
@@ -318,6 +323,9 @@ settings! {
         /// The number may differ between nodes, and may change at a restart: see
         /// [node.md](node.md#workers). More workers than shards are of little use.
         workers: Count as usize = default_workers() => "a quarter of the cores, from 1 to 8", in 1..=WORKERS_MAX as u32;
+        /// Threads for the connections of etcd's and TiKV's clients. There is at least one for each worker.
+        #[arg(hide_short_help = true)]
+        grpc_threads: Count as usize = default_grpc_threads() => "half of the cores, from 1 to 16", in 1..=256;
     }
 
     "Storage" {

@@ -4,17 +4,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_acl::Table;
-use quorate_api::etcd::Call;
+use quorate_api::etcd::{Call, Destination};
 use quorate_api::{Outcome, Request};
-use quorate_etcd::{Facts, Login, Node, Options};
+use quorate_etcd::{Facts, Login, Node, Options, Permit};
 use quorate_grpc::{Ending, Pending};
+use quorate_model_etcd::Name;
 use quorate_proto::{Feature, KeySpace};
 
-use super::Server;
+use super::{Server, UNDER_WAY_MAX};
 use crate::calls::{Caller, Proof};
 use crate::config::ServerConfig;
 
-pub(super) fn front_end(config: &ServerConfig, server: &Arc<Server>) -> Arc<quorate_etcd::Server> {
+pub(super) fn front_end(
+    config: &ServerConfig,
+    server: &Arc<Server>,
+    wait_max: Duration,
+) -> Arc<quorate_etcd::Server> {
     let (cluster_id, member_id) = server.map.borrow().ids();
     let options = Options {
         cluster_id,
@@ -22,6 +27,9 @@ pub(super) fn front_end(config: &ServerConfig, server: &Arc<Server>) -> Arc<quor
         request_bytes_max: config.etcd_request_bytes_max,
         txn_ops_max: config.etcd_txn_ops_max,
         progress_interval: Duration::from_millis(config.etcd_progress_ms.into()),
+        connections_max: server.etcd_permits.available_permits(),
+        calls_max: UNDER_WAY_MAX * config.workers,
+        wait_max,
     };
     let metrics = &server.shared.grpc;
     let front_end = quorate_etcd::Server::new(
@@ -36,7 +44,13 @@ pub(super) fn front_end(config: &ServerConfig, server: &Arc<Server>) -> Arc<quor
 struct ThisNode(Arc<Server>);
 
 impl Node for ThisNode {
-    fn call(&self, caller: &quorate_etcd::Caller, call: Call) -> Pending<'_, Outcome> {
+    fn call(
+        &self,
+        caller: &quorate_etcd::Caller,
+        to: Destination,
+        call: Call,
+        permit: Permit,
+    ) -> Pending<'_, Outcome> {
         let login = match &caller.login {
             Login::None => None,
             Login::Certificate(name) => Some(Proof::Certificate(Arc::clone(name))),
@@ -47,16 +61,30 @@ impl Node for ThisNode {
             address: caller.address,
             login,
         };
-        Box::pin(self.0.dispatcher.call(caller, Request::Etcd(call)))
+        Box::pin(
+            self.0
+                .dispatcher
+                .call_with(caller, Request::Etcd(to, call), permit),
+        )
     }
 
     fn users(&self) -> Arc<Table> {
         self.0.shared.users().clone().unwrap_or_default()
     }
 
-    fn facts(&self) -> Facts {
+    fn has_shard(&self, name: &Name) -> bool {
+        let map = self.0.map.borrow();
+        map.region_with(KeySpace::Etcd, name.address())
+            .is_none_or(|region| region.span.start_key() == name.address())
+    }
+
+    fn facts(&self, name: &Name) -> Facts {
         let (region, status) = (
-            self.0.map.borrow().first_region(KeySpace::Etcd).cloned(),
+            self.0
+                .map
+                .borrow()
+                .region_with(KeySpace::Etcd, name.address())
+                .cloned(),
             self.0.shared.status(),
         );
         let (region, status) = (region.as_ref(), status.as_deref());

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use quorate_model_etcd::Name;
 use quorate_request::{SLOTS, Unsplittable};
 use serde_json::{Map, Value};
 
@@ -56,14 +57,34 @@ pub fn slots(shard: &Row) -> Option<(u64, u64)> {
     shard.number("first-slot").zip(shard.number("last-slot"))
 }
 
-/// What a shard holds, for people: `0-99`, `db3` or `raw "a".."m"`. `None` for the controller's.
+/// What a shard holds, for people: `0-99`, `db3`, `etcd default` or `raw "a".."m"`. `None` for the controller's.
 pub fn range(shard: &Row) -> Option<String> {
     match ["key-space", "start-key", "end-key"].map(|name| shard.text(name)) {
         ["", ..] => slots(shard).map(|(first, last)| format!("{first}-{last}")),
         [space, ..] if !shard.contains_key("start-key") => Some(space.to_owned()),
+        ["etcd", "", _] => Some("etcd default".to_owned()),
+        ["etcd", name, _] => Some(format!("etcd {name}")),
         [space, start, ""] => Some(format!("{space} \"{start}\"..")),
         [space, start, end] => Some(format!("{space} \"{start}\"..\"{end}\"")),
     }
+}
+
+/// The name of the etcd key space that a shard is for. That may have been deleted.
+pub fn etcd_name(shard: &Row) -> Option<Name> {
+    Name::at(shard.text("start-key").as_bytes()).filter(|_| shard.text("key-space") == "etcd")
+}
+
+/// An etcd key space as it is listed: its shard, its `state` unless no replica has told that, and its count in a survey of watches.
+pub fn etcd_row(name: &Name, shard: &Row, state: Option<Row>, watches: &Row) -> Row {
+    let name = name.to_string();
+    let watched = items(watches, "key-spaces").find(|row| row["name"] == *name);
+    let watches = watched.and_then(|row| row["watches"].as_u64()).unwrap_or(0);
+    let mut fields = row(serde_json::json!({ "name": name, "state": "unknown", "watches": watches }));
+    fields.extend(state.into_iter().flatten());
+    for field in ["shard", "leader", "stores", "operations-per-second"] {
+        fields.insert(field.to_owned(), shard.get(field).cloned().unwrap_or_default());
+    }
+    fields
 }
 
 /// `the controller` or `the coordinator`, if a shard is one of these two. They hold no keys, so a count of shards that

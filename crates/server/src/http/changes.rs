@@ -9,6 +9,7 @@ use axum::extract::rejection::BytesRejection;
 use axum::extract::{Extension, RawQuery, State};
 use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::Response;
+use quorate_api::etcd::Admin;
 use quorate_api::{Done, Request};
 use quorate_proto::{Answer, Feature, GroupId, KeySpace, PlacementCommand, Service};
 use quorate_request::Address;
@@ -22,7 +23,7 @@ use super::node::{ApiError, Node, json_response, upgraded};
 use crate::status::Shared;
 
 /// Each change, with an example of its body.
-pub(super) const CHANGES: [(&str, &str); 13] = [
+pub(super) const CHANGES: [(&str, &str); 16] = [
     ("join", r#"{"groups": {"2": [4, 5, 6]}}"#),
     ("leave", r#"{"groups": [2]}"#),
     ("move", r#"{"shard": 3, "group": 2}"#),
@@ -36,6 +37,9 @@ pub(super) const CHANGES: [(&str, &str); 13] = [
     ("split", r#"{"shard": 3, "slot": 5000}"#),
     ("merge", r#"{"slot": 5000}"#),
     ("recover", r#"{"lost": [4, 5], "tokens": ["…"]}"#),
+    ("etcd-create", r#"{"name": "alpha", "quota_bytes": 8000000000}"#),
+    ("etcd-quota", r#"{"name": "alpha", "quota_bytes": 0}"#),
+    ("etcd-delete", r#"{"name": "alpha"}"#),
 ];
 
 /// How many times, and at what interval, this node's routes are polled for the shard that a split has created.
@@ -102,6 +106,7 @@ pub(super) async fn change(
         }
         _ if is_dry_run => return Err(ApiError::request(format!("/v1/{verb} has no dry run"))),
         Change::Plain(request) => drop(node.ask(request).await?),
+        Change::Etcd(name, admin) => return super::etcd::change(&node, &name, admin).await,
         Change::Merge(request) => return merge(&node, upgraded(&shared, Feature::Merges, request)).await,
         Change::Split(Split { shard, slot }) => {
             let before = end_of(&shared, shard);
@@ -172,6 +177,14 @@ enum Change {
     Split(Split),
     Merge(Request),
     Recover(Recover),
+    Etcd(String, Admin),
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct OfKeySpace {
+    name: String,
+    quota_bytes: Option<u64>,
 }
 
 #[derive(Deserialize)]
@@ -313,6 +326,20 @@ impl Change {
                 of if of.lost.is_empty() => return Err(ApiError::request("`lost` names no store")),
                 of => Change::Recover(of),
             },
+            "etcd-create" | "etcd-quota" | "etcd-delete" => {
+                let of: OfKeySpace = read(body, verb)?;
+                let admin = match (verb, of.quota_bytes) {
+                    ("etcd-create", bytes) => Admin::Create(bytes.unwrap_or(0)),
+                    ("etcd-quota", Some(bytes)) => Admin::SetQuota(bytes),
+                    ("etcd-delete", None) => Admin::Delete,
+                    _ => {
+                        return Err(ApiError::request(
+                            "etcd-quota needs `quota_bytes`, and etcd-delete takes none",
+                        ));
+                    }
+                };
+                Change::Etcd(of.name, admin)
+            }
             _ => unreachable!("only the verbs of CHANGES have a route"),
         })
     }

@@ -11,14 +11,14 @@ use serde_json::json;
 
 use super::changes::{CHANGES, change};
 use super::node::{ApiError, json_response};
-use super::{api, health, page, reports};
+use super::{api, etcd, health, page, reports};
 use crate::status::Shared;
 
 /// The size limit of a request body.
 const BODY_BYTES_MAX: usize = 64 << 10;
 
 /// The `GET` routes: path, description and handler.
-fn lookups() -> [(&'static str, &'static str, MethodRouter<Arc<Shared>>); 19] {
+fn lookups() -> [(&'static str, &'static str, MethodRouter<Arc<Shared>>); 20] {
     [
         ("/", "a page for people", get(page::page)),
         (
@@ -66,6 +66,7 @@ fn lookups() -> [(&'static str, &'static str, MethodRouter<Arc<Shared>>); 19] {
             "the shards; ?shard=ID, ?key=KEY, ?slot=N, ?before=SLOT or ?from=SLOT&limit=N",
             get(api::shards),
         ),
+        ("/v1/etcd", "etcd's key spaces", get(etcd::list)),
         ("/v1/moves", "the shards that are moving", get(api::moves)),
         (
             "/v1/operations",

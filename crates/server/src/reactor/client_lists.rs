@@ -122,6 +122,7 @@ impl Reactor {
         let mut awaited = match query {
             ClientsQuery::Survey(Subject::Stop { .. }) => self.stores_that_know(Feature::ReplicaHealth),
             ClientsQuery::Survey(Subject::Health) => self.stores_that_know(Feature::HealthReports),
+            ClientsQuery::Survey(Subject::EtcdWatches) => self.stores_that_know(Feature::Etcd),
             _ => self.stores_to_ask(is_for_all_nodes),
         };
         if let Some(client) = only {
@@ -197,6 +198,7 @@ impl Reactor {
                         let report = self.publisher.health_report(self.view.view(), self.times.wall_ms);
                         Seen::Health(serde_json::to_vec(&report).unwrap_or_default().into())
                     }
+                    Subject::EtcdWatches => Seen::EtcdWatches(self.publisher.etcd_watches()),
                     Subject::Stop { .. } => return self.report_for_stop((from, number), Box::default()),
                 };
                 self.tell_about_clients(from, ClientsMessage::Report { number, seen })

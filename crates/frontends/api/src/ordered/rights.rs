@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use quorate_acl::{Denial, Request, Rights, User};
+use quorate_model_etcd::Name;
 use quorate_proto::ordered::{Change, KeyRange, OnePhase, OrderedRead, OrderedWrite};
 use quorate_proto::{ControlCommand, ForwardBody, Op, Query, SafePointCommand};
 
@@ -98,7 +99,7 @@ fn may_destroy(user: &User) -> Result<(), Forbidden> {
 }
 
 /// Readers and writers alike need regions (shards of ordered keys), timestamps and the safe point.
-pub(crate) fn may_look_up(user: &User) -> Result<(), Forbidden> {
+pub(super) fn may_look_up(user: &User) -> Result<(), Forbidden> {
     may(user, "set", [], None).or_else(|_| may(user, "get", [], None))
 }
 
@@ -113,6 +114,17 @@ pub(crate) fn may<'a>(
     keys: impl IntoIterator<Item = &'a Bytes>,
     range: Option<&KeyRange>,
 ) -> Result<(), Forbidden> {
+    may_in(user, None, command, keys, range)
+}
+
+/// Like [`may`], in one of etcd's key spaces if one is given.
+pub(crate) fn may_in<'a>(
+    user: &User,
+    etcd: Option<&Name>,
+    command: &str,
+    keys: impl IntoIterator<Item = &'a Bytes>,
+    range: Option<&KeyRange>,
+) -> Result<(), Forbidden> {
     let rights = Rights {
         read: command == "get",
         write: command != "get",
@@ -121,6 +133,7 @@ pub(crate) fn may<'a>(
     let request = Request {
         command,
         keys,
+        etcd,
         ..Request::default()
     };
     gate::authorize(user, &request)?;

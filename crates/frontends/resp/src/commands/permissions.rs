@@ -68,6 +68,14 @@ pub(crate) fn check(user: &User, spec: &CommandSpec, args: &Args) -> Result<(), 
         "quorate" if args.is(1, "atomic") => request.command = "quorate|place",
         "quorate" if args.is(1, "archive") => request.command = "quorate|backup",
         "quorate" if args.is(1, "archives") || args.is(1, "holds") => request.command = "quorate|status",
+        "quorate" if args.is(1, "etcd") => {
+            let only_reads = args.is(2, "show") || args.is(2, "watches");
+            request.command = if only_reads {
+                "quorate|map"
+            } else {
+                "quorate|restore"
+            };
+        }
         "quorate" if args.is(1, "compact") => request.command = "quorate|store",
         // QUORATE USERS reads password hashes and creates users, so `+quorate` must not be enough.
         "quorate" if args.is(1, "users") => {
@@ -167,6 +175,7 @@ pub(crate) fn may_subscribe(user: &User, topic: &Topic) -> bool {
         are_patterns: topic.kind == TopicKind::Pattern,
     };
     user.authorize(&Request {
+        etcd: None,
         command,
         first_argument: &topic.name,
         keys: Vec::new(),

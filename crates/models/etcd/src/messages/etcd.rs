@@ -522,6 +522,8 @@ pub struct StatusResponse {
     pub db_size_in_use: i64,
     #[prost(string, tag = "11")]
     pub storage_version: String,
+    #[prost(int64, tag = "12")]
+    pub db_size_quota: i64,
     #[prost(message, tag = "13")]
     pub downgrade_info: Option<Empty>,
 }

@@ -20,6 +20,36 @@ pub struct State {
     pub restore: u64,
     #[prost(bytes = "bytes", tag = "9")]
     pub clear_from: bytes::Bytes,
+    #[prost(uint64, tag = "10")]
+    pub id: u64,
+    #[prost(uint64, tag = "11")]
+    pub quota_bytes: u64,
+    #[prost(bool, tag = "12")]
+    pub is_deleted: bool,
+    #[prost(uint64, tag = "13")]
+    pub leases: u64,
+    #[prost(message, tag = "14")]
+    pub import: Option<Import>,
+    #[prost(int64, tag = "15")]
+    pub replaced_at: i64,
+    #[prost(uint64, tag = "16")]
+    pub replaced_bytes: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Create {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(uint64, tag = "2")]
+    pub quota_bytes: u64,
+    #[prost(bool, tag = "3")]
+    pub is_for_restore: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Quota {
+    #[prost(uint64, tag = "1")]
+    pub bytes: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -28,6 +58,8 @@ pub struct RangeQuery {
     pub request: Option<super::etcd::RangeRequest>,
     #[prost(bool, tag = "2")]
     pub skips_count: bool,
+    #[prost(bool, tag = "3")]
+    pub reads_import: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -166,10 +198,64 @@ pub struct BackupPage {
     pub kvs: Vec<super::etcd::KeyValue>,
     #[prost(bool, tag = "4")]
     pub is_first: bool,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub name: bytes::Bytes,
+    #[prost(uint64, tag = "6")]
+    pub quota_bytes: u64,
+    #[prost(bool, tag = "7")]
+    pub is_unfinished: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RestoreStep {
     #[prost(uint64, tag = "1")]
     pub restore: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Import {
+    #[prost(uint64, tag = "1")]
+    pub source: u64,
+    #[prost(uint64, tag = "2")]
+    pub run: u64,
+    #[prost(uint64, tag = "3")]
+    pub step: u64,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub next_key: bytes::Bytes,
+    #[prost(uint32, tag = "5")]
+    pub position: u32,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct BeginImport {
+    #[prost(uint64, tag = "1")]
+    pub source: u64,
+    #[prost(int64, tag = "2")]
+    pub revision: i64,
+    #[prost(uint64, tag = "3")]
+    pub last_run: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct ImportStep {
+    #[prost(uint64, tag = "1")]
+    pub run: u64,
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+    #[prost(message, tag = "3")]
+    pub begin: Option<BeginImport>,
+    #[prost(message, repeated, tag = "4")]
+    pub kvs: Vec<super::etcd::KeyValue>,
+    #[prost(bool, tag = "5")]
+    pub ends_copy: bool,
+    #[prost(message, repeated, tag = "6")]
+    pub events: Vec<super::etcd::Event>,
+    #[prost(bool, tag = "7")]
+    pub is_cut: bool,
+    #[prost(bool, tag = "8")]
+    pub clears_leases: bool,
+    #[prost(message, repeated, tag = "9")]
+    pub leases: Vec<Lease>,
+    #[prost(bool, tag = "10")]
+    pub ends: bool,
 }

@@ -1,12 +1,15 @@
-//! Backs up and restores etcd's key space. It is one shard, so one view has all of it as of one revision.
+//! The steps that back up and restore etcd's key spaces. Each is one shard, so one view has all of it as of one revision.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
 use quorate_client::Command;
 use quorate_client::resp::Reply;
 use quorate_model_etcd::messages::etcd::Empty;
-use quorate_model_etcd::messages::inner::{BackupPage, RestoreStep, State};
-use quorate_model_etcd::{Write, decode_answer};
+use quorate_model_etcd::messages::inner::{BackupPage, Create, RestoreStep, State};
+use quorate_model_etcd::{Error, Name, Write, decode_answer};
 use quorate_proto::Answer;
 use quorate_proto::ordered::OrderedPiece;
 
@@ -16,65 +19,136 @@ use crate::backup::views::{View, inconsistent};
 use crate::cli::Failure;
 use crate::kv::unexpected;
 
-pub(super) fn view_step(name: &str) -> Command {
-    backup_step("ETCD").arg(name)
+const PURGE_POLL: Duration = Duration::from_millis(200);
+
+/// A step on a view of the shard that has this address.
+pub(super) fn view_step(address: &[u8], step: &str) -> Command {
+    backup_step("ETCD").arg(address).arg(step)
 }
 
-pub(super) fn decode_page(page: &Bytes) -> Result<BackupPage, String> {
-    BackupPage::decode(page.clone()).map_err(|error| error.to_string())
+/// A page, and the name of its key space.
+pub(super) fn decode_page(page: &Bytes) -> Result<(Name, BackupPage), String> {
+    let page = BackupPage::decode(page.clone()).map_err(|error| error.to_string())?;
+    Ok((
+        Name::at(&page.name).ok_or_else(|| Error::InvalidName.reason())?,
+        page,
+    ))
 }
 
-/// Whether the key space has a key.
-pub(super) async fn has_keys(cluster: &Cluster) -> Result<bool, Failure> {
-    let view = View::of(&cluster.ask(&view_step("OPEN")).await?)?
-        .number
-        .to_string();
-    let mut number = 0u64;
-    let found = loop {
-        let piece = match cluster
-            .ask(&view_step("PAGE").arg(&view).arg(number.to_string()))
-            .await?
-        {
-            Reply::Bulk(piece) => OrderedPiece::decode(&piece.into()),
-            Reply::Simple(_) => break false,
-            other => return Err(unexpected(&other)),
-        };
-        if let Ok(OrderedPiece::EtcdPage(page)) = piece
-            && !decode_page(&page).map_err(inconsistent)?.kvs.is_empty()
-        {
-            break true;
+/// The cluster's key spaces, and for each whether it has a key.
+pub(super) async fn key_spaces(cluster: &Cluster) -> Result<Vec<(Name, bool)>, Failure> {
+    let (mut found, mut start) = (Vec::new(), Vec::new());
+    loop {
+        let View { number, moment, .. } = View::of(&cluster.ask(&view_step(&start, "OPEN")).await?)?;
+        let step = |name| view_step(&start, name).arg(number.to_string());
+        let mut seen = None;
+        for page in 0u64.. {
+            let piece = match cluster.ask(&step("PAGE").arg(page.to_string())).await? {
+                Reply::Bulk(piece) => OrderedPiece::decode(&piece.into()),
+                Reply::Simple(_) => break,
+                other => return Err(unexpected(&other)),
+            };
+            if let Ok(OrderedPiece::EtcdPage(page)) = piece {
+                let (name, page) = decode_page(&page).map_err(inconsistent)?;
+                seen = (page.revision > 0).then_some((name, !page.kvs.is_empty()));
+            }
+            if matches!(seen, Some((_, true))) {
+                break;
+            }
         }
-        number += 1;
-    };
-    // If this fails, the node releases the view after a timeout.
-    let _ = cluster.ask(&view_step("CLOSE").arg(&view)).await;
-    Ok(found)
+        found.extend(seen);
+        // If this fails, the node releases the view after a timeout.
+        let _ = cluster.ask(&step("CLOSE")).await;
+        start = moment.span.end_key().to_vec();
+        if start.is_empty() {
+            return Ok(found);
+        }
+    }
 }
 
-/// Every step of a restore is harmless to repeat.
-async fn write<M: Message + Default>(cluster: &Cluster, write: &Write) -> Result<M, Failure> {
-    let (kind, data) = write.encode();
-    let step = restore_step("ETCD");
+/// Every step of a restore is harmless to repeat. The inner error is the key space's refusal.
+async fn try_write<M: Message + Default>(
+    cluster: &Cluster,
+    name: &Name,
+    id: Option<u64>,
+    write: &Write,
+) -> Result<Result<M, Error>, Failure> {
+    let (kind, data) = write.encode(id);
+    let step = restore_step("ETCD").arg(name.address());
     match cluster.ask(&step.arg(kind.to_string()).arg(data)).await? {
-        Reply::Bulk(answer) => decode_answer(Answer::Bulk(answer.into()))
-            .map_err(|error| Failure::new(format!("etcd's keys: {error}"))),
+        Reply::Bulk(answer) => Ok(decode_answer(Answer::Bulk(answer.into()))),
         other => Err(unexpected(&other)),
     }
 }
 
-/// The number of the last restore. No restore has the number 0, so this step only reads.
-async fn last_restore(cluster: &Cluster) -> Result<u64, Failure> {
-    let state: State = write(cluster, &Write::Clear(RestoreStep { restore: 0 })).await?;
-    Ok(state.restore)
+fn refused(name: &Name, error: Error) -> Failure {
+    Failure::new(format!("etcd's key space {name}: {}", error.reason()))
 }
 
-/// Deletes all keys, leases and history. Clients are refused from now until [`open`].
-pub(super) async fn clear(cluster: &Cluster) -> Result<(), Failure> {
-    let restore = last_restore(cluster).await? + 1;
+async fn write<M: Message + Default>(cluster: &Cluster, name: &Name, write: &Write) -> Result<M, Failure> {
+    try_write(cluster, name, None, write)
+        .await?
+        .map_err(|error| refused(name, error))
+}
+
+/// No restore has the number 0, so this step only reads. `None` if the key space does not exist.
+async fn state(cluster: &Cluster, name: &Name) -> Result<Option<State>, Failure> {
+    match try_write(cluster, name, None, &Write::Clear(RestoreStep { restore: 0 })).await? {
+        Err(Error::UnknownKeySpace) => Ok(None),
+        state => state.map(Some).map_err(|error| refused(name, error)),
+    }
+}
+
+/// Fails if a client has written to the key space, or an import is under way.
+pub(super) async fn check_unused(cluster: &Cluster, name: &Name) -> Result<(), Failure> {
+    match state(cluster, name).await? {
+        // What an interrupted restore has left may be replaced.
+        Some(state) if state.import.is_some() || !state.is_unused() && !state.is_restoring => {
+            Err(Failure::new(format!(
+                "etcd's key space {name} is in use; nothing was written. --replace-ordered replaces it, and --as restores under another name"
+            )))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Prepares for a restore of the key spaces `kept`: empties those that exist, and deletes all others.
+pub(super) async fn clear_all(cluster: &Cluster, kept: &BTreeSet<Name>) -> Result<(), Failure> {
+    for (name, _) in key_spaces(cluster).await? {
+        if kept.contains(&name) {
+            clear(cluster, &name).await?;
+        } else if name == Name::DEFAULT {
+            // It goes on serving, so its revisions must not begin anew.
+            clear(cluster, &name).await?;
+            open(cluster, &name).await?;
+        } else if let Some(state) = state(cluster, &name).await? {
+            // The only refusal says that it is deleted already.
+            let _ = try_write::<State>(cluster, &name, Some(state.id), &Write::Delete(Empty {})).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Creates a key space, or deletes its keys, leases and history. Clients are refused from now until [`open`].
+pub(super) async fn clear(cluster: &Cluster, name: &Name) -> Result<(), Failure> {
+    let create = Write::Create(Create {
+        is_for_restore: true,
+        ..Create::default()
+    });
+    let restore = loop {
+        if let Some(state) = state(cluster, name).await? {
+            break state.restore + 1;
+        }
+        match try_write::<State>(cluster, name, None, &create).await? {
+            Ok(_) | Err(Error::KeySpaceExists) => {}
+            Err(Error::BeingDeleted) => tokio::time::sleep(PURGE_POLL).await,
+            Err(error) => return Err(refused(name, error)),
+        }
+    };
     loop {
-        let state: State = write(cluster, &Write::Clear(RestoreStep { restore })).await?;
+        let state: State = write(cluster, name, &Write::Clear(RestoreStep { restore })).await?;
         if state.restore != restore {
-            return Err(Failure::new("another restore of etcd's keys has begun"));
+            return Err(refused(name, Error::OtherImport));
         } else if state.clear_from.is_empty() {
             return Ok(());
         }
@@ -82,17 +156,17 @@ pub(super) async fn clear(cluster: &Cluster) -> Result<(), Failure> {
 }
 
 pub(super) async fn load(cluster: &Cluster, page: &Bytes) -> Result<(), Failure> {
-    let page = decode_page(page).map_err(inconsistent)?;
-    write::<Empty>(cluster, &Write::Load(page)).await.map(drop)
+    let (name, page) = decode_page(page).map_err(inconsistent)?;
+    write::<Empty>(cluster, &name, &Write::Load(page)).await.map(drop)
 }
 
 /// Lets clients use the key space again, at a revision that none of them has seen.
-pub(super) async fn open(cluster: &Cluster) -> Result<(), Failure> {
-    let restore = last_restore(cluster).await?;
-    match write(cluster, &Write::Open(RestoreStep { restore })).await? {
+pub(super) async fn open(cluster: &Cluster, name: &Name) -> Result<(), Failure> {
+    let restore = state(cluster, name).await?.unwrap_or_default().restore;
+    match write(cluster, name, &Write::Open(RestoreStep { restore })).await? {
         State {
             is_restoring: true, ..
-        } => Err(Failure::new("another restore of etcd's keys has begun")),
+        } => Err(refused(name, Error::OtherImport)),
         _ => Ok(()),
     }
 }

@@ -11,7 +11,7 @@ use quorate_proto::ordered::{
 use quorate_request::KeySpace;
 
 use super::calls::{self, refused, restore_step};
-use super::{Tally, etcd};
+use super::{EtcdChoice, Tally, etcd};
 use crate::backup::cluster::Cluster;
 use crate::backup::pace::Pace;
 use crate::cli::Failure;
@@ -21,19 +21,15 @@ const LOCK_TTL_MS: u64 = 60_000;
 
 pub(super) type Pair = (Bytes, Bytes);
 
-/// Deletes all ordered keys.
-pub(in crate::backup) async fn clear(cluster: &Cluster) -> Result<(), Failure> {
+/// Deletes all ordered keys, before those of `wanted` are restored.
+pub(in crate::backup) async fn clear(cluster: &Cluster, wanted: &Tally) -> Result<(), Failure> {
     for space in super::existing(cluster).await? {
-        clear_space(cluster, space).await?;
-        // The backup may lack this key space, and then nothing else would open it.
-        if space == KeySpace::Etcd {
-            etcd::open(cluster).await?;
-        }
+        clear_space(cluster, space, wanted).await?;
     }
     Ok(())
 }
 
-pub(super) async fn clear_space(cluster: &Cluster, space: KeySpace) -> Result<(), Failure> {
+pub(super) async fn clear_space(cluster: &Cluster, space: KeySpace, wanted: &Tally) -> Result<(), Failure> {
     match space {
         KeySpace::Raw => {
             for column in Column::ALL {
@@ -42,7 +38,7 @@ pub(super) async fn clear_space(cluster: &Cluster, space: KeySpace) -> Result<()
             Ok(())
         }
         KeySpace::Txn => on_all_keys(cluster, |range| OrderedWrite::DestroyRange { range }).await,
-        KeySpace::Etcd => etcd::clear(cluster).await,
+        KeySpace::Etcd => etcd::clear_all(cluster, &wanted.etcd_names()).await,
     }
 }
 
@@ -57,9 +53,10 @@ pub(in crate::backup) async fn prepare(cluster: &Cluster, piece: &OrderedPiece) 
             .ask(&restore_step("RAISE").arg(ts.to_string()))
             .await
             .map(drop),
-        OrderedPiece::EtcdPage(page) if etcd::decode_page(page).is_ok_and(|page| page.is_first) => {
-            etcd::clear(cluster).await
-        }
+        OrderedPiece::EtcdPage(page) => match etcd::decode_page(page) {
+            Ok((name, page)) if page.is_first => etcd::clear(cluster, &name).await,
+            _ => Ok(()),
+        },
         _ => Ok(()),
     };
     prepared.map_err(or_too_old)
@@ -123,7 +120,7 @@ async fn commit(cluster: &Cluster, all: &[Pair]) -> Result<(), Failure> {
 
 /// Ends a restore: reads the keys back, and compares them.
 pub(in crate::backup) async fn finish(cluster: &Cluster, wanted: &Tally) -> Result<(), Failure> {
-    let spaces = wanted.spaces();
+    let (spaces, names) = (wanted.spaces(), wanted.etcd_names());
     // Sessions are forgotten last, as that of this restore is among them.
     for space in spaces.iter().rev() {
         match space {
@@ -136,7 +133,14 @@ pub(in crate::backup) async fn finish(cluster: &Cluster, wanted: &Tally) -> Resu
             }
         }
     }
-    let found = super::read(cluster, &spaces, Pace::new("compare", None), &mut |_| Ok(())).await?;
+    let found = super::read(
+        cluster,
+        &spaces,
+        EtcdChoice::Restored(&names),
+        Pace::new("compare", None),
+        &mut |_| Ok(()),
+    )
+    .await?;
     if found.end() != wanted.end() {
         return Err(Failure::new(format!(
             "the cluster's {} ordered keys differ from the backup's {}; no client may write during a restore",
@@ -145,8 +149,8 @@ pub(in crate::backup) async fn finish(cluster: &Cluster, wanted: &Tally) -> Resu
         )));
     }
     // Only now, because leases expire from then on.
-    if spaces.contains(&KeySpace::Etcd) {
-        etcd::open(cluster).await?;
+    for name in &names {
+        etcd::open(cluster, name).await?;
     }
     Ok(())
 }

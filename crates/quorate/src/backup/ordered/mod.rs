@@ -5,7 +5,7 @@
 //! | `calls` | sends the steps |
 //! | `tally` | checks that pieces are whole, and counts them |
 //! | `shards`, `txn` | read a key space: by views of its shards, or at a timestamp |
-//! | `etcd` | the steps on etcd's key space |
+//! | `etcd` | the steps on etcd's key spaces |
 //! | `load` | writes pieces into a cluster that no client uses |
 //! | `partial` | restores one key space, or some of its keys |
 //! | `live` | writes pairs while clients use the key space |
@@ -19,10 +19,13 @@ mod shards;
 mod tally;
 mod txn;
 
+use std::collections::BTreeSet;
+
 use quorate_client::Command;
 use quorate_client::resp::Reply;
-use quorate_proto::decode_config;
+use quorate_model_etcd::Name;
 use quorate_proto::ordered::{Column, KeyRange, OrderedPiece, OrderedRead, Scan};
+use quorate_proto::{Moment, decode_config};
 use quorate_request::KeySpace;
 
 use super::cluster::Cluster;
@@ -44,6 +47,18 @@ pub(super) enum Event<'a> {
     Keep,
     /// The pieces since the last `Keep` must be discarded.
     Lost,
+    /// The key space of etcd that was chosen by name has been read, as of this moment.
+    Chosen(Moment),
+}
+
+/// Which of etcd's key spaces are read.
+#[derive(Clone, Copy)]
+pub(super) enum EtcdChoice<'a> {
+    /// All but those that are being restored or imported.
+    All,
+    One(&'a Name),
+    /// Those that a restore has loaded, and not opened yet.
+    Restored(&'a BTreeSet<Name>),
 }
 
 type Sink<'a> = &'a mut dyn FnMut(Event<'_>) -> Result<(), Failure>;
@@ -52,11 +67,13 @@ type Sink<'a> = &'a mut dyn FnMut(Event<'_>) -> Result<(), Failure>;
 pub(super) async fn read(
     cluster: &Cluster,
     spaces: &[KeySpace],
+    etcd: EtcdChoice<'_>,
     pace: Pace,
     sink: Sink<'_>,
 ) -> Result<Tally, Failure> {
     let mut reading = Reading {
         cluster,
+        etcd,
         pace,
         tally: Tally::default(),
         sink,
@@ -75,6 +92,7 @@ pub(super) async fn read(
 
 struct Reading<'a> {
     cluster: &'a Cluster,
+    etcd: EtcdChoice<'a>,
     pace: Pace,
     tally: Tally,
     sink: Sink<'a>,
@@ -126,7 +144,13 @@ async fn select(cluster: &Cluster, with_empty_etcd: bool) -> Result<Vec<KeySpace
                 let ts = calls::timestamp(cluster).await?;
                 has_keys = finds_any(cluster, |scan| OrderedRead::Scan { at: ts.into(), scan }).await?;
             }
-            KeySpace::Etcd => has_keys = with_empty_etcd || etcd::has_keys(cluster).await?,
+            KeySpace::Etcd => {
+                has_keys = with_empty_etcd
+                    || etcd::key_spaces(cluster)
+                        .await?
+                        .iter()
+                        .any(|(_, has_keys)| *has_keys)
+            }
         }
         spaces.extend(has_keys.then_some(space));
     }

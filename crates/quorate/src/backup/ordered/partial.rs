@@ -4,13 +4,14 @@
 //! at a time.
 
 use quorate_migrate::{Observer, Progress, Tally as Counts};
+use quorate_model_etcd::Name;
 use quorate_proto::ordered::OrderedPiece;
 use quorate_request::KeySpace;
 use quorate_store::kv::glob_match;
 
 use super::calls::backup_step;
 use super::load::{self, Pair};
-use super::{Tally, live};
+use super::{Tally, etcd, live};
 use crate::backup::cluster::Cluster;
 use crate::backup::pace::Pace;
 use crate::backup::views::inconsistent;
@@ -31,6 +32,8 @@ pub(in crate::backup) enum OldKeys {
 /// What is restored, and how.
 pub(in crate::backup) struct Restore<'a> {
     pub(in crate::backup) space: KeySpace,
+    /// Only this one of etcd's key spaces, and the name that it gets. Unless its old keys are to be deleted, it must have none.
+    pub(in crate::backup) etcd: Option<(Name, Name)>,
     /// Only keys that match one of these, as for KEYS. All if there is none.
     pub(in crate::backup) patterns: Vec<Vec<u8>>,
     pub(in crate::backup) old_keys: OldKeys,
@@ -70,8 +73,15 @@ impl Restore<'_> {
             self.observer
                 .progress(Progress::default(), "checking the backup".to_owned());
         }
-        let tally = tally.only(self.space);
-        if chosen == 0 {
+        let mut tally = tally.only(self.space);
+        if let Some((from, to)) = &self.etcd {
+            if !tally.has_etcd(from) {
+                return Err(Failure::new(format!(
+                    "the backup has no key space {from}; `quorate backup verify` lists those of a file"
+                )));
+            }
+            tally.choose_etcd(from, to);
+        } else if chosen == 0 {
             let (keys, space) = (tally.keys(), self.space);
             return Err(Failure::new(format!(
                 "the backup has no such key; its key space {space} has {keys} in all"
@@ -92,6 +102,9 @@ impl Restore<'_> {
             .ask(&backup_step("KNOWN"))
             .await
             .map_err(load::or_too_old)?;
+        if let Some((_, to)) = self.etcd.as_ref().filter(|_| self.old_keys != OldKeys::Delete) {
+            etcd::check_unused(cluster, to).await?;
+        }
         let mut counts = Counts::default();
         match self.copy(cluster, &survey, pieces, &mut counts).await {
             Ok(()) => Ok(counts),
@@ -111,8 +124,10 @@ impl Restore<'_> {
         pieces: impl Iterator<Item = Result<OrderedPiece, Failure>>,
         counts: &mut Counts,
     ) -> Result<(), Failure> {
-        if self.old_keys == OldKeys::Delete {
-            load::clear_space(cluster, self.space).await?;
+        // A single key space of etcd is cleared before its first page.
+        let old_keys = self.etcd.as_ref().map_or(self.old_keys, |_| OldKeys::Delete);
+        if old_keys == OldKeys::Delete && self.etcd.is_none() {
+            load::clear_space(cluster, self.space, &survey.tally).await?;
         }
         let mut pace = Pace::without_bar(self.rate);
         for piece in pieces.take_while(|piece| !matches!(piece, Ok(OrderedPiece::End { .. }))) {
@@ -124,7 +139,7 @@ impl Restore<'_> {
                 tokio::time::sleep(pause).await;
             }
             pace.count(bytes);
-            let written = match self.old_keys {
+            let written = match old_keys {
                 OldKeys::Keep => live::write(cluster, piece, Existing::Keep).await?,
                 OldKeys::Replace => live::write(cluster, piece, Existing::Replace).await?,
                 OldKeys::Delete => {
@@ -138,7 +153,7 @@ impl Restore<'_> {
             let (done, all) = (counts.keys + counts.kept, Some(survey.chosen));
             self.observer.progress(Progress { done, all }, counts.moved());
         }
-        if self.old_keys == OldKeys::Delete {
+        if old_keys == OldKeys::Delete {
             load::finish(cluster, &survey.tally).await?;
         }
         Ok(())
@@ -152,9 +167,14 @@ impl Restore<'_> {
         match (self.space, &mut piece) {
             (KeySpace::Raw, OrderedPiece::RawPairs { pairs, .. })
             | (KeySpace::Txn, OrderedPiece::TxnPairs(pairs)) => pairs.retain(is_chosen),
-            (KeySpace::Raw, OrderedPiece::RawShard(_))
-            | (KeySpace::Txn, OrderedPiece::Snapshot(_))
-            | (KeySpace::Etcd, OrderedPiece::EtcdPage(_)) => {}
+            (KeySpace::Raw, OrderedPiece::RawShard(_)) | (KeySpace::Txn, OrderedPiece::Snapshot(_)) => {}
+            (KeySpace::Etcd, OrderedPiece::EtcdPage(page)) => {
+                if let Some((from, to)) = &self.etcd {
+                    let (_, mut page) = etcd::decode_page(page).ok().filter(|(name, _)| name == from)?;
+                    page.name = to.address().clone();
+                    return Some(page.into_piece());
+                }
+            }
             _ => return None,
         }
         Some(piece)
@@ -169,7 +189,7 @@ fn size_of(piece: &OrderedPiece) -> (u64, usize) {
             pairs.iter().map(|(key, value)| key.len() + value.len()).sum(),
         ),
         OrderedPiece::EtcdPage(page) => (
-            super::etcd::decode_page(page).map_or(0, |page| page.kvs.len() as u64),
+            etcd::decode_page(page).map_or(0, |(_, page)| page.kvs.len() as u64),
             page.len(),
         ),
         OrderedPiece::RawShard(_) | OrderedPiece::Snapshot(_) | OrderedPiece::End { .. } => (0, 0),

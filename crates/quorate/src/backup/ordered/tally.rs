@@ -3,12 +3,12 @@
 //!
 //! Codes such as B1 name rules in `docs/internals/rules.md`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use indicatif::HumanCount;
 use prost::Message;
-use quorate_model_etcd::check_page;
+use quorate_model_etcd::{Name, check_page};
 use quorate_proto::ordered::{Column, Limit, OrderedPiece};
 use quorate_request::{KeySpace, Span};
 use serde_json::{Value, json};
@@ -25,9 +25,8 @@ pub(in crate::backup) struct Tally {
     raw: Sum,
     txn: Sum,
     raw_shards: u64,
-    etcd: Sum,
-    /// The revision of etcd's key space, once it has begun, and the ids of its leases.
-    revision: Option<i64>,
+    etcd: BTreeMap<Name, EtcdSum>,
+    /// The ids of the leases in the last of those key spaces.
     leases: BTreeSet<i64>,
     /// The span of the last raw shard.
     span: Option<Span>,
@@ -35,6 +34,14 @@ pub(in crate::backup) struct Tally {
     /// The column family and the key of the last pair of the shard or snapshot.
     last: Option<(u64, Bytes)>,
     pub(in crate::backup) has_ended: bool,
+}
+
+/// One of etcd's key spaces.
+#[derive(Clone, Debug, Default)]
+struct EtcdSum {
+    sum: Sum,
+    revision: i64,
+    leases: usize,
 }
 
 impl Tally {
@@ -48,7 +55,7 @@ impl Tally {
         let lacks_shards = self.span.as_ref().is_some_and(|span| !span.end_key().is_empty());
         match (piece, self.snapshot_ts) {
             (OrderedPiece::EtcdPage(page), _) if !lacks_shards => self.add_etcd(page)?,
-            _ if self.revision.is_some() && !matches!(piece, OrderedPiece::End { .. }) => {
+            _ if !self.etcd.is_empty() && !matches!(piece, OrderedPiece::End { .. }) => {
                 return Err("a piece of the ordered keys is out of place".into());
             }
             (OrderedPiece::RawShard(moment), None) => {
@@ -102,21 +109,29 @@ impl Tally {
         Ok(())
     }
 
-    /// The digest leaves the revision out, because a restore raises it.
+    /// The digest leaves out the revision, which a restore raises, and the name, which it may change.
     fn add_etcd(&mut self, page: &Bytes) -> Result<(), String> {
-        let page = super::etcd::decode_page(page)?;
-        let before = self.revision.replace(page.revision);
-        if check_page(&page).is_err() || before != (!page.is_first).then_some(page.revision) {
-            return Err("a page of etcd's keys is malformed, or of another revision".into());
+        let (name, page) = super::etcd::decode_page(page)?;
+        let is_in_place = match self.etcd.last_key_value() {
+            Some((last, of)) if !page.is_first => *last == name && of.revision == page.revision,
+            last => page.is_first && last.is_none_or(|(last, _)| *last < name),
+        };
+        if check_page(&page).is_err() || !is_in_place {
+            return Err("a page of etcd's keys is malformed, or out of place".into());
+        } else if page.is_first {
+            (self.leases, self.last) = Default::default();
         }
+        let EtcdSum {
+            sum,
+            revision,
+            leases,
+        } = self.etcd.entry(name).or_default();
+        (*revision, *leases) = (page.revision, *leases + page.leases.len());
         for lease in &page.leases {
             if !self.leases.insert(lease.id) {
                 return Err("a lease is there twice".into());
             }
-            self.etcd.digest = self
-                .etcd
-                .digest
-                .wrapping_add(hash(&lease.encode_to_vec(), ETCD + 1));
+            sum.digest = sum.digest.wrapping_add(hash(&lease.encode_to_vec(), ETCD + 1));
         }
         for pair in &page.kvs {
             if self.last.replace((ETCD, pair.key.clone())) >= self.last {
@@ -124,28 +139,38 @@ impl Tally {
             } else if pair.lease != 0 && !self.leases.contains(&pair.lease) {
                 return Err("a key's lease is missing".into());
             }
-            Limit::Value
-                .check(pair.value.len())
-                .map_err(|error| error.to_string())?;
-            self.etcd.keys += 1;
-            self.etcd.digest = self.etcd.digest.wrapping_add(hash(&pair.encode_to_vec(), ETCD));
+            sum.keys += 1;
+            sum.digest = sum.digest.wrapping_add(hash(&pair.encode_to_vec(), ETCD));
         }
         Ok(())
     }
 
+    fn sums(&self) -> impl Iterator<Item = Sum> {
+        self.etcd.values().map(|of| of.sum).chain([self.raw, self.txn])
+    }
+
     pub(in crate::backup) fn keys(&self) -> u64 {
-        self.raw.keys + self.txn.keys + self.etcd.keys
+        self.sums().map(|sum| sum.keys).sum()
+    }
+
+    pub(super) fn has_etcd(&self, name: &Name) -> bool {
+        self.etcd.contains_key(name)
+    }
+
+    pub(super) fn etcd_names(&self) -> BTreeSet<Name> {
+        self.etcd.keys().cloned().collect()
+    }
+
+    /// Keeps only one of etcd's key spaces, under the name `to`.
+    pub(super) fn choose_etcd(&mut self, from: &Name, to: &Name) {
+        self.etcd = BTreeMap::from_iter(self.etcd.remove(from).map(|of| (to.clone(), of)));
     }
 
     /// The end marker for the pieces so far, with their count and digest.
     pub(in crate::backup) fn end(&self) -> OrderedPiece {
         OrderedPiece::End {
             keys: self.keys(),
-            digest: self
-                .raw
-                .digest
-                .wrapping_add(self.txn.digest)
-                .wrapping_add(self.etcd.digest),
+            digest: self.sums().map(|sum| sum.digest).fold(0, u64::wrapping_add),
         }
     }
 
@@ -158,7 +183,7 @@ impl Tally {
             (self.txn, self.snapshot_ts) = Default::default();
         }
         if space != KeySpace::Etcd {
-            (self.etcd, self.revision) = Default::default();
+            self.etcd.clear();
         }
         self
     }
@@ -166,7 +191,7 @@ impl Tally {
     pub(super) fn spaces(&self) -> Vec<KeySpace> {
         let raw = self.span.iter().map(|_| KeySpace::Raw);
         raw.chain(self.snapshot_ts.map(|_| KeySpace::Txn))
-            .chain(self.revision.map(|_| KeySpace::Etcd))
+            .chain(self.etcd.first_key_value().map(|_| KeySpace::Etcd))
             .collect()
     }
 
@@ -188,19 +213,21 @@ impl Tally {
                 self.snapshot_ts
                     .map(|ts| line("txn", self.txn, format!("at timestamp {ts}"))),
             )
-            .chain(
-                self.revision
-                    .map(|revision| line("etcd", self.etcd, format!("at revision {revision}"))),
-            )
+            .chain(self.etcd.iter().map(move |(name, of)| {
+                line("etcd", of.sum, format!("in {name} at revision {}", of.revision))
+            }))
     }
 
     /// The timestamp is a string, because many readers of JSON round such numbers.
     pub(in crate::backup) fn json(&self) -> Value {
         let digest = |sum: Sum| format!("{:016x}", sum.digest);
+        let etcd = self.etcd.iter().map(|(name, of)| {
+            json!({ "name": name.to_string(), "keys": of.sum.keys, "digest": digest(of.sum), "leases": of.leases, "revision": of.revision.to_string() })
+        });
         json!({
             "raw": { "keys": self.raw.keys, "digest": digest(self.raw), "shards": self.raw_shards },
             "txn": { "keys": self.txn.keys, "digest": digest(self.txn), "timestamp": self.snapshot_ts.map(|ts| ts.to_string()) },
-            "etcd": { "keys": self.etcd.keys, "digest": digest(self.etcd), "leases": self.leases.len(), "revision": self.revision.map(|revision| revision.to_string()) },
+            "etcd": Vec::from_iter(etcd),
         })
     }
 }

@@ -184,6 +184,23 @@ function drawShards({ nodes, shards: withKeys, coordinators }, shown) {
   $("more").hidden = rows.length <= shown;
 }
 
+/** The key spaces that need attention come first, and then the busiest. */
+function drawKeySpaces(rows, shown) {
+  const load = (row) => row["operations-per-second"];
+  const sorted = [...rows].sort((a, b) => (a.state === "serving") - (b.state === "serving") || load(b) - load(a));
+  $("tenants").hidden = !rows.length;
+  $("more-etcd").hidden = rows.length <= shown;
+  drawTable($("etcd"), [
+    ["Name", "sent", (row) => row.name],
+    ["State", "", (row) => stateOf({ ...row, level: row.state === "serving" ? "good" : "warn" })],
+    [term("shard", "Shard"), "number.wide", (row) => shardLink(row.shard)],
+    ["Size", "number", (row) => bytes(row.bytes)],
+    ["Quota", "number.wide", (row) => bytes(row["quota-bytes"])],
+    ["Operations /s", "number", (row) => rate(load(row))],
+    ["Watches", "number", (row) => count(row.watches)],
+  ], [[null, sorted.slice(0, shown)]]);
+}
+
 function drawSurveys({ hotkeys, slowlog }) {
   const draw = (id, survey, rows = [], ifEmpty, columns) => {
     const failure = survey?.error && (survey.error.status === 403 ? "This user may not see them." : "They cannot be listed now.");

@@ -12,6 +12,7 @@ const SHARDS_SHOWN = 10;
 let overview, overviewError, heardAt, busy;
 let health, healthError, told = null, registry = [], cluster;
 const surveys = { hotkeys: null, slowlog: null };
+let keySpaces = [], keySpacesShown = SHARDS_SHOWN;
 let isPaused = false, shown = SHARDS_SHOWN;
 
 // Relative, for proxies that serve the page below a path; without a password that the address may hold, which fetch refuses.
@@ -44,6 +45,8 @@ async function askCluster() {
   }
   told = !healthError && health["controller-answers"] ? await askController().catch(() => null) : null;
   if (told) registry = health["store-rows"];
+  const hasEtcd = told && health["shard-rows"].some((row) => row["key-space"] === "etcd");
+  keySpaces = hasEtcd ? await get("v1/etcd").catch(() => []) : [];
 }
 
 // A cluster that is being upgraded has no list of operations yet.
@@ -81,6 +84,7 @@ function draw() {
   drawOperations(cluster);
   drawMap(cluster);
   drawShards(cluster, shown);
+  drawKeySpaces(keySpaces, keySpacesShown);
   drawSurveys(surveys);
   drawHere(overview, busy);
 }
@@ -102,6 +106,7 @@ $("pause").onclick = () => {
 };
 $("which").onchange = $("wanted").oninput = () => drawShards(cluster, (shown = SHARDS_SHOWN));
 $("more").onclick = () => drawShards(cluster, (shown *= 5));
+$("more-etcd").onclick = () => drawKeySpaces(keySpaces, (keySpacesShown *= 5));
 $("map").onclick = ({ target, clientX }) => {
   const box = target.closest("svg")?.getBoundingClientRect();
   const id = box && cluster.shards[Math.floor(((clientX - box.left) / box.width) * cluster.shards.length)]?.id;

@@ -183,6 +183,7 @@ async fn range(
     let query = RangeQuery {
         request: Some(request.clone()),
         skips_count: false,
+        reads_import: false,
     };
     let page: RangePage = match read(link, Read::Range(query)).await {
         Some(Err(error)) if !is_compacted(link, error, revision) => return unexpected(error),
@@ -359,6 +360,7 @@ pub(super) async fn last(link: SimLink) -> Result<(), Violation> {
     let query = RangeQuery {
         request: Some(everything),
         skips_count: false,
+        reads_import: false,
     };
     if let Some(Ok(RangePage {
         response: Some(response),

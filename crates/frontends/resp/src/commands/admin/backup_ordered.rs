@@ -2,15 +2,12 @@
 //!
 //! Their calls and answers are passed as bulk strings in the binary encoding that nodes use among themselves.
 
-use quorate_api::etcd::NAME;
-use quorate_model_etcd::Write;
+use quorate_model_etcd::{Read, Write, id_of};
 use quorate_proto::ordered::{Limit, OrderedRead, OrderedWrite};
-use quorate_proto::{
-    BackupStep, ControlCommand, ControlQuery, Feature, ForwardBody, Op, Query, SafePointCommand,
-};
+use quorate_proto::{BackupStep, ControlCommand, ControlQuery, ForwardBody, Op, Query, SafePointCommand};
 use quorate_request::{Address, KeySpace};
 
-use super::listings;
+use super::{etcd, listings};
 use crate::commands::{integer, ordered};
 use crate::connection::CommandContext;
 use crate::connection::reply::Shape;
@@ -19,10 +16,10 @@ use crate::wire::Args;
 
 const BACKUP_USAGE: Failure = Failure::Fixed(
     "ERR usage: QUORATE BACKUP ORDERED CONFIG, KNOWN, OPEN <key>, PAGE <key> <view> <page>, KEEP <key> <view>, CLOSE <key> \
-     <view>, TIMESTAMP, HOLD <timestamp> <milliseconds>, READ <call>, STATUS <call>, or ETCD with OPEN, PAGE, KEEP or CLOSE",
+     <view>, TIMESTAMP, HOLD <timestamp> <milliseconds>, READ <call>, STATUS <call>, or ETCD <name> with OPEN, PAGE, KEEP, CLOSE or READ",
 );
 const RESTORE_USAGE: Failure = Failure::Fixed(
-    "ERR usage: QUORATE RESTORE ORDERED FORGET <key>, RAISE <timestamp>, WRITE <call> or ETCD <kind> <call>",
+    "ERR usage: QUORATE RESTORE ORDERED FORGET <key>, RAISE <timestamp>, WRITE <call> or ETCD <name> <kind> <call>",
 );
 
 /// Whether a QUORATE BACKUP or RESTORE has the subcommand ORDERED.
@@ -32,7 +29,8 @@ pub(crate) fn is_ordered_step(args: &Args) -> bool {
 
 pub(crate) fn backup(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let view = || integer(args.get(5));
-    let of_raw = |step| raw_key(args).map(|start| ForwardBody::Read(Query::RawBackup { start, step }));
+    let of_raw =
+        |step| key_in(KeySpace::Raw, args).map(|start| ForwardBody::Read(Query::RawBackup { start, step }));
     let body = match (args.get(3).to_ascii_lowercase().as_slice(), args.len()) {
         // The controller's config lists the key spaces. Ask it, because this node may not have heard of a key space
         // yet, or of the cluster version that introduced it.
@@ -61,7 +59,7 @@ pub(crate) fn backup(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
         })?,
         (b"keep", 6) => of_raw(BackupStep::Keep { view: view()? })?,
         (b"close", 6) => of_raw(BackupStep::Close { view: view()? })?,
-        (b"etcd", 5..) => etcd_view(ctx, args)?,
+        (b"etcd", 6..) => etcd_view(ctx, args)?,
         (b"timestamp", 4) => ForwardBody::Read(Query::TxnTimestamps { count: 1 }),
         (b"hold", 6) => {
             ctx.audit(args);
@@ -91,12 +89,12 @@ pub(crate) fn backup(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
 
 pub(crate) fn restore(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let op = match (args.get(3).to_ascii_lowercase().as_slice(), args.len()) {
-        (b"forget", 5) => Op::ForgetSessionsAt(raw_key(args)?),
+        (b"forget", 5) => Op::ForgetSessionsAt(key_in(KeySpace::Raw, args)?),
         (b"raise", 5) => Op::Control(Box::new(ControlCommand::RaiseTimestamps {
             above: number(args, 4)?,
         })),
         (b"write", 5) => Op::Ordered(Box::new(write(args).ok_or(RESTORE_USAGE)?)),
-        (b"etcd", 6) => return restore_etcd(ctx, args),
+        (b"etcd", 7) => return restore_etcd(ctx, args),
         _ => return Err(RESTORE_USAGE),
     };
     // A restore makes many writes. Only the first, which clears a whole key space, is audited.
@@ -106,48 +104,59 @@ pub(crate) fn restore(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     ordered::send(ctx, ForwardBody::Write(op), Shape::Encoded)
 }
 
-fn check_etcd_version(ctx: &CommandContext<'_>) -> Handled {
-    if !ctx.node.knows(Feature::Etcd) {
-        return Err(Failure::Fixed(
-            "CLUSTERDOWN the cluster has no key space for etcd yet; upgrade all nodes",
-        ));
-    }
-    Ok(())
-}
-
-/// A step of reading etcd's key space.
+/// A step of reading one of etcd's key spaces, which is named by its address.
 fn etcd_view(ctx: &mut CommandContext<'_>, args: &Args) -> Result<ForwardBody, Failure> {
-    check_etcd_version(ctx)?;
-    let view = || integer(args.get(5));
-    let step = match (args.get(4).to_ascii_lowercase().as_slice(), args.len()) {
-        (b"open", 5) => {
+    etcd::check_version(ctx)?;
+    let (start, view) = (key_in(KeySpace::Etcd, args)?, || integer(args.get(6)));
+    let step = match (args.get(5).to_ascii_lowercase().as_slice(), args.len()) {
+        (b"open", 6) => {
             audit(ctx, args);
             BackupStep::Open
         }
-        (b"page", 7) => BackupStep::Page {
+        (b"page", 8) => BackupStep::Page {
             view: view()?,
-            page: number(args, 6)?,
+            page: number(args, 7)?,
         },
-        (b"keep", 6) => BackupStep::Keep { view: view()? },
-        (b"close", 6) => BackupStep::Close { view: view()? },
+        (b"keep", 7) => BackupStep::Keep { view: view()? },
+        (b"close", 7) => BackupStep::Close { view: view()? },
+        (b"read", 8) => {
+            let kind = u8::try_from(number(args, 6)?).map_err(|_| BACKUP_USAGE)?;
+            return match Read::decode_parts(kind, args.bytes(7)) {
+                Some(read @ (Read::State(_) | Read::Range(_) | Read::Leases(_))) => {
+                    Ok(read.body_with_id(args.get(4), id_of(kind, args.get(7))))
+                }
+                _ => Err(BACKUP_USAGE),
+            };
+        }
         _ => return Err(BACKUP_USAGE),
     };
-    let start = Address::from_key(KeySpace::Etcd, NAME);
     Ok(ForwardBody::Read(Query::RawBackup { start, step }))
 }
 
 fn restore_etcd(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
-    check_etcd_version(ctx)?;
-    let kind = u8::try_from(number(args, 4)?).map_err(|_| RESTORE_USAGE)?;
-    let write = match Write::decode_parts(kind, args.bytes(5)) {
+    etcd::check_version(ctx)?;
+    key_in(KeySpace::Etcd, args)?;
+    let kind = u8::try_from(number(args, 5)?).map_err(|_| RESTORE_USAGE)?;
+    let write = match Write::decode_parts(kind, args.bytes(6)) {
         Some(write @ Write::Load(_)) => write,
-        Some(write @ (Write::Clear(_) | Write::Open(_))) => {
+        Some(Write::Import(step)) if step.begin.is_none() && !step.ends => Write::Import(step),
+        Some(
+            write @ (Write::Create(_)
+            | Write::Delete(_)
+            | Write::Clear(_)
+            | Write::Open(_)
+            | Write::Import(_)),
+        ) => {
             audit(ctx, args);
             write
         }
         _ => return Err(RESTORE_USAGE),
     };
-    ordered::send(ctx, write.body(NAME), Shape::Plain)
+    ordered::send(
+        ctx,
+        write.body_with_id(args.get(4), id_of(kind, args.get(6))),
+        Shape::Plain,
+    )
 }
 
 /// Audits a step without its arguments, which contain keys.
@@ -155,12 +164,12 @@ fn audit(ctx: &mut CommandContext<'_>, args: &Args) {
     ctx.audit(&Args::of(&[0, 1, 2, 3].map(|at| args.bytes(at))));
 }
 
-fn raw_key(args: &Args) -> Result<Address, Failure> {
+fn key_in(space: KeySpace, args: &Args) -> Result<Address, Failure> {
     let key = args.get(4);
     Limit::Key
         .check(key.len())
         .map_err(|_| Failure::Fixed("ERR the key is too long"))?;
-    Ok(Address::from_key(KeySpace::Raw, key))
+    Ok(Address::from_key(space, key))
 }
 
 fn write(args: &Args) -> Option<OrderedWrite> {

@@ -8,6 +8,7 @@ mod archive;
 pub(crate) mod backup;
 mod backup_ordered;
 mod controller;
+mod etcd;
 mod listings;
 mod recover;
 mod shards;
@@ -59,6 +60,10 @@ pub const SUBCOMMANDS: &[(&str, &str)] = &[
     (
         "DIGEST shard",
         "Show how far this node has applied a shard's log, and a digest of the content.",
+    ),
+    (
+        "ETCD CREATE|QUOTA|DELETE|SHOW|WATCHES [name] [bytes]",
+        "Manage the key spaces of etcd's clients.",
     ),
     (
         "FINISHUPGRADE",
@@ -189,6 +194,7 @@ fn quorate(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
         b"archive" => archive::archive(ctx, args),
         b"archives" | b"holds" => controller::archives_or_holds(ctx, args),
         b"atomic" => shards::atomic(ctx, args),
+        b"etcd" => etcd::etcd(ctx, args),
         b"users" => backup::users(ctx, args),
         b"help" => {
             ctx.reply_help("QUORATE", SUBCOMMANDS);

@@ -230,7 +230,7 @@ fn shape_of(body: &ForwardBody) -> Shape {
 #[must_use]
 pub fn target_of(body: &ForwardBody) -> Target {
     match body {
-        ForwardBody::Read(Query::Ordered(_) | Query::RawBackup { .. })
+        ForwardBody::Read(Query::Ordered(_) | Query::Opaque(_) | Query::RawBackup { .. })
         | ForwardBody::Write(Op::Ordered(_) | Op::Opaque(_) | Op::ForgetSessionsAt(_)) => {
             Target::of_ordered(body)
         }

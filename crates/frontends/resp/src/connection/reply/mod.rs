@@ -48,6 +48,8 @@ pub(crate) enum Shape {
     Descending,
     /// As `Plain`, but an answer about ordered keys stays in its binary encoding (QUORATE BACKUP ORDERED).
     Encoded,
+    /// The state of a key space, or null if there is none (QUORATE ETCD).
+    EtcdKeySpace,
 }
 
 impl From<Form> for Shape {
@@ -91,6 +93,7 @@ impl Shape {
             | Shape::FunctionStats
             | Shape::Descending
             | Shape::Encoded
+            | Shape::EtcdKeySpace
             | Shape::Marks => deadline_ms,
         })
     }
@@ -118,6 +121,11 @@ impl Shape {
             (Shape::Controller(listing), Answer::Bulk(bytes)) => {
                 listing::write_answer(listing, bytes, writer)
             }
+            (Shape::EtcdKeySpace, _) => match quorate_api::etcd::describe(answer.clone()) {
+                Ok(Some(row)) => listing::write_field(quorate_api::Field::Row(row), writer),
+                Ok(None) => writer.null(),
+                Err(failed) => writer.error(failed.text.as_bytes()),
+            },
             (_, Answer::Ordered(answer)) => ordered::write(answer, self, writer),
             (_, Answer::Ok) => writer.ok(),
             (_, Answer::Nil) => writer.null(),

@@ -1,0 +1,59 @@
+//! Gives each new key space a shard that begins at its name.
+//!
+//! The request arrives at the shard of the preceding name. That leader splits its shard, and returns the request to be routed
+//! anew. The new shard's leader then fixes its border, in the log entry before the creation. It releases the border only
+//! when it knows that no key space is there. So the scheduler merges the shards of deleted key spaces, and never any other.
+
+use std::collections::VecDeque;
+
+use quorate_proto::{Call, ForwardBody, Manage};
+use quorate_request::{Address, Span};
+use quorate_store::models::{LeaderAction, Request};
+
+/// The requests to create a key space that a leader keeps.
+#[derive(Default)]
+pub(crate) struct Creations {
+    waiting: VecDeque<Request>,
+    /// A request whose border has just been fixed. It goes on before the store does anything else.
+    fixed: Option<Request>,
+}
+
+fn address_of(request: &Request) -> Option<&Address> {
+    match request.call()? {
+        Call::Opaque(call) => Some(&call.at),
+        _ => None,
+    }
+}
+
+impl Creations {
+    pub(crate) fn add(&mut self, request: Request) {
+        self.waiting.push_back(request);
+    }
+
+    pub(crate) fn take_back(&mut self, which: &dyn Fn(&Request) -> bool) -> Vec<Request> {
+        let taken: VecDeque<_>;
+        (taken, self.waiting) = std::mem::take(&mut self.waiting).into_iter().partition(which);
+        taken.into()
+    }
+
+    /// The next step for a request that needs no split of this shard.
+    pub(crate) fn poll(&mut self, span: &Span) -> Option<LeaderAction> {
+        if let Some(request) = self.fixed.take() {
+            return Some(LeaderAction::Release(request));
+        }
+        let needs_no_split = |request| address_of(request).is_none_or(|name| span.split_at(name).is_none());
+        let position = self.waiting.iter().position(needs_no_split)?;
+        let request = self.waiting.remove(position)?;
+        if address_of(&request) != Some(span.start()) {
+            return Some(LeaderAction::Retry(request));
+        }
+        self.fixed = Some(request);
+        Some(LeaderAction::KeepStart)
+    }
+
+    /// The split that the oldest request waits for.
+    pub(crate) fn split(&self) -> Option<ForwardBody> {
+        let name = address_of(self.waiting.front()?)?;
+        Some(ForwardBody::Manage(Manage::SplitAt(name.clone())))
+    }
+}

@@ -1,0 +1,52 @@
+//! QUORATE ETCD: creates, shows, changes and deletes etcd's key spaces. `quorate ctl etcd` sends it.
+
+use quorate_api::etcd::Admin;
+use quorate_model_etcd::Name;
+use quorate_proto::{ClientsQuery, Feature, Subject};
+use quorate_store::Target;
+
+use crate::commands::integer;
+use crate::connection::reply::Shape;
+use crate::connection::{CommandContext, Part};
+use crate::failure::{Failure, Handled};
+use crate::wire::Args;
+
+const USAGE: Failure = Failure::Fixed(
+    "ERR usage: QUORATE ETCD CREATE <name> [<quota>], QUOTA <name> <bytes>, DELETE <name>, SHOW <name> or WATCHES",
+);
+
+pub(super) fn etcd(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
+    check_version(ctx)?;
+    let bytes = || u64::try_from(integer(args.get(4))?).map_err(|_| Failure::NotAnInteger);
+    let admin = match args.len() {
+        3 if args.is(2, "watches") => {
+            ctx.ask_clients(ClientsQuery::Survey(Subject::EtcdWatches), true);
+            return Ok(());
+        }
+        4 if args.is(2, "show") => Admin::Show,
+        4 if args.is(2, "create") => Admin::Create(0),
+        5 if args.is(2, "create") => Admin::Create(bytes()?),
+        5 if args.is(2, "quota") => Admin::SetQuota(bytes()?),
+        4 if args.is(2, "delete") => Admin::Delete,
+        _ => return Err(USAGE),
+    };
+    let name = Name::parse(args.get(3)).map_err(|_| Failure::Fixed("ERR invalid name of a key space"))?;
+    if admin != Admin::Show {
+        ctx.audit(args);
+    }
+    let body = admin.body(&name);
+    ctx.send(
+        Part::new(Target::of_ordered(&body), body).forwarded(),
+        Shape::EtcdKeySpace,
+    );
+    Ok(())
+}
+
+pub(super) fn check_version(ctx: &CommandContext<'_>) -> Handled {
+    if !ctx.node.knows(Feature::Etcd) {
+        return Err(Failure::Fixed(
+            "CLUSTERDOWN the cluster has no key space for etcd yet; upgrade all nodes",
+        ));
+    }
+    Ok(())
+}

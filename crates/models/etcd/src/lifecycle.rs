@@ -1,0 +1,79 @@
+//! Creates and deletes key spaces.
+//!
+//! A deletion takes effect at once, and the shard's leader then purges the rows in small log entries. Only after that can the
+//! name be used again. The new key space has another id, so calls that name the old one's are refused.
+
+use bytes::Bytes;
+use quorate_model_common::Txn;
+use quorate_storage::engine::EngineError;
+
+use crate::error::{Error, Stop};
+use crate::messages::inner::{Create, State};
+use crate::name::Name;
+use crate::rows::Rows;
+
+const CLEARED_ROWS_MAX: usize = 4_096;
+/// A value of [`State::clear_from`] that precedes all rows.
+pub(crate) const FIRST_ROW: Bytes = Bytes::from_static(&[0]);
+
+impl State {
+    /// The state of a key space that has never been written, as in a new etcd.
+    pub(crate) fn new(id: u64, quota_bytes: u64) -> Self {
+        Self {
+            revision: 1,
+            compacted: -1,
+            id,
+            quota_bytes,
+            ..Self::default()
+        }
+    }
+
+    /// Whether the key space has never had a key, and has no lease.
+    #[must_use]
+    pub fn is_unused(&self) -> bool {
+        self.revision == 1 && self.leases == 0 && !self.is_restoring
+    }
+}
+
+pub(crate) fn create(txn: &mut Txn<'_>, rows: &Rows, create: &Create) -> Result<State, Stop> {
+    Name::at(rows.name()).ok_or(Error::InvalidName)?;
+    match rows.state(txn)? {
+        Some(old) if old.is_deleted => Err(Error::BeingDeleted.into()),
+        Some(_) => Err(Error::KeySpaceExists.into()),
+        None => {
+            let state = State {
+                is_restoring: create.is_for_restore,
+                ..State::new(create.id, create.quota_bytes)
+            };
+            rows.put_state(txn, &state);
+            Ok(state)
+        }
+    }
+}
+
+/// Deletes a key space, or goes on with its deletion.
+pub(crate) fn delete(txn: &mut Txn<'_>, rows: &Rows, mut state: State) -> Result<State, Stop> {
+    if !std::mem::replace(&mut state.is_deleted, true) {
+        state.clear_from = FIRST_ROW;
+    }
+    clear_some_rows(txn, rows, &mut state)?;
+    if !state.clear_from.is_empty() {
+        rows.put_state(txn, &state);
+    } else if rows.name().is_empty() {
+        // The default key space always exists, so it begins anew.
+        rows.put_state(txn, &State::new(state.id.wrapping_add(1), state.quota_bytes));
+    } else {
+        rows.delete_state(txn);
+    }
+    Ok(state)
+}
+
+/// Removes the next rows from [`State::clear_from`] on, which is empty after the last.
+pub(crate) fn clear_some_rows(txn: &mut Txn<'_>, rows: &Rows, state: &mut State) -> Result<(), EngineError> {
+    let found = rows.all(txn, &state.clear_from).take(CLEARED_ROWS_MAX + 1);
+    let mut found = found.collect::<Result<Vec<_>, _>>()?;
+    let rest = found.split_off(found.len().min(CLEARED_ROWS_MAX));
+    found.into_iter().for_each(|(_, row)| txn.delete(row));
+    state.clear_from = rest.first().map_or_else(Bytes::new, |(cursor, _)| cursor.clone());
+    Ok(())
+}

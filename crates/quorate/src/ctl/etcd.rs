@@ -1,0 +1,163 @@
+//! `ctl etcd`: creates, lists and deletes the key spaces of etcd's clients.
+
+use clap::Subcommand;
+use quorate_model_etcd::Name;
+use quorate_server::config::ByteSize;
+use quorate_server::json;
+use serde_json::json;
+
+use super::rows::{Fields as _, Listing, Row, etcd_name, etcd_row, print_json, send};
+use super::split::await_shard;
+use super::table::{self, Format, cell, size};
+use super::wait::{Wait, Waiting};
+use crate::cli::Failure;
+use crate::client::{Client, Reply};
+use crate::kv::{Effect, Target, unexpected, with_any_node};
+
+#[derive(Subcommand, Debug)]
+pub(super) enum Etcd {
+    /// List the key spaces: state, revision, size, load and watches
+    List,
+    /// Create an empty key space, with a shard of its own
+    #[command(
+        after_help = "Clients get the key space that their user is bound to: see docs/etcd-key-spaces.md."
+    )]
+    Create {
+        /// Up to 63 letters, digits, '-', '_' and '.'
+        #[arg(value_parser = parse_name)]
+        name: Name,
+        /// The size from which puts are refused, such as 8GiB [default: none]
+        #[arg(long, value_name = "SIZE")]
+        quota: Option<ByteSize>,
+    },
+    /// Change the quota of a key space
+    Quota {
+        /// Its name, or `default`
+        #[arg(value_parser = parse_name)]
+        name: Name,
+        /// The size from which puts are refused, such as 8GiB; 0 for none
+        size: ByteSize,
+    },
+    /// Delete a key space, with all its keys and leases
+    #[command(
+        after_help = "The default key space is replaced by an empty one. Users stay bound to the name; ACL DELUSER removes them."
+    )]
+    Delete {
+        /// Its name, or `default`
+        #[arg(value_parser = parse_name)]
+        name: Name,
+        /// Confirm the deletion, which only a backup can undo
+        #[arg(long, required = true)]
+        yes: bool,
+        #[command(flatten)]
+        wait: Wait,
+    },
+}
+
+/// Parses the name of a key space in a flag.
+pub(crate) fn parse_name(text: &str) -> Result<Name, String> {
+    Name::parse(text.as_bytes()).map_err(|error| error.reason())
+}
+
+pub(super) fn run(target: &Target, command: Etcd, format: Format) -> Result<(), Failure> {
+    let (name, result, advice) = match command {
+        Etcd::List => return list(target, format),
+        Etcd::Create { name, quota } => {
+            change(target, "CREATE", &name, quota)?;
+            await_shard(target, |map| {
+                map.iter().find(|shard| etcd_name(shard).as_ref() == Some(&name))
+            });
+            let advice = format!("; bind a user to it with: ACL SETUSER USER on etcd={name} ~* +@all");
+            (name, "created", advice)
+        }
+        Etcd::Quota { name, size } => {
+            change(target, "QUOTA", &name, Some(size))?;
+            (name, "changed", String::new())
+        }
+        Etcd::Delete { name, wait, .. } => {
+            change(target, "DELETE", &name, None)?;
+            let is_purged = await_purge(target, &name, wait)?;
+            let advice = if is_purged {
+                ""
+            } else {
+                "; its name is free once `quorate ctl etcd list` no longer shows it"
+            };
+            (name, "deleted", advice.to_owned())
+        }
+    };
+    match format {
+        Format::Json => println!("{}", json!({ "name": name.to_string(), "result": result })),
+        _ => println!("key space {name}: {result}{advice}"),
+    }
+    Ok(())
+}
+
+fn change(target: &Target, verb: &str, name: &Name, size: Option<ByteSize>) -> Result<(), Failure> {
+    let mut words = vec!["ETCD".to_owned(), verb.to_owned(), name.to_string()];
+    words.extend(size.map(|ByteSize(bytes)| bytes.to_string()));
+    match send(target, Effect::Write, &words)? {
+        Reply::Nil => Err(Failure::new(format!("there is no key space {name}"))),
+        _ => Ok(()),
+    }
+}
+
+/// Returns whether the rows of a deleted key space are gone in time.
+fn await_purge(target: &Target, name: &Name, wait: Wait) -> Result<bool, Failure> {
+    let mut waiting = Waiting::up_to(wait.seconds);
+    waiting.tell("removing its data", None);
+    loop {
+        let state = json::row(&send(target, Effect::Read, &["ETCD", "SHOW", &name.to_string()])?);
+        let is_purged = state.is_none_or(|state| state.text("state") != "deleting");
+        if is_purged || !waiting.goes_on() {
+            return Ok(is_purged);
+        }
+    }
+}
+
+fn list(target: &Target, format: Format) -> Result<(), Failure> {
+    let (shards, watches) = (
+        Listing::shards(target)?.noted(),
+        send(target, Effect::Read, &["ETCD", "WATCHES"])?,
+    );
+    let watches = json::row(&watches).ok_or_else(|| unexpected(&watches))?;
+    let (nodes, _) = target.credentials.with(&target.endpoints, 0)?;
+    let rows = with_any_node(&nodes, target.timeout(), |node| {
+        read_rows(&mut target.node(node)?, &shards, &watches)
+    })?;
+    if format == Format::Json {
+        print_json(rows);
+    } else if rows.is_empty() {
+        println!("there is no key space yet; the first call of an etcd client creates the default one");
+    } else {
+        print!("{}", table::text(&Vec::from_iter(rows.iter().map(line)), format));
+    }
+    Ok(())
+}
+
+/// The reads are stale, so that they neither wake hibernating shards nor wait for one without a leader.
+fn read_rows(client: &mut Client, shards: &[Row], watches: &Row) -> Result<Vec<Row>, Failure> {
+    client.command(&[b"QUORATE", b"READS", b"stale"])?;
+    let mut rows = Vec::new();
+    for (name, shard) in shards.iter().filter_map(|shard| Some((etcd_name(shard)?, shard))) {
+        match client.command(&[b"QUORATE", b"ETCD", b"SHOW", name.to_string().as_bytes()])? {
+            Reply::Nil => {}
+            state => rows.push(etcd_row(&name, shard, json::row(&state), watches)),
+        }
+    }
+    Ok(rows)
+}
+
+fn line(row: &Row) -> table::Line {
+    let number = |name| cell(row.number(name));
+    vec![
+        ("name", row.text("name").to_owned()),
+        ("state", row.text("state").to_owned()),
+        ("shard", number("shard")),
+        ("leader", number("leader")),
+        ("revision", number("revision")),
+        ("size", cell(row.number("bytes").map(size))),
+        ("quota", cell(row.number("quota-bytes").map(size))),
+        ("ops/s", number("operations-per-second")),
+        ("watches", number("watches")),
+    ]
+}
