@@ -26,6 +26,17 @@ impl UserData {
         record.database == 0 && record.key == CHECKPOINT
     }
 
+    /// Whether a record is a following import's own, or has a deadline in the years to which that shifts deadlines.
+    #[must_use]
+    pub fn hints_at_import(record: &Record) -> bool {
+        let is_withheld = |deadline_ms: Option<u64>| {
+            deadline_ms.is_some_and(|at_ms| true_deadline(at_ms as i64) != at_ms as i64)
+        };
+        record.key.starts_with(PREFIX.as_bytes())
+            || is_withheld(record.deadline_ms)
+            || matches!(&record.content, Content::TimedHash(fields) if fields.iter().any(|field| is_withheld(field.deadline_ms)))
+    }
+
     /// Drops the tools' own keys, and gives the others their true deadlines. Returns whether that may have changed anything.
     pub fn extract(self, records: &mut Vec<Record>) -> bool {
         let count = records.len();

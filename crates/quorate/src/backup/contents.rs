@@ -41,6 +41,8 @@ pub(super) struct Contents {
     pub(super) has_module_types: bool,
     /// Whether the keys are those of a cluster with an unfinished following import.
     pub(super) has_import: bool,
+    /// Whether a key looks as it would during such an import.
+    pub(super) hints_at_import: bool,
 }
 
 impl Contents {
@@ -57,6 +59,7 @@ impl Contents {
             has_field_deadlines: false,
             has_module_types: false,
             has_import: false,
+            hints_at_import: false,
         }
     }
 
@@ -112,6 +115,7 @@ impl Contents {
         }
         self.has_module_types |= matches!(record.content, Content::Json(_) | Content::Bloom(_));
         self.has_import |= UserData::shows_import(record);
+        self.hints_at_import |= UserData::hints_at_import(record);
         let class = self.class_of(record.deadline_ms);
         if let Content::TimedHash(fields) = &record.content {
             self.has_field_deadlines = true;

@@ -92,6 +92,12 @@ pub(super) async fn take(
             return Err(failed(error));
         }
     }
+    // Only one shard has the key that tells a restore to correct an import's deadlines, and it was read at another time.
+    if timing == Timing::ShardByShard && walk.contents.hints_at_import && !walk.contents.has_import {
+        return Err(Failure::new(
+            "a following import seems to have begun or ended meanwhile, so deadlines would be restored wrongly; take the backup without --shard-by-shard",
+        ));
+    }
     let sum = walk.contents.end().map_err(Failure::new)?;
     writer.end(to.file(), sum).map_err(failed)?;
     if !to.is_stream() {

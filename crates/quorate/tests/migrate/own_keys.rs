@@ -66,6 +66,15 @@ fn deadlines_are_corrected_only_if_an_import_was_unfinished() {
 }
 
 #[test]
+fn a_backup_shard_by_shard_fails_if_it_may_have_missed_the_checkpoint() {
+    let cluster = Cluster::alone();
+    for (has_checkpoint, code) in [(false, 1), (true, 0)] {
+        fill(&mut cluster.client(0), has_checkpoint);
+        run(&cluster, "backup FILE --shard-by-shard", code);
+    }
+}
+
+#[test]
 fn a_pipe_with_an_unfinished_import_is_refused() {
     let cluster = Cluster::alone();
     let mut client = cluster.client(0);
