@@ -19,6 +19,7 @@
 //! | `restore` | sends selected keys of a backup to a live cluster |
 //! | `export` | reads the cluster, and writes to a file or a Redis; keeps a Redis or another cluster current |
 //! | `compare` | lists the keys that differ between the cluster and another server |
+//! | [`etcd`] | imports a running etcd into one of the key spaces for its clients, and compares the two |
 //! | `bookkeeping` | the keys in which followers keep their positions |
 //! | `user_data` | keeps those keys, and withheld deadlines, out of restores and exports |
 //! | `audit`, `session` | how followers notice other clients' writes; how they fetch replies that were lost |
@@ -34,6 +35,7 @@ mod cluster;
 mod compare;
 mod content;
 mod dialect;
+pub mod etcd;
 mod export;
 mod failure;
 mod import;

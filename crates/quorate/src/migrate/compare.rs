@@ -1,14 +1,17 @@
-//! `compare`: lists the keys that differ between the cluster and a Redis or another cluster.
+//! `compare`: lists the keys that differ between the cluster and a Redis, an etcd or another cluster.
 
 use std::io::Write as _;
 use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use quorate_client::Endpoint;
+use quorate_migrate::etcd::Sides;
 use quorate_migrate::{Cause, Compare, Compared, Finding, Fingerprint, Mismatch, StreamPart};
 use quorate_store::kv::DATABASES;
 use serde_json::json;
 
+use super::etcd::{self, EtcdArgs};
 use super::redis::RedisArgs;
 use super::{Screen, nodes};
 use crate::cli::{Failure, NO_ANSWER};
@@ -24,7 +27,7 @@ const UNDECIDED: u8 = 5;
                   are invalid; 4 a side could not be read; 5 none is known to differ, but some kept changing."
 )]
 pub struct CompareArgs {
-    /// The redis[s]:// URL of a Redis, or of any node of a Redis Cluster or of another Quorate cluster
+    /// The redis[s]:// URL of a Redis, or of any node of a Redis Cluster or of another Quorate cluster; or etcd[s]://HOST:PORT
     url: String,
     /// Compare only this database of the URL [default: all]
     #[arg(long, value_name = "N")]
@@ -48,33 +51,17 @@ pub struct CompareArgs {
     target: Target,
     #[command(flatten)]
     redis: RedisArgs,
+    #[command(flatten)]
+    etcd: EtcdArgs,
 }
 
 /// Compares, and prints the keys that differ and the counts.
 pub fn run(args: &CompareArgs) -> Result<(), Failure> {
-    let (begun, screen, mut database) = (Instant::now(), Screen::new(), args.database);
-    let other = args.redis.endpoint(&args.url, &mut database)?;
-    if args.into.is_some() && database.is_none() {
-        return Err(Failure::usage("--into needs --database"));
-    }
-    let compare = Compare {
-        nodes: nodes(&args.target, Duration::from_secs(args.retry_s))?,
-        other: other.ok_or_else(|| Failure::usage("name the other side as redis://HOST:PORT"))?,
-        databases: database.map(|database| [args.into.unwrap_or(database), database]),
-        settle: Duration::from_secs(args.settle_s),
-        rate: args.rate,
-        observer: &screen,
+    let (begun, screen) = (Instant::now(), Screen::new());
+    let compared = match args.etcd.members(&args.url)? {
+        Some(members) => with_etcd(args, members, &screen)?,
+        None => with_redis(args, &screen)?,
     };
-    // The exit code tells the result even if nobody reads the lines, as behind `head`.
-    let print = |line: String| drop(writeln!(std::io::stdout(), "{line}"));
-    let compared = compare.run(&mut |finding| {
-        screen.clear();
-        print(if args.json {
-            json_of(finding)
-        } else {
-            describe(finding, &compare.other.addr)
-        });
-    });
     screen.clear();
     let counts @ Compared {
         keys,
@@ -99,6 +86,61 @@ pub fn run(args: &CompareArgs) -> Result<(), Failure> {
         ),
         _ => Err(Failure::new("the two sides differ")),
     }
+}
+
+/// The exit code tells the result even if nobody reads the lines, as behind `head`.
+fn print(line: String) {
+    let _ = writeln!(std::io::stdout(), "{line}");
+}
+
+/// The counts, or why a side could not be read.
+type Comparison = Result<Compared, quorate_migrate::Failure>;
+
+fn with_redis(args: &CompareArgs, screen: &Screen) -> Result<Comparison, Failure> {
+    let mut database = args.database;
+    let other = args.redis.endpoint(&args.url, &mut database)?;
+    if args.into.is_some() && database.is_none() {
+        return Err(Failure::usage("--into needs --database"));
+    }
+    let compare = Compare {
+        nodes: nodes(&args.target, Duration::from_secs(args.retry_s))?,
+        other: other
+            .ok_or_else(|| Failure::usage("name the other side as redis://HOST:PORT or etcd://HOST:PORT"))?,
+        databases: database.map(|database| [args.into.unwrap_or(database), database]),
+        settle: Duration::from_secs(args.settle_s),
+        rate: args.rate,
+        observer: screen,
+    };
+    let compared = compare.run(&mut |finding| {
+        screen.clear();
+        print(if args.json {
+            json_of(finding)
+        } else {
+            describe(finding, &compare.other.addr)
+        });
+    });
+    Ok(compared)
+}
+
+fn with_etcd(args: &CompareArgs, members: Vec<Endpoint>, screen: &Screen) -> Result<Comparison, Failure> {
+    if args.database.or(args.into).is_some() {
+        return Err(Failure::usage("etcd has no databases; see --etcd-key-space"));
+    }
+    let sides = Sides {
+        members,
+        nodes: nodes(&args.target, Duration::from_secs(args.retry_s))?,
+        name: args.etcd.etcd_key_space.clone().unwrap_or_default(),
+        rate: args.rate,
+        observer: screen,
+    };
+    Ok(sides.compare(&mut |difference| {
+        screen.clear();
+        print(if args.json {
+            etcd::json_of(difference).to_string()
+        } else {
+            etcd::describe(difference)
+        });
+    }))
 }
 
 fn json_of(finding: &Finding) -> String {

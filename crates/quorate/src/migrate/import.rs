@@ -1,4 +1,4 @@
-//! `import`: copies keys from a running Redis, an RDB file or an append-only file, or runs a file of commands.
+//! `import`: copies keys from a running Redis or etcd, an RDB file or an append-only file, or runs a file of commands.
 
 use std::num::NonZeroU32;
 use std::path::PathBuf;
@@ -6,10 +6,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use quorate_client::Endpoint;
+use quorate_migrate::etcd::Sides;
 use quorate_migrate::{Choices, Following, Import, Signals, Tally};
 use quorate_store::kv::DATABASES;
 use signal_hook::consts::SIGUSR1;
 
+use super::etcd::{self, EtcdArgs};
 use super::redis::RedisArgs;
 use super::{Existing, Screen, nodes, report, verdict};
 use crate::cli::Failure;
@@ -26,16 +29,16 @@ use crate::serve::watch_signals;
                   but what was named as left out; 1 it has stopped or not begun; 3 it is too late to resume."
 )]
 pub struct ImportArgs {
-    /// A redis[s]:// URL, an RDB file, an appendonlydir or append-only file, a file of commands (lines or RESP), or - for standard input
+    /// A redis[s]:// or etcd[s]:// URL, an RDB file, an appendonlydir or append-only file, a file of commands (lines or RESP), or - for standard input
     source: String,
-    /// Attach to the running Redis as a replica, and apply its changes until SIGTERM or SIGINT
+    /// Copy the running Redis or etcd, and apply its changes until SIGTERM or SIGINT
     #[arg(long, conflicts_with_all = ["existing", "dry_run", "rate", "state"])]
     follow: bool,
     /// With --follow, withhold deadlines that are this near until the cutover; a longer interruption may need a new copy
     #[arg(long, default_value_t = 600, value_name = "SECONDS", requires = "follow", value_parser = clap::value_parser!(u64).range(2..=31_536_000))]
     withhold_s: u64,
-    /// With --follow, replace the copy of an unfinished import, even if the source has lost data since
-    #[arg(long, requires = "follow")]
+    /// With --follow or from etcd, replace the copy of an unfinished import, even if the source has lost data since
+    #[arg(long)]
     copy_again: bool,
     /// With --follow, do not ask this former replica or master of the source for newer writes; may be repeated
     #[arg(long, value_name = "HOST:PORT", requires = "follow")]
@@ -74,10 +77,17 @@ pub struct ImportArgs {
     target: Target,
     #[command(flatten)]
     redis: RedisArgs,
+    #[command(flatten)]
+    etcd: EtcdArgs,
 }
 
 /// Imports, and prints the counts.
 pub fn run(args: &ImportArgs) -> Result<(), Failure> {
+    if let Some(members) = args.etcd.members(&args.source)? {
+        return from_etcd(args, members);
+    } else if args.copy_again && !args.follow {
+        return Err(Failure::usage("--copy-again needs --follow"));
+    }
     let mut database = args.database;
     let redis = args.redis.endpoint(&args.source, &mut database)?;
     if args.into.is_some() && database.is_none() {
@@ -106,10 +116,7 @@ pub fn run(args: &ImportArgs) -> Result<(), Failure> {
     } else {
         let nodes = nodes(&args.target, Duration::from_secs(args.retry_s))?;
         if args.follow {
-            let signals = Signals::default();
-            watch_signals(&signals.stop, &Arc::default())
-                .and_then(|()| signal_hook::flag::register(SIGUSR1, signals.prepare.clone()))
-                .map_err(|error| Failure::new(format!("cannot watch for signals: {error}")))?;
+            let signals = signals()?;
             let settings = Following {
                 withhold: Duration::from_secs(args.withhold_s),
                 copies_again: args.copy_again,
@@ -123,4 +130,43 @@ pub fn run(args: &ImportArgs) -> Result<(), Failure> {
         }
     };
     verdict(&ended.inspect_err(|_| screen.clear())?)
+}
+
+fn signals() -> Result<Signals, Failure> {
+    let signals = Signals::default();
+    watch_signals(&signals.stop, &Arc::default())
+        .and_then(|()| signal_hook::flag::register(SIGUSR1, signals.prepare.clone()))
+        .map_err(|error| Failure::new(format!("cannot watch for signals: {error}")))?;
+    Ok(signals)
+}
+
+fn from_etcd(args: &ImportArgs, members: Vec<Endpoint>) -> Result<(), Failure> {
+    let for_redis = [
+        ("--users", args.users),
+        ("--acl-file", args.acl_file.is_some()),
+        ("--existing", args.existing.is_some()),
+        ("--database", args.database.is_some()),
+        ("--into", args.into.is_some()),
+        ("--dry-run", args.dry_run),
+        ("--ignore-server", !args.ignore_server.is_empty()),
+    ];
+    if let Some((flag, _)) = for_redis.iter().find(|(_, is_given)| *is_given) {
+        return Err(Failure::usage(format!("{flag} is not for an import from etcd")));
+    }
+    let (begun, screen, signals) = (
+        Instant::now(),
+        Screen::new(),
+        args.follow.then(signals).transpose()?,
+    );
+    let sides = Sides {
+        members,
+        nodes: nodes(&args.target, Duration::from_secs(args.retry_s))?,
+        name: args.etcd.etcd_key_space.clone().unwrap_or_default(),
+        rate: args.rate,
+        observer: &screen,
+    };
+    let imported = sides.import(signals.as_ref().map(|signals| &*signals.stop), args.copy_again);
+    screen.clear();
+    println!("{}", etcd::report(imported?, begun.elapsed(), args.json));
+    Ok(())
 }

@@ -1,6 +1,7 @@
 //! The flags of `import`, `export` and `compare`, and what they print. The work is done by `quorate_migrate`.
 
 pub mod compare;
+mod etcd;
 pub mod export;
 pub mod import;
 mod redis;

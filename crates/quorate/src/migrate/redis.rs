@@ -1,6 +1,6 @@
 //! The flags and the URL that name a Redis for `import` and `export`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use quorate_client::{Endpoint, Login, Tls};
@@ -47,7 +47,7 @@ impl RedisArgs {
         let Some((_, rest)) = text.split_once("://") else {
             return Ok(None);
         };
-        let mut endpoint: Endpoint = text.parse().map_err(Failure::usage)?;
+        let endpoint: Endpoint = text.parse().map_err(Failure::usage)?;
         let host = rest.rsplit('@').next().unwrap_or(rest);
         if host.split_once('/').is_some_and(|(_, number)| !number.is_empty()) {
             let named = u64::from(endpoint.database);
@@ -55,27 +55,43 @@ impl RedisArgs {
                 return Err(Failure::usage("the URL and --database name different databases"));
             }
         }
-        let usage = |error: std::io::Error| Failure::usage(error.to_string());
-        if let Some(path) = &self.redis_password_file {
-            let text = quorate_tls::read_secret(path).map_err(usage)?;
-            // Drop trailing blank lines, but keep trailing spaces, which may be part of the password.
-            let end = text.trim_end().len();
-            let end = text[end..].find(['\r', '\n']).map_or(text.len(), |at| end + at);
-            let of_url = endpoint.credentials.login.take().map(|login| login.user);
-            let user = self.redis_user.clone().map(Vec::from).or(of_url);
-            endpoint.credentials.login = Some(Login {
-                user: user.unwrap_or_else(|| "default".into()),
-                password: text[..end].into(),
-            });
-        }
         let tls = Tls {
             authority: self.redis_cacert.clone(),
             identity: self.redis_cert.clone().zip(self.redis_cert_key.clone()),
         };
-        if tls != Tls::default() {
-            tls.load().map_err(usage)?;
-            endpoint.credentials.tls = Some(tls);
-        }
-        Ok(Some(endpoint))
+        with_files(
+            endpoint,
+            self.redis_user.as_deref(),
+            self.redis_password_file.as_deref(),
+            tls,
+        )
+        .map(Some)
     }
+}
+
+/// Completes the endpoint of a URL with the credentials that flags name.
+pub(super) fn with_files(
+    mut endpoint: Endpoint,
+    user: Option<&str>,
+    password_file: Option<&Path>,
+    tls: Tls,
+) -> Result<Endpoint, Failure> {
+    let usage = |error: std::io::Error| Failure::usage(error.to_string());
+    if let Some(path) = password_file {
+        let text = quorate_tls::read_secret(path).map_err(usage)?;
+        // Drop trailing blank lines, but keep trailing spaces, which may be part of the password.
+        let end = text.trim_end().len();
+        let end = text[end..].find(['\r', '\n']).map_or(text.len(), |at| end + at);
+        let of_url = endpoint.credentials.login.take().map(|login| login.user);
+        let user = user.map(Vec::from).or(of_url);
+        endpoint.credentials.login = Some(Login {
+            user: user.unwrap_or_else(|| "default".into()),
+            password: text[..end].into(),
+        });
+    }
+    if tls != Tls::default() {
+        tls.load().map_err(usage)?;
+        endpoint.credentials.tls = Some(tls);
+    }
+    Ok(endpoint)
 }

@@ -1,0 +1,341 @@
+//! Copies an etcd at one revision, follows its events, and hands the key space to clients.
+//!
+//! The key space keeps the position, so a new connection or a new process goes on from there. But the source may have been
+//! restored from a snapshot meanwhile, and have other keys under the same revisions. So all keys are compared once on each
+//! connection, as soon as it has caught up. The cutover then needs only the last events and the leases.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use prost::Message;
+use quorate_model_etcd::messages::etcd::{Event, EventType, RangeRequest};
+use quorate_model_etcd::messages::inner::{BeginImport, ImportStep};
+
+use super::compare::Walk;
+use super::grpc::Responses;
+use super::source::{Source, Stop};
+use super::target::Target;
+use super::{Sides, ZERO, range_from};
+use crate::failure::Failure;
+use crate::observer::Progress;
+
+/// The size of a step, unless a single key is larger.
+const STEP_BYTES: usize = 1 << 20;
+const STEP_ITEMS: usize = 1_000;
+const POLL_PAUSE: Duration = Duration::from_millis(50);
+/// At the cutover no put may arrive for this long. Deletes may, since leases go on expiring.
+const QUIET: Duration = Duration::from_millis(250);
+/// How long the cutover waits for that.
+const CUTOVER_MAX: Duration = Duration::from_secs(5);
+
+/// What the key space has at the end.
+#[derive(Clone, Copy, Debug)]
+pub struct Imported {
+    /// Its keys.
+    pub keys: u64,
+    /// Its leases.
+    pub leases: u64,
+    /// Its revision, which the source had too.
+    pub revision: i64,
+}
+
+struct Importer<'a> {
+    sides: &'a Sides<'a>,
+    source: Source<'a>,
+    target: Target,
+    /// Rises for the cutover. `None` if the import does not follow.
+    stop: Option<&'a AtomicBool>,
+    /// When the last put has arrived.
+    last_put: Option<Instant>,
+}
+
+/// The source's events from the key space's position on.
+struct Events {
+    watch: Responses,
+    /// So many of the first are applied already, because a watch starts only at a whole revision.
+    applied: usize,
+}
+
+impl Sides<'_> {
+    /// Imports into a key space that was never written, or resumes an import. With `stop` it follows the source until that
+    /// rises. With `copies_again` it discards what an unfinished import has left.
+    ///
+    /// # Errors
+    /// If it has not caught up. The key space then goes on refusing clients.
+    pub fn import(&self, stop: Option<&AtomicBool>, copies_again: bool) -> Result<Imported, Failure> {
+        let mut importer = Importer {
+            sides: self,
+            source: Source::connect(self)?,
+            target: Target::connect(self)?,
+            stop,
+            last_put: None,
+        };
+        let mut has_begun = false;
+        loop {
+            let begun = if has_begun {
+                Ok(())
+            } else {
+                importer.begin(copies_again)
+            };
+            has_begun = begun.is_ok();
+            match begun.and_then(|()| importer.run()) {
+                Ok(imported) => return Ok(imported),
+                Err(Stop::Broken(why)) => importer.source.reconnect(why)?,
+                Err(Stop::Compacted) => {
+                    let revision = importer.target.state.revision;
+                    return Err(needs_copy(format!(
+                        "the source has compacted its history beyond revision {revision}, which the import has reached"
+                    )));
+                }
+                Err(Stop::Failed(failure)) => return Err(failure),
+            }
+        }
+    }
+}
+
+fn needs_copy(why: String) -> Failure {
+    Failure::new(why + "; --copy-again begins anew")
+}
+
+/// Takes as many items as belong in one step.
+fn take_step<M: Message>(items: &mut VecDeque<M>) -> Vec<M> {
+    let mut bytes = 0;
+    let fitting = items.iter().take(STEP_ITEMS).take_while(|item| {
+        bytes += item.encoded_len();
+        bytes <= STEP_BYTES
+    });
+    items.drain(..fitting.count().max(1).min(items.len())).collect()
+}
+
+impl Importer<'_> {
+    fn begin(&mut self, copies_again: bool) -> Result<(), Stop> {
+        let (state, source) = (&self.target.state, self.source.cluster_id);
+        let revision = match state.import.as_ref().filter(|_| !copies_again) {
+            Some(last) if last.source != source => {
+                return Err(
+                    needs_copy("the key space has an unfinished import of another etcd".to_owned()).into(),
+                );
+            }
+            Some(_) => {
+                self.sides
+                    .observer
+                    .note(&format!("resuming at revision {}", state.revision));
+                0
+            }
+            None => self.source.revision()?,
+        };
+        let last_run = state.import.as_ref().map_or(0, |last| last.run);
+        let begin = Some(BeginImport {
+            source,
+            revision,
+            last_run,
+        });
+        self.target.step(ImportStep {
+            begin,
+            ..ImportStep::default()
+        })?;
+        while !self.target.state.clear_from.is_empty() {
+            self.target.step(ImportStep::default())?;
+        }
+        Ok(())
+    }
+
+    /// Does the rest of the import on the present connection.
+    fn run(&mut self) -> Result<Imported, Stop> {
+        self.source_revision()?;
+        self.copy()?;
+        let applied = self
+            .target
+            .state
+            .import
+            .as_ref()
+            .map_or(0, |import| import.position as usize);
+        let mut events = Events {
+            watch: self.source.watch(self.revision() + 1)?,
+            applied,
+        };
+        loop {
+            self.catch_up(&mut events)?;
+            match Walk::new(self.sides, [self.revision(); 2]).next(&mut self.source, &mut self.target) {
+                Ok(None) => break,
+                Ok(Some((key, _))) => {
+                    return Err(needs_copy(format!(
+                        "the key \"{}\" differs from the source's, whose history must have changed",
+                        key.escape_ascii()
+                    ))
+                    .into());
+                }
+                // The watch may still have all events.
+                Err(Stop::Compacted) => self
+                    .sides
+                    .observer
+                    .note("the source has compacted during the comparison, which begins anew"),
+                Err(stop) => return Err(stop),
+            }
+        }
+        if let Some(stop) = self.stop {
+            self.catch_up(&mut events)?;
+            self.sides.observer.note(&format!(
+                "caught up at revision {}; following until SIGTERM",
+                self.revision()
+            ));
+            while !stop.load(Relaxed) {
+                std::thread::sleep(POLL_PAUSE);
+                self.catch_up(&mut events)?;
+                self.source.note_progress();
+            }
+        }
+        self.cut_over(&mut events)
+    }
+
+    /// The newest revision that the key space has whole, once the copy is done.
+    fn revision(&self) -> i64 {
+        self.target.state.imported_revision().unwrap_or_default()
+    }
+
+    fn source_revision(&self) -> Result<i64, Stop> {
+        match (self.source.revision()?, self.target.state.revision) {
+            (theirs, ours) if theirs < ours => Err(needs_copy(format!(
+                "the source has gone back from revision {ours} to {theirs}"
+            ))
+            .into()),
+            (theirs, _) => Ok(theirs),
+        }
+    }
+
+    fn send(&mut self, step: ImportStep) -> Result<(), Failure> {
+        self.target.step(step).inspect(|()| self.source.note_progress())
+    }
+
+    fn copy(&mut self) -> Result<(), Stop> {
+        let mut done = 0u64;
+        while let Some(import) = self
+            .target
+            .state
+            .import
+            .as_ref()
+            .filter(|import| !import.next_key.is_empty())
+        {
+            let page = self
+                .source
+                .page(import.next_key.clone(), self.target.state.revision)?;
+            let all = done.checked_add_signed(page.count);
+            done += page.kvs.len() as u64;
+            let mut left = VecDeque::from(page.kvs);
+            while !left.is_empty() {
+                self.send(ImportStep {
+                    kvs: take_step(&mut left),
+                    ..ImportStep::default()
+                })?;
+            }
+            if !page.more {
+                self.send(ImportStep {
+                    ends_copy: true,
+                    ..ImportStep::default()
+                })?;
+            }
+            self.sides
+                .observer
+                .progress(Progress { done, all }, format!("copied {done} keys"));
+        }
+        Ok(())
+    }
+
+    /// Applies the events up to the revision that the source has now, or a later one.
+    fn catch_up(&mut self, events: &mut Events) -> Result<(), Stop> {
+        let revision_of = |event: &Event| event.kv.as_ref().map_or(0, |pair| pair.mod_revision);
+        let (goal, mut left, mut bytes) = (self.source_revision()?, VecDeque::new(), 0);
+        let mut is_reached = self.revision() >= goal;
+        while !is_reached {
+            let response = self.source.events(&mut events.watch)?;
+            is_reached = !response.fragment
+                && response
+                    .events
+                    .last()
+                    .is_some_and(|last| revision_of(last) >= goal);
+            if response.events.iter().any(|event| event.r#type == EventType::PUT) {
+                self.last_put = Some(Instant::now());
+            }
+            bytes += response.encoded_len();
+            let skipped = events.applied.min(response.events.len());
+            events.applied -= skipped;
+            left.extend(response.events.into_iter().skip(skipped));
+            // The last event is held back until it is known whether its revision goes on.
+            let held = left.split_off(left.len().saturating_sub((!is_reached).into()));
+            if is_reached || bytes >= STEP_BYTES {
+                bytes = 0;
+                while !left.is_empty() {
+                    let events = take_step(&mut left);
+                    let is_cut =
+                        left.front().or(held.front()).map(revision_of) == events.last().map(revision_of);
+                    self.send(ImportStep {
+                        events,
+                        is_cut,
+                        ..ImportStep::default()
+                    })?;
+                }
+                let (revision, behind) = (self.revision(), (goal - self.revision()).max(0));
+                self.sides.observer.progress(
+                    Progress::default(),
+                    format!("at revision {revision}, {behind} behind"),
+                );
+            }
+            left.extend(held);
+        }
+        Ok(())
+    }
+
+    fn cut_over(&mut self, events: &mut Events) -> Result<Imported, Stop> {
+        self.catch_up(events)?;
+        let begun = Instant::now();
+        loop {
+            // A lease that a key has was granted before its put. So the list is complete unless a put follows.
+            let listed = Instant::now();
+            let mut leases = VecDeque::from(self.source.leases()?);
+            self.target.step(ImportStep {
+                clears_leases: true,
+                ..ImportStep::default()
+            })?;
+            while !leases.is_empty() {
+                self.target.step(ImportStep {
+                    leases: take_step(&mut leases),
+                    ..ImportStep::default()
+                })?;
+            }
+            if self.stop.is_none() {
+                if self.source_revision()? > self.revision() {
+                    self.sides.observer.note(
+                        "the source is being written to, and later changes are not imported; see --follow",
+                    );
+                }
+                break;
+            }
+            std::thread::sleep(QUIET.saturating_sub(listed.elapsed()));
+            self.catch_up(events)?;
+            if self.last_put < Some(listed) {
+                break;
+            } else if begun.elapsed() >= CUTOVER_MAX {
+                return Err(Failure::new("the source is still being written to, so the import has not ended; stop its clients, and run it again").into());
+            }
+        }
+        let revision = self.revision();
+        let keys = self
+            .target
+            .range(RangeRequest {
+                count_only: true,
+                ..range_from(ZERO, revision)
+            })?
+            .count
+            .cast_unsigned();
+        self.target.step(ImportStep {
+            ends: true,
+            ..ImportStep::default()
+        })?;
+        Ok(Imported {
+            keys,
+            leases: self.target.state.leases,
+            revision,
+        })
+    }
+}

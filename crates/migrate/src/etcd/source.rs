@@ -1,0 +1,251 @@
+//! Reads the keys, events and leases of an etcd, through any of its members. It never writes.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+use prost::Message;
+use quorate_model_etcd::messages::etcd::{
+    Empty, LeaseId, LeaseLeasesResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest,
+    RangeResponse, ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse,
+};
+use quorate_model_etcd::messages::inner::Lease;
+use quorate_model_etcd::{Error, TTL_MIN};
+use tokio::runtime::Runtime;
+use tonic::{Code, Status};
+
+use super::grpc::{Connection, Responses};
+use super::{Sides, ZERO, range_from};
+use crate::failure::Failure;
+use crate::pace::Pace;
+
+/// etcd limits a page only by its number of keys, so that follows the size of the last page.
+const PAGE_BYTES: usize = 4 << 20;
+const PAGE_KEYS_MIN: i64 = 8;
+const PAGE_KEYS_MAX: i64 = 2_000;
+const LEASES_AT_ONCE: usize = 64;
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// Why work on the source has stopped.
+pub(super) enum Stop {
+    /// Another connection may do better.
+    Broken(String),
+    /// The revision that was needed is compacted.
+    Compacted,
+    Failed(Failure),
+}
+
+impl From<Failure> for Stop {
+    fn from(failure: Failure) -> Self {
+        Self::Failed(failure)
+    }
+}
+
+impl From<Status> for Stop {
+    fn from(status: Status) -> Self {
+        let text = status.message().to_owned();
+        match status.code() {
+            _ if text == Error::Compacted.to_string() => Self::Compacted,
+            // A change of etcd's users ends the token.
+            _ if text.ends_with("auth store is old") => Self::Broken(text),
+            Code::PermissionDenied
+            | Code::InvalidArgument
+            | Code::FailedPrecondition
+            | Code::NotFound
+            | Code::Unimplemented
+            | Code::DataLoss => Failure::new(format!("the source refuses: {text}")).into(),
+            _ => Self::Broken(text),
+        }
+    }
+}
+
+pub(super) struct Source<'a> {
+    sides: &'a Sides<'a>,
+    runtime: Runtime,
+    connection: Connection,
+    /// The index of the member that it leads to.
+    member: usize,
+    pub(super) cluster_id: u64,
+    /// Since when all connections have broken without any progress.
+    failing_since: Option<Instant>,
+    page_keys: i64,
+    pace: Pace,
+}
+
+/// A linearizable read that only shows the revision.
+async fn read_header(connection: &Connection) -> Result<ResponseHeader, Status> {
+    let request = RangeRequest {
+        key: ZERO,
+        count_only: true,
+        ..RangeRequest::default()
+    };
+    let response: RangeResponse = connection.call("KV/Range", &request).await?;
+    Ok(response.header.unwrap_or_default())
+}
+
+/// Connects to a member, and returns its cluster's id too.
+async fn open(sides: &Sides<'_>, member: usize) -> Result<(Connection, u64), Status> {
+    let connection = Connection::open(&sides.members[member]).await?;
+    let header = read_header(&connection).await?;
+    Ok((connection, header.cluster_id))
+}
+
+impl<'a> Source<'a> {
+    /// Tries each member once, so that a wrong address or certificate is reported at once.
+    pub(super) fn connect(sides: &'a Sides<'a>) -> Result<Self, Failure> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(|error| Failure::new(format!("cannot watch sockets: {error}")))?;
+        let mut causes = Vec::new();
+        for (member, endpoint) in sides.members.iter().enumerate() {
+            match runtime.block_on(open(sides, member)) {
+                Ok((connection, cluster_id)) => {
+                    let pace = Pace::new(sides.rate);
+                    return Ok(Self {
+                        sides,
+                        runtime,
+                        connection,
+                        member,
+                        cluster_id,
+                        failing_since: None,
+                        page_keys: PAGE_KEYS_MIN,
+                        pace,
+                    });
+                }
+                Err(status) => causes.push(format!("etcd at {}: {}", endpoint.addr, status.message())),
+            }
+        }
+        Err(Failure::new(format!(
+            "{}. Check the address, and whether it needs --etcd-cacert, --etcd-cert or --etcd-user",
+            causes.join("; ")
+        )))
+    }
+
+    /// Replaces a connection that has broken for this reason, until the time for retries has passed without progress.
+    pub(super) fn reconnect(&mut self, mut why: String) -> Result<(), Failure> {
+        let sides = self.sides;
+        let since = *self.failing_since.get_or_insert_with(|| {
+            sides
+                .observer
+                .note(&format!("the source does not answer; trying again: {why}"));
+            Instant::now()
+        });
+        // The last page may have been too large.
+        self.page_keys = PAGE_KEYS_MIN;
+        while since.elapsed() < sides.nodes.retry_for {
+            std::thread::sleep(RETRY_PAUSE);
+            self.member = (self.member + 1) % sides.members.len();
+            match self.runtime.block_on(open(sides, self.member)) {
+                Ok((_, id)) if id != self.cluster_id => {
+                    return Err(Failure::new(format!(
+                        "{} belongs to another etcd cluster now",
+                        sides.members[self.member].addr
+                    )));
+                }
+                Ok((connection, _)) => {
+                    self.connection = connection;
+                    return Ok(());
+                }
+                Err(status) => why = status.message().to_owned(),
+            }
+        }
+        Err(Failure::new(format!(
+            "gave up on the source after {} s: {why}",
+            sides.nodes.retry_for.as_secs()
+        )))
+    }
+
+    /// The caller has achieved something that a broken connection cannot undo.
+    pub(super) fn note_progress(&mut self) {
+        self.failing_since = None;
+    }
+
+    pub(super) fn revision(&self) -> Result<i64, Stop> {
+        Ok(self.runtime.block_on(read_header(&self.connection))?.revision)
+    }
+
+    /// Some keys from one on. The response counts all of them.
+    pub(super) fn page(&mut self, key: Bytes, revision: i64) -> Result<RangeResponse, Stop> {
+        let most = self
+            .sides
+            .rate
+            .map_or(i64::MAX, |rate| i64::from(rate.get().div_ceil(10)));
+        let request = RangeRequest {
+            limit: self.page_keys.min(most),
+            ..range_from(key, revision)
+        };
+        let page: RangeResponse = self
+            .runtime
+            .block_on(self.connection.call("KV/Range", &request))?;
+        if page.more && page.kvs.is_empty() || page.kvs.iter().any(|pair| pair.key < request.key) {
+            return Err(Failure::new("the source answers with other keys than were asked for").into());
+        }
+        let fitting = (PAGE_BYTES * page.kvs.len() / page.encoded_len().max(1)) as i64;
+        self.page_keys = fitting
+            .min(4 * self.page_keys)
+            .clamp(PAGE_KEYS_MIN, PAGE_KEYS_MAX);
+        self.pace.wait(page.kvs.len());
+        Ok(page)
+    }
+
+    /// Watches all keys.
+    pub(super) fn watch(&self, start_revision: i64) -> Result<Responses, Stop> {
+        let create = WatchCreateRequest {
+            key: ZERO,
+            range_end: ZERO,
+            start_revision,
+            fragment: true,
+            ..WatchCreateRequest::default()
+        };
+        let request = WatchRequest {
+            create_request: Some(create),
+            ..WatchRequest::default()
+        };
+        Ok(self
+            .runtime
+            .block_on(self.connection.stream("Watch/Watch", &request))?)
+    }
+
+    /// The next response of a watch, which must be behind the source's revision.
+    pub(super) fn events(&self, watch: &mut Responses) -> Result<WatchResponse, Stop> {
+        match self.runtime.block_on(watch.next())? {
+            WatchResponse {
+                compact_revision: 1..,
+                ..
+            } => Err(Stop::Compacted),
+            WatchResponse {
+                canceled: true,
+                cancel_reason,
+                ..
+            } => Err(Stop::Broken(format!("the watch is cancelled: {cancel_reason}"))),
+            response => Ok(response),
+        }
+    }
+
+    /// The leases, each with the TTL that it was granted.
+    pub(super) fn leases(&self) -> Result<Vec<Lease>, Stop> {
+        let read = async |LeaseId { id }| {
+            let request = LeaseTimeToLiveRequest { id, keys: false };
+            let told: LeaseTimeToLiveResponse =
+                self.connection.call("Lease/LeaseTimeToLive", &request).await?;
+            Ok::<_, Status>((told.granted_ttl > 0).then(|| Lease {
+                id,
+                ttl: told.granted_ttl.max(TTL_MIN),
+                ..Lease::default()
+            }))
+        };
+        self.runtime.block_on(async {
+            // A member lists the leases that it has applied, so it must catch up first.
+            read_header(&self.connection).await?;
+            let listed: LeaseLeasesResponse = self.connection.call("Lease/LeaseLeases", &Empty {}).await?;
+            let reads = stream::iter(listed.leases)
+                .map(read)
+                .buffer_unordered(LEASES_AT_ONCE);
+            Ok(reads
+                .try_collect::<Vec<_>>()
+                .await?
+                .into_iter()
+                .flatten()
+                .collect())
+        })
+    }
+}

@@ -1,0 +1,137 @@
+//! The key space in the cluster. It is reached through the commands of backups, so the tools need no port for etcd's clients.
+
+use std::hash::{BuildHasher, RandomState};
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_client::resp::Reply;
+use quorate_model_etcd::messages::etcd::{Empty, RangeRequest, RangeResponse};
+use quorate_model_etcd::messages::inner::{
+    ImportStep, Lease, LeasesPage, LeasesQuery, RangePage, RangeQuery, State,
+};
+use quorate_model_etcd::{Error, Name, Read, Write, decode_answer};
+use quorate_proto::Answer;
+
+use super::Sides;
+use crate::cluster::Cluster;
+use crate::failure::Failure;
+
+pub(super) struct Target {
+    cluster: Cluster,
+    name: Name,
+    /// The key space's state after the last step.
+    pub(super) state: State,
+    /// Names this process to the key space.
+    run: u64,
+    steps: u64,
+}
+
+impl Target {
+    pub(super) fn connect(sides: &Sides<'_>) -> Result<Self, Failure> {
+        let mut target = Self {
+            cluster: Cluster::connect(&sides.nodes)?,
+            name: sides.name.clone(),
+            state: State::default(),
+            run: RandomState::new().hash_one(()).max(1),
+            steps: 0,
+        };
+        target.state = target.read_with_id(None, &Read::State(Empty {}))?;
+        Ok(target)
+    }
+
+    pub(super) fn refused(&self, error: Error) -> Failure {
+        let advice = match error {
+            Error::UnknownKeySpace => "; `quorate ctl etcd create` makes one",
+            Error::NoSpace => "; raise its quota with `quorate ctl etcd quota`, and run the import again",
+            Error::Diverged => "; --copy-again begins anew",
+            Error::KeyTooLong | Error::RequestTooLarge => {
+                "; delete that key in the source, and give --copy-again"
+            }
+            _ => "",
+        };
+        Failure::new(format!("key space {}: {}{advice}", self.name, error.reason()))
+    }
+
+    /// Sends an encoded call. `step` are the words before it.
+    fn ask(
+        &mut self,
+        subcommand: &str,
+        step: &[&[u8]],
+        (kind, data): (u8, Bytes),
+    ) -> Result<Answer, Failure> {
+        let kind = kind.to_string();
+        let head: [&[u8]; 5] = [
+            b"QUORATE",
+            subcommand.as_bytes(),
+            b"ORDERED",
+            b"ETCD",
+            self.name.address(),
+        ];
+        let words = [&head, step, &[kind.as_bytes(), &data]].concat();
+        self.cluster.retry(|link| match link.ask(&words)? {
+            Reply::Bulk(answer) => Ok(Answer::Bulk(answer.into())),
+            other => Err(link.unexpected(&format!("QUORATE {subcommand}"), &other)),
+        })
+    }
+
+    fn read_with_id<M: Message + Default>(&mut self, id: Option<u64>, read: &Read) -> Result<M, Failure> {
+        decode_answer(self.ask("BACKUP", &[b"READ"], read.encode(id))?).map_err(|error| self.refused(error))
+    }
+
+    fn read<M: Message + Default>(&mut self, read: &Read) -> Result<M, Failure> {
+        self.read_with_id(Some(self.state.id), read)
+    }
+
+    /// The first page of a range.
+    pub(super) fn range(&mut self, request: RangeRequest) -> Result<RangeResponse, Failure> {
+        let query = RangeQuery {
+            skips_count: !request.count_only,
+            request: Some(request),
+            reads_import: true,
+        };
+        Ok(self
+            .read::<RangePage>(&Read::Range(query))?
+            .response
+            .unwrap_or_default())
+    }
+
+    pub(super) fn leases(&mut self) -> Result<Vec<Lease>, Failure> {
+        let mut leases = Vec::<Lease>::new();
+        loop {
+            let from_id = leases
+                .last()
+                .map_or(0, |last| last.id.cast_unsigned().wrapping_add(1));
+            let page: LeasesPage = self.read(&Read::Leases(LeasesQuery { from_id }))?;
+            leases.extend(page.leases);
+            if !page.has_more {
+                return Ok(leases);
+            }
+        }
+    }
+
+    /// Numbers a step of the import, and sends it until it has run.
+    pub(super) fn step(&mut self, step: ImportStep) -> Result<(), Failure> {
+        self.steps += 1;
+        let (ends, step) = (
+            step.ends,
+            ImportStep {
+                run: self.run,
+                number: self.steps,
+                ..step
+            },
+        );
+        let answer = self.ask("RESTORE", &[], Write::Import(step).encode(Some(self.state.id)))?;
+        let state = match decode_answer(answer) {
+            // The key space forgets an import that has ended, so it refuses a repetition of the last step.
+            Err(error @ Error::OtherImport) if ends => {
+                let now: State = self.read(&Read::State(Empty {}))?;
+                (!now.is_restoring && now.restore == self.state.restore)
+                    .then_some(now)
+                    .ok_or(error)
+            }
+            state => state,
+        };
+        self.state = state.map_err(|error| self.refused(error))?;
+        Ok(())
+    }
+}
