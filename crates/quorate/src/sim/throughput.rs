@@ -16,6 +16,7 @@ use crate::cli::Failure;
   tikv          an optimistic transaction that reads and writes two random ordered keys
   hot           MULTI with two SETs, always of the same keys
   skewed        MULTI with two SETs of keys with a Zipf distribution
+  etcd          etcd's put of a random key, with a key space for every 16 clients
 
 Each cluster has default settings, and settles under a light load. Then all clients send as fast as they are answered. \
                   Workers take as long for their work as those of real nodes. The results do not depend on this machine. \
@@ -47,7 +48,7 @@ pub(super) struct ThroughputArgs {
     json: bool,
 }
 
-/// The versions that can run all loads.
+/// The versions that can run all loads but `etcd`.
 fn versions() -> std::ops::RangeInclusive<i64> {
     Feature::CrossShard.since().into()..=CLUSTER_VERSION_MAX.into()
 }
@@ -65,6 +66,10 @@ pub(super) fn run(args: &ThroughputArgs) -> Result<(), Failure> {
         );
     }
     for &load in loads {
+        if load == BenchmarkLoad::Etcd && args.cluster_version < Feature::Etcd.since() {
+            eprintln!("quorate: the load etcd is left out, because this cluster version lacks it");
+            continue;
+        }
         for &nodes in &args.nodes {
             let benchmark = Benchmark {
                 workers: args.workers.into(),

@@ -282,6 +282,8 @@ counts! {
         etcd_revisions: u64,
         /// Leases of etcd that have expired.
         etcd_expiries: u64,
+        /// Key spaces of etcd that were created, checked and deleted.
+        etcd_deletions: u64,
         /// Splits at a key.
         splits: u64,
         /// Reads and writes of raw keys.

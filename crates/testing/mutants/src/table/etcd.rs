@@ -1,4 +1,4 @@
-//! etcd's revisions, watches and leases.
+//! etcd's revisions, watches, leases and key spaces.
 
 use super::Mutant;
 
@@ -92,5 +92,65 @@ pub(super) const MUTANTS: &[Mutant] = &[
         file: "crates/models/etcd/src/leases.rs",
         original: "by_row = `self.used_ms` + ms_since",
         replacement: "0",
+    },
+    Mutant {
+        area: "etcd",
+        name: "old-id-reaches-new-key-space",
+        breaks: "a client of a deleted key space writes into its successor",
+        suite: "etcd",
+        check: "a key space has only its own keys",
+        file: "crates/models/etcd/src/lib.rs",
+        original: "|id| `id == state.id`",
+        replacement: "id != 0",
+    },
+    Mutant {
+        area: "etcd",
+        name: "deletion-leaves-rows",
+        breaks: "a new key space has the keys of a deleted one",
+        suite: "etcd",
+        check: "a key space has only its own keys",
+        file: "crates/models/etcd/src/lifecycle.rs",
+        original: "state.clear_from = `FIRST_ROW`",
+        replacement: "Bytes::from_static(&[4])",
+    },
+    Mutant {
+        area: "etcd",
+        name: "creation-leaves-border-released",
+        breaks: "the shard of a key space that was created again is merged",
+        suite: "etcd-key-spaces",
+        check: "a key space lasts until it is deleted",
+        file: "crates/cluster/etcd-shard/src/creations.rs",
+        original: "Some(`LeaderAction::KeepStart`)",
+        replacement: "LeaderAction::ReleaseStart",
+    },
+    Mutant {
+        area: "etcd",
+        name: "operator-merges-key-spaces",
+        breaks: "two key spaces are merged by hand",
+        suite: "etcd-key-spaces",
+        check: "a key space lasts until it is deleted",
+        file: "crates/cluster/store/src/model/data_model.rs",
+        original: "`self.of(span).is_some_and(DataModel::owns_borders)`",
+        replacement: "false",
+    },
+    Mutant {
+        area: "etcd",
+        name: "old-id-renews-lease",
+        breaks: "a client of a deleted key space keeps a lease of its successor alive",
+        suite: "etcd-key-spaces",
+        check: "a lease expires",
+        file: "crates/cluster/etcd-shard/src/leader.rs",
+        original: "if `is_for_other_id` ||",
+        replacement: "false",
+    },
+    Mutant {
+        area: "etcd",
+        name: "other-name-renews-lease",
+        breaks: "a call for another name keeps a lease of the shard alive",
+        suite: "etcd-key-spaces",
+        check: "a lease expires",
+        file: "crates/cluster/etcd-shard/src/leader.rs",
+        original: "|| `call.at != *shard.span.start()`",
+        replacement: "false",
     },
 ];

@@ -66,6 +66,7 @@ mod zones;
 /// - `health`: which replicas count as current, and whether a node may stop, `crates/cluster/store/tests/store/health.rs`
 /// - `holds`: the scenes of holds, jobs and the fast path, `crates/cluster/store/tests/store`
 /// - `databases`: a database gets a shard of its own, `crates/testing/sim/tests/lab/databases.rs`
+/// - `etcd-key-spaces`: creations and deletions, `crates/testing/sim/tests/lab/etcd_key_spaces.rs`
 /// - `etcd-leases`: leases while the leadership changes, `crates/testing/sim/tests/lab/etcd_leases.rs`
 /// - `example`: the example model, with its long polls and its expiry, `crates/testing/sim/tests/lab/example_model.rs`
 /// - `key-spaces`: ordered shards begin, split, move and are repaired, `crates/testing/sim/tests/lab/key_spaces.rs`
@@ -87,7 +88,7 @@ mod zones;
 /// - `usage`: loads, sizes and disks on a model of a cluster, `crates/cluster/controller/tests/usage`
 /// - `workers`: a store's workers and their logs, `crates/testing/sim/tests/workers.rs` and `crates/replication/storage/tests/log_set.rs`
 /// - `zones`: stores in zones join, drain and die, `crates/testing/sim/tests/lab/zones.rs`
-pub const COMPONENT_SUITES: [&str; 33] = [
+pub const COMPONENT_SUITES: [&str; 34] = [
     "admission",
     "bad-disks",
     "archiver",
@@ -96,6 +97,7 @@ pub const COMPONENT_SUITES: [&str; 33] = [
     "controller",
     "core",
     "databases",
+    "etcd-key-spaces",
     "etcd-leases",
     "example",
     "follower-scenes",

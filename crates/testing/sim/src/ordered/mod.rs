@@ -7,6 +7,7 @@
 //! | `transactions`, `raw` | the client programs |
 //! | `tikv` | programs that use locks as TiKV's Go client does |
 //! | `etcd`, `revisions` | the clients of etcd's key space, and the checker of its history |
+//! | `tenants` | create and delete further key spaces of etcd |
 //! | `keys`, `splits` | the keys and ranges, and splits between them |
 //! | `isolation`, `waits` | the checkers for snapshot isolation and for deadlocks |
 
@@ -17,6 +18,7 @@ mod link;
 mod raw;
 mod revisions;
 mod splits;
+mod tenants;
 mod tikv;
 mod transactions;
 mod waits;
@@ -65,6 +67,9 @@ impl Ordered {
             }
             ordered.begin(cluster, Box::pin(etcd::recorder(link.clone())));
             ordered.begin(cluster, Box::pin(etcd::watcher(link.clone())));
+            for name in tenants::NAMES {
+                ordered.begin(cluster, Box::pin(tenants::tenant(link.clone(), name)));
+            }
             for holder in 1..=2 {
                 ordered.begin(cluster, Box::pin(etcd::holder(link.clone(), holder)));
             }

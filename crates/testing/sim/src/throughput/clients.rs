@@ -6,6 +6,10 @@ use std::task::{Context, Poll, Waker};
 
 use quorate_client_core::Error;
 use quorate_client_core::resp::Reply;
+use quorate_model_etcd::messages::etcd::Empty;
+use quorate_model_etcd::messages::inner::Create;
+use quorate_model_etcd::{Write, decode_answer};
+use quorate_store::{ClientOutcome, RequestId, Target};
 
 use super::link::{ClientLink, Wait};
 use super::loads::{BenchmarkLoad, Operation};
@@ -42,6 +46,8 @@ pub(super) struct Clients {
     rng: Rng,
     all: Vec<Client>,
     by_connection: BTreeMap<Connection, usize>,
+    /// The clients that wait for a [`Wait::Call`].
+    calls: BTreeMap<RequestId, usize>,
     /// The clients without an operation, longest first.
     idle: VecDeque<usize>,
     /// The times at which clients continue their operations.
@@ -64,10 +70,14 @@ impl Clients {
             rng: Rng::new(seed ^ 0x7B20_06B7),
             all: Vec::new(),
             by_connection: BTreeMap::new(),
+            calls: BTreeMap::new(),
             idle: VecDeque::new(),
             timers: BTreeSet::new(),
             ended: Ended::default(),
         };
+        for name in BTreeSet::from_iter((0..count as usize).filter_map(|client| load.key_space(client))) {
+            create_key_space(world, &name)?;
+        }
         let nodes = world.node_count();
         for at in 0..count as usize {
             let (nth, node) = (at / nodes, at % nodes);
@@ -127,7 +137,7 @@ impl Clients {
         for _ in 0..count {
             let Some(at) = self.idle.pop_front() else { break };
             let client = &mut self.all[at];
-            client.operation = Some(self.load.operation(&client.link, &mut self.rng));
+            client.operation = Some(self.load.operation(at, &client.link, &mut self.rng));
             self.resume(world, at);
         }
     }
@@ -137,8 +147,21 @@ impl Clients {
     fn step(&mut self, world: &mut World) -> Result<(), Violation> {
         let next_us = self.timers.first().map_or(u64::MAX, |(at_us, _)| *at_us);
         world.run_until(next_us.min(world.now_us() + self.trip_us))?;
-        for (connection, replies) in world.cluster.connections.take_all_replies() {
-            let at = self.by_connection[&connection];
+        let replies = world.cluster.connections.take_all_replies().into_iter();
+        let mut answered =
+            Vec::from_iter(replies.map(|(connection, replies)| (self.by_connection[&connection], replies)));
+        self.calls.retain(|id, at| {
+            let reply = match world.told(*id) {
+                None => return true,
+                Some(ClientOutcome::Done(answer)) if decode_answer::<Empty>(answer.clone()).is_ok() => {
+                    Reply::Nil
+                }
+                Some(other) => Reply::Error(format!("ERR {other:?}")),
+            };
+            answered.push((*at, vec![(world.now_us(), reply)]));
+            false
+        });
+        for (at, replies) in answered {
             let client = &mut self.all[at];
             for (sent_us, reply) in replies {
                 client.replies.push(reply);
@@ -181,9 +204,30 @@ impl Clients {
                 client.awaited = commands.len();
                 world.cluster.send_commands(client.connection, &commands);
             }
+            Wait::Call(body) => {
+                client.awaited = 1;
+                self.calls.insert(
+                    world.request(at % world.node_count(), Target::of_ordered(&body), body),
+                    at,
+                );
+            }
             Wait::Time(time) => {
                 self.timers.insert((world.now_us() + time.as_micros() as u64, at));
             }
         }
     }
+}
+
+/// The request is repeated, because it waits while the scheduler moves the shard that has to split.
+fn create_key_space(world: &mut World, name: &str) -> Result<(), Violation> {
+    const ATTEMPTS: u32 = 20;
+    let body = Write::Create(Create::default()).body(name.as_bytes());
+    for _ in 0..ATTEMPTS {
+        let id = world.request(0, Target::of_ordered(&body), body.clone());
+        world.wait_until(SERVES, 60 * SECOND, |world| world.told(id).is_some())?;
+        if let Some(ClientOutcome::Done(_)) = world.told(id) {
+            return Ok(());
+        }
+    }
+    Violation::err(SERVES, format!("the key space {name} cannot be created"))
 }

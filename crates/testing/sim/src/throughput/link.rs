@@ -9,6 +9,7 @@ use bytes::Bytes;
 use quorate_client_core::ordered::Link;
 use quorate_client_core::resp::Reply;
 use quorate_client_core::{Effect, Error, Moment, ServerError};
+use quorate_proto::ForwardBody;
 
 /// How long a transaction on ordered keys waits for locks, and is repeated after conflicts.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -17,6 +18,8 @@ const PATIENCE: Duration = Duration::from_secs(5);
 pub(super) enum Wait {
     /// The replies to these commands, which are sent as one pipeline.
     Replies(Vec<Vec<Bytes>>),
+    /// The outcome of a request that goes straight to the store, as those of etcd's front end do.
+    Call(ForwardBody),
     Time(Duration),
 }
 
@@ -38,7 +41,11 @@ impl ClientLink {
 
     /// Sends a pipeline, and returns its last reply.
     pub(super) async fn send(&self, commands: Vec<Vec<Bytes>>) -> Result<Reply, Error> {
-        match self.wait(Wait::Replies(commands)).await.pop() {
+        self.last_reply(Wait::Replies(commands)).await
+    }
+
+    pub(super) async fn last_reply(&self, wait: Wait) -> Result<Reply, Error> {
+        match self.wait(wait).await.pop() {
             Some(Reply::Error(text)) => Err(Error::Refused(ServerError::new(text))),
             reply => Ok(reply.expect("a pipeline has a command")),
         }

@@ -7,8 +7,10 @@ use std::str::FromStr;
 use bytes::Bytes;
 use quorate_client_core::Error;
 use quorate_client_core::ordered::{Transaction, Txn};
+use quorate_model_etcd::Write;
+use quorate_model_etcd::messages::etcd::{PutRequest, TxnRequest};
 
-use super::link::ClientLink;
+use super::link::{ClientLink, Wait};
 use crate::rng::Rng;
 
 const KEYS: u64 = 1_000_000;
@@ -16,6 +18,8 @@ const VALUE: Bytes = Bytes::from_static(&[b'v'; 128]);
 /// Their slots, 3300 and 15495, are far apart, so that they are in different shards.
 const HOT_KEYS: [&str; 2] = ["b", "a"];
 const BUSY_DATABASES: u64 = 9;
+/// So many clients share a key space of etcd.
+const CLIENTS_PER_KEY_SPACE: usize = 16;
 
 pub(super) type Operation = Pin<Box<dyn Future<Output = Result<(), Error>>>>;
 
@@ -36,17 +40,20 @@ pub enum BenchmarkLoad {
     Hot,
     /// As `Transactions`, on keys with a Zipf distribution: the most frequent of them is in every tenth transaction.
     Skewed,
+    /// etcd's put of a random key, with a key space for every 16 clients. The work of gRPC is not simulated.
+    Etcd,
 }
 
 impl BenchmarkLoad {
     /// All loads.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::Keys,
         Self::Transactions,
         Self::Databases,
         Self::Tikv,
         Self::Hot,
         Self::Skewed,
+        Self::Etcd,
     ];
 
     /// Its name on the command line.
@@ -59,6 +66,7 @@ impl BenchmarkLoad {
             Self::Tikv => "tikv",
             Self::Hot => "hot",
             Self::Skewed => "skewed",
+            Self::Etcd => "etcd",
         }
     }
 
@@ -74,13 +82,30 @@ impl BenchmarkLoad {
         (self == Self::Databases).then(|| pipeline(link, vec![vec!["SELECT".into(), database.into()]]))
     }
 
-    pub(super) fn operation(self, link: &ClientLink, rng: &mut Rng) -> Operation {
+    /// The name of the etcd key space that a client uses, if any.
+    pub(super) fn key_space(self, client: usize) -> Option<String> {
+        (self == Self::Etcd).then(|| format!("tenant-{:04}", client / CLIENTS_PER_KEY_SPACE))
+    }
+
+    pub(super) fn operation(self, client: usize, link: &ClientLink, rng: &mut Rng) -> Operation {
         let keys = [0, 1].map(|nth| match self {
             Self::Hot => HOT_KEYS[nth].into(),
             Self::Skewed => key(rng.range_log(1, KEYS)),
             _ => key(rng.below(KEYS)),
         });
-        if self == Self::Tikv {
+        if let Some(name) = self.key_space(client) {
+            let ([key, _], link) = (keys, link.clone());
+            let put = Write::Txn(TxnRequest::of(PutRequest {
+                key,
+                value: VALUE,
+                ..PutRequest::default()
+            }));
+            return Box::pin(async move {
+                link.last_reply(Wait::Call(put.body(name.as_bytes())))
+                    .await
+                    .map(drop)
+            });
+        } else if self == Self::Tikv {
             return Box::pin(read_and_write(Txn::new(link.clone()), keys));
         }
         let [first, second] = keys.map(|key| vec!["SET".into(), key, VALUE]);

@@ -1,0 +1,134 @@
+//! Scripted tests of the creation and deletion of etcd's key spaces, and of what becomes of their shards.
+
+use prost::Message;
+use quorate_model_etcd::messages::etcd::{Empty, PutRequest, TxnRequest, TxnResponse};
+use quorate_model_etcd::messages::inner::{Create, LeaseCall, LeaseStatus, State};
+use quorate_model_etcd::{Error, Read, Write, decode_answer};
+use quorate_proto::{Answer, CommandError, Feature, ForwardBody, KeySpace, Manage};
+use quorate_sim::{SECOND, Setup, Violation, World};
+use quorate_store::Target;
+
+use super::key_spaces::{ask, outcome, scene_tests};
+use super::support::{CLUSTER_SEEDS, close, row};
+
+scene_tests!(
+    only_the_shards_of_deleted_key_spaces_are_merged,
+    a_new_leader_finishes_a_purge,
+    no_other_key_space_renews_a_lease,
+);
+
+fn start(seed: u64) -> Result<World, Violation> {
+    let mut setup = Setup::new(3).seed(seed).scheduled();
+    (setup.plan.store.split_bytes, setup.plan.store.sleep_after_ticks) = (64 << 20, 10);
+    if let Some(policy) = &mut setup.plan.store.schedule {
+        (policy.load_window_us, policy.merge_after_us) = (2 * SECOND, 10 * SECOND);
+    }
+    let mut world = setup.start();
+    world.wait_until("the version rises", 60 * SECOND, |world| {
+        (0..3).all(|node| world.knows(node, Feature::Etcd))
+    })?;
+    Ok(world)
+}
+
+fn told<M: Message + Default>(world: &mut World, body: ForwardBody) -> Result<Result<M, Error>, Violation> {
+    ask(world, 0, body).map(decode_answer)
+}
+
+fn create(world: &mut World, name: &[u8]) -> Result<Result<u64, Error>, Violation> {
+    Ok(told::<State>(world, Write::Create(Create::default()).body(name))?.map(|state| state.id))
+}
+
+fn delete(world: &mut World, name: &[u8]) -> Result<State, Violation> {
+    told(world, Write::Delete(Empty {}).body(name)).map(Result::unwrap)
+}
+
+/// The names at which shards begin.
+fn borders(world: &World) -> Vec<String> {
+    let regions = world.regions(0, KeySpace::Etcd);
+    regions
+        .iter()
+        .map(|region| region.span.start_key().escape_ascii().to_string())
+        .collect()
+}
+
+fn only_the_shards_of_deleted_key_spaces_are_merged(seed: u64) -> Result<(), Violation> {
+    const LASTS: &str = "a key space lasts until it is deleted";
+    let mut world = start(seed)?;
+    for name in [b"c", b"a", b"b", b"d"] {
+        create(&mut world, name)?.unwrap();
+    }
+    delete(&mut world, b"b")?;
+    delete(&mut world, b"d")?;
+    // By now the border is released.
+    world.run_for(SECOND / 2)?;
+    create(&mut world, b"d")?.unwrap();
+    let [left, right] = [0, 1].map(|nth| world.regions(0, KeySpace::Etcd)[nth].shard);
+    for (shard, request) in [
+        (right, Manage::ReleaseStart),
+        (
+            left,
+            Manage::Merge {
+                right,
+                is_automatic: false,
+            },
+        ),
+    ] {
+        let id = world.request(0, Target::Shard(shard), ForwardBody::Manage(request));
+        assert_eq!(
+            outcome(&mut world, id)?,
+            Some(Answer::Error(CommandError::BorderInUse)),
+            "{LASTS}"
+        );
+    }
+    world.run_for(60 * SECOND)?;
+    assert_eq!(borders(&world), ["", "a", "c", "d"], "{LASTS}");
+    create(&mut world, b"b")?.unwrap();
+    close(world)
+}
+
+fn a_new_leader_finishes_a_purge(seed: u64) -> Result<(), Violation> {
+    let mut world = start(seed)?;
+    create(&mut world, b"a")?.unwrap();
+    let put = |nth: u32| {
+        PutRequest {
+            key: nth.to_string().into(),
+            ..PutRequest::default()
+        }
+        .into()
+    };
+    let txn = TxnRequest {
+        success: (0..5_000).map(put).collect(),
+        ..TxnRequest::default()
+    };
+    told::<TxnResponse>(&mut world, Write::Txn(txn).body(b"a"))?.unwrap();
+    assert!(!delete(&mut world, b"a")?.clear_from.is_empty());
+    world.power_loss_everywhere();
+    world.run_for(10 * SECOND)?;
+    assert!(create(&mut world, b"a")?.is_ok(), "a deleted key space is purged");
+    close(world)
+}
+
+/// The calls of a deleted key space still reach the leader: under the same name, or under one whose shard it has merged.
+fn no_other_key_space_renews_a_lease(seed: u64) -> Result<(), Violation> {
+    let mut world = start(seed)?;
+    let lease = || LeaseCall {
+        id: 7,
+        ttl: 3,
+        ..LeaseCall::default()
+    };
+    let old_id = create(&mut world, b"a")?.unwrap();
+    delete(&mut world, b"a")?;
+    create(&mut world, b"a")?.unwrap();
+    told::<LeaseStatus>(&mut world, Write::Grant(lease()).body(b"a"))?.unwrap();
+    for _ in 0..5 {
+        world.run_for(SECOND)?;
+        for (name, id) in [(b"a", Some(old_id)), (b"b", None)] {
+            let renewed = told::<LeaseStatus>(&mut world, Read::KeepAlive(lease()).body_with_id(name, id))?;
+            assert_eq!(renewed, Err(Error::UnknownKeySpace));
+        }
+        assert_eq!(create(&mut world, b"a")?, Err(Error::KeySpaceExists));
+    }
+    let status: LeaseStatus = told(&mut world, Read::Lease(lease()).body(b"a"))?.unwrap();
+    assert_eq!(status.ttl, 0, "a lease expires");
+    close(world)
+}
