@@ -1,5 +1,6 @@
 """Clusters that serve etcd's API on loopback, of Quorate or of etcd, and the faults that strike them."""
 
+import json
 import os
 import random
 import signal
@@ -7,7 +8,7 @@ import subprocess
 import time
 import urllib.request
 from concurrent.futures import Future, wait
-from typing import Self
+from typing import Any, Self
 
 from nodes import Nodes, free_base, until
 
@@ -19,12 +20,19 @@ def iptables(rule: str) -> None:
     subprocess.check_call(["iptables", *rule.split()])
 
 
+def post(url: str, body: object, token: str = "") -> Any:
+    headers = {"Content-Type": "application/json"} | ({"Authorization": token} if token else {})
+    with urllib.request.urlopen(urllib.request.Request(url, json.dumps(body).encode(), headers), timeout=20) as response:
+        return json.load(response)
+
+
 class Cluster(Nodes):
     """Quorate's nodes, which serve within a `with`."""
 
     def __init__(self, binary: str, count: int = 3, progress_ms: int = 600_000, cuttable: bool = False) -> None:
         super().__init__(free_base(count), count)
         self.binary, self.progress_ms, self.cuttable = binary, progress_ms, cuttable
+        self.more_flags: list[str] = []
 
     def __enter__(self) -> Self:
         try:
@@ -58,8 +66,18 @@ class Cluster(Nodes):
         return ["setpriv", "--clear-groups", "--regid", str(GROUP_BASE + number)] if self.cuttable else []
 
     def launch(self, number: int) -> None:
-        self.flags = ["--etcd-listen", self.address(number), "--etcd-progress-ms", str(self.progress_ms)]
+        self.flags = ["--etcd-listen", self.address(number), "--etcd-progress-ms", str(self.progress_ms), *self.more_flags]
         self.start(*self.launcher(number), self.binary, only=number)
+
+    def command(self, *words: str) -> list[str]:
+        return [self.binary, *words, "--endpoints", self.endpoints()]
+
+    def run(self, *words: str) -> str:
+        return subprocess.check_output(self.command(*words), text=True)
+
+    def bind(self, name: str, *rules: str) -> None:
+        """Makes a user for the key space of the same name."""
+        self.run("shell", "ACL", "SETUSER", name, "on", f"etcd={name}", "~*", "+@all", *rules)
 
     def check_alive(self) -> None:
         for number, process in self.processes.items():

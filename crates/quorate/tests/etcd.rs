@@ -1,5 +1,8 @@
 //! etcd's API on real nodes, through the JSON gateway. `scripts/etcd/check` has the tests with etcd's own clients.
 
+mod import;
+mod key_spaces;
+
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
@@ -8,7 +11,7 @@ use data_encoding::BASE64;
 use serde_json::{Value, json};
 
 use crate::archiver::{Archiver, verified};
-use crate::support::{Cluster, ask, free_ports, ok, page, quorate, run_to_end, until};
+use crate::support::{Cluster, ask, free_ports, ok, page, quorate, until};
 
 fn base64(text: impl AsRef<[u8]>) -> String {
     BASE64.encode(text.as_ref())
@@ -115,6 +118,35 @@ impl Etcd {
         );
         responses
     }
+}
+
+/// The command with these words, for the cluster's first node.
+fn command(cluster: &Cluster, words: &str) -> std::process::Command {
+    let mut command = quorate();
+    command
+        .current_dir(cluster.dir.path())
+        .args(words.split(' '))
+        .args(["--endpoints", &cluster.nodes[0].addr()]);
+    command
+}
+
+/// Runs a command, and checks its exit code and a part of its output.
+fn expect(cluster: &Cluster, words: &str, code: i32, part: &str) {
+    let output = command(cluster, words).output().unwrap();
+    let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert!(
+        output.status.code() == Some(code) && said.contains(part),
+        "{words}: {}: {said}",
+        output.status
+    );
+}
+
+/// A client whose user is bound to a key space, and has the same name.
+fn bound(cluster: &Cluster, port: &Etcd, name: &str) -> Etcd {
+    let rules = format!("ACL SETUSER {name} on >pw etcd={name} ~* &* +@all");
+    assert_eq!(ask(&mut cluster.client(0), &rules), ok());
+    let login = port.call("auth/authenticate", json!({ "name": name, "password": "pw" }));
+    Etcd(port.0, login["token"].as_str().unwrap().to_owned())
 }
 
 fn start<const NODES: usize>() -> (Cluster, [Etcd; NODES]) {
@@ -297,15 +329,8 @@ fn users_reach_only_their_prefix_with_a_token_from_any_node() {
 fn a_restore_from_a_backup_or_an_archive_repeats_no_revision() {
     let (cluster, [etcd]) = start::<1>();
     let [file, archive] = ["backup", "archive"].map(|name| cluster.dir.path().join(name));
-    let run = |words: &str, path: &std::path::Path| {
-        let mut command = quorate();
-        command
-            .args(words.split(' '))
-            .arg(path)
-            .args(["--endpoints", &cluster.nodes[0].addr()]);
-        let (code, said) = run_to_end(command, Duration::from_secs(120));
-        assert_eq!(code, Some(0), "{words}: {said}");
-    };
+    let run =
+        |words: &str, path: &std::path::Path| expect(&cluster, &format!("{words} {}", path.display()), 0, "");
     let archiver = Archiver::start(&cluster, &archive, &[]);
     etcd.call("lease/grant", json!({ "ID": 1, "TTL": 600 }));
     for (key, lease) in [("/a", 0), ("/a", 0), ("/b", 1)] {

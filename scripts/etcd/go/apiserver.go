@@ -194,7 +194,7 @@ func (l *objectLoad) write(number int) {
 			attempts++
 			switch change {
 			case "created":
-				data := map[string]string{"state": change, "padding": strings.Repeat("x", 200)}
+				data := map[string]string{"state": change, "owner": *apiserverURL, "padding": strings.Repeat("x", 200)}
 				_, err = l.maps.Create(ctx, &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: name}, Data: data}, metav1.CreateOptions{})
 			case "changed":
 				_, err = l.maps.Patch(ctx, name, types.MergePatchType, []byte(`{"data": {"state": "changed"}}`), metav1.PatchOptions{})
@@ -230,6 +230,7 @@ func (l *objectLoad) pageThrough() int {
 			want(len(page.Items) <= objectsPerPage, "a page has %d objects", len(page.Items))
 			for _, item := range page.Items {
 				want(item.Name > last, "a list has %s after %s", item.Name, last)
+				want(item.Data["owner"] == *apiserverURL, "%s belongs to %s", item.Name, item.Data["owner"])
 				last, states[item.Name] = item.Name, item.Data["state"]
 			}
 			if options.Continue = page.Continue; page.Continue == "" {

@@ -1,6 +1,6 @@
 // Checks of etcd's v3 API, against servers that scripts/etcd/check has started. Each needs a new cluster.
 //
-//	etcd-check compare|apiserver|validator|bursts|bench FLAGS
+//	etcd-check compare|apiserver|validator|bursts|floods|connections|bench FLAGS
 package main
 
 import (
@@ -18,11 +18,14 @@ var (
 	duration      = flag.Duration("duration", 30*time.Second, "of a load")
 )
 
-var checks = map[string]func(){"compare": compare, "apiserver": apiserver, "validator": validator, "bursts": bursts, "bench": bench}
+var checks = map[string]func(){
+	"compare": compare, "apiserver": apiserver, "validator": validator, "bursts": bursts,
+	"floods": floods, "neighbor": neighbor, "connections": connections, "bench": bench,
+}
 
 func main() {
 	if len(os.Args) < 2 || checks[os.Args[1]] == nil {
-		fail("usage: etcd-check compare|apiserver|validator|bursts|bench FLAGS")
+		fail("usage: etcd-check compare|apiserver|validator|bursts|floods|connections|bench FLAGS")
 	}
 	must(flag.CommandLine.Parse(os.Args[2:]))
 	checks[os.Args[1]]()

@@ -1,0 +1,130 @@
+//! `import` and `compare` with an `etcd://` address. Another cluster is the source here; `scripts/etcd/check` has a real etcd.
+
+use std::fs::File;
+use std::process::Child;
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::json;
+
+use super::{bound, command, expect, revision, start};
+use crate::support::{Cluster, free_ports, until};
+
+/// An import that has caught up. Dropping it is a crash.
+struct Following(Child);
+
+impl Following {
+    fn start(cluster: &Cluster, words: &str) -> Self {
+        let log = cluster.dir.path().join("import.log");
+        let mut import = Self(
+            command(cluster, words)
+                .arg("--follow")
+                .stderr(File::create(&log).unwrap())
+                .spawn()
+                .unwrap(),
+        );
+        until("the import has caught up", || {
+            let said = std::fs::read_to_string(&log).unwrap();
+            assert!(import.0.try_wait().unwrap().is_none(), "{said}");
+            said.contains("caught up")
+        });
+        import
+    }
+
+    fn cut_over(mut self) -> Option<i32> {
+        kill_process(Pid::from_child(&self.0), Signal::TERM).unwrap();
+        self.0.wait().unwrap().code()
+    }
+}
+
+impl Drop for Following {
+    fn drop(&mut self) {
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+#[test]
+fn an_import_resumes_and_keeps_revisions_versions_and_leases() {
+    let ((from, [admin]), (cluster, [default])) = (start::<1>(), start::<1>());
+    expect(&from, "ctl etcd create old", 0, "");
+    let (source, target) = (bound(&from, &admin, "old"), bound(&cluster, &default, "new"));
+    let [closed] = free_ports();
+    let sides = format!(
+        "etcd://old:pw@127.0.0.1:{closed},127.0.0.1:{} --etcd-key-space new",
+        source.0
+    );
+    let (import, compare) = (&format!("import {sides}"), &format!("compare {sides}"));
+    expect(
+        &cluster,
+        &import.replace(":pw", ":wrong"),
+        1,
+        "authentication failed",
+    );
+    expect(&cluster, import, 1, "no such key space");
+    expect(&cluster, "ctl etcd create new", 0, "");
+    source.call("lease/grant", json!({ "ID": 7, "TTL": 600 }));
+    for nth in 0..30 {
+        source.put(
+            &format!("/{}", nth % 20),
+            &"v".repeat(if nth < 27 { 1 } else { 1_500_000 }),
+            7 * (nth % 2),
+        );
+    }
+    drop(Following::start(&cluster, import));
+    assert_eq!(
+        target.all()["message"],
+        "quorate: the key space is being restored or imported"
+    );
+    expect(&cluster, "backup unfinished", 0, "new is left out");
+    expect(
+        &cluster,
+        &import.replace("old:pw@", ""),
+        1,
+        "import of another etcd",
+    );
+
+    source.put("/missed", "", 0);
+    source.call(
+        "kv/compaction",
+        json!({ "revision": revision(&source.put("/missed", "", 0)) }),
+    );
+    expect(&cluster, import, 1, "compacted its history beyond revision 31");
+    drop(Following::start(&cluster, &format!("{import} --copy-again")));
+    source.put("/resumed", "", 7);
+    expect(&cluster, compare, 0, "compared 21 keys");
+    let following = Following::start(&cluster, import);
+    source.put("/last", "", 0);
+    assert_eq!(following.cut_over(), Some(0));
+
+    assert_eq!(
+        (revision(&target.all()), &target.all()["kvs"]),
+        (35, &source.all()["kvs"])
+    );
+    assert_eq!(target.watch("", 34).events(2), ["34 /resumed", "35 /last"]);
+    assert_eq!(target.watch("", 33).next()["compact_revision"], "34");
+    expect(&cluster, compare, 0, "0 different");
+    expect(&cluster, import, 1, "has been written to");
+    target.put("/last", "", 0);
+    target.call("lease/revoke", json!({ "ID": 7 }));
+    for line in [
+        "\"/last\": the revisions or versions differ",
+        "\"/resumed\": only in etcd",
+        "lease 7: only in etcd",
+        "37 in the cluster, 35 in etcd",
+    ] {
+        expect(&cluster, compare, 1, line);
+    }
+}
+
+#[test]
+fn an_imported_lease_expires() {
+    let ((_from, [source]), (cluster, [target])) = (start::<1>(), start::<1>());
+    source.call("lease/grant", json!({ "ID": 7, "TTL": 10 }));
+    source.put("/a", "", 7);
+    expect(
+        &cluster,
+        &format!("import etcd://127.0.0.1:{}", source.0),
+        0,
+        "imported 1 keys and 1 leases",
+    );
+    assert_eq!(target.watch("", 3).events(1), ["3 -/a"]);
+}

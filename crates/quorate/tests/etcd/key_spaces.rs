@@ -1,0 +1,174 @@
+//! Several key spaces in one cluster: their separation, quotas, deletion and backups.
+
+use quorate_client::resp::Reply;
+use serde_json::{Value, json};
+
+use super::{Etcd, base64, bound, expect, revision, start};
+use crate::archiver::{Archiver, verified};
+use crate::support::http::http;
+use crate::support::{ask, ok, until};
+
+fn is_missing(client: &Etcd) -> bool {
+    client.all()["message"]
+        .as_str()
+        .is_some_and(|text| text.contains("does not exist"))
+}
+
+#[test]
+fn tenants_share_nothing_with_each_other_or_with_a_deleted_key_space() {
+    let (cluster, [default, other]) = start::<2>();
+    let [alpha, beta] = ["alpha", "beta"].map(|name| bound(&cluster, &other, name));
+    assert!(is_missing(&alpha));
+    expect(&cluster, "ctl etcd create beta", 0, "created");
+    expect(&cluster, "ctl etcd create beta", 1, "exists already");
+    expect(&cluster, "ctl etcd create a/b", 2, "1 to 63 letters");
+    let post = |verb, body| http(&cluster.nodes[1], "POST", &format!("/v1/etcd-{verb}"), body).0;
+    assert_eq!(post("delete", r#"{"name": "alpha"}"#), 404);
+    assert_eq!(post("create", r#"{"name": "alpha"}"#), 200);
+
+    let mut watches = [&alpha, &beta].map(|client| client.watch("", 0));
+    for (client, key) in [(&default, "/d"), (&alpha, "/a"), (&beta, "/b")] {
+        assert_eq!(
+            client.call("lease/grant", json!({ "ID": 1, "TTL": 600 }))["TTL"],
+            "600"
+        );
+        assert_eq!(revision(&client.put(key, "1", 1)), 2);
+        assert_eq!(client.all()["count"], "1");
+    }
+    assert_eq!(
+        watches.each_mut().map(|watch| watch.events(1)),
+        [["2 /a"], ["2 /b"]]
+    );
+    let cluster_id = |client: &Etcd| client.all()["header"]["cluster_id"].clone();
+    assert_ne!(cluster_id(&alpha), cluster_id(&beta));
+    until("all key spaces are listed", || {
+        let (_, rows) = http(&cluster.nodes[0], "GET", "/v1/etcd", "");
+        let brief = |row: &Value| json!([row["name"], row["revision"], row["watches"]]);
+        Value::from_iter(rows.as_array().unwrap().iter().map(brief))
+            == json!([["default", 2, 0], ["alpha", 2, 1], ["beta", 2, 1]])
+    });
+    expect(&cluster, "ctl etcd list", 0, "alpha    serving");
+
+    let mut redis = cluster.client(0);
+    assert_eq!(ask(&mut redis, "AUTH alpha pw"), ok());
+    for line in [
+        "GET a",
+        "RAW GET a",
+        "EVAL return 0",
+        "ACL SETUSER alpha resetetcd",
+        "QUORATE ETCD DELETE beta",
+        "QUORATE BACKUP ORDERED ETCD beta OPEN",
+    ] {
+        assert!(
+            matches!(ask(&mut redis, line), Reply::Error(why) if why.starts_with("NOPERM")),
+            "{line}"
+        );
+    }
+
+    expect(&cluster, "ctl etcd delete alpha", 2, "--yes");
+    expect(&cluster, "ctl etcd delete alpha --yes", 0, "deleted");
+    expect(&cluster, "ctl etcd create alpha", 0, "created");
+    assert_eq!((revision(&alpha.all()), &alpha.all()["kvs"]), (1, &Value::Null));
+    assert!(alpha.call("lease/keepalive", json!({ "ID": 1 }))["TTL"].is_null());
+    (0..2).for_each(|_| drop(alpha.put("/new", "1", 0)));
+    assert_eq!(
+        watches[0].next()["error"]["message"],
+        "quorate: there is no such key space"
+    );
+    assert_eq!(alpha.watch("", 1).events(2), ["2 /new", "3 /new"]);
+
+    // A watch ends when its user is bound to another key space.
+    let second = bound(&cluster, &other, "second");
+    for rules in ["second etcd=beta", "beta etcd=alpha"] {
+        assert_eq!(ask(&mut cluster.client(0), &format!("ACL SETUSER {rules}")), ok());
+    }
+    assert_eq!(revision(&second.put("/secret", "1", 0)), 3);
+    assert_eq!(watches[1].next()["canceled"], true);
+}
+
+#[test]
+fn a_full_key_space_stops_nobody_else_and_recovers() {
+    let (cluster, [default]) = start::<1>();
+    expect(&cluster, "ctl etcd create small --quota 1KiB", 0, "created");
+    let small = bound(&cluster, &default, "small");
+    assert_eq!(revision(&small.put("a", &"v".repeat(2_000), 0)), 2);
+    assert_eq!(
+        small.put("b", "", 0)["message"],
+        "etcdserver: mvcc: database space exceeded"
+    );
+    assert_eq!(
+        small.call("maintenance/alarm", json!({}))["alarms"][0]["alarm"],
+        "NOSPACE"
+    );
+    assert_eq!(revision(&default.put("b", "", 0)), 2);
+    expect(&cluster, "ctl etcd list", 0, "full");
+    assert_eq!(
+        revision(&small.call("kv/deleterange", json!({ "key": base64("a") }))),
+        3
+    );
+    small.call("kv/compaction", json!({ "revision": 3 }));
+    until("there is room again", || revision(&small.put("b", "", 0)) == 4);
+    expect(&cluster, "ctl etcd quota small 2KiB", 0, "changed");
+    assert_eq!(small.call("maintenance/status", json!({}))["dbSizeQuota"], "2048");
+}
+
+#[test]
+fn key_spaces_are_restored_together_alone_or_under_another_name() {
+    let (cluster, [default]) = start::<1>();
+    let archive = cluster.dir.path().join("archive");
+    let archiver = Archiver::start(&cluster, &archive, &[]);
+    let [alpha, beta, gone, copy] =
+        ["alpha", "beta", "gone", "copy"].map(|name| bound(&cluster, &default, name));
+    for (name, client) in [("alpha", &alpha), ("beta", &beta), ("gone", &gone)] {
+        expect(&cluster, &format!("ctl etcd create {name} --quota 1MiB"), 0, "");
+        client.call("lease/grant", json!({ "ID": 1, "TTL": 600 }));
+        assert_eq!(revision(&client.put("/key", name, 1)), 2);
+    }
+    expect(&cluster, "ctl etcd delete gone --yes", 0, "");
+    let keys = |client: &Etcd| client.all()["kvs"].clone();
+    let (saved, written_ms) = (
+        [&alpha, &beta].map(keys),
+        std::time::UNIX_EPOCH.elapsed().unwrap().as_millis(),
+    );
+    verified(&cluster, &archive, |report| {
+        report["times"][0]["to-ms"].as_u64().map(u128::from) > Some(written_ms)
+    });
+    assert_eq!(archiver.terminate(), Some(0));
+    assert_eq!(ask(&mut cluster.client(0), "FLUSHALL"), ok());
+    expect(&cluster, "backup all", 0, "1 keys in beta at revision 2");
+    expect(&cluster, "backup one --etcd-key-space alpha", 0, "in alpha");
+    expect(&cluster, "backup none --etcd-key-space gone", 1, "does not exist");
+
+    alpha.put("/later", "", 0);
+    expect(
+        &cluster,
+        "restore one --etcd-key-space beta",
+        1,
+        "has no key space beta",
+    );
+    expect(&cluster, "restore one --etcd-key-space alpha", 1, "is in use");
+    expect(
+        &cluster,
+        "restore one --etcd-key-space alpha --replace-ordered",
+        0,
+        "restored 1 key",
+    );
+    expect(
+        &cluster,
+        "restore archive --etcd-key-space beta --as copy",
+        0,
+        "restored 1 key",
+    );
+    assert_eq!([&alpha, &copy].map(keys), saved);
+    assert_eq!(revision(&beta.all()), 2, "the others are left alone");
+    assert_eq!(
+        copy.call("maintenance/status", json!({}))["dbSizeQuota"],
+        "1048576"
+    );
+
+    expect(&cluster, "ctl etcd delete beta --yes", 0, "");
+    expect(&cluster, "restore all", 1, "the key space etcd has keys");
+    expect(&cluster, "restore all --replace-ordered", 0, "restored");
+    assert_eq!([&alpha, &beta].map(keys), saved);
+    assert!(is_missing(&copy) && is_missing(&gone));
+}
