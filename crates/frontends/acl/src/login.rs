@@ -31,6 +31,12 @@ impl Login {
             .map(Self::new)
     }
 
+    /// Whether it matters who a client is: there are several users, or the only one has a password or limited rights.
+    #[must_use]
+    pub fn matters(table: &Table) -> bool {
+        table.users().len() > 1 || !Self::without_password(table).is_some_and(|login| login.allows_all)
+    }
+
     /// This login under a changed table. `None` if the user was deleted, so that the connection must be closed.
     #[must_use]
     pub fn under(&self, table: &Table) -> Option<Self> {

@@ -142,9 +142,7 @@ impl Session {
 
     /// Whether it matters who a client is.
     pub(crate) fn has_users(&self) -> bool {
-        let users = self.server.node.users();
-        users.users().len() > 1
-            || !quorate_acl::Login::without_password(&users).is_some_and(|login| login.allows_all())
+        quorate_acl::Login::matters(&self.server.node.users())
     }
 
     /// The same session, for calls that need no permission.

@@ -135,7 +135,7 @@ async fn guard(
     let anybody = users.as_deref().and_then(Login::without_password);
     let is_open = anybody.is_some_and(|login| login.allows_all());
     // A node without users ignores a login, which may be meant for a proxy.
-    let has_users = !is_open || users.is_some_and(|users| users.users().len() > 1);
+    let has_users = users.as_deref().is_none_or(Login::matters);
     let login = login(request.headers())
         .filter(|_| has_users)
         .map(Proof::Password);
