@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::process::Child;
+use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
@@ -112,6 +113,31 @@ fn an_import_resumes_and_keeps_revisions_versions_and_leases() {
         "37 in the cluster, 35 in etcd",
     ] {
         expect(&cluster, compare, 1, line);
+    }
+}
+
+#[test]
+fn a_cutover_notices_a_client_that_writes_once_a_second() {
+    let ((_from, [source]), (cluster, [target])) = (start::<1>(), start::<1>());
+    let following = Following::start(&cluster, &format!("import etcd://127.0.0.1:{}", source.0));
+    let (code, longest_pause) = std::thread::scope(|scope| {
+        let cutover = scope.spawn(|| following.cut_over());
+        let (mut last_sent, mut longest_pause) = (Instant::now(), Duration::ZERO);
+        while !cutover.is_finished() {
+            let sent = Instant::now();
+            source.put("/leader", "", 0);
+            longest_pause = longest_pause.max(std::mem::replace(&mut last_sent, sent).elapsed());
+            std::thread::sleep(Duration::from_secs(1));
+        }
+        (cutover.join().unwrap(), longest_pause.max(last_sent.elapsed()))
+    });
+    // A busy machine can hold the writer up for as long as the manual allows.
+    if longest_pause < Duration::from_secs(3) {
+        assert_eq!(code, Some(1));
+        assert_eq!(
+            target.all()["message"],
+            "quorate: the key space is being restored or imported"
+        );
     }
 }
 
