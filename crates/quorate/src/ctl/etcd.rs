@@ -6,7 +6,7 @@ use quorate_server::config::ByteSize;
 use quorate_server::json;
 use serde_json::json;
 
-use super::rows::{Fields as _, Listing, Row, etcd_name, etcd_row, print_json, send};
+use super::rows::{Fields as _, Listing, Row, etcd_name, etcd_row, print_json, send, shards_of_node};
 use super::split::await_shard;
 use super::table::{self, Format, cell, size};
 use super::wait::{Wait, Waiting};
@@ -70,9 +70,13 @@ pub(super) fn run(target: &Target, command: Etcd, format: Format) -> Result<(), 
             let advice = format!("; bind a user to it with: ACL SETUSER USER on etcd={name} ~* +@all");
             (name, "created", advice)
         }
-        Etcd::Quota { name, size } => {
-            change(target, "QUOTA", &name, Some(size))?;
-            (name, "changed", String::new())
+        Etcd::Quota { name, size: quota } => {
+            change(target, "QUOTA", &name, Some(quota))?;
+            let quota = match quota {
+                ByteSize(0) => "; it has no quota".to_owned(),
+                ByteSize(bytes) => format!("; its quota is {}", size(bytes)),
+            };
+            (name, "changed", quota)
         }
         Etcd::Delete { name, wait, .. } => {
             change(target, "DELETE", &name, None)?;
@@ -120,10 +124,7 @@ fn list(target: &Target, format: Format) -> Result<(), Failure> {
         send(target, Effect::Read, &["ETCD", "WATCHES"])?,
     );
     let watches = json::row(&watches).ok_or_else(|| unexpected(&watches))?;
-    let (nodes, _) = target.credentials.with(&target.endpoints, 0)?;
-    let rows = with_any_node(&nodes, target.timeout(), |node| {
-        read_rows(&mut target.node(node)?, &shards, &watches)
-    })?;
+    let rows = key_spaces(target, &shards, &watches)?;
     if format == Format::Json {
         print_json(rows);
     } else if rows.is_empty() {
@@ -132,6 +133,32 @@ fn list(target: &Target, format: Format) -> Result<(), Failure> {
         print!("{}", table::text(&Vec::from_iter(rows.iter().map(line)), format));
     }
     Ok(())
+}
+
+/// A sentence for each key space that refuses its clients' puts.
+pub(super) fn warnings(target: &Target) -> Result<Vec<String>, Failure> {
+    let shards = shards_of_node(target)?;
+    if shards.iter().all(|shard| etcd_name(shard).is_none()) {
+        return Ok(Vec::new());
+    }
+    let warning = |row: &Row| {
+        let (name, state) = (row.text("name"), row.text("state"));
+        let effect = match state {
+            "full" => "refuses puts until it is compacted or its quota is raised",
+            "importing" | "restoring" => "refuses its clients until that has ended",
+            _ => return None,
+        };
+        Some(format!("etcd's key space {name} is {state}, and {effect}"))
+    };
+    let rows = key_spaces(target, &shards, &Row::new())?;
+    Ok(rows.iter().filter_map(warning).collect())
+}
+
+fn key_spaces(target: &Target, shards: &[Row], watches: &Row) -> Result<Vec<Row>, Failure> {
+    let (nodes, _) = target.credentials.with(&target.endpoints, 0)?;
+    with_any_node(&nodes, target.timeout(), |node| {
+        read_rows(&mut target.node(node)?, shards, watches)
+    })
 }
 
 /// The reads are stale, so that they neither wake hibernating shards nor wait for one without a leader.

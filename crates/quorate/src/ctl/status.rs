@@ -34,11 +34,14 @@ pub(super) fn problems(target: &Target) -> Result<Vec<String>, Failure> {
 pub(super) fn run(target: &Target, format: Format) -> Result<(), Failure> {
     let health = ask(target)?;
     let mut verdict = health.verdict();
-    // An import keeps its state in a key. Reading that could take a whole timeout in an outage, or be forbidden.
-    if verdict.level < Level::Outage
-        && let Ok(Some(text)) = unfinished_import(&nodes(target, Duration::ZERO)?)
-    {
-        verdict.warn("import", text);
+    // These states are stored in the shards. Reading them could take a whole timeout in an outage, or be forbidden.
+    if verdict.level < Level::Outage {
+        if let Ok(Some(text)) = unfinished_import(&nodes(target, Duration::ZERO)?) {
+            verdict.warn("import", text);
+        }
+        for text in super::etcd::warnings(target).unwrap_or_default() {
+            verdict.warn("etcd", text);
+        }
     }
     if format == Format::Json {
         println!("{}", health.document(&verdict));

@@ -102,13 +102,19 @@ fn a_full_key_space_stops_nobody_else_and_recovers() {
     );
     assert_eq!(revision(&default.put("b", "", 0)), 2);
     expect(&cluster, "ctl etcd list", 0, "full");
+    expect(
+        &cluster,
+        "ctl status",
+        0,
+        "warning: etcd's key space small is full",
+    );
     assert_eq!(
         revision(&small.call("kv/deleterange", json!({ "key": base64("a") }))),
         3
     );
     small.call("kv/compaction", json!({ "revision": 3 }));
     until("there is room again", || revision(&small.put("b", "", 0)) == 4);
-    expect(&cluster, "ctl etcd quota small 2KiB", 0, "changed");
+    expect(&cluster, "ctl etcd quota small 2KiB", 0, "its quota is 2.00 KiB");
     assert_eq!(small.call("maintenance/status", json!({}))["dbSizeQuota"], "2048");
 }
 
