@@ -112,7 +112,7 @@ enum Command {
     Import(migrate::import::ImportArgs),
     /// Copy all keys to a running Redis, an RDB file, or a file of commands
     Export(migrate::export::ExportArgs),
-    /// List the keys that differ between the cluster and a Redis or another cluster
+    /// List the keys that differ between the cluster and a Redis, an etcd or another cluster
     Compare(migrate::compare::CompareArgs),
     /// Make certificates and secrets
     Cert(cert::CertArgs),

@@ -68,8 +68,8 @@ pub(super) fn not_empty(database: usize, is_verified: bool) -> Failure {
         "The backup is not checked yet, so run `quorate backup verify` before you delete any".to_owned()
     };
     Failure::new(format!(
-        "the cluster is not empty: database {database} has keys; nothing was written. {advice}. To restore beside them, give \
-         --key-space, --database, --match or --existing"
+        "the cluster is not empty: database {database} has keys; nothing was written. To restore beside them, give \
+         --key-space, --etcd-key-space, --database, --match or --existing. {advice}"
     ))
 }
 
@@ -78,7 +78,7 @@ pub(super) async fn check_no_ordered_keys(cluster: &Cluster) -> Result<(), Failu
         None => Ok(()),
         Some(space) => Err(Failure::new(format!(
             "the cluster is not empty: the key space {space} has keys; nothing was written. --replace-ordered deletes them, \
-             and --key-space restores one key space beside the others"
+             and --key-space or --etcd-key-space restores one key space beside the others"
         ))),
     }
 }

@@ -47,6 +47,11 @@ impl EtcdArgs {
         let (scheme, rest) = match text.split_once("://") {
             Some(("etcd", rest)) => ("redis", rest),
             Some(("etcds", rest)) => ("rediss", rest),
+            Some(("http" | "https", _)) => {
+                return Err(Failure::usage(
+                    "for an etcd, write etcd://HOST:PORT instead of http://, or etcds://… instead of https://",
+                ));
+            }
             _ if *self == Self::default() => return Ok(None),
             _ => {
                 return Err(Failure::usage(

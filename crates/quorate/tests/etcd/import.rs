@@ -60,6 +60,12 @@ fn an_import_resumes_and_keeps_revisions_versions_and_leases() {
         1,
         "authentication failed",
     );
+    expect(
+        &cluster,
+        &import.replace("etcd://", "http://"),
+        2,
+        "write etcd://",
+    );
     expect(&cluster, import, 1, "no such key space");
     expect(&cluster, "ctl etcd create new", 0, "");
     source.call("lease/grant", json!({ "ID": 7, "TTL": 600 }));
@@ -138,6 +144,7 @@ fn a_cutover_notices_a_client_that_writes_once_a_second() {
             target.all()["message"],
             "quorate: the key space is being restored or imported"
         );
+        expect(&cluster, "ctl status", 0, "default is importing");
     }
 }
 

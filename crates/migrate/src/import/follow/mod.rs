@@ -96,10 +96,9 @@ impl Import {
     /// # Errors
     /// If it has not caught up. The message says whether it can be resumed.
     pub fn follow(&self, nodes: &Nodes, settings: &Following, signals: &Signals) -> Result<Tally, Failure> {
-        let url = self
-            .redis
-            .as_ref()
-            .ok_or_else(|| Failure::usage("--follow needs a redis:// or rediss:// URL"))?;
+        let url = self.redis.as_ref().ok_or_else(|| {
+            Failure::usage("--follow needs a redis:// or rediss:// URL, or etcd://HOST:PORT")
+        })?;
         let databases = match self.choices.into.or(self.choices.database) {
             Some(only) if only >= u64::from(DATABASES) => {
                 return Err(Failure::usage("a database above 15 needs --into"));

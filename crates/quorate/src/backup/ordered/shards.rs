@@ -37,7 +37,7 @@ pub(super) async fn read_etcd(reading: &mut Reading<'_>) -> Result<(), Failure> 
         let moment = read_shard(reading, &|step| etcd::view_step(name.address(), step), WHAT).await?;
         if !reading.tally.has_etcd(name) {
             return Err(Failure::new(format!(
-                "etcd's key space {name} does not exist, or is not whole"
+                "etcd's key space {name} does not exist, or its restore or import has not ended; see `quorate ctl etcd list`"
             )));
         }
         (reading.sink)(Event::Chosen(moment))?;
