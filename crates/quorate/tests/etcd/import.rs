@@ -144,7 +144,7 @@ fn a_cutover_notices_a_client_that_writes_once_a_second() {
             target.all()["message"],
             "quorate: the key space is being restored or imported"
         );
-        expect(&cluster, "ctl status", 0, "default is importing");
+        expect(&cluster, "ctl status", 1, "default is importing");
     }
 }
 

@@ -102,10 +102,11 @@ fn a_full_key_space_stops_nobody_else_and_recovers() {
     );
     assert_eq!(revision(&default.put("b", "", 0)), 2);
     expect(&cluster, "ctl etcd list", 0, "full");
+    // The exit code is that of a cluster with too few stores.
     expect(
         &cluster,
         "ctl status",
-        0,
+        1,
         "warning: etcd's key space small is full",
     );
     assert_eq!(
