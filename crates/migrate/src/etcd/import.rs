@@ -25,7 +25,7 @@ const STEP_BYTES: usize = 1 << 20;
 const STEP_ITEMS: usize = 1_000;
 const POLL_PAUSE: Duration = Duration::from_millis(50);
 /// At the cutover no put may arrive for this long. Deletes may, since leases go on expiring. Kubernetes's controllers renew
-/// their leadership every 2 s, so an API server that was left running is noticed.
+/// their leadership every 2 s, so an API server that still serves them is noticed.
 const QUIET: Duration = Duration::from_secs(3);
 /// How long the cutover waits for that quiet to begin.
 const CUTOVER_MAX: Duration = Duration::from_secs(5);
