@@ -11,7 +11,6 @@ use super::requests::Route;
 use super::sessions::{Arrival, ClientKind};
 use super::turn::{Connection, Turn};
 use super::{Cluster, translation};
-use crate::plan::Fault;
 use crate::violation::Violation;
 
 /// For clients that write RESP commands and read the replies themselves.
@@ -96,7 +95,7 @@ impl Cluster {
     /// coordinator, whose writes the checkers cannot find in the logs. Without a session it is refused as not applied.
     fn may_need_coordinator(&self, request: &ClientRequest) -> bool {
         let has_pair = |(database, run)| dedicated::pairs_of(database, run).next().is_some();
-        self.sim.plan.uses(Fault::MoveDatabase) && translation::run_of(&request.body).is_some_and(has_pair)
+        self.sim.plan.may_move_databases() && translation::run_of(&request.body).is_some_and(has_pair)
     }
 
     /// Drops the connection of a request without its node noticing.

@@ -379,6 +379,11 @@ impl Plan {
         fault::is_used(&self.faults, self.only_faults.as_ref(), fault)
     }
 
+    /// Whether a database may get a dedicated shard, from an operator or from the schedulers.
+    pub(crate) fn may_move_databases(&self) -> bool {
+        self.uses(Fault::MoveDatabase) || self.store.schedule.is_some_and(|policy| policy.move_databases)
+    }
+
     /// Whether lease reads may be stale, because clocks may exceed the drift bound or freeze unnoticed. All other
     /// guarantees must still hold.
     #[must_use]
