@@ -1,6 +1,7 @@
 //! Scripted faults under the random workload: basic properties, and regression tests for bugs that seeds have found.
 
 use quorate_sim::{Options, Plan, Profile, World};
+use quorate_store::rsm::Policy;
 use quorate_testing::effort;
 
 /// Three nodes and one data shard without random faults.
@@ -168,6 +169,31 @@ fn a_follower_that_restarts_does_not_vote_while_a_lease_may_run() {
             world.start_node(restarted);
             world.run_until(now + 2 * SECOND).unwrap();
         }
+        world.heal_and_check().unwrap();
+    }
+}
+
+/// The schedulers can give a database its own shard in a run that has no such fault. The workload must then keep SWAPDB,
+/// MOVE and COPY from the coordinator all the same, or the replay of the logs misses their effect.
+#[test]
+fn writes_are_checked_after_the_schedulers_have_moved_a_database() {
+    for seed in 0..effort(1, 5) {
+        let mut plan = plan();
+        plan.load.clients = 12;
+        plan.store.split_bytes = 1 << 30;
+        plan.store.schedule = Some(Policy {
+            round_us: 100_000,
+            load_window_us: 300_000,
+            busy_us: 100,
+            move_databases: true,
+            ..Policy::default()
+        });
+        let mut world = World::new(seed, plan, None);
+        let has_moved = |world: &World| world.counts().coverage.database_splits > 0;
+        world
+            .wait_until("a database moves", 20 * SECOND, has_moved)
+            .unwrap();
+        world.run_until(world.now_us() + 3 * SECOND).unwrap();
         world.heal_and_check().unwrap();
     }
 }
