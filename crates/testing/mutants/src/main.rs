@@ -36,6 +36,14 @@ fn search(words: &[String], only_check: bool) -> Result<ExitCode, String> {
     let sources = target.join("mutants");
     copy::write(&root, &sources)?;
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    // `cargo run` describes this package in these variables. ring's build script watches them, so they would recompile
+    // ring and all that depends on it, now and again at the next release build.
+    for (name, _) in env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+            cargo.env_remove(&name);
+        }
+    }
     if only_check {
         cargo.arg("check");
     } else {
