@@ -197,3 +197,12 @@ fn writes_are_checked_after_the_schedulers_have_moved_a_database() {
         world.heal_and_check().unwrap();
     }
 }
+
+/// This seed draws a window that holds a single write. Four neighbors would keep that full, and leave the crowd's scripts a
+/// twentieth of the shard's time.
+#[test]
+fn the_neighbors_of_a_crowd_do_not_fill_a_tight_window() {
+    if let Err(failure) = quorate_sim::run(1_798_989_512_912_710, Profile::Overload, &Options::default()) {
+        panic!("{failure}");
+    }
+}

@@ -11,6 +11,10 @@ use crate::rng::Rng;
 /// Admission control counts this many bytes as one row.
 pub(crate) const ROW_BYTES: u64 = 64;
 
+/// The smallest window holds a write of each neighbor, and no costly command. If the neighbors could fill it, they would be
+/// a backlog of their own, and rightly get as large a share as the crowd's connections.
+const WINDOW_ROWS_MIN: u64 = 64;
+
 impl Plan {
     /// Adds the crowd, and makes its work costly.
     pub(super) fn overload(&mut self, seed: u64, options: &Options) {
@@ -33,7 +37,8 @@ impl Plan {
         self.net.limit_bandwidth(ROW_BYTES * 1000 / row_us);
         let store = &mut self.store;
         // A window begins as large as for rows of a microsecond, so its limit shrinks with the speed.
-        store.admitted_rows_max = store.admitted_rows_max.min(rng.range(100_000, 200_000) / row_us);
+        let window_rows_max = rng.range(100_000, 200_000) / row_us;
+        store.admitted_rows_max = store.admitted_rows_max.clamp(WINDOW_ROWS_MIN, window_rows_max);
         store.forwarded_bytes_max = store
             .forwarded_bytes_max
             .min((rng.range(2, 8) * rows * ROW_BYTES) as usize);
