@@ -21,6 +21,7 @@ scenes! {
     a_write_of_the_same_round_counts
     a_repeat_is_judged_by_its_original_watch
     a_transaction_that_is_proposed_again_is_judged_again
+    a_transaction_behind_a_split_keeps_its_watches
     the_oldest_watches_go_when_there_are_too_many
 }
 
@@ -260,6 +261,25 @@ fn a_transaction_that_is_proposed_again_is_judged_again(seed: u64) -> Result<(),
     scene.ask(follower, "set {t}n 1", "OK")?;
     scene.world.rejoin(leader);
     scene.expect(ticket, ELECTED_US, "nil")?;
+    scene.end()
+}
+
+/// The transaction's entry follows that of a split which takes its keys away, so it is sent on to the new shard.
+fn a_transaction_behind_a_split_keeps_its_watches(seed: u64) -> Result<(), Violation> {
+    // A split moves only keys of database 0.
+    let mut scene = with_key(seed & !1)?;
+    let leader = scene.nodes[0];
+    let watched = scene.watch()?;
+    scene.ask(leader, "set {t}n 2", "OK")?;
+    for node in scene.nodes {
+        scene.world.stall_disk(node, SOON_US);
+    }
+    let split = scene.world.split(leader, 1, kv::slot_of(KEY.as_bytes()), 3);
+    scene.world.run_for(5 * MILLISECOND)?;
+    assert_eq!(scene.world.told(split), None, "a split waits for the disks");
+    scene.exec(&watched, "nil")?;
+    assert_eq!(scene.world.shards().len(), 3);
+    scene.ask(leader, "exists {t}ran", "0")?;
     scene.end()
 }
 
