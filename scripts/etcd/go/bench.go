@@ -7,6 +7,7 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,12 +21,14 @@ import (
 var (
 	listedKeys         = flag.Int("keys", 100_000, "how many keys to list")
 	compactedRevisions = flag.Int("revisions", 1_000_000, "how many old versions to compact")
+	chosenLoads        = flag.String("only", "", "a regular expression for the names of the loads to run")
 )
 
 const (
 	callers      = 64
 	watcherCount = 1000
 	batchLength  = 100
+	usedKeys     = 10_000
 )
 
 var payload = strings.Repeat("v", 512)
@@ -54,6 +57,9 @@ func bench() {
 		{"p99 delay of an event in ms, with 1,000 watchers", "ratio 1 or less", eventDelay},
 		{fmt.Sprintf("share of puts while compacting %d versions", *compactedRevisions), "tested 0.9 or more", putsDuringCompaction},
 	} {
+		if !regexp.MustCompile(*chosenLoads).MatchString(load.name) {
+			continue
+		}
 		tested, reference := load.measure(pools[0]), load.measure(pools[1])
 		fmt.Printf("%-52s %10.2f %10.2f %7.2f  %s\n", load.name, tested, reference, tested/reference, load.aim)
 	}
@@ -76,13 +82,14 @@ func rate(limit time.Duration, call func(caller int)) float64 {
 	return float64(count.Load()) / time.Since(began).Seconds()
 }
 
-func someKey() string { return fmt.Sprint("put/", rand.IntN(10_000)) }
+func someKey() string { return fmt.Sprintf("put/%08d", rand.IntN(usedKeys)) }
 
 func puts(p pool) float64 {
 	return rate(*duration, func(caller int) { get(p.of(caller).Put(context.Background(), someKey(), payload)) })
 }
 
 func gets(p pool) float64 {
+	p.fill("put/", usedKeys, usedKeys, payload)
 	return rate(*duration, func(caller int) { get(p.of(caller).Get(context.Background(), someKey())) })
 }
 
@@ -168,6 +175,8 @@ func eventDelay(p pool) float64 {
 // putsDuringCompaction compares the time just after the request with that just before. The versions are written 100 to a revision.
 func putsDuringCompaction(p pool) float64 {
 	revision := p.fill("old/", *compactedRevisions, 10_000, payload[:64])
+	// The engines still flush and compact what was just written, which would slow down the puts before the request too.
+	time.Sleep(*duration)
 	before := puts(p)
 	get(p[0].Compact(context.Background(), revision))
 	return puts(p) / before
