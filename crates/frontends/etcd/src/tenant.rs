@@ -27,7 +27,7 @@ const CALL_BYTES: usize = 8 << 10;
 /// A page of a range counts as so many calls, because it may be long.
 const RANGE_WEIGHT: usize = 4;
 /// Writes and ranges count so many times while other tenants are connected.
-const SHARING_WEIGHT: usize = 4;
+const SHARING_WEIGHT: usize = 8;
 
 /// Names a range at a revision: the revision, its key and its range end.
 pub(crate) type RangeAt = (i64, Vec<u8>, Vec<u8>);
