@@ -1,13 +1,14 @@
-//! Removes the borders between slots that cost more than they give, and restores them when that changes (M10 in
-//! `docs/internals/rules.md`).
+//! Decides whether borders between slots give more than they cost: removes those that do not, restores them when that
+//! changes, and allows new ones (M10 in `docs/internals/rules.md`).
 //!
-//! Borders go only while every store has every shard. They can then come back within seconds, without copying anything.
+//! It weighs them only while every store has every shard. They can then come within seconds, without copying anything.
 //! The controller's log records them before the first merge, so that a later leader restores them too, and so that no
 //! border comes back which an operator has removed.
 
 use std::collections::BTreeSet;
 
 use quorate_proto::{Reason, Task};
+use quorate_request::SLOTS;
 use quorate_storage::ShardId;
 
 use super::capacity::{Capacity, Verdict};
@@ -28,8 +29,10 @@ const BORDER_SHARE_MIN: f64 = 0.1;
 /// What the schedulers are to do about the borders that commands cross. A border is named by the slot after it.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct BorderPlan {
-    /// The borders that were recorded as removed. While there are any, no slots are split for their share of the load.
+    /// The borders that were recorded as removed.
     pub removed: BTreeSet<u16>,
+    /// Whether no slots may be split for their load, because that would not pay or the removed borders come first.
+    pub forbids_splits: bool,
     /// The recorded border that is to be merged away now.
     pub next_merge: Option<u16>,
     /// Why the recorded borders are to be restored, if they are.
@@ -60,7 +63,12 @@ impl BorderPlanner {
         let present = BTreeSet::from_iter(view.slot_shards().map(|(_, of)| of.span.first_slot()));
         let fits = is_fully_replicated(view);
         let (verdict, crossed) = if fits && splits::are_enabled(view) {
-            judge(now_us, view, traffic, capacity, &(&present | &wanted))
+            let mut borders = &present | &wanted;
+            // No command crosses the border of a single shard, so the cost of its first split stands in.
+            if borders.len() == 1 {
+                borders.insert(SLOTS / 2);
+            }
+            judge(now_us, view, traffic, capacity, &borders)
         } else {
             Default::default()
         };
@@ -69,24 +77,33 @@ impl BorderPlanner {
         }
         let lasted_us = now_us - self.verdict_since_us;
         let window_us = view.policy.load_window_us;
+        let needs_borders = !fits || verdict == Verdict::Spread && lasted_us >= window_us / 2;
+        let may_merge = match verdict {
+            // A burst stays in the samples for a whole window.
+            Verdict::Concentrate => lasted_us >= window_us * 3 / 2 || !wanted.is_empty(),
+            // Merges that have begun go on, also if the load pauses. The borders that remain would cost nearly as much as all.
+            Verdict::Keep => fits && view.policy.split_by_load && !wanted.is_empty(),
+            Verdict::Spread => false,
+        };
+        view.borders.forbids_splits = !needs_borders || !wanted.is_empty();
         if !view.is_automatic || view.split_bytes == 0 {
             // Borders change only by hand.
-        } else if !wanted.is_empty() && (!fits || verdict == Verdict::Spread && lasted_us >= window_us / 2) {
+        } else if !wanted.is_empty() && needs_borders {
             view.borders.restore_for = Some(if fits { Reason::Busy } else { Reason::Workers });
             self.restorations.note_change(now_us, view.policy.merge_after_us);
             let is_merging = view.slot_shards().any(|(_, of)| of.is_merging);
             if wanted.is_subset(&present) && are_slots_known(view) && !is_merging {
                 wanted.clear();
             }
-        } else if verdict == Verdict::Concentrate
-            // A burst stays in the samples for a whole window.
-            && (lasted_us >= window_us * 3 / 2 || !wanted.is_empty())
+        } else if may_merge
             && view.policy.merge_after_us > 0
             && !self.restorations.is_pausing(now_us)
             && can_merge_all(view)
         {
             view.borders.next_merge = next_merge(view, &wanted);
-            wanted.extend(crossed);
+            if verdict == Verdict::Concentrate {
+                wanted.extend(crossed);
+            }
         }
         self.wanted = Some(wanted);
     }

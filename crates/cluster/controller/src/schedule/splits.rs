@@ -1,7 +1,8 @@
 //! Splits shards so that their load can be spread: the widest ranges of slots until each worker can lead two, and any
 //! shard that has too large a part of the load. A shard's leader splits it by size without an order.
 //!
-//! Neither happens in a cluster without load, and neither makes shards with very little load. So the splits end.
+//! Slots are split only while `borders` finds that it pays. Nothing is split in a cluster without load, nor into shards
+//! with very little load. So the splits end.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,7 +36,7 @@ pub(super) fn widest(view: &ClusterView, load: &Load) -> BTreeSet<ShardId> {
         .config
         .shards
         .iter()
-        .filter(|_| are_enabled(view) && view.borders.removed.is_empty())
+        .filter(|_| are_enabled(view) && !view.borders.forbids_splits)
     {
         if let Some(group) = place.group.filter(|_| place.span.has_hash_slots()) {
             by_group.entry(group).or_default().push(*shard);
@@ -71,8 +72,7 @@ pub(super) fn halve(view: &ClusterView, _: &Load, shard: ShardId, of: &ShardView
 
 /// Whether the shard has keys, and so much load that it should be divided.
 pub(super) fn is_too_busy(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardView) -> bool {
-    // Slots that were merged for their commands' sake are split by `borders`, when a worker is saturated.
-    let has_keys = of.span.has_hash_slots() && view.borders.removed.is_empty()
+    let has_keys = of.span.has_hash_slots() && !view.borders.forbids_splits
         || of.span.key_space().is_some()
         || of.span.database().is_some();
     let group = load

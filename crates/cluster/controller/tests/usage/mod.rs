@@ -58,6 +58,8 @@ scenes!(
     scattered_clients_and_cluster_clients_attract_no_leader,
     leaders_leave_a_store_that_its_clients_saturate,
     removed_borders_return_when_other_cores_can_help,
+    one_shard_is_split_only_when_other_cores_can_help,
+    merges_that_have_begun_end_although_the_load_changes,
     a_merged_cluster_spreads_out_when_it_grows,
     borders_stay_unless_removing_them_is_allowed_and_pays,
 );

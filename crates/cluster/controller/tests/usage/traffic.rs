@@ -99,6 +99,55 @@ pub(super) fn removed_borders_return_when_other_cores_can_help(seed: u64) {
     assert!(model.count(Slots) == 8, "a swinging load is not followed");
 }
 
+pub(super) fn one_shard_is_split_only_when_other_cores_can_help(seed: u64) {
+    let mut model = with_clients(seed, 3, &[1, 2, 3], 0);
+    model.shards.retain(|id, _| !(2..=8).contains(id));
+    model.shards.get_mut(&1).expect("it is kept").keys = 0..KEYS;
+    model.change_controller();
+    // One core is enough; there is no other core; and a border would cost more than other cores give.
+    let loads = [
+        (5_000, None, 0),
+        (HEAVY, Some(1), 0),
+        (HEAVY, Some(1), 100),
+        (HEAVY, None, 100),
+    ];
+    for (reads, cores, crossing_percent) in loads {
+        (model.clients.shared_cores, model.clients.crossing_percent) = (cores, crossing_percent);
+        model.reads[0].2 = reads;
+        model.run(60);
+        assert!(
+            model.count(Slots) == 1,
+            "a split that gains nothing is not made: {:?}",
+            model.orders
+        );
+    }
+    model.clients.crossing_percent = 0;
+    model.run(60);
+    assert!(leaders(&model).len() == 3, "a saturated store gets help");
+    model.run(60);
+    assert_rests(&mut model, 120);
+}
+
+pub(super) fn merges_that_have_begun_end_although_the_load_changes(seed: u64) {
+    let changes: [fn(&mut Model); 2] = [
+        |model| model.clients.crossing_percent = 0,
+        |model| model.reads.clear(),
+    ];
+    for change in changes {
+        let mut model = with_clients(seed, 3, &[1, 2, 3], 10);
+        while model.count(Slots) == 8 && model.now_s < 90 {
+            model.run(1);
+        }
+        change(&mut model);
+        model.run(40);
+        assert!(
+            model.count(Slots) == 1,
+            "merges come to an end: {:?}",
+            model.orders
+        );
+    }
+}
+
 pub(super) fn a_merged_cluster_spreads_out_when_it_grows(seed: u64) {
     let mut model = merged(seed, &[1]);
     assert_eq!(leaders(&model), [1].into());
