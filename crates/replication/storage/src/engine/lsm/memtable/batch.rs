@@ -109,15 +109,17 @@ impl Memtable {
             let (word, bits) = self.filter_bits(group[at].hash);
             word.store(word.load(Relaxed) | bits, Relaxed);
         }
-        if gains.count() >= PREFETCHED_MIN {
-            read(&self.order.0).prefetch(gains.map(|at| head(group[at].key)));
+        let heads = gains.map(|at| head(group[at].key));
+        // Keys with one head would all load the same nodes.
+        if gains.count() >= PREFETCHED_MIN && heads.clone().next() != heads.clone().last() {
+            read(&self.order.0).prefetch(heads);
         }
         let mut order = write(&self.order.0);
-        let before = order.len();
+        let (before, mut finger) = (order.len(), None);
         for change in gains.map(|at| &group[at]) {
             if let Outcome::Added(place) = change.outcome {
                 let stripe = change.hash.stripe();
-                order.insert(change.key, Row { stripe, place }, batch, self);
+                order.insert(&mut finger, (change.key, Row { stripe, place }), batch, self);
             } else {
                 order.note_gain(change.key, batch, self);
             }

@@ -137,6 +137,14 @@ pub(super) struct Gap {
     at: u32,
 }
 
+/// The position after the key that was inserted last. The elements of a collection often arrive in ascending order, and
+/// then need no search.
+pub(super) struct Finger<'k> {
+    key: &'k [u8],
+    path: [Gap; HEIGHT_MAX],
+    gap: Gap,
+}
+
 pub(super) struct Order {
     #[expect(clippy::vec_box, reason = "growing must not copy megabytes under the lock")]
     nodes: Vec<Box<Node>>,
@@ -184,19 +192,50 @@ impl Order {
         }
     }
 
-    /// Inserts a key that is not in the tree yet.
-    pub(super) fn insert(&mut self, key: &[u8], row: Row, batch: u64, keys: &Memtable) {
-        let mut path = [Gap::default(); HEIGHT_MAX];
-        let gap = self.descend(key, keys, &mut path);
-        self.stamp(&path, gap, batch);
+    /// Inserts a key that is not in the tree yet. `finger` must be `None`, or left by the last insertion, in the same
+    /// batch.
+    pub(super) fn insert<'k>(
+        &mut self,
+        finger: &mut Option<Finger<'k>>,
+        (key, row): (&'k [u8], Row),
+        batch: u64,
+        keys: &Memtable,
+    ) {
         let entry = Entry {
             head: head(key),
             next_word: word(key, 16),
             place: row.place,
             links: row.stripe as u32,
         };
+        let (path, gap) = match finger.take() {
+            Some(last) if last.key < key && self.is_before_next(last.gap, &entry, key, keys) => {
+                (last.path, last.gap)
+            }
+            _ => {
+                let mut path = [Gap::default(); HEIGHT_MAX];
+                let gap = self.descend(key, keys, &mut path);
+                self.stamp(&path, gap, batch);
+                (path, gap)
+            }
+        };
+        // A split would outdate the path.
+        if self.nodes[gap.node as usize].len < FANOUT {
+            let gap = Gap {
+                at: gap.at + 1,
+                ..gap
+            };
+            *finger = Some(Finger { key, path, gap });
+        }
         self.add(&path[..self.height], gap, entry);
         self.len += 1;
+    }
+
+    /// Whether a new key is less than all keys after a gap.
+    fn is_before_next(&self, mut gap: Gap, new: &Entry, key: &[u8], keys: &Memtable) -> bool {
+        self.pass(&mut gap).is_none_or(|next| {
+            let by_start = (next.head, next.next_word).cmp(&(new.head, new.next_word));
+            by_start.then_with(|| keys.compare(next.row(), key)).is_gt()
+        })
     }
 
     /// Records that a deleted key has a value again.
@@ -259,6 +298,11 @@ impl Order {
 
     /// Steps over the next key.
     pub(super) fn forward(&self, gap: &mut Gap) -> Option<Row> {
+        self.pass(gap).map(Entry::row)
+    }
+
+    #[inline]
+    fn pass(&self, gap: &mut Gap) -> Option<&Entry> {
         let mut node = &self.nodes[gap.node as usize];
         if gap.at as usize == node.len {
             (*gap, node) = (
@@ -270,7 +314,7 @@ impl Order {
             );
         }
         gap.at += 1;
-        Some(node.entry(gap.at as usize - 1).row())
+        Some(node.entry(gap.at as usize - 1))
     }
 
     /// Steps over the previous key.

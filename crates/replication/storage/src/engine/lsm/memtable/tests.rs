@@ -1,6 +1,6 @@
 //! Compares a memtable with an ordered map, and reads it concurrently with its writer.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::iter::once;
 use std::sync::Arc;
 
@@ -133,6 +133,29 @@ fn keys_with_the_same_hash_are_told_apart() {
     }
     let found = [b"a", b"b", b"c"].map(|key| stripe.get(7, key, 1).and_then(Value::to_bytes));
     assert_eq!(found, [Some("a".into()), Some("b".into()), None]);
+}
+
+#[test]
+fn ascending_runs_fall_into_place_among_earlier_keys() {
+    let mut dice = SplitMix64::new(3);
+    // The nodes of the order know all bytes of the first kind of key, and none that tell the second kind apart.
+    for prefix in [&b"a short prefix"[..], b"a prefix of more than twenty-four bytes"] {
+        let (memtable, mut model) = (Arc::new(Memtable::for_keys(1000)), BTreeSet::new());
+        for _ in 0..200 {
+            let (first, step) = (dice.below(50_000), 1 << dice.below(8));
+            let key = |nth: u64| [prefix, &(first + nth * step).to_be_bytes()].concat();
+            let keys = Vec::from_iter((0..dice.below(200)).map(key));
+            memtable.write(keys.iter().map(|key| (&key[..], Some(&b""[..]))));
+            model.extend(keys);
+        }
+        let found = merge::changes(&[Arc::clone(&memtable)], b"", b"", |key, _| key.to_vec());
+        assert!(found.eq(model.iter().cloned()));
+        for key in &model {
+            let mut cursor = MemtableCursor::new(Arc::clone(&memtable), NEWEST);
+            cursor.step(&ScanPlan::up(key, b"", Disk::Wait));
+            assert_eq!(cursor.key(), key, "a search finds it");
+        }
+    }
 }
 
 #[test]
