@@ -289,7 +289,12 @@ impl Shared {
     /// Frees the memtables that nobody reads any more.
     fn free_outdated(&self) {
         let outdated = std::mem::take(&mut self.layers().outdated);
-        drop(outdated);
+        // A snapshot may be in the middle of a read from one, and must not be the last to hold it.
+        let in_use = outdated
+            .into_iter()
+            .filter_map(|current| Arc::try_unwrap(current).err());
+        let in_use = Vec::from_iter(in_use);
+        self.layers().outdated.extend(in_use);
         let is_unread = |stack: &mut Arc<Stack>| Arc::strong_count(stack) == 1;
         let unread: Vec<_> = self.layers().outdated_stacks.extract_if(.., is_unread).collect();
         drop(unread);

@@ -1,7 +1,7 @@
 //! The read path: the current layers (memtables and tables), and snapshots of them. Readers take no lock that is held
 //! for a whole batch, and never free a memtable or a table.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 
@@ -33,8 +33,7 @@ impl Stack {
 /// What reads without a snapshot use.
 pub(super) struct Current {
     pub(super) stack: Arc<Stack>,
-    /// The stack's memtables, followed by the recently flushed ones. The latter are not in the stack, so that snapshots
-    /// do not keep them in memory.
+    /// The stack's memtables, followed by the [recent](Self::recent) ones.
     pub(super) memtables: Vec<Arc<Memtable>>,
 }
 
@@ -56,8 +55,14 @@ impl Current {
         peek(memtables, &self.stack.tables, keys, seen);
     }
 
-    pub(super) fn snapshot(&self) -> LsmSnapshot {
+    /// The recently flushed memtables, newest first. They are not in the stack, so that snapshots do not keep them in memory.
+    fn recent(&self) -> &[Arc<Memtable>] {
+        &self.memtables[self.stack.memtables.len()..]
+    }
+
+    pub(super) fn snapshot(self: &Arc<Self>) -> LsmSnapshot {
         LsmSnapshot(Arc::new(PinnedLayers {
+            origin: Arc::downgrade(self),
             stack: Arc::clone(&self.stack),
             batch: self.stack.memtables[0].pin(),
         }))
@@ -94,6 +99,8 @@ pub struct LsmSnapshot(Arc<PinnedLayers>);
 
 struct PinnedLayers {
     stack: Arc<Stack>,
+    /// Its recent memtables spare point reads the tables, until the next flush or compaction replaces it.
+    origin: Weak<Current>,
     /// Pinned in the first memtable.
     batch: u64,
 }
@@ -121,13 +128,15 @@ impl LsmSnapshot {
 
     fn value(&self, key: &[u8], disk: Disk) -> Result<Option<Bytes>, EngineError> {
         let hash = Hash::of(key);
-        match self
+        let unflushed = self
             .memtables()
-            .find_map(|(memtable, batch)| memtable.get(hash, key, batch))
-        {
-            Some(value) => Ok(value),
-            None => self.tables().get(key, disk),
-        }
+            .find_map(|(memtable, batch)| memtable.get(hash, key, batch));
+        let found = unflushed.or_else(|| {
+            let origin = self.0.origin.upgrade()?;
+            let mut recent = origin.recent().iter();
+            recent.find_map(|memtable| memtable.get(hash, key, NEWEST))
+        });
+        found.map_or_else(|| self.tables().get(key, disk), Ok)
     }
 
     pub(super) fn pairs(self, plan: ScanPlan) -> Pairs<'static> {
@@ -162,7 +171,12 @@ impl View for LsmSnapshot {
     }
 
     fn peek(&self, keys: &[&[u8]], seen: &mut Seen<'_>) {
-        peek(self.memtables(), self.tables(), keys, seen);
+        let origin = self.0.origin.upgrade();
+        let recent = origin.as_deref().map_or(&[][..], Current::recent);
+        let memtables = self
+            .memtables()
+            .chain(recent.iter().map(|memtable| (memtable, NEWEST)));
+        peek(memtables, self.tables(), keys, seen);
     }
 
     fn try_scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {

@@ -57,6 +57,25 @@ fn a_peek_skips_separated_values_and_cold_rows() {
     assert_eq!(peeked(&engine, &[key(2_000)]), [None]);
 }
 
+#[test]
+fn a_snapshot_reads_flushed_memtables_without_keeping_them() {
+    let scratch = Scratch::new("recent");
+    let mut engine = scratch.open_without_merges(LsmOptions::default());
+    flush(&mut engine, batch(0..2_000, |_| text(1)));
+    flush(&mut engine, batch(0..1_000, |n| text(2).filter(|_| n > 0)));
+    let (snapshot, keys) = (engine.snapshot(), [0, 500, 1_500].map(key));
+    let (wanted, misses) = ([None, text(2), text(1)], engine.figures().cache_misses);
+    assert_eq!(keys.each_ref().map(|key| snapshot.get(key).unwrap()), wanted);
+    assert_eq!(peeked(&snapshot, &keys), wanted.clone().map(Some));
+    assert_eq!(engine.figures().cache_misses, misses, "no block is read");
+
+    let flushed = Arc::downgrade(&engine.shared.current(0).memtables[1]);
+    engine.shared.layers().forget_recent();
+    flush(&mut engine, batch(0..2_000, |_| text(3)));
+    wait_until("the memtable is freed", || flushed.strong_count() == 0);
+    assert_eq!(keys.each_ref().map(|key| snapshot.get(key).unwrap()), wanted);
+}
+
 /// A bulk load looks up each of its keys, and must not read or cache blocks for that.
 #[test]
 fn new_keys_are_rejected_by_the_filters_of_all_runs() {
