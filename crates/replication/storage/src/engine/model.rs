@@ -17,7 +17,7 @@ use bytes::Bytes;
 use quorate_random::SplitMix64;
 
 use super::{
-    BatchSeq, Bounds, Durability, Engine, EngineError, Pair, Pairs, View, WriteBatch, bounds,
+    BatchSeq, Bounds, Durability, Engine, EngineError, Pair, Pairs, Seen, View, WriteBatch, bounds,
     check_ascending, check_key,
 };
 
@@ -205,6 +205,16 @@ impl ModelDisk {
         match self.next_cold() {
             Some(_) => Err(EngineError::would_block()),
             None => Ok(self.get(map, key)),
+        }
+    }
+
+    /// Skips the keys that are cold, and those whose lookup would panic.
+    fn peek(&self, map: &Map, keys: &[&[u8]], seen: &mut Seen<'_>) {
+        let poison = self.lock().poison;
+        for (at, key) in keys.iter().enumerate().rev() {
+            if self.next_cold().is_none() && !poison.is_some_and(|ending| key.ends_with(ending)) {
+                seen(at, map.get(*key).map(|value| &value[..]));
+            }
         }
     }
 
@@ -418,6 +428,10 @@ impl View for ModelEngine {
         self.disk.try_get(&self.content().map, key)
     }
 
+    fn peek(&self, keys: &[&[u8]], seen: &mut Seen<'_>) {
+        self.disk.peek(&self.content().map, keys, seen);
+    }
+
     fn try_scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
         self.disk.try_scan(self.pairs(start, end, false))
     }
@@ -524,6 +538,10 @@ impl View for ModelSnapshot {
 
     fn try_get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.disk.try_get(&self.map, key)
+    }
+
+    fn peek(&self, keys: &[&[u8]], seen: &mut Seen<'_>) {
+        self.disk.peek(&self.map, keys, seen);
     }
 
     fn try_scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
