@@ -7,6 +7,7 @@ mod costs;
 mod cross_shard;
 mod differential;
 mod effects;
+mod golden_rows;
 mod golden_values;
 mod key_events;
 mod key_stats;
