@@ -4,23 +4,24 @@
 //! Unlike the transactions that clients see, a [`Txn`] has no locks and no conflicts. It only buffers changes, so that
 //! later commands see them, they can be rolled back to a savepoint, and they reach the engine atomically.
 
+mod index;
 mod ordered;
+mod preloaded;
 mod surplus;
 
 use std::{
     cell::{Cell, RefCell},
     cmp::Ordering,
-    collections::HashMap,
-    hash::{BuildHasherDefault, Hasher},
     iter,
     ops::{Bound, Range},
 };
 
 use bytes::Bytes;
 use quorate_storage::engine::{Counted, EngineError, Layer, Pairs, ScanHint, View, WriteBatch};
-use siphasher::sip::SipHasher13;
 
+use self::index::{Index, hash_of};
 use self::ordered::Ordered;
+use self::preloaded::Preloaded;
 use self::surplus::Surplus;
 use crate::budget::BYTES_PER_ROW;
 use crate::meter::Meter;
@@ -57,6 +58,7 @@ pub struct Txn<'a> {
     index: RefCell<Index>,
     ordered: RefCell<Ordered>,
     surpluses: RefCell<Vec<Surplus>>,
+    preloaded: Preloaded,
 }
 
 /// A point in a transaction to which it can be rolled back.
@@ -101,6 +103,7 @@ impl<'a> Txn<'a> {
             index: RefCell::default(),
             ordered: RefCell::default(),
             surpluses: RefCell::default(),
+            preloaded: Preloaded::default(),
         }
     }
 
@@ -119,8 +122,32 @@ impl<'a> Txn<'a> {
                 self.count(length(value.as_ref()));
                 Ok(value.clone())
             }
-            None => self.view.get(key),
+            None => match self.preloaded(key) {
+                Some(value) => self.view.charge(1).map(|()| value.clone()),
+                None => self.view.get(key),
+            },
         }
+    }
+
+    /// Reads rows that will be needed soon, all together, which is faster than one by one. It leaves out those that are
+    /// long or not in memory, so it costs no budget and cannot fail.
+    pub fn preload(&mut self, mut keys: Vec<Vec<u8>>) {
+        keys.retain(|key| self.change_of(key).is_none());
+        self.preloaded.add(self.view, keys);
+    }
+
+    /// How many more keys may be [preloaded](Self::preload).
+    #[must_use]
+    #[inline]
+    pub fn room_to_preload(&self) -> usize {
+        self.preloaded.room()
+    }
+
+    /// The value of a [preloaded](Self::preload) key before any changes.
+    #[must_use]
+    #[inline]
+    pub fn preloaded(&self, key: &[u8]) -> Option<&Option<Bytes>> {
+        self.preloaded.get(key)
     }
 
     /// See [`View::charge`].
@@ -489,84 +516,5 @@ impl std::fmt::Debug for Txn<'_> {
         f.debug_struct("Txn")
             .field("changes", &self.changes)
             .finish_non_exhaustive()
-    }
-}
-
-/// A hash index of the latest change of each key. It stores positions instead of keys, because cloning a `Bytes` that
-/// was made from a vector allocates.
-#[derive(Default)]
-struct Index {
-    /// From a key's hash to the latest change with that hash.
-    latest: HashMap<u64, u32, BuildHasherDefault<AlreadyHashed>>,
-    /// For each indexed change, the previous one with the same hash, or [`NONE`].
-    previous: Vec<u32>,
-}
-
-const NONE: u32 = u32::MAX;
-
-impl Index {
-    /// Whether the index is in use and knows every change.
-    fn is_current(&self, changes: &[(Bytes, Option<Bytes>)]) -> bool {
-        !self.previous.is_empty() && self.previous.len() == changes.len()
-    }
-
-    fn catch_up(&mut self, changes: &[(Bytes, Option<Bytes>)]) {
-        for (key, _) in &changes[self.previous.len()..] {
-            self.push(hash_of(key));
-        }
-    }
-
-    fn push(&mut self, hash: u64) {
-        let at = self.previous.len() as u32;
-        assert!(at < NONE, "a turn has fewer than 2^32 changes");
-        self.previous.push(self.latest.insert(hash, at).unwrap_or(NONE));
-    }
-
-    /// Removes the changes from position `from` on.
-    fn forget_from(&mut self, from: usize, changes: &[(Bytes, Option<Bytes>)]) {
-        while self.previous.len() > from {
-            let hash = hash_of(&changes[self.previous.len() - 1].0);
-            match self.previous.pop() {
-                Some(NONE) | None => self.latest.remove(&hash),
-                Some(before) => self.latest.insert(hash, before),
-            };
-        }
-    }
-
-    fn find(&self, changes: &[(Bytes, Option<Bytes>)], hash: u64, key: &[u8]) -> Option<usize> {
-        let mut at = self.latest.get(&hash).copied().unwrap_or(NONE);
-        while at != NONE {
-            if changes[at as usize].0 == key {
-                return Some(at as usize);
-            }
-            at = self.previous[at as usize];
-        }
-        None
-    }
-}
-
-/// Hashes a key with a fixed seed. The index is never iterated, so the hash only affects speed.
-fn hash_of(key: &[u8]) -> u64 {
-    SipHasher13::new_with_key(&[0; 16]).hash(key)
-}
-
-/// A hasher for keys that are hashes already.
-#[derive(Default)]
-struct AlreadyHashed(u64);
-
-impl Hasher for AlreadyHashed {
-    fn finish(&self) -> u64 {
-        self.0
-    }
-
-    fn write(&mut self, bytes: &[u8]) {
-        // Only `u64` is ever hashed. This fallback is required by the trait.
-        for byte in bytes {
-            self.0 = self.0.rotate_left(8) ^ u64::from(*byte);
-        }
-    }
-
-    fn write_u64(&mut self, hash: u64) {
-        self.0 = hash;
     }
 }

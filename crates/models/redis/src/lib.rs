@@ -88,6 +88,7 @@ pub mod key_stats;
 mod keys;
 mod layout;
 mod ops;
+mod preload;
 mod query;
 pub mod request;
 mod routing;
@@ -125,6 +126,7 @@ pub use layout::{
     own_elements, own_keys, scan_position, session_range, slot_of, slot_of_data_key, slot_ranges,
 };
 pub use ops::resolve;
+pub use preload::preload;
 pub use query::{Read, query, query_counting};
 pub use quorate_model_common::Exported;
 pub use quorate_proto::KeyEvents;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_model_redis::{Generations, Order, Space, Txn, apply};
 use quorate_proto::{Answer, Op};
+use quorate_storage::engine::{Engine, ModelDisk, ModelEngine, WriteBatch};
 
 use crate::model::{MapView, Rng, SPACE, bulk, set};
 
@@ -50,6 +51,37 @@ fn a_counter_raised_often_in_a_turn_is_one_change() {
         );
     }
     assert_eq!(txn.len(), 1);
+}
+
+#[test]
+fn preloaded_keys_are_read_once_and_yield_to_changes() {
+    let disk = ModelDisk::new();
+    let mut engine = ModelEngine::open(&disk).unwrap();
+    let rows = [
+        ("a", "old".into()),
+        ("b", "old".into()),
+        ("long", Bytes::from(vec![0; 2000])),
+    ];
+    let changes = rows.map(|(key, value)| (key.into(), Some(value))).into();
+    engine.write(WriteBatch { changes }).unwrap();
+    let mut txn = Txn::new(&engine);
+    txn.put("a", "new");
+    txn.preload(["a", "b", "absent", "long", "b"].map(Vec::from).into());
+    let savepoint = txn.savepoint();
+    txn.delete("b");
+    assert_eq!(
+        (get(&txn, "b"), txn.preloaded(b"b")),
+        (None, Some(&Some("old".into())))
+    );
+    txn.roll_back(savepoint);
+    let found = ["a", "b", "absent"].map(|key| get(&txn, key));
+    assert_eq!(found, [Some("new".into()), Some("old".into()), None]);
+    assert_eq!(engine.waiting_reads(), 0);
+    assert_eq!(get(&txn, "long").map(|value| value.len()), Some(2000));
+    assert_eq!(engine.waiting_reads(), 1);
+
+    txn.preload((0..5000).map(|number| format!("k{number}").into()).collect());
+    assert_eq!((txn.room_to_preload(), txn.preloaded(b"k4999")), (0, None));
 }
 
 #[test]

@@ -8,7 +8,7 @@
 //! Codes such as Z1 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
-use quorate_model_common::Budgeted;
+use quorate_model_common::{Budgeted, Txn};
 use quorate_model_redis::{self as kv, EntryTime};
 use quorate_proto::{Answer, Command, CommandError, EntryMark, ForwardBody, Op, Prepare, Publication, Query};
 use quorate_storage::engine::EngineError;
@@ -160,6 +160,14 @@ impl Model {
         let op = kv::resolve(op, now_ms);
         sequencer.proposed(shard, &op);
         op
+    }
+
+    /// Lets the model read at once what the commands of an entry will read one by one. It changes no result.
+    #[inline]
+    pub(crate) fn preload(&self, txn: &mut Txn<'_>, descriptor: &Descriptor, commands: &[Command]) {
+        if let Self::Redis(keys) = self {
+            keys.preload(txn, descriptor, commands);
+        }
     }
 
     /// Applies a command at the shard's time. Rows and answer depend only on the state and the entry. The command may

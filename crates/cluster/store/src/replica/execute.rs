@@ -15,7 +15,7 @@ use quorate_model_common::{Budgeted, Space, Spaces};
 use quorate_proto::{Answer, Command, Commands, Op, Outcome, SessionTotals};
 use quorate_raft::{Entry, Index, Payload, Term};
 use quorate_request::Address;
-use quorate_storage::engine::{EngineError, WriteBatch};
+use quorate_storage::engine::{EngineError, View as _, WriteBatch};
 
 use super::operations::WorkingShard;
 use crate::error::StoreError;
@@ -201,12 +201,20 @@ impl<'a> Run<'a> {
             *rows += 1;
         }
         let rows_max = rows.saturating_add(limits.entry_rows.saturating_mul(SHARED_ENTRY_FACTOR));
-        for command in Commands::decode(data) {
-            let command = command.map_err(|error| StoreError::Entry {
-                shard,
-                index: entry.index,
-                reason: error.to_string(),
-            })?;
+        let commands: Result<Vec<_>, _> = Commands::decode(data).collect();
+        let commands = commands.map_err(|error| StoreError::Entry {
+            shard,
+            index: entry.index,
+            reason: error.to_string(),
+        })?;
+        (self.shard.model).preload(self.execution.txn_mut(), &self.shard.descriptor, &commands);
+        let (rows_before, count) = (*rows, commands.len() as u64);
+        for (done, command) in (0..).zip(commands) {
+            // Dear commands seldom come alone. Giving up only when the budget is spent would waste all of it.
+            let spent = *rows - rows_before;
+            if spent > limits.entry_rows / 2 && spent / done * count > rows_max - rows_before {
+                view.charge(u64::MAX)?;
+            }
             let allowed = limits.entry_rows.min(rows_max.saturating_sub(*rows));
             view.allow(allowed);
             self.execution.allow(allowed);

@@ -37,14 +37,18 @@ fn new_counts(txn: &Txn<'_>, spaces: Spaces) -> Result<Vec<Change>, EngineError>
         row[0] == DATA && row[1..HEADER_BYTES] == spaces.data.0.to_be_bytes() || row[0] == unsharded::KEY
     };
     let rows = changes.iter().map(|(row, _)| &row[..]);
-    let mut known = peek_counts(beneath, rows, is_key, |value| {
+    let is_unread = |row: &[u8]| is_key(row) && txn.preloaded(row).is_none();
+    let mut known = peek_counts(beneath, rows, is_unread, |value| {
         is_lasting_string(value).then_some(Count::LASTING)
     });
     for (row, value) in changes {
         if is_key(row) {
-            let old = match known.next().flatten() {
-                Some(old) => old,
-                None => Count::of_row(beneath.get(row)?.as_ref())?,
+            let old = match txn.preloaded(row) {
+                Some(old) => Count::of_row(old.as_ref())?,
+                None => match known.next().flatten() {
+                    Some(old) => old,
+                    None => Count::of_row(beneath.get(row)?.as_ref())?,
+                },
             };
             let difference = Count::of_row(value.as_ref())? - old;
             // A change that makes no difference may undo an earlier one.

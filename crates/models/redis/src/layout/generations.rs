@@ -97,6 +97,11 @@ impl Generations {
         Ok(self.last(txn)? > 0)
     }
 
+    /// Like [`Self::any`], but reads nothing, and so may be false although there are some.
+    pub(crate) fn are_known_to_exist(&self) -> bool {
+        self.last > Some(0)
+    }
+
     pub(crate) fn next(&mut self, txn: &mut Txn<'_>) -> Result<u64, EngineError> {
         let next = self.last(txn)? + 1;
         self.last = Some(next);

@@ -15,6 +15,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         area: "counts",
+        name: "preloaded-key-counts-again",
+        breaks: "a key that was read with the others of its entry counts as new",
+        suite: "everything",
+        check: "the counts of keys are those of a scan",
+        file: "crates/models/redis/src/key_stats/update.rs",
+        original: "Count::of_row(`old.as_ref()`)?",
+        replacement: "old.as_ref().filter(|_| false)",
+    },
+    Mutant {
+        area: "counts",
         name: "key-counts-for-each-change",
         breaks: "a new key that a batch writes twice counts twice",
         suite: "everything",

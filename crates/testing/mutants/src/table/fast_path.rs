@@ -150,8 +150,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "a shared entry within its budget",
         file: "crates/cluster/store/src/replica/execute.rs",
-        original: "let allowed = `limits.entry_rows.min(rows_max.saturating_sub(*rows))`;",
-        replacement: "limits.entry_rows",
+        original: "rows.saturating_add(`limits.entry_rows.saturating_mul(SHARED_ENTRY_FACTOR)`)",
+        replacement: "u64::MAX",
     },
     Mutant {
         area: "outcomes",

@@ -101,6 +101,11 @@ impl<'a> Execution<'a> {
         &self.state.txn
     }
 
+    #[inline]
+    pub(crate) fn txn_mut(&mut self) -> &mut Txn<'a> {
+        &mut self.state.txn
+    }
+
     /// Sets the budget for the following work: see [`Txn::allow`].
     #[inline]
     pub(crate) fn allow(&mut self, rows: u64) {

@@ -5,8 +5,8 @@
 
 use bytes::Bytes;
 use quorate_model_redis::watches::{Hidden, Lookups};
-use quorate_model_redis::{self as kv, EntryTime, FutureGarbage, Generations, Keys};
-use quorate_proto::{Answer, Op, Ran};
+use quorate_model_redis::{self as kv, EntryTime, FutureGarbage, Generations, Keys, Txn};
+use quorate_proto::{Answer, Command, Op, Ran};
 use quorate_raft::Role;
 use quorate_storage::engine::EngineError;
 
@@ -20,6 +20,11 @@ use crate::model::notes::Note;
 use crate::records::descriptor::Descriptor;
 
 impl Redis {
+    #[inline]
+    pub(crate) fn preload(&self, txn: &mut Txn<'_>, descriptor: &Descriptor, commands: &[Command]) {
+        kv::preload(txn, descriptor.space, &self.generations, commands);
+    }
+
     #[inline]
     pub(crate) fn apply(
         &mut self,
