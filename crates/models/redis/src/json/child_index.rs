@@ -72,7 +72,7 @@ impl<'a> ChildIndex<'a> {
         if matches!(known, Parent::Seen) {
             work.spend(2 * parent.text.len())?;
             *known = Parent::TooLarge;
-            if parent.children().count() <= room {
+            if parent.child_count() <= room {
                 let mut children = Vec::from_iter(parent.children());
                 if parent.kind() == Type::Object {
                     work.spend(CHILD_STEPS * children.len())?;

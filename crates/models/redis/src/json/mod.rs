@@ -7,7 +7,7 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | `work` | limits what one command may cost |
-//! | `number`, `node` | read the values in canonical text |
+//! | `number`, `node`, `brackets` | read the values in canonical text |
 //! | `canonical`, `pretty` | make canonical text of input, and indented text of it |
 //! | `path`, `select` | parse a path, and find its matches |
 //! | `child_index`, `patterns` | find children of large values, and match regular expressions, for `select` |
@@ -15,6 +15,7 @@
 //! | `edits`, `merge` | change canonical text |
 //! | `document` | stores it |
 
+mod brackets;
 mod canonical;
 mod child_index;
 mod counterparts;

@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use jiter::Jiter;
 
+use super::brackets;
 use super::number::Number;
 use super::work::Work;
 use crate::error::Stop;
@@ -22,6 +23,8 @@ pub(crate) struct Node<'a> {
     pub(crate) start: usize,
     /// The number of arrays and objects around it.
     pub(crate) depth: usize,
+    /// Known if the end of the value had to be found.
+    child_count: Option<u32>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -54,6 +57,7 @@ impl<'a> Node<'a> {
             name: &[],
             start: 0,
             depth: 0,
+            child_count: None,
         }
     }
 
@@ -116,6 +120,11 @@ impl<'a> Node<'a> {
         Children { parent: self, at }
     }
 
+    pub(crate) fn child_count(self) -> usize {
+        self.child_count
+            .map_or_else(|| measure(self.text).1, |count| count as usize)
+    }
+
     /// Whether two values are equal but for the order of members. An integer equals no float.
     pub(crate) fn equals(self, other: Node<'_>, work: &mut Work<'_>) -> Result<bool, Stop> {
         if self.text.len() != other.text.len() || self.kind() != other.kind() {
@@ -140,7 +149,7 @@ impl<'a> Node<'a> {
         if self.text == other.text || !self.is_container() || self.kind() != other.kind() {
             return Ok(self.text == other.text);
         }
-        if self.children().count() != other.children().count() {
+        if self.child_count() != other.child_count() {
             return Ok(false);
         }
         work.spend(4 * bytes)?;
@@ -195,8 +204,10 @@ impl<'a> Iterator for Children<'a> {
             _ => (&rest[..0], 0),
         };
         let rest = rest.get(from..)?;
+        let (length, child_count) = measure(rest);
         let child = Node {
-            text: &rest[..value_length(rest)],
+            text: &rest[..length],
+            child_count: u32::try_from(child_count).ok(),
             name,
             start: self.parent.start + self.at + from,
             depth: self.parent.depth + 1,
@@ -220,17 +231,12 @@ pub(super) fn string_length(text: &[u8]) -> usize {
     text.len()
 }
 
-fn value_length(text: &[u8]) -> usize {
-    let (mut at, mut open) = (0, 0usize);
-    while let Some(byte) = text.get(at) {
-        match byte {
-            b'"' => at += string_length(&text[at..]) - 1,
-            b'[' | b'{' => open += 1,
-            b',' | b']' | b'}' if open == 0 => break,
-            b']' | b'}' => open -= 1,
-            _ => {}
-        }
-        at += 1;
+/// The length of the value with which `text` begins, and the number of its children.
+#[inline]
+fn measure(text: &[u8]) -> (usize, usize) {
+    match text.first() {
+        Some(b'[' | b'{') => brackets::measure(text),
+        Some(b'"') => (string_length(text), 0),
+        _ => (text.iter().take_while(|byte| !b",]}".contains(byte)).count(), 0),
     }
-    at
 }

@@ -182,7 +182,7 @@ impl<'a> Search<'a, '_, '_> {
 
     fn length(&mut self, array: Node<'a>) -> Result<i64, Stop> {
         self.work.spend(2 * array.text.len())?;
-        Ok(array.children().count() as i64)
+        Ok(array.child_count() as i64)
     }
 
     /// A comparison holds if it does for any pair of its operands' values. `!=` is the negation of `==`.

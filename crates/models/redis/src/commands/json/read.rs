@@ -294,7 +294,7 @@ fn object_lengths(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWri
 
 fn put_length(node: Node<'_>, reply: &mut ReplyWriter, _: &mut Work<'_>) -> Done {
     let length = if node.is_container() {
-        node.children().count()
+        node.child_count()
     } else {
         node.string().len()
     };
@@ -304,7 +304,7 @@ fn put_length(node: Node<'_>, reply: &mut ReplyWriter, _: &mut Work<'_>) -> Done
 
 fn names(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     Query::new(keys, args, 1, Some(Type::Object))?.answer(keys, reply, |object, reply, _| {
-        reply.array(object.children().count());
+        reply.array(object.child_count());
         object
             .children()
             .for_each(|member| reply.bulk(Node::root(member.name).string().as_bytes()));
@@ -322,7 +322,7 @@ fn indexes(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) ->
         return Err(query.path.missing("").into());
     }
     query.answer(keys, reply, |array, reply, work| {
-        let length = array.children().count() as i64;
+        let length = array.child_count() as i64;
         // A start beyond the end means the last element, and a stop of 0 means the end.
         let start = from_end(start, length).min(length - 1);
         let stop = if stop == 0 { length } else { from_end(stop, length) };

@@ -256,7 +256,7 @@ fn add_elements(
             .iter()
             .map(|value| value.at_depth(array.depth + 1))
             .collect::<Result<_, _>>()?;
-        let (elements, length) = (texts.join(&b','), array.children().count() as i64);
+        let (elements, length) = (texts.join(&b','), array.child_count() as i64);
         match index
             .map(|index| from_end(index, length))
             .filter(|index| *index != length)
@@ -280,7 +280,7 @@ fn pop(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
     let (index, mut bytes) = (if args.len() == 4 { args.int(3)? } else { -1 }, 0);
     let limit = ReplyLimit::of(reply);
     Update::new(keys, args, Type::Array, "json.arrpop")?.answer(keys, reply, |array, edits| {
-        let length = array.children().count() as i64;
+        let length = array.child_count() as i64;
         let Some(popped) = element(array, from_end(index, length).max(0).min(length - 1)) else {
             return Ok(Token::Nil);
         };
@@ -294,7 +294,7 @@ fn pop(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
 fn trim(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let (start, stop) = (args.int(3)?, args.int(4)?);
     Update::new(keys, args, Type::Array, "json.arrtrim")?.answer(keys, reply, |array, edits| {
-        let (length, inside) = (array.children().count() as i64, array.inside());
+        let (length, inside) = (array.child_count() as i64, array.inside());
         let (start, stop) = (
             from_end(start, length).max(0),
             from_end(stop, length).max(0).min(length - 1),
