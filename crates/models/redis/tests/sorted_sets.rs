@@ -349,6 +349,28 @@ fn many_new_members_read_and_write_each_page_once() {
 }
 
 #[test]
+fn many_changed_or_removed_members_read_and_write_each_page_once() {
+    let mut shard = Shard::new(true);
+    shard.run(&format!("zadd k 0 m00 {}", many(10_000, "# m#")));
+    for line in [
+        format!("zadd k {}", many(1000, "#7 m#0")),
+        format!("zrem k {}", many(1000, "m#0")),
+    ] {
+        let mut generations = Generations::new(SPACE).with_new_encodings(true);
+        let mut txn = Txn::new(&shard.engine);
+        apply(&mut txn, SPACE, 1, &mut generations, &op_of(&line)).unwrap();
+        assert!(
+            txn.work() < 2 * txn.len() as u64,
+            "{} for {} rows",
+            txn.work(),
+            txn.len()
+        );
+        shard.run(&line);
+    }
+    shard.check(9_001);
+}
+
+#[test]
 fn an_intersection_adds_the_scores_of_the_smallest_set_first() {
     let mut shard = Shard::new(true);
     for line in ["zadd a 1e16 m 0 x 0 y", "zadd b -1e16 m 0 x", "zadd c 1 m"] {

@@ -114,7 +114,7 @@ pub use merge::{
     Frozen, MERGE_BYTES_MAX, Merge, MergeBody, MergeMessage, MergeSide, MergeState, MergeStep, replaces,
 };
 pub use messages::{
-    NodeMessages, Pairs, PeerMessages, decode_elements, decode_pairs, encode_element, encode_pair,
+    NodeMessages, Pairs, PeerMessages, decode_elements, decode_pairs, encode_element, encode_pair, pair_at,
 };
 pub use node::{NodeMessage, NodeSnapshotAck, NodeSnapshotChunk};
 pub use op::{ExpireCondition, Op, Ran, Run, RunIn, Split};

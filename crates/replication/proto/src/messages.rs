@@ -1,6 +1,8 @@
 //! Encoding and decoding of sequences of self-delimiting values: the messages in a transport frame, and the key-value
 //! pairs in a snapshot chunk.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 
 use crate::codec::{DecodeError, LeftOut, Reader, Sharing, Wire, only, put_bytes};
@@ -93,6 +95,30 @@ pub fn encode_pair(out: &mut Vec<u8>, key: &[u8], value: &[u8]) {
 #[must_use]
 pub fn decode_pairs(source: Bytes) -> Pairs {
     Pairs(Sequence { source, at: 0 })
+}
+
+/// The positions of the key and the value of the pair that begins at `at`, where [`decode_pairs`] would count references.
+/// `None` if there is no whole pair.
+#[must_use]
+#[inline(always)]
+pub fn pair_at(source: &Bytes, at: usize) -> Option<[Range<usize>; 2]> {
+    // Most lengths take one byte.
+    let short = |at: usize| {
+        let end = at + 1 + usize::from(*source.get(at).filter(|length| **length < 0x80)?);
+        (end <= source.len()).then_some(at + 1..end)
+    };
+    if let Some(key) = short(at)
+        && let Some(value) = short(key.end)
+    {
+        return Some([key, value]);
+    }
+    long_pair_at(source, at)
+}
+
+#[inline(never)]
+fn long_pair_at(source: &Bytes, at: usize) -> Option<[Range<usize>; 2]> {
+    let mut reader = Reader::starting_at(source, at);
+    Some([reader.range("key").ok()?, reader.range("value").ok()?])
 }
 
 /// The pairs in a buffer, in order. After an error there are no more.

@@ -195,7 +195,7 @@ impl KeyValue<'_> {
         let table = |part: &[u8]| {
             Ok::<_, EngineError>(
                 match Members::decode_front(&payload.slice_ref(part), slot_of(&self.key))?.0 {
-                    Members::Small(members) => MemberTable::Inline(members),
+                    Members::Small(members) => MemberTable::Inline(members.iter().collect()),
                     Members::Large { rows, .. } => MemberTable::Rows(self.rows_under(rows.generation())),
                 },
             )

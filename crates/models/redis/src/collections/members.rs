@@ -14,12 +14,13 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::{Buf as _, Bytes};
-use quorate_proto::{decode_pairs, encode_pair};
+use quorate_proto::decode_pairs;
 use quorate_storage::engine::EngineError;
 use siphasher::sip::SipHasher13;
 use smallvec::SmallVec;
 
 use super::common::{SMALL_BYTES_MAX, SMALL_ELEMENTS_MAX, begin_small, flattened, to_copy};
+use super::packed::Packed;
 use super::rehash::{POSITIONS, Rehash, after_position, width_of};
 use super::{Rows, split_encoding};
 use crate::keys::Keys;
@@ -51,17 +52,17 @@ const IN_VALUE: u8 = 1;
 pub(crate) type Member = (Bytes, Bytes);
 
 /// The members of a collection.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Members {
     /// Stored inline in the key's value, in insertion order.
-    Small(Vec<Member>),
+    Small(Packed),
     /// Stored as one row per member.
     Large { rows: Rows, count: u64, rehash: Rehash },
 }
 
 impl Default for Members {
     fn default() -> Self {
-        Self::Small(Vec::new())
+        Self::Small(Packed::default())
     }
 }
 
@@ -81,7 +82,7 @@ impl Members {
     pub(crate) fn decode_front(payload: &Bytes, slot: u16) -> Result<(Self, Bytes), EngineError> {
         let (is_large, rest) = split_encoding(payload)?;
         if !is_large {
-            return Ok((Self::Small(members_of(rest)?), Bytes::new()));
+            return Ok((Self::Small(Packed::decode(rest)?), Bytes::new()));
         }
         let (rows, mut rest) = Rows::decode(&rest, slot)?;
         let count = rest.try_get_u64_le().map_err(|_| malformed("count of members"))?;
@@ -96,9 +97,7 @@ impl Members {
         match self {
             Self::Small(members) => {
                 begin_small(out);
-                for (member, value) in members {
-                    encode_pair(out, member, value);
-                }
+                out.extend_from_slice(members.encoded());
             }
             Self::Large { rows, count, rehash } => {
                 rows.encode(out);
@@ -143,10 +142,7 @@ impl Members {
     /// The value of a member.
     pub(crate) fn get(&self, keys: &Keys<'_, '_>, member: &[u8]) -> Result<Option<Bytes>, EngineError> {
         match self {
-            Self::Small(members) => {
-                let found = members.iter().find(|(known, _)| known == member);
-                Ok(found.map(|(_, value)| value.clone()))
-            }
+            Self::Small(members) => Ok(members.get(member)),
             Self::Large { rows, rehash, .. } => {
                 let Some(row) = rows.get(keys, &name_of(rehash, member))? else {
                     return Ok(None);
@@ -154,8 +150,7 @@ impl Members {
                 if is_in_key(member) {
                     return Ok(Some(row));
                 }
-                let mut found = members_of(row)?.into_iter();
-                Ok(found.find(|(known, _)| known == member).map(|(_, value)| value))
+                Ok(Packed::decode(row)?.get(member))
             }
         }
     }
@@ -168,8 +163,14 @@ impl Members {
         member: &Bytes,
         value: Bytes,
     ) -> Result<Option<Bytes>, EngineError> {
-        let before = match self {
-            Self::Small(members) => insert(members, member, value),
+        Ok(match self {
+            Self::Small(members) if members.has_room(member, &value) => members.insert(member, &value),
+            Self::Small(members) => {
+                let mut all = Vec::from_iter(members.iter());
+                let before = insert(&mut all, member, value);
+                *self = Self::of(keys, slot, all)?;
+                before
+            }
             Self::Large { rows, count, rehash } => {
                 let name = name_of(rehash, member);
                 let row = rows.get(keys, &name)?;
@@ -185,9 +186,7 @@ impl Members {
                 *count += u64::from(before.is_none());
                 before
             }
-        };
-        self.promote_if_large(keys, slot)?;
-        Ok(before)
+        })
     }
 
     /// Adds a member that is known to be absent, which saves a read.
@@ -198,10 +197,21 @@ impl Members {
         member: &Bytes,
         value: Bytes,
     ) -> Result<(), EngineError> {
+        self.put(keys, slot, (member, value), true)
+    }
+
+    /// Like [`Self::insert`], for a caller that knows whether the member is new.
+    pub(super) fn put(
+        &mut self,
+        keys: &mut Keys<'_, '_>,
+        slot: u16,
+        (member, value): (&Bytes, Bytes),
+        is_new: bool,
+    ) -> Result<(), EngineError> {
         match self {
             Self::Large { rows, count, rehash } if is_in_key(member) => {
                 rows.put(keys, &name_of(rehash, member), value);
-                *count += 1;
+                *count += u64::from(is_new);
                 Ok(())
             }
             _ => self.insert(keys, slot, member, value).map(drop),
@@ -223,8 +233,7 @@ impl Members {
             for (member, _) in &all {
                 self.take_row(keys, member)?;
             }
-            *self = Self::Small(all);
-            self.promote_if_large(keys, slot)?;
+            *self = Self::of(keys, slot, all)?;
         }
         Ok(value)
     }
@@ -284,10 +293,7 @@ impl Members {
 
     fn take_row(&mut self, keys: &mut Keys<'_, '_>, member: &[u8]) -> Result<Option<Bytes>, EngineError> {
         match self {
-            Self::Small(members) => {
-                let at = members.iter().position(|(known, _)| known == member);
-                Ok(at.map(|at| members.remove(at).1))
-            }
+            Self::Small(members) => Ok(members.remove(member)),
             Self::Large { rows, count, rehash } => {
                 let name = name_of(rehash, member);
                 let Some(row) = rows.get(keys, &name)? else {
@@ -320,8 +326,26 @@ impl Members {
         keys: &'k Keys<'_, '_>,
     ) -> Box<dyn Iterator<Item = Result<Member, EngineError>> + 'k> {
         match self {
-            Self::Small(members) => Box::new(members.iter().cloned().map(Ok)),
-            Self::Large { .. } => Box::new(one_by_one(self.scan(keys, 0..POSITIONS))),
+            Self::Small(members) => Box::new(members.iter().map(Ok)),
+            Self::Large { rows, rehash, .. } => {
+                let (mut scan, mut long) = (rehash.scan(rows, keys, 0..POSITIONS), Vec::new().into_iter());
+                Box::new(std::iter::from_fn(move || {
+                    while long.len() == 0 {
+                        let (mut rest, row) = match scan.next()? {
+                            Ok((_, pair)) => pair,
+                            Err(error) => return Some(Err(error)),
+                        };
+                        if rest.get_u8() == IN_KEY {
+                            return Some(Ok((rest, row)));
+                        }
+                        match members_of(row) {
+                            Ok(members) => long = members.into_iter(),
+                            Err(error) => return Some(Err(error)),
+                        }
+                    }
+                    long.next().map(Ok)
+                }))
+            }
         }
     }
 
@@ -361,7 +385,9 @@ impl Members {
 
     fn scan<'k>(&self, keys: &'k Keys<'_, '_>, positions: Range<u64>) -> Positions<'k> {
         match self {
-            Self::Small(members) => Box::new(std::iter::once(Ok((positions.start, members.clone().into())))),
+            Self::Small(members) => {
+                Box::new(std::iter::once(Ok((positions.start, members.iter().collect()))))
+            }
             Self::Large { rows, rehash, .. } => Box::new(rehash.scan(rows, keys, positions).map(|found| {
                 let (position, (mut rest, row)) = found?;
                 let members = match rest.get_u8() {
@@ -404,23 +430,23 @@ impl Members {
         match self {
             Self::Small(members) => {
                 let at = keys.random.below(members.len() as u64) as usize;
-                Ok(members.get(at).cloned())
+                Ok(members.iter().nth(at))
             }
             Self::Large { .. } => random(self, keys),
         }
     }
 
-    fn promote_if_large(&mut self, keys: &mut Keys<'_, '_>, slot: u16) -> Result<(), EngineError> {
-        let Self::Small(members) = self else { return Ok(()) };
+    /// A collection of these distinct members, small if they fit.
+    fn of(keys: &mut Keys<'_, '_>, slot: u16, members: Vec<Member>) -> Result<Self, EngineError> {
         let bytes = |(member, value): &Member| member.len() + value.len();
         if members.len() <= SMALL_ELEMENTS_MAX && members.iter().map(bytes).sum::<usize>() <= SMALL_BYTES_MAX
         {
-            return Ok(());
+            return Ok(Self::Small(Packed::of(&members)));
         }
         let mut rows = Rows::new(keys, slot)?;
         let (count, rehash) = (members.len() as u64, Rehash::default());
         let mut long: BTreeMap<Vec<u8>, Vec<Member>> = BTreeMap::new();
-        for (member, value) in std::mem::take(members) {
+        for (member, value) in members {
             if is_in_key(&member) {
                 rows.put(keys, &name_of(&rehash, &member), value);
             } else {
@@ -432,8 +458,7 @@ impl Members {
         for (name, members) in long {
             rows.put(keys, &name, row_of(&members));
         }
-        *self = Self::Large { rows, count, rehash };
-        Ok(())
+        Ok(Self::Large { rows, count, rehash })
     }
 }
 
@@ -526,9 +551,5 @@ fn members_of(row: Bytes) -> Result<Vec<Member>, EngineError> {
 }
 
 fn row_of(members: &[Member]) -> Bytes {
-    let mut row = Vec::new();
-    for (member, value) in members {
-        encode_pair(&mut row, member, value);
-    }
-    row.into()
+    Packed::of(members).encoded().clone()
 }

@@ -12,7 +12,7 @@ use bytes::{Buf as _, Bytes};
 use quorate_storage::engine::{EngineError, Pair};
 
 use super::Rows;
-use super::rows::TOMBSTONES_MIN;
+use super::rows::{NamedRows, TOMBSTONES_MIN};
 use crate::keys::Keys;
 use crate::layout::malformed;
 use crate::txn::Order;
@@ -92,24 +92,31 @@ impl Rehash {
     }
 
     /// Scans a range of positions. Yields the position, the rest of the name, and the value.
-    pub(super) fn scan<'k>(
+    pub(super) fn scan<'k, 't, 'v>(
         &self,
         rows: &Rows,
-        keys: &'k Keys<'_, '_>,
+        keys: &'k Keys<'t, 'v>,
         positions: Range<u64>,
-    ) -> Box<dyn Iterator<Item = Result<(u64, Pair), EngineError>> + 'k> {
-        let rows = rows.clone();
-        Box::new(self.name_ranges(positions).flat_map(move |[start, end]| {
-            let prefix_bytes = start.len() - POSITION_BYTES;
-            rows.range(keys, &start, &end, Order::Ascending).map(move |pair| {
-                let (mut name, value) = pair?;
-                if name.len() <= prefix_bytes + POSITION_BYTES {
-                    return Err(malformed("name of a member"));
+    ) -> impl Iterator<Item = Result<(u64, Pair), EngineError>> + use<'k, 't, 'v> {
+        let (rows, mut ranges) = (rows.clone(), self.name_ranges(positions));
+        let (mut current, mut prefix_bytes) = (None, 0);
+        // A plain loop, since `flat_map` would copy each row several times more.
+        std::iter::from_fn(move || {
+            loop {
+                match current.as_mut().and_then(NamedRows::next) {
+                    Some(Ok((mut name, value))) if name.len() > prefix_bytes + POSITION_BYTES => {
+                        name.advance(prefix_bytes);
+                        return Some(Ok((name.get_uint(POSITION_BYTES), (name, value))));
+                    }
+                    Some(Ok(_)) => return Some(Err(malformed("name of a member"))),
+                    Some(Err(error)) => return Some(Err(error)),
+                    None => current = None,
                 }
-                name.advance(prefix_bytes);
-                Ok((name.get_uint(POSITION_BYTES), (name, value)))
-            })
-        }))
+                let [start, end] = ranges.next()?;
+                prefix_bytes = start.len() - POSITION_BYTES;
+                current = Some(rows.range(keys, &start, &end, Order::Ascending));
+            }
+        })
     }
 
     /// Whether the conversion to the new encodings has work to do here.

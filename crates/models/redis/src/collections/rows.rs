@@ -2,7 +2,7 @@
 //! rows).
 
 use bytes::{Buf as _, Bytes};
-use quorate_storage::engine::{EngineError, Pairs, ScanHint, View as _};
+use quorate_storage::engine::{EngineError, Pair, Pairs, ScanHint, View as _};
 
 use crate::keys::Keys;
 use crate::layout::{LARGE, malformed};
@@ -24,7 +24,7 @@ const REBUILT_MAX: u64 = 2048;
 const PREFETCHED_MAX: u64 = 1 << 16;
 
 /// The handle of a large collection's rows. It is stored in the key's value.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Rows {
     slot: u16,
     generation: u64,
@@ -36,6 +36,8 @@ pub(crate) struct Rows {
     /// Whether the key's value has a part that only the new encodings have: the rehash state, or a stream's
     /// index.
     pub(crate) is_extended: bool,
+    /// Whether the current command has allocated the generation, so that all its rows are among the transaction's changes.
+    is_new: bool,
 }
 
 impl Rows {
@@ -47,6 +49,7 @@ impl Rows {
             changes: 0,
             removed: 0,
             is_extended: false,
+            is_new: true,
         })
     }
 
@@ -64,6 +67,7 @@ impl Rows {
             changes,
             removed: removed & !EXTENDED,
             is_extended: removed & EXTENDED != 0,
+            is_new: false,
         };
         Ok((rows, payload.slice(ENCODED_BYTES..)))
     }
@@ -106,7 +110,11 @@ impl Rows {
     }
 
     pub(crate) fn get(&self, keys: &Keys<'_, '_>, name: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        keys.txn.get(&self.key(keys, name))
+        let key = self.key(keys, name);
+        if self.is_new && !keys.txn.is_spent() && keys.txn.change_of(&key).is_none() {
+            return Ok(None);
+        }
+        keys.txn.get(&key)
     }
 
     pub(crate) fn put(&mut self, keys: &mut Keys<'_, '_>, name: &[u8], value: Bytes) {
@@ -131,7 +139,17 @@ impl Rows {
     /// Sets or removes a row without charging the transaction's write limit. For tree pages and rows that
     /// only move; the caller charges what the client has changed.
     pub(super) fn change_unmetered(&mut self, keys: &mut Keys<'_, '_>, name: &[u8], value: Option<Bytes>) {
+        self.count_change();
+        self.finish_change(keys, name, value);
+    }
+
+    /// The first half of [`Self::change_unmetered`], for a row that may change again before it is written.
+    pub(super) fn count_change(&mut self) {
         self.changes += 1;
+    }
+
+    /// Writes a row whose changes are [counted](Self::count_change).
+    pub(super) fn finish_change(&self, keys: &mut Keys<'_, '_>, name: &[u8], value: Option<Bytes>) {
         let (key, meter) = (self.key(keys, name), keys.txn.meter.take());
         keys.txn.change(key.into(), value);
         keys.txn.meter = meter;
@@ -144,22 +162,17 @@ impl Rows {
         start: &[u8],
         end: &[u8],
         order: Order,
-    ) -> Pairs<'k> {
+    ) -> NamedRows<'k> {
         let start = self.key(keys, start);
         let end = if end.is_empty() {
             keys.location.element_key(self.slot, self.generation + 1, &[])
         } else {
             self.key(keys, end)
         };
-        let prefix = keys.location.element_prefix_len();
-        let pairs = keys.txn.range(&start, &end, order);
-        Box::new(pairs.map(move |mut pair| {
-            // Unlike `slice`, this does not make the key shared, which would allocate.
-            if let Ok((key, _)) = &mut pair {
-                key.advance(prefix);
-            }
-            pair
-        }))
+        NamedRows {
+            pairs: keys.txn.range(&start, &end, order),
+            prefix_bytes: keys.location.element_prefix_len(),
+        }
     }
 
     /// Announces a scan of all rows in `[start, end)`, which are at most `count`. A cross-shard coordinator then fetches
@@ -176,5 +189,25 @@ impl Rows {
 
     fn key(&self, keys: &Keys<'_, '_>, name: &[u8]) -> Vec<u8> {
         keys.location.element_key(self.slot, self.generation, name)
+    }
+}
+
+/// An iterator over the names and values of rows.
+pub(crate) struct NamedRows<'k> {
+    pairs: Pairs<'k>,
+    prefix_bytes: usize,
+}
+
+impl Iterator for NamedRows<'_> {
+    type Item = Result<Pair, EngineError>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Self::Item> {
+        let mut pair = self.pairs.next()?;
+        // Unlike `slice`, this does not make the key shared, which would allocate.
+        if let Ok((key, _)) = &mut pair {
+            key.advance(self.prefix_bytes);
+        }
+        Some(pair)
     }
 }

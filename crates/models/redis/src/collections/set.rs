@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
+use super::packed::Packed;
 use super::{Collection, Members};
 use crate::keys::Keys;
 use crate::layout::Kind;
@@ -47,7 +48,7 @@ impl Set {
             && let Some(members) = self.sorted_integers(keys)?
         {
             let members = members.into_iter().map(|member| (member, Bytes::new()));
-            return Ok(Self(Members::Small(members.collect())));
+            return Ok(Self(Members::Small(Packed::of(&Vec::from_iter(members)))));
         }
         Ok(self)
     }

@@ -88,7 +88,7 @@ fn texts_of(value: &Bytes) -> Vec<(Option<Bytes>, Bytes)> {
         Ok(stored) if stored.kind == Kind::String && !stored.is_chunked => vec![(None, stored.payload)],
         Ok(stored) if stored.kind == Kind::Hash => match Members::decode(&stored.payload, 0) {
             Ok(Members::Small(fields)) => {
-                Vec::from_iter(fields.into_iter().map(|(field, text)| (Some(field), text)))
+                Vec::from_iter(fields.iter().map(|(field, text)| (Some(field), text)))
             }
             _ => Vec::new(),
         },

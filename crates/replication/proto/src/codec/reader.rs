@@ -18,6 +18,7 @@ impl<'a> Reader<'a> {
     }
 
     /// A reader that skips the first `at` bytes.
+    #[inline]
     pub(crate) fn starting_at(source: &'a Bytes, at: usize) -> Self {
         Reader {
             source,
@@ -30,6 +31,7 @@ impl<'a> Reader<'a> {
         self.at
     }
 
+    #[inline]
     fn left(&self) -> usize {
         self.source.len() - self.at
     }

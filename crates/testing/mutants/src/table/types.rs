@@ -180,8 +180,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "everything",
         check: "a collection has the rows that it counts",
         file: "crates/models/redis/src/collections/sorted_set/mod.rs",
-        original: "`self.take_from_order(keys, member, before)?`;",
-        replacement: "None",
+        original: "before.map(|before| `self.take_from_order(&mut draft, keys, member, before)`)",
+        replacement: "Ok::<Option<Bytes>, EngineError>(None)",
     },
     Mutant {
         area: "collections",

@@ -1,4 +1,5 @@
-//! Bulk insertion into a sorted set: stores the members one by one, but adds them to the tree in one pass.
+//! Bulk insertion into a sorted set: stores the members one by one, but adds them to the tree in one pass, and writes each
+//! changed page once.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +7,7 @@ use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
 use super::scores::{key_of, value_of};
-use super::{SortedSet, rows_of};
+use super::{Draft, SortedSet, rows_of};
 use crate::keys::Keys;
 
 /// A sorted set whose tree is incomplete until [`Bulk::finish`].
@@ -16,6 +17,7 @@ pub(crate) struct Bulk<'s> {
     slot: u16,
     /// The keys that are still to be added to the tree.
     waiting: BTreeSet<Vec<u8>>,
+    draft: Draft,
     is_one_by_one: bool,
 }
 
@@ -26,6 +28,7 @@ impl<'s> Bulk<'s> {
             set,
             slot,
             waiting: BTreeSet::new(),
+            draft: Draft::default(),
             is_one_by_one: count == 1,
         }
     }
@@ -57,23 +60,25 @@ impl<'s> Bulk<'s> {
         if self.is_one_by_one || set.is_old() || set.members.rows().is_none() {
             return set.insert(keys, slot, member, score).map(drop);
         }
-        if let Some(before) = before {
-            set.members.insert(keys, slot, member, value_of(score))?;
-            if !self.waiting.remove(&key_of(before, member)) {
-                set.take_from_order(keys, member, before)?;
-            }
-        } else {
-            set.members.insert_new(keys, slot, member, value_of(score))?;
+        set.members
+            .put(keys, slot, (member, value_of(score)), before.is_none())?;
+        if let Some(before) = before
+            && !self.waiting.remove(&key_of(before, member))
+        {
+            set.take_from_order(&mut self.draft, keys, member, before)?;
         }
         self.waiting.insert(key_of(score, member));
         Ok(())
     }
 
-    pub(crate) fn finish(self, keys: &mut Keys<'_, '_>) -> Result<(), EngineError> {
+    pub(crate) fn finish(mut self, keys: &mut Keys<'_, '_>) -> Result<(), EngineError> {
+        // Each member that has left the tree waits to return.
         if self.waiting.is_empty() {
             return Ok(());
         }
-        let new = Vec::from_iter(self.waiting);
-        self.set.tree.add_all(rows_of(&mut self.set.members)?, keys, &new)
+        let (new, rows) = (Vec::from_iter(self.waiting), rows_of(&mut self.set.members)?);
+        self.draft.add_all((&mut self.set.tree, rows), keys, &new)?;
+        self.draft.write(rows, keys);
+        Ok(())
     }
 }

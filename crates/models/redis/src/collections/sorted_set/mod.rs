@@ -22,7 +22,7 @@ use self::legacy::LegacyIndex;
 use self::scores::{key_of, place_of, value_of};
 use super::common::{SMALL_ELEMENTS_MAX, to_copy};
 use super::members::position_of;
-use super::{Collection, Members, Rows, Tree};
+use super::{Collection, Draft, Members, Rows, Tree};
 use crate::keys::Keys;
 use crate::layout::{Kind, malformed};
 use crate::txn::Order;
@@ -162,9 +162,12 @@ impl SortedSet {
         let before = before.map(|score| score_of(&score)).transpose()?;
         if was_large {
             if before != Some(score) {
-                self.put_in_order(keys, member, score)?;
-                if let Some(before) = before {
-                    let edge = self.take_from_order(keys, member, before)?;
+                let mut draft = Draft::default();
+                self.put_in_order(&mut draft, keys, member, score)?;
+                let edge = before.map(|before| self.take_from_order(&mut draft, keys, member, before));
+                let edge = edge.transpose()?;
+                self.write(draft, keys);
+                if let Some(edge) = edge {
                     self.after_removal(keys, edge.as_slice(), 1)?;
                 }
             }
@@ -173,9 +176,12 @@ impl SortedSet {
             if keys.has_new_encodings()? {
                 self.build_tree(keys, &mut all)?;
             } else {
-                self.legacy = Some(LegacyIndex::default());
+                let (rows, legacy) = (
+                    rows_of(&mut self.members)?,
+                    self.legacy.insert(LegacyIndex::default()),
+                );
                 for (member, score) in all {
-                    self.put_in_order(keys, &member, score)?;
+                    legacy.put(rows, keys, &member, score + 0.0)?;
                 }
             }
         }
@@ -189,13 +195,14 @@ impl SortedSet {
         members: impl IntoIterator<Item = &'m Bytes> + Clone,
     ) -> Result<u64, EngineError> {
         keys.look_ahead(members.clone(), |member| self.read_for_removal(keys, member))?;
-        let (mut count, mut edges) = (0, Vec::new());
+        let (mut count, mut edges, mut draft) = (0, Vec::new(), Draft::default());
         for member in members {
             if let Some(score) = self.members.take(keys, member)? {
-                edges.extend(self.take_from_order(keys, member, score_of(&score)?)?);
+                edges.extend(self.take_from_order(&mut draft, keys, member, score_of(&score)?)?);
                 count += 1;
             }
         }
+        self.write(draft, keys);
         if count > 0 && !self.is_empty() {
             self.after_removal(keys, &edges, count)?;
         }
@@ -224,8 +231,16 @@ impl SortedSet {
         self.tree.add_all(rows_of(&mut self.members)?, keys, &new)
     }
 
+    /// Writes the pages that `put_in_order` and `take_from_order` have changed. A small set has none.
+    fn write(&self, draft: Draft, keys: &mut Keys<'_, '_>) {
+        if let Some(rows) = self.members.rows() {
+            draft.write(rows, keys);
+        }
+    }
+
     fn put_in_order(
         &mut self,
+        draft: &mut Draft,
         keys: &mut Keys<'_, '_>,
         member: &[u8],
         score: f64,
@@ -233,9 +248,8 @@ impl SortedSet {
         let (has_tree, rows) = (self.has_tree(), rows_of(&mut self.members)?);
         match &mut self.legacy {
             Some(legacy) if !has_tree => legacy.put(rows, keys, member, score + 0.0),
-            _ => self
-                .tree
-                .insert(rows, keys, &key_of(score, member), b"")
+            _ => draft
+                .insert((&mut self.tree, rows), keys, &key_of(score, member), b"")
                 .map(drop),
         }
     }
@@ -243,6 +257,7 @@ impl SortedSet {
     /// Returns what [`LegacyIndex::take`] does.
     fn take_from_order(
         &mut self,
+        draft: &mut Draft,
         keys: &mut Keys<'_, '_>,
         member: &[u8],
         score: f64,
@@ -250,7 +265,7 @@ impl SortedSet {
         let Some(rows) = self.members.rows_mut() else {
             return Ok(None);
         };
-        let removed = self.tree.remove(rows, keys, &key_of(score, member));
+        let removed = draft.remove((&mut self.tree, rows), keys, &key_of(score, member));
         match (&self.legacy, removed) {
             (Some(legacy), Ok(None)) => legacy.take(rows, keys, member, score),
             (_, removed) => removed.map(|_| None),

@@ -234,7 +234,7 @@ impl Table {
     ) -> Pairs<'k> {
         let rows = match self {
             Self::Small(rows) => rows.range::<[u8], _>((Bound::Included(start), Bound::Excluded(end))),
-            Self::Large { rows, .. } => return rows.range(keys, start, end, order),
+            Self::Large { rows, .. } => return Box::new(rows.range(keys, start, end, order)),
         };
         let rows = rows.map(|(name, value)| Ok((name.clone(), value.clone())));
         match order {

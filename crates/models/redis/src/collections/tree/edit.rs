@@ -7,15 +7,17 @@ use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
 use super::Rows;
+use super::draft::Draft;
 use super::page::{KEY_BYTES_MAX, PAGE_BYTES_MAX, PAGE_BYTES_MIN, Page, START_BYTES_MAX, cell, split_key};
 use super::root::{NUMBER_BYTES, Tree, damaged, name_of};
 use super::search::{Path, Reader, Step};
 use crate::keys::Keys;
 
-/// Writes the rows of trees.
+/// Changes the pages of trees in a [`Draft`], and writes the tails of their keys.
 pub(super) struct Editor<'r, 't, 'v> {
     pub(super) rows: &'r mut Rows,
     pub(super) keys: &'r mut Keys<'t, 'v>,
+    pub(super) draft: &'r mut Draft,
 }
 
 /// Where a page is split.
@@ -31,6 +33,7 @@ impl<'t, 'v> Editor<'_, 't, 'v> {
         Reader {
             rows: self.rows,
             keys: self.keys,
+            draft: Some(self.draft),
         }
     }
 
@@ -68,6 +71,10 @@ impl<'t, 'v> Editor<'_, 't, 'v> {
                 let right = parent.at.max(1);
                 page = self.merge(&parent, right, page)?;
                 (number, places) = (parent.page.child(right - 1)?.root, right - 1..right + 1);
+            } else if page.bytes.len() <= PAGE_BYTES_MAX {
+                let child = self.write(number, page);
+                (number, page) = (parent.number, parent.page.with_child(parent.at, child)?);
+                continue;
             }
             let cells = self.put(number, parent.page.key(places.start), page, split)?;
             (number, page) = (parent.number, parent.page.splice(places, &cells)?);
@@ -185,12 +192,10 @@ impl<'t, 'v> Editor<'_, 't, 'v> {
             "a page has {} bytes",
             page.bytes.len()
         );
-        self.rows
-            .change_unmetered(self.keys, &name_of(root), Some(page.bytes));
-        Tree {
-            root,
-            len: page.entries,
-        }
+        let len = page.entries;
+        self.rows.count_change();
+        self.draft.put(root, page);
+        Tree { root, len }
     }
 
     fn free(&mut self, number: u64) {
@@ -200,7 +205,5 @@ impl<'t, 'v> Editor<'_, 't, 'v> {
 
 /// The cell that points to a subtree.
 pub(super) fn link(key: &[u8], tree: Tree) -> Vec<u8> {
-    let mut value = Vec::with_capacity(Tree::ENCODED_BYTES);
-    tree.encode(&mut value);
-    cell(key, &value)
+    cell(key, &tree.encoded())
 }

@@ -14,6 +14,7 @@
 
 mod bulk;
 mod check;
+mod draft;
 mod edit;
 mod page;
 pub(crate) mod patch;
@@ -25,20 +26,20 @@ use std::ops::Range;
 use bytes::Bytes;
 use quorate_storage::engine::{EngineError, Pairs};
 
-use self::edit::Editor;
-use self::page::{CELL_BYTES_MAX, PAGE_BYTES_MIN, cell};
+use self::page::{CELL_BYTES_MAX, PAGE_BYTES_MIN};
 use self::search::Reader;
 use super::Rows;
 use crate::keys::Keys;
 use crate::txn::Order;
 
 pub use check::check_tree;
+pub(crate) use draft::Draft;
 pub(crate) use root::Tree;
 
 impl Tree {
     /// How many keys are less than this one.
     pub(crate) fn rank(&self, rows: &Rows, keys: &Keys<'_, '_>, key: &[u8]) -> Result<u64, EngineError> {
-        Reader { rows, keys }.find(*self, key)?.0.rank()
+        Reader::new(rows, keys).find(*self, key)?.0.rank()
     }
 
     /// The existing entries with these ranks, read lazily.
@@ -58,7 +59,7 @@ impl Tree {
         )
     }
 
-    /// Adds a key or replaces its value, which has at most 64 bytes. Returns the old value.
+    /// [`Draft::insert`], written at once.
     pub(crate) fn insert(
         &mut self,
         rows: &mut Rows,
@@ -66,28 +67,21 @@ impl Tree {
         key: &[u8],
         value: &[u8],
     ) -> Result<Option<Bytes>, EngineError> {
-        let mut editor = Editor { rows, keys };
-        let (path, before) = editor.reader().find(*self, key)?;
-        let cell = match before {
-            Some(_) => cell(path.last.page.key(path.last.at), value),
-            None => editor.new_cell(key, value),
-        };
-        *self = editor.splice(path, usize::from(before.is_some()), &cell)?;
-        Ok(before)
+        at_once(rows, keys, |draft, rows, keys| {
+            draft.insert((self, rows), keys, key, value)
+        })
     }
 
-    /// Adds new keys, which must ascend, with empty values.
+    /// [`Draft::add_all`], written at once.
     pub(crate) fn add_all(
         &mut self,
         rows: &mut Rows,
         keys: &mut Keys<'_, '_>,
         new: &[Vec<u8>],
     ) -> Result<(), EngineError> {
-        assert!(new.is_sorted_by(|a, b| a < b), "added keys ascend");
-        if !new.is_empty() {
-            *self = Editor { rows, keys }.add_all(*self, new)?;
-        }
-        Ok(())
+        at_once(rows, keys, |draft, rows, keys| {
+            draft.add_all((self, rows), keys, new)
+        })
     }
 
     /// Reads the pages that removing a key will need: the path to its leaf, and the sibling that the leaf may
@@ -98,7 +92,7 @@ impl Tree {
         keys: &Keys<'_, '_>,
         key: &[u8],
     ) -> Result<(), EngineError> {
-        let reader = Reader { rows, keys };
+        let reader = Reader::new(rows, keys);
         let (path, _) = reader.find(*self, key)?;
         let may_merge = path.last.page.bytes.len() < PAGE_BYTES_MIN + CELL_BYTES_MAX;
         if let Some(parent) = path.above.last().filter(|_| may_merge) {
@@ -107,36 +101,38 @@ impl Tree {
         Ok(())
     }
 
-    /// Removes a key. Returns its value.
+    /// [`Draft::remove`], written at once.
     pub(crate) fn remove(
         &mut self,
         rows: &mut Rows,
         keys: &mut Keys<'_, '_>,
         key: &[u8],
     ) -> Result<Option<Bytes>, EngineError> {
-        let mut editor = Editor { rows, keys };
-        let (path, value) = editor.reader().find(*self, key)?;
-        if value.is_some() {
-            *self = editor.remove(path, 1)?;
-        }
-        Ok(value)
+        at_once(rows, keys, |draft, rows, keys| {
+            draft.remove((self, rows), keys, key)
+        })
     }
 
-    /// Removes the entries with these ranks, a leaf at a time.
+    /// Removes the entries with these ranks.
     pub(crate) fn remove_range(
         &mut self,
         rows: &mut Rows,
         keys: &mut Keys<'_, '_>,
         ranks: Range<u64>,
     ) -> Result<(), EngineError> {
-        let mut editor = Editor { rows, keys };
-        let mut left = ranks.end.min(self.len).saturating_sub(ranks.start);
-        while left > 0 {
-            let path = editor.reader().select(*self, ranks.start)?;
-            let count = left.min((path.last.page.len() - path.last.at) as u64);
-            *self = editor.remove(path, count as usize)?;
-            left -= count;
-        }
-        Ok(())
+        at_once(rows, keys, |draft, rows, keys| {
+            draft.remove_range((self, rows), keys, ranks)
+        })
     }
+}
+
+fn at_once<T>(
+    rows: &mut Rows,
+    keys: &mut Keys<'_, '_>,
+    change: impl FnOnce(&mut Draft, &mut Rows, &mut Keys<'_, '_>) -> Result<T, EngineError>,
+) -> Result<T, EngineError> {
+    let mut draft = Draft::default();
+    let result = change(&mut draft, rows, keys)?;
+    draft.write(rows, keys);
+    Ok(result)
 }

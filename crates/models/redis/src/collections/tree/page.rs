@@ -38,6 +38,8 @@ pub(super) struct Page {
     starts: Vec<u16>,
     /// The number of entries in this page's subtree.
     pub(super) entries: u64,
+    /// Whether it is unchanged since it was read.
+    pub(super) is_stored: bool,
 }
 
 impl Page {
@@ -50,8 +52,17 @@ impl Page {
     pub(super) fn root_of(tree: Tree, row: Option<Bytes>) -> Result<Self, EngineError> {
         let row = row.filter(|row| row.len() <= PAGE_BYTES_MAX);
         let page = Self::parse(row.ok_or_else(damaged)?)?;
-        let is_whole = page.entries == tree.len && (page.is_leaf() || page.len() > 1);
-        is_whole.then_some(page).ok_or_else(damaged)
+        Self {
+            is_stored: true,
+            ..page
+        }
+        .checked(tree)
+    }
+
+    /// The page, if it can be the root of this tree.
+    pub(super) fn checked(self, tree: Tree) -> Result<Self, EngineError> {
+        let is_whole = self.entries == tree.len && (self.is_leaf() || self.len() > 1);
+        is_whole.then_some(self).ok_or_else(damaged)
     }
 
     fn parse(bytes: Bytes) -> Result<Self, EngineError> {
@@ -62,6 +73,7 @@ impl Page {
             bytes,
             starts,
             entries,
+            is_stored: false,
         })
     }
 
@@ -126,6 +138,20 @@ impl Page {
             bytes: bytes.into(),
             starts,
             entries,
+            is_stored: false,
+        })
+    }
+
+    /// Replaces the subtree of a cell. No other cell moves, so the page is copied only if its memory is shared.
+    pub(super) fn with_child(mut self, at: usize, child: Tree) -> Result<Self, EngineError> {
+        self.entries = self.entries - self.child(at)?.len + child.len;
+        let start = self.start(at + 1) - self.cell(at).1.len();
+        let mut bytes = Vec::from(self.bytes);
+        bytes[start..][..Tree::ENCODED_BYTES].copy_from_slice(&child.encoded());
+        Ok(Self {
+            bytes: bytes.into(),
+            is_stored: false,
+            ..self
         })
     }
 

@@ -31,8 +31,14 @@ impl Tree {
     }
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.root.to_le_bytes()[..NUMBER_BYTES]);
-        out.extend_from_slice(&self.len.to_le_bytes()[..COUNT_BYTES]);
+        out.extend_from_slice(&self.encoded());
+    }
+
+    pub(super) fn encoded(&self) -> [u8; Self::ENCODED_BYTES] {
+        let mut encoded = [0; Self::ENCODED_BYTES];
+        encoded[..NUMBER_BYTES].copy_from_slice(&self.root.to_le_bytes()[..NUMBER_BYTES]);
+        encoded[NUMBER_BYTES..].copy_from_slice(&self.len.to_le_bytes()[..COUNT_BYTES]);
+        encoded
     }
 
     /// Whether a row of a collection belongs to a tree.

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use quorate_storage::engine::{EngineError, Pair, Pairs};
 
 use super::Rows;
+use super::draft::Draft;
 use super::page::{Page, split_key};
 use super::root::{Tree, damaged, name_of};
 use crate::keys::Keys;
@@ -53,9 +54,20 @@ impl Path {
 pub(super) struct Reader<'r, 't, 'v> {
     pub(super) rows: &'r Rows,
     pub(super) keys: &'r Keys<'t, 'v>,
+    /// The pages that are newer than their rows. Reading one takes it out.
+    pub(super) draft: Option<&'r Draft>,
 }
 
-impl Reader<'_, '_, '_> {
+impl<'r, 't, 'v> Reader<'r, 't, 'v> {
+    /// A reader of trees that are not being changed.
+    pub(super) fn new(rows: &'r Rows, keys: &'r Keys<'t, 'v>) -> Self {
+        Self {
+            rows,
+            keys,
+            draft: None,
+        }
+    }
+
     /// The path to where a key is or would be, and the key's value.
     pub(super) fn find(self, tree: Tree, key: &[u8]) -> Result<(Path, Option<Bytes>), EngineError> {
         let mut value = None;
@@ -146,9 +158,12 @@ impl Reader<'_, '_, '_> {
 
     pub(super) fn root_of(self, tree: Tree) -> Result<Page, EngineError> {
         if tree.len == 0 {
-            return Page::new(0, &[]);
+            return Page::root_of(tree, Some(Bytes::from_static(&[0])));
         }
-        Page::root_of(tree, self.rows.get(self.keys, &name_of(tree.root))?)
+        match self.draft.and_then(|draft| draft.take(tree.root)) {
+            Some(page) => page.checked(tree),
+            None => Page::root_of(tree, self.rows.get(self.keys, &name_of(tree.root))?),
+        }
     }
 
     /// Compares a stored key with `key`. Reads the tail only if the first bytes do not decide.
@@ -198,7 +213,7 @@ pub(super) fn walk<'k>(
 ) -> Pairs<'k> {
     let (mut place, mut ahead) = (None, AHEAD_ENTRIES);
     Box::new(std::iter::from_fn(move || {
-        let reader = Reader { rows: &rows, keys };
+        let reader = Reader::new(&rows, keys);
         let rank = match order {
             Order::Ascending => ranks.next()?,
             Order::Descending => ranks.next_back()?,
