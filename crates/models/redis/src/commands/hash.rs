@@ -138,8 +138,9 @@ fn set(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
     let names = Vec::from_iter(fields.iter().map(|[field, _]| field));
     hash.value.look_ahead(keys, names.iter().copied())?;
     let mut added = 0;
+    let slot = slot_of(key);
     for [field, value] in fields {
-        added += i64::from(hash.value.insert(keys, slot_of(key), field, value.clone())?);
+        added += i64::from(hash.value.insert(keys, slot, field, value.clone())?);
     }
     keys.close_hash(key, hash, &[("hset", &names)])?;
     if args.is(0, "hmset") {

@@ -359,6 +359,7 @@ fn put_copy(keys: &mut Keys<'_, '_>, to: &[u8], slot: u16, stored: &Stored) -> D
     if crate::layout::value::generations_of(stored).next().is_none() {
         return keys.put_stored(to, stored);
     }
+    let to_slot = slot_of(to);
     match stored.kind {
         Kind::String | Kind::Json | Kind::Bloom => unreachable!("their rows are copied as they are"),
         Kind::List => {
@@ -367,7 +368,7 @@ fn put_copy(keys: &mut Keys<'_, '_>, to: &[u8], slot: u16, stored: &Stored) -> D
                 .range(keys, 0..list.len(), Order::Ascending)
                 .collect::<Result<_, _>>()?;
             for element in elements {
-                copy.push(keys, slot_of(to), crate::collections::End::Right, element)?;
+                copy.push(keys, to_slot, crate::collections::End::Right, element)?;
             }
             put_collection(keys, to, copy, stored)
         }
@@ -381,14 +382,14 @@ fn put_copy(keys: &mut Keys<'_, '_>, to: &[u8], slot: u16, stored: &Stored) -> D
             hash.live().prefetch(keys);
             let fields: Vec<_> = hash.iter(keys).collect::<Result<_, _>>()?;
             for field in fields {
-                copy.restore(keys, slot_of(to), field)?;
+                copy.restore(keys, to_slot, field)?;
             }
             put_collection(keys, to, copy, stored)
         }
         Kind::SortedSet => {
             let set = SortedSet::decode(&stored.payload, slot)?;
             let members = set.ordered(keys, Order::Ascending)?.collect::<Result<_, _>>()?;
-            let copy = SortedSet::of(keys, slot_of(to), members)?;
+            let copy = SortedSet::of(keys, to_slot, members)?;
             put_collection(keys, to, copy, stored)
         }
         Kind::Stream => {
@@ -407,8 +408,9 @@ fn copy_members(keys: &mut Keys<'_, '_>, to: &[u8], members: &Members) -> Result
     members.prefetch(keys);
     let all: Vec<(Bytes, Bytes)> = members.iter(keys).collect::<Result<_, _>>()?;
     let mut copy = Members::default();
+    let to_slot = slot_of(to);
     for (member, value) in all {
-        copy.insert_new(keys, slot_of(to), &member, value)?;
+        copy.insert_new(keys, to_slot, &member, value)?;
     }
     Ok(copy)
 }

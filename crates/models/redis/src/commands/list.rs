@@ -195,9 +195,9 @@ pub(super) fn pop_event(end: End) -> &'static str {
 fn push(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let key = args.get(1)?;
     let mut list = keys.open::<List>(key)?;
+    let slot = slot_of(key);
     for element in args.from(2) {
-        list.value
-            .push(keys, slot_of(key), end_of(args), element.clone())?;
+        list.value.push(keys, slot, end_of(args), element.clone())?;
     }
     reply.length(list.value.len());
     keys.close_with(key, list, Class::List, push_event(end_of(args)));

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::limits::reply_popped;
 use super::read_all::whole;
@@ -151,9 +152,10 @@ fn add(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
     let mut set = keys.open::<Set>(key)?;
     keys.look_ahead(args.from(2), |member| set.value.0.get(keys, member))?;
     let mut added = 0;
+    let slot = slot_of(key);
     for member in args.from(2) {
         if set.value.0.get(keys, member)?.is_none() {
-            set.value.0.insert_new(keys, slot_of(key), member, Bytes::new())?;
+            set.value.0.insert_new(keys, slot, member, Bytes::new())?;
             added += 1;
         }
     }
@@ -341,7 +343,8 @@ fn unite(keys: &Keys<'_, '_>, sets: &[Set]) -> Result<Vec<Bytes>, Stop> {
         set.0.prefetch(keys);
         for member in set.0.iter(keys) {
             let (member, _) = member?;
-            if seen.insert(member.clone()) {
+            // Hashes decide nearly all comparisons, without a look at the members.
+            if seen.insert((xxh3_64(&member), member.clone())) {
                 found.push(member);
             }
         }
@@ -414,9 +417,9 @@ fn store(
 ) -> Done {
     let target = args.get(1)?;
     let sets = read_all(keys, args.from(2))?;
-    let mut set = Set::default();
+    let (mut set, slot) = (Set::default(), slot_of(target));
     for member in how(keys, &sets)? {
-        set.0.insert_new(keys, slot_of(target), &member, Bytes::new())?;
+        set.0.insert_new(keys, slot, &member, Bytes::new())?;
     }
     reply.length(set.0.len());
     keys.store(target, set, Class::Set, event)

@@ -256,8 +256,9 @@ fn put(keys: &mut Keys<'_, '_>, key: &Bytes, value: Value) -> Done {
         }
         Value::List(elements) => {
             let mut list = List::default();
+            let slot = slot_of(key);
             for element in elements {
-                list.push(keys, slot_of(key), End::Right, element)?;
+                list.push(keys, slot, End::Right, element)?;
             }
             keys.put(key, list)
         }
@@ -272,8 +273,9 @@ fn put(keys: &mut Keys<'_, '_>, key: &Bytes, value: Value) -> Done {
         }
         Value::TimedHash(fields) => {
             let mut hash = Hash::default();
+            let slot = slot_of(key);
             for field in fields {
-                if !hash.restore(keys, slot_of(key), field)? {
+                if !hash.restore(keys, slot, field)? {
                     return Err(BAD_FORMAT.into());
                 }
             }
@@ -304,8 +306,9 @@ fn members_of(
     all: impl IntoIterator<Item = (Bytes, Bytes)>,
 ) -> Result<Members, Stop> {
     let mut members = Members::default();
+    let slot = slot_of(key);
     for (member, value) in all {
-        refuse_twice(members.insert(keys, slot_of(key), &member, value)?)?;
+        refuse_twice(members.insert(keys, slot, &member, value)?)?;
     }
     Ok(members)
 }

@@ -231,8 +231,9 @@ fn set(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
         }
     }
     let mut event = None;
+    let slot = slot_of(key);
     for [field, value] in pairs {
-        hash.value.update(keys, slot_of(key), field, value.clone())?;
+        hash.value.update(keys, slot, field, value.clone())?;
         event = options.change.apply(keys, key, &mut hash.value, field)?;
     }
     reply.int(CHANGED);
