@@ -206,3 +206,12 @@ fn the_neighbors_of_a_crowd_do_not_fill_a_tight_window() {
         panic!("{failure}");
     }
 }
+
+/// While the sweeps of a shard waited for a lock, nobody wrote to it, so their quota doubled three times. They then filled
+/// the log with eleven windows of work, and a GET waited for all of it.
+#[test]
+fn a_neighbor_does_not_wait_for_a_long_cycle_of_sweeps() {
+    if let Err(failure) = quorate_sim::run(1_799_030_249_295_114, Profile::Overload, &Options::default()) {
+        panic!("{failure}");
+    }
+}

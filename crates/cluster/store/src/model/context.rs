@@ -137,4 +137,6 @@ pub(crate) struct Tick {
     pub(crate) is_out_of_space: bool,
     /// The most rows that one command may use on the reactor thread.
     pub(crate) work_rows_max: u64,
+    /// The rows of clients' writes that the leader admits at a time (A6).
+    pub(crate) window_rows: u64,
 }

@@ -33,7 +33,7 @@ pub(crate) fn estimate(host: &Host, shard: &Descriptor, body: &ForwardBody) -> C
 
 impl Replica {
     #[inline]
-    fn window_rows(&self, host: &Host) -> u64 {
+    pub(super) fn window_rows(&self, host: &Host) -> u64 {
         self.window.rows().min(host.options.admitted_rows_max)
     }
 

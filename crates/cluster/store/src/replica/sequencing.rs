@@ -180,6 +180,7 @@ impl Replica {
             version: host.version.in_force(),
             is_out_of_space: self.lacks_space(host),
             work_rows_max: host.options.work_rows_max,
+            window_rows: self.window_rows(host),
         };
         let (model, shard) = self.model_and_state();
         for op in model.background_work(host, &shard, tick)? {

@@ -47,6 +47,9 @@ pub(super) struct Pace {
     /// Whether this cycle or the previous one has left garbage. Only then are writes counted.
     is_behind: bool,
     doublings: u32,
+    /// How often the fixed quota may double and still fit into the shard's window. A client that comes during a cycle then
+    /// waits no longer for it than for the writes of others.
+    doublings_max: u32,
     /// The average of the last cycle that has swept collections.
     rows_per_mark: Option<usize>,
     /// Ticks since the leader last had no backlog.
@@ -92,7 +95,7 @@ impl Pace {
         self.is_behind = last.leaves_garbage();
         let was_alone = last_index.0 <= last.began_at.0 + last.proposed;
         self.doublings = if self.is_behind && was_alone {
-            DOUBLINGS_MAX.min(self.doublings + 1)
+            self.doublings_max.min(self.doublings + 1)
         } else {
             0
         };
@@ -173,7 +176,8 @@ impl Pace {
         self.cycle.leaves_garbage() && self.cycle.proposed > 0
     }
 
-    pub(super) fn tick(&mut self) {
+    pub(super) fn tick(&mut self, window_rows: u64) {
+        self.doublings_max = DOUBLINGS_MAX.min((window_rows / ROWS as u64).max(1).ilog2());
         self.backlog_ticks += 1;
     }
 
@@ -193,7 +197,7 @@ mod tests {
 
     /// Plays a cycle with one sweep, and returns the quota of the next.
     fn cycle(pace: &mut Pace, found: Sweeps, swept: &Swept, by_clients: Option<FutureGarbage>) -> SweepQuota {
-        pace.tick();
+        pace.tick(100_000);
         pace.plan(Sweeps {
             ops: vec![sweep(0)],
             ..found
@@ -242,6 +246,17 @@ mod tests {
         assert_eq!(pace.backlog_ticks(), 6);
         assert_eq!(cycle(&mut pace, Sweeps::default(), &swept, None).keys, KEYS);
         assert_eq!(pace.backlog_ticks(), 0);
+    }
+
+    #[test]
+    fn the_fixed_quota_grows_only_as_far_as_the_window() {
+        let mut pace = Pace::default();
+        let rows = [100_000, 100_000, 100_000, 9_000, 1_442, 0].map(|window_rows| {
+            pace.tick(window_rows);
+            pace.plan(cut_short());
+            pace.begin_cycle(Index(0)).rows
+        });
+        assert_eq!(rows, [4_000, 8_000, 16_000, 8_000, 2_000, 2_000]);
     }
 
     #[test]

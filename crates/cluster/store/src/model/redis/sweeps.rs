@@ -38,7 +38,7 @@ impl Redis {
     ) -> Result<Vec<Op>, EngineError> {
         let (generations, locks) = (&mut self.generations, &self.sequencer.locks);
         let mut sweeps = self.conversion.next(generations, locks, searcher, shard, tick)?;
-        self.expiry.pace.tick();
+        self.expiry.pace.tick(tick.window_rows);
         self.expiry.steady_ms = tick.steady_ms;
         self.expiry.wants_keys |= tick.number.is_multiple_of(SWEEP_TICKS);
         self.take_searches(shard)?;
