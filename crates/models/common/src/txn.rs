@@ -58,7 +58,8 @@ pub struct Txn<'a> {
     index: RefCell<Index>,
     ordered: RefCell<Ordered>,
     surpluses: RefCell<Vec<Surplus>>,
-    preloaded: Preloaded,
+    /// Boxed, because most transactions have none and are moved several times.
+    preloaded: Option<Box<Preloaded>>,
 }
 
 /// A point in a transaction to which it can be rolled back.
@@ -103,7 +104,7 @@ impl<'a> Txn<'a> {
             index: RefCell::default(),
             ordered: RefCell::default(),
             surpluses: RefCell::default(),
-            preloaded: Preloaded::default(),
+            preloaded: None,
         }
     }
 
@@ -133,21 +134,23 @@ impl<'a> Txn<'a> {
     /// long or not in memory, so it costs no budget and cannot fail.
     pub fn preload(&mut self, mut keys: Vec<Vec<u8>>) {
         keys.retain(|key| self.change_of(key).is_none());
-        self.preloaded.add(self.view, keys);
+        self.preloaded.get_or_insert_default().add(self.view, keys);
     }
 
     /// How many more keys may be [preloaded](Self::preload).
     #[must_use]
     #[inline]
     pub fn room_to_preload(&self) -> usize {
-        self.preloaded.room()
+        self.preloaded
+            .as_deref()
+            .map_or(preloaded::KEYS_MAX, Preloaded::room)
     }
 
     /// The value of a [preloaded](Self::preload) key before any changes.
     #[must_use]
     #[inline]
     pub fn preloaded(&self, key: &[u8]) -> Option<&Option<Bytes>> {
-        self.preloaded.get(key)
+        self.preloaded.as_ref()?.get(key)
     }
 
     /// See [`View::charge`].

@@ -12,7 +12,7 @@
 
 use bytes::Bytes;
 use quorate_model_common::{Budgeted, Space, Spaces};
-use quorate_proto::{Answer, Command, Commands, Op, Outcome, SessionTotals};
+use quorate_proto::{Answer, Command, Commands, DecodeError, Op, Outcome, SessionTotals};
 use quorate_raft::{Entry, Index, Payload, Term};
 use quorate_request::Address;
 use quorate_storage::engine::{EngineError, View as _, WriteBatch};
@@ -200,40 +200,83 @@ impl<'a> Run<'a> {
             self.end_unchanged(position, Outcome::Done(Answer::Ok), None);
             *rows += 1;
         }
-        let rows_max = rows.saturating_add(limits.entry_rows.saturating_mul(SHARED_ENTRY_FACTOR));
-        let commands: Result<Vec<_>, _> = Commands::decode(data).collect();
-        let commands = commands.map_err(|error| StoreError::Entry {
+        let damaged = |error: DecodeError| StoreError::Entry {
             shard,
             index: entry.index,
             reason: error.to_string(),
-        })?;
-        (self.shard.model).preload(self.execution.txn_mut(), &self.shard.descriptor, &commands);
-        let (rows_before, count) = (*rows, commands.len() as u64);
-        for (done, command) in (0..).zip(commands) {
-            // Dear commands seldom come alone. Giving up only when the budget is spent would waste all of it.
-            let spent = *rows - rows_before;
-            if spent > limits.entry_rows / 2 && spent / done * count > rows_max - rows_before {
-                view.charge(u64::MAX)?;
-            }
-            let allowed = limits.entry_rows.min(rows_max.saturating_sub(*rows));
-            view.allow(allowed);
-            self.execution.allow(allowed);
-            let ended = self.command(position, command);
-            let work = 1 + (allowed - view.left()) + self.execution.txn().work();
-            *rows += work;
-            ended?;
-            if self.keeps_results
-                && let Some(result) = self.results.last_mut()
-            {
-                result.rows = work;
-            }
-            // Writing that many rows to the engine would take as long again. And a command that ignored a would-block
-            // error may have behaved differently than on other replicas.
-            if self.execution.txn().is_spent() || view.has_postponed() {
-                return Err(EngineError::would_block().into());
+        };
+        let mut commands = Commands::decode(data);
+        if let Some(first) = commands.next() {
+            let first = first.map_err(damaged)?;
+            if let Some(second) = commands.next() {
+                let all: Result<_, _> = [Ok(first), second].into_iter().chain(commands).collect();
+                self.shared_entry(view, position, all.map_err(damaged)?, limits, rows)?;
+            } else {
+                self.preload(std::slice::from_ref(&first));
+                self.command_within(view, position, first, limits.entry_rows, rows)?;
             }
         }
         (self.shard.applied.index, self.shard.applied.term) = position;
+        Ok(())
+    }
+
+    fn shared_entry(
+        &mut self,
+        view: &Budgeted<'_>,
+        position: (Index, Term),
+        commands: Vec<Command>,
+        limits: Limits,
+        rows: &mut u64,
+    ) -> Result<(), EngineError> {
+        self.preload(&commands);
+        let rows_max = limits.entry_rows.saturating_mul(SHARED_ENTRY_FACTOR);
+        let (rows_before, count) = (*rows, commands.len() as u64);
+        for (done, command) in (0..).zip(commands) {
+            let spent = *rows - rows_before;
+            // Costly commands seldom come alone, and to give up only when the budget is spent would waste all of it.
+            if spent > limits.entry_rows / 2 && spent / done * count > rows_max {
+                view.charge(u64::MAX)?;
+            }
+            let allowed = limits.entry_rows.min(rows_max.saturating_sub(spent));
+            self.command_within(view, position, command, allowed, rows)?;
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn preload(&mut self, commands: &[Command]) {
+        let WorkingShard {
+            model, descriptor, ..
+        } = &self.shard;
+        model.preload(self.execution.txn_mut(), descriptor, commands);
+    }
+
+    /// Executes a command that may use `allowed` rows, and adds its work to `rows`.
+    #[inline(always)]
+    fn command_within(
+        &mut self,
+        view: &Budgeted<'_>,
+        position: (Index, Term),
+        command: Command,
+        allowed: u64,
+        rows: &mut u64,
+    ) -> Result<(), EngineError> {
+        view.allow(allowed);
+        self.execution.allow(allowed);
+        let ended = self.command(position, command);
+        let work = 1 + (allowed - view.left()) + self.execution.txn().work();
+        *rows += work;
+        ended?;
+        if self.keeps_results
+            && let Some(result) = self.results.last_mut()
+        {
+            result.rows = work;
+        }
+        // Writing that many rows to the engine would take as long again. And a command that ignored a would-block
+        // error may have behaved differently than on other replicas.
+        if self.execution.txn().is_spent() || view.has_postponed() {
+            return Err(EngineError::would_block());
+        }
         Ok(())
     }
 

@@ -7,7 +7,7 @@ use super::index::{Index, hash_of};
 use crate::budget::BYTES_PER_ROW;
 
 /// The most keys that one transaction preloads. It bounds the memory, and the time that no budget counts.
-const KEYS_MAX: usize = 2048;
+pub(super) const KEYS_MAX: usize = 2048;
 
 #[derive(Default)]
 pub(super) struct Preloaded {
@@ -43,9 +43,6 @@ impl Preloaded {
 
     #[inline]
     pub(super) fn get(&self, key: &[u8]) -> Option<&Option<Bytes>> {
-        if self.rows.is_empty() {
-            return None;
-        }
         let at = self.index.find(&self.rows, hash_of(key), key)?;
         Some(&self.rows[at].1)
     }

@@ -150,7 +150,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "a shared entry within its budget",
         file: "crates/cluster/store/src/replica/execute.rs",
-        original: "rows.saturating_add(`limits.entry_rows.saturating_mul(SHARED_ENTRY_FACTOR)`)",
+        original: "let rows_max = `limits.entry_rows.saturating_mul(SHARED_ENTRY_FACTOR)`;",
         replacement: "u64::MAX",
     },
     Mutant {
