@@ -1,8 +1,8 @@
-//! kvload: closed-loop load generator for etcd, TiKV (both gRPC) and RESP servers.
+//! kvload: a load generator for etcd, TiKV (both gRPC) and RESP servers.
 //!
 //! Every client has one operation (or one batch of --pipeline operations) outstanding and starts
-//! the next as soon as it is answered. Threads share nothing but the window: each runs its own
-//! single-threaded runtime with its share of the clients.
+//! the next as soon as it is answered, or with --rate when it is due. Threads share nothing but the
+//! window: each runs its own single-threaded runtime with its share of the clients.
 
 mod batch;
 mod channel;
@@ -50,7 +50,7 @@ pub enum Op {
     Commands,
 }
 
-/// Closed-loop load generator for etcd, TiKV (both gRPC) and RESP (Redis protocol) servers.
+/// Load generator for etcd, TiKV (both gRPC) and RESP (Redis protocol) servers.
 #[derive(Parser, Clone, Debug)]
 pub struct Args {
     #[arg(long, value_enum)]
@@ -73,6 +73,10 @@ pub struct Args {
     /// Commands per round trip (resp only)
     #[arg(long, default_value_t = 1)]
     pub pipeline: usize,
+    /// Round trips per second of all clients together (resp only, not with `--op commands`). The latency of one that
+    /// is late counts from when it was due, so a stall shows in every operation that it delays
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    pub rate: Option<u32>,
     /// Keys are `key-%012d`, uniform in 0..KEYS
     #[arg(long, default_value_t = 100_000)]
     pub keys: u64,
@@ -189,6 +193,10 @@ fn main() {
     }
     if args.proto != Proto::Resp && args.op == Op::Commands {
         eprintln!("commands need --proto resp");
+        std::process::exit(2);
+    }
+    if args.rate.is_some() && (args.proto != Proto::Resp || args.op == Op::Commands) {
+        eprintln!("--rate needs --proto resp, and another operation than commands");
         std::process::exit(2);
     }
     args.clients = args.clients.max(1);

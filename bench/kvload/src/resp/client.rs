@@ -4,7 +4,7 @@ use super::codec::{Encoder, Reply};
 use super::connection::{timed_out, Conn};
 use super::slots::{full_address, Cluster};
 use crate::stats::Stats;
-use crate::work::{key_bytes, Ctx, Gen, Kind, OpTimer};
+use crate::work::{key_bytes, Ctx, Gen, Kind, OpTimer, Schedule};
 use crate::Op;
 use std::cell::RefCell;
 use std::io;
@@ -61,6 +61,7 @@ struct RespClient {
     gen: Gen,
     encoder: Encoder,
     timer: OpTimer,
+    schedule: Option<Schedule>,
     nodes: Vec<Node>,
     /// Where keys of unknown slots go.
     home: usize,
@@ -72,6 +73,7 @@ pub async fn client(ctx: Arc<Ctx>, id: usize, cluster: Rc<RefCell<Cluster>>, sta
         gen: Gen::new(&ctx.args, id),
         encoder: Encoder::new(ctx.args.value_size),
         timer: OpTimer::new(ctx.op_timeout()),
+        schedule: (ctx.args.rate).map(|rate| Schedule::new(rate, id, ctx.args.clients, Instant::now())),
         home: id % ctx.args.endpoints.len(),
         nodes: Vec::new(),
         outcomes: Vec::new(),
@@ -120,7 +122,10 @@ impl RespClient {
 
     /// Sends node i's batch, takes its replies, follows redirections.
     async fn execute(&mut self, i: usize) {
-        let start = Instant::now();
+        let start = match &mut self.schedule {
+            Some(schedule) => schedule.wait().await,
+            None => Instant::now(),
+        };
         let mut batch = std::mem::take(&mut self.nodes[i].batch);
         let mut ops = std::mem::take(&mut self.nodes[i].ops);
         let mut outcomes = std::mem::take(&mut self.outcomes);
