@@ -9,10 +9,12 @@ import sys
 import time
 
 import report
-from servers import Server, start_kvrocks, start_quorate, start_valkey
+from placement import Shard, list_shards
+from servers import Server, as_server, start_kvrocks, start_nodes, start_valkey
 from workloads import KEYS, MIXED, Workload
 
 CONNECTIONS = 50
+ADAPTING_S_MAX = 300
 
 
 def run_round(program: str, server: Server, workload: Workload, requests: int) -> tuple[float, float]:
@@ -43,14 +45,22 @@ def run_workload(given: argparse.Namespace, servers: list[Server], workload: Wor
     return [(statistics.median(rate for rate, _ in own), statistics.median(cpu for _, cpu in own)) for own in zip(*turns, strict=True)]
 
 
-def start_adapted(stack: contextlib.ExitStack, given: argparse.Namespace, binary: str, copies: int, name: str) -> Server:
-    """Starts a cluster of which clients know one node, and lets it adapt its shards to a mixed load."""
-    server = start_quorate(stack, binary, copies, name)
-    server = dataclasses.replace(server, ports=[server.port(given.node - 1)])
-    end = time.monotonic() + given.adapt
-    while time.monotonic() < end:
+def start_adapted(stack: contextlib.ExitStack, given: argparse.Namespace, binary: str, copies: int = 3, name: str = "Quorate") -> Server:
+    """Starts a cluster of which clients know one node, and gives it a mixed load until its shards and leaders stay as they are."""
+    nodes, node = start_nodes(stack, binary, copies), min(given.node, copies)
+    server = dataclasses.replace(as_server(nodes, name), ports=[nodes.port(node)])
+    began = changed = time.monotonic()
+    shards: list[Shard] = []
+    while time.monotonic() < changed + given.adapt:
         for workload in MIXED:
             run_round(given.load, server, workload, 1000)
+        earlier, shards = shards, [shard for shard in list_shards(binary, nodes) if shard.slots]
+        changed = changed if shards == earlier else time.monotonic()
+        if changed > began + ADAPTING_S_MAX:
+            sys.exit(f"the shards of {name} have kept changing for {ADAPTING_S_MAX} s: {shards}")
+    if shards:
+        count, led = "one shard" if len(shards) == 1 else f"{len(shards)} shards", sum(shard.leader == node for shard in shards)
+        report.print_line(f"\n{name} settled after {changed - began:.0f} s with {count}, of which the clients' node leads {led}.")
     return server
 
 
@@ -60,7 +70,7 @@ def measure(stack: contextlib.ExitStack, given: argparse.Namespace, workloads: l
         return
     servers = [start_adapted(stack, given, given.binary, copies, "Quorate")]
     servers += [start_valkey(stack, given.valkey, copies)] if valkey else []
-    servers += [start_kvrocks(stack, given.kvrocks, copies)]
+    servers += [start_kvrocks(stack, given.kvrocks, copies=copies)]
     servers += [start_adapted(stack, given, given.before, copies, "before")] if given.before else []
     report.print_heading("workload", "per second", "µs of CPU", *(f"ratio to {server.name}" for server in servers[1:]))
     ratios, filled = [], set()

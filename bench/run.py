@@ -19,11 +19,13 @@ sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "scripts"))
 import backlogs
 import chart
 import commands
+import disk
 import pipelines
 import report
 import simulated
 import strings
 import trips
+import values
 from reference import unwind_on_signals
 from workloads import DOCUMENTS, EVERYDAY, LARGE
 
@@ -47,6 +49,9 @@ PARTS = {
     "trips": Part("round trips between nodes; needs bullmq and ioredis in NODE_PATH", trips.measure),
     "simulated": Part("3, 9 and 27 simulated nodes", simulated.measure),
     "waits": Part("round trips beside slow requests and far nodes; needs tikv-client", trips.measure_waits, is_in_manual=False),
+    "values": Part("commands that copy or change one large value", values.measure, "valkey load", is_in_manual=False),
+    "latency": Part("latency at a fixed rate, with warm and cold caches", disk.measure_latency, "valkey kvrocks kvload", is_in_manual=False),
+    "beyond": Part("five times as much data as memory; needs the right to make cgroups", disk.measure_beyond_memory, "kvrocks kvload", is_in_manual=False),
 }
 PROGRAMS = {
     "valkey": os.environ.get("QUORATE_VALKEY", "valkey-server"),
@@ -62,15 +67,18 @@ def parse_arguments() -> argparse.Namespace:
     parts = "parts:\n" + "".join(f"  {name:<11}{part.summary}\n" for name, part in PARTS.items())
     parser = argparse.ArgumentParser(description=__doc__, epilog=parts, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", help="a release build")
-    parser.add_argument("parts", nargs="*", help="default: those of the manual, which are all but the last")
+    parser.add_argument("parts", nargs="*", help="default: those of the manual, which are all but the last four")
     parser.add_argument("--write", action="store_true", help="replace the manual's tables and chart; needs matplotlib")
-    parser.add_argument("--before", metavar="BINARY", help="another build, which takes turns with the others in the first four parts")
+    parser.add_argument("--before", metavar="BINARY", help="another build, which takes turns with the others in the first four parts and `values`")
     parser.add_argument("--rows", metavar="REGEX", default="", help="only the workloads whose name matches, such as '^GET|script'")
     parser.add_argument("--rounds", type=int, default=3, help="of each workload on each server (3)")
     parser.add_argument("--seconds", type=float, default=0.5, help="of a round (0.5); three times that under kvload")
-    parser.add_argument("--node", type=int, choices=(1, 2, 3), default=2, help="to which the clients of the first four parts connect (2)")
-    parser.add_argument("--adapt", type=float, default=60, help="seconds of mixed load before those parts (60)")
+    parser.add_argument("--node", type=int, choices=(1, 2, 3), default=2, help="to which the clients of those parts connect (2)")
+    parser.add_argument("--adapt", type=float, default=30, help="those parts follow a mixed load that has changed no shard for so many seconds (30)")
     parser.add_argument("--keys", type=int, default=4_000_000, help="of the part `keys` (4000000)")
+    parser.add_argument("--rate", type=int, default=4000, help="commands a second in the part `latency` (4000)")
+    parser.add_argument("--memory", type=int, default=1024, help="MiB for each server in the part `beyond` (1024)")
+    parser.add_argument("--cgroup", type=pathlib.Path, help="the memory cgroup below which that part makes its own (that of this process)")
     parser.add_argument("--delay", type=float, default=10, help="milliseconds each way, for counting round trips (10)")
     for name, default in PROGRAMS.items():
         parser.add_argument(f"--{name}", metavar="PROGRAM", default=default, help=f"default: {default}")
@@ -78,8 +86,8 @@ def parse_arguments() -> argparse.Namespace:
     given.parts = given.parts or [name for name, part in PARTS.items() if part.is_in_manual]
     if not set(given.parts) <= set(PARTS):
         parser.error(f"the parts are {', '.join(PARTS)}")
-    if min(given.rounds, given.seconds, given.keys, given.delay) <= 0:
-        parser.error("--rounds, --seconds, --keys and --delay must be above 0")
+    if min(given.rounds, given.seconds, given.keys, given.rate // 2, given.memory, given.delay) <= 0:
+        parser.error("--rounds, --seconds, --keys, --memory and --delay must be above 0, and --rate above 1")
     if given.write and (given.rows or given.before):
         parser.error("--write replaces whole tables, so it excludes --rows and --before")
     if given.write and not importlib.util.find_spec("matplotlib"):

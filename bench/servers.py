@@ -8,7 +8,8 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from typing import BinaryIO
 
 from nodes import Nodes, free_base, until
 from placement import wait_for_stable_leaders
@@ -22,6 +23,7 @@ class Server:
     ports: list[int]
     """Those that take writes."""
     processes: list[subprocess.Popen[bytes]]
+    directories: Sequence[pathlib.Path] = ()
 
     def port(self, turn: int) -> int:
         """Rounds go through the nodes in turn, since a command is faster at the leader of its shard."""
@@ -38,6 +40,22 @@ class Server:
         stats = (pathlib.Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split() for process in self.processes)
         return sum(int(fields[11]) + int(fields[12]) for fields in stats) / os.sysconf("SC_CLK_TCK")
 
+    def drop_page_cache(self) -> None:
+        """Makes the kernel forget the files of this server, and of nothing else."""
+        os.sync()
+        for file in self.files():
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+    def fill_page_cache(self) -> None:
+        for file in self.files():
+            file.read()
+
+    def files(self) -> Iterator[BinaryIO]:
+        for path in (path for directory in self.directories for path in directory.rglob("*")):
+            # A compaction may have removed it.
+            with contextlib.suppress(FileNotFoundError, IsADirectoryError), path.open("rb") as file:
+                yield file
+
     def wait_until_idle(self, window_s: float = 0.15) -> None:
         """Lets replicas and compactions catch up, which would otherwise take the processor from the next server."""
         for _ in range(int(600 / window_s)):
@@ -48,12 +66,20 @@ class Server:
         sys.exit(f"{self.name} is still busy after ten minutes without load")
 
 
-def start_quorate(stack: contextlib.ExitStack, binary: str, copies: int = 3, name: str = "Quorate") -> Server:
-    nodes = stack.enter_context(Nodes(free_base(copies), copies))
-    nodes.start(binary)
+def start_nodes(stack: contextlib.ExitStack, binary: str, copies: int, launcher: Sequence[str] = ()) -> Nodes:
+    nodes: Nodes = stack.enter_context(Nodes(free_base(copies), copies))
+    nodes.start(*launcher, binary)
     nodes.wait_ready()
     wait_for_stable_leaders(binary, nodes)
-    return Server(name, [nodes.port(number) for number in nodes.numbers], list(nodes.processes.values()))
+    return nodes
+
+
+def as_server(nodes: Nodes, name: str = "Quorate") -> Server:
+    return Server(name, [nodes.port(number) for number in nodes.numbers], list(nodes.processes.values()), [nodes.directory])
+
+
+def start_quorate(stack: contextlib.ExitStack, binary: str, launcher: Sequence[str] = ()) -> Server:
+    return as_server(start_nodes(stack, binary, 3, launcher))
 
 
 def start_valkey(stack: contextlib.ExitStack, program: str, copies: int = 3) -> Server:
@@ -62,28 +88,30 @@ def start_valkey(stack: contextlib.ExitStack, program: str, copies: int = 3) -> 
     return start_with_replicas(stack, "Valkey", [program, *flags, "--auto-aof-rewrite-percentage", "0"], copies)
 
 
-def start_kvrocks(stack: contextlib.ExitStack, program: str, copies: int = 3) -> Server:
-    return start_with_replicas(stack, "Kvrocks", [program, "--rocksdb.write_options.sync", "yes"], copies)
+def start_kvrocks(stack: contextlib.ExitStack, *command: str, copies: int = 3) -> Server:
+    return start_with_replicas(stack, "Kvrocks", [*command, "--rocksdb.write_options.sync", "yes"], copies)
 
 
 def start_with_replicas(stack: contextlib.ExitStack, name: str, command: list[str], copies: int) -> Server:
     master = free_base(copies)
     ports = range(master, master + copies)
     commands = [[*command, "--bind", "127.0.0.1", "--port", str(port), "--dir", "."] for port in ports]
-    processes = start_processes(stack, commands, lambda: all(ask(port, "PING") == b"+PONG\r\n" for port in ports))
+    directories = [pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory())) for _ in ports]
+    processes = start_processes(stack, commands, directories, lambda: all(ask(port, "PING") == b"+PONG\r\n" for port in ports))
     for port in ports[1:]:
         ask(port, "SLAVEOF", "127.0.0.1", master)
     until(f"{name} has its replicas", lambda: all(b"master_link_status:up" in ask(port, "INFO") for port in ports[1:]))
-    return Server(name, [master], processes)
+    return Server(name, [master], processes, directories)
 
 
-def start_processes(stack: contextlib.ExitStack, commands: list[list[str]], is_ready: Callable[[], bool]) -> list[subprocess.Popen[bytes]]:
-    """Runs each command in a directory of its own."""
+def start_processes(
+    stack: contextlib.ExitStack, commands: list[list[str]], directories: list[pathlib.Path], is_ready: Callable[[], bool]
+) -> list[subprocess.Popen[bytes]]:
     logs = {}
-    for command in commands:
-        log = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory())) / "output.log"
+    for command, directory in zip(commands, directories, strict=True):
+        log = directory / "output.log"
         with log.open("wb") as output:
-            process = stack.enter_context(subprocess.Popen(command, cwd=log.parent, stdout=output, stderr=output))
+            process = stack.enter_context(subprocess.Popen(command, cwd=directory, stdout=output, stderr=output))
         stack.callback(process.kill)
         logs[process] = log
 

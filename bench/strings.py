@@ -16,18 +16,31 @@ from servers import Server, start_quorate
 from workloads import KEYS
 
 
+def output_within(process: subprocess.Popen[bytes], seconds: float) -> bytes | None:
+    try:
+        return process.communicate(timeout=seconds)[0]
+    except subprocess.TimeoutExpired:
+        return None
+
+
 def run_kvload(given: argparse.Namespace, server: Server, turn: int, keys: int, flags: str) -> Any:
-    """Exits after any error or miss."""
+    """Exits after any error or miss, and if a server ends."""
     flags += f" --proto=resp --endpoints=127.0.0.1:{server.port(turn)} --no-cluster-slots"
     flags += f" --keys={keys} --seed={time.time_ns()} --op-timeout-ms=60000"
-    result = json.loads(subprocess.check_output([given.kvload, "--json", *flags.split()]))
-    if result["errors"] or result["misses"]:
+    with subprocess.Popen([given.kvload, "--json", *flags.split()], stdout=subprocess.PIPE) as kvload:
+        # A load tries again for ever, so it would not notice that a server was killed for its memory.
+        while (output := output_within(kvload, seconds=1)) is None:
+            if statuses := [process.returncode for process in server.processes if process.poll() is not None]:
+                kvload.kill()
+                sys.exit(f"{server.name}, {flags}: servers have ended with {statuses}")
+    result = json.loads(output)
+    if result["errors"] or result["misses"] or not result["ops"]:
         sys.exit(f"{server.name}, {flags}: {result['misses']} misses, errors: {result['error_texts']}")
     return result
 
 
-def load(given: argparse.Namespace, server: Server, keys: int) -> float:
-    return float(run_kvload(given, server, 0, keys, "--op=load --clients=16 --pipeline=128")["ops_per_s"])
+def load(given: argparse.Namespace, server: Server, keys: int, flags: str = "") -> float:
+    return float(run_kvload(given, server, 0, keys, f"--op=load --clients=16 --pipeline=128 {flags}")["ops_per_s"])
 
 
 def compare(given: argparse.Namespace, sides: list[tuple[Server, int]], flags: str, figure: str = "ops_per_s") -> list[float]:
