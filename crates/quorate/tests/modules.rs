@@ -23,8 +23,9 @@ const STORE_LAYERS: &str = "time api error error_replies counters shared records
                             replica shards requests snapshots membership replay repair users control start store";
 
 /// The folders and files of the Redis model. Each imports only those before it.
-const REDIS_LAYERS: &str = "text error layout routing keys collections json bloom encodings key_stats gc ops commands apply query \
-                            waits sizes request scripts sessions dedicated watches changed_keys cross_shard backup snapshot";
+const REDIS_LAYERS: &str = "text error layout routing keys collections json bloom encodings key_stats gc ops commands apply \
+                            preload query waits sizes request scripts sessions dedicated watches changed_keys cross_shard backup \
+                            snapshot";
 
 /// Structs whose fields are counted, with their crates.
 const STRUCTS: &[(&str, &str)] = &[

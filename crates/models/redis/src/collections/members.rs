@@ -26,6 +26,7 @@ use super::{Rows, split_encoding};
 use crate::keys::Keys;
 use crate::layout::malformed;
 
+pub(super) use super::packed::Member;
 pub(super) use super::rehash::POSITION_BYTES;
 
 /// The longest member that is part of its row's key.
@@ -47,9 +48,6 @@ const WINDOW_ROWS_MAX: usize = 256;
 
 const IN_KEY: u8 = 0;
 const IN_VALUE: u8 = 1;
-
-/// A member and its value.
-pub(crate) type Member = (Bytes, Bytes);
 
 /// The members of a collection.
 #[derive(Clone, Debug)]

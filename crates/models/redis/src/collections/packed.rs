@@ -8,8 +8,10 @@ use quorate_proto::{encode_pair, pair_at};
 use quorate_storage::engine::EngineError;
 
 use super::common::{SMALL_BYTES_MAX, SMALL_ELEMENTS_MAX};
-use super::members::Member;
 use crate::layout::malformed;
+
+/// A member and its value.
+pub(crate) type Member = (Bytes, Bytes);
 
 /// Members and their values, in insertion order.
 #[derive(Clone, Default, Debug)]

@@ -1,8 +1,6 @@
 //! Changes trees, and keeps the changed pages parsed until they are written. Every change rewrites the root, and many
 //! share the pages below it, so a command with many changes would otherwise store and parse those again and again.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -10,7 +8,7 @@ use quorate_storage::engine::EngineError;
 
 use super::Rows;
 use super::edit::Editor;
-use super::page::{Page, cell};
+use super::page::{ChangedPages, cell};
 use super::root::{Tree, name_of};
 use crate::keys::Keys;
 
@@ -19,8 +17,7 @@ use crate::keys::Keys;
 #[derive(Default)]
 #[must_use]
 pub(crate) struct Draft {
-    /// By their numbers. A search takes the pages on its path out, so that the change can reuse their memory.
-    pages: RefCell<BTreeMap<u64, Page>>,
+    pages: ChangedPages,
 }
 
 impl Draft {
@@ -35,7 +32,7 @@ impl Draft {
         let mut editor = Editor {
             rows,
             keys,
-            draft: self,
+            changed: &mut self.pages,
         };
         let (path, before) = editor.reader().find(*tree, key)?;
         let cell = match before {
@@ -58,7 +55,7 @@ impl Draft {
             *tree = Editor {
                 rows,
                 keys,
-                draft: self,
+                changed: &mut self.pages,
             }
             .add_all(*tree, new)?;
         }
@@ -75,7 +72,7 @@ impl Draft {
         let mut editor = Editor {
             rows,
             keys,
-            draft: self,
+            changed: &mut self.pages,
         };
         let (path, value) = editor.reader().find(*tree, key)?;
         if value.is_some() {
@@ -83,7 +80,7 @@ impl Draft {
         } else {
             let steps = path.above.into_iter().chain([path.last]);
             for step in steps.filter(|step| !step.page.is_stored) {
-                self.put(step.number, step.page);
+                self.pages.put(step.number, step.page);
             }
         }
         Ok(value)
@@ -99,7 +96,7 @@ impl Draft {
         let mut editor = Editor {
             rows,
             keys,
-            draft: self,
+            changed: &mut self.pages,
         };
         let mut left = ranks.end.min(tree.len).saturating_sub(ranks.start);
         while left > 0 {
@@ -113,17 +110,8 @@ impl Draft {
 
     /// Writes the changed pages.
     pub(crate) fn write(self, rows: &Rows, keys: &mut Keys<'_, '_>) {
-        for (number, page) in self.pages.into_inner() {
+        for (number, page) in self.pages.into_all() {
             rows.finish_change(keys, &name_of(number), Some(page.bytes));
         }
-    }
-
-    pub(super) fn put(&mut self, number: u64, page: Page) {
-        self.pages.get_mut().insert(number, page);
-    }
-
-    /// Takes a changed page out. It must be put back, or freed.
-    pub(super) fn take(&self, number: u64) -> Option<Page> {
-        self.pages.borrow_mut().remove(&number)
     }
 }

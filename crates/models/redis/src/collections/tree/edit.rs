@@ -7,17 +7,18 @@ use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
 use super::Rows;
-use super::draft::Draft;
-use super::page::{KEY_BYTES_MAX, PAGE_BYTES_MAX, PAGE_BYTES_MIN, Page, START_BYTES_MAX, cell, split_key};
+use super::page::{
+    ChangedPages, KEY_BYTES_MAX, PAGE_BYTES_MAX, PAGE_BYTES_MIN, Page, START_BYTES_MAX, cell, split_key,
+};
 use super::root::{NUMBER_BYTES, Tree, damaged, name_of};
 use super::search::{Path, Reader, Step};
 use crate::keys::Keys;
 
-/// Changes the pages of trees in a [`Draft`], and writes the tails of their keys.
+/// Changes the pages of trees in memory, and writes the tails of their keys.
 pub(super) struct Editor<'r, 't, 'v> {
     pub(super) rows: &'r mut Rows,
     pub(super) keys: &'r mut Keys<'t, 'v>,
-    pub(super) draft: &'r mut Draft,
+    pub(super) changed: &'r mut ChangedPages,
 }
 
 /// Where a page is split.
@@ -33,7 +34,7 @@ impl<'t, 'v> Editor<'_, 't, 'v> {
         Reader {
             rows: self.rows,
             keys: self.keys,
-            draft: Some(self.draft),
+            changed: Some(self.changed),
         }
     }
 
@@ -194,7 +195,7 @@ impl<'t, 'v> Editor<'_, 't, 'v> {
         );
         let len = page.entries;
         self.rows.count_change();
-        self.draft.put(root, page);
+        self.changed.put(root, page);
         Tree { root, len }
     }
 

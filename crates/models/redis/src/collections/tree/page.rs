@@ -9,6 +9,8 @@
 //! In an inner page, a cell's value is a [`Tree`], and its key is the lower bound of that subtree. The first
 //! key is empty.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -157,6 +159,26 @@ impl Page {
 
     pub(super) fn with_first_key(&self, key: &[u8]) -> Result<Self, EngineError> {
         self.splice(0..1, &cell(key, self.cell(0).1))
+    }
+}
+
+/// Pages that are newer than their rows, by their numbers. A search takes those on its path out, so that the change can
+/// reuse their memory.
+#[derive(Default)]
+pub(super) struct ChangedPages(RefCell<BTreeMap<u64, Page>>);
+
+impl ChangedPages {
+    pub(super) fn put(&mut self, number: u64, page: Page) {
+        self.0.get_mut().insert(number, page);
+    }
+
+    /// Takes a page out. It must be put back, or freed.
+    pub(super) fn take(&self, number: u64) -> Option<Page> {
+        self.0.borrow_mut().remove(&number)
+    }
+
+    pub(super) fn into_all(self) -> BTreeMap<u64, Page> {
+        self.0.into_inner()
     }
 }
 

@@ -7,8 +7,7 @@ use bytes::Bytes;
 use quorate_storage::engine::{EngineError, Pair, Pairs};
 
 use super::Rows;
-use super::draft::Draft;
-use super::page::{Page, split_key};
+use super::page::{ChangedPages, Page, split_key};
 use super::root::{Tree, damaged, name_of};
 use crate::keys::Keys;
 use crate::txn::Order;
@@ -54,8 +53,8 @@ impl Path {
 pub(super) struct Reader<'r, 't, 'v> {
     pub(super) rows: &'r Rows,
     pub(super) keys: &'r Keys<'t, 'v>,
-    /// The pages that are newer than their rows. Reading one takes it out.
-    pub(super) draft: Option<&'r Draft>,
+    /// Reading one of these takes it out.
+    pub(super) changed: Option<&'r ChangedPages>,
 }
 
 impl<'r, 't, 'v> Reader<'r, 't, 'v> {
@@ -64,7 +63,7 @@ impl<'r, 't, 'v> Reader<'r, 't, 'v> {
         Self {
             rows,
             keys,
-            draft: None,
+            changed: None,
         }
     }
 
@@ -160,7 +159,7 @@ impl<'r, 't, 'v> Reader<'r, 't, 'v> {
         if tree.len == 0 {
             return Page::root_of(tree, Some(Bytes::from_static(&[0])));
         }
-        match self.draft.and_then(|draft| draft.take(tree.root)) {
+        match self.changed.and_then(|changed| changed.take(tree.root)) {
             Some(page) => page.checked(tree),
             None => Page::root_of(tree, self.rows.get(self.keys, &name_of(tree.root))?),
         }
