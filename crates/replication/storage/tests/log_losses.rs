@@ -187,14 +187,8 @@ fn p10_a_segment_that_was_made_for_one_large_batch_is_refused_if_it_is_cut_short
     assert!(error.starts_with(&format!("{name}: is cut short")), "{error}");
 }
 
-/// A log of three segments or more as release 0.1.4 writes it: the bounds are in a manifest, and no header has a length.
-fn log_with_a_manifest() -> (Files, Vec<String>) {
-    let disk = SimDisk::new(1);
-    let (mut log, _) = open(&disk, SEGMENT);
-    commit(&mut log, [hard_state(2, 20, 7, 0)]);
-    for first in (1..150).step_by(10) {
-        commit(&mut log, [append(1, first, 10, 1)]);
-    }
+/// The segments on `disk` as releases up to 0.1.4 write them: without their lengths and the log's bounds.
+fn segments_of_earlier_release(disk: &SimDisk) -> Files {
     let mut files = disk.visible();
     for content in files.values_mut() {
         content[64..72].fill(0);
@@ -202,6 +196,61 @@ fn log_with_a_manifest() -> (Files, Vec<String>) {
         content[12..16].copy_from_slice(&crc.to_le_bytes());
         content[BOUNDS_AT..1024].fill(0);
     }
+    files
+}
+
+#[test]
+fn p10_a_cut_at_any_byte_of_an_earlier_releases_newest_segment_is_noticed_or_harmless() {
+    cut_earlier_segment_at_each_byte();
+}
+
+pub(crate) fn cut_earlier_segment_at_each_byte() {
+    // The last of these batches get a segment of their own length.
+    for batches in [&[3, 10, 1][..], &[10; 9], &[2, 200]] {
+        let disk = SimDisk::new(1);
+        let (mut log, _) = open(&disk, SEGMENT);
+        commit(&mut log, [hard_state(2, 20, 7, 0)]);
+        let mut last = 0;
+        for count in batches {
+            commit(&mut log, [append(1, last + 1, *count, 1)]);
+            last += count;
+        }
+        let (files, newest) = (segments_of_earlier_release(&disk), newest_segment(&disk));
+        assert!(is_whole(&disk_with(&files), last));
+        for len in 0..files[&newest].len() as u64 {
+            let disk = disk_with(&files);
+            disk.cut(&newest, len);
+            match RaftLog::open(disk.clone(), identity(), options(SEGMENT)).err() {
+                None => assert!(
+                    is_whole(&disk, last),
+                    "a cut segment is noticed\n{batches:?} at {len}"
+                ),
+                Some(error) => assert!(error.to_string().contains("short"), "{error}"),
+            }
+        }
+    }
+}
+
+#[test]
+fn p10_an_earlier_releases_segment_opens_after_the_size_of_segments_has_changed() {
+    let disk = SimDisk::new(1);
+    let (mut log, _) = open(&disk, SEGMENT);
+    commit(&mut log, [hard_state(2, 20, 7, 0), append(1, 1, 10, 1)]);
+    for size in [SEGMENT / 2, SEGMENT * 2] {
+        let (_, recovered) = open(&disk_with(&segments_of_earlier_release(&disk)), size);
+        assert_eq!(recovered.shards[&ShardId(1)].entries.len(), 10);
+    }
+}
+
+/// A log of three segments or more as release 0.1.4 writes it, with the bounds in a manifest.
+fn log_with_a_manifest() -> (Files, Vec<String>) {
+    let disk = SimDisk::new(1);
+    let (mut log, _) = open(&disk, SEGMENT);
+    commit(&mut log, [hard_state(2, 20, 7, 0)]);
+    for first in (1..150).step_by(10) {
+        commit(&mut log, [append(1, first, 10, 1)]);
+    }
+    let mut files = segments_of_earlier_release(&disk);
     let segments = Vec::from_iter(files.keys().cloned());
     assert!(segments.len() >= 3);
     let mut record = [1, segments.len() as u64].map(u64::to_le_bytes).concat();

@@ -11,6 +11,7 @@ use super::OpenError;
 use super::bounds::{Bounds, MANIFEST};
 use super::frame::{self, FIXED_LEN};
 use super::recover::{damaged, io_at};
+use super::scan::{self, Piece};
 use super::segment::{self, BEGIN_AT, BEGIN_LEN, Begin, FRAMES_AT, HEADER_LEN, Header, Kind};
 use crate::Identity;
 use crate::disk::Disk;
@@ -30,7 +31,7 @@ pub(super) struct Found<F> {
     pub(super) file: F,
     pub(super) len: u64,
     /// The length that it was made with, if its header has that.
-    whole_len: Option<u64>,
+    pub(super) whole_len: Option<u64>,
     begin: Option<Begin>,
     bounds: Option<Bounds>,
 }
@@ -79,6 +80,40 @@ impl<F> Found<F> {
         );
         Err(damaged(&segment::name(self.sequence), &reason))
     }
+}
+
+/// Checks the newest segment if its header has no length, as those up to release 0.1.4 have not.
+///
+/// A cut has lost records only if the frames now reach the end of the file. They do so in a whole segment only if it is
+/// full, and then it has the configured length, or the length of what it was made for.
+pub(super) fn check_unrecorded_len(
+    bytes: &[u8],
+    sequence: u64,
+    begin: Begin,
+    segment_bytes: u64,
+) -> Result<(), OpenError> {
+    let len = bytes.len() as u64;
+    let pieces = scan::scan(bytes, sequence, len);
+    let frames = pieces.iter().map_while(|piece| match piece {
+        Piece::Frame(frame) => Some((frame.offset, frame.offset + frame.header.len())),
+        Piece::Hole(_) => None,
+    });
+    let (last_start, end) = frames.last().unwrap_or((FRAMES_AT, FRAMES_AT));
+    let rest = bytes.get(end as usize..).unwrap_or_default();
+    let is_oversized = len > segment_bytes
+        && end == len
+        && (end == begin.synced || FRAMES_AT + end - last_start > segment_bytes);
+    // A frame that was written is never longer than its segment.
+    let is_full =
+        frame::parse_header(rest, sequence, end).is_none() && (len == segment_bytes || is_oversized);
+    if is_full || !frame::may_be_cut(rest, sequence, end) {
+        return Ok(());
+    }
+    let reason = format!(
+        "is cut short: its records reach its end at {len} bytes, and segments have {segment_bytes}; put a whole copy back, \
+         or see docs/repair.md; if the size of segments has changed, start once with the former"
+    );
+    Err(damaged(&segment::name(sequence), &reason))
 }
 
 /// The log's segments in order, and the other segment files in the directory.

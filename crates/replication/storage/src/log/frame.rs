@@ -87,6 +87,19 @@ pub(super) fn claimed_header_len(bytes: &[u8]) -> Option<u64> {
     (u32_at(bytes, 0)? == MARK).then(|| FIXED_LEN as u64 + 8 * u64::from(count))
 }
 
+/// Whether `bytes`, which begin at `offset` of segment `sequence`, may be what a cut has left of a frame. No bytes may.
+pub(super) fn may_be_cut(bytes: &[u8], sequence: u64, offset: u64) -> bool {
+    let available = bytes.len() as u64;
+    if let Some(header) = parse_header(bytes, sequence, offset) {
+        return header.len() > available;
+    }
+    let has_mark = bytes
+        .iter()
+        .zip(MARK.to_le_bytes())
+        .all(|(byte, mark)| *byte == mark);
+    has_mark && claimed_header_len(bytes).is_none_or(|len| len > available)
+}
+
 /// Parses a frame at the start of `bytes`, which was read from `offset` of segment `sequence`.
 pub(super) fn parse(bytes: &[u8], sequence: u64, offset: u64) -> Parsed<'_> {
     let Some(header) = parse_header(bytes, sequence, offset) else {

@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 use std::io;
 
 use super::bounds::{self, Bounds};
-use super::chain::{Chain, Found};
+use super::chain::{Chain, Found, check_unrecorded_len};
 use super::encoder::Encoder;
 use super::frame::{self, Frame};
 use super::index::{LogIndex, ShardState};
@@ -65,10 +65,13 @@ pub(super) fn open<D: Disk>(
     let mut bytes = Vec::new();
     while let Some((found, begin)) = chain.next() {
         read_all(&pool.disk, &found, &mut bytes)?;
+        let end = chain.peek().map(|(_, begin)| begin.link.end);
+        if end.is_none() && found.whole_len.is_none() {
+            check_unrecorded_len(&bytes, found.sequence, begin, pool.options.segment_bytes)?;
+        }
         let Found {
             sequence, file, len, ..
         } = found;
-        let end = chain.peek().map(|(_, begin)| begin.link.end);
         let mut segment = Segment {
             sequence,
             file,

@@ -244,6 +244,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         area: "persistence",
+        name: "cut-segment-of-an-earlier-release",
+        breaks: "P10: a segment without its length in the header is cut short, and opens without the last entries",
+        suite: "workers",
+        check: "a cut segment is noticed",
+        file: "crates/replication/storage/src/log/recover.rs",
+        original: "`found.whole_len.is_none()`",
+        replacement: "false",
+    },
+    Mutant {
+        area: "persistence",
         name: "cut-segment-hides-a-gap",
         breaks: "P10: the records at the end of an older segment are lost unnoticed",
         suite: "workers",
