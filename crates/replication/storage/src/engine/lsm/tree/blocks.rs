@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, RwLock, RwLockReadGuard};
+use std::time::Instant;
 
 use lsm_tree::table::block::BlockType;
 use lsm_tree::table::{Block, BlockHandle, IndexBlock};
@@ -127,7 +128,7 @@ impl<T: Cached> Blocks<T> {
     #[cold]
     fn load(self: &Arc<Self>, at: usize, file: &TableFile, disk: Disk) -> Result<T, EngineError> {
         let block = self.read(at, file, disk)?;
-        if T::TYPE == BlockType::Data && disk == Disk::Wait && self.cache.fits_all_tables() {
+        if T::TYPE == BlockType::Data && disk == Disk::Wait && self.cache.may_read_around(Instant::now()) {
             file.read_around(self.handle(at));
         }
         let (class, bytes) = (block.class(), block.bytes() as u64);

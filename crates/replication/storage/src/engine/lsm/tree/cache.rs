@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, Weak};
+use std::time::{Duration, Instant};
 
 use crate::engine::lsm::EngineFigures;
 use crate::engine::lsm::locks::{Padded, locked};
@@ -15,6 +16,9 @@ use crate::engine::lsm::locks::{Padded, locked};
 const LARGE_BYTES_MAX: u64 = 64 << 20;
 /// One insertion grants at most this many second chances, so that it never walks the whole cache.
 const SPARED_MAX: usize = 64;
+/// Keeps reading ahead to about 16 MB/s. Without a limit it fills the device's queue while the cache is cold, and the reads
+/// and syncs that clients need wait behind it.
+const READ_AROUND_EVERY: Duration = Duration::from_millis(8);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Class {
@@ -46,6 +50,7 @@ pub(super) struct Cache {
     clocks: [Clock; 3],
     /// The size of all current tables.
     pub(super) table_bytes: AtomicU64,
+    next_read_around: Mutex<Option<Instant>>,
     pub(super) hits: Padded<AtomicU64>,
     pub(super) misses: AtomicU64,
     pub(super) postponed: AtomicU64,
@@ -85,10 +90,18 @@ impl Cache {
         }
     }
 
-    /// Whether the tables are no larger than the cache. Reading more than was asked for is then cheap: the page cache
-    /// has room for it, and the excess is bounded by their size.
-    pub(super) fn fits_all_tables(&self) -> bool {
-        self.table_bytes.load(Relaxed) <= self.capacity
+    /// Whether a read from the disk may request the neighbors of its block too. That needs tables that are no larger than
+    /// the cache: the page cache then has room for the excess, which is bounded by their size.
+    pub(super) fn may_read_around(&self, now: Instant) -> bool {
+        if self.table_bytes.load(Relaxed) > self.capacity {
+            return false;
+        }
+        let mut next = locked(&self.next_read_around);
+        let is_due = next.is_none_or(|next| next <= now);
+        if is_due {
+            *next = Some(now + READ_AROUND_EVERY);
+        }
+        is_due
     }
 
     /// Whether there is space to preload more filters and indexes.
@@ -136,5 +149,19 @@ impl Cache {
                 locked(queue).push_back((weak, at));
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reading_ahead_is_paced_and_ends_when_the_tables_outgrow_the_cache() {
+        let (cache, start) = (Cache::new(100), Instant::now());
+        let allowed = |ms: &u64| cache.may_read_around(start + Duration::from_millis(*ms));
+        assert_eq!(Vec::from_iter((0..20).filter(allowed)), [0, 8, 16]);
+        cache.table_bytes.store(101, Relaxed);
+        assert!(!allowed(&1000));
     }
 }
