@@ -42,16 +42,18 @@ pub fn for_cache_mib(nodes: u64) -> u64 {
     ((usable_bytes() / 4 / nodes.max(1)) >> 20).clamp(8, 1 << 22)
 }
 
-/// The engine's options. It gets at most a quarter of `usable_bytes` for its cache, and another quarter for unflushed
-/// memtables.
+/// The engine's options. It gets at most a quarter of `usable_bytes` for its cache, and an eighth for unflushed memtables.
+/// Those cost twice their size, because the Raft log keeps their entries in memory until they are flushed.
 pub(crate) fn for_engine(usable_bytes: u64, cache_bytes: u64) -> LsmOptions {
-    /// Writes stall when this many memtables are unflushed: see [`LsmOptions::memtable_bytes`].
-    const MEMTABLES_MAX: u64 = 32;
-    let share = usable_bytes / 4;
-    let mut options = LsmOptions::caching(cache_bytes.min(share));
+    /// With fewer, writes would stop before they are slowed.
+    const MEMTABLES_MIN: u64 = 10;
+    let share = usable_bytes / 8;
+    let mut options = LsmOptions::caching(cache_bytes.min(usable_bytes / 4));
     // In a larger memtable more writes overwrite each other, and so are never sorted, flushed or compacted.
     let wanted = (cache_bytes / 64).clamp(options.memtable_bytes as u64, 64 << 20);
-    options.memtable_bytes = (share / MEMTABLES_MAX).clamp(1 << 20, wanted) as usize;
+    options.memtable_bytes = (share / MEMTABLES_MIN).clamp(1 << 20, wanted) as usize;
+    options.memtables_max =
+        (share / options.memtable_bytes as u64).clamp(MEMTABLES_MIN, options.memtables_max as u64) as usize;
     // Two memtables, each slightly overfull, stay in memory for reads after their flush.
     let lacking = (options.memtable_bytes / 2 * 5).saturating_sub(LsmOptions::default().recent_bytes);
     options.recent_bytes += lacking;
@@ -70,11 +72,18 @@ mod tests {
             (
                 (options.cache_bytes as usize + options.recent_bytes) >> 20,
                 options.memtable_bytes >> 20,
+                (options.memtable_bytes * options.memtables_max).div_ceil(1 << 20),
             )
         };
         assert_eq!(
             [64, 256, 512, 2048, 65_536].map(mib),
-            [(16, 1), (64, 2), (104, 4), (104, 16), (104, 16)]
+            [
+                (16, 1, 10),
+                (64, 3, 32),
+                (104, 6, 64),
+                (104, 16, 256),
+                (104, 16, 512)
+            ]
         );
     }
 

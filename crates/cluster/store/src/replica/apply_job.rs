@@ -37,7 +37,11 @@ const FETCHED_BYTES_MAX: usize = 256 << 10;
 
 /// A follower ignores appends while more than this many entries, or bytes, are committed but not applied.
 const WAITING_MAX: u64 = 65_536;
-const WAITING_BYTES_MAX: usize = 128 << 20;
+const WAITING_BYTES_MAX: u64 = 128 << 20;
+/// A congested engine holds up all shards at once. Each then keeps only this fraction (1/n) of what its worker's log may
+/// have in memory, or the minimum.
+const CONGESTED_PART: u64 = 8;
+const WAITING_BYTES_MIN: u64 = 4 << 20;
 
 /// Why entries need a job: their rows are not in memory (`Cold`), or they exceed the reactor's budget (`Long`).
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -214,7 +218,13 @@ impl Replica {
             .take_while(|entry| entry.index > applied);
         let sizes = unapplied
             .filter(|entry| entry.index <= commit)
-            .map(|entry| entry.payload.len());
-        self.backlog.is_full = commit.0 - applied.0 > WAITING_MAX || sizes.sum::<usize>() > WAITING_BYTES_MAX;
+            .map(|entry| entry.payload.len() as u64);
+        let bytes_max = if host.engine.is_congested() {
+            (host.options.log_retention_store_bytes / CONGESTED_PART)
+                .clamp(WAITING_BYTES_MIN, WAITING_BYTES_MAX)
+        } else {
+            WAITING_BYTES_MAX
+        };
+        self.backlog.is_full = commit.0 - applied.0 > WAITING_MAX || sizes.sum::<u64>() > bytes_max;
     }
 }

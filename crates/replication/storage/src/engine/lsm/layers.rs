@@ -23,8 +23,6 @@ use super::view::{Current, Stack};
 use crate::disk::Shrinker;
 use crate::engine::{BatchSeq, EngineError};
 
-/// Writes stop when the unflushed data reaches this many times the memtable size.
-const STOPPED_FROM: usize = 32;
 /// Writes are slowed beyond this many unflushed memtables, or this many runs in level 0, each of which reads have to
 /// check.
 const SLOWED_FROM_MEMTABLES: usize = 6;
@@ -302,7 +300,8 @@ impl Shared {
 
     /// Whether writes must stop. A failed engine stalls nobody, so that the next write reports the failure.
     fn is_full(&self, layers: &Layers) -> bool {
-        layers.failure.is_none() && layers.backlog_bytes() >= STOPPED_FROM * self.options.memtable_bytes
+        let bytes_max = self.options.memtables_max * self.options.memtable_bytes;
+        layers.failure.is_none() && layers.backlog_bytes() >= bytes_max
     }
 
     /// Locks the layers for a write of this size, and applies any write stall: by blocking, or else through the

@@ -83,9 +83,11 @@ const FLUSH_NICE: i32 = 5;
 pub struct LsmOptions {
     /// The size of the block cache. Filters and indexes may take up to three quarters of it.
     pub cache_bytes: u64,
-    /// The amount of unflushed data that triggers a flush. Writes stop at 32 times this, not counting the largest
-    /// prepared batch.
+    /// The amount of unflushed data that triggers a flush.
     pub memtable_bytes: usize,
+    /// Writes stop when the unflushed data would fill this many memtables, not counting the largest prepared batch. They
+    /// are slowed from seven on.
+    pub memtables_max: usize,
     /// Whether a write stall blocks the writer. If false, the writer must poll [`Engine::is_congested`] and pause
     /// itself.
     pub do_writes_wait: bool,
@@ -109,6 +111,7 @@ impl Default for LsmOptions {
         Self {
             cache_bytes: 64 << 20,
             memtable_bytes: 16 << 20,
+            memtables_max: 32,
             do_writes_wait: true,
             // Two memtables, each of which is a little more than full.
             recent_bytes: 40 << 20,
