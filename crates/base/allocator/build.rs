@@ -1,6 +1,7 @@
-//! Compiles mimalloc from the sources of `libmimalloc-sys`, with a setting for which that crate has no feature.
+//! Compiles mimalloc from the sources of `libmimalloc-sys`, with a setting for which that crate has no feature, and
+//! `src/memory.c`.
 //!
-//! This copy is linked first and whole, so the linker takes nothing from that crate's own. `CFLAGS` in
+//! This copy of mimalloc is linked first and whole, so the linker takes nothing from that crate's own. `CFLAGS` in
 //! `.cargo/config.toml` could set it too, but `cargo install --git` does not read that file.
 
 use std::env;
@@ -25,5 +26,18 @@ fn main() -> Result<(), Box<dyn Error>> {
         .warnings(false)
         .link_lib_modifier("+whole-archive")
         .try_compile("quorate_mimalloc")?;
+
+    println!("cargo::rerun-if-changed=src/memory.c");
+    let mut memory = cc::Build::new();
+    // With other C libraries only the tests call it.
+    if env::var("CARGO_CFG_TARGET_ENV")? == "musl" {
+        memory
+            .define("REPLACES_MUSL", None)
+            .link_lib_modifier("+whole-archive");
+    }
+    memory
+        .file("src/memory.c")
+        .flag("-fno-builtin")
+        .try_compile("quorate_memory")?;
     Ok(())
 }

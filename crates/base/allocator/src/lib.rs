@@ -1,6 +1,10 @@
 //! The memory allocator of the executable: mimalloc, compiled and driven so that it returns free memory to the system.
+//!
+//! For static binaries the crate also replaces musl's `memcpy` and `memcmp`: see `memory.c`.
 
 mod global;
+#[cfg(test)]
+mod memory_tests;
 mod purge;
 
 pub use global::Allocator;
