@@ -89,6 +89,7 @@ counters! {
             messages_relayed: "Messages to peers that the first worker has sent for another.",
             messages_handed_on: "Messages of peers that came to one worker and were for another.",
             proposals: "Entries proposed here.",
+            early_answers: "Plain SETs, or batches of them, that were answered while their entries waited for the disk.",
             rows_written: "Rows that applied entries have written to the state engine or deleted from it.",
             scripts: "Commands and transactions with scripts that shards led here have run.",
             script_rounds: "Rounds of scripts begun here.",

@@ -90,6 +90,7 @@ pub(crate) use redis::pubsub::{Outbox, PubSub, WorkerState};
 pub(crate) use redis::script_reads::{AwaitedScript, ScriptReadEnd};
 pub(crate) use redis::sequencer::Sequencer;
 pub(crate) use redis::summary::Summary;
+pub(crate) use redis::unapplied_writes::UnappliedWrites;
 pub(crate) use requests::{
     add_prefetches, address_of_body, address_of_op, feature_of, fingerprint, frees_space, has_too_long_key,
     has_watches, is_on_keys, is_step_of_batch, may_be_limited, moved_address, moved_address_of_op,

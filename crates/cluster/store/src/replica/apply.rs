@@ -359,6 +359,7 @@ impl Replica {
         let snapshot = self.raft.snapshot_mut();
         (snapshot.index, snapshot.term) = last;
         self.applied_bytes(bytes);
+        self.forget_early_answers();
     }
 
     /// Whether a membership change at `index` predates a forced recovery, and must therefore be ignored.

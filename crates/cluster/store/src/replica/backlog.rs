@@ -121,6 +121,12 @@ impl Backlog {
         self.job.as_ref().map(|job| job.since_tick)
     }
 
+    /// Whether a job is still reading what the next entries need from the disk.
+    #[inline]
+    pub(super) fn has_cold_job(&self) -> bool {
+        (self.job.as_ref()).is_some_and(|job| !job.is_long && !job.result.has_ended())
+    }
+
     pub(super) fn has_long_job(&self) -> bool {
         self.job.as_ref().is_some_and(|job| job.is_long)
     }

@@ -22,6 +22,7 @@
 //! | `execute_ahead` | executes uncommitted entries, so that scripts can see their rows |
 //! | `merge`, `merge_plan` | applies the steps of a merge, keeps the leader's plan, and computes the merged shard's first state (rules F) |
 //! | `apply_job`, `fetched` | execute entries in background jobs (rules A) |
+//! | `early_answers` | answers plain SETs while such a job waits for the disk |
 //! | `apply` | updates the replica with the result, and decides the outcome of writes |
 //! | `detached` | applies entries to a state that belongs to no Raft group |
 //! | `sequencing` | calls the model's sequencer, and ends the requests that cannot go on waiting |
@@ -46,6 +47,7 @@ pub(crate) mod apply_job;
 pub(crate) mod backlog;
 pub(crate) mod consensus;
 pub(crate) mod detached;
+mod early_answers;
 pub(crate) mod execute;
 pub(crate) mod execute_ahead;
 pub(crate) mod fetched;
@@ -97,6 +99,7 @@ use crate::records::descriptor::{Applied, Descriptor};
 use crate::records::forced::Forced;
 use crate::replica::admission_queue::AdmissionQueue;
 use crate::replica::backlog::Backlog;
+use crate::replica::early_answers::EarlyAnswers;
 use crate::replica::lag::Lag;
 use crate::replica::lease::Lease;
 use crate::replica::load::ShardLoad;
@@ -122,6 +125,8 @@ struct Writes {
     /// The session that was looked up last, and the applied index at that time. A node forwards many writes of one
     /// session in a row.
     last_session: Option<(Index, OpenSession)>,
+    /// Set while entries are unapplied whose writes may have been answered (A12).
+    early: Option<Box<EarlyAnswers>>,
     /// The highest timestamp of any proposal so far (T1).
     stamp_ms: u64,
 }

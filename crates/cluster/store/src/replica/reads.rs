@@ -65,6 +65,7 @@ impl Replica {
         } else {
             self.shown_by_followers()
         };
+        let after = after.max(self.answered_early(Some(query)));
         let follows_round = in_order && self.raft.reads().awaits_round();
         if !is_confirmed || follows_round || model::needs_quorum(query) {
             // Applying earlier writes would not confirm the leadership: their acknowledgements may be older than the read.
@@ -167,7 +168,7 @@ impl Replica {
             }
         }
         let required = if self.is_confirmed(host, times) {
-            self.shown_by_followers()
+            self.shown_by_followers().max(self.answered_early(None))
         } else {
             self.raft.commit()
         };

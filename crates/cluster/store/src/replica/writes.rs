@@ -50,7 +50,7 @@ impl Replica {
         }
     }
 
-    fn look_up_session(
+    pub(super) fn look_up_session(
         &mut self,
         engine: &dyn Engine,
         stamp_ms: u64,

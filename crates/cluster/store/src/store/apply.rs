@@ -153,9 +153,30 @@ impl Store {
                 batch.add(written, executed);
             }
             Attempt::TooLong => replica.apply_in_job(host, key_events, Cause::Long),
-            Attempt::Lacking => replica.apply_in_job(host, key_events, Cause::Cold),
+            Attempt::Lacking => {
+                replica.apply_in_job(host, key_events, Cause::Cold);
+                if replica.has_writes_behind_disk() {
+                    replica.mark_dirty(host);
+                }
+            }
         }
         Ok(rows)
+    }
+
+    /// Answers the plain SETs that wait behind a leader's job (A12), unless clients must hear of writes before they are
+    /// answered: through tracking (E6), or as keyspace events (E9).
+    #[cold]
+    pub(super) fn answer_early(&mut self, replica_index: usize) -> Result<(), StoreError> {
+        let pubsub = &self.services.pubsub;
+        let key_events = pubsub.key_events();
+        if pubsub.listening.are_keys_wanted() || key_events.by_key() || key_events.by_event() {
+            return Ok(());
+        }
+        for write in self.shards[replica_index].decide_early(&self.host)? {
+            self.host.counters.early_answers += 1;
+            self.end(write);
+        }
+        Ok(())
     }
 
     /// Adopts the entries that a job has executed. Returns the work in rows.

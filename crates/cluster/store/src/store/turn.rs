@@ -63,6 +63,9 @@ impl Store {
                 self.begin_round(times, at)?;
             }
             self.to_apply.offer(&mut self.shards[at]);
+            if self.shards[at].has_writes_behind_disk() {
+                self.answer_early(at)?;
+            }
             self.handle_role_change(times, at);
             if self.shards[at].has_blocked() {
                 let may_release = self.shards[at].with_sequencer(&mut self.host, |sequencer, shard, host| {

@@ -28,31 +28,9 @@ scenes! {
 }
 
 impl Scene {
-    /// Returns the jobs that a node begins while every read needs its disk.
-    fn while_cold(&mut self, node: usize, act: impl FnOnce(&mut Self)) -> Vec<Job> {
-        self.cluster.nodes[node].disk.set_cold(1, 0);
-        self.cluster.nodes[node].holds_jobs = true;
-        act(self);
-        self.cluster.run();
-        let node = &mut self.cluster.nodes[node];
-        node.disk.set_cold(0, 0);
-        node.holds_jobs = false;
-        assert!(!node.store.effects().jobs.is_empty());
-        std::mem::take(&mut node.store.effects().jobs)
-    }
-
     /// Sends the leader a read on connection 1.
     fn cold_read(&mut self, read: ForwardBody) -> Vec<Job> {
         self.while_cold(self.leader, |scene| scene.cluster.ask(scene.leader, 1, read))
-    }
-
-    fn end_jobs(&mut self, node: usize, jobs: Vec<Job>) {
-        for job in jobs {
-            self.cluster.nodes[node]
-                .store
-                .job_ended(self.cluster.times, job.run())
-                .unwrap();
-        }
     }
 }
 

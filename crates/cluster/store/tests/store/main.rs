@@ -15,6 +15,7 @@ mod converting;
 mod creation;
 mod deadlines;
 mod deferred;
+mod early_answers;
 mod epochs;
 mod fast_path;
 mod followers;

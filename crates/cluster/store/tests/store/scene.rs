@@ -10,7 +10,7 @@ use quorate_raft::{MessageBody, Payload, ReplicaId, Term};
 use quorate_request::Address;
 use quorate_storage::ShardId;
 use quorate_store::{
-    ClientOutcome, ClientRequest, Input, ReadFrom, RequestId, RouteMode, Store, StoreOptions, Target, kv,
+    ClientOutcome, ClientRequest, Input, Job, ReadFrom, RequestId, RouteMode, Store, StoreOptions, Target, kv,
 };
 
 use super::cluster::Cluster;
@@ -177,6 +177,28 @@ impl Scene {
     pub(super) fn prepare_a(&mut self, number: u64) {
         let prepare = self.hold_a(number);
         assert_eq!(self.ask([preparing(prepare)]), [OK]);
+    }
+
+    /// Returns the jobs that a node begins while every read needs its disk.
+    pub(super) fn while_cold(&mut self, node: usize, act: impl FnOnce(&mut Self)) -> Vec<Job> {
+        self.cluster.nodes[node].disk.set_cold(1, 0);
+        self.cluster.nodes[node].holds_jobs = true;
+        act(self);
+        self.cluster.run();
+        let node = &mut self.cluster.nodes[node];
+        node.disk.set_cold(0, 0);
+        node.holds_jobs = false;
+        assert!(!node.store.effects().jobs.is_empty());
+        std::mem::take(&mut node.store.effects().jobs)
+    }
+
+    pub(super) fn end_jobs(&mut self, node: usize, jobs: Vec<Job>) {
+        for job in jobs {
+            self.cluster.nodes[node]
+                .store
+                .job_ended(self.cluster.times, job.run())
+                .unwrap();
+        }
     }
 
     /// While the followers' logs stall, nothing is committed.

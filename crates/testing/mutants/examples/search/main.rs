@@ -154,6 +154,7 @@ mod store {
     pub(crate) mod backlog;
     mod cluster;
     pub(crate) mod converting;
+    pub(crate) mod early_answers;
     pub(crate) mod fast_path;
     #[allow(unused_imports, reason = "its other tests are not compiled here")]
     pub(crate) mod followers;
@@ -201,6 +202,7 @@ fn store_scenes() -> Vec<store::scene::Named> {
     [
         &store::holds::SCENES.concat()[..],
         store::jobs::SCENES,
+        store::early_answers::SCENES,
         store::panics::SCENES,
         store::fast_path::SCENES,
         store::converting::SCENES,
@@ -259,7 +261,7 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
                 client_memory::nothing_runs_that_depends_on_a_refused_command();
             }
         }),
-        "workers" => component(&mut || match seed % 8 {
+        "workers" => component(&mut || match seed % 9 {
             0 => workers::send_late(),
             1 => log_set::damage_one_log(),
             2 => workers::hear_of_a_child_early(),
@@ -267,6 +269,7 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
             4 => log_losses::lose_files_at_each_step(),
             5 => log_set::lose_the_marker_at_each_step(),
             6 => log_set::replace_a_log_at_each_step(),
+            7 => log_losses::cut_earlier_segment_at_each_byte(),
             _ => log_set::crash_at_each_step(),
         }),
         "admission" | "archives" | "bad-disks" | "batches" | "databases" | "etcd-key-spaces"

@@ -11,6 +11,7 @@
 //! | `sequencer` | concurrency control at the leader: which requests wait, and for what |
 //! | `queue` | the requests that wait for scripts (rules X) |
 //! | `written_keys` | which keys have a write under way, for reads that must follow it (R8) |
+//! | `unapplied_writes` | which writes can be answered before they are applied, and which reads then wait (A12) |
 //! | `rounds`, `round` | running scripts |
 //! | `overlay` | the rows of unapplied entries, which scripts see |
 //! | `script_reads` | read-only scripts |
@@ -58,6 +59,7 @@ pub(super) mod script_reads;
 pub(super) mod sequencer;
 pub(super) mod summary;
 mod sweeps;
+pub(super) mod unapplied_writes;
 mod waits;
 mod waking;
 mod watch_handover;

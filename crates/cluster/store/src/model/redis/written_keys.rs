@@ -4,8 +4,8 @@
 //! that, because it runs commands in the order of their arrival, and libraries rely on it: Spring's cache sends a DEL on
 //! one connection without waiting for the reply, and then reads the key on another.
 //!
-//! The order is a courtesy. Either answer is linearizable, so nothing here needs to be exact, and a read stops waiting
-//! if the write stalls (see `replica::reads`). The rules are listed in `docs/internals/rules.md`.
+//! That order is a courtesy, so a read stops waiting if the write stalls (see `replica::reads`). But `unapplied_writes`
+//! relies on this table never missing a key that was added. The rules are listed in `docs/internals/rules.md`.
 
 use std::hash::BuildHasher;
 
