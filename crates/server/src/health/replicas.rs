@@ -59,7 +59,15 @@ fn have(shards: &[&Row]) -> String {
     let keyless = Vec::from_iter(shards.iter().filter_map(|row| rows::keyless_name(row)));
     let count = shards.len() - keyless.len();
     let mut names = Vec::from_iter((count > 0).then(|| counted(count, "shard", "shards")));
-    names.extend(keyless.into_iter().map(str::to_owned));
+    let (coordinators, controller): (Vec<_>, Vec<_>) = keyless
+        .into_iter()
+        .partition(|name| name.ends_with("coordinator"));
+    names.extend(controller.into_iter().map(str::to_owned));
+    names.extend(match coordinators[..] {
+        [] => None,
+        [one] => Some(one.to_owned()),
+        _ => Some(format!("{} coordinators", coordinators.len())),
+    });
     let (last, verb) = (
         names.pop().unwrap_or_default(),
         if shards.len() == 1 { "has" } else { "have" },
@@ -137,5 +145,10 @@ mod tests {
             "1 shard, the controller and the coordinator have"
         );
         assert_eq!(have(&[&all[2]]), "the coordinator has");
+        let further = row(json!({"shard": 10, "key-space": "coordinator1"}));
+        assert_eq!(
+            have(&[&all[2], &all[1], &further]),
+            "1 shard and 2 coordinators have"
+        );
     }
 }
