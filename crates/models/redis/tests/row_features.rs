@@ -162,3 +162,25 @@ fn documents_and_filters_need_their_version() {
         assert!(shard.needs_redis_8(), "the effects of a script show it too");
     }
 }
+
+#[test]
+fn a_document_with_summaries_needs_their_version() {
+    for (database, feature) in [0, 1].into_iter().flat_map(|database| {
+        [
+            (database, Feature::ModuleTypes),
+            (database, Feature::Redis88Results),
+        ]
+    }) {
+        let mut shard = Shard::new(database, 3);
+        shard.run(feature.since(), &format!("json.set j $ [{}0]", "1,".repeat(5000)));
+        shard.run(feature.since(), "expire j 100");
+        let rows = || shard.view.pairs.iter();
+        assert_eq!(
+            rows().map(|(key, value)| version_of(key, value)).max(),
+            Some(feature.since())
+        );
+        let without_space = |key: &Bytes| Bytes::from([&key[..1], &key[5..]].concat());
+        let changes = Vec::from_iter(rows().map(|(key, value)| (without_space(key), Some(value.clone()))));
+        assert_eq!(feature_of_changes(&changes), Some(feature));
+    }
+}

@@ -201,11 +201,11 @@ pub(super) fn content_of(
             return Ok(Some((Content::String(keys.whole(key, stored)?), None)));
         }
         Kind::Json => {
-            let document = Document::decode(key, stored)?;
+            let mut document = Document::decode(key, stored)?;
             if !admit(1, document.bytes()) {
                 return Ok(None);
             }
-            (Content::Json(document.text(keys)?), None)
+            (Content::Json(document.load(keys)?), None)
         }
         Kind::Bloom => chunks_of(keys, &Filter::decode(key, stored)?, from, admit)?,
         Kind::List => {

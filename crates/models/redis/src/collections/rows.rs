@@ -33,8 +33,8 @@ pub(crate) struct Rows {
     changes: u64,
     /// The rows removed since the last rebuild or rehash: an estimate of the tombstones.
     removed: u64,
-    /// Whether the key's value has a part that only the new encodings have: the rehash state, or a stream's
-    /// index.
+    /// Whether the key's value has a part that only the new encodings have: the rehash state, a stream's
+    /// index, or the summaries of a document's chunks.
     pub(crate) is_extended: bool,
     /// Whether the current command has allocated the generation, so that all its rows are among the transaction's changes.
     is_new: bool,

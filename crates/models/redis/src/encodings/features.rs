@@ -10,6 +10,7 @@ use quorate_proto::{Feature, Prepare, Publication};
 
 use super::is_new;
 use crate::collections::stream::{is_redis_8_payload, is_redis_8_row};
+use crate::json::Document;
 use crate::layout::value::{BY_WALL_CLOCK, HAS_TYPE, type_and_payload};
 use crate::layout::{
     COLLECTION_BYTES, DATA, ELEMENT, GENERATIONS, HEADER_BYTES, Kind, PREPARED, Stored, WITH_DEADLINES,
@@ -23,8 +24,8 @@ pub fn feature_of_pair(key: &[u8], value: &Bytes) -> Option<Feature> {
     if has_dropped_answer(key, value) {
         return Some(Feature::DroppedAnswers);
     }
-    if has_module_type(kind, value) {
-        return Some(Feature::ModuleTypes);
+    if let Some(feature) = feature_of_module_type(kind, value) {
+        return Some(feature);
     }
     if kind == PREPARED && key.len() > HEADER_BYTES {
         return Some(Feature::Coordinators);
@@ -73,23 +74,27 @@ pub fn feature_of_pair(key: &[u8], value: &Bytes) -> Option<Feature> {
 pub fn feature_of_changes(changes: &[(Bytes, Option<Bytes>)]) -> Option<Feature> {
     let features = changes.iter().filter_map(|(row, value)| {
         let ((kind, body), value) = row.split_first().zip(value.as_ref())?;
-        if has_module_type(*kind, value) {
-            return Some(Feature::ModuleTypes);
-        }
-        needs_redis_8(*kind, body, value).then_some(Feature::Redis8Behavior)
+        feature_of_module_type(*kind, value)
+            .or_else(|| needs_redis_8(*kind, body, value).then_some(Feature::Redis8Behavior))
     });
     features.max_by_key(|feature| feature.since())
 }
 
-/// Whether a row is the key of a document or a Bloom filter, or a prepared write of one.
-fn has_module_type(kind: u8, value: &Bytes) -> bool {
+/// The feature of a row that is the key of a document or a Bloom filter, or a prepared write of one.
+fn feature_of_module_type(kind: u8, value: &Bytes) -> Option<Feature> {
     match kind {
-        DATA | unsharded::KEY => {
-            matches!(type_and_payload(value), Some([of, ..]) if [Kind::Json as u8, Kind::Bloom as u8].contains(of))
-        }
-        PREPARED => Prepare::decode(value)
-            .is_ok_and(|prepare| feature_of_changes(&prepare.changes) == Some(Feature::ModuleTypes)),
-        _ => false,
+        DATA | unsharded::KEY => match type_and_payload(value)? {
+            [of, payload @ ..]
+                if *of == Kind::Json as u8 && Document::is_summarized(&value.slice_ref(payload)) =>
+            {
+                Some(Feature::Redis88Results)
+            }
+            [of, ..] if [Kind::Json as u8, Kind::Bloom as u8].contains(of) => Some(Feature::ModuleTypes),
+            _ => None,
+        },
+        PREPARED => feature_of_changes(&Prepare::decode(value).ok()?.changes)
+            .filter(|feature| feature.since() >= Feature::ModuleTypes.since()),
+        _ => None,
     }
 }
 

@@ -1,4 +1,4 @@
-//! Finds the end of an array or object in canonical text, 64 bytes at a time.
+//! Finds the brackets and commas of canonical text, and so the end of an array or object, 64 bytes at a time.
 //!
 //! As in simdjson (Langdale and Lemire, 2019), vector instructions turn a block into a bit mask for each kind of character.
 //! The quotes' mask tells which bytes are in strings. Only the brackets outside them are then looked at one by one.
@@ -18,7 +18,7 @@ pub(super) fn measure(text: &[u8]) -> (usize, usize) {
             last[..rest.len()].copy_from_slice(rest);
             &last
         }));
-        let outside = !strings.next(&block);
+        let outside = !strings.next(&block, BLOCK_BYTES);
         let opening = (block.mask(b'[') | block.mask(b'{')) & outside;
         let mut brackets = opening | (block.mask(b']') | block.mask(b'}')) & outside;
         // The bits at which the text enters or leaves the outermost level.
@@ -41,6 +41,71 @@ pub(super) fn measure(text: &[u8]) -> (usize, usize) {
     (text.len(), commas + 1)
 }
 
+/// What the text before a byte says about it. The default is that of a document's first byte.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub(super) struct Context {
+    pub(super) strings: Strings,
+    /// The number of arrays and objects that are open.
+    pub(super) depth: u8,
+}
+
+/// What ends a child of an array or object, with the depth after it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mark {
+    Comma(u8),
+    Closed(u8),
+}
+
+impl Context {
+    pub(super) fn between_values(depth: u8) -> Self {
+        Self {
+            strings: Strings::default(),
+            depth,
+        }
+    }
+
+    /// Returns the offset of the first comma or closing bracket that `is_wanted`. If there is none, the context becomes
+    /// that of the byte after the text, which may begin and end anywhere in a document.
+    #[inline]
+    pub(super) fn scan(
+        &mut self,
+        text: &[u8],
+        mut is_wanted: impl FnMut(usize, Mark) -> bool,
+    ) -> Option<usize> {
+        let (mut last, mut depth) = ([0; BLOCK_BYTES], self.depth);
+        for (nth, bytes) in text.chunks(BLOCK_BYTES).enumerate() {
+            let block = Block::new(bytes.first_chunk().unwrap_or_else(|| {
+                last[..bytes.len()].copy_from_slice(bytes);
+                &last
+            }));
+            let outside = !self.strings.next(&block, bytes.len());
+            let (opening, commas) = (block.mask(b'[') | block.mask(b'{'), block.mask(b','));
+            let mut marks = (opening | commas | block.mask(b']') | block.mask(b'}')) & outside;
+            while marks != 0 {
+                let (bit, at) = (
+                    marks & marks.wrapping_neg(),
+                    nth * BLOCK_BYTES + marks.trailing_zeros() as usize,
+                );
+                marks ^= bit;
+                let mark = if commas & bit != 0 {
+                    Mark::Comma(depth)
+                } else if opening & bit != 0 {
+                    depth = depth.wrapping_add(1);
+                    continue;
+                } else {
+                    depth = depth.wrapping_sub(1);
+                    Mark::Closed(depth)
+                };
+                if is_wanted(at, mark) {
+                    return Some(at);
+                }
+            }
+        }
+        self.depth = depth;
+        None
+    }
+}
+
 struct Block([u8x16; 4]);
 
 impl Block {
@@ -59,21 +124,21 @@ impl Block {
 }
 
 /// What the blocks so far say about the first byte of the next.
-#[derive(Default)]
-struct Strings {
-    is_inside: bool,
-    is_escaped: bool,
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub(super) struct Strings {
+    pub(super) is_inside: bool,
+    pub(super) is_escaped: bool,
 }
 
 impl Strings {
-    /// The bytes of the next block that are in strings.
+    /// The bytes of the next block that are in strings. It has so many `bytes` of text, and then zeros.
     #[inline(always)]
-    fn next(&mut self, block: &Block) -> u64 {
+    fn next(&mut self, block: &Block, bytes: usize) -> u64 {
         let mut escaped = u64::from(std::mem::take(&mut self.is_escaped));
         let mut backslashes = block.mask(b'\\') & !escaped;
         while backslashes != 0 {
             let bit = backslashes & backslashes.wrapping_neg();
-            (escaped, self.is_escaped) = (escaped | bit << 1, bit << 1 == 0);
+            (escaped, self.is_escaped) = (escaped | bit << 1, bit == 1 << (bytes - 1));
             backslashes &= !(bit | bit << 1);
         }
         let inside = between(block.mask(b'"') & !escaped, self.is_inside);

@@ -3,44 +3,45 @@
 use super::canonical::{Canonical, close};
 use super::edits::Edits;
 use super::node::{Node, Type};
+use super::reader::Reader;
+use super::span::Span;
 use super::work::Work;
 use crate::error::{Done, Stop};
 
 /// The work of indexing and looking up one member of a patch, which is repeated for each target.
 const MEMBER_STEPS: usize = 128;
 
-/// The text of a document after a patch is merged into some of its values. Of nested ones, the inner comes first.
+/// The edits that merge a patch into some values of a document. Of nested ones, the inner comes first.
 pub(crate) fn merge_into_all(
-    document: &[u8],
-    mut targets: Vec<Node<'_>>,
+    reader: &mut Reader<'_, '_, '_>,
+    mut targets: Vec<Span>,
     patch: &Canonical,
-    work: &mut Work<'_>,
-) -> Result<Vec<u8>, Stop> {
+) -> Result<Edits, Stop> {
     targets.sort_unstable_by_key(|target| target.start);
     targets.dedup_by_key(|target| target.start);
-    merge_within(Node::root(document), &targets, patch, work)
+    merge_into_sorted(reader, &targets, patch)
 }
 
-fn merge_within(
-    outer: Node<'_>,
-    mut targets: &[Node<'_>],
+fn merge_into_sorted(
+    reader: &mut Reader<'_, '_, '_>,
+    mut targets: &[Span],
     patch: &Canonical,
-    work: &mut Work<'_>,
-) -> Result<Vec<u8>, Stop> {
-    let mut edits = Edits::new(outer.text);
+) -> Result<Edits, Stop> {
+    let mut edits = Edits::default();
     while let [target, rest @ ..] = targets {
-        let (inner, later) = rest.split_at(rest.partition_point(|next| next.start < target.end()));
-        let (before, mut after) = (merge_within(*target, inner, patch, work)?, Vec::new());
+        let (inner, later) = rest.split_at(rest.partition_point(|next| next.start < target.end));
+        let (within, old) = (merge_into_sorted(reader, inner, patch)?, reader.text(*target)?);
+        let (before, mut after) = (within.finish(&old, target.start, &mut reader.work)?, Vec::new());
         merge(
             &before,
             Node::root(patch.at_depth(target.depth)?),
             &mut after,
-            work,
+            &mut reader.work,
         )?;
-        edits.replace(target.start - outer.start..target.end() - outer.start, &[&after])?;
+        edits.replace(target.range(), &[&after])?;
         targets = later;
     }
-    edits.finish(work)
+    Ok(edits)
 }
 
 fn merge(target: &[u8], patch: Node<'_>, out: &mut Vec<u8>, work: &mut Work<'_>) -> Done {

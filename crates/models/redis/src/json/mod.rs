@@ -12,8 +12,11 @@
 //! | `path`, `select` | parse a path, and find its matches |
 //! | `child_index`, `patterns` | find children of large values, and match regular expressions, for `select` |
 //! | `counterparts` | finds values again after their document has changed |
-//! | `edits`, `merge` | change canonical text |
-//! | `document` | stores it |
+//! | `span`, `edits` | say where values are, and change canonical text there |
+//! | `document`, `summary` | store it in chunks, and describe each |
+//! | `seek` | follows a definite path through the chunks, and reads few of them |
+//! | `reader` | gives commands the matches of a path, from `select` or from `seek` |
+//! | `merge` | applies a merge patch to them |
 
 mod brackets;
 mod canonical;
@@ -27,17 +30,23 @@ mod number;
 mod path;
 mod patterns;
 mod pretty;
+mod reader;
+mod seek;
 mod select;
+mod span;
+mod summary;
 mod work;
 
 pub(crate) use canonical::{Canonical, DEPTH_MAX, put_string};
 pub(crate) use counterparts::counterparts;
 pub(crate) use document::Document;
-pub(crate) use edits::{Edits, outermost};
+pub(crate) use edits::Edits;
 pub(crate) use merge::merge_into_all;
 pub(crate) use node::{Node, Type};
 pub(crate) use number::Number;
 pub(crate) use path::{Path, Selector};
 pub(crate) use pretty::Style;
-pub(crate) use select::{Selection, select};
+pub(crate) use reader::Reader;
+pub(crate) use select::Selection;
+pub(crate) use span::{Span, outermost};
 pub(crate) use work::{Allowance, Work};

@@ -24,7 +24,7 @@ pub(crate) struct Node<'a> {
     /// The number of arrays and objects around it.
     pub(crate) depth: usize,
     /// Known if the end of the value had to be found.
-    child_count: Option<u32>,
+    pub(super) child_count: Option<u32>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,6 +38,22 @@ pub(crate) enum Type {
 }
 
 impl Type {
+    /// The type of the value with which a text begins.
+    pub(super) fn of(text: &[u8]) -> Self {
+        match text.first() {
+            Some(b'{') => Self::Object,
+            Some(b'[') => Self::Array,
+            Some(b'"') => Self::String,
+            Some(b't' | b'f') => Self::Boolean,
+            Some(b'n') | None => Self::Null,
+            Some(_) => Self::Number,
+        }
+    }
+
+    pub(crate) fn is_container(self) -> bool {
+        matches!(self, Self::Array | Self::Object)
+    }
+
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Null => "null",
@@ -62,14 +78,7 @@ impl<'a> Node<'a> {
     }
 
     pub(crate) fn kind(self) -> Type {
-        match self.text.first() {
-            Some(b'{') => Type::Object,
-            Some(b'[') => Type::Array,
-            Some(b'"') => Type::String,
-            Some(b't' | b'f') => Type::Boolean,
-            Some(b'n') | None => Type::Null,
-            Some(_) => Type::Number,
-        }
+        Type::of(self.text)
     }
 
     /// What JSON.TYPE answers.
@@ -81,20 +90,11 @@ impl<'a> Node<'a> {
     }
 
     pub(crate) fn is_container(self) -> bool {
-        matches!(self.kind(), Type::Array | Type::Object)
+        self.kind().is_container()
     }
 
     pub(crate) fn end(self) -> usize {
         self.start + self.text.len()
-    }
-
-    pub(crate) fn range(self) -> Range<usize> {
-        self.start..self.end()
-    }
-
-    /// The range between its brackets or quotes.
-    pub(crate) fn inside(self) -> Range<usize> {
-        self.start + 1..self.end() - 1
     }
 
     /// Its range together with its name and the colon.

@@ -98,11 +98,24 @@ impl<'a> Path<'a> {
         self.segments.is_empty()
     }
 
-    /// Splits off the last step, if all steps are single names and indexes. Only such a path can create a value.
+    /// Whether all steps are single names and indexes, so that it has at most one match.
+    pub(super) fn is_definite(&self) -> bool {
+        self.definite_selectors().count() == self.segments.len()
+    }
+
+    /// The steps that are single names and indexes.
+    pub(super) fn definite_selectors(&self) -> impl Iterator<Item = &Selector> {
+        self.segments.iter().filter_map(|segment| match segment {
+            Segment::Children(all) if matches!(all[..], [Selector::Name(_) | Selector::Index(_)]) => {
+                all.first()
+            }
+            _ => None,
+        })
+    }
+
+    /// Splits off the last step, if the path is definite. Only such a path can create a value.
     pub(crate) fn into_parent(mut self) -> Option<(Self, Selector)> {
-        let is_definite = self.segments.iter().all(|segment| {
-            matches!(segment, Segment::Children(all) if matches!(all[..], [Selector::Name(_) | Selector::Index(_)]))
-        });
+        let is_definite = self.is_definite();
         match self.segments.pop()? {
             Segment::Children(mut last) if is_definite => Some((self, last.pop()?)),
             _ => None,

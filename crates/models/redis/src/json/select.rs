@@ -15,14 +15,6 @@ use crate::keys::Revision;
 /// The most values in a list of matches, together with the lists of the paths in whose filters it is.
 const MATCHES_MAX: usize = 1 << 20;
 
-pub(crate) fn select<'a>(
-    path: &Path<'_>,
-    document: &'a [u8],
-    work: &mut Work<'_>,
-) -> Result<Vec<Node<'a>>, Stop> {
-    Selection::new(document).select(path, work)
-}
-
 /// Evaluates several paths on one document. They share an index of its large values.
 pub(crate) struct Selection<'a> {
     root: Node<'a>,

@@ -28,6 +28,11 @@ pub(crate) struct Work<'a> {
 }
 
 impl Allowance {
+    /// Allows the steps for a document or a value of this size, without spending any on reading it.
+    pub(super) fn earn(&mut self, bytes: usize) {
+        self.input_bytes += bytes as u64;
+    }
+
     pub(crate) fn on<'a>(&'a mut self, view: &'a dyn View) -> Work<'a> {
         Work {
             allowance: self,
@@ -39,7 +44,7 @@ impl Allowance {
 impl Work<'_> {
     /// Accounts for reading a document or a value of this size.
     pub(crate) fn take_input(&mut self, bytes: usize) -> Done {
-        self.allowance.input_bytes += bytes as u64;
+        self.allowance.earn(bytes);
         self.spend(bytes)
     }
 

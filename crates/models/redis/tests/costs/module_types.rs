@@ -21,6 +21,37 @@ fn a_change_that_shifts_the_text_writes_only_the_chunks_around_it() {
 }
 
 #[test]
+fn a_definite_path_reads_only_the_chunks_on_its_way() {
+    for count in [2000, 40_000] {
+        let mut shard = Shard::default();
+        let records = r#"{"at":[20.5,60.25],"unit":"U0000001","notes":{"n0":"]","n1":[]}},"#.repeat(count);
+        // A document of an earlier release gets its summaries with the first change.
+        shard.run(&format!(r#"json.set k . {{"records":[{records}0],"last":1}}"#));
+        shard.ask_revised("json.set k $.last 2");
+        shard.cost();
+        let middle = format!("$.records[{}]", count / 2);
+        for (line, rows) in [
+            ("json.arrlen k $.records", 3),
+            ("json.get k $.last", 3),
+            ("json.get k @.unit $.last", 6),
+            ("json.arrappend k $.records 1", 6),
+            ("json.arrpop k $.records", 8),
+            ("json.set k @.unit 1", 7),
+            ("json.mset k @.unit 2", 8),
+            ("json.set k $.records[-1000].new 1", 12),
+            (r#"json.merge k @ {"at":null}"#, 7),
+            ("json.arrinsert k $.records 1000 1", 9),
+            ("json.arrtrim k $.records 1 -1", 8),
+            ("json.del k @", 8),
+        ] {
+            shard.ask_revised(&line.replace('@', &middle));
+            let cost = shard.full_cost();
+            assert!(cost.rows <= rows && cost.bytes <= 100_000, "{line}: {cost:?}");
+        }
+    }
+}
+
+#[test]
 fn an_addition_costs_the_same_at_any_capacity() {
     let mut shard = Shard::default();
     shard.run("bf.reserve k 0.01 300000000");

@@ -12,6 +12,7 @@ use quorate_proto::{CLUSTER_VERSION_MAX, Reply, Resp, Run};
 use quorate_random::Rng;
 
 use self::shards::{Part, Shards};
+use crate::module_types::Documents;
 use crate::redis::{generators, line};
 use crate::scripts::call_with;
 
@@ -80,6 +81,36 @@ fn timed_field(rng: &mut Rng) -> Vec<Bytes> {
         5 => format!("hgetall k{key}"),
         _ => format!("hpttl k{key} fields 1 {field}"),
     })
+}
+
+#[test]
+fn documents_in_chunks_change_alike_in_transactions_in_scripts_and_on_one_shard() {
+    for seed in 1..=4 {
+        let (mut documents, mut shards, mut one) = (Documents::new(seed), Shards::new(), Part::new(0..1));
+        for step in 0..150 {
+            let (words, expected) = documents.step();
+            let mut commands = vec![words];
+            if step % 10 == 0 {
+                commands.extend(["copy k a", "del k", "rename a k"].map(line));
+            }
+            let run = match step % 3 {
+                0 => script_of(&commands, 1),
+                _ => run_of(commands, step),
+            };
+            let reply = shards.run(std::slice::from_ref(&run)).remove(0);
+            assert!(reply == one.run(&run, shards.now_ms), "seed {seed}, step {step}");
+            let mut bytes = Vec::new();
+            reply.write(Resp::Two, &mut bytes);
+            assert!(
+                step % 3 == 0 || bytes.starts_with(&expected),
+                "seed {seed}, step {step}"
+            );
+        }
+        assert!(
+            ask(&mut shards, "json.get k") == documents.plain.ask("json.get k"),
+            "seed {seed}"
+        );
+    }
 }
 
 #[test]

@@ -2,13 +2,16 @@
 
 mod bloom;
 mod formats;
+mod generator;
 mod json;
+mod summaries;
 
 use bytes::Bytes;
 use quorate_proto::Resp;
 use quorate_random::Rng;
 use quorate_testing::resp::Reply;
 
+pub(crate) use self::generator::Documents;
 use crate::redis::line;
 use crate::redis::peer::Ours;
 

@@ -161,6 +161,10 @@ impl Ours {
         true
     }
 
+    pub(crate) fn rows(&self) -> impl Iterator<Item = (&Bytes, &Bytes)> {
+        self.rows.0.iter()
+    }
+
     /// The total size of all rows.
     pub(crate) fn bytes(&self) -> usize {
         self.rows

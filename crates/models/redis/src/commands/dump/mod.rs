@@ -297,7 +297,7 @@ fn put(keys: &mut Keys<'_, '_>, key: &Bytes, value: Value) -> Done {
 pub(crate) fn put_document(keys: &mut Keys<'_, '_>, key: &[u8], text: &[u8]) -> Done {
     let document = Canonical::parse(text, &mut Allowance::default().on(keys.txn))?;
     keys.delete(key)?;
-    Ok(Document::default().write(keys, key, None, &document.text)?)
+    Ok(Document::default().replace(keys, key, document.text)?)
 }
 
 fn members_of(

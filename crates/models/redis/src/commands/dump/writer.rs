@@ -85,7 +85,7 @@ pub(super) fn put_value(
                 drain(out)?;
             }
         }
-        Kind::Json => module::put_document(out, &Document::decode(key, stored)?.text(keys)?),
+        Kind::Json => module::put_document(out, &Document::decode(key, stored)?.load(keys)?),
         Kind::Bloom => {
             let chunks: Vec<_> = Filter::decode(key, stored)?
                 .chunks(keys, 0)

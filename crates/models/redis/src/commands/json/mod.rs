@@ -10,37 +10,39 @@ pub(super) mod set_many;
 pub(super) mod update;
 pub(super) mod write;
 
-use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
 use super::{Args, Done, Failure, Stop};
-use crate::json::{Allowance, Document, Number, Path};
+use crate::json::{Allowance, Document, Edits, Number, Path};
 use crate::keys::{Class, Keys};
 
 const NO_KEY: Failure = Failure::new("ERR could not perform this operation on a key that doesn't exist");
 
-/// A document with its text.
-struct Loaded<'a> {
-    key: &'a [u8],
-    document: Document,
-    text: Bytes,
+/// Opens a document for the matches of one path.
+fn open(
+    keys: &mut Keys<'_, '_>,
+    key: &[u8],
+    path: &Path<'_>,
+    allowance: &mut Allowance,
+) -> Result<Option<Document>, Stop> {
+    Document::open_for(keys, key, std::slice::from_ref(path), allowance)
 }
 
-impl<'a> Loaded<'a> {
-    fn read(keys: &mut Keys<'_, '_>, key: &'a [u8], allowance: &mut Allowance) -> Result<Option<Self>, Stop> {
-        let Some(document) = Document::open(keys, key)? else {
-            return Ok(None);
-        };
-        allowance.on(keys.txn).take_input(document.bytes())?;
-        let text = document.text(keys)?;
-        Ok(Some(Self { key, document, text }))
+/// Makes edits and publishes the event, unless there are none.
+fn save(
+    keys: &mut Keys<'_, '_>,
+    key: &[u8],
+    document: Document,
+    edits: Edits,
+    allowance: &mut Allowance,
+    event: &'static str,
+) -> Done {
+    if !edits.is_empty() {
+        let rewrite = document.edit(keys, edits, &mut allowance.on(keys.txn))?;
+        document.write(keys, key, rewrite)?;
+        keys.notify(Class::Module, event, key);
     }
-
-    fn save(self, keys: &mut Keys<'_, '_>, text: &[u8], event: &'static str) -> Done {
-        self.document.write(keys, self.key, Some(&self.text), text)?;
-        keys.notify(Class::Module, event, self.key);
-        Ok(())
-    }
+    Ok(())
 }
 
 /// The path at this position. The default is the root, as a legacy path.

@@ -3,13 +3,12 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
-use super::{Loaded, NO_KEY, check_at_most, from_end, path_at, put_number, wrong_type};
+use super::{NO_KEY, check_at_most, from_end, open, path_at, put_number, wrong_type};
 use crate::commands::limits::{ReplyLimit, check_reply};
 use crate::commands::{Args, Done, Failure, Function, Stop, commands};
-use crate::json::{Allowance, Canonical, Node, Path, Selection, Style, Type, Work, put_string, select};
+use crate::json::{Allowance, Canonical, Document, Node, Path, Reader, Span, Style, Type, Work, put_string};
 use crate::keys::Keys;
 use crate::keys::misses::try_each;
 
@@ -57,20 +56,17 @@ commands! {
 fn get(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let allowance = &mut Allowance::default();
     let (style, paths) = style_and_paths(keys, args, &mut allowance.on(keys.txn))?;
-    let Some(loaded) = Loaded::read(keys, args.get(1)?, allowance)? else {
+    let Some(document) = Document::open_for(keys, args.get(1)?, &paths, allowance)? else {
         reply.nil();
         return Ok(());
     };
-    let (work, is_legacy) = (
-        &mut allowance.on(keys.txn),
-        paths.iter().all(|path| path.is_legacy),
-    );
-    let mut selection = Selection::new(&loaded.text);
+    let mut reader = Reader::new(keys, &document, allowance);
+    let is_legacy = paths.iter().all(|path| path.is_legacy);
     let mut text_at = |path: &Path<'_>| -> Result<_, Stop> {
-        Ok(matches_as_json(path, is_legacy, &mut selection, work)?.ok_or_else(|| path.missing(""))?)
+        Ok(matches_as_json(path, is_legacy, &mut reader)?.ok_or_else(|| path.missing(""))?)
     };
     let text = match &paths[..] {
-        [] => Cow::Borrowed(&loaded.text[..]),
+        [] => reader.root().and_then(|root| reader.text(root))?,
         [path] => text_at(path)?,
         _ => {
             let (mut object, mut seen) = (Vec::new(), BTreeSet::new());
@@ -88,7 +84,7 @@ fn get(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
     if style == Style::default() {
         reply.bulk(&text);
     } else {
-        reply.bulk(&style.apply(&text, work)?);
+        reply.bulk(&style.apply(&text, &mut reader.work)?);
     }
     Ok(())
 }
@@ -127,21 +123,20 @@ fn style_and_paths<'a>(
 fn matches_as_json<'a>(
     path: &Path<'_>,
     only_first: bool,
-    selection: &mut Selection<'a>,
-    work: &mut Work<'_>,
+    reader: &mut Reader<'a, '_, '_>,
 ) -> Result<Option<Cow<'a, [u8]>>, Stop> {
-    let matches = selection.select(path, work)?;
+    let matches = reader.select_next(path)?;
     if only_first {
-        return Ok(matches.first().map(|node| node.text.into()));
+        return matches.first().map(|value| reader.text(*value)).transpose();
     }
-    let bytes: usize = matches.iter().map(|node| node.text.len() + 1).sum();
+    let bytes: usize = matches.iter().map(|value| value.bytes() + 1).sum();
     ReplyLimit::of_client().check(bytes)?;
-    work.spend(bytes / 4)?;
+    reader.work.spend(bytes / 4)?;
     let mut array = Vec::with_capacity(bytes + 2);
     array.push(b'[');
-    for node in matches {
+    for value in matches {
         array.extend((array.len() > 1).then_some(b','));
-        array.extend_from_slice(node.text);
+        array.extend_from_slice(&reader.text(value)?);
     }
     array.push(b']');
     Ok(Some(array.into()))
@@ -151,10 +146,13 @@ fn get_many(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -
     let (path, allowance) = (path_at(keys, args, args.len() - 1)?, &mut Allowance::default());
     reply.array(args.len() - 2);
     try_each(&args.0[1..args.len() - 1], |key| {
-        match Loaded::read(keys, key, allowance) {
-            Ok(Some(loaded)) => {
-                let selection = &mut Selection::new(&loaded.text);
-                let text = matches_as_json(&path, path.is_legacy, selection, &mut allowance.on(keys.txn))?;
+        match open(keys, key, &path, allowance) {
+            Ok(Some(document)) => {
+                let text = matches_as_json(
+                    &path,
+                    path.is_legacy,
+                    &mut Reader::new(keys, &document, allowance),
+                )?;
                 reply.bulk_or_nil(text.as_deref());
             }
             Ok(None) => reply.nil(),
@@ -169,7 +167,7 @@ fn get_many(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -
 struct Query<'a> {
     path: Path<'a>,
     /// `None` if the key is missing.
-    text: Option<Bytes>,
+    document: Option<Document>,
     allowance: Allowance,
     /// The type that the command is about, if any.
     only: Option<Type>,
@@ -186,10 +184,10 @@ impl<'a> Query<'a> {
         only: Option<Type>,
     ) -> Result<Self, Stop> {
         let (path, mut allowance) = (path_at(keys, args, key_at + 1)?, Allowance::default());
-        let text = Loaded::read(keys, args.get(key_at)?, &mut allowance)?.map(|loaded| loaded.text);
+        let document = open(keys, args.get(key_at)?, &path, &mut allowance)?;
         Ok(Self {
             path,
-            text,
+            document,
             allowance,
             only,
             may_miss: only == Some(Type::Object),
@@ -200,31 +198,31 @@ impl<'a> Query<'a> {
         mut self,
         keys: &Keys<'_, '_>,
         reply: &mut ReplyWriter,
-        put: impl Fn(Node<'_>, &mut ReplyWriter, &mut Work<'_>) -> Done,
+        put: impl Fn(Span, &mut Reader<'_, '_, '_>, &mut ReplyWriter) -> Done,
     ) -> Done {
-        let Some(text) = &self.text else {
+        let Some(document) = &self.document else {
             if self.only.is_some() && !self.path.is_legacy {
                 return Err(NO_KEY.into());
             }
             reply.nil();
             return Ok(());
         };
-        let work = &mut self.allowance.on(keys.txn);
-        let mut matches = select(&self.path, text, work)?;
+        let reader = &mut Reader::new(keys, document, &mut self.allowance);
+        let mut matches = reader.select(&self.path)?;
         match matches.len() {
             count if !self.path.is_legacy => reply.array(count),
             0 if self.may_miss => reply.nil(),
             0 => return Err(self.path.missing("").into()),
             _ => matches.truncate(1),
         }
-        for node in matches {
-            work.visit(2 * node.text.len())?;
-            match self.only.filter(|only| *only != node.kind()) {
+        for value in matches {
+            reader.visit(value)?;
+            match self.only.filter(|only| *only != value.kind) {
                 Some(only) if self.path.is_legacy => {
-                    return Err(wrong_type(only.name(), node.type_name()).into());
+                    return Err(wrong_type(only.name(), type_name(value, reader)?).into());
                 }
                 Some(_) => reply.nil(),
-                None => put(node, reply, work)?,
+                None => put(value, reader, reply)?,
             }
             check_reply(reply)?;
         }
@@ -233,7 +231,9 @@ impl<'a> Query<'a> {
 }
 
 fn as_replies(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    Query::new(keys, args, 1, None)?.answer(keys, reply, put_nested)
+    Query::new(keys, args, 1, None)?.answer(keys, reply, |value, reader, reply| {
+        put_nested(Node::root(&reader.text(value)?), reply, &mut reader.work)
+    })
 }
 
 fn put_nested(node: Node<'_>, reply: &mut ReplyWriter, work: &mut Work<'_>) -> Done {
@@ -265,8 +265,8 @@ fn types(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> D
         may_miss: true,
         ..Query::new(keys, args, 1, None)?
     };
-    query.answer(keys, &mut types, |node, types, _| {
-        types.bulk(node.type_name().as_bytes());
+    query.answer(keys, &mut types, |value, reader, types| {
+        types.bulk(type_name(value, reader)?.as_bytes());
         Ok(())
     })?;
     let types = types.finish();
@@ -278,6 +278,14 @@ fn types(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> D
         },
     );
     Ok(())
+}
+
+/// Only a number's text is read, which tells whether it is an integer.
+fn type_name(value: Span, reader: &mut Reader<'_, '_, '_>) -> Result<&'static str, Stop> {
+    Ok(match value.kind {
+        Type::Number => Node::root(&reader.text(value)?).type_name(),
+        kind => kind.name(),
+    })
 }
 
 fn string_lengths(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
@@ -292,20 +300,20 @@ fn object_lengths(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWri
     Query::new(keys, args, 1, Some(Type::Object))?.answer(keys, reply, put_length)
 }
 
-fn put_length(node: Node<'_>, reply: &mut ReplyWriter, _: &mut Work<'_>) -> Done {
-    let length = if node.is_container() {
-        node.child_count()
+fn put_length(value: Span, reader: &mut Reader<'_, '_, '_>, reply: &mut ReplyWriter) -> Done {
+    let length = if value.kind.is_container() {
+        reader.child_count(value)?
     } else {
-        node.string().len()
+        Node::root(&reader.text(value)?).string().len()
     };
     reply.length(length as u64);
     Ok(())
 }
 
 fn names(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    Query::new(keys, args, 1, Some(Type::Object))?.answer(keys, reply, |object, reply, _| {
-        reply.array(object.child_count());
-        object
+    Query::new(keys, args, 1, Some(Type::Object))?.answer(keys, reply, |object, reader, reply| {
+        reply.array(reader.child_count(object)?);
+        Node::root(&reader.text(object)?)
             .children()
             .for_each(|member| reply.bulk(Node::root(member.name).string().as_bytes()));
         Ok(())
@@ -318,16 +326,16 @@ fn indexes(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) ->
     let (start, stop) = (bound(4)?, bound(5)?);
     let mut query = Query::new(keys, args, 1, Some(Type::Array))?;
     let wanted = Canonical::parse(args.get(3)?, &mut query.allowance.on(keys.txn))?;
-    if query.text.is_none() {
+    if query.document.is_none() {
         return Err(query.path.missing("").into());
     }
-    query.answer(keys, reply, |array, reply, work| {
-        let length = array.child_count() as i64;
+    query.answer(keys, reply, |array, reader, reply| {
+        let (length, text) = (reader.child_count(array)? as i64, reader.text(array)?);
         // A start beyond the end means the last element, and a stop of 0 means the end.
         let start = from_end(start, length).min(length - 1);
         let stop = if stop == 0 { length } else { from_end(stop, length) };
-        for (index, element) in (0..stop).zip(array.children()) {
-            if index >= start && element.equals(Node::root(&wanted.text), work)? {
+        for (index, element) in (0..stop).zip(Node::root(&text).children()) {
+            if index >= start && element.equals(Node::root(&wanted.text), &mut reader.work)? {
                 reply.int(index);
                 return Ok(());
             }
@@ -342,11 +350,11 @@ fn sizes(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> D
         return Err(args.unknown_subcommand()?.into());
     }
     let query = Query::new(keys, args, 2, None)?;
-    match query.text {
+    match query.document {
         None if query.path.is_legacy => reply.int(0),
         None => reply.array(0),
-        Some(_) => query.answer(keys, reply, |node, reply, _| {
-            reply.length(node.text.len() as u64);
+        Some(_) => query.answer(keys, reply, |value, _, reply| {
+            reply.length(value.bytes() as u64);
             Ok(())
         })?,
     }

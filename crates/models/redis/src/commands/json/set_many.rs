@@ -7,10 +7,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
-use super::Loaded;
 use super::write::{NOT_AT_ROOT, Setter, add_member, parent_and_name};
 use crate::commands::{Args, Done, Function, Stop, commands};
-use crate::json::{Allowance, Canonical, Document, Edits, Path, Selection, Work, counterparts, outermost};
+use crate::json::{
+    Allowance, Canonical, Document, Edits, Path, Selection, Span, Work, counterparts, outermost,
+};
 use crate::keys::misses::try_each;
 use crate::keys::{Class, Keys};
 
@@ -39,7 +40,7 @@ fn set_many(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -
         let allowance = &mut Allowance::default();
         try_each(changes, |[key, path, _]| match &path[..] {
             b"$" | b"." => keys.find(key).map(drop),
-            _ => match Loaded::read(keys, key, allowance) {
+            _ => match Document::open_for(keys, key, &[], allowance) {
                 Err(Stop::Refused(_)) => Ok(()),
                 read => read.map(drop),
             },
@@ -64,31 +65,35 @@ fn set_together(keys: &mut Keys<'_, '_>, changes: &[Change]) -> Done {
         by_key.entry(&change[0]).or_default().push(change);
     }
     // Documents are handled one after the other, so that only one is in memory.
-    let allowance = &mut Allowance::default();
+    let setter = &mut Setter::new(EVENT);
     for [key, ..] in changes {
         if let Some(own) = by_key.remove(&key[..]) {
-            set_in_document(keys, key, &own, allowance)?;
+            set_in_document(keys, key, &own, setter)?;
         }
     }
     Ok(())
 }
 
-fn set_in_document(
-    keys: &mut Keys<'_, '_>,
-    key: &[u8],
-    changes: &[&Change],
-    allowance: &mut Allowance,
-) -> Done {
-    let document = Document::open(keys, key)?;
+fn set_in_document(keys: &mut Keys<'_, '_>, key: &[u8], changes: &[&Change], setter: &mut Setter) -> Done {
+    let mut document = Document::open(keys, key)?;
+    // A single change has no others to mind, so it need not load the whole text.
+    if let [change] = changes
+        && document.as_ref().is_some_and(Document::has_summaries)
+    {
+        return setter.set(keys, change.each_ref()).map(drop);
+    }
     let is_root = |[_, path, _]: &&Change| Path::parse(path, keys.revision).is_ok_and(|path| path.is_root());
-    let old = match &document {
-        Some(document) if !changes.iter().all(is_root) => Some(document.text(keys)?),
+    let old = match &mut document {
+        Some(document) if !changes.iter().all(is_root) => Some(document.load(keys)?),
         _ => None,
     };
     let mut draft = Draft::new(old.as_deref().unwrap_or_default());
     let mut made = 0;
     for [_, path, value] in changes {
-        let (path, work) = (Path::parse(path, keys.revision)?, &mut allowance.on(keys.txn));
+        let (path, work) = (
+            Path::parse(path, keys.revision)?,
+            &mut setter.allowance.on(keys.txn),
+        );
         let value = Canonical::parse(value, work)?;
         if document.is_none() && !path.is_root() {
             return Err(NOT_AT_ROOT.into());
@@ -96,7 +101,7 @@ fn set_in_document(
         made += usize::from(draft.set(path, value, work)?);
     }
     if made > 0 {
-        (document.unwrap_or_default()).write(keys, key, old.as_deref(), &draft.text)?;
+        (document.unwrap_or_default()).replace(keys, key, draft.text.into_owned())?;
         (0..made).for_each(|_| keys.notify(Class::Module, EVENT, key));
     }
     Ok(())
@@ -134,22 +139,27 @@ impl<'a> Draft<'a> {
         if let Cow::Owned(text) = &self.text {
             targets = counterparts(self.old, &targets, text, work)?;
         }
-        let mut edits = Edits::new(&self.text);
+        let mut edits = Edits::default();
         match new_name {
             Some(name) => {
                 targets.retain(|parent| parent.children().all(|member| member.name != name));
-                add_member(&targets, &name, &value, &mut edits)?;
+                add_member(
+                    &Vec::from_iter(targets.into_iter().map(Span::from)),
+                    &name,
+                    &value,
+                    &mut edits,
+                )?;
             }
             None => {
                 for node in targets {
-                    edits.replace(node.range(), &[value.at_depth(node.depth)?])?;
+                    edits.replace(Span::from(node).range(), &[value.at_depth(node.depth)?])?;
                 }
             }
         }
         if edits.is_empty() {
             return Ok(false);
         }
-        self.text = edits.finish(work)?.into();
+        self.text = edits.finish(&self.text, 0, work)?.into();
         Ok(true)
     }
 }

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use quorate_proto::{ReplyWriter, Token};
 
-use super::{Loaded, NO_KEY, check_at_most, from_end, path_at, put_number, wrong_type};
+use super::{NO_KEY, check_at_most, from_end, open, path_at, put_number, save, wrong_type};
 use crate::commands::limits::ReplyLimit;
 use crate::commands::{Args, Done, Failure, Function, Stop, commands};
-use crate::json::{Allowance, Canonical, Edits, Node, Number, Path, Type, select};
+use crate::json::{Allowance, Canonical, Edits, Node, Number, Path, Reader, Span, Type};
 use crate::keys::Keys;
 
 commands! {
@@ -76,23 +76,20 @@ impl<'a> Update<'a> {
     fn apply<T>(
         &mut self,
         keys: &mut Keys<'_, '_>,
-        mut change: impl FnMut(Node<'_>, &mut Edits<'_>) -> Result<T, Stop>,
+        mut change: impl FnMut(Span, &mut Reader<'_, '_, '_>, &mut Edits) -> Result<T, Stop>,
     ) -> Result<Vec<Option<T>>, Stop> {
-        let loaded = Loaded::read(keys, self.key, &mut self.allowance)?.ok_or(NO_KEY)?;
-        let (work, mut edits) = (&mut self.allowance.on(keys.txn), Edits::new(&loaded.text));
-        let mut results = Vec::new();
-        for node in select(&self.path, &loaded.text, work)? {
-            work.visit(2 * node.text.len())?;
+        let document = open(keys, self.key, &self.path, &mut self.allowance)?.ok_or(NO_KEY)?;
+        let reader = &mut Reader::new(keys, &document, &mut self.allowance);
+        let (mut edits, mut results) = (Edits::default(), Vec::new());
+        for value in reader.select(&self.path)? {
+            reader.visit(value)?;
             results.push(
-                (node.kind() == self.only)
-                    .then(|| change(node, &mut edits))
+                (value.kind == self.only)
+                    .then(|| change(value, reader, &mut edits))
                     .transpose()?,
             );
         }
-        if !edits.is_empty() {
-            let text = edits.finish(work)?;
-            loaded.save(keys, &text, self.event)?;
-        }
+        save(keys, self.key, document, edits, &mut self.allowance, self.event)?;
         Ok(results)
     }
 
@@ -100,7 +97,7 @@ impl<'a> Update<'a> {
         mut self,
         keys: &mut Keys<'_, '_>,
         reply: &mut ReplyWriter,
-        change: impl FnMut(Node<'_>, &mut Edits<'_>) -> Result<Token, Stop>,
+        change: impl FnMut(Span, &mut Reader<'_, '_, '_>, &mut Edits) -> Result<Token, Stop>,
     ) -> Done {
         let results = self.apply(keys, change)?;
         if self.path.is_legacy {
@@ -130,13 +127,13 @@ impl<'a> Update<'a> {
 fn toggle(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let update = Update::new(keys, args, Type::Boolean, "json.toggle")?;
     let is_legacy = update.path.is_legacy;
-    update.answer(keys, reply, |node, edits| {
-        let (text, number) = if node.text == b"true" {
+    update.answer(keys, reply, |value, reader, edits| {
+        let (text, number) = if *reader.text(value)? == *b"true" {
             ("false", 0)
         } else {
             ("true", 1)
         };
-        edits.replace(node.range(), &[text.as_bytes()])?;
+        edits.replace(value.range(), &[text.as_bytes()])?;
         Ok(if is_legacy {
             Token::Bulk(text.into())
         } else {
@@ -181,15 +178,18 @@ fn calculate(
     let operand = Node::root(&update.parse(keys, args.get(3)?)?.text)
         .number()
         .ok_or(NO_NUMBER)?;
-    let results = update.apply(keys, |node, edits| {
-        let result = match (node.number().ok_or(NO_NUMBER)?, operand) {
+    let results = update.apply(keys, |value, reader, edits| {
+        let result = match (
+            Node::root(&reader.text(value)?).number().ok_or(NO_NUMBER)?,
+            operand,
+        ) {
             (Number::Integer(a), Number::Integer(b)) => of_integers(a, b)
                 .and_then(Number::integer)
                 .ok_or(Failure::new("ERR result is not a 64-bit integer"))?,
             (a, b) => Number::float(of_floats(a.as_float(), b.as_float()))
                 .ok_or(Failure::new("ERR result is not a number"))?,
         };
-        edits.replace(node.range(), &[&result.text()])?;
+        edits.replace(value.range(), &[&result.text()])?;
         Ok(result)
     })?;
     reply.versioned(
@@ -223,10 +223,11 @@ fn append_to_strings(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut Reply
         return Err(wrong_type("string", suffix.type_name()).into());
     }
     let added = suffix.string().len();
-    update.answer(keys, reply, |string, edits| {
+    update.answer(keys, reply, |string, reader, edits| {
         let end = string.inside().end;
-        edits.replace(end..end, &[&suffix.text[suffix.inside()]])?;
-        Ok(Token::Int((string.string().len() + added) as i64))
+        edits.replace(end..end, &[&suffix.text[Span::from(suffix).inside()]])?;
+        let length = Node::root(&reader.text(string)?).string().len();
+        Ok(Token::Int((length + added) as i64))
     })
 }
 
@@ -251,19 +252,21 @@ fn add_elements(
         .iter()
         .map(|value| update.parse(keys, value))
         .collect::<Result<_, _>>()?;
-    update.answer(keys, reply, |array, edits| {
+    update.answer(keys, reply, |array, reader, edits| {
         let texts: Vec<_> = values
             .iter()
             .map(|value| value.at_depth(array.depth + 1))
             .collect::<Result<_, _>>()?;
-        let (elements, length) = (texts.join(&b','), array.child_count() as i64);
+        let (elements, length) = (texts.join(&b','), reader.child_count(array)? as i64);
         match index
             .map(|index| from_end(index, length))
             .filter(|index| *index != length)
         {
             None => edits.append(array, &elements)?,
             Some(index) => {
-                let next = element(array, index).ok_or(Failure::new("ERR index out of bounds"))?;
+                let next = reader
+                    .element(array, index)?
+                    .ok_or(Failure::new("ERR index out of bounds"))?;
                 edits.replace(next.start..next.start, &[&elements, b","])?;
             }
         }
@@ -271,41 +274,38 @@ fn add_elements(
     })
 }
 
-fn element(array: Node<'_>, index: i64) -> Option<Node<'_>> {
-    array.children().nth(index.try_into().ok()?)
-}
-
 fn pop(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     check_at_most(args, 4)?;
     let (index, mut bytes) = (if args.len() == 4 { args.int(3)? } else { -1 }, 0);
     let limit = ReplyLimit::of(reply);
-    Update::new(keys, args, Type::Array, "json.arrpop")?.answer(keys, reply, |array, edits| {
-        let length = array.child_count() as i64;
-        let Some(popped) = element(array, from_end(index, length).max(0).min(length - 1)) else {
+    Update::new(keys, args, Type::Array, "json.arrpop")?.answer(keys, reply, |array, reader, edits| {
+        let length = reader.child_count(array)? as i64;
+        let Some(popped) = reader.element(array, from_end(index, length).max(0).min(length - 1))? else {
             return Ok(Token::Nil);
         };
-        bytes += popped.text.len();
+        bytes += popped.bytes();
         limit.check(bytes)?;
         edits.remove(&[popped]);
-        Ok(Token::Bulk(Bytes::copy_from_slice(popped.text)))
+        Ok(Token::Bulk(reader.text(popped)?.into_owned().into()))
     })
 }
 
 fn trim(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let (start, stop) = (args.int(3)?, args.int(4)?);
-    Update::new(keys, args, Type::Array, "json.arrtrim")?.answer(keys, reply, |array, edits| {
-        let (length, inside) = (array.child_count() as i64, array.inside());
+    Update::new(keys, args, Type::Array, "json.arrtrim")?.answer(keys, reply, |array, reader, edits| {
+        let (length, inside) = (reader.child_count(array)? as i64, array.inside());
         let (start, stop) = (
             from_end(start, length).max(0),
             from_end(stop, length).max(0).min(length - 1),
         );
-        match element(array, start)
-            .zip(element(array, stop))
+        match reader
+            .element(array, start)?
+            .zip(reader.element(array, stop)?)
             .filter(|_| start <= stop)
         {
             Some((first, last)) => {
                 edits.replace(inside.start..first.start, &[])?;
-                edits.replace(last.end()..inside.end, &[])?;
+                edits.replace(last.end..inside.end, &[])?;
                 Ok(Token::Int(stop - start + 1))
             }
             None => edits.replace(inside, &[]).map(|()| Token::Int(0)),

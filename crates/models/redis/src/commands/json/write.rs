@@ -3,10 +3,11 @@
 use bytes::Bytes;
 use quorate_proto::{ReplyWriter, SetCondition};
 
-use super::{Loaded, NO_KEY, check_at_most, path_at};
+use super::{NO_KEY, check_at_most, open, path_at, save};
 use crate::commands::{Args, Done, Failure, Function, Stop, commands};
 use crate::json::{
-    Allowance, Canonical, Document, Edits, Node, Path, Selector, Type, merge_into_all, outermost, select,
+    Allowance, Canonical, Document, Edits, Node, Path, Reader, Selector, Span, Type, merge_into_all,
+    outermost,
 };
 use crate::keys::{Class, Keys};
 
@@ -73,7 +74,7 @@ pub(super) struct Setter {
     condition: SetCondition,
     merges: bool,
     event: &'static str,
-    allowance: Allowance,
+    pub(super) allowance: Allowance,
 }
 
 impl Setter {
@@ -113,36 +114,32 @@ impl Setter {
                 return Ok(false);
             }
             if old.is_none() || !self.merges {
-                old.unwrap_or_default().write(keys, key, None, &value.text)?;
+                old.unwrap_or_default().replace(keys, key, value.text)?;
                 keys.notify(Class::Module, self.event, key);
                 return Ok(true);
             }
         }
-        let loaded = match Loaded::read(keys, key, &mut self.allowance)? {
-            Some(loaded) => loaded,
+        let document = match open(keys, key, &path, &mut self.allowance)? {
+            Some(document) => document,
             None if may_create => return Err(NOT_AT_ROOT.into()),
             None => return Ok(false),
         };
-        let work = &mut self.allowance.on(keys.txn);
-        let (matches, mut edits) = (select(&path, &loaded.text, work)?, Edits::new(&loaded.text));
+        let reader = &mut Reader::new(keys, &document, &mut self.allowance);
+        let (matches, mut edits) = (reader.select(&path)?, Edits::default());
         if matches.is_empty() {
             if may_create {
                 let (parent, name) = parent_and_name(path)?;
-                add_member(&select(&parent, &loaded.text, work)?, &name, &value, &mut edits)?;
+                add_member(&reader.select(&parent)?, &name, &value, &mut edits)?;
             }
         } else if self.merges {
-            let text = merge_into_all(&loaded.text, matches, &value, work)?;
-            return loaded.save(keys, &text, self.event).map(|()| true);
+            edits = merge_into_all(reader, matches, &value)?;
         } else if may_replace {
-            for node in outermost(matches) {
-                edits.replace(node.range(), &[value.at_depth(node.depth)?])?;
+            for old in outermost(matches) {
+                edits.replace(old.range(), &[value.at_depth(old.depth)?])?;
             }
         }
-        if edits.is_empty() {
-            return Ok(false);
-        }
-        let text = edits.finish(work)?;
-        loaded.save(keys, &text, self.event).map(|()| true)
+        let is_set = !edits.is_empty();
+        save(keys, key, document, edits, &mut self.allowance, self.event).map(|()| is_set)
     }
 }
 
@@ -157,14 +154,9 @@ pub(super) fn parent_and_name(path: Path<'_>) -> Result<(Path<'_>, Vec<u8>), Fai
 }
 
 /// Adds a member, if the path of its parent has matched an object.
-pub(super) fn add_member(
-    parents: &[Node<'_>],
-    name: &[u8],
-    value: &Canonical,
-    edits: &mut Edits<'_>,
-) -> Done {
+pub(super) fn add_member(parents: &[Span], name: &[u8], value: &Canonical, edits: &mut Edits) -> Done {
     match *parents {
-        [object] if object.kind() == Type::Object => {
+        [object] if object.kind == Type::Object => {
             edits.append(object, &[name, b":", value.at_depth(object.depth + 1)?].concat())
         }
         _ => Ok(()),
@@ -179,12 +171,12 @@ fn delete(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
         reply.int(exists.into());
         return if exists { delete_key(keys, key) } else { Ok(()) };
     }
-    let Some(loaded) = Loaded::read(keys, key, allowance)? else {
+    let Some(document) = open(keys, key, &path, allowance)? else {
         reply.int(0);
         return Ok(());
     };
-    let (work, mut edits) = (&mut allowance.on(keys.txn), Edits::new(&loaded.text));
-    let matches = outermost(select(&path, &loaded.text, work)?);
+    let matches = outermost(Reader::new(keys, &document, allowance).select(&path)?);
+    let mut edits = Edits::default();
     reply.length(matches.len() as u64);
     match matches[..] {
         [] => return Ok(()),
@@ -192,11 +184,14 @@ fn delete(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
         [root] if root.depth == 0 => return delete_key(keys, key),
         _ => edits.remove(&matches),
     }
-    match &edits.finish(work)?[..] {
-        // As in Redis 8, and as for the other collections.
-        b"{}" | b"[]" => delete_key(keys, key),
-        text => loaded.save(keys, text, "json.del"),
+    let rewrite = document.edit(keys, edits, &mut allowance.on(keys.txn))?;
+    // As in Redis 8, and as for the other collections.
+    if rewrite.leaves_nothing() {
+        return delete_key(keys, key);
     }
+    document.write(keys, key, rewrite)?;
+    keys.notify(Class::Module, "json.del", key);
+    Ok(())
 }
 
 fn delete_key(keys: &mut Keys<'_, '_>, key: &[u8]) -> Done {
@@ -207,23 +202,24 @@ fn delete_key(keys: &mut Keys<'_, '_>, key: &[u8]) -> Done {
 
 fn clear(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     check_at_most(args, 3)?;
-    let (path, allowance) = (path_at(keys, args, 2)?, &mut Allowance::default());
-    let loaded = Loaded::read(keys, args.get(1)?, allowance)?.ok_or(NO_KEY)?;
-    let (work, mut edits, mut count) = (&mut allowance.on(keys.txn), Edits::new(&loaded.text), 0);
-    for node in outermost(select(&path, &loaded.text, work)?) {
-        if node.is_container() && !node.inside().is_empty() {
-            edits.replace(node.inside(), &[])?;
-        } else if node.number().is_some_and(|number| number.as_float() != 0.0) {
-            edits.replace(node.range(), &[b"0"])?;
+    let (key, path, allowance) = (args.get(1)?, path_at(keys, args, 2)?, &mut Allowance::default());
+    let document = open(keys, key, &path, allowance)?.ok_or(NO_KEY)?;
+    let (mut reader, mut edits, mut count) = (Reader::new(keys, &document, allowance), Edits::default(), 0);
+    let is_nonzero = |text: &[u8]| {
+        Node::root(text)
+            .number()
+            .is_some_and(|number| number.as_float() != 0.0)
+    };
+    for value in outermost(reader.select(&path)?) {
+        if value.kind.is_container() && !value.inside().is_empty() {
+            edits.replace(value.inside(), &[])?;
+        } else if value.kind == Type::Number && is_nonzero(&reader.text(value)?) {
+            edits.replace(value.range(), &[b"0"])?;
         } else {
             continue;
         }
         count += 1;
     }
     reply.int(count);
-    if edits.is_empty() {
-        return Ok(());
-    }
-    let text = edits.finish(work)?;
-    loaded.save(keys, &text, "json.clear")
+    save(keys, key, document, edits, allowance, "json.clear")
 }
