@@ -151,7 +151,7 @@ fn documents_and_filters_need_their_version() {
         (1, "bf.add f 1"),
     ] {
         let mut shard = Shard::new(database, 3);
-        shard.run(CLUSTER_VERSION_MAX, line);
+        shard.run(Feature::ModuleTypes.since(), line);
         let newest = shard
             .view
             .pairs
@@ -164,23 +164,27 @@ fn documents_and_filters_need_their_version() {
 }
 
 #[test]
-fn a_document_with_summaries_needs_their_version() {
-    for (database, feature) in [0, 1].into_iter().flat_map(|database| {
-        [
-            (database, Feature::ModuleTypes),
-            (database, Feature::Redis88Results),
-        ]
-    }) {
-        let mut shard = Shard::new(database, 3);
-        shard.run(feature.since(), &format!("json.set j $ [{}0]", "1,".repeat(5000)));
-        shard.run(feature.since(), "expire j 100");
-        let rows = || shard.view.pairs.iter();
-        assert_eq!(
-            rows().map(|(key, value)| version_of(key, value)).max(),
-            Some(feature.since())
-        );
-        let without_space = |key: &Bytes| Bytes::from([&key[..1], &key[5..]].concat());
-        let changes = Vec::from_iter(rows().map(|(key, value)| (without_space(key), Some(value.clone()))));
-        assert_eq!(feature_of_changes(&changes), Some(feature));
+fn summaries_of_chunks_and_lists_of_bits_need_their_version() {
+    let document = format!("json.set k $ [{}0]", "1,".repeat(5000));
+    for (database, line) in [
+        (0, &document[..]),
+        (1, &document),
+        (0, "bf.add k 1"),
+        (1, "bf.add k 1"),
+    ] {
+        for feature in [Feature::ModuleTypes, Feature::Redis88Results] {
+            let mut shard = Shard::new(database, 3);
+            shard.run(feature.since(), line);
+            shard.run(feature.since(), "expire k 100");
+            let rows = || shard.view.pairs.iter();
+            assert_eq!(
+                rows().map(|(key, value)| version_of(key, value)).max(),
+                Some(feature.since())
+            );
+            let without_space = |key: &Bytes| Bytes::from([&key[..1], &key[5..]].concat());
+            let changes =
+                Vec::from_iter(rows().map(|(key, value)| (without_space(key), Some(value.clone()))));
+            assert_eq!(feature_of_changes(&changes), Some(feature));
+        }
     }
 }

@@ -39,8 +39,8 @@ pub(super) fn patch(
         }
     }
     for page in pages {
-        let (name, before, after) = page?;
-        let bytes = after.unwrap_or_else(|| vec![0; before.map_or(0, |page| page.len())].into());
+        let (name, _, row) = page?;
+        let bytes = after.page(number(&name), row)?;
         out.push(load(
             &new.key,
             (FilterHeader::CURSOR + number(&name) + bytes.len() as u64, bytes),
@@ -63,7 +63,8 @@ fn raise_count(
             (FilterHeader::CURSOR + page + within as u64 + 1, vec![byte].into()),
         )
     };
-    let mut layers = new.filter_header()?.places_of(DUMMY.as_bytes());
+    let header = new.filter_header()?;
+    let mut layers = header.places_of(DUMMY.as_bytes());
     let mut touched = layers.pop().expect("a filter has a layer");
     for places in layers {
         out.push(set(places[0], 0))?;
@@ -76,8 +77,8 @@ fn raise_count(
     for (page, within) in touched {
         let mut row = rows.range.start.clone();
         row.extend((page as u32).to_be_bytes());
-        let byte = new.view.get(&row)?.and_then(|bytes| bytes.get(within).copied());
-        out.push(set((page, within), byte.unwrap_or(0)))?;
+        let bytes = header.page(page, new.view.get(&row)?)?;
+        out.push(set((page, within), bytes[within]))?;
     }
     Ok(())
 }

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
 use super::header::{CHUNK_BYTES, Chunk, Header, Layer};
+use super::page;
 use crate::collections::{Rows, split_encoding};
 use crate::error::{Done, Failure, Stop};
 use crate::keys::Keys;
@@ -109,6 +110,29 @@ impl Header {
             .map(|bits| bits.map(|(place, _)| (place.page, place.within)).collect())
             .collect()
     }
+
+    /// The bytes of the page at an offset, from its row. They are zeros if it has none.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the row does not fit into the filter.
+    pub fn page(&self, offset: u64, row: Option<Bytes>) -> Result<Bytes, EngineError> {
+        let (start, layer) = self.layer_at(offset).ok_or_else(misplaced)?;
+        page::bytes_of(
+            row.unwrap_or_default(),
+            Place::new(start, &layer, offset - start).page_bytes,
+        )
+    }
+
+    /// The layer that has the byte at an offset, and the layer's own offset.
+    fn layer_at(&self, offset: u64) -> Option<(u64, Layer)> {
+        let mut layers = self.placed().map(|(start, layer)| (start, *layer));
+        layers.find(|(start, layer)| offset < start + layer.bytes())
+    }
+}
+
+fn misplaced() -> EngineError {
+    malformed("page outside its Bloom filter")
 }
 
 fn name(page: u64) -> [u8; 4] {
@@ -152,13 +176,20 @@ impl Filter {
 
     /// Writes the header and the changed pages, and keeps the key's deadline.
     pub(crate) fn save(mut self, keys: &mut Keys<'_, '_>, key: &[u8]) {
+        // This says that pages may be lists, which only releases with cluster version 19 can read.
+        self.rows.is_extended |= keys.follows_redis_8_8();
         for (offset, Page { old, new }) in self.pages {
             let Some(new) = new.filter(|new| *new != old) else {
                 continue;
             };
             if new.iter().any(|byte| *byte != 0) {
                 self.stored_pages += u64::from(old.is_empty());
-                self.rows.put(keys, &name(offset), new.into());
+                let row = if self.rows.is_extended {
+                    page::shortest_row(new)
+                } else {
+                    new.into()
+                };
+                self.rows.put(keys, &name(offset), row);
             } else if !old.is_empty() {
                 self.stored_pages -= 1;
                 self.rows.delete(keys, &name(offset));
@@ -171,7 +202,7 @@ impl Filter {
         keys.write_payload(key, Kind::Bloom, payload, self.stored.as_ref());
     }
 
-    /// About the size of the pages that have rows.
+    /// About the size of the pages that have rows, if none were a list.
     pub(crate) fn stored_bytes(&self) -> u64 {
         self.header.bytes().min(self.stored_pages * PAGE_BYTES)
     }
@@ -188,10 +219,11 @@ impl Filter {
         }
         Ok(match self.pages.entry(place.page) {
             Entry::Occupied(page) => page.into_mut(),
-            Entry::Vacant(page) => page.insert(Page {
-                old: self.rows.get(keys, &name(place.page))?.unwrap_or_default(),
-                new: None,
-            }),
+            Entry::Vacant(unread) => {
+                let row = self.rows.get(keys, &name(place.page))?;
+                let old = row.map_or(Ok(Bytes::new()), |row| page::bytes_of(row, place.page_bytes))?;
+                unread.insert(Page { old, new: None })
+            }
         })
     }
 
@@ -248,12 +280,6 @@ impl Filter {
         Ok(Ok(true))
     }
 
-    /// The layer that has the byte at an offset, and the layer's own offset.
-    fn layer_at(&self, offset: u64) -> Option<(u64, Layer)> {
-        let mut layers = self.header.placed().map(|(start, layer)| (start, *layer));
-        layers.find(|(start, layer)| offset < start + layer.bytes())
-    }
-
     /// The stored chunks after the one with this cursor. After 0 comes the header.
     pub(crate) fn chunks(
         &self,
@@ -271,7 +297,6 @@ impl Filter {
     }
 
     fn bits_from(&self, keys: &Keys<'_, '_>, offset: u64) -> Result<Option<Chunk>, EngineError> {
-        let misplaced = || malformed("page outside its Bloom filter");
         let (mut start, mut bytes) = (0, Vec::new());
         for row in self.rows.range(
             keys,
@@ -279,10 +304,10 @@ impl Filter {
             &[],
             Order::Ascending,
         ) {
-            let (name, page) = row?;
+            let (name, row) = row?;
             let offset = u64::from(u32::from_be_bytes(*name.first_chunk().ok_or_else(misplaced)?));
             if bytes.is_empty() {
-                let (layer_start, layer) = self.layer_at(offset).ok_or_else(misplaced)?;
+                let (layer_start, layer) = self.header.layer_at(offset).ok_or_else(misplaced)?;
                 start = offset - (offset - layer_start) % CHUNK_BYTES;
                 bytes = vec![0; CHUNK_BYTES.min(layer_start + layer.bytes() - start) as usize];
             }
@@ -290,6 +315,7 @@ impl Filter {
             if at >= bytes.len() {
                 break;
             }
+            let page = page::bytes_of(row, (bytes.len() - at).min(PAGE_BYTES as usize))?;
             bytes
                 .get_mut(at..at + page.len())
                 .ok_or_else(misplaced)?
@@ -329,6 +355,7 @@ impl Filter {
     fn overwrite(&mut self, keys: &Keys<'_, '_>, offset: u64, mut bytes: &[u8]) -> Done {
         let end = offset + bytes.len() as u64;
         let found = self
+            .header
             .layer_at(offset)
             .filter(|(start, layer)| end <= start + layer.bytes());
         let (start, layer) = found.ok_or(Failure::new("ERR the chunk does not fit into the filter"))?;

@@ -5,10 +5,11 @@
 //! A filter cannot be converted, since it does not hold its items. So the hash function, the sizes and the positions of
 //! bits are those of RedisBloom, and filters move between the two unchanged.
 //!
-//! `header` describes a filter's layers, and `filter` stores their bits.
+//! `header` describes a filter's layers, `filter` stores their bits, and `page` has the forms of its rows.
 
 mod filter;
 mod header;
+mod page;
 
 pub(crate) use filter::Filter;
 pub(crate) use header::{BYTES_MAX, CHUNK_BYTES, LAYERS_MAX, Layer, Settings};

@@ -10,7 +10,7 @@
 //! | `Redis8` | They follow Redis 8 where that differs from Redis 7.0: in the times of consumers, the digits of scores and coordinates, the order of small collections, encodings and errors. |
 //! | `Extended` | They take Valkey's options, and RESTORE takes documents and Bloom filters. |
 //! | `LongElements` | Pops, HSCAN, XREAD and XINFO STREAM have room for any element that they must reply with, and RESTORE limits a field together with its value. |
-//! | `Redis88` | They follow Redis 8.8 in the conditions of JSON paths, JSON.MSET, the 16-bit floats of restored documents, the order in which scores are added, and LPOS's range of ranks. Paths have room for more names and larger regular expressions, and random picks are uniform. |
+//! | `Redis88` | They follow Redis 8.8 in the conditions of JSON paths, JSON.MSET, the 16-bit floats of restored documents, the order in which scores are added, and LPOS's range of ranks. Paths have room for more names and larger regular expressions, and random picks are uniform. Documents get summaries of their chunks, and filters store nearly empty pages as lists. |
 //!
 //! Each revision also refuses the options that were added after it.
 

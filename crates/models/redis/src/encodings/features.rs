@@ -10,7 +10,7 @@ use quorate_proto::{Feature, Prepare, Publication};
 
 use super::is_new;
 use crate::collections::stream::{is_redis_8_payload, is_redis_8_row};
-use crate::json::Document;
+use crate::collections::{Rows, split_encoding};
 use crate::layout::value::{BY_WALL_CLOCK, HAS_TYPE, type_and_payload};
 use crate::layout::{
     COLLECTION_BYTES, DATA, ELEMENT, GENERATIONS, HEADER_BYTES, Kind, PREPARED, Stored, WITH_DEADLINES,
@@ -84,18 +84,23 @@ pub fn feature_of_changes(changes: &[(Bytes, Option<Bytes>)]) -> Option<Feature>
 fn feature_of_module_type(kind: u8, value: &Bytes) -> Option<Feature> {
     match kind {
         DATA | unsharded::KEY => match type_and_payload(value)? {
-            [of, payload @ ..]
-                if *of == Kind::Json as u8 && Document::is_summarized(&value.slice_ref(payload)) =>
-            {
-                Some(Feature::Redis88Results)
+            [of, payload @ ..] if [Kind::Json as u8, Kind::Bloom as u8].contains(of) => {
+                match is_extended(&value.slice_ref(payload)) {
+                    true => Some(Feature::Redis88Results),
+                    false => Some(Feature::ModuleTypes),
+                }
             }
-            [of, ..] if [Kind::Json as u8, Kind::Bloom as u8].contains(of) => Some(Feature::ModuleTypes),
             _ => None,
         },
         PREPARED => feature_of_changes(&Prepare::decode(value).ok()?.changes)
             .filter(|feature| feature.since() >= Feature::ModuleTypes.since()),
         _ => None,
     }
+}
+
+/// Whether a document has summaries of its chunks, or a filter may have lists for pages.
+fn is_extended(payload: &Bytes) -> bool {
+    matches!(split_encoding(payload), Ok((true, rest)) if Rows::decode(&rest, 0).is_ok_and(|(rows, _)| rows.is_extended))
 }
 
 /// `body` is the row's key after its kind and space.

@@ -107,12 +107,6 @@ impl Document {
         })
     }
 
-    /// Whether the payload of a document's key has summaries, which releases before cluster version 19 would misread.
-    pub(crate) fn is_summarized(payload: &Bytes) -> bool {
-        let large = split_encoding(payload).ok().filter(|(is_large, _)| *is_large);
-        large.is_some_and(|(_, rest)| Rows::decode(&rest, 0).is_ok_and(|(rows, _)| rows.is_extended))
-    }
-
     /// The length of the text.
     pub(crate) fn bytes(&self) -> usize {
         let inline = self.loaded.as_ref().map_or(0, Bytes::len);

@@ -63,6 +63,20 @@ fn an_addition_costs_the_same_at_any_capacity() {
 }
 
 #[test]
+fn a_nearly_empty_page_costs_its_bits() {
+    let mut shard = Shard::default();
+    shard.run("bf.reserve k 0.01 100000000");
+    shard.cost();
+    shard.ask_revised(&format!(
+        "bf.madd k{}",
+        String::from_iter((0..100).map(|nth| format!(" {nth}")))
+    ));
+    // Each of 800 pages is looked up and written.
+    let cost = shard.full_cost();
+    assert!(cost.rows <= 1610 && cost.bytes <= 33_000, "{cost:?}");
+}
+
+#[test]
 fn a_costly_path_leaves_the_event_loop() {
     let mut shard = Shard::default();
     shard.run(&format!("json.set k . {}{}", "[".repeat(100), "]".repeat(100)));

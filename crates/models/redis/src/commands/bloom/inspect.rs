@@ -27,7 +27,7 @@ commands! {
 
     /// Restore a chunk that BF.SCANDUMP has returned
     "bf.loadchunk" "key cursor:int data" => load_chunk {
-        arity: 4, flags: "write denyoom", keys: &[key(1, "RW update")], order: Plain,
+        arity: 4, flags: "write denyoom", keys: &[key(1, "RW update")], order: Plain, corrections: &[Redis88Results],
         complexity: "O(N), N being the size of the chunk",
     }
 }

@@ -22,18 +22,18 @@ commands! {
 
     /// Add an item to a Bloom filter
     "bf.add" "key item" => add {
-        arity: 3, flags: "write denyoom", keys: &[key(1, "RW insert")], order: Plain,
+        arity: 3, flags: "write denyoom", keys: &[key(1, "RW insert")], order: Plain, corrections: &[Redis88Results],
     }
 
     /// Add items to a Bloom filter
     "bf.madd" "key item..." => add_many {
-        arity: -3, flags: "write denyoom", keys: &[key(1, "RW insert")], order: Plain,
+        arity: -3, flags: "write denyoom", keys: &[key(1, "RW insert")], order: Plain, corrections: &[Redis88Results],
     }
 
     /// Add items to a Bloom filter, which is created with these settings if it is missing
     "bf.insert" "key [CAPACITY capacity:int] [ERROR error-rate:float] [EXPANSION expansion:int] [NOCREATE] [NONSCALING] \
                  items:ITEMS item..." => insert {
-        arity: -4, flags: "write denyoom", keys: &[key(1, "RW insert")], order: Plain,
+        arity: -4, flags: "write denyoom", keys: &[key(1, "RW insert")], order: Plain, corrections: &[Redis88Results],
     }
 
     /// Test whether an item may be in a Bloom filter
