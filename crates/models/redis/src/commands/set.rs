@@ -4,12 +4,11 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::limits::reply_popped;
 use super::read_all::whole;
 use super::{Args, Done, Failure, Function, Stop, commands, scan};
-use crate::collections::{Lookups, Set};
+use crate::collections::{Distinct, Lookups, Set};
 use crate::keys::misses::{is_in_all, try_each};
 use crate::keys::{Class, Keys, absent_if_missed};
 use crate::layout::slot_of;
@@ -338,19 +337,15 @@ fn unite(keys: &Keys<'_, '_>, sets: &[Set]) -> Result<Vec<Bytes>, Stop> {
     if !keys.follows_redis_8() {
         return members_of(keys, sets);
     }
-    let (mut seen, mut found) = (BTreeSet::new(), Vec::new());
+    let mut found = Distinct::default();
     try_each(sets, |set| {
         set.0.prefetch(keys);
         for member in set.0.iter(keys) {
-            let (member, _) = member?;
-            // Hashes decide nearly all comparisons, without a look at the members.
-            if seen.insert((xxh3_64(&member), member.clone())) {
-                found.push(member);
-            }
+            found.add(member?.0);
         }
         Ok(())
     })?;
-    Ok(found)
+    Ok(found.members)
 }
 
 /// The members of any of the sets, in ascending order.
