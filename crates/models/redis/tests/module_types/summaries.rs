@@ -8,7 +8,7 @@ use quorate_proto::{Feature, Resp};
 use quorate_random::{hash_bytes, mix};
 use quorate_testing::setting;
 
-use super::Documents;
+use super::{Documents, send};
 use crate::redis::peer::Ours;
 
 /// The text of the only document, if that has summaries. Checks them byte by byte, as docs/internals/formats-engine.md
@@ -77,6 +77,13 @@ fn a_search_by_summaries_gives_what_one_of_the_whole_text_does() {
             }
             let case = format!("seed {seed}, step {step}: {}", shown(&words));
             assert!(ours.run(&words, Resp::Two) == reply, "{case}");
+            if step % 50 == 48 && ours.ask("exists k") == "1" {
+                let payload = send(&mut ours, &[b"dump", b"k"]);
+                assert_eq!(
+                    send(&mut ours, &[b"restore", b"k", b"0", &payload, b"replace"]),
+                    b"OK"
+                );
+            }
             let text = summarized_text(&ours).inspect(|_| summarized += 1);
             let text = text.unwrap_or_else(|| ours.ask("json.get k").into());
             assert!(text == documents.plain.ask("json.get k").as_bytes(), "{case}");
@@ -94,6 +101,38 @@ fn chunks_that_keep_their_text_get_new_summaries_if_their_backslashes_pair_up_di
         assert!(summarized_text(&ours).is_some());
         assert_eq!(ours.ask("json.get k $[1]"), "[1]");
     }
+}
+
+#[test]
+fn the_longest_and_deepest_document_is_searched_and_does_not_grow() {
+    let (mut ours, count) = (Ours::default(), (32 << 20) - 128);
+    let text = format!(
+        "{}{}10{}",
+        "[".repeat(128),
+        "0,".repeat(count - 1),
+        "]".repeat(128)
+    );
+    assert_eq!(text.len(), 64 << 20);
+    assert_eq!(
+        send(&mut ours, &[b"json.set", b"k", b"$", text.as_bytes()]),
+        b"OK"
+    );
+    let path = format!("${}", "[-1]".repeat(127));
+    assert_eq!(ours.ask(&format!("json.arrlen k {path}")), count.to_string());
+    assert!(
+        ours.ask(&format!("json.arrappend k {path} 1"))
+            .contains("longer than 64 MiB")
+    );
+    assert_eq!(ours.ask(&format!("json.arrpop k {path}")), "10");
+    assert!(
+        ours.ask(&format!("json.set k {path}[0] []"))
+            .contains("deeper than 128")
+    );
+    assert_eq!(
+        ours.ask(&format!("json.arrappend k {path} 11")),
+        count.to_string()
+    );
+    assert_eq!(ours.ask(&format!("json.get k {path}[{}]", count - 1)), "[11]");
 }
 
 /// Never regenerate the digest: replicas of release 0.1.4 store these rows.
