@@ -41,6 +41,8 @@ def collections() -> Iterable[Command]:
 def modules() -> Iterable[Command]:
     yield ["JSON.SET", "document", "$", json.dumps({"records": [record(number) for number in range(5400)]})]
     yield ["BF.RESERVE", "filter", 0.01, 100_000_000]
+    # In an empty filter no page would have to be read.
+    yield from (["BF.MADD", "filter", *repeat("first{0}", chunk)] for chunk in chunks(200_000))
 
 
 ITEMS = itertools.count()
