@@ -9,30 +9,15 @@
 use quorate_proto::{Answer, Command, Commands, Outcome, Query};
 use quorate_raft::{Entry, Index};
 use quorate_storage::engine::{Engine, EngineError};
-use rustc_hash::FxHashMap;
 
-use super::Replica;
 use super::apply::DecidedWrite;
 use super::execute::data_of;
+use super::{EarlyAnswers, Replica};
 use crate::host::Host;
 use crate::model::{self, UnappliedWrites};
 
 /// No further entry is examined in a turn (event-loop iteration) after this many bytes.
 const TURN_BYTES_MAX: usize = 256 << 10;
-
-/// What a leader knows of the entries at the front of its backlog.
-#[derive(Default)]
-pub(super) struct EarlyAnswers {
-    /// The last entry whose commands are in `writes` and `sessions`.
-    examined: Index,
-    /// The last entry with a write that was answered early.
-    answered: Index,
-    /// An entry of which the leader cannot tell what it will do. Nothing after it is examined until it is applied.
-    obstacle: Index,
-    writes: UnappliedWrites,
-    /// For each exactly-once session with an unapplied write: the highest sequence number, and the last entry.
-    sessions: FxHashMap<u128, (u64, Index)>,
-}
 
 impl Replica {
     /// Whether writes of this leader wait for a job that reads from the disk.

@@ -88,10 +88,11 @@ use quorate_proto::{AnswerId, Membership, SessionTotals, ShardInfo, SnapshotHead
 use quorate_raft::{Index, ReplicaId, Role, Term};
 use quorate_storage::StoreId;
 use quorate_storage::engine::BatchSeq;
+use rustc_hash::FxHashMap;
 
 use crate::host::Host;
 use crate::model::unsplittables::GivenUp;
-use crate::model::{Model, Models};
+use crate::model::{Model, Models, UnappliedWrites};
 use crate::outage::Outage;
 use crate::pending::search::Search;
 use crate::pending::waiters::{PendingRead, PendingWrite, Waiter};
@@ -99,7 +100,6 @@ use crate::records::descriptor::{Applied, Descriptor};
 use crate::records::forced::Forced;
 use crate::replica::admission_queue::AdmissionQueue;
 use crate::replica::backlog::Backlog;
-use crate::replica::early_answers::EarlyAnswers;
 use crate::replica::lag::Lag;
 use crate::replica::lease::Lease;
 use crate::replica::load::ShardLoad;
@@ -129,6 +129,20 @@ struct Writes {
     early: Option<Box<EarlyAnswers>>,
     /// The highest timestamp of any proposal so far (T1).
     stamp_ms: u64,
+}
+
+/// What a leader knows of the entries at the front of its backlog (A12).
+#[derive(Default)]
+struct EarlyAnswers {
+    /// The last entry whose commands are in `writes` and `sessions`.
+    examined: Index,
+    /// The last entry with a write that was answered early.
+    answered: Index,
+    /// An entry of which the leader cannot tell what it will do. Nothing after it is examined until it is applied.
+    obstacle: Index,
+    writes: UnappliedWrites,
+    /// For each exactly-once session with an unapplied write: the highest sequence number, and the last entry.
+    sessions: FxHashMap<u128, (u64, Index)>,
 }
 
 /// The leader's state for expiring exactly-once sessions (S3).
