@@ -29,8 +29,9 @@ const SLOWED_FROM_MEMTABLES: usize = 6;
 const SLOWED_FROM_RUNS: usize = 20;
 /// The delay per written byte for each memtable or run beyond those limits: 4 ms per MiB.
 const DELAY_NS: usize = 4;
-/// The longest delay for a single batch.
-const DELAY_MAX: Duration = Duration::from_millis(40);
+/// A larger batch is delayed like one of this size, so that a small backlog never causes a long pause. The delay itself has
+/// no such limit: it must grow with the backlog until flushes and compactions keep up.
+const DELAYED_BYTES_MAX: usize = 4 << 20;
 /// This many sealed memtables, which prepared batches create, trigger a flush however small they are.
 const SEALED_MAX: usize = 8;
 /// The number of locks through which readers get the layers. Handles are spread over them, so that workers do not share
@@ -118,7 +119,7 @@ impl Layers {
     pub(super) fn delay(&self, bytes: usize, memtable_bytes: usize) -> Duration {
         let memtables = (self.backlog_bytes() / memtable_bytes).saturating_sub(SLOWED_FROM_MEMTABLES);
         let runs = self.tables.levels[0].runs.saturating_sub(SLOWED_FROM_RUNS);
-        Duration::from_nanos(((memtables + runs) * bytes * DELAY_NS) as u64).min(DELAY_MAX)
+        Duration::from_nanos(((memtables + runs) * bytes.min(DELAYED_BYTES_MAX) * DELAY_NS) as u64)
     }
 
     /// Applies a batch, in which `None` deletes.

@@ -486,10 +486,11 @@ fn writes_are_slowed_and_flushes_go_on_while_merges_are_behind() {
     for n in 0..28 {
         put(&mut engine, 0, Some(value(n))).unwrap();
         engine.durability().make_durable().unwrap();
-        delays.push(delay_ms(MIB));
+        delays.push([MIB, 64 * MIB].map(delay_ms));
     }
-    assert_eq!(delays[18..23], [0, 0, 4, 8, 12]);
-    assert_eq!(delay_ms(64 * MIB), 40);
+    assert_eq!(delays[18..23], [[0, 0], [0, 0], [4, 16], [8, 33], [12, 50]]);
+    // With a constant limit, large batches would fill level 0 faster than any compaction empties it.
+    assert_eq!(delays[27], [33, 134]);
 }
 
 #[test]

@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 
 /// The debt at which writers pause. They may check again only a tick later, and should still have some debt then.
 const CREDIT_US: u64 = 100_000;
+/// The longest pause, well below the time that a client's write may take.
+const PAUSE_US_MAX: u64 = 1_000_000;
 
 /// Updated under the lock of the layers (memtables and tables), and read without it.
 pub(super) struct Throttle {
@@ -28,7 +30,7 @@ impl Throttle {
         let now_us = self.now_us();
         let paid_at_us = self.paid_at_us.load(Relaxed).max(now_us) + delay.as_micros() as u64;
         self.paid_at_us
-            .store(paid_at_us.min(now_us + 2 * CREDIT_US), Relaxed);
+            .store(paid_at_us.min(now_us + CREDIT_US + PAUSE_US_MAX), Relaxed);
     }
 
     pub(super) fn forgive(&self) {
