@@ -8,6 +8,7 @@ mod hash;
 mod sketch;
 mod sparse;
 
+use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
 use self::hash::REGISTERS;
@@ -44,17 +45,18 @@ commands! {
     }
 }
 
-fn open(keys: &mut Keys<'_, '_>, key: &[u8]) -> Result<Option<(Stored, Sketch)>, Stop> {
+/// The key's value, and its bytes for [`Sketch::parse`].
+fn open(keys: &mut Keys<'_, '_>, key: &[u8]) -> Result<Option<(Stored, Bytes)>, Stop> {
     let Some(stored) = keys.string(key)? else {
         return Ok(None);
     };
     // No valid sketch is this long, so the rest of a longer string would not change the error.
-    let sketch = Sketch::parse(&keys.part(key, &stored, 0..2 * sparse::BYTES_MAX)?)?;
-    Ok(Some((stored, sketch)))
+    let bytes = keys.part(key, &stored, 0..2 * sparse::BYTES_MAX)?;
+    Ok(Some((stored, bytes)))
 }
 
 /// Writes a changed sketch back, keeping the key's deadline.
-fn close(keys: &mut Keys<'_, '_>, key: &[u8], old: Option<&Stored>, sketch: Sketch) -> Done {
+fn close(keys: &mut Keys<'_, '_>, key: &[u8], old: Option<&Stored>, sketch: Sketch<'_>) -> Done {
     let deadline_ms = old.and_then(|old| old.deadline_ms);
     keys.put_string(key, keys.at(key), old, deadline_ms, &sketch.into_changed().into())?;
     // PFMERGE publishes this event too.
@@ -63,13 +65,14 @@ fn close(keys: &mut Keys<'_, '_>, key: &[u8], old: Option<&Stored>, sketch: Sket
 }
 
 /// The maximum of each register over several keys, and whether any of them is dense.
-fn unite(keys: &mut Keys<'_, '_>, names: &[bytes::Bytes]) -> Result<(Vec<u8>, bool), Stop> {
+fn unite(keys: &mut Keys<'_, '_>, names: &[Bytes]) -> Result<(Vec<u8>, bool), Stop> {
     let mut united = vec![0; REGISTERS];
     let mut any_dense = false;
     for key in names {
-        let Some((_, sketch)) = open(keys, key)? else {
+        let Some((_, bytes)) = open(keys, key)? else {
             continue;
         };
+        let sketch = Sketch::parse(&bytes)?;
         // A sparse sketch is short, but has as many registers as any other.
         keys.txn.charge(REGISTERS as u64 / 512)?;
         any_dense |= sketch.is_dense();
@@ -82,15 +85,19 @@ fn unite(keys: &mut Keys<'_, '_>, names: &[bytes::Bytes]) -> Result<(Vec<u8>, bo
 
 fn add(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let key = args.get(1)?;
-    let (old, mut sketch) = open(keys, key)?.unzip();
-    let mut is_changed = sketch.is_none();
-    let sketch = sketch.get_or_insert_default();
+    let (old, bytes) = open(keys, key)?.unzip();
+    let mut sketch = bytes
+        .as_deref()
+        .map(Sketch::parse)
+        .transpose()?
+        .unwrap_or_default();
+    let mut is_changed = old.is_none();
     for element in args.from(2) {
         let (register, value) = hash::place(element);
         is_changed |= sketch.raise(register, value)?;
     }
     if is_changed {
-        close(keys, key, old.as_ref(), std::mem::take(sketch))?;
+        close(keys, key, old.as_ref(), sketch)?;
     }
     reply.int(is_changed.into());
     Ok(())
@@ -100,7 +107,7 @@ fn add(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
 fn count(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let estimate = if args.len() == 2 {
         match open(keys, args.get(1)?)? {
-            Some((_, sketch)) => sketch.count()?,
+            Some((_, bytes)) => Sketch::parse(&bytes)?.count()?,
             None => 0,
         }
     } else {
@@ -114,8 +121,12 @@ fn count(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> D
 fn merge(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let (united, any_dense) = unite(keys, args.from(1))?;
     let key = args.get(1)?;
-    let (old, sketch) = open(keys, key)?.unzip();
-    let mut sketch = sketch.unwrap_or_default();
+    let (old, bytes) = open(keys, key)?.unzip();
+    let mut sketch = bytes
+        .as_deref()
+        .map(Sketch::parse)
+        .transpose()?
+        .unwrap_or_default();
     if any_dense {
         sketch.make_dense()?;
     }

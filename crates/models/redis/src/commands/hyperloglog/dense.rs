@@ -19,20 +19,27 @@ pub(super) fn unpack(bytes: &[u8]) -> Vec<u8> {
 pub(super) fn pack(registers: &[u8]) -> Vec<u8> {
     let mut bytes = vec![0; BYTES];
     for (register, value) in registers.iter().enumerate() {
-        raise(&mut bytes, register, *value);
+        set(&mut bytes, register, *value);
     }
     bytes
 }
 
-/// Raises a register to `value`. Returns whether it has changed.
-pub(super) fn raise(bytes: &mut [u8], register: usize, value: u8) -> bool {
-    let group = &mut bytes[register / 4 * 3..][..3];
-    let shift = register % 4 * 6;
-    let before = u32::from_le_bytes([group[0], group[1], group[2], 0]);
-    if u32::from(value) <= before >> shift & MASK {
-        return false;
-    }
-    let after = before & !(MASK << shift) | u32::from(value) << shift;
-    group.copy_from_slice(&after.to_le_bytes()[..3]);
-    true
+pub(super) fn get(bytes: &[u8], register: usize) -> u8 {
+    (group_of(bytes, register) >> shift_of(register) & MASK) as u8
+}
+
+pub(super) fn set(bytes: &mut [u8], register: usize, value: u8) {
+    let shift = shift_of(register);
+    let group = group_of(bytes, register) & !(MASK << shift) | u32::from(value) << shift;
+    bytes[register / 4 * 3..][..3].copy_from_slice(&group.to_le_bytes()[..3]);
+}
+
+/// The three bytes that hold a register.
+fn group_of(bytes: &[u8], register: usize) -> u32 {
+    let group = &bytes[register / 4 * 3..][..3];
+    u32::from_le_bytes([group[0], group[1], group[2], 0])
+}
+
+fn shift_of(register: usize) -> usize {
+    register % 4 * 6
 }

@@ -6,6 +6,8 @@
 //!
 //! The cached estimate's highest bit is set if the registers have changed since it was computed.
 
+use std::borrow::Cow;
+
 use super::dense;
 use super::hash::REGISTERS;
 use super::sparse::{self, Raised};
@@ -26,12 +28,13 @@ const SPARSE_BYTES_MAX: usize = 3000;
 pub(super) const DAMAGED: Failure = Failure::new("INVALIDOBJ Corrupted HLL object detected");
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Sketch {
+pub(super) struct Sketch<'v> {
     header: [u8; HEADER_BYTES],
-    registers: Vec<u8>,
+    /// Copied by the first change. Most elements that are added to a large sketch change nothing.
+    registers: Cow<'v, [u8]>,
 }
 
-impl Default for Sketch {
+impl Default for Sketch<'_> {
     /// An empty sketch.
     fn default() -> Self {
         let mut header = [0; HEADER_BYTES];
@@ -39,14 +42,14 @@ impl Default for Sketch {
         header[ENCODING_AT] = SPARSE;
         Self {
             header,
-            registers: sparse::empty(),
+            registers: sparse::empty().into(),
         }
     }
 }
 
-impl Sketch {
+impl<'v> Sketch<'v> {
     /// Parses a string. This checks the header, not the content of the registers.
-    pub(super) fn parse(value: &[u8]) -> Result<Self, Failure> {
+    pub(super) fn parse(value: &'v [u8]) -> Result<Self, Failure> {
         let parts = value.split_first_chunk::<HEADER_BYTES>();
         let parts = parts.filter(|(header, registers)| {
             let fits = match header[ENCODING_AT] {
@@ -63,7 +66,7 @@ impl Sketch {
         }
         Ok(Self {
             header: *header,
-            registers: registers.to_vec(),
+            registers: registers.into(),
         })
     }
 
@@ -88,7 +91,7 @@ impl Sketch {
 
     pub(super) fn make_dense(&mut self) -> Result<(), Failure> {
         if !self.is_dense() {
-            self.registers = dense::pack(&self.registers()?);
+            self.registers = dense::pack(&self.registers()?).into();
             self.header[ENCODING_AT] = DENSE;
         }
         Ok(())
@@ -98,14 +101,18 @@ impl Sketch {
     pub(super) fn raise(&mut self, register: usize, value: u8) -> Result<bool, Failure> {
         if !self.is_dense() {
             let bytes_max = SPARSE_BYTES_MAX - HEADER_BYTES;
-            match sparse::raise(&mut self.registers, register, value, bytes_max) {
+            match sparse::raise(self.registers.to_mut(), register, value, bytes_max) {
                 Raised::Yes => return Ok(true),
                 Raised::No => return Ok(false),
                 Raised::Damaged => return Err(DAMAGED),
                 Raised::DoesNotFit => self.make_dense()?,
             }
         }
-        Ok(dense::raise(&mut self.registers, register, value))
+        let is_higher = value > dense::get(&self.registers, register);
+        if is_higher {
+            dense::set(self.registers.to_mut(), register, value);
+        }
+        Ok(is_higher)
     }
 
     /// The cached estimate if it is valid, and otherwise a new one.
