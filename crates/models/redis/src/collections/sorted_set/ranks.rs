@@ -46,8 +46,8 @@ impl<'k> Ranks<'k, '_, '_> {
 
     /// The members with these ranks, read lazily.
     pub(crate) fn members(self, ranks: Range<u64>, order: Order) -> Ordered<'k> {
-        let entries = self.tree.range(self.rows, self.keys, ranks, order);
-        Box::new(entries.map(|entry| scored_of(&entry?.0)))
+        self.tree
+            .decoded_keys(self.rows, self.keys, ranks, order, scored_of)
     }
 
     /// The members with scores from `min` to `max`. Does not search for the far end, which few callers reach.

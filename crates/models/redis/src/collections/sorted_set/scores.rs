@@ -1,7 +1,7 @@
 //! How scores are encoded: as the value of a member's row, and as the sortable prefix of a key in the score
 //! index.
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use quorate_storage::engine::EngineError;
 
 use crate::layout::malformed;
@@ -39,12 +39,13 @@ pub(super) fn key_of(score: f64, member: &[u8]) -> Vec<u8> {
     [&sortable(score).to_be_bytes(), member].concat()
 }
 
-pub(super) fn scored_of(key: &Bytes) -> Result<Scored, EngineError> {
-    let number = u64::from_be_bytes(*key.first_chunk().ok_or_else(|| malformed("score"))?);
+#[inline]
+pub(super) fn scored_of(mut key: Bytes) -> Result<Scored, EngineError> {
+    let number = key.try_get_u64().map_err(|_| malformed("score"))?;
     let bits = if number >> 63 == 0 {
         !number
     } else {
         number ^ 1 << 63
     };
-    Ok((key.slice(size_of::<u64>()..), f64::from_bits(bits)))
+    Ok((key, f64::from_bits(bits)))
 }

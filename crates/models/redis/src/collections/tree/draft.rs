@@ -21,6 +21,15 @@ pub(crate) struct Draft {
 }
 
 impl Draft {
+    fn editor<'r, 't, 'v>(
+        &'r mut self,
+        rows: &'r mut Rows,
+        keys: &'r mut Keys<'t, 'v>,
+    ) -> Editor<'r, 't, 'v> {
+        let changed = &mut self.pages;
+        Editor { rows, keys, changed }
+    }
+
     /// Adds a key or replaces its value, which has at most 64 bytes. Returns the old value.
     pub(crate) fn insert(
         &mut self,
@@ -29,11 +38,7 @@ impl Draft {
         key: &[u8],
         value: &[u8],
     ) -> Result<Option<Bytes>, EngineError> {
-        let mut editor = Editor {
-            rows,
-            keys,
-            changed: &mut self.pages,
-        };
+        let mut editor = self.editor(rows, keys);
         let (path, before) = editor.reader().find(*tree, key)?;
         let cell = match before {
             Some(_) => cell(path.last.page.key(path.last.at), value),
@@ -52,12 +57,7 @@ impl Draft {
     ) -> Result<(), EngineError> {
         assert!(new.is_sorted_by(|a, b| a < b), "added keys ascend");
         if !new.is_empty() {
-            *tree = Editor {
-                rows,
-                keys,
-                changed: &mut self.pages,
-            }
-            .add_all(*tree, new)?;
+            *tree = self.editor(rows, keys).add_all(*tree, new)?;
         }
         Ok(())
     }
@@ -69,11 +69,7 @@ impl Draft {
         keys: &mut Keys<'_, '_>,
         key: &[u8],
     ) -> Result<Option<Bytes>, EngineError> {
-        let mut editor = Editor {
-            rows,
-            keys,
-            changed: &mut self.pages,
-        };
+        let mut editor = self.editor(rows, keys);
         let (path, value) = editor.reader().find(*tree, key)?;
         if value.is_some() {
             *tree = editor.remove(path, 1)?;
@@ -93,11 +89,7 @@ impl Draft {
         keys: &mut Keys<'_, '_>,
         ranks: Range<u64>,
     ) -> Result<(), EngineError> {
-        let mut editor = Editor {
-            rows,
-            keys,
-            changed: &mut self.pages,
-        };
+        let mut editor = self.editor(rows, keys);
         let mut left = ranks.end.min(tree.len).saturating_sub(ranks.start);
         while left > 0 {
             let path = editor.reader().select(*tree, ranks.start)?;
@@ -111,7 +103,7 @@ impl Draft {
     /// Writes the changed pages.
     pub(crate) fn write(self, rows: &Rows, keys: &mut Keys<'_, '_>) {
         for (number, page) in self.pages.into_all() {
-            rows.finish_change(keys, &name_of(number), Some(page.bytes));
+            rows.finish_change(keys, &name_of(number), Some(page));
         }
     }
 }

@@ -50,13 +50,21 @@ impl Tree {
         ranks: Range<u64>,
         order: Order,
     ) -> Pairs<'k> {
-        search::walk(
-            *self,
-            rows.clone(),
-            keys,
-            ranks.start..ranks.end.min(self.len),
-            order,
-        )
+        search::walk(*self, rows.clone(), keys, ranks, order, |key, cell| {
+            Ok((key, cell.page.value(cell.at)))
+        })
+    }
+
+    /// Like [`Tree::range`], for what `decode` makes of the keys.
+    pub(crate) fn decoded_keys<'k, T>(
+        &self,
+        rows: &Rows,
+        keys: &'k Keys<'_, '_>,
+        ranks: Range<u64>,
+        order: Order,
+        decode: impl Fn(Bytes) -> Result<T, EngineError> + 'k,
+    ) -> Box<dyn Iterator<Item = Result<T, EngineError>> + 'k> {
+        search::walk(*self, rows.clone(), keys, ranks, order, move |key, _| decode(key))
     }
 
     /// [`Draft::insert`], written at once.

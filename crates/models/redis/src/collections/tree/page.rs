@@ -10,11 +10,11 @@
 //! key is empty.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
+use rustc_hash::FxHashMap;
 
 use super::root::{NUMBER_BYTES, Tree, damaged, number_of};
 
@@ -165,7 +165,7 @@ impl Page {
 /// Pages that are newer than their rows, by their numbers. A search takes those on its path out, so that the change can
 /// reuse their memory.
 #[derive(Default)]
-pub(super) struct ChangedPages(RefCell<BTreeMap<u64, Page>>);
+pub(super) struct ChangedPages(RefCell<FxHashMap<u64, Page>>);
 
 impl ChangedPages {
     pub(super) fn put(&mut self, number: u64, page: Page) {
@@ -177,8 +177,12 @@ impl ChangedPages {
         self.0.borrow_mut().remove(&number)
     }
 
-    pub(super) fn into_all(self) -> BTreeMap<u64, Page> {
-        self.0.into_inner()
+    /// The numbers in ascending order, each with the bytes of its page.
+    pub(super) fn into_all(self) -> Vec<(u64, Bytes)> {
+        let pages = self.0.into_inner().into_iter();
+        let mut all = Vec::from_iter(pages.map(|(number, page)| (number, page.bytes)));
+        all.sort_unstable_by_key(|(number, _)| *number);
+        all
     }
 }
 

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::ops::Range;
 
 use bytes::Bytes;
-use quorate_storage::engine::{EngineError, Pair, Pairs};
+use quorate_storage::engine::EngineError;
 
 use super::Rows;
 use super::page::{ChangedPages, Page, split_key};
@@ -28,6 +28,17 @@ pub(super) struct Step {
     pub(super) number: u64,
     pub(super) page: Page,
     pub(super) at: usize,
+}
+
+impl Step {
+    /// Moves to the next cell of the page. Returns whether there is one.
+    fn advance(&mut self, order: Order) -> bool {
+        let next = match order {
+            Order::Ascending => Some(self.at + 1).filter(|next| *next < self.page.len()),
+            Order::Descending => self.at.checked_sub(1),
+        };
+        next.inspect(|next| self.at = *next).is_some()
+    }
 }
 
 impl Path {
@@ -110,28 +121,19 @@ impl<'r, 't, 'v> Reader<'r, 't, 'v> {
         })
     }
 
-    /// The path to the next entry, which must exist.
-    fn advance(self, Path { mut above, mut last }: Path, order: Order) -> Result<Path, EngineError> {
-        let edge = |page: &Page, order| {
-            if order == Order::Ascending {
-                0
-            } else {
-                page.len() - 1
+    /// The path to the nearest entry of the next leaf, which must exist. `above` leads to the current leaf.
+    fn next_leaf(self, mut above: Vec<Step>, order: Order) -> Result<Path, EngineError> {
+        let child = loop {
+            let step = above.last_mut().ok_or_else(damaged)?;
+            if step.advance(order) {
+                break step.page.child(step.at)?;
             }
+            above.pop();
         };
-        while last.at == edge(&last.page, order.reversed()) {
-            last = above.pop().ok_or_else(damaged)?;
-        }
-        match order {
-            Order::Ascending => last.at += 1,
-            Order::Descending => last.at -= 1,
-        }
-        if last.page.is_leaf() {
-            return Ok(Path { above, last });
-        }
-        let child = last.page.child(last.at)?;
-        above.push(last);
-        self.descend(child, above, |page| Ok(edge(page, order)))
+        self.descend(child, above, |page| match order {
+            Order::Ascending => Ok(0),
+            Order::Descending => Ok(page.len() - 1),
+        })
     }
 
     fn descend(
@@ -175,6 +177,7 @@ impl<'r, 't, 'v> Reader<'r, 't, 'v> {
     }
 
     /// A key with its tail.
+    #[inline]
     pub(super) fn key(self, page: &Page, at: usize) -> Result<Bytes, EngineError> {
         Ok(match split_key(page.key(at)) {
             (start, Some(tail)) => [start, &self.tail(tail)?[..]].concat().into(),
@@ -202,31 +205,38 @@ impl<'r, 't, 'v> Reader<'r, 't, 'v> {
     }
 }
 
-/// The entries with these ranks, all of which exist. An error is the last item.
-pub(super) fn walk<'k>(
+/// The existing entries with these ranks. `decode` gets each key and its cell. An error is the last item.
+pub(super) fn walk<'k, T>(
     tree: Tree,
     rows: Rows,
     keys: &'k Keys<'_, '_>,
     mut ranks: Range<u64>,
     order: Order,
-) -> Pairs<'k> {
-    let (mut place, mut ahead) = (None, AHEAD_ENTRIES);
+    decode: impl Fn(Bytes, &Step) -> Result<T, EngineError> + 'k,
+) -> Box<dyn Iterator<Item = Result<T, EngineError>> + 'k> {
+    ranks.end = ranks.end.min(tree.len);
+    let (mut place, mut ahead) = (None::<Path>, AHEAD_ENTRIES);
     Box::new(std::iter::from_fn(move || {
         let reader = Reader::new(&rows, keys);
         let rank = match order {
             Order::Ascending => ranks.next()?,
             Order::Descending => ranks.next_back()?,
         };
-        let path = match place.take() {
-            Some(path) => reader.advance(path, order),
-            None => reader.select(tree, rank),
-        };
-        let entry = path.and_then(|path| -> Result<Pair, EngineError> {
+        let mut read = || {
+            let is_in_leaf = place.as_mut().is_some_and(|path| path.last.advance(order));
+            let Path { last, .. } = match &mut place {
+                Some(path) if is_in_leaf => path,
+                Some(path) => {
+                    *path = reader.next_leaf(std::mem::take(&mut path.above), order)?;
+                    path
+                }
+                None => place.insert(reader.select(tree, rank)?),
+            };
             // A leaf is a single row, but the work grows with its entries.
             keys.txn.charge(1)?;
-            let Step { page, at, .. } = &place.insert(path).last;
-            Ok((reader.key(page, *at)?, page.value(*at)))
-        });
+            decode(reader.key(&last.page, last.at)?, last)
+        };
+        let entry = read();
         if entry.is_err() {
             let Range { start, end } = std::mem::take(&mut ranks);
             if keys.spans_shards {
