@@ -10,7 +10,7 @@
 use std::cell::Cell;
 
 use bytes::Bytes;
-use quorate_storage::engine::{EngineError, Pairs, Seen, SizeSample, View};
+use quorate_storage::engine::{EngineError, Pairs, Seen, SizeSample, View, Visitor};
 
 /// Each this many bytes of a value count as one additional row.
 pub const BYTES_PER_ROW: usize = 1024;
@@ -127,6 +127,24 @@ impl View for Budgeted<'_> {
             View::try_scan_reverse
         };
         self.counted(|| scan(self.view, start, end))
+    }
+
+    fn visit(&self, start: &[u8], end: &[u8], visitor: &mut Visitor<'_>) -> Result<(), EngineError> {
+        self.charge(SEEK_ROWS)?;
+        let visit = if self.waits { View::visit } else { View::try_visit };
+        // An error of the visitor says nothing about the disk.
+        let mut is_in_visitor = false;
+        let result = visit(self.view, start, end, &mut |key, value| {
+            is_in_visitor = true;
+            self.charge(rows_of(key.len() + value.len()))?;
+            let wants_more = visitor(key, value)?;
+            is_in_visitor = false;
+            Ok(wants_more)
+        });
+        if let (Err(error), false) = (&result, is_in_visitor) {
+            self.note(error);
+        }
+        result
     }
 
     /// Sampling may read from the disk, so the reactor scans instead, within its budget.

@@ -17,7 +17,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use quorate_storage::engine::{Counted, EngineError, Layer, Pairs, ScanHint, View, WriteBatch};
+use quorate_storage::engine::{
+    Counted, EngineError, Layer, Pairs, ScanHint, View, Visitor, WriteBatch, visit_pairs,
+};
 
 use self::index::{Index, hash_of};
 use self::ordered::Ordered;
@@ -498,6 +500,13 @@ impl View for Txn<'_> {
 
     fn scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
         self.range(start, end, Order::Descending)
+    }
+
+    fn visit(&self, start: &[u8], end: &[u8], visitor: &mut Visitor<'_>) -> Result<(), EngineError> {
+        if self.changes.is_empty() {
+            return self.view.visit(start, end, visitor);
+        }
+        visit_pairs(self.scan(start, end), visitor)
     }
 
     fn scan_hinted(&self, start: &[u8], end: &[u8], hint: ScanHint<'_>) -> Pairs<'_> {

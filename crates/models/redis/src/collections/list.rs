@@ -122,6 +122,33 @@ impl List {
         }
     }
 
+    /// Lends the elements with these indexes to `visitor`, for as long as it returns true. This is faster than
+    /// [`Self::range`].
+    pub(crate) fn visit(
+        &self,
+        keys: &Keys<'_, '_>,
+        range: Range<u64>,
+        mut visitor: impl FnMut(&[u8]) -> bool,
+    ) -> Result<(), EngineError> {
+        match self {
+            Self::Small(elements) => {
+                let mut elements = elements.range(range.start as usize..range.end as usize);
+                elements.all(|element| visitor(element));
+            }
+            Self::Large { .. } if range.is_empty() => {}
+            Self::Large { rows, at } => {
+                let [start, end] = [range.start, range.end].map(|index| name_of(at.start + index));
+                // Stopping at the last element spares a cross-shard command the search for a further one.
+                let mut left = range.end - range.start;
+                rows.visit(keys, [&start, &end], |_, element| {
+                    left -= 1;
+                    Ok(visitor(element) && left > 0)
+                })?;
+            }
+        }
+        Ok(())
+    }
+
     pub(crate) fn push(
         &mut self,
         keys: &mut Keys<'_, '_>,

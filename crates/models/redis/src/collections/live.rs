@@ -94,11 +94,29 @@ impl<'c> Live<'c> {
         Box::new(flattened(self.positions(keys, 0).map(one_by_one)))
     }
 
-    /// Like [`Members::positions`], but a position may have no members.
-    pub(crate) fn positions(self, keys: &'c Keys<'_, '_>, cursor: u64) -> Result<Positions<'c>, EngineError> {
+    /// As [`Members::visit`].
+    pub(crate) fn visit(
+        self,
+        keys: &'c Keys<'_, '_>,
+        cursor: u64,
+        mut visitor: impl FnMut(u64, &[u8], &[u8]) -> Result<bool, EngineError>,
+    ) -> Result<(), EngineError> {
         if self.backlog.is_none() {
-            return Ok(self.all.positions(keys, cursor));
+            return self.all.visit(keys, cursor, visitor);
         }
+        for found in self.positions(keys, cursor)? {
+            let (position, members) = found?;
+            for (member, value) in members {
+                if !visitor(position, &member, &value)? {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Like [`Members::positions`], but a position may have no members.
+    fn positions(self, keys: &'c Keys<'_, '_>, cursor: u64) -> Result<Positions<'c>, EngineError> {
         if let Some(positions) = self.by_deadlines(keys, cursor)? {
             return Ok(positions);
         }

@@ -9,7 +9,7 @@ use std::iter::Peekable;
 use quorate_storage::engine::EngineError;
 
 use super::Members;
-use super::members::{Positions, is_in_key, position};
+use super::members::{Positions, is_in_key};
 use crate::keys::Keys;
 
 /// A collection is scanned if it has at most this many members for each lookup.
@@ -26,7 +26,7 @@ pub(crate) struct Lookups<'k, 't, 'v> {
 }
 
 impl<'k, 't, 'v> Lookups<'k, 't, 'v> {
-    /// Prepares to look up the members of `first`, in the order of [`Members::iter`], in each of `others`. `is_complete`
+    /// Prepares to look up the members of `first`, in the order of [`Members::visit`], in each of `others`. `is_complete`
     /// says that the caller will not stop early.
     pub(crate) fn in_each(
         keys: &'k Keys<'t, 'v>,
@@ -55,9 +55,9 @@ impl<'k, 't, 'v> Lookups<'k, 't, 'v> {
         others.into_iter().map(prepare).collect()
     }
 
-    /// Whether the collection has a member. Calls must follow the order of the first collection, since the scan only advances.
-    pub(crate) fn contains(&mut self, member: &[u8]) -> Result<bool, EngineError> {
-        let wanted = position(member);
+    /// Whether the collection has a member, which has the position `wanted` in the first collection. Calls must follow the
+    /// order of that collection, since the scan only advances.
+    pub(crate) fn contains(&mut self, wanted: u64, member: &[u8]) -> Result<bool, EngineError> {
         while let Some(scan) = &mut self.scan {
             let (position, (next, _)) = match scan.peek() {
                 None => return Ok(false),

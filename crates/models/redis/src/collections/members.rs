@@ -381,6 +381,28 @@ impl Members {
         self.scan(keys, cursor..POSITIONS)
     }
 
+    /// Lends each member from a cursor on to `visitor`, with its position and its value, for as long as that returns true.
+    /// This is faster than [`Self::positions`].
+    pub(crate) fn visit(
+        &self,
+        keys: &Keys<'_, '_>,
+        cursor: u64,
+        mut visitor: impl FnMut(u64, &[u8], &[u8]) -> Result<bool, EngineError>,
+    ) -> Result<(), EngineError> {
+        match self {
+            Self::Small(members) => members
+                .visit(|member, value| visitor(cursor, member, value))
+                .map(drop),
+            Self::Large { rows, rehash, .. } => {
+                rehash.visit(rows, keys, cursor..POSITIONS, |position, rest, row| match rest {
+                    [IN_KEY, member @ ..] => visitor(position, member, row),
+                    _ => Packed::decode(Bytes::copy_from_slice(row))?
+                        .visit(|member, value| visitor(position, member, value)),
+                })
+            }
+        }
+    }
+
     fn scan<'k>(&self, keys: &'k Keys<'_, '_>, positions: Range<u64>) -> Positions<'k> {
         match self {
             Self::Small(members) => {

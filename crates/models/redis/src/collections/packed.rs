@@ -71,6 +71,19 @@ impl Packed {
         places(&self.encoded).map(|place| (self.encoded.slice(place.member), self.encoded.slice(place.value)))
     }
 
+    /// Lends the members and their values to `visitor`, for as long as it returns true. Returns whether it always has.
+    pub(super) fn visit(
+        &self,
+        mut visitor: impl FnMut(&[u8], &[u8]) -> Result<bool, EngineError>,
+    ) -> Result<bool, EngineError> {
+        for Place { member, value, .. } in places(&self.encoded) {
+            if !visitor(&self.encoded[member], &self.encoded[value])? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     pub(super) fn get(&self, member: &[u8]) -> Option<Bytes> {
         self.find(member).map(|place| self.encoded.slice(place.value))
     }

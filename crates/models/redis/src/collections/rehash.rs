@@ -119,6 +119,29 @@ impl Rehash {
         })
     }
 
+    /// Like [`Self::scan`], in the way of [`Rows::visit`].
+    pub(super) fn visit(
+        &self,
+        rows: &Rows,
+        keys: &Keys<'_, '_>,
+        positions: Range<u64>,
+        mut visitor: impl FnMut(u64, &[u8], &[u8]) -> Result<bool, EngineError>,
+    ) -> Result<(), EngineError> {
+        for [start, end] in self.name_ranges(positions) {
+            let wants_more = rows.visit(keys, [&start, &end], |name, value| {
+                let name = name
+                    .get(start.len() - POSITION_BYTES..)
+                    .filter(|name| name.len() > POSITION_BYTES);
+                let mut name = name.ok_or_else(|| malformed("name of a member"))?;
+                visitor(name.get_uint(POSITION_BYTES), name, value)
+            })?;
+            if !wants_more {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     /// Whether the conversion to the new encodings has work to do here.
     pub(super) fn is_old(&self, rows: &Rows) -> bool {
         self.is_overdue || !rows.is_extended && rows.removed() >= TOMBSTONES_MIN

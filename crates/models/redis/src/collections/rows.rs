@@ -175,6 +175,22 @@ impl Rows {
         }
     }
 
+    /// Lends the names and values in `[start, end)` to `visitor`, for as long as it returns true. Returns whether it always has.
+    pub(super) fn visit(
+        &self,
+        keys: &Keys<'_, '_>,
+        [start, end]: [&[u8]; 2],
+        mut visitor: impl FnMut(&[u8], &[u8]) -> Result<bool, EngineError>,
+    ) -> Result<bool, EngineError> {
+        let (prefix_bytes, mut wants_more) = (keys.location.element_prefix_len(), true);
+        keys.txn
+            .visit(&self.key(keys, start), &self.key(keys, end), &mut |key, value| {
+                wants_more = visitor(&key[prefix_bytes..], value)?;
+                Ok(wants_more)
+            })?;
+        Ok(wants_more)
+    }
+
     /// Announces a scan of all rows in `[start, end)`, which are at most `count`. A cross-shard coordinator then fetches
     /// them at once, where it would otherwise read ahead in growing steps. The scan itself reports any error.
     pub(super) fn prefetch(&self, keys: &Keys<'_, '_>, start: &[u8], end: &[u8], count: u64) {

@@ -11,7 +11,6 @@ use super::limits::{REPLY_TOO_LONG, ReplyLimit};
 use super::{Args, Done, Stop};
 use crate::collections::{Hash, List, Set};
 use crate::keys::Keys;
-use crate::txn::Order;
 
 /// The data that a command replies with.
 enum Source {
@@ -103,24 +102,23 @@ fn put_members(
     limit: usize,
     reply: &mut ReplyWriter,
 ) -> Result<Option<u64>, EngineError> {
-    let mut last = from;
-    for found in hash.live().positions(keys, from)? {
-        let (position, members) = found?;
+    let (mut last, mut next) = (from, None);
+    hash.live().visit(keys, from, |position, member, value| {
         // Members with the same position stay together, because the next part begins at a position.
         if reply.len() >= limit && position != last {
-            return Ok(Some(position));
+            next = Some(position);
+            return Ok(false);
         }
         last = position;
-        for (member, value) in members {
-            if column != Column::Values {
-                reply.bulk(&member);
-            }
-            if column != Column::Members {
-                reply.bulk(&value);
-            }
+        if column != Column::Values {
+            reply.bulk(member);
         }
-    }
-    Ok(None)
+        if column != Column::Members {
+            reply.bulk(value);
+        }
+        Ok(true)
+    })?;
+    Ok(next)
 }
 
 /// Writes elements of a list. Returns the index of the next part.
@@ -131,11 +129,15 @@ fn put_elements(
     limit: usize,
     reply: &mut ReplyWriter,
 ) -> Result<Option<u64>, EngineError> {
-    for (index, element) in range.clone().zip(list.range(keys, range, Order::Ascending)) {
+    let (mut index, mut next) = (range.start, None);
+    list.visit(keys, range, |element| {
         if reply.len() >= limit {
-            return Ok(Some(index));
+            next = Some(index);
+            return false;
         }
-        reply.bulk(&element?);
-    }
-    Ok(None)
+        reply.bulk(element);
+        index += 1;
+        true
+    })?;
+    Ok(next)
 }

@@ -320,16 +320,12 @@ fn intersect_up_to(keys: &Keys<'_, '_>, sets: &[Set], limit: u64) -> Result<Vec<
         others.iter().map(|set| &set.0),
         limit >= smallest.0.len(),
     );
-    for member in smallest.0.iter(keys) {
-        let (member, _) = member?;
-        if !is_in_all(&mut others, |set| set.contains(&member))? {
-            continue;
+    smallest.0.visit(keys, 0, |position, member, _| {
+        if is_in_all(&mut others, |set| set.contains(position, member))? {
+            found.push(Bytes::copy_from_slice(member));
         }
-        found.push(member);
-        if found.len() as u64 == limit {
-            break;
-        }
-    }
+        Ok((found.len() as u64) < limit)
+    })?;
     Ok(found)
 }
 
@@ -372,18 +368,18 @@ fn subtract(keys: &Keys<'_, '_>, sets: &[Set]) -> Result<Vec<Bytes>, Stop> {
         others.iter().partition(|set| set.0.len() < first.0.len());
     let mut larger = Lookups::in_each(keys, &first.0, larger.iter().map(|set| &set.0), true);
     let excluded = members_of(keys, smaller)?;
-    'members: for member in first.0.iter(keys) {
-        let (member, _) = member?;
-        if excluded.binary_search(&member).is_ok() {
-            continue;
+    first.0.visit(keys, 0, |position, member, _| {
+        if excluded.binary_search_by(|other| other[..].cmp(member)).is_ok() {
+            return Ok(true);
         }
         for set in &mut larger {
-            if absent_if_missed(set.contains(&member).map(Some))? == Some(true) {
-                continue 'members;
+            if absent_if_missed(set.contains(position, member).map(Some))? == Some(true) {
+                return Ok(true);
             }
         }
-        found.push(member);
-    }
+        found.push(Bytes::copy_from_slice(member));
+        Ok(true)
+    })?;
     Ok(found)
 }
 

@@ -107,11 +107,29 @@ pub type Changes = [(Bytes, Option<Bytes>)];
 /// Receives from [`View::peek`] the index of a key, and its value or `None` if it has none.
 pub type Seen<'a> = dyn FnMut(usize, Option<&[u8]>) + 'a;
 
+/// Receives from [`View::visit`] a key and its value. Returns whether it wants the next pair.
+pub type Visitor<'a> = dyn FnMut(&[u8], &[u8]) -> Result<bool, EngineError> + 'a;
+
 /// One key and its value.
 pub type Pair = (Bytes, Bytes);
 
 /// Iteration over `[start, end)`; an empty `end` is the end of the key space.
 pub type Pairs<'a> = Box<dyn Iterator<Item = Result<Pair, EngineError>> + 'a>;
+
+/// [`View::visit`] for a view that has only an iterator.
+///
+/// # Errors
+///
+/// The first error of `pairs` or `visitor`.
+pub fn visit_pairs(pairs: Pairs<'_>, visitor: &mut Visitor<'_>) -> Result<(), EngineError> {
+    for pair in pairs {
+        let (key, value) = pair?;
+        if !visitor(&key, &value)? {
+            break;
+        }
+    }
+    Ok(())
+}
 
 /// A base view, and uncommitted changes on top of it. A later change to a key wins.
 pub type Layer<'a> = (&'a dyn View, &'a [(Bytes, Option<Bytes>)]);
@@ -168,6 +186,15 @@ pub trait View {
     /// Like [`View::try_scan`], in descending order.
     fn try_scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
         self.scan_reverse(start, end)
+    }
+    /// Like [`View::scan`], but lends each pair to `visitor`. That saves two allocations a pair, and moving it through the
+    /// iterators of all layers.
+    fn visit(&self, start: &[u8], end: &[u8], visitor: &mut Visitor<'_>) -> Result<(), EngineError> {
+        visit_pairs(self.scan(start, end), visitor)
+    }
+    /// Like [`View::visit`], but fails where [`View::try_scan`] does.
+    fn try_visit(&self, start: &[u8], end: &[u8], visitor: &mut Visitor<'_>) -> Result<(), EngineError> {
+        visit_pairs(self.try_scan(start, end), visitor)
     }
     /// A best-effort multi-get, faster than one [`View::get`] per key: calls `seen` at most once for each key, in any
     /// order. Keys that are not cheaply available are skipped. `seen` must not use the view.

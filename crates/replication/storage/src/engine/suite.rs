@@ -139,7 +139,12 @@ impl Script {
 
 /// Everything that a view shows.
 pub fn contents(view: &dyn View) -> Contents {
-    view.scan(b"", b"").map(|pair| pair.unwrap()).collect()
+    let pairs = Vec::from_iter(view.scan(b"", b"").map(|pair| pair.unwrap()));
+    assert!(
+        visited(view, b"", b"", usize::MAX) == pairs,
+        "a visit and a scan differ"
+    );
+    pairs.into_iter().collect()
 }
 
 fn apply(contents: &mut Contents, batch: &WriteBatch) {
@@ -299,6 +304,17 @@ fn refused_input_changes_nothing<F: Factory>(factory: &mut F) {
     factory.kill(engine);
 }
 
+/// The pairs that a visitor gets if it stops after `wanted` of them.
+fn visited(view: &dyn View, start: &[u8], end: &[u8], wanted: usize) -> Vec<Pair> {
+    let mut pairs = Vec::new();
+    let mut visitor = |key: &[u8], value: &[u8]| {
+        pairs.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
+        Ok(pairs.len() < wanted)
+    };
+    view.visit(start, end, &mut visitor).unwrap();
+    pairs
+}
+
 fn scan_bounds<F: Factory>(factory: &mut F) {
     let mut engine = factory.open();
     engine
@@ -325,6 +341,11 @@ fn scan_bounds<F: Factory>(factory: &mut F) {
         ];
         for (start, end, expected) in cases {
             assert_eq!(show(view.scan(start, end)), expected, "{start:?}..{end:?}");
+            assert_eq!(
+                show(visited(view, start, end, 9).into_iter().map(Ok)),
+                expected,
+                "{start:?}..{end:?} visited"
+            );
             let mut backwards: Vec<&str> = expected.split(' ').collect();
             backwards.reverse();
             assert_eq!(
@@ -341,6 +362,9 @@ fn scan_bounds<F: Factory>(factory: &mut F) {
         };
         assert_eq!(count(b""), (5, 5), "an empty end is the end of the key space");
         assert_eq!(count(b"ba"), (3, 3));
+        for wanted in 1..=6 {
+            assert_eq!(visited(view, b"", b"", wanted).len(), wanted.min(5));
+        }
         assert_eq!(count(b"\xff\xff"), (1, 1));
         assert_eq!(count(b"\xff\xff\0"), (0, 0));
     }
@@ -370,6 +394,11 @@ fn scans_follow_random_writes<F: Factory>(factory: &mut F) {
             .map(|(key, value)| (key.clone(), value.clone()))
             .collect();
         assert_eq!(forward, wanted, "after batch {number}");
+        assert_eq!(
+            visited(&engine, &start, &end, usize::MAX),
+            wanted,
+            "after batch {number}"
+        );
         let mut backward: Vec<Pair> = engine
             .scan_reverse(&start, &end)
             .map(|pair| pair.unwrap())

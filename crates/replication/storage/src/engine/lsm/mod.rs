@@ -66,7 +66,7 @@ use self::space::DiskSpace;
 use self::tree::Disk;
 pub use self::view::LsmSnapshot;
 use super::{
-    BatchSeq, Durability, Engine, EngineError, Pair, Pairs, Seen, View, WriteBatch, check_ascending,
+    BatchSeq, Durability, Engine, EngineError, Pair, Pairs, Seen, View, Visitor, WriteBatch, check_ascending,
     check_key,
 };
 use crate::disk::Shrinker;
@@ -325,6 +325,14 @@ impl View for LsmEngine {
             Some(value) => Ok(value),
             None => current.stack.tables.get(key, Disk::Avoid),
         }
+    }
+
+    fn visit(&self, start: &[u8], end: &[u8], visitor: &mut Visitor<'_>) -> Result<(), EngineError> {
+        self.snapshot().visit(start, end, visitor)
+    }
+
+    fn try_visit(&self, start: &[u8], end: &[u8], visitor: &mut Visitor<'_>) -> Result<(), EngineError> {
+        self.snapshot().try_visit(start, end, visitor)
     }
 
     fn peek(&self, keys: &[&[u8]], seen: &mut Seen<'_>) {

@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::large_values::MARKER;
 use super::locks::{read, write};
 use super::memtable::MemtableCursor;
 use super::merge::{Change, Cursor, Merge, ScanPlan};
 use super::tombstone_ranges::{DELETES_MIN, TombstoneRange, successor};
 use super::view::LsmSnapshot;
-use crate::engine::{EngineError, Pair};
+use crate::engine::{EngineError, Pair, Visitor};
 
 /// Skipping this many tombstones costs no more than the initial seek.
 const DELETES_FREE: u64 = 64;
@@ -42,18 +43,59 @@ impl Scan {
         }
     }
 
-    fn next_pair(&mut self) -> Result<Option<Pair>, EngineError> {
+    /// Lends the pairs to `visitor`. Returns whether it has wanted them all.
+    pub(super) fn visit(mut self, visitor: &mut Visitor<'_>) -> Result<bool, EngineError> {
+        let mut buffer = Vec::new();
+        while let Some(at) = self.next_put()? {
+            let wants_more = match self.merge.cursor(at) {
+                Cursor::Memtable(cursor) => {
+                    let shared = cursor.share_or_copy(&mut buffer);
+                    visitor(cursor.key(), shared.as_deref().unwrap_or(&buffer))?
+                }
+                cursor @ Cursor::Run(run) => match run.value() {
+                    Some(value) if value != MARKER => visitor(run.key(), value)?,
+                    _ => visitor(run.key(), &self.value_at(cursor)?)?,
+                },
+            };
+            if !wants_more {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Advances to the next value. Returns the index of the cursor that is on it.
+    #[inline]
+    fn next_put(&mut self) -> Result<Option<usize>, EngineError> {
+        self.pairs += 1;
         let found = match self.merge.next_change()? {
             Some((_, Change::Delete)) => self.pass_deletes()?,
             found => found,
         };
-        let Some((at, _)) = found else { return Ok(None) };
-        let cursor = self.merge.cursor(at);
-        let (key, mut value) = (cursor.key(), cursor.value().expect("a put has a value"));
-        if let Cursor::Run(_) = cursor {
-            value = self.snapshot.tables().value(key, value, self.merge.plan.disk)?;
+        Ok(found.map(|(at, _)| at))
+    }
+
+    #[inline(always)]
+    fn value_at(&self, cursor: &Cursor) -> Result<Bytes, EngineError> {
+        let value = cursor.value().expect("a put has a value");
+        match cursor {
+            Cursor::Run(_) if value == MARKER => {
+                self.snapshot
+                    .tables()
+                    .value(cursor.key(), value, self.merge.plan.disk)
+            }
+            _ => Ok(value),
         }
-        Ok(Some((Bytes::copy_from_slice(key), value)))
+    }
+
+    #[inline(always)]
+    fn next_pair(&mut self) -> Result<Option<Pair>, EngineError> {
+        let Some(at) = self.next_put()? else {
+            return Ok(None);
+        };
+        let cursor = self.merge.cursor(at);
+        let key = Bytes::copy_from_slice(cursor.key());
+        Ok(Some((key, self.value_at(cursor)?)))
     }
 
     /// Advances from a tombstone to the next value.
@@ -139,7 +181,6 @@ impl Iterator for Scan {
     type Item = Result<Pair, EngineError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.pairs += 1;
         self.next_pair().inspect_err(|_| self.merge.end()).transpose()
     }
 }

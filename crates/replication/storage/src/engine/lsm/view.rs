@@ -13,7 +13,7 @@ use super::scan::Scan;
 use super::tombstone_ranges::TombstoneRanges;
 use super::tree::{Disk, Tables};
 use crate::engine::size_sample::Histogram;
-use crate::engine::{EngineError, Pairs, Seen, SizeSample, View};
+use crate::engine::{EngineError, Pairs, Seen, SizeSample, View, Visitor};
 
 /// An immutable list of the layers. Every flush and compaction replaces it.
 pub(super) struct Stack {
@@ -139,6 +139,21 @@ impl LsmSnapshot {
         found.map_or_else(|| self.tables().get(key, disk), Ok)
     }
 
+    fn lend(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        disk: Disk,
+        visitor: &mut Visitor<'_>,
+    ) -> Result<(), EngineError> {
+        for (start, end) in around_own(start, end).into_iter().flatten() {
+            if !Scan::new(self.clone(), ScanPlan::up(start, end, disk)).visit(visitor)? {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     pub(super) fn pairs(self, plan: ScanPlan) -> Pairs<'static> {
         let (start, end) = plan.range();
         let mut parts = around_own(start, end);
@@ -177,6 +192,14 @@ impl View for LsmSnapshot {
             .memtables()
             .chain(recent.iter().map(|memtable| (memtable, NEWEST)));
         peek(memtables, self.tables(), keys, seen);
+    }
+
+    fn visit(&self, start: &[u8], end: &[u8], visitor: &mut Visitor<'_>) -> Result<(), EngineError> {
+        self.lend(start, end, Disk::Wait, visitor)
+    }
+
+    fn try_visit(&self, start: &[u8], end: &[u8], visitor: &mut Visitor<'_>) -> Result<(), EngineError> {
+        self.lend(start, end, Disk::Avoid, visitor)
     }
 
     fn try_scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {

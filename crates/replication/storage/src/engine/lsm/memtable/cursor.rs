@@ -95,6 +95,17 @@ impl MemtableCursor {
         stripe.value(self.row.place, self.batch)?.to_bytes()
     }
 
+    /// Returns the current value if it is reference-counted, and otherwise copies it to `buffer`. So its user holds no lock.
+    pub(in super::super) fn share_or_copy(&self, buffer: &mut Vec<u8>) -> Option<Bytes> {
+        let stripe = read(&self.memtable.stripes[self.row.stripe].0);
+        match stripe.value(self.row.place, self.batch) {
+            Some(Value::Inline(value)) => value.clone_into(buffer),
+            Some(Value::Shared(value)) => return Some(value.clone()),
+            Some(Value::Deleted) | None => unreachable!("the cursor is on a put"),
+        }
+        None
+    }
+
     /// Passes the current value to `take` without copying it.
     pub(in super::super) fn with_value<T>(&self, take: impl FnOnce(Option<&[u8]>) -> T) -> T {
         let stripe = read(&self.memtable.stripes[self.row.stripe].0);

@@ -141,6 +141,25 @@ fn a_cold_try_is_postponed_until_a_read_has_waited() {
 }
 
 #[test]
+fn a_cold_visit_is_postponed_too_and_gets_large_values_whole() {
+    let scratch = Scratch::new("visit");
+    let mut engine = scratch.open_without_merges(options());
+    put(&mut engine, 500, Some(large(0))).unwrap();
+    flush(&mut engine, batch(0..400, text));
+    put(&mut engine, 501, Some(large(1))).unwrap();
+    close_files(&engine);
+    let cold = engine.try_visit(b"", b"", &mut |_, _| Ok(true));
+    assert!(cold.unwrap_err().is_would_block());
+    let mut values = Vec::new();
+    let mut visitor = |_: &[u8], value: &[u8]| {
+        values.push(Bytes::copy_from_slice(value));
+        Ok(true)
+    };
+    engine.visit(&key(399), b"", &mut visitor).unwrap();
+    assert!(values == [text(399).unwrap(), large(0), large(1)]);
+}
+
+#[test]
 fn a_damaged_block_is_reported_by_the_read_that_waits() {
     let scratch = Scratch::new("damaged");
     let mut engine = scratch.open_without_merges(options());

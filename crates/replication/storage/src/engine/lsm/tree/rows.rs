@@ -37,7 +37,7 @@ impl Rows {
     }
 
     /// Key and value, which is `None` for a delete.
-    #[inline]
+    #[inline(always)]
     pub(super) fn row(&self, at: usize) -> (&[u8], Option<&[u8]>) {
         let offset = 4 + self.len() + 4 * at;
         let (header, rest) = self.0[self.number(offset)..self.number(offset + 4)].split_at(ROW_HEADER);
