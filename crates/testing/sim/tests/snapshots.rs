@@ -1,7 +1,7 @@
 //! Scripted tests of snapshot transfer: a follower sends the snapshot if one can, the rate limit holds, and a transfer
 //! resumes after lost chunks.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
@@ -214,6 +214,48 @@ fn a_receiver_that_takes_long_to_install_is_sent_one_snapshot() {
     assert_eq!(world.counters(leader).unwrap().snapshots_begun, 1);
     let says_more = |(_, number): &(u64, u32)| *number == u32::MAX;
     assert!(!chunks.borrow().sent.keys().any(says_more));
+}
+
+/// Each snapshot under way takes memory on its sender, so their number must not grow with the number of shards.
+#[test]
+fn snapshots_of_many_shards_take_turns() {
+    const SHARDS: u16 = 24;
+    let mut setup = Setup::new(3).shards(SHARDS).log_bytes(4_000);
+    setup.plan.store.log_retention_store_bytes = 64 << 20;
+    setup.plan.store.snapshot_chunk_bytes = 1_000;
+    setup.plan.store.snapshot_bytes_per_second = Some(RATE);
+    let mut world = setup.start();
+    let (away, client) = (2, world.client("a"));
+    world.isolate(away);
+    world.limit_client(client, &[0, 1]);
+    world.run_for(5 * SECOND).unwrap();
+    for key in 0..20 * SHARDS {
+        let call = Call::put(format!("k{key}"), vec![b'v'; VALUE_BYTES]);
+        assert!(world.ask(client, call).unwrap().is_done());
+    }
+    world.run_for(SECOND).unwrap();
+    let most = Rc::new(Cell::new(0));
+    let (seen, mut under_way) = (Rc::clone(&most), BTreeSet::new());
+    world.filter(move |passing| {
+        if let PeerMessage::SnapshotChunk(chunk) = passing.message {
+            under_way.insert(chunk.shard);
+            seen.set(seen.get().max(under_way.len()));
+            if chunk.last {
+                under_way.remove(&chunk.shard);
+            }
+        }
+        Verdict::Pass
+    });
+    world.rejoin(away);
+    let has_all = |world: &World| world.counters(away).unwrap().snapshots_installed >= SHARDS.into();
+    world
+        .wait_until("all snapshots are installed", 60 * SECOND, has_all)
+        .unwrap();
+    assert!(
+        (2..=4).contains(&most.get()),
+        "{most:?}: two for each leading node"
+    );
+    world.heal_and_check().unwrap();
 }
 
 #[test]

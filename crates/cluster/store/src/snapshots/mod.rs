@@ -16,7 +16,7 @@
 //!
 //! | file | purpose |
 //! | --- | --- |
-//! | `source` | chooses the sender: an up-to-date follower, or the leader itself |
+//! | `source` | lets snapshots take turns, and chooses the sender: an up-to-date follower, or the leader itself |
 //! | `send`, `chunking` | sends the chunks, with flow control and retransmission |
 //! | `pace` | adapts the rate limit to what disks, links and clients bear (M9) |
 //! | `receive`, `excerpt` | stages the chunks, and installs the snapshot (P5) |
@@ -54,6 +54,7 @@ impl Snapshots {
         self.now_us = times.mono_us;
         self.sending_tick(host, shards)?;
         self.delegated_tick(host, shards)?;
+        self.begin_queued(host, shards)?;
         self.waiting_tick(host, shards)?;
         self.receiving_tick(host, shards);
         Ok(())

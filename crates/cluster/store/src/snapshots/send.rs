@@ -203,6 +203,9 @@ impl Snapshots {
                     self.end_sending(host, shards, key, true);
                     return Ok(());
                 }
+                if sending.chunks.is_done() {
+                    return self.begin_queued(host, shards);
+                }
                 self.pump(host, ack.shard, ack.from)
             }
             _ => {

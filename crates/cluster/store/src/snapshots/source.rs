@@ -7,19 +7,25 @@
 //!
 //! The follower reports its progress. If it refuses, falls silent or disconnects, the leader sends the snapshot itself,
 //! from the start.
+//!
+//! A store that was away may need snapshots of thousands of shards. They take turns, since each one under way keeps
+//! memtables and chunks in its sender's memory, and entries in its leader's log.
 
 use std::cmp::Reverse;
+use std::collections::VecDeque;
 
 use quorate_proto::{PeerMessage, SnapshotReport, SnapshotRequest, SnapshotState};
 use quorate_raft::{ProgressState, ReplicaId, Term};
 use quorate_storage::{ShardId, StoreId};
 
 use super::receive::STALL_TICKS;
-use super::state::{Delegated, Requester, Snapshots, Waiting};
+use super::state::{Delegated, Receiver, Requester, Snapshots, Waiting};
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::shards::Shards;
 
+/// A worker's leaders may have one snapshot under way to a store for this much of its log's budget, which follows the memory.
+const LOG_BYTES_PER_SNAPSHOT: u64 = 64 << 20;
 /// Ticks without a report of the follower after which the leader sends the snapshot itself.
 const SILENT_TICKS: u64 = 16;
 /// Ticks between two reports of a follower that sends a snapshot.
@@ -34,7 +40,7 @@ enum Readiness {
 }
 
 impl Snapshots {
-    /// Starts or delegates a snapshot for `peer`, as requested by the leader's Raft core.
+    /// Takes the request of a leader's Raft core for a snapshot for `peer`.
     pub(crate) fn send(
         &mut self,
         host: &mut Host,
@@ -44,8 +50,7 @@ impl Snapshots {
         to: StoreId,
         term: Term,
     ) -> Result<(), StoreError> {
-        let shard = shards[at].descriptor().shard;
-        let key = (shard, peer);
+        let key = (shards[at].descriptor().shard, peer);
         // A snapshot that this replica sent as a follower belongs to another term.
         self.sending
             .retain(|of, sending| *of != key || sending.requester.is_none());
@@ -57,6 +62,45 @@ impl Snapshots {
             return Ok(());
         }
         self.delegated.remove(&key);
+        self.queued.entry(to).or_default().push_back((key, term));
+        self.begin_queued(host, shards)
+    }
+
+    /// Begins the snapshots whose turn has come, and which are still needed.
+    pub(super) fn begin_queued(&mut self, host: &mut Host, shards: &mut Shards) -> Result<(), StoreError> {
+        let at_once = (host.options.log_retention_store_bytes / LOG_BYTES_PER_SNAPSHOT).clamp(2, 8) as usize;
+        for store in Vec::from_iter(self.queued.keys().copied()) {
+            while self.under_way_to(store) < at_once
+                && let Some((key, term)) = self.queued.get_mut(&store).and_then(VecDeque::pop_front)
+            {
+                let has_begun = self.sending.contains_key(&key) || self.delegated.contains_key(&key);
+                if !has_begun && let Some((at, to)) = needed(shards, key, term) {
+                    self.send_or_delegate(host, shards, at, (key.1, to), term)?;
+                }
+            }
+        }
+        self.queued.retain(|_, queue| !queue.is_empty());
+        Ok(())
+    }
+
+    /// The number of snapshots of leaders here of which a store lacks chunks.
+    fn under_way_to(&self, store: StoreId) -> usize {
+        let own = self.sending.values().filter(|own| own.requester.is_none());
+        let own = own.filter(|own| own.to == store && !own.chunks.is_done());
+        let asked = self.delegated.values();
+        let asked = asked.filter(|asked| asked.to == store && !asked.is_delivered);
+        own.count() + asked.count()
+    }
+
+    fn send_or_delegate(
+        &mut self,
+        host: &mut Host,
+        shards: &mut Shards,
+        at: usize,
+        (peer, to): (ReplicaId, StoreId),
+        term: Term,
+    ) -> Result<(), StoreError> {
+        let shard = shards[at].descriptor().shard;
         let Some((follower, store)) = self.sender_among_followers(host, shards, at, peer) else {
             return self.begin_sending(host, shards, at, (peer, to), term, None);
         };
@@ -74,11 +118,12 @@ impl Snapshots {
         };
         let asked = Delegated {
             store,
+            to,
             request,
             heard_at: host.ticks(),
             is_delivered: false,
         };
-        self.delegated.insert(key, asked);
+        self.delegated.insert((shard, peer), asked);
         host.send((store, PeerMessage::SnapshotRequest(request)));
         Ok(())
     }
@@ -133,7 +178,7 @@ impl Snapshots {
             SnapshotState::Sending => Ok(()),
             SnapshotState::Delivered => {
                 asked.is_delivered = true;
-                Ok(())
+                self.begin_queued(host, shards)
             }
             SnapshotState::Refused => self.send_from_here(host, shards, key),
         }
@@ -149,17 +194,8 @@ impl Snapshots {
         let Some(asked) = self.delegated.remove(&key) else {
             return Ok(());
         };
-        let Some(at) = shards.find(key.0) else {
-            return Ok(());
-        };
-        let replica = &shards[at];
-        let leads = replica.is_leader() && replica.raft.term() == asked.request.term;
-        let progress = replica.raft.progress(key.1).filter(|_| leads);
-        if progress.is_none_or(|progress| progress.state != ProgressState::Snapshot) {
-            return Ok(());
-        }
-        match replica.address_of(key.1) {
-            Some(to) => self.begin_sending(host, shards, at, (key.1, to), asked.request.term, None),
+        match needed(shards, key, asked.request.term) {
+            Some((at, to)) => self.begin_sending(host, shards, at, (key.1, to), asked.request.term, None),
             None => Ok(()),
         }
     }
@@ -265,6 +301,15 @@ impl Snapshots {
             }
         }
     }
+}
+
+/// The place of the leader of `term` and the store of the receiver, if that leader is here and waits for the snapshot.
+fn needed(shards: &Shards, (shard, peer): Receiver, term: Term) -> Option<(usize, StoreId)> {
+    let at = shards.find(shard)?;
+    let replica = &shards[at];
+    let leads = replica.is_leader() && replica.raft.term() == term;
+    let waits = replica.raft.progress(peer)?.state == ProgressState::Snapshot;
+    (leads && waits).then_some((at, replica.address_of(peer)?))
 }
 
 fn readiness(host: &Host, shards: &Shards, requester: Requester) -> Readiness {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_member::Chunks;
 use quorate_model_common::{Space, Spaces};
 use quorate_proto::{SnapshotChunk, SnapshotHeader, SnapshotRequest};
-use quorate_raft::{Index, ReplicaId};
+use quorate_raft::{Index, ReplicaId, Term};
 use quorate_storage::engine::Snapshot;
 use quorate_storage::{ShardId, StoreId};
 
@@ -16,7 +16,7 @@ use super::pace::Pace;
 use crate::pending::search::Search;
 
 /// A shard, and the replica that is to get a snapshot of it.
-type Receiver = (ShardId, ReplicaId);
+pub(super) type Receiver = (ShardId, ReplicaId);
 
 /// Snapshots that this store sends, receives, or has others send.
 pub(crate) struct Snapshots {
@@ -24,6 +24,8 @@ pub(crate) struct Snapshots {
     pub(super) receiving: BTreeMap<ShardId, Receiving>,
     /// Snapshots that followers send for a leader here.
     pub(super) delegated: BTreeMap<Receiver, Delegated>,
+    /// Snapshots that leaders here have yet to begin, with their terms, by the store that is to get them.
+    pub(super) queued: BTreeMap<StoreId, VecDeque<(Receiver, Term)>>,
     /// Requests of leaders elsewhere that wait until this store has applied enough.
     pub(super) waiting: BTreeMap<Receiver, Waiting>,
     pub(super) last_id: u64,
@@ -46,6 +48,7 @@ impl Snapshots {
             sending: BTreeMap::new(),
             receiving: BTreeMap::new(),
             delegated: BTreeMap::new(),
+            queued: BTreeMap::new(),
             waiting: BTreeMap::new(),
             last_id: first_id,
             allowance: 1,
@@ -117,7 +120,9 @@ impl Sending {
 
 /// A snapshot that a follower sends for this leader.
 pub(super) struct Delegated {
+    /// The stores of the follower and of the receiver.
     pub(super) store: StoreId,
+    pub(super) to: StoreId,
     pub(super) request: SnapshotRequest,
     pub(super) heard_at: u64,
     /// Whether the receiver has all chunks. It still has to install them.
