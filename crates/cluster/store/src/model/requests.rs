@@ -293,12 +293,16 @@ pub(crate) fn weight_in_shared_entry(op: &Op) -> Option<usize> {
 /// Adds commands for prefetching. Together they read the rows that `command` will, and they can be dry-run in parallel
 /// on any state.
 pub(crate) fn add_prefetches(command: Command, prefetches: &mut Vec<Command>) {
-    let of_key = |key: &Bytes| Command::new(command.stamp_ms, None, Op::Delete { key: key.clone() });
+    let of_op = |op| Command::new(command.stamp_ms, None, op);
+    // PERSIST reads what an overwrite does. DEL would also update the counts of keys.
+    let of_key = |key: &Bytes| of_op(Op::Persist { key: key.clone() });
     match &command.op {
         Op::Sets { sets, .. } => {
             prefetches.extend(sets.iter().map(|set| of_key(&sets.bytes().slice_ref(set.key))))
         }
-        Op::Sweep { due } => prefetches.extend(due.iter().map(|(_, key)| of_key(key))),
+        Op::Sweep { due } => {
+            prefetches.extend(due.iter().map(|(_, key)| of_op(Op::Delete { key: key.clone() })))
+        }
         op @ (Op::Run(_) | Op::Each(_) | Op::SetAllIfAbsent { .. }) => {
             prefetches.push(command.clone());
             prefetches.extend(op.keys().skip(1).map(of_key));
