@@ -127,6 +127,9 @@ class HeldUpgrade:
 
     def check_held(self) -> None:
         until(lambda: f"all is well: {self.ctl('status').stdout}", lambda: self.ctl("status").returncode == 0)
+        # A peer's release is known once it has connected, which a node that has just joined may not have done yet.
+        pairs = list(itertools.permutations(self.cluster.processes, 2))
+        until("all nodes are connected", lambda: all(self.is_connected(*pair) for pair in pairs))
         status = json.loads(self.ctl("status", "--json").stdout)
         assert (status["upgrade-held"], status["cluster-version"]) == (True, self.old_version), status
         for number in self.cluster.processes:
