@@ -90,7 +90,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         check: "recovered what never was",
         file: "crates/replication/storage/src/log/recover.rs",
         original: "chain.peek().map(|(_, begin)| `begin.link.end`)",
-        replacement: "len",
+        replacement: "found.len",
     },
     Mutant {
         area: "persistence",
