@@ -363,7 +363,7 @@ fn seeds(options: &Options, suite: &str) -> u64 {
         "slow-links" => 2 * slow_links::SCENES.len() as u64,
         "timing" => 3,
         "bad-disks" => bad_disks::SCENES.len() as u64,
-        "workers" => 5,
+        "workers" => 9,
         "archives" | "databases" | "routes" | "zones" => 20,
         "batches" => 2 * batches::all().len() as u64,
         "holds" => store_scenes().len() as u64,
