@@ -1,7 +1,7 @@
 //! Scripted tests of snapshot transfer: a follower sends the snapshot if one can, the rate limit holds, and a transfer
 //! resumes after lost chunks.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
@@ -234,27 +234,29 @@ fn snapshots_of_many_shards_take_turns() {
         assert!(world.ask(client, call).unwrap().is_done());
     }
     world.run_for(SECOND).unwrap();
-    let most = Rc::new(Cell::new(0));
-    let (seen, mut under_way) = (Rc::clone(&most), BTreeSet::new());
+    let sent_whole = Rc::new(RefCell::new(BTreeSet::new()));
+    let seen = Rc::clone(&sent_whole);
     world.filter(move |passing| {
-        if let PeerMessage::SnapshotChunk(chunk) = passing.message {
-            under_way.insert(chunk.shard);
-            seen.set(seen.get().max(under_way.len()));
-            if chunk.last {
-                under_way.remove(&chunk.shard);
-            }
+        if let PeerMessage::SnapshotChunk(chunk) = passing.message
+            && chunk.last
+        {
+            seen.borrow_mut().insert(chunk.id);
         }
         Verdict::Pass
     });
     world.rejoin(away);
-    let has_all = |world: &World| world.counters(away).unwrap().snapshots_installed >= SHARDS.into();
+    // A snapshot takes memory from its beginning, although the rate limit may hold its first chunk back.
+    let mut most = 0;
+    let has_all = |world: &World| {
+        let counters = |node| world.counters(node).unwrap();
+        let begun = counters(0).snapshots_begun + counters(1).snapshots_begun;
+        most = most.max(begun - sent_whole.borrow().len() as u64);
+        counters(away).snapshots_installed >= SHARDS.into()
+    };
     world
         .wait_until("all snapshots are installed", 60 * SECOND, has_all)
         .unwrap();
-    assert!(
-        (2..=4).contains(&most.get()),
-        "{most:?}: two for each leading node"
-    );
+    assert!((2..=4).contains(&most), "{most}: two for each leading node");
     world.heal_and_check().unwrap();
 }
 
