@@ -55,6 +55,10 @@ fn open(keys: &mut Keys<'_, '_>, key: &[u8]) -> Result<Option<(Stored, Bytes)>, 
     Ok(Some((stored, bytes)))
 }
 
+fn sketch_or_empty(bytes: Option<&[u8]>) -> Result<Sketch<'_>, Stop> {
+    Ok(bytes.map(Sketch::parse).transpose()?.unwrap_or_default())
+}
+
 /// Writes a changed sketch back, keeping the key's deadline.
 fn close(keys: &mut Keys<'_, '_>, key: &[u8], old: Option<&Stored>, sketch: Sketch<'_>) -> Done {
     let deadline_ms = old.and_then(|old| old.deadline_ms);
@@ -86,11 +90,7 @@ fn unite(keys: &mut Keys<'_, '_>, names: &[Bytes]) -> Result<(Vec<u8>, bool), St
 fn add(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let key = args.get(1)?;
     let (old, bytes) = open(keys, key)?.unzip();
-    let mut sketch = bytes
-        .as_deref()
-        .map(Sketch::parse)
-        .transpose()?
-        .unwrap_or_default();
+    let mut sketch = sketch_or_empty(bytes.as_deref())?;
     let mut is_changed = old.is_none();
     for element in args.from(2) {
         let (register, value) = hash::place(element);
@@ -122,11 +122,7 @@ fn merge(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> D
     let (united, any_dense) = unite(keys, args.from(1))?;
     let key = args.get(1)?;
     let (old, bytes) = open(keys, key)?.unzip();
-    let mut sketch = bytes
-        .as_deref()
-        .map(Sketch::parse)
-        .transpose()?
-        .unwrap_or_default();
+    let mut sketch = sketch_or_empty(bytes.as_deref())?;
     if any_dense {
         sketch.make_dense()?;
     }
