@@ -24,7 +24,7 @@ use crate::error::StoreError;
 use crate::host::Host;
 use crate::shards::Shards;
 
-/// A worker's leaders may have one snapshot under way to a store for this much of its log's budget, which follows the memory.
+/// The limit on concurrent snapshots to one store is the log's budget divided by this, so that it grows with the node's memory.
 const LOG_BYTES_PER_SNAPSHOT: u64 = 64 << 20;
 /// Ticks without a report of the follower after which the leader sends the snapshot itself.
 const SILENT_TICKS: u64 = 16;

@@ -115,7 +115,7 @@ impl<'c> Live<'c> {
         Ok(())
     }
 
-    /// Like [`Members::positions`], but a position may have no members.
+    /// Like [`Members::positions`], but without the expired fields. So a position may have no members.
     fn positions(self, keys: &'c Keys<'_, '_>, cursor: u64) -> Result<Positions<'c>, EngineError> {
         if let Some(positions) = self.by_deadlines(keys, cursor)? {
             return Ok(positions);

@@ -119,7 +119,7 @@ impl Rehash {
         })
     }
 
-    /// Like [`Self::scan`], in the way of [`Rows::visit`].
+    /// Like [`Self::scan`], but lends each position, the rest of its name and its value to `visitor`, while that returns true.
     pub(super) fn visit(
         &self,
         rows: &Rows,
