@@ -50,6 +50,8 @@ def continue_archive(binary, port, archive):
     client = Client(port)
     client("SELECT", 5)
     client("SET", "later", "written")
+    # A restore ends before the millisecond that it names, and a fast write is acknowledged within its own.
+    time.sleep(0.002)
     restore = [binary, "restore", archive, "--at", str(time.time()), "--database", "5", "--dry-run", "-p", str(port)]
     # The recorded time must stay within the retention, however old the release gets.
     archiver = subprocess.Popen([binary, "archive", archive, "--retention", "36500d", "-p", str(port)], stdout=subprocess.DEVNULL)
