@@ -1,7 +1,7 @@
 //! Nodes know how many keys they have.
 
 use quorate::client::Reply;
-use quorate_store::kv::slot_of;
+use quorate_model_redis::slot_of;
 
 use crate::support::control::done;
 use crate::support::{Cluster, LONG_TIMEOUTS, ask, ok, until};

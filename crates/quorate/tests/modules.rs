@@ -16,11 +16,16 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The crates that are checked.
-const CHECKED: &[&str] = &["models/redis", "testing/sim", "cluster/store"];
+const CHECKED: &[&str] = &[
+    "models/redis",
+    "testing/sim",
+    "cluster/store",
+    "cluster/redis-shard",
+];
 
 /// The store's folders and the files beside them. Each imports only those before it.
-const STORE_LAYERS: &str = "time api error error_replies counters shared records pending model io service models outage workers host \
-                            replica shards requests snapshots membership replay repair users control start store";
+const STORE_LAYERS: &str = "time api error shared opaque options records pending model io service outage workers host replica shards \
+                            requests snapshots membership replay repair users control start store models slot_model";
 
 /// The folders and files of the Redis model. Each imports only those before it.
 const REDIS_LAYERS: &str = "text error layout routing keys collections json bloom encodings key_stats gc ops commands apply \
@@ -428,44 +433,6 @@ impl Sources {
         found
     }
 
-    /// Whether a path in a module leads into the crate `to`, through whichever names that are passed on.
-    fn leads_to(&self, from: &[String], path: &[String], to: &str) -> bool {
-        let Some((first, rest)) = path.split_first() else {
-            return false;
-        };
-        let child = [from, std::slice::from_ref(first)].concat();
-        match first.as_str() {
-            "crate" => self.leads_to(&[], rest, to),
-            "self" => self.leads_to(from, rest, to),
-            "super" => self.leads_to(&from[..from.len().saturating_sub(1)], rest, to),
-            name if name == to => true,
-            _ if self.file(&child).is_some() => self.leads_to(&child, rest, to),
-            _ => self
-                .file(from)
-                .iter()
-                .flat_map(|file| &file.imports)
-                .any(|import| {
-                    let is_named = import.name == *first && import.path[0] != *first;
-                    import.name == "*" && import.path[0] == to
-                        || is_named && self.leads_to(from, &[&import.path[..], rest].concat(), to)
-                }),
-        }
-    }
-
-    /// The files that import something of another crate.
-    fn users_of(&self, other: &str) -> Vec<&str> {
-        let uses = |file: &&File| {
-            let imports = file.imports.iter().filter(|import| !import.is_passed_on);
-            let mut paths = imports.map(|import| import.path.clone()).chain(file.paths());
-            paths.any(|path| self.leads_to(&file.module, &path, other))
-        };
-        self.0
-            .iter()
-            .filter(uses)
-            .map(|file| file.name.as_str())
-            .collect()
-    }
-
     /// The files that are in circles, and a description of the shortest circle.
     fn circles(&self) -> Option<(Vec<&str>, String)> {
         let imports: BTreeMap<&str, BTreeMap<&str, String>> = self
@@ -574,13 +541,38 @@ fn the_folders_of_the_redis_model_import_one_way() {
     assert!(upward.is_empty(), "{upward:#?}");
 }
 
+/// Its code may still carry the requests of a model, which `quorate-proto` describes.
 #[test]
-fn only_the_models_of_the_store_import_the_redis_model() {
-    let sources = Sources::read(&crates().join("cluster/store/src"));
-    let users = sources.users_of("quorate_model_redis").into_iter();
-    let (models, others): (Vec<_>, Vec<_>) = users.partition(|file| file.starts_with("model/"));
-    assert!(others.is_empty(), "these should ask a model: {others:?}");
-    assert!(!models.is_empty(), "the crate has another name now");
+fn the_store_knows_no_data_model() {
+    let manifest = fs::read_to_string(crates().join("cluster/store/Cargo.toml")).unwrap();
+    let is_model = |line: &&str| line.starts_with("quorate-model") || line.contains("-shard.workspace");
+    assert_eq!(
+        Vec::from_iter(manifest.lines().filter(is_model)),
+        ["quorate-model-common.workspace = true"]
+    );
+
+    let redis = [
+        "redis", "script", "lua", "channel", "subscri", "pubsub", "publish", "database", "watch",
+    ];
+    let mut found = Vec::new();
+    let root = crates().join("cluster/store/src");
+    for File { name: file, .. } in Sources::read(&root).0 {
+        for line in fs::read_to_string(root.join(&file)).unwrap().lines() {
+            let code = line
+                .split("//")
+                .next()
+                .unwrap()
+                .to_lowercase()
+                .replace("descript", "");
+            found.extend(
+                redis
+                    .iter()
+                    .filter(|word| code.contains(**word))
+                    .map(|word| format!("{file}: {word}")),
+            );
+        }
+    }
+    assert!(found.is_empty(), "these should ask a model: {found:#?}");
 }
 
 /// Cargo does not look for tests where they are one program, so a file that nobody names would never run.
@@ -718,19 +710,6 @@ fn folders_can_import_each_other_without_a_circle_of_files() {
     assert!(found.circles().is_none());
     assert_eq!(found.upward_imports("a b"), ["a/top.rs imports B of b.rs"]);
     assert_eq!(found.upward_imports("b a"), ["b.rs imports A of a/mod.rs"]);
-}
-
-#[test]
-fn another_crate_is_found_behind_names_that_are_passed_on() {
-    let found = sources(&[
-        ("lib.rs", "pub use gate::kv;"),
-        ("gate.rs", "pub use far as kv; pub use far::Txn; pub struct Own;"),
-        ("a.rs", "use far::Txn;"),
-        ("b.rs", "const B: u8 = crate::kv::MAX;"),
-        ("c.rs", "use crate::gate; struct C(gate::Txn);"),
-        ("d.rs", "use crate::gate::Own; use near::Txn;"),
-    ]);
-    assert_eq!(found.users_of("far"), ["a.rs", "b.rs", "c.rs"]);
 }
 
 #[test]

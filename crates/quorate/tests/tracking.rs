@@ -206,7 +206,7 @@ fn invalidations_cross_nodes_and_workers_and_lost_messages_end_a_subscription() 
 #[ignore = "needs redis-py and node-redis"]
 fn the_caches_of_redis_py_and_node_redis_follow_writes_and_a_change_of_leader() {
     let mut cluster = Cluster::start(3, &[]);
-    let leader = cluster.wait_leader_of(quorate_store::kv::slot_of(b"k"));
+    let leader = cluster.wait_leader_of(quorate_model_redis::slot_of(b"k"));
     let (node, other) = ((leader + 1) % 3, (leader + 2) % 3);
     let mut scripts =
         [("python3", "redis_py_cache.py"), ("node", "node_redis_cache.js")].map(|(program, script)| {

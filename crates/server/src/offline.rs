@@ -145,11 +145,18 @@ impl Offline {
         let mut all = WriteBatch::default();
         for report in reports {
             let others = others.get(&report.shard).map_or(&[][..], Vec::as_slice);
-            let batch = recovery_offline::force(&self.engine, report, self.identity.store, others, apart)
-                .map_err(|reason| OfflineError::CannotGoOn {
-                    shard: report.shard,
-                    reason,
-                })?;
+            let batch = recovery_offline::force(
+                quorate_models::MODELS,
+                &self.engine,
+                report,
+                self.identity.store,
+                others,
+                apart,
+            )
+            .map_err(|reason| OfflineError::CannotGoOn {
+                shard: report.shard,
+                reason,
+            })?;
             all.changes.extend(batch.changes);
         }
         let written = self

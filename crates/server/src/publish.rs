@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use quorate_proto::{CLUSTER_VERSION_MAX, OnDemand};
 use quorate_raft::Role;
+use quorate_redis_shard::RedisStore as _;
 use quorate_resp::NodeView;
 use quorate_store::rsm::CONTROLLER;
 use quorate_store::{ReplicaStatus, Standing, Store, Times};

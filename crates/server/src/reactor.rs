@@ -37,23 +37,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mio::{Events, Poll, Token};
+use quorate_redis_shard::{RedisStore as _, Round};
 use quorate_resp::{ClientMemory, Election, LatencyEvent};
 use quorate_store::{Input, Registration, Store, StoreError, Times};
 use quorate_transport::WorkerLinks;
 
 use self::client_lists::ClientLists;
-pub(crate) use self::disk::Disk;
 use self::exchange::Exchange;
 use self::messages::Subscribers;
 use self::monitors::Monitors;
-pub(crate) use self::peers::Links;
 use self::poller::Poller;
-pub(crate) use self::ports::Ports;
 use self::slice::TimeSlice;
 use self::stop::Stop;
 use self::trackers::Trackers;
 use self::workers::Workers;
-pub(crate) use self::workers::{Message, run_all};
 use crate::calls::Calls;
 use crate::clock;
 use crate::config::{HostPort, ServerConfig};
@@ -68,6 +65,11 @@ use crate::scripts::Scripts;
 use crate::status::{Counters, Shared};
 use crate::users::Users;
 use crate::view::ViewKeeper;
+
+pub(crate) use self::disk::Disk;
+pub(crate) use self::peers::Links;
+pub(crate) use self::ports::Ports;
+pub(crate) use self::workers::{Message, run_all};
 
 /// Wakes the reactor when another thread has completed something.
 pub(crate) const WAKE: Token = Token(0);
@@ -233,6 +235,7 @@ impl Reactor {
             || self.store.has_backlog()
             || self.store.has_work()
             || !self.store.effects().is_empty()
+            || !self.store.for_clients().is_empty()
             || self.links.as_ref().is_some_and(Links::has_events)
             || !self.worker_links.events().is_empty()
             || self.exchange.has_postponed()
@@ -335,13 +338,13 @@ impl Reactor {
         while let Some(message) = self.store.effects().panics.pop() {
             tracing::error!(panic = %message, "a request has met a bug, and fails or runs again; the node keeps running; please report this");
         }
-        if !self.store.effects().rounds.is_empty() {
+        if !self.store.effects().tasks.is_empty() {
             let node = quorate_resp::ScriptNode {
                 view: self.view.for_scripts(self.times.mono_us),
                 audience: Arc::clone(self.store.audience()),
                 wall_ms: self.times.wall_ms,
             };
-            for round in self.store.effects().rounds.drain(..) {
+            for round in self.store.effects().tasks.drain(..).map(Round::from) {
                 let users = Arc::clone(&self.view.view().access.users);
                 self.scripts
                     .begin(round, users, node.clone())

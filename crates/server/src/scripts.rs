@@ -13,11 +13,12 @@ use std::time::{Duration, Instant};
 
 use quorate_acl::Table;
 use quorate_lua::{CutOff, Flags, Interpreter, MemoryPool, Script, Share};
+use quorate_model_redis::scripts::{Runner, ScriptCall, ScriptMode, Shard};
 use quorate_proto::{Library, RedisVersion, Reply};
+use quorate_redis_shard::{RedisStore as _, Round, RoundResult};
 use quorate_resp::{Caller, ScriptNode};
 use quorate_storage::ShardId;
-use quorate_store::kv::scripts::{Runner, ScriptCall, ScriptMode, Shard};
-use quorate_store::{Round, RoundResult, Store, StoreError, Times};
+use quorate_store::{Store, StoreError, Times};
 
 use crate::config::ServerConfig;
 use crate::memory;
@@ -355,9 +356,11 @@ impl Runner for ScriptRunner {
 
 #[cfg(test)]
 mod tests {
+    use quorate_model_redis::Space;
+    use quorate_model_redis::Txn;
+    use quorate_model_redis::scripts;
     use quorate_proto::{CLUSTER_VERSION_MAX, KeyEvents, Run};
     use quorate_storage::engine::{ModelDisk, ModelEngine};
-    use quorate_store::kv::{Space, Txn, scripts};
 
     use super::*;
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_proto::{KeySpace, StoreRecord};
+use quorate_redis_shard::RedisStore as _;
 use quorate_resp::wire::Limits;
 use quorate_resp::{
     Access, ClientLimits, Findings, Leaders, NodeStats, NodeView, Numbering, Pause, Sentinel, StoreInfo,

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_proto::{BatchId, Finish, Op};
 use quorate_raft::Index;
+use quorate_redis_shard::offline;
 use quorate_storage::ShardId;
 use quorate_store::replay::Replay;
 
@@ -43,7 +44,9 @@ impl Steps {
     pub(super) fn read(window: &Spool, replay: &Replay) -> Result<Self, Fault> {
         let mut steps = Self::default();
         for coordinator in replay.shards().filter(|shard| shard.span.is_coordinator()) {
-            steps.committed.extend(replay.decisions(coordinator.shard)?);
+            steps
+                .committed
+                .extend(offline::decisions(replay, coordinator.shard)?);
         }
         let merges = (window.merges().iter()).filter(|merge| replay.applied(merge.merged).is_none());
         steps
@@ -134,7 +137,7 @@ impl Batches {
             })?;
         }
         for shard in Vec::from_iter(replay.shards().map(|shard| shard.shard)) {
-            for prepare in replay.prepared(shard)? {
+            for prepare in offline::prepared(replay, shard)? {
                 require_coordinator(replay, prepare.batch)?;
                 if self.0.contains(&prepare.batch) {
                     let finish = Finish {

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use quorate_ordered_shard::offline;
 use quorate_proto::ordered::{Found, KeyRange, OrderedAnswer, OrderedPiece, OrderedRead};
 use quorate_proto::{Moment, TIMESTAMP_COUNT_BITS};
+use quorate_redis_shard::offline::{functions, pages};
 use quorate_request::{KeySpace, Span};
 use quorate_storage::{ClusterId, ShardId};
 use quorate_store::Descriptor;
@@ -93,7 +94,7 @@ impl State {
     ///
     /// If the engine cannot be read.
     pub fn functions(&self) -> Result<Option<Bytes>, Fault> {
-        Ok(self.replay.functions(slot_shards(&self.replay)?[0].shard)?)
+        Ok(functions(&self.replay, slot_shards(&self.replay)?[0].shard)?)
     }
 
     /// The ordered key spaces that have keys. That of etcd always has at least its revision.
@@ -140,7 +141,7 @@ impl State {
         for shard in slot_shards(&self.replay)? {
             sink(Part::Shard(self.moment(shard)))?;
             for holder in dedicated.by_ref().chain([shard]) {
-                for page in self.replay.pages(holder.shard, self.time_ms) {
+                for page in pages(&self.replay, holder.shard, self.time_ms) {
                     sink(Part::Page(page.map_err(Fault::from)?))?;
                 }
             }

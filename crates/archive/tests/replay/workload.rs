@@ -4,12 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use quorate_model_redis as kv;
 use quorate_proto::ordered::{Change, KeyRange, LockOptions, Mutation, OrderedWrite, Prewrite};
 use quorate_proto::{BatchId, Decide, Finish, LockToken, Op, Prepare, TIMESTAMP_COUNT_BITS};
 use quorate_random::Rng;
 use quorate_request::{Address, KeySpace, Span, Unsplittable};
 use quorate_storage::ShardId;
-use quorate_store::{FIRST, kv};
+use quorate_store::FIRST;
 
 use super::world::{COORDINATOR, World};
 
@@ -222,7 +223,10 @@ impl Workload {
             true => is_used(&self.txns, account),
             false => {
                 let shard = self.world.holder(&Address::hashed(account.as_bytes()));
-                let (prepared, key) = (self.world.cluster.prepared(shard).unwrap(), row(account, "").0);
+                let (prepared, key) = (
+                    quorate_redis_shard::offline::prepared(&self.world.cluster, shard).unwrap(),
+                    row(account, "").0,
+                );
                 let is_in_the_way = |prepare: &Prepare| {
                     Some(prepare.batch.lane) == lane || prepare.changes.iter().any(|(row, _)| *row == key)
                 };

@@ -16,10 +16,10 @@ mod registry;
 
 pub use calls::{Entry, get, put, watch};
 use quorate_request::KeySpace;
-use quorate_store::models::Models;
+use quorate_store::models::Model;
 
 /// The key space that the registry takes over.
 pub const KEY_SPACE: KeySpace = KeySpace::Raw;
 
-/// A registry in each key space. It needs no [`Service`](quorate_store::models::Service).
-pub const MODELS: Models = Models(|_| &registry::Registry);
+/// The model, for [`Models::ordered`](quorate_store::models::Models::ordered). It needs no [`Service`](quorate_store::models::Service).
+pub const REGISTRY: &dyn Model = &registry::Registry;

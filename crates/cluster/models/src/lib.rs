@@ -2,12 +2,21 @@
 
 use quorate_etcd_shard::Etcd;
 use quorate_ordered_shard::Ordered;
-pub use quorate_ordered_shard::SERVICES;
+use quorate_redis_shard::HashSlots;
 use quorate_request::KeySpace;
-use quorate_store::models::Models;
+use quorate_store::models::{Models, WorkerModels};
 
-/// The model of each ordered key space.
-pub const MODELS: Models = Models(|space| match space {
-    KeySpace::Raw | KeySpace::Txn => &Ordered,
-    KeySpace::Etcd => &Etcd,
-});
+/// The model of each key space.
+pub const MODELS: Models = Models {
+    slots: &HashSlots,
+    ordered: |space| match space {
+        KeySpace::Raw | KeySpace::Txn => &Ordered,
+        KeySpace::Etcd => &Etcd,
+    },
+};
+
+/// What those models keep at each worker.
+pub const SERVICES: WorkerModels = WorkerModels {
+    slots: quorate_redis_shard::start_worker,
+    ordered: quorate_ordered_shard::SERVICES,
+};

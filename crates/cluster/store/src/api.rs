@@ -2,12 +2,13 @@
 //!
 //! Codes such as O1 name rules in `docs/internals/rules.md`.
 
-use bytes::Bytes;
+use quorate_proto::addressing::address_of_body;
 use quorate_proto::{
     Answer, CoordinatorReason, Delay, ForwardBody, KeySpace, Query, Region, Session, UnknownReason,
 };
-use quorate_request::Span;
+use quorate_request::{Address, Span};
 use quorate_storage::{ShardId, StoreId};
+use siphasher::sip::SipHasher13;
 
 use crate::time::Times;
 
@@ -19,6 +20,19 @@ impl RequestId {
     /// The greatest id, and the greatest stream of a [`ClientRequest`], that a driver may use. The store uses higher
     /// ones for requests of its own.
     pub const DRIVER_MAX: Self = Self(u64::MAX - (1 << 32));
+
+    /// The id, and the stream, of a [worker model's](crate::slot_model::WorkerModel) request with this number. Numbers repeat
+    /// after 2^28.
+    #[must_use]
+    pub fn of_worker_model(number: u64) -> Self {
+        Requester::WorkerModel.id(number)
+    }
+
+    /// The inverse of [`Self::of_worker_model`].
+    #[must_use]
+    pub fn number_of_worker_model(self) -> u64 {
+        self.0 - Requester::WorkerModel.id(0).0
+    }
 
     /// Whether this is a request of the store itself.
     pub(crate) fn is_own(self) -> bool {
@@ -32,24 +46,20 @@ impl RequestId {
 pub(crate) enum Requester {
     ControllerClient,
     Models,
-    InDoubt,
-    Coordinator,
+    WorkerModel,
     FollowerReads,
     Users,
-    CodeCache,
-    CodeFetches,
+    Prerequisites,
 }
 
 impl Requester {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 6] = [
         Self::ControllerClient,
         Self::Models,
-        Self::InDoubt,
-        Self::Coordinator,
+        Self::WorkerModel,
         Self::FollowerReads,
         Self::Users,
-        Self::CodeCache,
-        Self::CodeFetches,
+        Self::Prerequisites,
     ];
     const IDS_EACH: u64 = 1 << 28;
 
@@ -86,6 +96,22 @@ pub enum Target {
         /// A hash of the key. Requests for other keys need not keep their order.
         ordering_queue: u64,
     },
+}
+
+impl Target {
+    /// The target of a call on ordered keys, or of a split at such a key.
+    #[must_use]
+    pub fn of_ordered(body: &ForwardBody) -> Self {
+        let address = address_of_body(body);
+        let key = address.as_ref().and_then(Address::key);
+        Self::Key {
+            space: address
+                .as_ref()
+                .and_then(Address::key_space)
+                .unwrap_or(KeySpace::Raw),
+            ordering_queue: key.map_or(0, |key| SipHasher13::new().hash(key)),
+        }
+    }
 }
 
 /// What happens when another store leads the shard.
@@ -138,7 +164,7 @@ pub struct ClientRequest {
 impl ClientRequest {
     /// A request that the store itself makes of a shard's leader. It has its own stream, and no session. Its deadline is
     /// fixed, because it drives the store's retries.
-    pub(crate) fn own(id: RequestId, target: Target, body: ForwardBody, timeout_ms: u32) -> Self {
+    pub fn own(id: RequestId, target: Target, body: ForwardBody, timeout_ms: u32) -> Self {
         Self {
             id,
             stream: id.0,
@@ -323,27 +349,4 @@ impl From<&Region> for ShardRoute {
             stores,
         }
     }
-}
-
-/// News for the clients that subscribe or track keys (rules E).
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Notice {
-    /// A write has changed keys.
-    KeysChanged {
-        /// The changed keys.
-        keys: Vec<Bytes>,
-        /// The write's request, if it is known to come from one of this worker's clients.
-        by: Option<RequestId>,
-    },
-    /// A script has read keys that it does not declare. This comes before their later changes.
-    KeysRead {
-        /// The id of its client, which may be anywhere in the cluster.
-        client: u64,
-        /// The keys that were read.
-        keys: Vec<Bytes>,
-    },
-    /// Any key may have changed.
-    AllChanged,
-    /// Messages may have been published that will never arrive.
-    MessagesLost,
 }

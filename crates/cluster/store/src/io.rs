@@ -4,17 +4,16 @@
 
 use bytes::Bytes;
 use quorate_member::LogToken;
-use quorate_proto::{
-    ControlCommand, KeyEvents, KeySpace, Labels, PeerMessage, Published, Roles, StoreRecord, Topic,
-};
+use quorate_proto::{ControlCommand, KeySpace, Labels, PeerMessage, Roles, StoreRecord};
 use quorate_storage::engine::BatchSeq;
 use quorate_storage::log::LogBatch;
 use quorate_storage::{ShardId, StoreId};
 
-use crate::api::{ClientOutcome, ClientRequest, Deferred, Notice, RequestId};
-use crate::model::Round;
-use crate::model::rsm::Policy;
+use crate::api::{ClientOutcome, ClientRequest, Deferred, RequestId};
+use crate::opaque::Opaque;
+use crate::options::LeaseTiming;
 use crate::pending::jobs::Job;
+use crate::pending::tasks::Task;
 
 pub use quorate_proto::BULK_ANSWER_BYTES_MIN;
 
@@ -57,7 +56,7 @@ pub enum Input {
         version: u16,
         /// The peer's lease settings. Older versions send none, and are assumed to have this store's.
         timing: Option<LeaseTiming>,
-        /// The peer's [`StoreOptions::hold_upgrades`].
+        /// The peer's [`crate::StoreOptions::hold_upgrades`].
         holds_upgrades: bool,
     },
     /// As [`Input::PeerUp`], for a connection through a third store. It has no worker links, so the first worker sends for all.
@@ -68,7 +67,7 @@ pub enum Input {
         version: u16,
         /// The peer's timing.
         timing: Option<LeaseTiming>,
-        /// The peer's [`StoreOptions::hold_upgrades`].
+        /// The peer's [`crate::StoreOptions::hold_upgrades`].
         holds_upgrades: bool,
     },
     /// The connection to a peer broke. Messages in flight may or may not have arrived.
@@ -125,21 +124,8 @@ pub enum Input {
         /// The new table.
         table: Bytes,
     },
-    /// The number of this node's subscribers to a topic has changed.
-    Subscribers {
-        /// The topic.
-        topic: Topic,
-        /// The new number of subscribers.
-        count: u32,
-    },
-    /// A client of this node sets which keyspace notifications the cluster publishes.
-    KeyEvents(KeyEvents),
-    /// The prefixes of the keys that clients of this worker track now. [`Effects::notices`] tells of all changes of such
-    /// keys, and perhaps of others. Each probe carries the prefixes, so they must be few.
-    Tracking(Vec<bytes::Bytes>),
-    /// Asks for a barrier. The outcome is Ok once all workers of the connected stores know of the subscriptions,
-    /// notifications and tracking reported so far, or have been silent for too long (E4).
-    Confirm(RequestId),
+    /// Something for the [model of the hash slots](crate::slot_model::WorkerModel), from a client of this worker.
+    Model(Opaque),
     /// The driver has checked the space on the disk of the Raft log (H1).
     DiskSpace {
         /// Bytes left.
@@ -183,15 +169,11 @@ pub struct Effects {
     pub make_durable: Option<BatchSeq>,
     /// New addresses of the stores from the controller, for the driver's connections.
     pub stores: Option<Vec<StoreRecord>>,
-    /// Scripts to run. The driver passes the result of each to [`crate::Store::round_ended`].
-    pub rounds: Vec<Round>,
+    /// A model's work, which the driver passes back in the model's way.
+    pub tasks: Vec<Task>,
     /// Work for other threads. The driver passes the result of each to [`crate::Store::job_ended`].
     pub jobs: Vec<Job>,
-    /// Notices for this worker's subscribers and key-tracking clients. Unlike the order of the fields, deliver them
-    /// before the replies.
-    pub notices: Vec<Notice>,
-    /// Messages for this node's subscribers, in order.
-    pub published: Vec<Published>,
+
     /// The messages of panics that have failed a request instead of the node (O4). A server logs them, and a test fails.
     pub panics: Vec<String>,
 }
@@ -209,10 +191,8 @@ impl Effects {
             deferred,
             make_durable,
             stores,
-            rounds,
+            tasks,
             jobs,
-            notices,
-            published,
             panics,
         } = self;
         sends.is_empty()
@@ -221,175 +201,8 @@ impl Effects {
             && deferred.is_empty()
             && make_durable.is_none()
             && stores.is_none()
-            && rounds.is_empty()
+            && tasks.is_empty()
             && jobs.is_empty()
-            && notices.is_empty()
-            && published.is_empty()
             && panics.is_empty()
-    }
-}
-
-/// A store's settings.
-#[derive(Clone, Debug)]
-pub struct StoreOptions {
-    /// Microseconds of one tick.
-    pub tick_us: u64,
-    /// Ticks between heartbeats.
-    pub heartbeat_ticks: u32,
-    /// Ticks without a leader before a replica campaigns, at random from `[T, 2T)`.
-    pub election_ticks: u32,
-    /// Whether leaders use read leases (rules L). Without them every read needs a ReadIndex round.
-    pub leases: bool,
-    /// How far two clocks may drift apart, as a fraction (L1).
-    pub clock_drift_max: f64,
-    /// Ticks without requests after which a shard hibernates (rules Z). 0 means never.
-    pub sleep_after_ticks: u64,
-    /// Bytes of log entries that a shard keeps for followers that lag. A follower that lags further gets a snapshot.
-    pub log_retention_bytes: u64,
-    /// Bytes of log entries that all shards of the store keep together.
-    pub log_retention_store_bytes: u64,
-    /// Log entries that a shard keeps.
-    pub log_retention_entries: u64,
-    /// Whether logs are compacted to the three retention limits. If not, they keep all their entries.
-    pub log_compaction: bool,
-    /// Bytes that all shards may apply before the engine is made durable.
-    pub durable_every_bytes: u64,
-    /// Bytes of long answers to writes that a worker makes in one turn. Further ones are dropped.
-    pub answers_bytes_max: u64,
-    /// Bytes of rows that a coordinator fetches for one transaction. One that needs more is refused.
-    pub fetched_bytes_max: u64,
-    /// Rows that one read or entry may touch on the store's own thread. If it needs more, it becomes a job.
-    pub work_rows_max: u64,
-    /// The most bytes of entries in one append message.
-    pub append_bytes_max: u64,
-    /// Bytes of one snapshot chunk.
-    pub snapshot_chunk_bytes: usize,
-    /// Milliseconds after which an exactly-once session is forgotten, from its opening on (S3).
-    pub session_ttl_ms: u64,
-    /// Sessions that a shard remembers. If there are more, the oldest are forgotten (S3).
-    pub sessions_max: u64,
-    /// Bytes that a shard's session table may take. If it takes more, oversized answers are dropped, and then the oldest
-    /// sessions are forgotten (S3).
-    pub session_bytes_max: u64,
-    /// Bytes of snapshots that are sent in a second, to all followers together; 0 means no limit. The limit applies per
-    /// tick, and a chunk is never cut. With `None` it adapts to what disks, links and clients bear.
-    pub snapshot_bytes_per_second: Option<u64>,
-    /// A shard with more bytes of keys and values than this is split. 0 means that shards are only split by hand.
-    pub split_bytes: u64,
-    /// If both shards of a merge have more bytes than this, one is copied before they freeze (F8).
-    pub frozen_copy_bytes_max: u64,
-    /// Milliseconds for which old versions of transactional keys stay readable. 0 leaves the safe point to clients.
-    pub txn_retention_ms: u64,
-    /// Requests of this node's clients that should be under way at a time. From half as many on the store is
-    /// [crowded](crate::FastPath::is_crowded). Beyond all, requests with a [limit](ClientRequest::limit_ms) are refused.
-    pub requests_max: usize,
-    /// The largest window of a shard, in rows: the cost that its leader admits before any of it is applied (A6).
-    pub admitted_rows_max: u64,
-    /// Bytes of writes that a worker has in flight to another store (A10).
-    pub forwarded_bytes_max: usize,
-    /// Read jobs of each kind that a worker always has at the threads. Further ones wait for their client's turn (A11).
-    pub read_jobs_min: usize,
-    /// Settings of the controller's schedulers, for the time in which this store leads the controller. `None` switches
-    /// them off.
-    pub schedule: Option<Policy>,
-    /// Whether this store has founded the cluster, and the user has not chosen the number of shards. The scheduler may then
-    /// remove their borders.
-    pub automatic_first_borders: bool,
-    /// Whether the cluster keeps its version after an upgrade, until [`Input::FinishUpgrade`]. One store is enough.
-    pub hold_upgrades: bool,
-    /// Whether to move leaderships to each shard's preferred store. Ignored if the schedulers are on, since they move
-    /// them too.
-    pub spread_leaders: bool,
-    /// How many coordinators the cluster gets once it has cross-shard transactions. Further ones follow their load.
-    pub coordinators_min: u8,
-    /// The store counts as full while the disk of the Raft log has fewer bytes left than this (H1). 0 means never.
-    pub low_space_bytes: u64,
-    /// Seed of all random numbers.
-    pub seed: u64,
-}
-
-impl Default for StoreOptions {
-    fn default() -> Self {
-        Self {
-            tick_us: 50_000,
-            heartbeat_ticks: 2,
-            election_ticks: 10,
-            leases: true,
-            clock_drift_max: 0.01,
-            sleep_after_ticks: 100,
-            log_retention_bytes: 16 << 20,
-            log_retention_store_bytes: 1 << 30,
-            log_retention_entries: 1_000_000,
-            log_compaction: true,
-            durable_every_bytes: 32 << 20,
-            answers_bytes_max: 128 << 20,
-            fetched_bytes_max: 256 << 20,
-            // Less than one full sweep of a collection's elements, so that sweeps, up to 32 in a row, run as jobs.
-            work_rows_max: 768,
-            append_bytes_max: 1 << 20,
-            snapshot_chunk_bytes: 64 << 10,
-            session_ttl_ms: 24 * 3_600_000,
-            sessions_max: 100_000,
-            session_bytes_max: 64 << 20,
-            snapshot_bytes_per_second: None,
-            split_bytes: 4 << 30,
-            frozen_copy_bytes_max: 1 << 20,
-            txn_retention_ms: 3 * 3_600_000,
-            requests_max: 200_000,
-            admitted_rows_max: 1 << 20,
-            forwarded_bytes_max: 32 << 20,
-            read_jobs_min: 8,
-            schedule: Some(Policy::default()),
-            automatic_first_borders: false,
-            hold_upgrades: false,
-            spread_leaders: true,
-            coordinators_min: 1,
-            low_space_bytes: 256 << 20,
-            seed: 0,
-        }
-    }
-}
-
-/// The [`StoreOptions`] that must be the same on all stores for leases to be used (L5).
-#[derive(Clone, Copy, PartialEq, Debug)]
-#[allow(missing_docs, reason = "the options explain them")]
-pub struct LeaseTiming {
-    pub tick_us: u64,
-    pub election_ticks: u32,
-    pub leases: bool,
-    pub clock_drift_max: f64,
-}
-
-impl StoreOptions {
-    /// The lease settings, which peers compare with their own.
-    #[must_use]
-    pub fn lease_timing(&self) -> LeaseTiming {
-        LeaseTiming {
-            tick_us: self.tick_us,
-            election_ticks: self.election_ticks,
-            leases: self.leases,
-            clock_drift_max: self.clock_drift_max,
-        }
-    }
-
-    /// Rows that the reads of one event-loop iteration may touch on the store's thread. Applying entries has a budget
-    /// of the same size.
-    #[must_use]
-    #[inline]
-    pub fn turn_rows_max(&self) -> u64 {
-        self.work_rows_max.saturating_mul(4)
-    }
-
-    /// The election timeout T in microseconds.
-    #[must_use]
-    pub fn election_timeout_us(&self) -> u64 {
-        self.tick_us * u64::from(self.election_ticks)
-    }
-
-    /// Microseconds for which a lease lasts, from the send time of the round that a quorum acknowledged (L1).
-    #[must_use]
-    pub fn lease_us(&self) -> u64 {
-        let timeout = self.tick_us * u64::from(self.election_ticks.saturating_sub(1));
-        (timeout as f64 / (1.0 + self.clock_drift_max)) as u64
     }
 }

@@ -30,7 +30,7 @@
 //! | `replica` | one shard's replica: its log, its applied state, its pending writes and reads (rules R) |
 //! | `host` | what all parts above share: the engine, the effects, health (rules H), steps that wait for the disk |
 //! | `workers` | several `Store`s on threads of their own, which are one store to the cluster (rules K) |
-//! | `model` | what requests and entries mean: the traits for data models, the controller's commands, and Redis's |
+//! | `model` | what requests and entries mean: the traits for data models, and the controller's commands |
 //! | `pending` | requests under way |
 //! | `records` | the store's own rows in the engine |
 //!
@@ -38,14 +38,16 @@
 
 mod api;
 mod control;
-mod counters;
+
 mod error;
-pub mod error_replies;
+
 mod host;
 mod io;
 mod membership;
 mod model;
 pub mod models;
+mod opaque;
+mod options;
 mod outage;
 mod pending;
 mod records;
@@ -56,6 +58,7 @@ mod requests;
 mod service;
 mod shards;
 mod shared;
+pub mod slot_model;
 mod snapshots;
 mod start;
 mod store;
@@ -64,23 +67,20 @@ mod users;
 mod workers;
 
 pub use api::{
-    ClientOutcome, ClientRequest, Deferred, FastPath, Notice, ReadFrom, Refusal, RequestId, RouteMode,
-    ShardRoute, Target,
+    ClientOutcome, ClientRequest, Deferred, FastPath, ReadFrom, Refusal, RequestId, RouteMode, ShardRoute,
+    Target,
 };
 pub use control::UpgradeObstacles;
-pub use counters::{Counter, Counters};
 pub use error::StoreError;
 pub use host::health::HealthStatus;
-pub use io::{
-    BULK_ANSWER_BYTES_MIN, Effects, HEARTBEAT_EVERY_TICKS, Input, LeaseTiming, Registration, StoreOptions,
-};
-pub use model::{
-    Audience, Blocked, BlockedStep, CodeCache, Round, RoundResult, hold_timeout_ms, is_worth_repeating, kv,
-    rsm,
-};
+pub use io::{BULK_ANSWER_BYTES_MIN, Effects, HEARTBEAT_EVERY_TICKS, Input, Registration};
+pub use model::rsm;
+pub use options::{LeaseTiming, StoreOptions};
 pub use pending::jobs::{Job, JobDone, JobKind};
 pub use pending::saturation::{Saturation, WaitingClient};
 pub use quorate_member::LogToken;
+pub use quorate_model_common::counters;
+pub use quorate_model_common::metrics::{Counter, Counters};
 pub use quorate_request::SLOTS;
 pub use records::descriptor::{Applied, Descriptor, FIRST};
 pub use repair::rebuild::RebuildStatus;

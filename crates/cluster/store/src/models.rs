@@ -14,9 +14,13 @@
 //! crash. They get events and return actions, and never propose or reply themselves. So a model inherits the store's rules
 //! on outcomes, timeouts and sessions. Like the store, all three must be deterministic.
 //!
-//! The crate `quorate-example-model` is a small model to read first. Redis's keys are not served through these traits.
+//! The crate `quorate-example-model` is a small model to read first. A model that needs more control, as Redis's
+//! does, implements the traits of [`crate::slot_model`], to which the store reduces these three.
 
 pub use crate::api::OwnRequest;
-pub use crate::model::data_model::{DataModel, KeyRanges, Models, ReadAnswer, ShardData};
+pub use crate::model::data_model::{DataModel, KeyRanges, ReadAnswer, ShardData};
+pub use crate::model::key_space_model::Model;
 pub use crate::model::leader::{Leader, LeaderAction, LeaderEvent, LeaderState, Request};
+pub use crate::model::models::Models;
 pub use crate::service::{Node, Service, ServiceAction, ServiceEvent, Services};
+pub use crate::store::worker_model::WorkerModels;

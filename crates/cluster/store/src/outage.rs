@@ -5,7 +5,7 @@
 //! majority is reachable, a leader will be elected, but votes can wait for busy disks, so requests wait longer. Once an
 //! outage has lasted for a while, new requests fail immediately.
 
-use crate::io::StoreOptions;
+use crate::options::StoreOptions;
 
 /// Election timeouts that a request waits for a majority: 1.5 s at default settings. Common clients give up after 2 s.
 const MAJORITY_TIMEOUTS: u64 = 3;
@@ -14,7 +14,7 @@ const ELECTION_TIMEOUTS: u64 = 8;
 
 /// A period in which a shard has no reachable leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Outage {
+pub struct Outage {
     since_us: u64,
     /// Whether a majority is reachable, so that an election can succeed.
     has_majority: bool,
@@ -48,7 +48,8 @@ impl Outage {
         }
     }
 
-    pub(crate) fn progress_us(&self) -> u64 {
+    /// When a member was last seen to get ready for the election, or 0.
+    pub fn progress_us(&self) -> u64 {
         self.progress_us
     }
 
@@ -76,7 +77,7 @@ impl Outage {
     }
 
     /// Whether a request that arrived, or last saw progress, at `came_us` should stop waiting.
-    pub(crate) fn ends_wait_of(&self, came_us: u64, options: &StoreOptions, now_us: u64) -> bool {
+    pub fn ends_wait_of(&self, came_us: u64, options: &StoreOptions, now_us: u64) -> bool {
         let wait_us_max = self.wait_us_max(options);
         let lasted_us = now_us.saturating_sub(self.since_us);
         let waited_us = now_us.saturating_sub(came_us);

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_model_common::{Space, sessions};
-use quorate_proto::{Base, BatchId, Command, Op, Prepare, decode_pairs, encode_pair};
+use quorate_proto::{Base, Command, Op, decode_pairs, encode_pair};
 use quorate_raft::{Entry, Index, Payload, ReplicaId};
 use quorate_storage::engine::{Engine, View, WriteBatch};
 use quorate_storage::{ShardId, StoreId};
@@ -18,10 +18,9 @@ use quorate_storage::{ShardId, StoreId};
 use crate::error::StoreError;
 use crate::host::spaces::SpaceList;
 use crate::membership::split;
-use crate::model::coordinator::decisions;
 use crate::model::data_model::ShardData;
 use crate::model::row_copy::RowCopy;
-use crate::model::{self, Models, garbage, merge, offline, prepared, unsplittables};
+use crate::model::{Models, garbage, merge};
 use crate::records::descriptor::{Applied, Descriptor, damaged};
 use crate::replica::detached::Detached;
 use crate::replica::execute::data_of;
@@ -72,7 +71,7 @@ impl Replay {
         let rows = decode_pairs(pairs).map(|pair| {
             let (key, value) = pair.ok()?;
             Some((
-                model::import_key(self.models, &base.span, space, &key)?.into(),
+                self.models.of(&base.span).import_key(space, &key)?.into(),
                 Some(value),
             ))
         });
@@ -87,7 +86,7 @@ impl Replay {
                 epoch: base.epoch,
                 conf_state: base.meta.conf_state,
                 membership: base.membership,
-                given_away: unsplittables::given_away(&*self.engine, space)?,
+                given_away: self.models.slots.given_away(&*self.engine, space)?,
                 ..Descriptor::initial((shard, ReplicaId(0)), base.span, Vec::new(), space)
             },
             applied: Applied {
@@ -170,11 +169,15 @@ impl Replay {
         let (of_left, of_right) = (of_left.clone(), of_right.clone());
         let mut space = of_left.space;
         if of_left.space != of_right.space {
-            let (copied, kept) =
-                match merge::smaller(self.models, &*self.engine, (&of_left, &of_right), u64::MAX)? {
-                    Some(smaller) if smaller.shard == left => (&of_left, &of_right),
-                    _ => (&of_right, &of_left),
-                };
+            let (copied, kept) = match merge::smaller(
+                self.models.of(&of_left.span),
+                &*self.engine,
+                (&of_left, &of_right),
+                u64::MAX,
+            )? {
+                Some(smaller) if smaller.shard == left => (&of_left, &of_right),
+                _ => (&of_right, &of_left),
+            };
             space = kept.space;
             let mut copy = RowCopy::new(self.models, copied, space);
             // F4: the space may still have flushed rows of the copied span.
@@ -272,7 +275,9 @@ impl Replay {
         let state = &self.shards[&shard];
         Ok(Some((
             state.applied,
-            model::digest(self.models, &*self.engine, &state.descriptor)?,
+            self.models
+                .of(&state.descriptor.span)
+                .digest(&*self.engine, &state.descriptor)?,
         )))
     }
 
@@ -281,11 +286,9 @@ impl Replay {
         let of = &self.shards[&shard].descriptor;
         let (mut chunk, mut after) = (Vec::new(), None);
         loop {
-            let rows = model::export(
-                self.models,
+            let rows = self.models.of(&of.span).export(
                 &*self.engine,
-                of.spaces(),
-                &of.span,
+                (of.spaces(), &of.span),
                 after.as_deref(),
                 1 << 20,
             )?;
@@ -299,32 +302,6 @@ impl Replay {
         }
     }
 
-    /// The cross-shard batches that a shard has prepared and not finished.
-    pub fn prepared(&self, shard: ShardId) -> Result<Vec<Prepare>, StoreError> {
-        Ok(prepared::load(&*self.engine, &self.shards[&shard].descriptor)?)
-    }
-
-    /// The committed batches that the coordinator's shard has not forgotten.
-    pub fn decisions(&self, coordinator: ShardId) -> Result<Vec<BatchId>, StoreError> {
-        let space = self.shards[&coordinator].descriptor.sessions;
-        Ok(decisions::kept((&*self.engine, space))?.into_keys().collect())
-    }
-
-    /// The pages of backup records of a shard of Redis's keys, without what has expired at `wall_ms`.
-    pub fn pages(&self, shard: ShardId, wall_ms: u64) -> impl Iterator<Item = Result<Bytes, StoreError>> {
-        let state = &self.shards[&shard];
-        offline::pages(&*self.engine, (&state.descriptor, state.applied), wall_ms).map(|page| Ok(page?))
-    }
-
-    /// The payload of FUNCTION DUMP, if the shard has any library.
-    pub fn functions(&self, shard: ShardId) -> Result<Option<Bytes>, StoreError> {
-        let state = &self.shards[&shard];
-        Ok(offline::functions(
-            &*self.engine,
-            (&state.descriptor, state.applied),
-        )?)
-    }
-
     /// The engine, and where it has the rows of an ordered shard, so that the shard's model can read them.
     #[must_use]
     pub fn rows(&self, shard: ShardId) -> (&dyn View, ShardData<'_>) {
@@ -336,5 +313,12 @@ impl Replay {
                 span: &of.span,
             },
         )
+    }
+
+    /// The rows, and a shard's state among them.
+    #[must_use]
+    pub fn state(&self, shard: ShardId) -> (&dyn View, &Descriptor, Applied) {
+        let state = &self.shards[&shard];
+        (&*self.engine, &state.descriptor, state.applied)
     }
 }

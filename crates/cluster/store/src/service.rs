@@ -1,12 +1,12 @@
 //! [`Service`]: what a model does at a node, apart from any one shard.
 
+use quorate_model_common::metrics::Counters;
 use quorate_proto::{Answer, ControlQuery, Feature};
 use quorate_request::KeySpace;
 use quorate_storage::{ShardId, StoreId};
 
 use crate::api::{ClientOutcome, ClientRequest, OwnRequest, RequestId, Target};
-use crate::counters::Counters;
-use crate::io::StoreOptions;
+use crate::options::StoreOptions;
 use crate::time::Times;
 
 /// The state of a model at one worker of a node. It lasts as long as the process, and is a client of the shards.

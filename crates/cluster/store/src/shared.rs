@@ -4,14 +4,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// A handle to a shared value. Clones refer to the same value.
 #[derive(Debug, Default)]
-pub(crate) struct Shared<T>(Arc<Mutex<T>>);
+pub struct Shared<T>(Arc<Mutex<T>>);
 
 impl<T> Shared<T> {
     pub(crate) fn new(value: T) -> Self {
         Self(Arc::new(Mutex::new(value)))
     }
 
-    pub(crate) fn lock(&self) -> MutexGuard<'_, T> {
+    /// Waits until no other worker uses the value.
+    pub fn lock(&self) -> MutexGuard<'_, T> {
         // Poisoning can be ignored, because a panic in one worker stops them all.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -49,19 +49,23 @@ impl SteadyClock {
 
 /// A cached search result: nothing in `space` expires before `until_ms`. Valid only within `term`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct NothingDue {
-    pub(crate) term: Term,
-    pub(crate) space: Space,
-    pub(crate) until_ms: u64,
+pub struct NothingDue {
+    /// The term in which the leader has searched.
+    pub term: Term,
+    /// The key prefix that it has searched.
+    pub space: Space,
+    /// Nothing is due before this time.
+    pub until_ms: u64,
 }
 
 impl NothingDue {
-    pub(crate) fn is_valid_in(&self, term: Term, space: Space) -> bool {
+    /// Whether the search still holds. Another leader, or a flush, ends that.
+    pub fn is_valid_in(&self, term: Term, space: Space) -> bool {
         (self.term, self.space) == (term, space)
     }
 
     /// Whether `known` says that nothing is due at `until_ms`.
-    pub(crate) fn is_covered_by(&self, known: Option<Self>) -> bool {
+    pub fn is_covered_by(&self, known: Option<Self>) -> bool {
         known.is_some_and(|known| known.is_valid_in(self.term, self.space) && self.until_ms < known.until_ms)
     }
 }

@@ -8,8 +8,9 @@ use quorate_model_etcd::messages::inner::{Create, Quota, State};
 use quorate_model_etcd::{Error, Keys, Name, Operation, Read, Write, decode_answer};
 use quorate_proto::ordered::KeyRange;
 use quorate_proto::{Answer, ForwardBody};
-use quorate_store::{ReadFrom, Refusal, error_replies};
+use quorate_store::{ReadFrom, Refusal};
 
+use crate::error_replies;
 use crate::field::{Field, Row};
 use crate::gate::Forbidden;
 use crate::ordered::{may, may_in};

@@ -17,6 +17,7 @@
 //! | `survey` | merges the reports of all nodes: hot keys, slow commands, whether a node may stop |
 
 pub mod arguments;
+pub mod error_replies;
 pub mod etcd;
 pub mod ordered;
 

@@ -4,9 +4,10 @@
 //! Codes such as O1 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{Answer, CommandError};
-use quorate_store::{ClientOutcome, Refusal, error_replies};
+use quorate_store::{ClientOutcome, Refusal};
 
 use crate::arguments::Invalid;
+use crate::error_replies;
 use crate::field::Field;
 use crate::gate::Denied;
 use crate::listing::Listing;

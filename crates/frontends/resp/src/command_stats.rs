@@ -153,7 +153,7 @@ pub(crate) fn count_error(text: &[u8]) {
             .all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_');
     let start = String::from_utf8_lossy(&text[..text.len().min(REFUSAL_BYTES_MAX)]);
     let refusal =
-        quorate_store::error_replies::is_for_limit(&start).then(|| start.replace(char::is_control, " "));
+        quorate_api::error_replies::is_for_limit(&start).then(|| start.replace(char::is_control, " "));
     let Errors {
         total,
         by_code,

@@ -8,11 +8,11 @@ use quorate_model_redis::commands::STORED_SPREAD;
 use quorate_proto::Token;
 use quorate_store::RouteMode;
 
-pub(crate) use quorate_store::error_replies::not_applied;
-pub(crate) use quorate_store::error_replies::not_read;
-pub(crate) use quorate_store::error_replies::unavailable;
-pub(crate) use quorate_store::error_replies::unknown;
-pub(crate) use quorate_store::error_replies::unknown_reason;
+pub(crate) use quorate_api::error_replies::not_applied;
+pub(crate) use quorate_api::error_replies::not_read;
+pub(crate) use quorate_api::error_replies::unavailable;
+pub(crate) use quorate_api::error_replies::unknown;
+pub(crate) use quorate_api::error_replies::unknown_reason;
 
 /// Advice for a client that needs keys of several slots together. It holds for both ways of numbering databases.
 pub(crate) const USE_DATABASE_1: &str =

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use quorate_model_redis::commands::Spec;
+use quorate_model_redis::commands::spec::PipelineRole;
+use quorate_model_redis::scripts::gathered;
+use quorate_model_redis::{commands, slot_of};
 use quorate_proto::{
     Answer, CLUSTER_VERSION_MAX, COORDINATOR_SLOT, CoordinatorReason, Feature, ForwardBody, Op, Query, Reply,
     UnknownReason, Work,
 };
 use quorate_resp::PipelineOrder;
-use quorate_store::kv::commands::{self, Spec, spec::PipelineRole};
-use quorate_store::kv::scripts::gathered;
-use quorate_store::kv::slot_of;
 use quorate_store::{ClientOutcome, ClientRequest, Refusal, RouteMode, Target};
 
 use crate::client_support::{FakeStore, Harness, view};

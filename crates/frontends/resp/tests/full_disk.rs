@@ -2,8 +2,8 @@
 //! memory.
 
 use bytes::Bytes;
+use quorate_model_redis::commands::{correct, frees_space};
 use quorate_proto::{CLUSTER_VERSION_MAX, ForwardBody, Op};
-use quorate_store::kv::commands::{correct, frees_space};
 
 use crate::client_support::{FakeStore, Harness, view};
 

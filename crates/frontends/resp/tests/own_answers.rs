@@ -1,10 +1,10 @@
 //! A user never gets another user's stored reply, nor a reply that the user has lost the permission for (S7, W4).
 
+use quorate_model_redis::{self as kv, Space, Txn, sessions};
 use quorate_proto::{
     Answer, CLUSTER_VERSION_MAX, Feature, ForwardBody, Outcome, Query, SessionTotals, SessionWrite,
 };
 use quorate_storage::engine::{Engine as _, ModelDisk, ModelEngine};
-use quorate_store::kv::{self, Space, Txn, sessions};
 use quorate_store::{ClientOutcome, ClientRequest, Refusal, Standing};
 
 use crate::client_support::{FakeStore, Harness, Random, view};

@@ -9,13 +9,13 @@
 
 use std::fmt::Write as _;
 
+use quorate_model_redis::scripts::gathered;
+use quorate_model_redis::{cross_shard, sessions};
 use quorate_proto::{
     Answer, COORDINATOR_SLOT, CoordinatorReason, Epoch, ForwardBody, Op, PeerMessage, Query, Reply, Request,
     Run, Unsplittable, Work,
 };
 use quorate_storage::ShardId;
-use quorate_store::kv::scripts::gathered;
-use quorate_store::kv::{cross_shard, sessions};
 use quorate_store::{ClientOutcome, ClientRequest, Refusal, ShardRoute, Target};
 use siphasher::sip::SipHasher13;
 

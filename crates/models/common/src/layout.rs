@@ -149,3 +149,37 @@ pub fn malformed(reason: &str) -> EngineError {
         reason: reason.to_owned(),
     }
 }
+
+/// First byte of a row of the controller.
+pub const CONTROL: u8 = b'c';
+
+/// The engine's key of a row of the controller.
+#[must_use]
+pub fn control_key(space: Space, row: &[u8]) -> Vec<u8> {
+    let mut encoded = prefix_of(CONTROL, space);
+    encoded.extend_from_slice(row);
+    encoded
+}
+
+/// `[start, end)` of the controller's rows.
+#[must_use]
+pub fn control_range(space: Space) -> (Vec<u8>, Vec<u8>) {
+    range_of(CONTROL, space)
+}
+
+/// The spaces from this one on are staging spaces. A store allocates only those below it.
+pub const FIRST_STAGING_SPACE: Space = Space(1 << 31);
+
+const NUMBER_BITS: u32 = quorate_request::DATABASES.ilog2();
+
+/// The space in which the shard with the session space `sessions` stages a copy of the movable key space with this number.
+#[must_use]
+pub fn staging_space(sessions: Space, number: u8) -> Space {
+    Space(FIRST_STAGING_SPACE.0 | sessions.0 << NUMBER_BITS | u32::from(number))
+}
+
+/// The allocated space that a space depends on: itself, or the one from which a staging space was computed.
+#[must_use]
+pub fn allocated_space(space: Space) -> Space {
+    (space.0.checked_sub(FIRST_STAGING_SPACE.0)).map_or(space, |rest| Space(rest >> NUMBER_BITS))
+}

@@ -8,6 +8,7 @@ pub mod budget;
 pub mod counts;
 pub mod layout;
 pub mod meter;
+pub mod metrics;
 pub mod panics;
 pub mod sessions;
 pub mod txn;

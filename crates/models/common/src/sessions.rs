@@ -458,3 +458,11 @@ pub fn count(view: &dyn View, space: Space) -> Result<SessionTotals, EngineError
     }
     Ok(counted)
 }
+
+/// The fingerprint of a write that every attempt sends in the same bytes (S4).
+#[must_use]
+pub fn fingerprint(op: &Op) -> u64 {
+    let mut bytes = Vec::with_capacity(op.bytes() + 32);
+    op.encode(&mut bytes);
+    siphasher::sip::SipHasher13::new_with_key(b"quorate/session1").hash(&bytes)
+}

@@ -17,7 +17,7 @@ use crate::request::StepView;
 use crate::txn::Txn;
 
 pub use crate::layout::databases::REFUSAL;
-pub use crate::layout::staging::{FIRST_STAGING_SPACE, MoveState, allocated_space, staging_space};
+pub use crate::layout::staging::{MoveState, staging_space};
 
 /// The unsharded database that a write must be routed to, if any.
 #[must_use]

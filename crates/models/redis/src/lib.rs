@@ -124,6 +124,7 @@ pub use layout::{
     DATABASES_SLOT, KEY_BYTES_MAX, Space, Spaces, VALUE_BYTES_MAX, answer_range, control_key, control_range,
     data_key, data_range, element_range, expiry_key, expiry_range, garbage_range, generations_range,
     own_elements, own_keys, scan_position, session_range, slot_of, slot_of_data_key, slot_ranges,
+    split_expiry_key,
 };
 pub use ops::resolve;
 pub use preload::preload;

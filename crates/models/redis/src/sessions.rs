@@ -4,7 +4,6 @@
 pub use quorate_model_common::sessions::*;
 use quorate_proto::{Answer, Op, Outcome, Run, RunIn};
 use quorate_storage::engine::EngineError;
-use siphasher::sip::SipHasher13;
 
 use crate::request::wire::as_sent;
 
@@ -15,23 +14,17 @@ pub fn fingerprint(op: &Op) -> u64 {
     match op {
         Op::Run(run) => fingerprint_of_run(None, run),
         Op::RunIn(run_in) => fingerprint_of_run(Some(run_in.database), &run_in.run),
-        op => hash_of(op),
+        op => quorate_model_common::sessions::fingerprint(op),
     }
 }
 
 /// The [`fingerprint`] of these commands as an [`Op::RunIn`] with a database, and otherwise as an [`Op::Run`].
 pub(crate) fn fingerprint_of_run(database: Option<u8>, run: &Run) -> u64 {
     let run = as_sent(run);
-    hash_of(&match database {
+    quorate_model_common::sessions::fingerprint(&match database {
         None => Op::Run(Box::new(run)),
         Some(database) => Op::RunIn(Box::new(RunIn { database, run })),
     })
-}
-
-fn hash_of(op: &Op) -> u64 {
-    let mut bytes = Vec::with_capacity(op.bytes() + 32);
-    op.encode(&mut bytes);
-    SipHasher13::new_with_key(b"quorate/session1").hash(&bytes)
 }
 
 /// What a session knows of an MSET or a DEL.

@@ -4,10 +4,10 @@
 //! Codes such as B1 name rules in `docs/internals/rules.md`.
 
 use quorate_migrate::UserData;
+use quorate_model_redis::DATABASES;
+use quorate_model_redis::backup::{kind_of_record, slot_of_record};
 use quorate_proto::{Content, Field, Moment, Record};
 use quorate_request::SLOTS;
-use quorate_store::kv::DATABASES;
-use quorate_store::kv::backup::{kind_of_record, slot_of_record};
 use xxhash_rust::xxh3::xxh3_64_with_seed as hash;
 
 /// A number of keys, and a digest of their names, values and deadlines. It does not depend on their order, or on how they are

@@ -6,11 +6,11 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::FileExt as _;
 
 use bytes::Bytes;
+use quorate_model_redis::backup::{self, DryRun};
+use quorate_model_redis::commands::dump::libraries;
 use quorate_proto::ordered::OrderedPiece;
 use quorate_proto::{BACKUP_MAGIC as MAGIC, Moment, Record, decode_moment, encode_moment, limits};
 use quorate_request::KeySpace;
-use quorate_store::kv::backup::{self, DryRun};
-use quorate_store::kv::commands::dump::libraries;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::contents::{Contents, Sum};

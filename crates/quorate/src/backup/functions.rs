@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use quorate_client::Command;
 use quorate_client::resp::Reply;
-use quorate_store::kv::DATABASES_SLOT;
-use quorate_store::kv::commands::dump::libraries;
+use quorate_model_redis::DATABASES_SLOT;
+use quorate_model_redis::commands::dump::libraries;
 
 use super::cluster::Cluster;
 use crate::cli::Failure;

@@ -6,12 +6,12 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
-use quorate_archive::Archive;
-use quorate_archive::replay::{self, Fault, Part, State, Users, When, format_time};
+use quorate_archive::replay::{Fault, Part, State, Users, When, format_time};
+use quorate_archive::{Archive, replay};
+use quorate_model_redis::backup::{DryRun, decode};
 use quorate_proto::Record;
 use quorate_proto::ordered::OrderedPiece;
 use quorate_storage::engine::LsmEngine;
-use quorate_store::kv::backup::{DryRun, decode};
 
 use super::contents::Contents;
 use super::format::Writer;

@@ -11,10 +11,10 @@ use bytes::Bytes;
 use quorate_client::Command;
 use quorate_client::resp::Reply;
 use quorate_migrate::UserData;
+use quorate_model_redis::backup::slot_of_record;
 use quorate_proto::Record;
 use quorate_proto::ordered::OrderedPiece;
 use quorate_request::{DATABASES_SLOT, SLOTS, Unsplittable};
-use quorate_store::kv::backup::slot_of_record;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 

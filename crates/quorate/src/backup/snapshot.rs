@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, Read as _, Seek as _, Write as _};
 
 use quorate_migrate::Page;
-use quorate_store::kv::backup;
+use quorate_model_redis::backup;
 
 use super::block_on;
 use super::cluster::Cluster;

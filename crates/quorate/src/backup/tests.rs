@@ -1,12 +1,12 @@
 //! Tests that the backup format is stable, and that incomplete or damaged backups are refused.
 
 use bytes::Bytes;
+use quorate_model_redis::backup::decode;
 use quorate_proto::ordered::{Column, OrderedPiece};
 use quorate_proto::{Content, Moment, Record};
 use quorate_raft::Index;
 use quorate_random::Rng;
 use quorate_request::{KeySpace, SLOTS, Span, slot_of};
-use quorate_store::kv::backup::decode;
 
 use super::contents::{Contents, Sum};
 use super::format::{Piece, Reader, Refusal, Writer};

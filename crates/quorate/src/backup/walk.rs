@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate_client::resp::Reply;
+use quorate_model_redis::backup;
 use quorate_proto::Moment;
 use quorate_request::{DATABASES_SLOT, SLOTS};
-use quorate_store::kv::backup;
 
 use super::cluster::Cluster;
 use super::contents::Contents;

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use quorate_model_redis::{DATABASES, DATABASES_SLOT};
 use quorate_proto::CommandError;
 use quorate_request::Unsplittable;
-use quorate_store::kv::{DATABASES, DATABASES_SLOT};
 use serde_json::{Map, Value, json};
 
 use super::rows::{Fields as _, Row, ask_all_stores, print_json, request};

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use quorate_server::offline::{Offline, OfflineError};
-use quorate_store::inspect::{self, LoggedEntry, ShardReport};
+use quorate_store::inspect::{LoggedEntry, ShardReport};
 use serde_json::{Value, json};
 
 use crate::cli::Failure;
@@ -183,7 +183,7 @@ fn log(args: &LogArgs) -> Result<(), Failure> {
 fn key(args: &KeyArgs) -> Result<(), Failure> {
     let (offline, shards) = open(&args.common)?;
     let key = args.key.as_bytes();
-    let slot = quorate_store::kv::slot_of(key);
+    let slot = quorate_model_redis::slot_of(key);
     let holds = |report: &&ShardReport| {
         report
             .state
@@ -199,7 +199,7 @@ fn key(args: &KeyArgs) -> Result<(), Failure> {
         .state
         .as_ref()
         .ok_or_else(|| Failure::new("the shard has no state"))?;
-    let value = inspect::value(offline.engine(), &state.descriptor, key)
+    let value = quorate_model_redis::whole_value(offline.engine(), state.descriptor.space, key)
         .map_err(|error| failure(offline.engine_failed(error)))?;
     let applied = state.applied.index.0;
     let entries: Vec<LoggedEntry> = report
@@ -241,7 +241,8 @@ fn digest(args: &DigestArgs) -> Result<(), Failure> {
         .filter(|report| args.shard.is_none_or(|shard| report.shard.0 == shard))
     {
         let Some(state) = &report.state else { continue };
-        let digest = inspect::digest(quorate_models::MODELS, offline.engine(), &state.descriptor)
+        let digest = (quorate_models::MODELS.of(&state.descriptor.span))
+            .digest(offline.engine(), &state.descriptor)
             .map_err(|error| failure(offline.engine_failed(error)))?;
         rows.push((report.shard.0, state.applied.index.0, format!("{digest:016x}")));
     }

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use quorate_model_redis::Stored;
 use quorate_proto::{
     Command, ControlCommand, ExpireCondition, Expiry, MergeStep, OnDemand, Op, Run, SessionWrite,
     SetCondition, SetExpiry,
 };
 use quorate_raft::ReplicaId;
 use quorate_store::inspect::{Content, LoggedEntry, ShardReport, StateReport};
-use quorate_store::kv::Stored;
 use serde_json::{Value, json};
 
 use super::control;

@@ -1,7 +1,7 @@
 //! Maps `--select` to a database. In single mode, Redis clients number the databases differently from the cluster.
 
 use quorate_client::resp::Reply;
-use quorate_store::kv::DATABASES;
+use quorate_model_redis::DATABASES;
 
 use super::{KeyFlags, Place, Target, text_of};
 use crate::cli::{Failure, NO_ANSWER};

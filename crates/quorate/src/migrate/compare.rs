@@ -8,7 +8,7 @@ use clap::Args;
 use quorate_client::Endpoint;
 use quorate_migrate::etcd::Sides;
 use quorate_migrate::{Cause, Compare, Compared, Finding, Fingerprint, Mismatch, StreamPart};
-use quorate_store::kv::DATABASES;
+use quorate_model_redis::DATABASES;
 use serde_json::json;
 
 use super::etcd::{self, EtcdArgs};

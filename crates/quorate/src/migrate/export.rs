@@ -10,8 +10,8 @@ use clap::{ArgGroup, Args, ValueEnum};
 use quorate_archive::replay::format_time;
 use quorate_client::Endpoint;
 use quorate_migrate::{Choices, Export, FollowingExport, Page};
+use quorate_model_redis::DATABASES;
 use quorate_server::config::LogFormat;
-use quorate_store::kv::DATABASES;
 
 use super::redis::RedisArgs;
 use super::{Existing, Screen, nodes, report};

@@ -9,7 +9,7 @@ use clap::Args;
 use quorate_client::Endpoint;
 use quorate_migrate::etcd::Sides;
 use quorate_migrate::{Choices, Following, Import, Signals, Tally};
-use quorate_store::kv::DATABASES;
+use quorate_model_redis::DATABASES;
 use signal_hook::consts::SIGUSR1;
 
 use super::etcd::{self, EtcdArgs};

@@ -7,7 +7,7 @@ use std::fs;
 
 use quorate::client::slots::slot_of;
 use quorate::client::{Reply, resp};
-use quorate_store::kv::commands::dump::checksum;
+use quorate_model_redis::commands::dump::checksum;
 use serde_json::json;
 
 use super::logs::text;

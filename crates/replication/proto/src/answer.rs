@@ -257,7 +257,7 @@ wire! {
         /// A restore has sent malformed records.
         #[error("ERR the records are malformed")]
         BadRecords = 9,
-        /// Before [`Feature::MovableDatabases`](crate::Feature::MovableDatabases), only an empty database can get a dedicated
+        /// Before [`Feature::MovableKeySpaces`](crate::Feature::MovableKeySpaces), only an empty database can get a dedicated
         /// shard.
         #[error("ERR the database has keys, and only an empty one can get a shard of its own")]
         DatabaseNotEmpty = 88,

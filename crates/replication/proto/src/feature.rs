@@ -110,7 +110,7 @@ pub enum Feature {
     /// Neighboring shards can be merged.
     Merges,
     /// A database that has keys can move to a dedicated shard.
-    MovableDatabases,
+    MovableKeySpaces,
     /// Cross-shard transactions lock keys instead of slots, and have several coordinators.
     Coordinators,
     /// Published messages go only to the stores that have matching subscribers.
@@ -213,7 +213,7 @@ impl Feature {
             Feature::UsageReports
             | Feature::ScheduledSplits
             | Feature::Merges
-            | Feature::MovableDatabases
+            | Feature::MovableKeySpaces
             | Feature::Coordinators
             | Feature::DirectedMessages
             | Feature::OnePhaseCommit

@@ -20,6 +20,7 @@
 //! Decoding is zero-copy: every `Bytes` in a decoded value is a slice of the input. Keeping one keeps the whole input
 //! alive, so copy any that is kept for long.
 
+pub mod addressing;
 mod answer;
 mod archive;
 mod archive_tracking;
@@ -29,6 +30,7 @@ mod clients;
 mod coalesced_heartbeat;
 mod codec;
 mod command;
+pub mod continuation;
 mod control;
 mod controller_answers;
 mod cross_shard;
@@ -51,6 +53,7 @@ pub mod ordered;
 mod peer;
 mod placement;
 mod probes;
+pub mod properties;
 mod pubsub;
 mod query;
 mod recovery;
@@ -121,10 +124,10 @@ pub use op::{ExpireCondition, Op, Ran, Run, RunIn, Split};
 pub use operations::{OperationRow, OperationState, Reason, Task};
 pub use oracle::{OracleAnswer, OracleQuery};
 pub use peer::{
-    BULK_ANSWER_BYTES_MIN, CatchingUp, CoordinatorReason, Delay, ForwardBody, Outcome, PeerMessage,
-    RaftEnvelope, Request, Response, Sender, SessionRefusal, SnapshotAck, SnapshotChunk, SnapshotHeader,
-    SnapshotReport, SnapshotRequest, SnapshotState, StoreHealth, TermAnswer, TermQuery, UnknownReason,
-    Unsent,
+    BULK_ANSWER_BYTES_MIN, CatchingUp, CoordinatorReason, Delay, ForwardBody, ModelAddressee, Outcome,
+    PeerMessage, RaftEnvelope, Request, Response, Sender, SessionRefusal, SnapshotAck, SnapshotChunk,
+    SnapshotHeader, SnapshotReport, SnapshotRequest, SnapshotState, StoreHealth, TermAnswer, TermQuery,
+    UnknownReason, Unsent,
 };
 pub use placement::{Config, Delta, GroupId, Groups, MoveRow, Place, PlacementCommand, PlannedMove};
 pub use probes::{ChangedKeys, Echo, EntryMark, Probe, ShardProgress};
@@ -147,7 +150,7 @@ pub use safe_point::{SafePoint, SafePointCommand, SafePointHold};
 pub use sentinel::{MasterClaim, SentinelHello, SentinelReport};
 pub use session::{AnswerId, AnswerRow, HeldAnswer, Kept, Session, SessionRow, SessionTotals, SessionWrite};
 pub use set::{Expiry, SetCondition, SetExpiry};
-pub use sets::{PlainSet, Sets};
+pub use sets::{BlindWrite, Sets};
 pub use shared_entry::{Commands, EntryWriter};
 pub use stored::{
     META_VERSION, decode_admission, decode_archive_answer, decode_archive_record, decode_archive_report,

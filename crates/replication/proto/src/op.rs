@@ -351,7 +351,7 @@ impl Op {
     #[must_use]
     pub fn into_single_writes(self) -> Vec<Op> {
         match self {
-            Op::Sets { sets, .. } => sets.iter().map(sets::PlainSet::to_op).collect(),
+            Op::Sets { sets, .. } => sets.iter().map(sets::BlindWrite::to_op).collect(),
             op => vec![op],
         }
     }
@@ -406,7 +406,7 @@ impl Op {
         match self {
             Op::CountKeys => Some(Feature::LargeKeys),
             Op::DropAnswers(_) => Some(Feature::DroppedAnswers),
-            Op::MoveDatabase { .. } => Some(Feature::MovableDatabases),
+            Op::MoveDatabase { .. } => Some(Feature::MovableKeySpaces),
             Op::Ordered(write) => Some(write.feature()),
             Op::Opaque(_) => Some(Feature::OpaqueCalls),
             Op::Run(_) | Op::SweepElements { .. } => Some(Feature::DataTypes),

@@ -108,7 +108,7 @@ wire! {
             /// The recovery.
             recovery: Box<Recovery>,
             /// The databases with dedicated shards, as the bits of an [`UnsplittableSet`](crate::UnsplittableSet).
-            databases: u16,
+dedicated: u16,
         } = 140,
         /// The controller's leader tells the receiver to create its replica of a new key space.
         FirstRegion(Box<FirstRegion>) = 56,
@@ -504,5 +504,43 @@ wire! {
         pub is_full: bool,
         /// The disk is slow (H2), or the store is about to stop.
         pub is_slow: bool,
+    }
+}
+
+/// Which worker of a store a message of a data model is for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ModelAddressee {
+    /// The one that has this shard.
+    Shard(ShardId),
+    /// The one with this number, modulo the number of workers.
+    Worker(u8),
+    /// The model chooses among all.
+    Any,
+}
+
+impl PeerMessage {
+    /// Whom the message is for, if it is one that stores only carry between their data models.
+    #[must_use]
+    #[inline]
+    pub fn model_addressee(&self) -> Option<ModelAddressee> {
+        match self {
+            Self::Watches(table) => Some(ModelAddressee::Shard(table.shard)),
+            Self::PubSub(message) => Some(match &**message {
+                PubSubMessage::Echo(echo) | PubSubMessage::EchoWithLease(echo) => {
+                    ModelAddressee::Worker(echo.probe.worker)
+                }
+                PubSubMessage::Receipt(receipt) => ModelAddressee::Worker(receipt.asker),
+                _ => ModelAddressee::Any,
+            }),
+            _ => None,
+        }
+    }
+
+    /// Whether this is a model's message that must not overtake any that the first worker has sent.
+    #[must_use]
+    #[inline]
+    pub fn is_model_barrier(&self) -> bool {
+        matches!(self, Self::PubSub(message)
+            if matches!(**message, PubSubMessage::Probe(_) | PubSubMessage::ProbeWithPrefixes { .. }))
     }
 }

@@ -11,9 +11,9 @@ const SET_BYTES_MAX: usize = 4096;
 /// Set in the value's length if a deadline follows.
 const HAS_DEADLINE: u16 = 1 << 15;
 
-/// One SET of a batch.
+/// A SET without a condition or a returned value: it writes a key without reading it, and always answers OK.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct PlainSet<'a> {
+pub struct BlindWrite<'a> {
     /// The key.
     pub key: &'a [u8],
     /// The value.
@@ -22,7 +22,7 @@ pub struct PlainSet<'a> {
     pub expiry: Option<Expiry>,
 }
 
-impl<'a> PlainSet<'a> {
+impl<'a> BlindWrite<'a> {
     /// Converts a write that can join a batch. `None` for any other.
     #[inline]
     #[must_use]
@@ -57,7 +57,7 @@ impl<'a> PlainSet<'a> {
         }
     }
 
-    /// Appends the SET, which must come from [`PlainSet::of`] and have an absolute deadline if any.
+    /// Appends the SET, which must come from [`BlindWrite::of`] and have an absolute deadline if any.
     #[inline]
     pub(crate) fn put(self, out: &mut Vec<u8>) {
         assert!(
@@ -103,9 +103,9 @@ pub struct Sets(Bytes);
 impl Sets {
     /// The SETs, in the order in which they take effect.
     #[inline]
-    pub fn iter(&self) -> impl Iterator<Item = PlainSet<'_>> {
+    pub fn iter(&self) -> impl Iterator<Item = BlindWrite<'_>> {
         let mut rest = &self.0[..];
-        std::iter::from_fn(move || PlainSet::take(&mut rest))
+        std::iter::from_fn(move || BlindWrite::take(&mut rest))
     }
 
     /// The buffer that holds their keys and values.
@@ -131,7 +131,7 @@ pub(crate) fn take(reader: &mut Reader<'_>) -> Result<(u16, Sets), DecodeError> 
     );
     let mut rest = &bytes[..];
     while let Some(&first) = rest.first() {
-        if PlainSet::take(&mut rest).is_none_or(|set| set.key.len() + set.value.len() > SET_BYTES_MAX) {
+        if BlindWrite::take(&mut rest).is_none_or(|set| set.key.len() + set.value.len() > SET_BYTES_MAX) {
             return Err(reader.unknown_tag("the lengths of a SET", first));
         }
     }
@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn sets_keep_their_bytes() {
-        let set = |key, value, expiry| PlainSet { key, value, expiry };
+        let set = |key, value, expiry| BlindWrite { key, value, expiry };
         let command = Command::decode(&ENTRY.into()).unwrap();
         assert_eq!(command.encode_to_bytes(), ENTRY);
         let Op::Sets { last_slot: 5, sets } = command.op else {

@@ -11,7 +11,7 @@ use crate::command::{
     WITH_WALL_CLOCK, flags_of, put_header, version_of,
 };
 use crate::op::TAG_SETS;
-use crate::{Command, Op, PlainSet, SessionWrite};
+use crate::{BlindWrite, Command, Op, SessionWrite};
 
 /// The commands of a log entry, shared or not, in the order in which they take effect. Each is decoded when it is
 /// reached, and an error ends the iteration.
@@ -127,21 +127,21 @@ impl EntryWriter {
 
     /// Adds a SET of a key in `slot`, whose deadline must be absolute. Consecutive ones become one [`Op::Sets`].
     #[inline]
-    pub fn add_set(&mut self, slot: u16, set: PlainSet<'_>) {
+    pub fn add_blind_write(&mut self, slot: u16, set: BlindWrite<'_>) {
         self.last_slot = self.last_slot.max(slot);
         set.put(&mut self.sets);
     }
 
-    /// Whether the next [`EntryWriter::add_set`] would join an [`Op::Sets`].
+    /// Whether the next [`EntryWriter::add_blind_write`] would join an [`Op::Sets`].
     #[must_use]
     #[inline]
-    pub fn ends_with_sets(&self) -> bool {
+    pub fn ends_with_blind_writes(&self) -> bool {
         !self.sets.is_empty()
     }
 
     #[inline]
     fn end_sets(&mut self) {
-        if self.ends_with_sets() {
+        if self.ends_with_blind_writes() {
             self.writes.extend_from_slice(&[flags_of(None), TAG_SETS]);
             put_varint(&mut self.writes, std::mem::take(&mut self.last_slot).into());
             put_bytes(&mut self.writes, &self.sets);
@@ -267,17 +267,17 @@ mod tests {
 
     #[test]
     fn consecutive_sets_become_one_operation_and_keep_their_place() {
-        let set = |key, expiry| PlainSet {
+        let set = |key, expiry| BlindWrite {
             key,
             value: b"v",
             expiry,
         };
         let sets = [set(b"a", None), set(b"b", Some(Expiry::At(10))), set(b"c", None)];
         let mut writer = EntryWriter::default();
-        writer.add_set(5, sets[0]);
-        writer.add_set(4, sets[1]);
+        writer.add_blind_write(5, sets[0]);
+        writer.add_blind_write(4, sets[1]);
         writer.add(None, &Op::Noop);
-        writer.add_set(3, sets[2]);
+        writer.add_blind_write(3, sets[2]);
         let ops = Vec::from_iter(
             decode(&writer.finish(9, 2))
                 .unwrap()
@@ -292,12 +292,12 @@ mod tests {
                 Op::Sets { last_slot: 3, .. }
             ]
         ));
-        let [a, b, c] = sets.map(PlainSet::to_op);
+        let [a, b, c] = sets.map(BlindWrite::to_op);
         assert_eq!(
             Vec::from_iter(ops.into_iter().flat_map(Op::into_single_writes)),
             [a, b, Op::Noop, c]
         );
-        writer.add_set(5, sets[0]);
+        writer.add_blind_write(5, sets[0]);
         assert!(Command::decode(&writer.finish(9, 2)).is_ok());
     }
 

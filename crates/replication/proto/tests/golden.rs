@@ -436,7 +436,7 @@ fn recovery_without_databases() {
     };
     let message = PeerMessage::RecoverWithout {
         recovery: Box::new(recovery),
-        databases: 16,
+        dedicated: 16,
     };
     let cases = peer_cases([("recover without".to_owned(), message)].into_iter());
     check("recover_without.hex", &cases, decode_peer);

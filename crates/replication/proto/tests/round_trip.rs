@@ -543,7 +543,7 @@ fn usage_in_heartbeats_comes_back_as_it_was() {
     beat.shards[2].usage = Some(ShardUsage {
         work: Some(ShardWork {
             leader_us: 9_000,
-            databases_us: [(3, 4_000)].into(),
+            movable_us: [(3, 4_000)].into(),
             ..ShardWork::default()
         }),
         has_load_border: true,

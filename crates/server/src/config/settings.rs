@@ -4,8 +4,8 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use quorate_model_redis::VALUE_BYTES_MAX;
 use quorate_store::WORKERS_MAX;
-use quorate_store::kv::VALUE_BYTES_MAX;
 
 use super::declare::settings;
 use super::security::{Nodes, Secret};

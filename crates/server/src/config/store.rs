@@ -36,7 +36,7 @@ impl Settings {
             schedule: self.schedule.then(|| Policy {
                 replace_after_us: u64::from(self.replace_after_s) * 1_000_000,
                 split_by_load: self.split_by_load,
-                move_databases: self.move_busy_databases,
+                dedicate_shards: self.move_busy_databases,
                 merge_after_us: u64::from(self.merge_after_s) * 1_000_000,
                 ..Policy::default()
             }),

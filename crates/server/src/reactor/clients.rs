@@ -3,6 +3,7 @@
 
 use std::io::Write as _;
 
+use quorate_redis_shard::RedisStore as _;
 use quorate_resp::wire::{RespValue, Writer};
 use quorate_resp::{ClientContext, ClientSession, NodeCommand, Totals};
 use quorate_store::{ClientOutcome, Input, JobKind, ReplicaStatus, RequestId, worker_of};
@@ -14,8 +15,7 @@ use super::slice::TimeSlice;
 use crate::calls;
 use crate::jobs::Ended;
 use crate::mailboxes::Assigned;
-use crate::node_command;
-use crate::node_command::Question;
+use crate::node_command::{self, Question};
 use crate::run::RunError;
 use crate::users::changes::UNDER_WAY;
 

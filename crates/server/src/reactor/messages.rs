@@ -8,10 +8,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use quorate_model_redis::glob_match;
 use quorate_proto::{Answer, Publication, Topic, TopicKind};
+use quorate_redis_shard::{Notice, RedisInput, RedisStore as _};
 use quorate_resp::{ClientSession, Message, NodeView, Numbering, SUBSCRIBER_BYTES_MAX, is_sentinel_channel};
-use quorate_store::kv::glob_match;
-use quorate_store::{ClientOutcome, Input, Notice, RequestId};
+use quorate_store::{ClientOutcome, RequestId};
 
 use super::Reactor;
 use crate::run::RunError;
@@ -71,13 +72,13 @@ impl Reactor {
         }
         // Deliver the waiting messages first: the store has checked their order only for the existing subscribers
         // (E11).
-        if is_on && self.store.effects().notices.is_empty() {
+        if is_on && self.store.for_clients().notices.is_empty() {
             self.deliver_published();
         }
         let count = self.subscribers.set(connection, &topic, is_on);
         Ok(self
             .store
-            .handle(self.times, Input::Subscribers { topic, count })?)
+            .handle(self.times, RedisInput::Subscribers { topic, count }.into())?)
     }
 
     fn is_sentinel(&self, connection: u32) -> bool {
@@ -104,7 +105,7 @@ impl Reactor {
             self.store.effects().replies.push((id, confirmed));
             return Ok(());
         }
-        self.store.handle(self.times, Input::Confirm(id))?;
+        self.store.handle(self.times, RedisInput::Confirm(id).into())?;
         self.send();
         Ok(())
     }
@@ -113,10 +114,10 @@ impl Reactor {
     /// gap.
     #[inline]
     pub(super) fn deliver(&mut self) -> Result<(), RunError> {
-        while !self.store.effects().notices.is_empty() {
+        while !self.store.for_clients().notices.is_empty() {
             self.deliver_notices()?;
         }
-        if !self.store.effects().published.is_empty() {
+        if !self.store.for_clients().published.is_empty() {
             self.deliver_published();
         }
         Ok(())
@@ -124,7 +125,7 @@ impl Reactor {
 
     #[inline(never)]
     fn deliver_notices(&mut self) -> Result<(), RunError> {
-        for notice in std::mem::take(&mut self.store.effects().notices) {
+        for notice in std::mem::take(&mut self.store.for_clients().notices) {
             match notice {
                 Notice::KeysChanged { keys, by } => self.invalidate_keys(&keys, by),
                 Notice::KeysRead { client, keys } => self.track_for(client, keys)?,
@@ -138,7 +139,7 @@ impl Reactor {
 
     #[inline(never)]
     fn deliver_published(&mut self) {
-        let all = std::mem::take(&mut self.store.effects().published);
+        let all = std::mem::take(&mut self.store.for_clients().published);
         if self.subscribers.0.is_empty() {
             return;
         }

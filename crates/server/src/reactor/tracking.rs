@@ -1,8 +1,9 @@
 //! Client-side caching (CLIENT TRACKING): sends invalidations to the clients that have read a changed key.
 
 use bytes::Bytes;
+use quorate_redis_shard::RedisInput;
 use quorate_resp::{ClientContext, ClientSession, Invalidation, Redirect, TrackingPendingAction};
-use quorate_store::{Input, RequestId};
+use quorate_store::RequestId;
 
 use super::Reactor;
 use crate::run::RunError;
@@ -16,7 +17,7 @@ impl Reactor {
             TrackingPendingAction::Begin { id, prefixes } => {
                 self.trackers.add(ClientSession::connection_of(id), prefixes);
                 self.store
-                    .handle(self.times, Input::Tracking(self.trackers.prefixes()))?;
+                    .handle(self.times, RedisInput::Tracking(self.trackers.prefixes()).into())?;
                 self.confirm(id)
             }
             TrackingPendingAction::Read { connection, keys } => {
@@ -94,7 +95,7 @@ impl Reactor {
         self.trackers.remove(connection);
         Ok(self
             .store
-            .handle(self.times, Input::Tracking(self.trackers.prefixes()))?)
+            .handle(self.times, RedisInput::Tracking(self.trackers.prefixes()).into())?)
     }
 
     fn invalidate(&mut self, connection: u32, keys: Option<&[Bytes]>) {

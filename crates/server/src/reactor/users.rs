@@ -7,15 +7,15 @@ use std::sync::Arc;
 
 use quorate_acl::SlowHash;
 use quorate_proto::Feature;
+use quorate_redis_shard::{RedisInput, RedisStore as _};
 use quorate_resp::{ClientSession, PendingAction, Refusal, describe_audience};
-use quorate_store::{Input, RequestId, Standing};
+use quorate_store::{RequestId, Standing};
 
 use super::Reactor;
-use crate::calls;
-use crate::exposure;
 use crate::run::RunError;
 use crate::users::changes::ChangeRequest;
 use crate::users::logins::{Arrival, Checked, Credentials};
+use crate::{calls, exposure};
 
 impl Reactor {
     /// Adopts the store's users if they, or their standing, have changed. Must run after the clock is read and before
@@ -109,7 +109,8 @@ impl Reactor {
                 self.end_pending_action(id, move |writer| describe_audience(&audience, &args, writer))?;
             }
             PendingAction::KeyEvents { id, events } => {
-                self.store.handle(self.times, Input::KeyEvents(events))?;
+                self.store
+                    .handle(self.times, RedisInput::KeyEvents(events).into())?;
                 self.view.update_routes(&self.store);
                 self.confirm(id)?;
             }

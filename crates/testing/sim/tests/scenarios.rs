@@ -185,7 +185,7 @@ fn writes_are_checked_after_the_schedulers_have_moved_a_database() {
             round_us: 100_000,
             load_window_us: 300_000,
             busy_us: 100,
-            move_databases: true,
+            dedicate_shards: true,
             ..Policy::default()
         });
         let mut world = World::new(seed, plan, None);

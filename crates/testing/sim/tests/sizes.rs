@@ -5,6 +5,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use quorate_model_redis as kv;
 use quorate_proto::ordered::{Column, KeyRange, OrderedRead, OrderedWrite};
 use quorate_proto::{
     Answer, Feature, ForwardBody, KeySpace, Manage, Op, PeerMessage, Run, ShardHeartbeat, ShardUsage,
@@ -13,7 +14,7 @@ use quorate_random::mix;
 use quorate_sim::script::{MILLISECOND, Verdict};
 use quorate_sim::{SECOND, Setup, Violation, World};
 use quorate_storage::StoreId;
-use quorate_store::{ClientOutcome, RequestId, Target, kv};
+use quorate_store::{ClientOutcome, RequestId, Target};
 
 type Played = Result<(), Violation>;
 
@@ -267,7 +268,7 @@ fn work_and_distances_are_reported(seed: u64) -> Played {
     assert!((350_000..450_000).contains(&work.written_bytes), "{work:?}");
     assert!(work.leader_us > 1_000 && work.replica_us > 2 * 1_000, "{work:?}");
     let percents = Vec::from_iter(
-        work.databases_us
+        work.movable_us
             .iter()
             .map(|(of, us)| (*of, 100 * us / work.total_us())),
     );

@@ -1,10 +1,11 @@
 //! Scripted tests of links that are slower than what is sent over them (N4 to N6 in `docs/internals/rules.md`).
 
+use quorate_model_redis as kv;
 use quorate_proto::{Topic, TopicKind, Unsent};
+use quorate_redis_shard::Notice;
 use quorate_sim::script::{CallId, LinkFailure, MILLISECOND};
 use quorate_sim::{Call, Retry, SECOND, Setup, Violation, World};
 use quorate_storage::{ShardId, StoreId};
-use quorate_store::{Notice, kv};
 
 type Played = Result<(), Violation>;
 

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
+use quorate_model_redis::{Space, expiry_range, slot_ranges};
 use quorate_storage::engine::{EngineError, WriteBatch};
 use quorate_store::SLOTS;
-use quorate_store::kv::{Space, expiry_range, slot_ranges};
 use quorate_store::replay::Replay;
 
 /// The most rows that are deleted for one moment, so that a large flush causes no lag.

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::Bytes;
+use quorate_model_redis::DATABASES;
+use quorate_model_redis::backup::KeyPrefix;
+use quorate_redis_shard::offline;
 use quorate_request::KeySpace;
 use quorate_storage::engine::Snapshot;
 use quorate_store::StoreError;
-use quorate_store::kv::DATABASES;
-use quorate_store::kv::backup::KeyPrefix;
 use quorate_store::replay::Replay;
 use xxhash_rust::xxh3::Xxh3;
 
@@ -73,7 +74,7 @@ impl Moment {
         for of in shards {
             let (applied, unfinished) = (
                 replay.applied(of.shard).unwrap_or_default(),
-                replay.prepared(of.shard)?,
+                offline::prepared(replay, of.shard)?,
             );
             let lanes = unfinished
                 .iter()
@@ -89,7 +90,7 @@ impl Moment {
             view,
             databases,
             changed,
-            functions: replay.functions(first.shard)?,
+            functions: offline::functions(replay, first.shard)?,
             key_spaces: KeySpace::ALL.into_iter().filter(exists).collect(),
         })
     }

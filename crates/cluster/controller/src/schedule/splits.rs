@@ -93,7 +93,7 @@ pub(super) fn by_load(view: &ClusterView, load: &Load, shard: ShardId, of: &Shar
     }
     let task = match figures.busiest_database {
         Some((database, work_us))
-            if view.policy.move_databases
+            if view.policy.dedicate_shards
                 && figures.is_measured
                 && work_us >= (group.split_us / 4).max(WORK_MIN_US / 2) =>
         {

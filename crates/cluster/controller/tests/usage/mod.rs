@@ -298,7 +298,7 @@ fn a_busy_database_moves_only_with_the_setting(seed: u64) {
     model.databases = [(1, 2_000), (2, 3_000), (3, 1)].into();
     model.run(30);
     assert_eq!(model.databases.len(), 3, "a database moves only with the setting");
-    model.policy().move_databases = true;
+    model.policy().dedicate_shards = true;
     model.run(30);
     assert_eq!(Vec::from_iter(model.databases.keys().copied()), [3]);
 }

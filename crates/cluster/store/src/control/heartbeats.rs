@@ -28,8 +28,8 @@ use super::state::Control;
 use crate::host::Host;
 use crate::host::pending_actions::Instruction;
 use crate::io::HEARTBEAT_EVERY_TICKS;
+use crate::model::movable;
 use crate::model::rsm::{CONTROLLER, Leadership};
-use crate::model::unsplittables;
 use crate::repair::recovery::{reports_after_ms, survivors};
 use crate::replica::Replica;
 use crate::replica::members::members_of;
@@ -345,14 +345,14 @@ impl Control {
             }
         }
         for recovery in self.machine.recoveries(leadership, store) {
-            let dedicated = unsplittables::taken_from(&recovery.span, self.machine.own_shards(leadership));
+            let dedicated = movable::taken_from(&recovery.span, self.machine.own_shards(leadership));
             let knows_of_them = host.peers.version(store) >= Some(Feature::RepairAfterChanges.since());
             let recovery = Box::new(recovery);
             if store == host.id() {
                 host.actions.instruct(Instruction::Recover(recovery, dedicated));
             } else if dedicated != UnsplittableSet::NONE && knows_of_them {
-                let databases = dedicated.0;
-                host.send((store, PeerMessage::RecoverWithout { recovery, databases }));
+                let dedicated = dedicated.0;
+                host.send((store, PeerMessage::RecoverWithout { recovery, dedicated }));
             } else {
                 host.send((store, PeerMessage::Recover(recovery)));
             }

@@ -76,7 +76,7 @@ pub(crate) fn take_order(
     let is_order = match order.wish {
         Manage::Change { .. } | Manage::Transfer { .. } => true,
         Manage::Split { ids: None, .. } | Manage::SplitByLoad => host.knows(Feature::ScheduledSplits),
-        Manage::SplitAt(_) => host.knows(Feature::MovableDatabases),
+        Manage::SplitAt(_) => host.knows(Feature::MovableKeySpaces),
         Manage::Merge { .. } => host.knows(Feature::Merges),
         Manage::Split { .. } | Manage::Abort | Manage::ReleaseStart => false,
     };

@@ -1,10 +1,11 @@
 //! Starts background jobs, which the driver (the server or the simulator) runs on its thread pools.
 
-use quorate_storage::engine::EngineError;
+use quorate_storage::engine::Engine;
 
 use super::Host;
 use crate::pending::jobs::{Awaited, Job, JobKind, Wake};
-use crate::pending::search::{Rows, Search, Searcher};
+use crate::pending::read_budget::ReadBudget;
+use crate::pending::search::Searcher;
 
 impl Host {
     /// Queues `work` for another thread. `wake` says whom to resume when it ends.
@@ -26,6 +27,11 @@ impl Host {
         wake: Wake,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> (Job, Awaited<T>) {
+        self.count_job(kind);
+        Job::new(kind, wake, work)
+    }
+
+    fn count_job(&mut self, kind: JobKind) {
         *match kind {
             JobKind::Short => &mut self.counters.short_jobs,
             JobKind::Medium => &mut self.counters.medium_jobs,
@@ -34,7 +40,10 @@ impl Host {
             JobKind::Background => &mut self.counters.background_jobs,
         } += 1;
         self.counters.jobs += 1;
-        Job::new(kind, wake, work)
+    }
+
+    pub(crate) fn searcher(&mut self) -> &mut dyn Searcher {
+        self
     }
 
     /// Drops a large value on another thread, because freeing it would stall this one.
@@ -44,27 +53,12 @@ impl Host {
 }
 
 impl Searcher for Host {
-    fn try_here<T>(
-        &mut self,
-        work: impl FnOnce(&Rows<'_>) -> Result<T, EngineError>,
-    ) -> Result<Option<T>, EngineError> {
-        let rows = self.read_budget.rows();
-        let view = Rows::new(&*self.engine, rows);
-        let found = work(&view);
-        self.read_budget.spend(rows - view.left());
-        match found {
-            Err(error) if error.is_would_block() => Ok(None),
-            found => found.map(Some),
-        }
+    fn engine_and_budget(&mut self) -> (&dyn Engine, &mut ReadBudget) {
+        (&*self.engine, &mut self.read_budget)
     }
 
-    fn begin_search<T: Send + 'static>(
-        &mut self,
-        kind: JobKind,
-        wake: Wake,
-        work: impl FnOnce(&Rows<'_>) -> Result<T, EngineError> + Send + 'static,
-    ) -> Search<T> {
-        let view = self.engine.snapshot();
-        Search::of(self.begin_job(kind, wake, move || work(&Rows::waiting(&*view, u64::MAX))))
+    fn begin(&mut self, job: Job) {
+        self.count_job(job.kind());
+        self.out.jobs.push(job);
     }
 }

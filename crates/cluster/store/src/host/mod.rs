@@ -14,7 +14,7 @@
 //! | `spaces` | unused key prefixes, and garbage collection of abandoned ones |
 //! | `health`, `health_checks` | full, slow and hung disks (rules H) |
 //! | `sync_timer`, `slow_disk` | how long syncs take, and whether that is slow beside the peers |
-//! | `messaging` | how a model reaches other stores |
+//! | `model_io` | what models may do with all this |
 //!
 //! Codes such as E9 name rules in `docs/internals/rules.md`.
 
@@ -22,7 +22,7 @@ pub(crate) mod durability;
 pub(crate) mod health;
 mod health_checks;
 mod jobs;
-mod messaging;
+mod model_io;
 mod panics;
 mod peers;
 pub(crate) mod pending_actions;
@@ -37,6 +37,7 @@ mod turn;
 use bytes::Bytes;
 use quorate_member::{LogToken, LogWrite, LogWrites};
 use quorate_model_common::Spaces;
+use quorate_model_common::metrics::Counters;
 use quorate_proto::{Answer, CommandError, Feature, Outcome, PeerMessage, Response, UnknownReason};
 use quorate_request::Span;
 use quorate_storage::engine::{BatchSeq, Engine, EngineError, WriteBatch};
@@ -49,16 +50,16 @@ use self::peers::PeerTable;
 use self::pending_actions::{PendingActions, RequestEvent};
 use self::process::Process;
 use self::round_trips::RoundTrips;
-
 use self::spaces::SpaceList;
 use self::turn::Turn;
 use crate::api::{ClientOutcome, RequestId};
-use crate::counters::Counters;
 use crate::error::StoreError;
-use crate::io::{Effects, StoreOptions};
-use crate::model::Models;
-use crate::model::garbage::{self, Garbage};
+use crate::io::Effects;
+use crate::model::garbage::Garbage;
+use crate::model::io::WorkerStatus;
 use crate::model::rsm::CONTROLLER;
+use crate::model::{Models, shard_rows};
+use crate::options::StoreOptions;
 use crate::pending::cost::Costs;
 use crate::pending::read_budget::ReadBudget;
 use crate::pending::waiters::Waiter;
@@ -90,8 +91,8 @@ pub(crate) struct Host {
     pub(crate) counters: Counters,
     pub(crate) durability: Durability,
     pub(crate) spaces: SpaceList,
-    /// Whether answers may have to wait for subscribers somewhere in the cluster (E9).
-    pub(crate) has_subscribers: bool,
+    /// The status of the worker's model after its last event.
+    pub(crate) model_status: WorkerStatus,
     /// Raised whenever the leader or the range of a shard changed.
     routes_version: u64,
     pub(crate) out: Effects,
@@ -122,7 +123,7 @@ impl Host {
             costs: Costs::default(),
             counters: Counters::default(),
             durability: Durability::default(),
-            has_subscribers: false,
+            model_status: WorkerStatus::default(),
             routes_version: 0,
             out: Effects::default(),
         })
@@ -317,7 +318,7 @@ impl Host {
 
     /// Removes the data of these spaces once `batch` is durable, after which nothing refers to them.
     pub(crate) fn drop_spaces(&mut self, batch: BatchSeq, shard: ShardId, spaces: Spaces, span: &Span) {
-        self.drop_data(batch, shard, garbage::all_of(self.models, spaces, span));
+        self.drop_data(batch, shard, shard_rows::all_of(self.models, spaces, span));
     }
 
     pub(crate) fn drop_data(&mut self, batch: BatchSeq, shard: ShardId, garbage: Vec<Garbage>) {

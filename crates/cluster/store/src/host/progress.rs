@@ -33,7 +33,7 @@ impl Host {
         let tickets = match waiter {
             Waiter::Client(ticket) => std::slice::from_ref(ticket),
             Waiter::Session(routed) => &[routed.ticket()],
-            Waiter::SetBatch(tickets) => tickets,
+            Waiter::BlindWrites(tickets) => tickets,
             Waiter::Peer { .. } if self.can_tell(waiter) => {
                 return self.answer(waiter.clone(), Outcome::Working(deadline.left_ms(now_us)));
             }

@@ -10,8 +10,8 @@ use quorate_model_common::Space;
 use quorate_storage::ShardId;
 use quorate_storage::engine::{Engine, EngineError, WriteBatch};
 
+use crate::model::FreshSpaces;
 use crate::model::garbage::Garbage;
-use crate::model::unsplittables::FIRST_STAGING_SPACE;
 use crate::pending::search::{Search, Searcher};
 use crate::shared::Shared;
 use crate::workers::undeleted::Undeleted;
@@ -26,23 +26,6 @@ const RANGES: usize = 512;
 const RANGES_PER_PAUSE: usize = 4 * RANGES;
 /// Well below the timeout of a request.
 const PAUSE_TICKS_MAX: usize = 10;
-
-/// The next unused space. Workers and jobs share it.
-#[derive(Clone, Debug)]
-pub(crate) struct FreshSpaces(Shared<u32>);
-
-impl FreshSpaces {
-    /// Returns a space that this engine has never used.
-    pub(crate) fn take(&self) -> Space {
-        let mut next = self.0.lock();
-        assert!(
-            *next < FIRST_STAGING_SPACE.0,
-            "the store has used up its key prefixes"
-        );
-        *next += 1;
-        Space(*next - 1)
-    }
-}
 
 /// The unused spaces, and the data that is being removed.
 #[derive(Debug)]
@@ -66,11 +49,11 @@ pub(super) struct Scattered {
 
 impl Scattered {
     /// The next batch of deletions, if the scan has produced one.
-    pub(super) fn next(&mut self, searcher: &mut impl Searcher) -> Result<Option<WriteBatch>, EngineError> {
+    pub(super) fn next(&mut self, searcher: &mut dyn Searcher) -> Result<Option<WriteBatch>, EngineError> {
         while let Some(first) = self.left.front().cloned()
             && let Some((batch, rest)) = self
                 .search
-                .run(searcher, move |rows| first.next_entries(rows, SLICE))?
+                .run(searcher, move |rows| first.next_removals(rows, SLICE))?
         {
             let scanned = self.left.pop_front().filter(|_| rest.is_none());
             self.ended.extend(scanned.as_ref().map(Garbage::space));
@@ -110,7 +93,7 @@ impl SpaceList {
         for garbage in garbage {
             match garbage {
                 Garbage::Keys(space, (start, end)) => self.ranges.push_back((space, start, end)),
-                Garbage::Expiry(..) => self.scattered.left.push_back(garbage),
+                Garbage::Scattered { .. } => self.scattered.left.push_back(garbage),
             }
         }
     }

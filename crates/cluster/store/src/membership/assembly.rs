@@ -23,11 +23,11 @@ use super::split::{is_wanted_here, start_new_replica};
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::durability::Next;
-use crate::model::garbage::of_replica;
 use crate::model::merge::smaller;
 use crate::model::row_copy::RowCopy;
+use crate::model::shard_rows::of_replica;
 use crate::pending::jobs::{JobKind, Wake};
-use crate::pending::search::{Search, Searcher};
+use crate::pending::search::Search;
 use crate::records::tombstone::Tombstone;
 use crate::replica::merge::{United, unite};
 use crate::shards::Shards;
@@ -83,9 +83,11 @@ impl Assembly {
         {
             let (left, right) = (self.parts[0].descriptor.clone(), self.parts[1].descriptor.clone());
             let (models, here) = (host.models, host.id());
-            self.uniting = host.begin_search(JobKind::Apply, Wake::Merges, move |rows| {
-                unite(models, rows, (&left, &right), space, here)
-            });
+            self.uniting = host
+                .searcher()
+                .begin_search(JobKind::Apply, Wake::Merges, move |rows| {
+                    unite(models, rows, (&left, &right), space, here)
+                });
         }
         Ok(None)
     }
@@ -131,12 +133,17 @@ impl Assembly {
         if !self.choosing.is_under_way() {
             let (left, right) = (left.descriptor.clone(), right.descriptor.clone());
             let models = host.models;
-            self.choosing = host.begin_search(JobKind::Apply, Wake::Merges, move |rows| {
-                let large = left
-                    .frozen()
-                    .map_or(right.shard, |frozen| frozen.merge.copied().0.shard);
-                Ok(smaller(models, rows, (&left, &right), MERGE_BYTES_MAX)?.map_or(large, |of| of.shard))
-            });
+            self.choosing = host
+                .searcher()
+                .begin_search(JobKind::Apply, Wake::Merges, move |rows| {
+                    let large = left
+                        .frozen()
+                        .map_or(right.shard, |frozen| frozen.merge.copied().0.shard);
+                    Ok(
+                        smaller(models.of(&left.span), rows, (&left, &right), MERGE_BYTES_MAX)?
+                            .map_or(large, |of| of.shard),
+                    )
+                });
         }
         Ok(None)
     }
@@ -226,7 +233,7 @@ fn write(
             sessions,
             batch,
             campaigns,
-            watches: parts.into_iter().flat_map(|part| part.watches).collect(),
+            inheritance: parts.into_iter().flat_map(|part| part.inheritance).collect(),
         },
     )
 }

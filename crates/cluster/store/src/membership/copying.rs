@@ -21,7 +21,7 @@ use crate::host::Host;
 use crate::model::Models;
 use crate::model::row_copy::RowCopy;
 use crate::pending::jobs::{JobKind, Wake};
-use crate::pending::search::{Search, Searcher};
+use crate::pending::search::Search;
 use crate::records::descriptor::{Descriptor, formatted_record};
 use crate::shards::Shards;
 
@@ -107,10 +107,12 @@ impl Copy {
             let (mut rows, mut changed) = (self.rows.clone(), std::mem::take(&mut self.changed));
             let rows_max = host.options.turn_rows_max().max(STEP_ROWS_MIN) as usize;
             self.in_job = changed.len();
-            self.job = host.begin_search(JobKind::Apply, Wake::Merges, move |view| {
-                let batch = rows.step(view, &mut changed, rows_max)?;
-                Ok((rows, changed, batch))
-            });
+            self.job = host
+                .searcher()
+                .begin_search(JobKind::Apply, Wake::Merges, move |view| {
+                    let batch = rows.step(view, &mut changed, rows_max)?;
+                    Ok((rows, changed, batch))
+                });
         }
         Ok(())
     }

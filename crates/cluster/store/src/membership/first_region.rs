@@ -52,7 +52,7 @@ pub(crate) fn create(
         sessions: SessionTotals::default(),
         batch,
         campaigns: nth == 0,
-        watches: Vec::new(),
+        inheritance: Vec::new(),
     };
     start_new_replica(host, shards, times, new_replica)
 }

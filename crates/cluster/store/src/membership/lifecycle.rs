@@ -29,7 +29,7 @@ use super::split_checker::drop_split_plan;
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::durability::Next;
-use crate::model::garbage::of_replica;
+use crate::model::shard_rows::of_replica;
 use crate::records::descriptor::{Applied, Descriptor, removed};
 use crate::records::forced::Forced;
 use crate::records::marks::mark_record;

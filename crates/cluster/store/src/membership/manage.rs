@@ -25,7 +25,7 @@ use quorate_raft::{ConfChange, ConfChangeKind, ProgressState, ReplicaId, StepErr
 use quorate_request::Address;
 use quorate_storage::StoreId;
 
-use super::database_move;
+use super::dedication;
 use super::leaders::{TRANSFER_LAG, keep_at, transfer};
 use super::merge::request_merge;
 use super::split_checker::request_split;
@@ -90,7 +90,9 @@ pub(crate) fn manage(
             shards[at].take_write(host, times, Op::Merge(MergeStep::KeepStart), None, write);
             return Ok(());
         }
-        Manage::ReleaseStart if host.models.owns_start_of(&descriptor.span) => Err(CommandError::BorderInUse),
+        Manage::ReleaseStart if host.models.of(&descriptor.span).owns_borders() => {
+            Err(CommandError::BorderInUse)
+        }
         Manage::ReleaseStart => {
             shards[at].take_write(host, times, Op::Merge(MergeStep::ReleaseStart), None, write);
             return Ok(());
@@ -107,10 +109,10 @@ pub(crate) fn manage(
             return Ok(());
         }
         Manage::SplitAt(border) => {
-            let Some(database) = database_move::database_at(host, &shards[at], border) else {
+            let Some(moved) = dedication::moved_at(host, &shards[at], border) else {
                 return request_split(host, shards, times, at, Some(border), None, write);
             };
-            database_move::request(host, &mut shards[at], times, database, write);
+            dedication::request(host, &mut shards[at], times, moved, write);
             return Ok(());
         }
         Manage::SplitByLoad => match shards[at].load_border().cloned() {

@@ -31,10 +31,9 @@ use quorate_storage::{ShardId, StoreId};
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::pending_actions::Purpose;
-use crate::model::Models;
-use crate::model::merge::{are_neighbors, is_migrated, smaller};
+use crate::model::Model;
+use crate::model::merge::{are_neighbors, smaller};
 use crate::pending::jobs::{JobKind, Wake};
-use crate::pending::search::Searcher;
 use crate::pending::waiters::NewWrite;
 use crate::records::descriptor::Descriptor;
 use crate::replica::Replica;
@@ -78,16 +77,18 @@ pub(crate) fn request_merge(
     } else {
         MERGE_BYTES_MAX
     };
-    let models = host.models;
-    let search = host.begin_search(JobKind::Background, Wake::Nobody, move |rows| {
-        let checked = check(models, rows, &left, (right, is_automatic), small_bytes)?;
-        Ok(
-            checked.and_then(|checked| match checked.are_large && !may_be_large {
-                true => Err(CommandError::TooLargeToMerge),
-                false => Ok(checked),
-            }),
-        )
-    });
+    let model = host.models.of(&left.span);
+    let search = host
+        .searcher()
+        .begin_search(JobKind::Background, Wake::Nobody, move |rows| {
+            let checked = check(model, rows, &left, (right, is_automatic), small_bytes)?;
+            Ok(
+                checked.and_then(|checked| match checked.are_large && !may_be_large {
+                    true => Err(CommandError::TooLargeToMerge),
+                    false => Ok(checked),
+                }),
+            )
+        });
     shards[at].plan_merge(MergePlan::Checking(search, write));
     // Wakes the replica if it is hibernating.
     shards[at].mark_dirty(host);
@@ -123,7 +124,7 @@ pub(crate) fn can_freeze(host: &Host, replica: &Replica) -> Result<(), CommandEr
 
 /// Checks whether this store's replicas of two shards can be merged.
 fn check(
-    models: Models,
+    model: &dyn Model,
     view: &dyn View,
     left: &Descriptor,
     (right, is_automatic): (ShardId, bool),
@@ -136,7 +137,7 @@ fn check(
         CommandError::NotNeighbors
     } else if is_automatic && !right.merge_state.is_start_automatic {
         CommandError::ShardChanged
-    } else if models.owns_start_of(&right.span) && !right.merge_state.is_start_automatic {
+    } else if model.owns_borders() && !right.merge_state.is_start_automatic {
         CommandError::BorderInUse
     } else if right.frozen().is_some() {
         CommandError::MergeUnderWay
@@ -144,12 +145,12 @@ fn check(
         || stores_of(&left.membership.members) != stores_of(&right.membership.members)
     {
         CommandError::NotAligned
-    } else if !is_migrated(view, left)? || !is_migrated(view, &right)? {
+    } else if !model.is_migrated(view, left)? || !model.is_migrated(view, &right)? {
         // Prepared batches are no obstacle here: a busy shard nearly always has one, and the freeze waits for it.
         CommandError::NotReady
     } else {
         return Ok(Ok(Checked {
-            are_large: smaller(models, view, (left, &right), small_bytes)?.is_none(),
+            are_large: smaller(model, view, (left, &right), small_bytes)?.is_none(),
             right: side_of(&right),
         }));
     }))
@@ -198,8 +199,8 @@ pub(crate) fn plan_tick(host: &mut Host, replica: &mut Replica, times: Times) ->
                 replica.plan_merge(MergePlan::Copying(copying, write));
             }
         }
-        // The entry has timed out in the sequencer, or Raft has refused it.
-        MergePlan::Freezing if !replica.has_writes() && !replica.may_release() => {}
+        // The entry has timed out in the model, or Raft has refused it.
+        MergePlan::Freezing if !replica.has_writes() && !replica.pending().may_release => {}
         plan => replica.plan_merge(plan),
     }
     Ok(())
@@ -287,12 +288,10 @@ mod tests {
 
     use super::*;
     use crate::model::data_model::{DataModel, KeyRanges, ReadAnswer, ShardData};
-    use crate::model::garbage::{Garbage, data_in};
+    use crate::model::garbage::Garbage;
 
     /// Has a row for each key. The check only measures shards.
     struct Plain;
-
-    const MODELS: Models = Models(|_| &Plain);
 
     #[rustfmt::skip]
     impl DataModel for Plain {
@@ -314,13 +313,13 @@ mod tests {
         let mut create = |id: u64, span: Span, bytes: u64| {
             let members = vec![(ReplicaId(1), StoreId(1))];
             let of = Descriptor::initial((ShardId(id), ReplicaId(1)), span, members, Space(1));
-            let first_row =
-                data_in(MODELS, of.spaces(), &of.span)
-                    .into_iter()
-                    .find_map(|range| match range {
-                        Garbage::Keys(_, (start, end)) if start < end => Some(start),
-                        _ => None,
-                    });
+            let first_row = Plain
+                .data(of.spaces(), &of.span)
+                .into_iter()
+                .find_map(|range| match range {
+                    Garbage::Keys(_, (start, end)) if start < end => Some(start),
+                    _ => None,
+                });
             let (key, value) = of.record();
             let changes = vec![
                 (key, Some(value)),
@@ -331,7 +330,7 @@ mod tests {
         };
         let left = create(1, Span::from_keys(KeySpace::Raw, b"a", b"m"), left_bytes);
         let right = create(2, Span::from_keys(KeySpace::Raw, b"m", b"z"), right_bytes);
-        let checked = check(MODELS, &engine, &left, (right.shard, false), MERGE_BYTES_MAX).unwrap();
+        let checked = check(&Plain, &engine, &left, (right.shard, false), MERGE_BYTES_MAX).unwrap();
         checked.map(|checked| checked.are_large)
     }
 

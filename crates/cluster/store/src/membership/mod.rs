@@ -10,7 +10,7 @@
 //! | `merge` | checks a request to merge two shards, and freezes the left one (rules F) |
 //! | `copying` | brings the rows of two shards that merge into one data space |
 //! | `assembly` | turns the frozen replicas of a decided merge into one of the new shard |
-//! | `database_move` | moves a database to a dedicated shard, which ends in a split |
+//! | `dedication` | moves a database to a dedicated shard, which ends in a split |
 //! | `first_region` | creates the first shard of an on-demand key space |
 //!
 //! Codes such as P4 name rules in `docs/internals/rules.md`.
@@ -18,7 +18,7 @@
 pub(crate) mod assembly;
 pub(crate) mod borders;
 pub(crate) mod copying;
-pub(crate) mod database_move;
+pub(crate) mod dedication;
 pub(crate) mod first_region;
 pub(crate) mod leaders;
 pub(crate) mod lifecycle;

@@ -20,7 +20,7 @@
 //!
 //!
 //! A split at the address of an [`Unsplittable`] key space is a special case: it gives that key space a dedicated
-//! shard, provided that it is empty or staged (see `database_move`). The parent's span is unchanged, and the child gets a copy
+//! shard, provided that it is empty or staged (see `dedication`). The parent's span is unchanged, and the child gets a copy
 //! of the session table.
 //!
 //! Codes such as L3 name rules in `docs/internals/rules.md`.
@@ -38,7 +38,7 @@ use quorate_storage::{ShardId, StoreId};
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::durability::Next;
-use crate::model::{Models, prepared, unsplittables};
+use crate::model::{Models, ShardEvent, movable};
 use crate::pending::jobs::{JobKind, Wake};
 use crate::records::descriptor::{Applied, Descriptor, FIRST};
 use crate::replica::Replica;
@@ -65,7 +65,8 @@ pub(super) fn check(descriptor: &Descriptor, split: &Split) -> Result<(), Comman
     if descriptor.epoch != split.epoch || !is_settled(&descriptor.conf_state, &descriptor.membership) {
         return Err(CommandError::ShardChanged);
     }
-    if descriptor.span.split_at(&split.border).is_none() && !unsplittables::lies_in(descriptor, &split.border)
+    if descriptor.span.split_at(&split.border).is_none()
+        && movable::split_off_at(descriptor, &split.border).is_none()
         || split.border.key().is_some_and(|key| key.len() > KEY_BYTES_MAX)
     {
         return Err(CommandError::SlotNotInside);
@@ -126,19 +127,19 @@ pub(crate) fn execute(
 ) -> Result<Result<Halves, CommandError>, EngineError> {
     // Refuse while a cross-shard batch is prepared here: its record would stay with the parent while some of its
     // slots move to the child (C6).
-    let checked = match prepared::is_any(view, &parent)? {
+    let checked = match models.of(&parent.span).has_prepared(view, &parent)? {
         true => Err(CommandError::ShardChanged),
         false => check(&parent, split),
     };
-    let objection = unsplittables::objection(view, &parent, &split.border)?;
-    Ok(match checked.and(objection.map_or(Ok(()), Err)) {
-        Ok(()) => {
-            let staged = unsplittables::staged_space(view, &parent, &split.border)?;
-            let child = child_of(&parent, split, here, staged.unwrap_or(table));
-            Ok(halves(models, view, parent, sessions, child)?)
-        }
-        Err(error) => Err(error),
-    })
+    Ok(
+        match checked.and(movable::check_split(models, view, &parent, &split.border)?) {
+            Ok(staged) => {
+                let child = child_of(&parent, split, here, staged.unwrap_or(table));
+                Ok(halves(models, view, parent, sessions, child)?)
+            }
+            Err(error) => Err(error),
+        },
+    )
 }
 
 /// Applies a split that the job has computed, in an engine batch of its own.
@@ -226,7 +227,7 @@ fn divide(
     let own = child.store_of(child.replica).map(|_| child.replica);
     let replica = &mut shards[at];
     let applied = Applied::first(replica.applied().stamp_ms); // T1
-    let watches = replica.intact_watches(&child.span);
+    let inheritance = Vec::from_iter(replica.model.inheritance(&replica.state(), &child.span));
     replica.split_off(&child, kept);
     let parent = replica.descriptor();
     let mut records = vec![parent.record(), replica.applied().record(parent.shard)];
@@ -258,7 +259,7 @@ fn divide(
             sessions: given,
             batch,
             campaigns,
-            watches,
+            inheritance,
         };
         if host.worker().has(shard) {
             start_new_replica(host, shards, times, new_replica)?;
@@ -288,7 +289,7 @@ pub(crate) fn start_new_replica(
         sessions,
         batch,
         campaigns,
-        watches,
+        inheritance,
     } = new_replica;
     let (shard, own) = (child.shard, child.replica);
     let empty = shards.find(shard);
@@ -298,7 +299,15 @@ pub(crate) fn start_new_replica(
     let stage = Stage::Creating { batch };
     let mut replica =
         Replica::new(host.models, raft, child, applied, sessions).starting_in(stage, None, None);
-    replica.inherit_watches(applied.index, watches, times.mono_us);
+    let (index, now_us) = (applied.index, times.mono_us);
+    replica.tell_model(
+        host,
+        ShardEvent::Inherited {
+            index,
+            parts: inheritance,
+            now_us,
+        },
+    );
     if campaigns {
         replica
             .reconfiguration

@@ -18,8 +18,7 @@ use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::pending_actions::{Purpose, RequestEvent};
 use crate::io::HEARTBEAT_EVERY_TICKS;
-use crate::model::Measurement;
-use crate::model::unsplittables;
+use crate::model::{Measurement, movable};
 use crate::pending::deadline::Deadline;
 use crate::pending::search::{Rows, Search};
 use crate::pending::waiters::{NewWrite, Waiter};
@@ -44,11 +43,11 @@ pub(crate) fn request_split(
 ) -> Result<(), StoreError> {
     let refusal = match (border, ids) {
         (Some(border), Some(ids)) => match split_at(host, shards, at, border, ids, &write.waiter) {
-            // The split queues like a write to all slots (C1), and also until subscribers have acknowledged earlier
-            // messages (E12).
+            // The split queues like a write to all slots (C1), and also until the model's earlier messages are
+            // delivered (E12).
             Ok(split)
-                if shards[at].is_guarded()
-                    || host.has_subscribers && shards[at].model.sequencer().is_some() =>
+                if shards[at].pending().may_have_locks
+                    || host.model_status.awaits_deliveries && !shards[at].has_leaders() =>
             {
                 shards[at].take_or_queue_write(host, times, Op::Split(Box::new(split)), None, write);
                 return Ok(());
@@ -91,7 +90,7 @@ fn can_split(shards: &Shards, at: usize, border: Option<&Address>) -> Result<(),
         return Err(CommandError::ChangeUnderWay);
     }
     let border = border.cloned().unwrap_or_else(|| descriptor.span.middle());
-    if descriptor.span.split_at(&border).is_none() && !unsplittables::lies_in(descriptor, &border) {
+    if descriptor.span.split_at(&border).is_none() && movable::split_off_at(descriptor, &border).is_none() {
         return Err(CommandError::SlotNotInside);
     }
     Ok(())

@@ -5,22 +5,26 @@
 //!
 //! Codes such as Y5 name rules in `docs/internals/rules.md`.
 
+use bytes::Bytes;
 use quorate_member::Log;
-use quorate_proto::{Answer, ArchiveAnswer, ArchiveQuery, BackupStep, Base, CommandError, LogPage};
+use quorate_model_common::Exported;
+use quorate_proto::{
+    Answer, ArchiveAnswer, ArchiveQuery, BackupStep, Base, CommandError, LogPage, encode_pair,
+};
 use quorate_raft::{Index, SnapshotMeta, Storage as _, Term};
 
 use super::backup_views::{Opener, Place};
 use super::context::Context;
-use super::rows::export;
+use super::models::Models;
 use super::rsm::CONTROLLER;
 use super::verdicts::Served;
 use crate::records::descriptor::Descriptor;
 
-/// The size of a page of entries, unless a single one is larger. It is encoded on the reactor.
+/// The size of a page of entries or of rows, unless a single one is larger. Entries are encoded on the reactor.
 const PAGE_BYTES: u64 = 1 << 20;
 const PAGE_ENTRIES: u64 = 4096;
 
-pub(super) fn serve(context: &Context<'_>, query: ArchiveQuery) -> Served {
+pub(super) fn serve(models: Models, context: &Context<'_>, query: ArchiveQuery) -> Served {
     // The controller's log and rows have the users' password hashes, which the right to read all keys does not cover.
     if context.shard.descriptor.shard == CONTROLLER {
         return Served::answer(Answer::Nil);
@@ -41,7 +45,7 @@ pub(super) fn serve(context: &Context<'_>, query: ArchiveQuery) -> Served {
         ArchiveQuery::Base(BackupStep::Open) if context.shard.descriptor.frozen().is_some() => {
             Served::answer(Answer::Error(CommandError::MergeUnderWay))
         }
-        ArchiveQuery::Base(BackupStep::Open) => Served::answer(open_base(context)),
+        ArchiveQuery::Base(BackupStep::Open) => Served::answer(open_base(models, context)),
         ArchiveQuery::Base(step) => context.serve_view(step),
     }
 }
@@ -69,9 +73,23 @@ pub(crate) fn page_after(log: &Log, mut page: LogPage, (index, term): (Index, Te
     Some(page)
 }
 
-fn open_base(context: &Context<'_>) -> Answer {
+fn open_base(models: Models, context: &Context<'_>) -> Answer {
     let (descriptor, applied) = (context.shard.descriptor, context.shard.applied);
-    let first = Place::Rows((export, context.models), descriptor.spaces(), None);
+    let (model, spaces) = (models.of(&descriptor.span), descriptor.spaces());
+    // A base has the rows as a Raft snapshot carries them.
+    let first = Place::new(
+        context.times.wall_ms,
+        None,
+        move |view, span, after: &Option<Bytes>| {
+            let Exported { pairs, more } =
+                model.export(view, (spaces, span), after.as_deref(), PAGE_BYTES as usize)?;
+            let mut bytes = Vec::new();
+            for (key, value) in &pairs {
+                encode_pair(&mut bytes, key, value);
+            }
+            Ok((bytes.into(), more.map(Some)))
+        },
+    );
     let moment = context.moment(descriptor.span.start(), &first);
     let base = Box::new(Base {
         shard: descriptor.shard,

@@ -9,17 +9,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_model_common::{Exported, Space, Spaces};
-use quorate_model_redis::backup::{self, Cursor};
-use quorate_model_redis::{KeyCounts, ReadTime};
-use quorate_proto::{
-    Answer, BackupStep, CommandError, Moment, ReplyWriter, UnsplittableSet, encode_moment, encode_pair,
-};
+use quorate_model_common::counts::KeyCounts;
+use quorate_proto::{Answer, BackupStep, CommandError, Moment, ReplyWriter, UnsplittableSet, encode_moment};
 use quorate_request::Span;
 use quorate_storage::StoreId;
 use quorate_storage::engine::{Engine, EngineError, Snapshot, View};
 
-use super::data_model::{DataModel, Models, ShardData};
 use super::reading::{Found, Reading};
 use super::verdicts::Served;
 use crate::pending::jobs::JobKind;
@@ -29,9 +24,6 @@ use crate::shared::Shared;
 const VIEWS_MAX: usize = 16;
 /// A view that is not used for this long is closed.
 const IDLE_US_MAX: u64 = 60_000_000;
-
-/// The size of a page of a base, unless a single row is larger.
-const ROWS_BYTES: usize = 1 << 20;
 
 /// The views that are open.
 pub(crate) struct BackupViews {
@@ -59,23 +51,36 @@ struct Pages {
 
 /// Who opens a view.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Opener {
+pub enum Opener {
+    /// A backup tool or an archiver.
     Client,
+    /// A cross-shard batch, which opens one in each shard at the same moment.
     Batch,
 }
 
-/// Where a page begins.
-pub(crate) enum Place {
-    Slots((Spaces, ReadTime), Cursor),
-    /// The cursor of an ordered shard's model.
-    Model(&'static dyn DataModel, Space, Bytes),
-    /// An archive's base: the rows after this one, as a Raft snapshot carries them.
-    Rows((Export, Models), Spaces, Option<Bytes>),
+/// Where a page of a backup begins, as the function that reads it.
+pub struct Place {
+    /// The time by which the pages leave out what has expired.
+    pub(super) wall_ms: u64,
+    read: Box<ReadPage>,
 }
 
-/// Reads about so many bytes of a shard's rows after a given one. It is passed in, since it knows all models and they know
-/// this module.
-type Export = fn(Models, &dyn View, Spaces, &Span, Option<&[u8]>, usize) -> Result<Exported, EngineError>;
+type ReadPage = dyn Fn(&dyn View, &Span) -> Result<(Bytes, Option<Place>), EngineError> + Send;
+
+impl Place {
+    /// The place at a model's `cursor`. `read` returns the page of a span that begins there, and the next cursor if there is one.
+    pub fn new<C: Send + 'static>(
+        wall_ms: u64,
+        cursor: C,
+        read: impl Fn(&dyn View, &Span, &C) -> Result<(Bytes, Option<C>), EngineError> + Copy + Send + 'static,
+    ) -> Self {
+        let read = Box::new(move |view: &dyn View, span: &Span| {
+            let (page, next) = read(view, span, &cursor)?;
+            Ok((page, next.map(|next| Self::new(wall_ms, next, read))))
+        });
+        Self { wall_ms, read }
+    }
+}
 
 impl BackupViews {
     /// `first` seeds the view numbers. It must differ between processes, so that none mistakes another's view for its
@@ -139,7 +144,7 @@ impl BackupViews {
             Ok(number) => number,
             Err(error) => return Answer::Error(error),
         };
-        // An older backup tool refuses the long reply, as it should: it would omit the databases that were split off.
+        // An older backup tool refuses the long reply, as it should: it would omit the key spaces that have moved away.
         let is_long = by == Opener::Batch || given_away != UnsplittableSet::NONE;
         reply.array(if is_long { 4 } else { 2 });
         reply.int(number);
@@ -190,28 +195,11 @@ impl Pages {
         } else if Some(number) != self.read.checked_sub(1) {
             return Ok(Answer::Nil);
         }
-        match &self.last {
-            None => Ok(Answer::Ok),
-            Some(Place::Slots(state, from)) => {
-                let page = backup::page(view, *state, &span.slots(), from)?;
-                self.next = page.next.map(|next| Place::Slots(*state, next));
-                Ok(Answer::Bulk(page.records))
-            }
-            Some(Place::Rows(reader @ (export, models), spaces, after)) => {
-                let Exported { pairs, more } =
-                    export(*models, view, *spaces, span, after.as_deref(), ROWS_BYTES)?;
-                self.next = more.map(|last| Place::Rows(*reader, *spaces, Some(last)));
-                let mut bytes = Vec::new();
-                for (key, value) in &pairs {
-                    encode_pair(&mut bytes, key, value);
-                }
-                Ok(Answer::Bulk(bytes.into()))
-            }
-            Some(Place::Model(model, space, cursor)) => {
-                let (page, next) = model.backup_page(view, ShardData { space: *space, span }, cursor)?;
-                self.next = next.map(|next| Place::Model(*model, *space, next));
-                Ok(Answer::Bulk(page))
-            }
-        }
+        let Some(place) = &self.last else {
+            return Ok(Answer::Ok);
+        };
+        let (page, next) = (place.read)(view, span)?;
+        self.next = next;
+        Ok(Answer::Bulk(page))
     }
 }

@@ -2,8 +2,8 @@
 
 use quorate_proto::{ControlCommand, ControlQuery, Op, Outcome, Query};
 
-use super::context::{Context, ShardState};
-use super::rsm::{Leadership, Response};
+use super::context::ShardState;
+use super::rsm::{Leadership, Response, StateMachine};
 use super::verdicts::{Admission, Served};
 use crate::time::Times;
 
@@ -14,18 +14,19 @@ fn leadership(shard: &ShardState<'_>, times: Times) -> Option<Leadership> {
     })
 }
 
-pub(super) fn admit(context: &Context<'_>, command: &mut ControlCommand) -> Admission {
-    let shard = &context.shard;
+pub(super) fn admit(
+    machine: &dyn StateMachine,
+    shard: &ShardState<'_>,
+    times: Times,
+    command: &mut ControlCommand,
+) -> Admission {
     if depends_on_earlier(command) && shard.applied.index < shard.last_taken() {
         return Admission::Later;
     }
-    if let Some(leadership) = leadership(shard, context.times) {
-        context.machine.complete(leadership, command);
+    if let Some(leadership) = leadership(shard, times) {
+        machine.complete(leadership, command);
     }
-    match context
-        .machine
-        .precheck(leadership(shard, context.times), command)
-    {
+    match machine.precheck(leadership(shard, times), command) {
         Ok(()) => Admission::Now,
         Err(reason) => Admission::Never(reason),
     }
@@ -58,26 +59,31 @@ fn depends_on_earlier(command: &ControlCommand) -> bool {
 
 /// Answers a read of the controller's state machine, if this replica still leads. A leader that was deposed may still
 /// hold its lease, but it may have applied entries of its successor, and it lacks the heartbeats that the successor got.
-pub(super) fn serve(context: &mut Context<'_>, query: &Query) -> Served {
-    let Some(leadership) = leadership(&context.shard, context.times) else {
+pub(super) fn serve(
+    machine: &mut dyn StateMachine,
+    shard: &ShardState<'_>,
+    times: Times,
+    query: &Query,
+) -> Served {
+    let Some(leadership) = leadership(shard, times) else {
         return Served::ELSEWHERE;
     };
     if let Query::Control(ControlQuery::Merge(border)) = query {
-        context.machine.take_merge_request(leadership, border);
+        machine.take_merge_request(leadership, border);
     }
     let response = match query {
-        Query::Control(query) => Response::Answer(context.machine.query(leadership, query)),
+        Query::Control(query) => Response::Answer(machine.query(leadership, query)),
         Query::Timestamps { count } | Query::TxnTimestamps { count } => {
-            context.machine.timestamps(leadership, *count)
+            machine.timestamps(leadership, *count)
         }
-        Query::LockWait(wait) => Response::Answer(context.machine.take_lock_wait(leadership, wait)),
+        Query::LockWait(wait) => Response::Answer(machine.take_lock_wait(leadership, wait)),
         query => unreachable!("{query:?} is not the machine's"),
     };
     match response {
         Response::Answer(answer) => Served::Done(Outcome::Done(answer)),
         Response::After(command) => {
             let op = Op::Control(Box::new(command));
-            Served::After(context.shard.last_taken().next(), Some(Box::new(op)))
+            Served::After(shard.last_taken().next(), Some(Box::new(op)))
         }
     }
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_model_common::layout::{ORDERED, prefix_of};
 use quorate_model_common::{Space, Txn};
 use quorate_proto::{Answer, Call, Feature};
-use quorate_request::{KeySpace, Span};
+use quorate_request::Span;
 use quorate_storage::engine::{EngineError, View};
 
 use super::leader::Leader;
@@ -75,23 +75,6 @@ pub trait DataModel: Sync {
         shard: ShardData<'_>,
         cursor: &Bytes,
     ) -> Result<(Bytes, Option<Bytes>), EngineError>;
-}
-
-/// The model of each ordered key space. All stores of a cluster must have the same.
-#[derive(Clone, Copy, Debug)]
-pub struct Models(pub fn(KeySpace) -> &'static dyn DataModel);
-
-impl Models {
-    /// The model of a shard, if that belongs to an ordered key space.
-    #[must_use]
-    pub fn of(self, span: &Span) -> Option<&'static dyn DataModel> {
-        span.key_space().map(self.0)
-    }
-
-    /// See [`DataModel::owns_borders`].
-    pub(crate) fn owns_start_of(self, span: &Span) -> bool {
-        self.of(span).is_some_and(DataModel::owns_borders)
-    }
 }
 
 /// Where a shard's rows are.

@@ -1,11 +1,11 @@
 //! Which part of a shard a request uses, for finding a border that divides the shard's load.
 
-use quorate_model_redis as kv;
+use quorate_proto::addressing::{slots_of_op, slots_of_query};
 use quorate_proto::ordered::KeyRange;
 use quorate_proto::{Op, Query, Unsplittable};
 use quorate_request::{Address, Span};
 
-use super::unsplittables;
+use super::models::Models;
 
 /// Only so many keys of a request are looked at, because that happens on the reactor.
 const KEYS_MAX: usize = 64;
@@ -15,23 +15,23 @@ const KEYS_MAX: usize = 64;
 pub(crate) struct Extent {
     pub(crate) first: Address,
     pub(crate) last: Address,
-    /// The request's database, unless that is 0.
-    pub(crate) database: Option<u8>,
+    /// The number of the movable key space that the request belongs to, if any.
+    pub(crate) movable: Option<u8>,
 }
 
 impl Extent {
     /// `None` if the write names no keys.
-    pub(crate) fn of_op(span: &Span, op: &Op) -> Option<Self> {
+    pub(crate) fn of_op(models: Models, span: &Span, op: &Op) -> Option<Self> {
         match op.call() {
             Some(write) => Self::of_keys(span, write.keys().map(|key| &key[..])),
-            None => Self::of_slots(kv::slots_of_op(op), unsplittables::of_op(op)),
+            None => Self::of_slots(slots_of_op(op), models.slots.unsplittable_of_op(op)),
         }
     }
 
     /// `None` if the read names no keys.
-    pub(crate) fn of_query(span: &Span, query: &Query) -> Option<Self> {
+    pub(crate) fn of_query(models: Models, span: &Span, query: &Query) -> Option<Self> {
         let Some(read) = query.call() else {
-            return Self::of_slots(kv::slots_of_query(query), unsplittables::of_query(query));
+            return Self::of_slots(slots_of_query(query), models.slots.unsplittable_of_query(query));
         };
         // Clients cut an open range off at the shard's borders, which say nothing about where the scan ends.
         let ends = read
@@ -46,7 +46,7 @@ impl Extent {
         Self {
             first: Address::from_slot(slot),
             last: Address::from_slot(slot),
-            database: None,
+            movable: None,
         }
     }
 
@@ -55,10 +55,7 @@ impl Extent {
         Some(Self {
             first: Address::from_slot(first),
             last: Address::from_slot(last),
-            database: match space {
-                Some(Unsplittable::Database(database)) => Some(database),
-                _ => None,
-            },
+            movable: space.and_then(Unsplittable::movable_number),
         })
     }
 
@@ -67,7 +64,7 @@ impl Extent {
         Some(Self {
             first: Address::from_key(space, first),
             last: Address::from_key(space, last),
-            database: None,
+            movable: None,
         })
     }
 }

@@ -1,11 +1,11 @@
 //! [`Leader`]: what a model keeps in memory at a shard's leader.
 
+use quorate_model_common::metrics::Counters;
 use quorate_proto::{Call, Op, OpaqueCall, Query};
 use quorate_raft::Index;
 use quorate_request::Span;
 
 use crate::api::{ClientOutcome, OwnRequest};
-use crate::counters::Counters;
 use crate::pending::waiters::{PendingRead, QueuedWrite};
 use crate::pending::waiting::Waiting;
 

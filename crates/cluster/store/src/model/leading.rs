@@ -1,10 +1,55 @@
 //! Runs a model's [`Leader`] for one term, and accounts for the requests that it keeps.
+//!
+//! Codes such as Z1 name rules in `docs/internals/rules.md`.
 
 use quorate_raft::Term;
+use quorate_request::Span;
 
+use super::key_space_model::Model;
 use super::leader::{Leader, LeaderAction, LeaderEvent, LeaderState, Request};
+use super::models::Models;
 use crate::pending::waiting::Waiting;
 
+/// The [`Leader`]s that a replica has had, one for each term in which it has led.
+pub(crate) struct Leaders {
+    model: &'static dyn Model,
+    /// That of the last such term, if the model has any.
+    pub(crate) last: Option<Leading>,
+    /// The last term for which the model was asked for one.
+    led_in: Term,
+}
+
+impl Leaders {
+    /// `None` unless the shard is in an ordered key space.
+    pub(crate) fn of(models: Models, span: &Span) -> Option<Self> {
+        span.key_space().map(models.ordered).map(|model| Self {
+            model,
+            last: None,
+            led_in: Term(0),
+        })
+    }
+
+    /// The leader for the term in which the replica leads now. That of an earlier term must keep no request.
+    pub(crate) fn in_term(&mut self, term: Term) -> Option<&mut Leading> {
+        if std::mem::replace(&mut self.led_in, term) != term {
+            self.last = self.model.lead().map(|leader| Leading::new(term, leader));
+        }
+        self.last.as_mut()
+    }
+
+    /// Whether the last leader can do without ticks (Z1).
+    pub(crate) fn is_idle(&self) -> bool {
+        (self.last.as_ref()).is_none_or(|leading| leading.next_work_ms().is_some())
+    }
+
+    /// When the leader of `term` next has work; `None` while it has some, or has not been made yet.
+    pub(crate) fn next_work_ms(&self, term: Term) -> Option<u64> {
+        let leading = (self.led_in == term).then_some(self.last.as_ref())?;
+        leading.map_or(Some(u64::MAX), Leading::next_work_ms)
+    }
+}
+
+/// The [`Leader`] of one term.
 pub(crate) struct Leading {
     term: Term,
     leader: Box<dyn Leader>,
@@ -22,7 +67,7 @@ fn rows_of(request: &Request) -> u64 {
 }
 
 impl Leading {
-    pub(super) fn new(term: Term, leader: Box<dyn Leader>) -> Self {
+    fn new(term: Term, leader: Box<dyn Leader>) -> Self {
         Self {
             term,
             leader,
@@ -40,7 +85,7 @@ impl Leading {
     }
 
     /// See [`Leader::next_work_ms`]. Kept requests need ticks to time out.
-    pub(super) fn next_work_ms(&self) -> Option<u64> {
+    fn next_work_ms(&self) -> Option<u64> {
         self.leader.next_work_ms().filter(|_| self.kept == 0)
     }
 

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use quorate_request::Address;
 use quorate_storage::engine::{EngineError, View};
 
-use super::data_model::Models;
-use super::rows::{address_of_row, data_ranges};
+use super::models::Models;
 use crate::records::descriptor::Descriptor;
 
 /// The size of a shard at one moment: its keys and values, with old versions and with garbage that awaits a sweep.
@@ -23,13 +22,16 @@ pub(crate) struct Measurement {
 impl Measurement {
     /// Measures a shard. On a snapshot of the engine, the work does not grow with the shard's size.
     pub(crate) fn take(models: Models, view: &dyn View, of: &Descriptor) -> Result<Self, EngineError> {
-        let mut all = Self::default();
-        for (start, end) in data_ranges(models, of) {
+        let (mut all, model) = (Self::default(), models.of(&of.span));
+        for (start, end) in model.sized_ranges(of) {
             let sample = view.sample_size(&start, &end)?;
             all.rows_read += sample.rows_read;
             all.is_rough |= sample.is_rough;
             for (row, bytes) in sample.points {
-                *all.histogram.entry(address_of_row(models, of, &row)).or_default() += bytes;
+                let address = model
+                    .address_of_row(of, &row)
+                    .unwrap_or_else(|| of.span.start().clone());
+                *all.histogram.entry(address).or_default() += bytes;
             }
         }
         Ok(all)

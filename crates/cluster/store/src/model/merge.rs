@@ -7,14 +7,10 @@
 //! The rules are listed in `docs/internals/rules.md`.
 
 use quorate_model_common::{Txn, sessions};
-use quorate_model_redis::encodings::Stage;
-use quorate_model_redis::{Generations, key_stats};
 use quorate_proto::SessionTotals;
 use quorate_storage::engine::{EngineError, View};
 
-use super::data_model::{Models, ShardData};
-use super::redis::participant::prepared;
-use super::rows::data_ranges;
+use super::key_space_model::Model;
 use crate::records::descriptor::Descriptor;
 
 /// The bytes that are read of each shard before the two are first compared.
@@ -29,28 +25,15 @@ pub(crate) fn are_neighbors(left: &Descriptor, right: &Descriptor) -> bool {
         && left.span.end() == right.span.start()
 }
 
-/// Whether a shard has no work in progress whose state could not be joined with another shard's: a prepared cross-shard
-/// batch (C6), or a migration of its keys.
-pub(crate) fn is_at_rest(view: &dyn View, of: &Descriptor) -> Result<bool, EngineError> {
-    Ok(of.span.key_space().is_some() || !prepared::is_any(view, of)? && is_migrated(view, of)?)
-}
-
-/// Whether the first count of a shard's keys, and their conversion to new encodings, have ended.
-pub(crate) fn is_migrated(view: &dyn View, of: &Descriptor) -> Result<bool, EngineError> {
-    Ok(of.span.key_space().is_some()
-        || key_stats::is_complete(view, of.spaces())?
-            && Generations::new(of.sessions).stage(&Txn::new(view))? == Stage::Converted)
-}
-
 /// The bytes of a shard's data, or `None` if they exceed `limit`.
 fn bytes_within(
-    models: Models,
+    model: &dyn Model,
     view: &dyn View,
     of: &Descriptor,
     limit: u64,
 ) -> Result<Option<u64>, EngineError> {
     let mut bytes = 0;
-    for (start, end) in data_ranges(models, of) {
+    for (start, end) in model.sized_ranges(of) {
         for pair in view.scan(&start, &end) {
             let (key, value) = pair?;
             bytes += (key.len() + value.len()) as u64;
@@ -64,16 +47,16 @@ fn bytes_within(
 
 /// The shard with less data, unless both have more than `bytes_max`. The work is proportional to its size.
 pub(crate) fn smaller<'a>(
-    models: Models,
+    model: &dyn Model,
     view: &dyn View,
     (left, right): (&'a Descriptor, &'a Descriptor),
     bytes_max: u64,
 ) -> Result<Option<&'a Descriptor>, EngineError> {
     let mut limit = FIRST_LIMIT_BYTES.min(bytes_max);
     loop {
-        let of_right = bytes_within(models, view, right, limit)?;
+        let of_right = bytes_within(model, view, right, limit)?;
         match (
-            bytes_within(models, view, left, of_right.unwrap_or(limit))?,
+            bytes_within(model, view, left, of_right.unwrap_or(limit))?,
             of_right,
         ) {
             (Some(_), _) => return Ok(Some(left)),
@@ -86,7 +69,7 @@ pub(crate) fn smaller<'a>(
 
 /// Writes the rows of `merged`, which has the session space of `left`, and a data space with the rows of both. Returns the totals of its sessions.
 pub(crate) fn join(
-    models: Models,
+    model: &dyn Model,
     txn: &mut Txn<'_>,
     view: &dyn View,
     (left, right): (&Descriptor, &Descriptor),
@@ -95,16 +78,6 @@ pub(crate) fn join(
     let totals = sessions::unite(txn, view, (left.sessions, right.sessions))?;
     sessions::put_totals(txn, merged.sessions, &totals);
 
-    if let Some(model) = models.of(&merged.span) {
-        let [left, right] = [left, right].map(|of| ShardData {
-            space: merged.space,
-            span: &of.span,
-        });
-        model.merge(txn, left, right)?;
-    } else {
-        key_stats::merge(txn, merged.spaces(), &left.span.slots(), &right.span.slots())?;
-        let last = Generations::new(right.sessions).last(txn)?;
-        Generations::new(merged.sessions).raise(txn, last)?;
-    }
+    model.merge(txn, (left, right), merged)?;
     Ok(totals)
 }

@@ -3,46 +3,69 @@
 //! A command may be undone, or run on another thread, so it must not change that state directly. It leaves *notes*
 //! instead, which the reactor processes when the rows are written.
 
-use quorate_model_redis::KeyCounts;
-use quorate_model_redis::watches::{self, Before, Hidden};
-use quorate_proto::{Decide, EntryMark, Epoch, Feature, MergeState, Publication};
+use std::any::Any;
+
+use bytes::Bytes;
+use quorate_proto::{Epoch, Feature, MergeState};
 use quorate_raft::Term;
 use quorate_storage::engine::{EngineError, View};
 
-use super::redis::pace::Swept;
-
+/// A note for the store.
 pub(crate) enum Note {
-    /// Background work of this kind is applied, and the leader may propose more.
+    /// A removal of sessions is applied, and the leader may propose more.
     ExpiredSessions,
-    Swept(Swept),
-    /// A step of moving a database to a dedicated shard is applied.
-    Staged {
-        database: u8,
-        is_copied: bool,
-    },
-    /// The write that this random seed identifies has its answer. Its client may have been blocked.
-    Answered(u64),
     /// The command's rows need a newer cluster version than its entry shows.
     Needs(Feature),
-    /// The command has flushed or swapped databases, or converted a key.
-    Hidden(Hidden),
-    /// The earlier state of watched keys. Always the last note of its run.
-    Before(Box<Before>),
-    /// The command has changed the coordinator's decisions.
-    Decided(Box<Decide>),
-    /// The keyspace hits, misses and the like of a command that was proposed in this term.
-    Counted(Term, KeyCounts),
-    /// All that an entry has published.
-    Published(EntryMark, Vec<Publication>),
     /// The shard's epoch and state of merges after a step of a merge.
     Merge(Box<(Epoch, MergeState)>),
 }
 
-/// The rows that must be read from the state before a run of entries, to check watches. Any thread can read them.
-pub(crate) struct Lookups(pub(super) watches::Lookups);
+/// A model's notes on consecutive entries (a *run*), of a type of its choice. A run without any allocates nothing.
+#[derive(Default)]
+pub struct ModelNotes(Option<Box<dyn Any + Send>>);
 
-impl Lookups {
-    pub(crate) fn run(&self, before: &dyn View) -> Result<Note, EngineError> {
-        self.0.run(before).map(Note::Before)
+const ONE_TYPE: &str = "a model has one type of notes";
+
+#[allow(clippy::missing_panics_doc, reason = "only if a model uses two types")]
+impl ModelNotes {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_none()
     }
+
+    /// The notes, if there are any.
+    #[inline]
+    #[must_use]
+    pub fn get<T: Any>(&self) -> Option<&T> {
+        Some(self.0.as_ref()?.downcast_ref().expect(ONE_TYPE))
+    }
+
+    /// The notes, if there are any.
+    #[inline]
+    pub fn get_mut<T: Any>(&mut self) -> Option<&mut T> {
+        Some(self.0.as_mut()?.downcast_mut().expect(ONE_TYPE))
+    }
+
+    /// The notes, in order to add to them.
+    #[inline]
+    pub fn edit<T: Any + Send + Default>(&mut self) -> &mut T {
+        let notes = self.0.get_or_insert_with(|| Box::<T>::default());
+        notes.downcast_mut().expect(ONE_TYPE)
+    }
+}
+
+/// Reads rows of the state before a run, and adds what it finds to the run's notes. Any thread can call it. After an error it
+/// must have added nothing.
+pub type Lookups = Box<dyn Fn(&dyn View, &mut ModelNotes) -> Result<(), EngineError> + Send>;
+
+/// A run of entries that takes effect.
+pub struct Adoption<'a> {
+    /// What the model has noted.
+    pub notes: &'a mut ModelNotes,
+    /// The rows that the run writes; `None` if a job has executed it.
+    pub rows: Option<&'a [(Bytes, Option<Bytes>)]>,
+    /// Whether the run has emptied the shard.
+    pub has_flushed: bool,
+    /// The last term in which this replica has proposed a write that still waits for its entry, or 0.
+    pub proposed_in: Term,
 }

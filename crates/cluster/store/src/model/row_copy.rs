@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use quorate_model_common::layout::{HEADER_BYTES, prefix_of};
 use quorate_model_common::{Space, Spaces};
-use quorate_model_redis as kv;
 use quorate_request::Span;
 use quorate_storage::engine::{EngineError, View, WriteBatch};
 
-use super::data_model::Models;
-use super::garbage::{Garbage, data_in};
+use super::garbage::Garbage;
+use super::models::Models;
+use super::shard_rows::data_in;
 use crate::records::descriptor::Descriptor;
 
 /// Each of the two parts of a step ends after so many bytes. The engine takes that much in a millisecond or two.
@@ -27,9 +27,9 @@ pub(crate) struct RowCopy {
     from: Spaces,
     span: Span,
     to: Space,
-    /// The engine's ranges that have the shard's rows.
-    ranges: Vec<Range>,
-    /// What is left of them, the next one last.
+    /// The shard's rows.
+    rows: Vec<Garbage>,
+    /// What is left of their ranges, the next one last.
     rest: Vec<Range>,
 }
 
@@ -45,21 +45,14 @@ fn own_part(of: &Descriptor) -> Spaces {
 impl RowCopy {
     pub(crate) fn new(models: Models, of: &Descriptor, to: Space) -> Self {
         let from = own_part(of);
-        let ranges = Vec::from_iter(
-            data_in(models, from, &of.span)
-                .into_iter()
-                .map(|data| match data {
-                    Garbage::Keys(_, range) => range,
-                    Garbage::Expiry(space, ..) => kv::expiry_range(space),
-                }),
-        );
+        let rows = data_in(models, from, &of.span);
         Self {
             models,
             from,
             span: of.span.clone(),
             to,
-            rest: ranges.clone(),
-            ranges,
+            rest: rows.iter().map(|rows| rows.range().clone()).collect(),
+            rows,
         }
     }
 
@@ -92,7 +85,9 @@ impl RowCopy {
     /// Whether a row is one of those to copy.
     pub(crate) fn covers(&self, row: &Bytes) -> bool {
         let contains = |(start, end): &Range| (&start[..]..&end[..]).contains(&&row[..]);
-        self.ranges.iter().any(contains) && kv::is_own_row(&self.from, row)
+        self.rows
+            .iter()
+            .any(|rows| contains(rows.range()) && rows.includes(row) == Some(true))
     }
 
     /// Returns the writes that copy some of the `changed` rows, and the next part of the ranges: up to `rows_max` of each.
@@ -121,7 +116,7 @@ impl RowCopy {
                     return Ok(WriteBatch { changes });
                 }
                 (rows, bytes) = (rows + 1, bytes + row.len() + value.len());
-                if kv::is_own_row(&self.from, &row) {
+                if self.covers(&row) {
                     changes.push((moved(&row), Some(value)));
                 }
             }

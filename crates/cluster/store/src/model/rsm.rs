@@ -1,14 +1,15 @@
 //! The interface to the controller's replicated state machine, which shard 0 runs.
 //!
 //! A machine keeps its state both in memory and as rows. The rows are stored in the shard's part of the engine, under
-//! their own kind (see `kv`). So they are written atomically with the applied index and included in snapshots and
+//! their own kind . So they are written atomically with the applied index and included in snapshots and
 //! digests, without the machine knowing of any of these.
 //!
 //! Codes such as T1 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
+use quorate_model_common::layout::{control_key, control_range};
+use quorate_model_common::metrics::Counters;
 use quorate_model_common::{Space, Txn};
-use quorate_model_redis as kv;
 use quorate_proto::ordered::LockWait;
 use quorate_proto::{
     Answer, CLUSTER_VERSION_MIN, CommandError, ControlCommand, ControlQuery, Copies, FirstRegion, Heartbeat,
@@ -19,7 +20,7 @@ use quorate_request::Address;
 use quorate_storage::engine::{EngineError, Pair, View};
 use quorate_storage::{ShardId, StoreId};
 
-use crate::counters::Counters;
+pub use crate::options::{Limits, Policy};
 
 /// The shard that hosts the controller.
 pub const CONTROLLER: ShardId = ShardId(0);
@@ -43,57 +44,6 @@ pub enum Response {
     Answer(Answer),
     /// There is no answer yet: this command must be applied first, and the read repeated after it.
     After(ControlCommand),
-}
-
-/// How many changes the schedulers may have under way at a time.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Limits {
-    /// Shards whose members are changing.
-    pub changes: usize,
-    /// Replicas on their way to one store.
-    pub incoming: usize,
-    /// Leaders that one round may move, and also shards that it may split or merge.
-    pub leaders: usize,
-}
-
-/// Settings of the schedulers.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Policy {
-    /// Microseconds without a heartbeat after which a store's replicas are replaced.
-    pub replace_after_us: u64,
-    /// Least number of microseconds between two rounds.
-    pub round_us: u64,
-    /// How many changes may be under way.
-    pub limits: Limits,
-    /// Microseconds over which loads are averaged, and for which a load must last before anything is done about it.
-    pub load_window_us: u64,
-    /// The work of all leaders together, in microseconds per second, from which on a cluster counts as having load.
-    pub busy_us: u64,
-    /// Whether shards are split to spread their load.
-    pub split_by_load: bool,
-    /// Whether a busy database is moved to a dedicated shard.
-    pub move_databases: bool,
-    /// Microseconds for which two small neighbors must have had little load before they are merged. 0 means never.
-    pub merge_after_us: u64,
-}
-
-impl Default for Policy {
-    fn default() -> Self {
-        Self {
-            replace_after_us: 1_800_000_000,
-            round_us: 1_000_000,
-            limits: Limits {
-                changes: 16,
-                incoming: 4,
-                leaders: 16,
-            },
-            load_window_us: 8_000_000,
-            busy_us: 1_000,
-            split_by_load: true,
-            move_databases: false,
-            merge_after_us: 300_000_000,
-        }
-    }
 }
 
 /// A state machine that a shard's log drives.
@@ -244,7 +194,7 @@ pub(crate) fn apply(
         rows.len()
     );
     for (row, value) in rows {
-        let key = kv::control_key(space, &row);
+        let key = control_key(space, &row);
         match value {
             Some(value) => txn.put(key, value),
             None => txn.delete(key),
@@ -255,8 +205,8 @@ pub(crate) fn apply(
 
 /// The rows of a shard's machine, in ascending order.
 pub(crate) fn rows(view: &dyn View, space: Space) -> Result<Vec<Pair>, EngineError> {
-    let (start, end) = kv::control_range(space);
-    let header = kv::control_key(space, &[]).len();
+    let (start, end) = control_range(space);
+    let header = control_key(space, &[]).len();
     let pairs = view.scan(&start, &end);
     pairs
         .map(|pair| pair.map(|(key, value)| (key.slice(header..), value)))

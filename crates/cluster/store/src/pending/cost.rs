@@ -21,19 +21,19 @@ const WEIGHT_DIVISOR: u64 = 4;
 
 /// What is known of a request before it runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Demand {
+pub struct Demand {
     /// A hash that requests share if they are likely to do the same work: the same command on as much data.
-    pub(crate) kind: u32,
+    pub kind: u32,
     /// The work to expect until a request of this kind has been measured.
-    pub(crate) guessed_rows: u64,
+    pub guessed_rows: u64,
     /// The least work to expect, for a kind that may turn costly without any sign.
-    pub(crate) rows_min: u64,
+    pub rows_min: u64,
     pub(crate) bytes: usize,
 }
 
 /// The estimated cost of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Cost {
+pub struct Cost {
     /// See [`Demand::kind`]; 0 if nothing is to be learned from the request.
     kind: u32,
     rows: u32,
@@ -42,15 +42,16 @@ pub(crate) struct Cost {
 impl Cost {
     /// The cost of a write that does no more than store these bytes.
     #[inline]
-    pub(crate) fn of_bytes(bytes: usize) -> Self {
+    pub fn of_bytes(bytes: usize) -> Self {
         Self {
             kind: 0,
             rows: ROWS_MIN + (bytes / WRITTEN_BYTES_PER_ROW) as u32,
         }
     }
 
+    /// The estimate, in rows.
     #[inline]
-    pub(crate) fn rows(self) -> u64 {
+    pub fn rows(self) -> u64 {
         self.rows.into()
     }
 
@@ -67,7 +68,7 @@ impl Cost {
 
 /// The work that each kind of request has recently done on one worker, as a moving average.
 #[derive(Debug)]
-pub(crate) struct Costs(Box<[Cost; KINDS]>);
+pub struct Costs(Box<[Cost; KINDS]>);
 
 impl Default for Costs {
     fn default() -> Self {
@@ -94,7 +95,7 @@ impl Costs {
 
     /// Records that the request with this estimate has done `rows` of work.
     #[inline]
-    pub(crate) fn learn(&mut self, estimate: Cost, rows: u64) {
+    pub fn learn(&mut self, estimate: Cost, rows: u64) {
         if estimate.kind == 0 {
             return;
         }

@@ -10,7 +10,7 @@ use quorate_proto::Sender;
 
 /// The time at which a request fails, unless it is renewed before.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Deadline {
+pub struct Deadline {
     at_us: u64,
     /// How long the request waits without progress.
     timeout_ms: u32,
@@ -61,8 +61,9 @@ impl Deadline {
         }
     }
 
+    /// When the request times out, unless its wait makes progress.
     #[inline]
-    pub(crate) fn at_us(self) -> u64 {
+    pub fn at_us(self) -> u64 {
         self.at_us
     }
 
@@ -83,8 +84,9 @@ impl Deadline {
         self.at_us.saturating_sub(self.timeout_us())
     }
 
+    /// Whether that time has come.
     #[inline]
-    pub(crate) fn has_passed(self, now_us: u64) -> bool {
+    pub fn has_passed(self, now_us: u64) -> bool {
         self.at_us <= now_us
     }
 

@@ -18,7 +18,7 @@ const CLIENTS_PER_WAITING: usize = 4;
 
 /// A connection at one of the cluster's stores.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct Client {
+pub struct Client {
     pub(crate) store: StoreId,
     /// `None` stands for all clients of a store whose release does not tell them apart.
     pub(crate) number: Option<u64>,
@@ -26,13 +26,15 @@ pub(crate) struct Client {
 
 /// What one client has waiting in a queue.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Backlog {
-    pub(crate) client: Client,
-    pub(crate) requests: u64,
+pub struct Backlog {
+    /// The client.
+    pub client: Client,
+    /// How many of its requests wait.
+    pub requests: u64,
     /// Their estimated cost.
-    pub(crate) rows: u64,
+    pub rows: u64,
     /// When the oldest began to wait.
-    pub(crate) since_us: u64,
+    pub since_us: u64,
 }
 
 /// A waiting client, after the virtual time at which its first item would end.

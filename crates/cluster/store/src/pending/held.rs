@@ -11,8 +11,9 @@ use std::collections::BTreeMap;
 use super::cost::Cost;
 use super::fair_queue::Client;
 
+/// The cost of what a shard's model keeps.
 #[derive(Debug, Default)]
-pub(crate) struct Held {
+pub struct Held {
     ahead_rows: u64,
     aside: BTreeMap<Client, Aside>,
 }
@@ -41,7 +42,8 @@ impl Held {
         self.ahead_rows
     }
 
-    pub(crate) fn add_ahead(&mut self, cost: Cost) {
+    /// Adds a request that later writes wait behind.
+    pub fn add_ahead(&mut self, cost: Cost) {
         self.add_rows_ahead(cost.rows());
     }
 
@@ -49,7 +51,8 @@ impl Held {
         self.ahead_rows += rows;
     }
 
-    pub(crate) fn add_aside(&mut self, client: Option<Client>, cost: Cost, progress_us: u64) {
+    /// Adds a request that waits to one side, and last saw progress at `progress_us`.
+    pub fn add_aside(&mut self, client: Option<Client>, cost: Cost, progress_us: u64) {
         if let Some(client) = client {
             let aside = self.aside.entry(client).or_insert(Aside { rows: 0, progress_us });
             (aside.rows, aside.progress_us) = (aside.rows + cost.rows(), aside.progress_us.min(progress_us));

@@ -33,7 +33,7 @@ pub enum JobKind {
 impl JobKind {
     /// The kind of job for a read that could not finish on the reactor: it either exceeded the view's budget or needs
     /// the disk.
-    pub(crate) fn after(view: &Budgeted<'_>) -> Self {
+    pub fn after(view: &Budgeted<'_>) -> Self {
         if view.is_spent() {
             Self::Medium
         } else {
@@ -44,16 +44,17 @@ impl JobKind {
 
 /// The component to resume when a job has ended.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Wake {
+pub enum Wake {
     /// The owner polls for the result at each tick.
     Nobody,
+    /// The read at this place can go on.
     Read(ReadPlace, JobKind),
     /// Chunks can be sent to this replica.
     Snapshot(ShardId, ReplicaId),
     /// The shard's replica gets a turn.
     Replica(ShardId),
-    /// The shard's leader can propose the sweeps that the job has found.
-    Sweeps(ShardId),
+    /// The shard's model is told at once.
+    Model(ShardId),
     /// The first state of a merged shard can be written.
     Merges,
 }

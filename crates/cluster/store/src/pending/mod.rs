@@ -22,5 +22,6 @@ pub(crate) mod read_budget;
 pub(crate) mod routed;
 pub(crate) mod saturation;
 pub(crate) mod search;
+pub(crate) mod tasks;
 pub(crate) mod waiters;
 pub(crate) mod waiting;

@@ -5,8 +5,9 @@
 /// job.
 const LEAST_PART: u64 = 64;
 
+/// The rows that reads may still touch in this iteration of the event loop.
 #[derive(Debug)]
-pub(crate) struct ReadBudget {
+pub struct ReadBudget {
     read_rows: u64,
     turn_rows: u64,
     left: u64,

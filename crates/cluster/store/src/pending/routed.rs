@@ -3,7 +3,7 @@
 //!
 //! Codes such as S6 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{ForwardBody, Query, UnknownReason};
+use quorate_proto::{ForwardBody, UnknownReason, properties};
 use quorate_storage::{ShardId, StoreId};
 
 use super::deadline::Deadline;
@@ -12,7 +12,7 @@ use crate::api::{ClientRequest, RequestId, Target};
 
 /// Identifies an ordering queue.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub(crate) struct OrderingQueueKey {
+pub struct OrderingQueueKey {
     pub(crate) stream: u64,
     pub(crate) target: Target,
 }
@@ -40,7 +40,7 @@ impl AnswerLimit {
 
 /// A client's request, with its position in its ordering queue.
 #[derive(Clone, Debug)]
-pub(crate) struct Routed {
+pub struct Routed {
     pub(crate) request: ClientRequest,
     /// The number of the request on this node. An ordering queue is sorted by it.
     pub(crate) order: u64,
@@ -104,7 +104,8 @@ impl Routed {
         })
     }
 
-    pub(crate) fn ticket(&self) -> Ticket {
+    /// What identifies the request and its place in its order.
+    pub fn ticket(&self) -> Ticket {
         Ticket {
             id: self.request.id,
             ordering_queue: OrderingQueueKey {
@@ -115,23 +116,20 @@ impl Routed {
             write: !matches!(self.request.body, ForwardBody::Read(_)),
             settles: self.in_question.is_some(),
             shard_version: self.shard_version,
-            shows_no_data: matches!(
-                self.request.body,
-                ForwardBody::Read(
-                    Query::Wait(_) | Query::Leave { .. } | Query::Replicas { .. } | Query::KillScript
-                )
-            ),
+            shows_no_data: properties::shows_no_data(&self.request.body),
         }
     }
 }
 
 /// The part of a request that is needed to answer it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Ticket {
-    pub(crate) id: RequestId,
+pub struct Ticket {
+    /// The id under which its outcome is reported.
+    pub id: RequestId,
     pub(crate) ordering_queue: OrderingQueueKey,
     pub(crate) order: u64,
-    pub(crate) write: bool,
+    /// Whether it is not a read.
+    pub write: bool,
     /// Whether the request only asks if an earlier attempt was applied (rule 2).
     pub(crate) settles: bool,
     /// Whether its client gets no data from it, as from the wait of a blocking command. Earlier requests may then still be

@@ -4,33 +4,58 @@
 //! Codes such as J4 name rules in `docs/internals/rules.md`.
 
 use quorate_model_common::Budgeted;
-use quorate_storage::engine::EngineError;
+use quorate_storage::engine::{Engine, EngineError};
 
-use super::jobs::{Awaited, JobKind, Wake};
+use super::jobs::{Awaited, Job, JobKind, Wake};
+use super::read_budget::ReadBudget;
 
 /// The budgeted view of the engine that a search reads.
-pub(crate) type Rows<'a> = Budgeted<'a>;
+pub type Rows<'a> = Budgeted<'a>;
 
 /// Access to the engine for work that no client's request drives.
-pub(crate) trait Searcher {
+pub trait Searcher {
+    /// The engine, and what this iteration of the event loop may still read of it.
+    fn engine_and_budget(&mut self) -> (&dyn Engine, &mut ReadBudget);
+
+    /// Hands a job to the driver (the server or the simulator).
+    fn begin(&mut self, job: Job);
+}
+
+#[allow(clippy::missing_errors_doc, reason = "they are those of `work`")]
+impl dyn Searcher + '_ {
     /// Runs `work` on this thread. Returns `None` if it exceeds this event-loop iteration's budget or needs the disk.
-    fn try_here<T>(
+    pub fn try_here<T>(
         &mut self,
         work: impl FnOnce(&Rows<'_>) -> Result<T, EngineError>,
-    ) -> Result<Option<T>, EngineError>;
+    ) -> Result<Option<T>, EngineError> {
+        let (engine, budget) = self.engine_and_budget();
+        let rows = budget.rows();
+        let view = Rows::new(engine, rows);
+        let found = work(&view);
+        budget.spend(rows - view.left());
+        match found {
+            Err(error) if error.is_would_block() => Ok(None),
+            found => found.map(Some),
+        }
+    }
 
     /// Runs `work` in a job, on a snapshot of the engine.
-    fn begin_search<T: Send + 'static>(
+    pub fn begin_search<T: Send + 'static>(
         &mut self,
         kind: JobKind,
         wake: Wake,
         work: impl FnOnce(&Rows<'_>) -> Result<T, EngineError> + Send + 'static,
-    ) -> Search<T>;
+    ) -> Search<T> {
+        let view = self.engine_and_budget().0.snapshot();
+        let (job, awaited) = Job::new(kind, wake, move || work(&Rows::waiting(&*view, u64::MAX)));
+        self.begin(job);
+        Search::of(awaited)
+    }
 }
 
 /// A search that may be running in a job. Its result comes from a snapshot, so the caller must allow for later writes.
 #[derive(Debug)]
-pub(crate) struct Search<T>(Option<Awaited<Result<T, EngineError>>>);
+pub struct Search<T>(Option<Awaited<Result<T, EngineError>>>);
 
 impl<T> Default for Search<T> {
     fn default() -> Self {
@@ -45,12 +70,12 @@ impl<T: Send + 'static> Search<T> {
 
     /// Whether a job was begun whose result was not taken.
     #[inline]
-    pub(crate) fn is_under_way(&self) -> bool {
+    pub fn is_under_way(&self) -> bool {
         self.0.is_some()
     }
 
     /// Takes the result, if the job has ended.
-    pub(crate) fn take(&mut self) -> Result<Option<T>, EngineError> {
+    pub fn take(&mut self) -> Result<Option<T>, EngineError> {
         self.0
             .take_if(|job| job.has_ended())
             .and_then(|job| job.take())
@@ -58,9 +83,9 @@ impl<T: Send + 'static> Search<T> {
     }
 
     /// Runs `work`, or polls the job that an earlier call started. Call it at each tick until it returns a result.
-    pub(crate) fn run(
+    pub fn run(
         &mut self,
-        searcher: &mut impl Searcher,
+        searcher: &mut dyn Searcher,
         work: impl Fn(&Rows<'_>) -> Result<T, EngineError> + Send + 'static,
     ) -> Result<Option<T>, EngineError> {
         if self.is_under_way() {

@@ -13,23 +13,28 @@ use super::routed::{OrderingQueueKey, Routed, Ticket};
 
 /// The receiver of an outcome.
 #[derive(Clone, Debug)]
-pub(crate) enum Waiter {
+pub enum Waiter {
     /// A client of this node.
     Client(Ticket),
-    /// A client of this node whose request may be tried again: a write with an exactly-once session or with watches,
+    /// A client of this node whose request may be tried again: a write with an exactly-once session or with inheritance,
     /// or see [`Waiter::retrying`].
     Session(Box<Routed>),
-    /// Clients of this node whose SETs are one `Op::Sets`, in their order.
-    SetBatch(Vec<Ticket>),
+    /// Clients of this node whose blind writes are packed into one operation, in their order.
+    BlindWrites(Vec<Ticket>),
     /// A peer that forwarded a request.
-    Peer { store: StoreId, id: u64 },
+    Peer {
+        /// The peer.
+        store: StoreId,
+        /// Its id for the request.
+        id: u64,
+    },
     /// Nobody waits: it is a write of the store itself.
     None,
 }
 
 impl Waiter {
     /// The receiver for a request that has had no effect. With the client's `request`, the router can try it again.
-    pub(crate) fn retrying(self, request: Option<Box<Routed>>) -> Self {
+    pub fn retrying(self, request: Option<Box<Routed>>) -> Self {
         request.map_or(self, Self::Session)
     }
 }
@@ -71,35 +76,41 @@ pub(crate) struct PendingWrite {
 
 /// A write that is not proposed yet.
 #[derive(Debug)]
-pub(crate) struct NewWrite {
-    pub(crate) waiter: Waiter,
-    pub(crate) deadline: Deadline,
-    pub(crate) client: Option<Client>,
+pub struct NewWrite {
+    /// Who gets its outcome.
+    pub waiter: Waiter,
+    /// When it times out.
+    pub deadline: Deadline,
+    /// Who is charged for it; `None` for the store's own.
+    pub client: Option<Client>,
     /// The cost at which it was admitted; zero if it has taken no turn.
-    pub(crate) cost: Cost,
+    pub cost: Cost,
     /// The client's request, which is tried elsewhere if the core refuses it. A write on the fast path has none.
-    pub(crate) request: Option<Box<Routed>>,
+    pub request: Option<Box<Routed>>,
 }
 
 /// A read that waits for a quorum's confirmation, or for an index to be applied.
 #[derive(Clone, Debug)]
-pub(crate) struct PendingRead {
-    pub(crate) waiter: Waiter,
+pub struct PendingRead {
+    /// Who gets its outcome.
+    pub waiter: Waiter,
     /// When the read arrived at the leader.
-    pub(crate) since_us: u64,
-    pub(crate) deadline: Deadline,
+    pub since_us: u64,
+    /// When it times out.
+    pub deadline: Deadline,
     pub(crate) client: Option<Client>,
-    pub(crate) query: Query,
+    /// What it asks.
+    pub query: Query,
     /// The size limit for the answer.
-    pub(crate) bytes_max: Option<u32>,
+    pub bytes_max: Option<u32>,
     /// Whether earlier requests of the read's connection were in flight when it arrived.
-    pub(crate) in_order: bool,
+    pub in_order: bool,
     /// Whether the read waits for other connections' writes to its keys, which it may give up (R8).
     pub(crate) is_wait_optional: bool,
     /// The latest wall-clock time by which the read checks expiry.
-    pub(crate) wall_ms_max: u64,
+    pub wall_ms_max: u64,
     /// Whether the read had to wait for a write after it was first served, usually the removal of an expired key (T2).
-    pub(crate) has_awaited_write: bool,
+    pub has_awaited_write: bool,
     /// The client's request, which is tried elsewhere if this replica no longer leads.
     pub(crate) request: Option<Box<Routed>>,
 }
@@ -140,13 +151,14 @@ pub(crate) struct FollowerRead {
 
 /// A group of reads that may come from one ordering queue, and so are answered in order even if jobs serve them (J2).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum ReadGroup {
+pub enum ReadGroup {
     /// Reads of a client of this worker, at a leader.
     OrderingQueue(OrderingQueueKey),
     /// Reads of a client of the given worker, at a follower.
     Following(usize, OrderingQueueKey),
-    /// Reads that a store has forwarded for one slot or, in the next variant, for a whole shard.
+    /// Reads that a store has forwarded  for one slot.
     Slot(StoreId, u16),
+    /// Reads that a store has forwarded for a whole shard.
     Shard(StoreId, ShardId),
     /// Reads that need no order.
     None,
@@ -168,18 +180,21 @@ impl NewWrite {
     }
 }
 
-/// A write that waits in the sequencer.
+/// A write that waits in its shard's model.
 #[derive(Debug)]
-pub(crate) struct QueuedWrite {
-    pub(crate) op: Op,
-    pub(crate) session: Option<SessionWrite>,
-    pub(crate) write: NewWrite,
+pub struct QueuedWrite {
+    /// What it does.
+    pub op: Op,
+    /// The session under which it runs once.
+    pub session: Option<SessionWrite>,
+    /// Who waits for it, and until when.
+    pub write: NewWrite,
     /// When the write arrived at the leader.
-    pub(crate) since_us: u64,
+    pub since_us: u64,
     /// When it first yielded to blocked clients (W6).
-    pub(crate) yields_since_us: Option<u64>,
+    pub yields_since_us: Option<u64>,
     /// Whether earlier requests of the write's connection were in flight when it arrived.
-    pub(crate) in_order: bool,
+    pub in_order: bool,
     /// The shard's version when the write arrived.
-    pub(crate) version: u64,
+    pub version: u64,
 }

@@ -5,12 +5,12 @@
 //! | component | the request waits for |
 //! | --- | --- |
 //! | `replica::admission` | its client's turn, and room in the shard's window |
-//! | `model::Sequencer` | a script, a locked slot, the pop of an earlier client, or an element to pop |
+//! | Redis's sequencer | a script, a locked slot, the pop of an earlier client, or an element to pop |
 //! | `quorate_member::Reads` | a quorum to confirm the leader (read index), or an index to be applied |
 //! | `store::read_queue` | a job that reads its rows, or an earlier read of its connection |
 //! | `store::follower_reads` | the leader's read index |
 //! | a model's `Leader` | whatever the model needs, such as the timestamp of a one-phase commit |
-//! | `model::coordinator` | a cross-shard batch |
+//! | a coordinator | a cross-shard batch |
 //!
 //! Each renews its requests' [deadlines](super::deadline) while its work moves. [`Timeouts`] says when a wait is over, and
 //! [`Interruption::outcome`] what the request is told. A request that is not
@@ -35,26 +35,28 @@ const MARGIN_TICKS: u64 = 2;
 
 /// How long a read waits for other connections' writes to its keys (R8). It is longer than a commit takes between
 /// continents, and short enough that reads go on while writes stall.
-pub(crate) const OPTIONAL_WAIT_US: u64 = 250_000;
+pub const OPTIONAL_WAIT_US: u64 = 250_000;
 
 /// How long a write yields to blocked clients (W6). It outlasts the reservation of one client whose node is dead.
 const YIELD_US_MAX: u64 = 1_000_000;
 
 /// When a request that yields to blocked clients from `since_us` on stops doing so. It keeps half of its time for itself.
-pub(crate) fn yields_until_us(since_us: u64, deadline: Deadline) -> u64 {
+pub fn yields_until_us(since_us: u64, deadline: Deadline) -> u64 {
     since_us + YIELD_US_MAX.min(deadline.at_us().saturating_sub(since_us) / 2)
 }
 
 /// A request that waits at a leader. Nothing of it is in the log.
 #[derive(Debug)]
-pub(crate) enum Waiting {
+pub enum Waiting {
+    /// A read.
     Read(PendingRead),
+    /// A write.
     Write(QueuedWrite),
 }
 
 /// Why a request cannot go on waiting.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Interruption {
+pub enum Interruption {
     /// Its time is over. Names the shard whose silence is to blame, if there is one.
     Timeout(Option<ShardId>),
     /// Its time is over, and this has held it up.
@@ -72,7 +74,7 @@ pub(crate) enum Interruption {
 
 /// Whether a request can still take effect after it was answered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Progress {
+pub enum Progress {
     /// A read, or a write that is in no log.
     NotProposed,
     /// A write that was appended to a log, so that any leader may still commit it.
@@ -80,21 +82,23 @@ pub(crate) enum Progress {
 }
 
 /// The clock by which requests time out, at one moment.
-#[derive(Clone, Copy)]
-pub(crate) struct Timeouts {
-    pub(crate) now_us: u64,
+#[derive(Clone, Copy, Debug)]
+pub struct Timeouts {
+    /// The monotonic clock.
+    pub now_us: u64,
     /// When work that runs on another thread last made progress: now, unless the disk hangs.
-    pub(crate) running_us: u64,
-    pub(crate) tick_us: u64,
+    pub running_us: u64,
+    /// The length of a tick.
+    pub tick_us: u64,
 }
 
 /// Renews the deadline of a request whose wait last made progress at the given time, and tells the request's node.
-pub(crate) type Renew<'a> = dyn FnMut(&Waiter, &mut Deadline, u64) + 'a;
+pub type Renew<'a> = dyn FnMut(&Waiter, &mut Deadline, u64) + 'a;
 
 impl Interruption {
     /// The outcome of an interrupted request. The client's node tries it again after `NotLeader` and `Busy`, and after
     /// `Unknown` if it has an exactly-once session. `Late` and `Delayed` are final.
-    pub(crate) fn outcome(self, progress: Progress) -> Outcome {
+    pub fn outcome(self, progress: Progress) -> Outcome {
         match progress {
             Progress::NotProposed => match self {
                 Self::Timeout(silent) => Outcome::Late { silent },
@@ -115,17 +119,17 @@ impl Interruption {
 impl Timeouts {
     /// Whether a request that came at `since_us` and is not in the log has timed out. The margin takes at most a quarter
     /// of its time, so that a short timeout still lets it wait.
-    pub(crate) fn has_expired(self, since_us: u64, deadline: Deadline) -> bool {
+    pub fn has_expired(self, since_us: u64, deadline: Deadline) -> bool {
         deadline.has_passed(self.now_us + self.margin_us(since_us, deadline))
     }
 
     /// Whether such a request will time out within another margin.
-    pub(crate) fn expires_soon(self, since_us: u64, deadline: Deadline) -> bool {
+    pub fn expires_soon(self, since_us: u64, deadline: Deadline) -> bool {
         deadline.has_passed(self.now_us + 2 * self.margin_us(since_us, deadline))
     }
 
     /// Whether the deadline itself has passed, which is when a proposed write times out.
-    pub(crate) fn has_passed(self, deadline: Deadline) -> bool {
+    pub fn has_passed(self, deadline: Deadline) -> bool {
         deadline.has_passed(self.now_us)
     }
 
@@ -139,7 +143,8 @@ impl Timeouts {
 }
 
 impl Waiting {
-    pub(crate) fn has_expired(&self, timeouts: Timeouts) -> bool {
+    /// Whether its time is over.
+    pub fn has_expired(&self, timeouts: Timeouts) -> bool {
         match self {
             Self::Read(read) => read.has_expired(timeouts),
             Self::Write(queued) => queued.has_expired(timeouts),
@@ -147,7 +152,7 @@ impl Waiting {
     }
 
     /// Who waits for the request, and until when.
-    pub(crate) fn wait_mut(&mut self) -> (&Waiter, &mut Deadline) {
+    pub fn wait_mut(&mut self) -> (&Waiter, &mut Deadline) {
         match self {
             Self::Read(read) => (&read.waiter, &mut read.deadline),
             Self::Write(queued) => (&queued.write.waiter, &mut queued.write.deadline),
@@ -155,7 +160,7 @@ impl Waiting {
     }
 
     /// Ends the wait. Returns who is to be told what.
-    pub(crate) fn interrupt(self, cause: Interruption) -> (Waiter, Outcome) {
+    pub fn interrupt(self, cause: Interruption) -> (Waiter, Outcome) {
         let waiter = match self {
             Self::Read(read) => read.waiter.retrying(read.request),
             Self::Write(queued) => queued.write.waiter.retrying(queued.write.request),
@@ -165,12 +170,13 @@ impl Waiting {
 }
 
 impl PendingRead {
-    pub(crate) fn has_expired(&self, timeouts: Timeouts) -> bool {
+    /// Whether its time is over.
+    pub fn has_expired(&self, timeouts: Timeouts) -> bool {
         timeouts.has_expired(self.since_us, self.deadline)
     }
 
     /// Whether the read should be served without the writes that it waits for (R8).
-    pub(crate) fn has_waited_enough(&self, timeouts: Timeouts) -> bool {
+    pub fn has_waited_enough(&self, timeouts: Timeouts) -> bool {
         self.is_wait_optional
             && (timeouts.now_us >= self.since_us + OPTIONAL_WAIT_US
                 || timeouts.expires_soon(self.since_us, self.deadline))
@@ -178,7 +184,8 @@ impl PendingRead {
 }
 
 impl QueuedWrite {
-    pub(crate) fn has_expired(&self, timeouts: Timeouts) -> bool {
+    /// Whether its time is over.
+    pub fn has_expired(&self, timeouts: Timeouts) -> bool {
         timeouts.has_expired(self.since_us, self.write.deadline)
     }
 }

@@ -13,7 +13,7 @@ use quorate_proto::{
     decode_merge_state, decode_span, encode_conf_state, encode_membership, encode_merge_state, encode_span,
 };
 use quorate_raft::{ConfState, Index, ReplicaId, Term};
-use quorate_request::{Address, DATABASES_SLOT, Span, Unsplittable, UnsplittableSet};
+use quorate_request::{Address, Span, Unsplittable, UnsplittableSet};
 use quorate_storage::engine::{EngineError, Pair, View};
 use quorate_storage::{ShardId, StoreId};
 
@@ -91,7 +91,8 @@ pub(crate) fn key_of(prefix: u8, id: u64) -> Bytes {
     key.into()
 }
 
-pub(crate) fn damaged(what: &'static str) -> EngineError {
+/// The error for a row that cannot be decoded.
+pub fn damaged(what: &'static str) -> EngineError {
     EngineError {
         action: "reading shard metadata",
         reason: format!("{what} record is damaged or of a newer format"),
@@ -144,7 +145,7 @@ impl Descriptor {
     pub fn has(&self, address: &Address) -> bool {
         self.shard == ShardId(0)
             || self.span.contains(address)
-            || address.slot() == DATABASES_SLOT && self.span.database().is_some()
+            || address.slot() == Unsplittable::HOME_SLOT && self.span.movable().is_some()
     }
 
     /// The address of a request's unsplittable key space, if that has moved from this shard to a dedicated one.

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_proto::{Command, Commands, Op};
+use quorate_proto::{Command, Commands, properties};
 use quorate_raft::{Entry, Index, Payload, Term};
 use quorate_storage::ShardId;
 use quorate_storage::engine::{EngineError, View};
@@ -14,8 +14,6 @@ use quorate_storage::log::{Recovered, RecoveredShard};
 
 use crate::records::descriptor::{Applied, Descriptor};
 use crate::records::marks::load_mark;
-
-pub use crate::model::{digest, value};
 
 /// What a store holds of one shard.
 #[derive(Clone, Debug)]
@@ -122,10 +120,7 @@ impl LoggedEntry {
     /// Whether it may change the value of a key.
     #[must_use]
     pub fn concerns(&self, key: &[u8]) -> bool {
-        let concerns = |command: &Command| match &command.op {
-            Op::Sets { sets, .. } => sets.iter().any(|set| set.key == key),
-            op => *op == Op::Flush || op.keys().any(|own| own == key),
-        };
+        let concerns = |command: &Command| properties::may_change(&command.op, key);
         match &self.content {
             Content::Command(command) => concerns(command),
             Content::Commands(commands) => commands.iter().any(concerns),

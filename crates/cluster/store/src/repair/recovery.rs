@@ -26,15 +26,15 @@ use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::durability::Next;
 use crate::io::HEARTBEAT_EVERY_TICKS;
-use crate::model::garbage::data_in;
+use crate::model::movable::{self, GivenUp};
 use crate::model::rsm::CONTROLLER;
-use crate::model::unsplittables::{self, GivenUp};
+use crate::model::shard_rows::data_in;
 use crate::records::descriptor::{Applied, Descriptor, FIRST};
 use crate::records::forced::{Forced, runs, sole_member};
-use crate::replica::Replica;
-use crate::replica::consensus::{self, first_state, new_core, snapshot_meta};
+use crate::replica::consensus::{first_state, new_core, snapshot_meta};
 use crate::replica::members::members_of;
 use crate::replica::stage::Stage;
+use crate::replica::{Replica, consensus};
 use crate::shards::Shards;
 use crate::shards::awake::WAKES_PER_TICK;
 use crate::snapshots::excerpt::Excerpt;
@@ -233,8 +233,9 @@ fn force(
     let own = host.id();
     let replica = &mut shards[at];
     let (basis, before) = ((replica.applied().index, dedicated), replica.descriptor().clone());
+    let models = host.models;
     let found = replica.giving_up.run(host, move |rows| {
-        unsplittables::give_up(rows, &before, dedicated).map(|given_up| (basis, given_up))
+        movable::give_up(models, rows, &before, dedicated).map(|given_up| (basis, given_up))
     })?;
     // The rows may have to be read by a job. The instruction is repeated after the next heartbeat.
     let Some((_, given_up)) = found.filter(|(read_for, _)| *read_for == basis) else {
@@ -347,9 +348,11 @@ fn create_empty(
     };
     let mut txn = Txn::new(&*host.engine);
     sessions::put_totals(&mut txn, space, &totals);
-    unsplittables::begin(&mut txn, &descriptor);
+    if let Some(moved) = descriptor.span.movable() {
+        host.models.slots.begin_dedicated(&mut txn, space, moved);
+    }
     // The new space (key prefix) has no rows to read.
-    let given_up = unsplittables::give_up(&Excerpt::default(), &descriptor, dedicated)?;
+    let given_up = movable::give_up(host.models, &Excerpt::default(), &descriptor, dedicated)?;
     descriptor.given_away = given_up.given_away;
     for (key, value) in [descriptor.record(), applied.record(shard)] {
         txn.put(key, value);

@@ -8,7 +8,8 @@ use quorate_raft::{Entry, Index, Payload, ReplicaId, Term};
 use quorate_storage::engine::{View, WriteBatch};
 use quorate_storage::{ShardId, StoreId};
 
-use crate::model::unsplittables::give_up;
+use crate::model::Models;
+use crate::model::movable::give_up;
 use crate::records::forced::{Forced, runs, sole_member};
 use crate::repair::inspect::ShardReport;
 use crate::repair::recovery::forcing_batch;
@@ -119,6 +120,7 @@ pub fn best(standings: &[Standing]) -> Option<usize> {
 /// # Errors
 /// As [`Standing::of`], or the engine cannot be read.
 pub fn force(
+    models: Models,
     view: &dyn View,
     report: &ShardReport,
     own: StoreId,
@@ -154,7 +156,7 @@ pub fn force(
         through: standing.last.0,
     };
     let mut descriptor = sole_member(descriptor, own, &recovery);
-    let given_up = give_up(view, &descriptor, dedicated).map_err(|_| "its databases cannot be read")?;
+    let given_up = give_up(models, view, &descriptor, dedicated).map_err(|_| "its rows cannot be read")?;
     Ok(forcing_batch(&mut descriptor, forced, given_up))
 }
 

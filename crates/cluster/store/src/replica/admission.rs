@@ -28,7 +28,8 @@ const PACED_DIVISOR: u64 = 32;
 #[inline]
 pub(crate) fn estimate(host: &Host, shard: &Descriptor, body: &ForwardBody) -> Cost {
     let view = Budgeted::new(&*host.engine, host.options.work_rows_max);
-    demand::of_body(&view, shard, body).map_or(Cost::default(), |demand| host.costs.estimate(demand))
+    demand::of_body(host.models, &view, shard, body)
+        .map_or(Cost::default(), |demand| host.costs.estimate(demand))
 }
 
 impl Replica {

@@ -7,6 +7,7 @@
 //!
 //! Codes such as P4 name rules in `docs/internals/rules.md`.
 
+use std::any::Any;
 use std::borrow::Cow;
 use std::collections::VecDeque;
 
@@ -14,7 +15,8 @@ use bytes::Bytes;
 use quorate_member::entry_bytes;
 use quorate_model_common::{Spaces, sessions};
 use quorate_proto::{
-    Answer, CLUSTER_VERSION_MIN, CommandError, Decide, Feature, Op, Outcome, UnknownReason, decode_membership,
+    Answer, CLUSTER_VERSION_MIN, CommandError, Feature, Op, Outcome, UnknownReason, decode_membership,
+    properties,
 };
 use quorate_raft::{ConfChange, ConfChangeKind, ConfChangeSingle, Entry, Index, Payload, ReplicaId, Term};
 use quorate_request::Address;
@@ -22,14 +24,14 @@ use quorate_storage::engine::{EngineError, View, WriteBatch};
 
 use super::Replica;
 use super::execute::{CommandResult, Executed, Limits, Run};
-use super::operations::WorkingShard;
 use crate::error::StoreError;
 use crate::host::Host;
-use crate::host::spaces::FreshSpaces;
-use crate::model::rsm::StateMachine;
-use crate::model::{self, Execution, Note, Notifications, Outbox, Written};
+use crate::model::notes::Adoption;
+use crate::model::rsm::{CONTROLLER, StateMachine};
+use crate::model::{Execution, FreshSpaces, Note, Notifications, WorkingShard};
 use crate::pending::deadline::Deadline;
 use crate::pending::waiters::{PendingWrite, Waiter};
+use crate::records::descriptor::Descriptor;
 use crate::replica::steps;
 
 /// An answer up to this size is never dropped, because its connection has reserved that much memory.
@@ -62,15 +64,23 @@ pub(crate) fn version_of(entry: &Entry) -> u16 {
     }
 }
 
+/// Whether a shard's commands change only rows. The controller's also change its state machine, after which they read nothing.
+#[inline]
+pub(crate) fn can_be_undone(shard: &Descriptor) -> bool {
+    shard.shard != CONTROLLER
+}
+
 /// The engine's next write batch, and the work to do once it is written.
 pub(crate) struct Batch {
     pub(crate) rows: WriteBatch,
     /// The highest cluster version that an entry in the batch requires.
     pub(crate) version: u16,
-    /// The key prefixes that FLUSH commands have abandoned, to be garbage collected.
+    /// The key prefixes that flushes have abandoned, to be garbage collected.
     pub(crate) dropped: Vec<Spaces>,
-    pub(crate) outbox: Outbox,
-    pub(crate) decided: Vec<Decide>,
+    /// Whether a model has had notes on any of the entries.
+    pub(crate) has_notes: bool,
+    /// The keys that each tracked command has changed, and the place in `ended` of its write.
+    pub(crate) changed: Vec<(Option<Vec<Bytes>>, Option<usize>)>,
     pub(crate) ended: Vec<DecidedWrite>,
     /// The indexes of the replicas whose membership has changed.
     pub(crate) new_members: Vec<usize>,
@@ -89,8 +99,8 @@ impl Batch {
             rows: WriteBatch::default(),
             version: CLUSTER_VERSION_MIN,
             dropped: Vec::new(),
-            outbox: Outbox::default(),
-            decided: Vec::new(),
+            has_notes: false,
+            changed: Vec::new(),
             ended: Vec::new(),
             new_members: Vec::new(),
             merge_steps: Vec::new(),
@@ -132,10 +142,10 @@ impl Batch {
 }
 
 impl Replica {
-    /// The work limits for a run. A model that cannot roll back runs one entry at a time, and always to its end.
+    /// The work limits for a run. A shard that cannot roll back runs one entry at a time, and always to its end.
     #[inline]
     pub(crate) fn limits(&self, entry_rows: u64, run_rows: u64) -> Limits {
-        let (entry_rows, run_rows) = if self.model.can_be_undone() {
+        let (entry_rows, run_rows) = if can_be_undone(&self.descriptor) {
             (entry_rows, run_rows)
         } else {
             (u64::MAX, 0)
@@ -153,15 +163,13 @@ impl Replica {
         notifications: Notifications,
         batch: &mut Batch,
     ) -> (Run<'a>, &'a VecDeque<Entry>) {
+        let mut execution = Execution::new(view, &self.descriptor, self.sessions, notifications);
+        execution.machine = Some(machine);
         let run = Run {
-            execution: Execution::new(
-                view,
-                &self.descriptor,
-                self.sessions,
-                notifications,
-                Some(machine),
-            ),
-            shard: WorkingShard::new(&mut self.model, &self.descriptor, self.applied, spaces),
+            execution,
+            models: self.models,
+            model: &mut *self.model,
+            shard: WorkingShard::new(&self.descriptor, self.applied, spaces),
             keeps_results: notifications.tracks_keys || !self.writes.pending.is_empty(),
             results: std::mem::take(&mut batch.results),
         };
@@ -170,16 +178,16 @@ impl Replica {
 
     /// Advances the replica to the state after `run`, whose rows the caller writes with `batch`.
     ///
-    /// Every write takes effect through this function. It queues the answers, messages and invalidations in `batch`, and
-    /// shows the rows to the model, which breaks watches and wakes blocked clients.
+    /// Every write takes effect through this function. It queues the answers in `batch`, and shows the run to the model.
+    /// `rows` is `None` for a job's run. Returns how many rows the model's notes still have.
     pub(crate) fn adopt(
         &mut self,
-        host: &mut Host,
+        (host, worker): (&mut Host, &mut dyn Any),
         run: &mut Executed,
-        written: Written<'_>,
+        rows: Option<&[(Bytes, Option<Bytes>)]>,
         is_tracked: bool,
         batch: &mut Batch,
-    ) -> Result<(), EngineError> {
+    ) -> Result<usize, EngineError> {
         let mut bytes = 0;
         for entry in self
             .backlog
@@ -202,32 +210,31 @@ impl Replica {
             host.spaces.flushed(self.descriptor.shard);
         }
         let mut is_changed = has_flushed;
-        if !run.notes.is_empty() {
-            batch.outbox.proposed_in = self
+        for note in std::mem::take(&mut run.notes) {
+            match note {
+                Note::ExpiredSessions => {
+                    self.session_expiry.unapplied = self.session_expiry.unapplied.saturating_sub(1)
+                }
+                Note::Needs(feature) => batch.version = batch.version.max(feature.since()),
+                Note::Merge(state) => {
+                    batch.merge_steps.push((self.at, self.adopt_merge_step(*state)));
+                    is_changed = true;
+                }
+            }
+        }
+        batch.has_notes |= !run.model_notes.is_empty();
+        let adoption = Adoption {
+            notes: &mut run.model_notes,
+            rows,
+            has_flushed,
+            proposed_in: self
                 .writes
                 .pending
                 .back()
-                .map_or(Term(0), |newest| newest.entry.1);
-        }
-        for note in std::mem::take(&mut run.notes) {
-            if matches!(note, Note::ExpiredSessions) {
-                self.session_expiry.unapplied = self.session_expiry.unapplied.saturating_sub(1);
-            }
-            if let Note::Needs(feature) = &note {
-                batch.version = batch.version.max(feature.since());
-            }
-            if let Note::Decided(decide) = note {
-                batch.decided.push(*decide);
-                continue;
-            }
-            if let Note::Merge(state) = note {
-                batch.merge_steps.push((self.at, self.adopt_merge_step(*state)));
-                is_changed = true;
-                continue;
-            }
-            let (model, shard) = self.model_and_state();
-            model.take_note(&mut batch.outbox, &shard, note);
-        }
+                .map_or(Term(0), |newest| newest.entry.1),
+        };
+        let (model, shard) = self.model_and_state();
+        let noted_rows = model.adopt(&shard, worker, adoption)?;
         if is_changed {
             batch.put(self.descriptor.record());
         }
@@ -237,7 +244,7 @@ impl Replica {
                 self.take_result(host, result, is_tracked, batch);
             }
         }
-        self.model.note_changes(&self.descriptor, written, has_flushed)
+        Ok(noted_rows)
     }
 
     /// Moves the parts of a result that somebody waits for into the batch. The rest may be large, and is freed with the
@@ -264,11 +271,9 @@ impl Replica {
             batch.limit_last_answer(decided);
         }
         if is_tracked {
-            let mut writes = batch.ended[decided..].iter();
-            let write = writes.find(|write| matches!(write.outcome, Outcome::Done(_)));
-            batch
-                .outbox
-                .note_changed(result.changed.take(), write.map(|write| &write.waiter));
+            let is_done = |place: &usize| matches!(batch.ended[*place].outcome, Outcome::Done(_));
+            let write = (decided..batch.ended.len()).find(is_done);
+            batch.changed.push((result.changed.take(), write));
         }
     }
 }
@@ -406,9 +411,7 @@ impl Replica {
                 Some((outcome, moved)) => (outcome, moved.map(|moved| Retry::Moved(moved.0, moved.1))),
                 None => {
                     // Only writes on keys are tried again. Others were meant for the shard as it was.
-                    let op = replaced
-                        .map(|op| *op)
-                        .filter(|op| model::is_on_keys(op) || matches!(op, Op::Sets { .. }));
+                    let op = replaced.map(|op| *op).filter(properties::follows_its_keys);
                     (Outcome::Superseded, op.map(Retry::Superseded))
                 }
             };

@@ -10,19 +10,20 @@
 use std::sync::Arc;
 
 use quorate_model_common::{Budgeted, panics};
-use quorate_proto::{Command, Commands, KeyEvents, SessionTotals};
+use quorate_proto::{Command, Commands, KeyEvents, SessionTotals, properties};
 use quorate_raft::Entry;
 use quorate_storage::engine::{EngineError, PreparedBatch, View};
 
 use super::Replica;
+use super::apply::can_be_undone;
 use super::backlog::{JobOutput, PreparedRun, Running};
 use super::execute::{Attempt, Limits, Run, data_of};
 use super::fetched::{Fetched, Fetching};
-use super::operations::WorkingShard;
 use crate::error::StoreError;
 use crate::host::Host;
-use crate::host::spaces::FreshSpaces;
-use crate::model::{self, Execution, Lookups, Model, Models, Notifications, Summary};
+use crate::model::{
+    Execution, FreshSpaces, Lookups, Models, Notifications, Outdated, ShardModel, WorkingShard,
+};
 use crate::pending::jobs::{JobKind, Wake};
 use crate::records::descriptor::{Applied, Descriptor};
 
@@ -62,39 +63,55 @@ struct ReplicaCopy {
 }
 
 impl ReplicaCopy {
-    fn run<'a>(&'a self, view: &'a dyn View, model: &'a mut Model, notifications: Notifications) -> Run<'a> {
+    fn run<'a>(
+        &'a self,
+        view: &'a dyn View,
+        model: &'a mut dyn ShardModel,
+        notifications: Notifications,
+    ) -> Run<'a> {
         Run {
-            execution: Execution::new(view, &self.descriptor, self.sessions, notifications, None),
-            shard: WorkingShard::new(model, &self.descriptor, self.applied, &self.spaces),
+            execution: Execution::new(view, &self.descriptor, self.sessions, notifications),
+            models: self.models,
+            model,
+            shard: WorkingShard::new(&self.descriptor, self.applied, &self.spaces),
             keeps_results: true,
             results: Vec::new(),
         }
     }
 
+    fn open_model(&self) -> Box<dyn ShardModel> {
+        self.models
+            .of(&self.descriptor.span)
+            .open(&self.descriptor, self.applied)
+    }
+
     fn apply(&self, view: &dyn View, entries: &[Entry]) -> Result<JobOutput, StoreError> {
-        let (view, mut model) = (
-            Budgeted::waiting(view, 0),
-            Model::of(self.models, &self.descriptor, self.applied),
-        );
+        let (view, mut model) = (Budgeted::waiting(view, 0), self.open_model());
         let fetched = Fetched::default();
         let fetching = Fetching {
             view: &view,
             rows: &fetched,
         };
-        let base: &dyn View = if model.can_be_undone() { &view } else { &fetching };
+        let base: &dyn View = if can_be_undone(&self.descriptor) {
+            &view
+        } else {
+            &fetching
+        };
         let notifications = Notifications {
             key_events: self.key_events,
             // A3: a client may begin to track, and read the old value, before the job ends.
             tracks_keys: true,
         };
-        let run = self.run(base, &mut model, notifications);
+        let run = self.run(base, &mut *model, notifications);
         Ok(match run.attempt(&view, entries.iter(), self.limits, &mut 0)? {
-            Attempt::Done(executed, batch) => JobOutput::Run(Box::new(PreparedRun {
-                executed,
-                summary: Summary::of(&batch.changes),
-                row_count: batch.changes.len() as u64,
-                rows: PreparedBatch::new(batch)?,
-            })),
+            Attempt::Done(mut executed, batch) => {
+                model.summarize(&batch.changes, &mut executed.model_notes);
+                JobOutput::Run(Box::new(PreparedRun {
+                    executed,
+                    row_count: batch.changes.len() as u64,
+                    rows: PreparedBatch::new(batch)?,
+                }))
+            }
             Attempt::TooLong => JobOutput::TooLong,
             Attempt::Lacking => JobOutput::NeedsMachine(fetched),
         })
@@ -103,7 +120,7 @@ impl ReplicaCopy {
     /// Dry-runs each command as if it were the next, only to load its rows into the cache. A command may thus meet
     /// a state that it will never run on, so a panic is only returned (O4).
     fn fetch(&self, view: &dyn View, commands: Vec<Command>) -> Option<EngineError> {
-        let mut model = Model::of(self.models, &self.descriptor, self.applied);
+        let mut model = self.open_model();
         let next = (self.applied.index.next(), self.applied.term);
         let notifications = Notifications {
             key_events: self.key_events,
@@ -111,13 +128,14 @@ impl ReplicaCopy {
         };
         for command in commands {
             let view = Budgeted::waiting(view, self.limits.entry_rows);
-            model.forget_cached(&self.descriptor);
-            let mut run = self.run(&view, &mut model, notifications);
-            run.execution.begin_entry(next);
-            run.execution.allow(self.limits.entry_rows);
+            model.forget(&self.descriptor, Outdated::CachedRows);
+            let mut run = self.run(&view, &mut *model, notifications);
+            (run.execution.entry.index, run.execution.entry.term) = next;
+            run.execution.txn.allow(self.limits.entry_rows);
             let tried = panics::contain(|| {
                 run.command(next, command)?;
-                run.execution.update_key_stats(self.descriptor.spaces())
+                run.model
+                    .end_run(&mut run.execution.txn, self.descriptor.spaces())
             });
             // If another error matters, the job that applies the command meets it too.
             if let Some(panic) = tried.err().filter(panics::is_panic) {
@@ -151,7 +169,7 @@ impl Replica {
             if cause == Cause::Cold {
                 bytes += data.len();
                 for command in Commands::decode(data).flatten() {
-                    model::add_prefetches(command, &mut trials);
+                    properties::add_prefetches(command, &mut trials);
                 }
             }
             entries.push(entry.clone());
@@ -190,7 +208,7 @@ impl Replica {
     pub(crate) fn look_up_in_job(&mut self, host: &mut Host, mut run: Box<PreparedRun>, lookups: Lookups) {
         let (view, wake) = (host.engine.snapshot(), Wake::Replica(self.descriptor.shard));
         let result = host.begin_job(JobKind::Short, wake, move || {
-            run.executed.notes.push(lookups.run(&*view)?);
+            lookups(&*view, &mut run.executed.model_notes)?;
             Ok(JobOutput::Run(run))
         });
         self.backlog.wait_for(Running {

@@ -12,7 +12,6 @@ use super::fetched::Fetched;
 use super::split::PreparedSplit;
 use crate::error::StoreError;
 use crate::host::Host;
-use crate::model::Summary;
 use crate::pending::jobs::Awaited;
 
 /// A replica's queue of entries to apply. The Raft core hands out a few megabytes at a time; further entries wait in
@@ -55,7 +54,6 @@ pub(crate) struct PreparedRun {
     pub(crate) executed: Executed,
     pub(crate) rows: PreparedBatch,
     pub(crate) row_count: u64,
-    pub(crate) summary: Summary,
 }
 
 impl Backlog {

@@ -4,7 +4,7 @@ use quorate_member::{Log, Member};
 use quorate_raft::{Config, Entry, HardState, Index, SnapshotMeta, Term};
 
 use crate::error::StoreError;
-use crate::io::StoreOptions;
+use crate::options::StoreOptions;
 use crate::pending::waiters::PendingRead;
 use crate::records::descriptor::{Applied, Descriptor, FIRST};
 

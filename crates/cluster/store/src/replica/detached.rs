@@ -10,12 +10,10 @@ use super::Replica;
 use super::apply::apply_change;
 use super::consensus::new_core;
 use super::execute::{Attempt, Limits, Run};
-use super::operations::WorkingShard;
 use super::split::{Halves, narrow};
 use crate::error::StoreError;
-use crate::host::spaces::FreshSpaces;
-use crate::io::StoreOptions;
-use crate::model::{Execution, Model, Models, Note, Notifications};
+use crate::model::{FreshSpaces, Models, Note, WorkingShard};
+use crate::options::StoreOptions;
 use crate::records::descriptor::{Applied, Descriptor};
 
 /// A run starts no further entry after this many rows, which bounds the memory of its batch.
@@ -41,17 +39,16 @@ impl Detached {
     ) -> Result<WriteBatch, StoreError> {
         let (view, mut model) = (
             Budgeted::waiting(view, 0),
-            Model::of(models, &self.descriptor, self.applied),
+            models
+                .of(&self.descriptor.span)
+                .open(&self.descriptor, self.applied),
         );
+        let shard = WorkingShard::new(&self.descriptor, self.applied, spaces);
         let run = Run::without_results(
-            Execution::new(
-                &view,
-                &self.descriptor,
-                self.sessions,
-                Notifications::default(),
-                None,
-            ),
-            WorkingShard::new(&mut model, &self.descriptor, self.applied, spaces),
+            &view,
+            (&self.descriptor, self.sessions),
+            shard,
+            (models, &mut *model),
         );
         let limits = Limits {
             entry_rows: u64::MAX,

@@ -1,4 +1,4 @@
-//! Answers a leader's committed plain SETs while a job waits for the disk to apply them, or the entries before them (A12).
+//! Answers a leader's committed blind writes while a job waits for the disk to apply them, or the entries before them (A12).
 //!
 //! The leader goes through its backlog as far as it can tell which commands will run, and which keys they will write. From
 //! then on reads wait for those of these entries that concern them. Nothing here changes the replica's rows: the entries are
@@ -6,7 +6,7 @@
 //!
 //! Codes such as A12 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{Answer, Command, Commands, Outcome, Query};
+use quorate_proto::{Answer, Command, Commands, Outcome, Query, properties};
 use quorate_raft::{Entry, Index};
 use quorate_storage::engine::{Engine, EngineError};
 
@@ -14,7 +14,6 @@ use super::apply::DecidedWrite;
 use super::execute::data_of;
 use super::{EarlyAnswers, Replica};
 use crate::host::Host;
-use crate::model::{self, UnappliedWrites};
 
 /// No further entry is examined in a turn (event-loop iteration) after this many bytes.
 const TURN_BYTES_MAX: usize = 256 << 10;
@@ -54,7 +53,15 @@ impl Replica {
     /// [`Self::has_writes_behind_disk`], and while no write has to be reported to anybody before its answer (E6, E9).
     #[cold]
     pub(crate) fn decide_early(&mut self, host: &Host) -> Result<Vec<DecidedWrite>, EngineError> {
-        let mut early = self.writes.early.take().unwrap_or_default();
+        let mut early = self.writes.early.take().unwrap_or_else(|| {
+            Box::new(EarlyAnswers {
+                examined: Index(0),
+                answered: Index(0),
+                obstacle: Index(0),
+                writes: self.models.slots.unapplied_writes(),
+                sessions: Default::default(),
+            })
+        });
         let (mut decided, mut bytes, applied) = (Vec::new(), 0, self.applied.index);
         while early.obstacle <= applied && bytes < TURN_BYTES_MAX {
             let index = early.examined.max(applied).next();
@@ -63,7 +70,7 @@ impl Replica {
                 break;
             };
             assert_eq!(entry.index, index, "the backlog has no gaps");
-            let (position, commands) = ((index, entry.term), self.confined_commands(host, entry));
+            let (position, commands) = ((index, entry.term), self.confined_commands(host, &early, entry));
             bytes += entry.payload.len();
             let Some(commands) = commands else {
                 early.obstacle = index;
@@ -101,10 +108,10 @@ impl Replica {
     }
 
     /// The commands of an entry, if it is short and they change only the keys that they name.
-    fn confined_commands(&self, host: &Host, entry: &Entry) -> Option<Vec<Command>> {
+    fn confined_commands(&self, host: &Host, early: &EarlyAnswers, entry: &Entry) -> Option<Vec<Command>> {
         let limits = self.limits(host.options.work_rows_max, 0);
         let data = data_of(entry).filter(|data| limits.admit(data))?;
-        let confined = |command: Command| UnappliedWrites::is_confined(&command.op).then_some(command);
+        let confined = |command: Command| early.writes.is_confined(&command.op).then_some(command);
         Commands::decode(data)
             .map(|command| confined(command.ok()?))
             .collect()
@@ -118,7 +125,12 @@ impl Replica {
         command: &Command,
     ) -> Result<bool, EngineError> {
         let op = &command.op;
-        if !UnappliedWrites::always_succeeds(op) || model::moved_address_of_op(&self.descriptor, op).is_some()
+        if !properties::always_succeeds(op)
+            || self
+                .models
+                .slots
+                .moved_address_of_op(&self.descriptor, op)
+                .is_some()
         {
             return Ok(false);
         }

@@ -2,8 +2,8 @@
 //!
 //! A [`Run`] executes consecutive entries of one shard into a transaction, and does not change the replica. So the
 //! reactor can try entries optimistically: if they exceed their budget or need the disk, it drops the run and hands
-//! them to a job (A1). This file decodes the entries and enforces the budget. Each command then goes through
-//! [`Execution::execute`], which calls [`WorkingShard::apply`] unless the command is a duplicate.
+//! them to a job (A1). This file decodes the entries and enforces the budget. Each command then goes to the
+//! shard's model, or to `operations` if it is one of the store's own.
 //!
 //! The result depends only on the shard's state and the entries, so it is the same on every replica. The exception is
 //! `Space`s, the key prefixes under which this store keeps a shard's data, which never leave the store.
@@ -12,19 +12,21 @@
 
 use bytes::Bytes;
 use quorate_model_common::{Budgeted, Space, Spaces};
-use quorate_proto::{Answer, Command, Commands, DecodeError, Op, Outcome, SessionTotals};
+use quorate_proto::{
+    Answer, Command, Commands, DecodeError, Op, Outcome, SessionTotals, addressing, properties,
+};
 use quorate_raft::{Entry, Index, Payload, Term};
 use quorate_request::Address;
-use quorate_storage::engine::{EngineError, View as _, WriteBatch};
+use quorate_storage::engine::{EngineError, View, WriteBatch};
 
-use super::operations::WorkingShard;
+use super::operations;
 use crate::error::StoreError;
-use crate::model::{self, Execution, Note};
-use crate::records::descriptor::Applied;
+use crate::model::{Execution, ModelNotes, Models, Note, Notifications, Outdated, ShardModel, WorkingShard};
+use crate::records::descriptor::{Applied, Descriptor};
 
 /// This many bytes of an entry count as one row of work. They can hold a dozen arguments, each decoded and perhaps
 /// written.
-pub(crate) const ENTRY_BYTES_PER_ROW: usize = 64;
+pub const ENTRY_BYTES_PER_ROW: usize = 64;
 
 /// The commands of a shared entry may together do this many times the work that is allowed for one.
 const SHARED_ENTRY_FACTOR: u64 = 4;
@@ -42,6 +44,8 @@ pub(crate) struct Limits {
 pub(crate) struct Run<'a> {
     pub(super) execution: Execution<'a>,
     pub(super) shard: WorkingShard<'a>,
+    pub(super) models: Models,
+    pub(super) model: &'a mut dyn ShardModel,
     /// Whether anybody may wait for the commands' results. Usually nobody does at a follower.
     pub(super) keeps_results: bool,
     pub(super) results: Vec<CommandResult>,
@@ -52,10 +56,11 @@ pub(crate) struct Executed {
     pub(super) applied: Applied,
     pub(super) sessions: SessionTotals,
     pub(super) space: Space,
-    /// The key prefixes that FLUSH commands have abandoned.
+    /// The key prefixes that flushes have abandoned.
     pub(super) dropped: Vec<Spaces>,
     pub(super) results: Vec<CommandResult>,
-    pub(crate) notes: Vec<Note>,
+    pub(super) notes: Vec<Note>,
+    pub(crate) model_notes: ModelNotes,
 }
 
 /// The result of one command.
@@ -103,9 +108,16 @@ impl Limits {
 
 impl<'a> Run<'a> {
     /// Starts a run of which only the rows are wanted.
-    pub(super) fn without_results(execution: Execution<'a>, shard: WorkingShard<'a>) -> Self {
+    pub(super) fn without_results(
+        view: &'a dyn View,
+        (descriptor, sessions): (&'a Descriptor, SessionTotals),
+        shard: WorkingShard<'a>,
+        (models, model): (Models, &'a mut dyn ShardModel),
+    ) -> Self {
         Self {
-            execution,
+            execution: Execution::new(view, descriptor, sessions, Notifications::default()),
+            models,
+            model,
             shard,
             keeps_results: false,
             results: Vec::new(),
@@ -134,12 +146,13 @@ impl<'a> Run<'a> {
                     dropped: output.dropped,
                     results: self.results,
                     notes: output.notes,
+                    model_notes: output.model_notes,
                 };
                 Ok(Attempt::Done(executed, output.rows))
             }
             Err(StoreError::Engine(error)) if error.is_would_block() => {
-                self.shard.model.forget_cached(&self.shard.descriptor);
-                let is_long = view.is_spent() || self.execution.txn().is_spent();
+                self.model.forget(&self.shard.descriptor, Outdated::CachedRows);
+                let is_long = view.is_spent() || self.execution.txn.is_spent();
                 Ok(if is_long {
                     Attempt::TooLong
                 } else {
@@ -167,11 +180,13 @@ impl<'a> Run<'a> {
                 break;
             }
         }
-        // Updating the key statistics reads about as many rows as the entries have written.
+        // Ending the run reads about as many rows as the entries have written.
         let allowed = limits.entry_rows.saturating_add(2 * *rows);
         view.allow(allowed);
-        self.execution.allow(u64::MAX);
-        let settled = self.execution.update_key_stats(self.shard.descriptor.spaces());
+        self.execution.txn.allow(u64::MAX);
+        let settled = self
+            .model
+            .end_run(&mut self.execution.txn, self.shard.descriptor.spaces());
         *rows += allowed - view.left();
         if settled.is_ok() && view.has_postponed() {
             return Err(EngineError::would_block().into());
@@ -194,7 +209,7 @@ impl<'a> Run<'a> {
             self.shard.applied.index.next(),
             "shard {shard}: entries are applied in order and without gaps"
         );
-        self.execution.begin_entry(position);
+        (self.execution.entry.index, self.execution.entry.term) = position;
         if data.is_empty() {
             // A new leader's first entry.
             self.end_unchanged(position, Outcome::Done(Answer::Ok), None);
@@ -245,10 +260,8 @@ impl<'a> Run<'a> {
 
     #[inline]
     fn preload(&mut self, commands: &[Command]) {
-        let WorkingShard {
-            model, descriptor, ..
-        } = &self.shard;
-        model.preload(self.execution.txn_mut(), descriptor, commands);
+        self.model
+            .preload(&mut self.execution.txn, &self.shard.descriptor, commands);
     }
 
     /// Executes a command that may use `allowed` rows, and adds its work to `rows`.
@@ -262,9 +275,9 @@ impl<'a> Run<'a> {
         rows: &mut u64,
     ) -> Result<(), EngineError> {
         view.allow(allowed);
-        self.execution.allow(allowed);
+        self.execution.txn.allow(allowed);
         let ended = self.command(position, command);
-        let work = 1 + (allowed - view.left()) + self.execution.txn().work();
+        let work = 1 + (allowed - view.left()) + self.execution.txn.work();
         *rows += work;
         ended?;
         if self.keeps_results
@@ -274,7 +287,7 @@ impl<'a> Run<'a> {
         }
         // Writing that many rows to the engine would take as long again. And a command that ignored a would-block
         // error may have behaved differently than on other replicas.
-        if self.execution.txn().is_spent() || view.has_postponed() {
+        if self.execution.txn.is_spent() || view.has_postponed() {
             return Err(EngineError::would_block());
         }
         Ok(())
@@ -300,15 +313,26 @@ impl<'a> Run<'a> {
             return Ok(());
         }
         // If the address is gone, the leader proposed the entry before it had applied a split.
-        if let Some(address) = model::moved_address_of_op(&self.shard.descriptor, &command.op) {
+        if let Some(address) = self
+            .models
+            .slots
+            .moved_address_of_op(&self.shard.descriptor, &command.op)
+        {
             // The outcome is replaced when the write is answered.
             self.end_unchanged(entry, Outcome::Busy, Some(Box::new((address, command.op))));
             return Ok(());
         }
         let stamp_ms = self.shard.applied.stamp_ms;
-        let (outcome, changed) = self.execution.execute(stamp_ms, &command, |state, command| {
-            self.shard.apply(state, command)
-        })?;
+        self.execution.entry.wall_ms = command.wall_ms().unwrap_or(stamp_ms);
+        let (outcome, changed) = if operations::is_own(&command.op) {
+            (
+                operations::execute(self.models, &mut self.execution, &mut self.shard, &command)?,
+                Some(Vec::new()),
+            )
+        } else {
+            self.model
+                .execute(&mut self.execution, &mut self.shard, &command)?
+        };
         if self.keeps_results {
             self.results.push(CommandResult {
                 entry,
@@ -324,8 +348,8 @@ impl<'a> Run<'a> {
     /// F1: a command that follows a freeze does not run. A client's write is routed again, as if its address had moved.
     #[cold]
     fn skip_frozen(&mut self, entry: (Index, Term), op: Op) {
-        let is_on_keys = model::is_on_keys(&op) || matches!(op, Op::Sets { .. });
-        let address = model::address_of_op(&op)
+        let is_on_keys = properties::follows_its_keys(&op);
+        let address = addressing::address_of_op(&op)
             .or_else(|| is_on_keys.then(|| self.shard.descriptor.span.start().clone()));
         self.end_unchanged(
             entry,

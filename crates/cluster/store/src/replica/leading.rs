@@ -7,6 +7,12 @@ use crate::model::leader::LeaderState;
 use crate::pending::waiting::{Interruption, Timeouts};
 
 impl Replica {
+    /// Whether requests pass through [`Self::leading`].
+    #[inline]
+    pub(crate) fn has_leaders(&self) -> bool {
+        self.leaders.is_some()
+    }
+
     /// The model's leader for the present term, and what it may know. `None` unless the replica leads, and its model has one.
     pub(crate) fn leading<'a>(
         &'a mut self,
@@ -15,10 +21,10 @@ impl Replica {
         self.end_past_term(host);
         let (serves, last_taken) = (self.serves(), self.last_taken());
         let leading = self
-            .model
-            .key_space()
+            .leaders
+            .as_mut()
             .filter(|_| serves)?
-            .leading_in(self.raft.term())?;
+            .in_term(self.raft.term())?;
         let state = LeaderState {
             span: &self.descriptor.span,
             applied: self.applied.index,
@@ -33,9 +39,9 @@ impl Replica {
     fn end_past_term(&mut self, host: &mut Host) {
         let term = Some(self.raft.term()).filter(|_| self.serves());
         let past = self
-            .model
-            .key_space()
-            .and_then(|shard| shard.leading.take_if(|leading| Some(leading.term()) != term));
+            .leaders
+            .as_mut()
+            .and_then(|leaders| leaders.last.take_if(|leading| Some(leading.term()) != term));
         for request in past.into_iter().flat_map(|mut leading| leading.take_back_all()) {
             host.interrupt(request, self.not_leader());
         }
@@ -68,6 +74,6 @@ impl Replica {
     }
 
     fn last_leading(&mut self) -> Option<&mut Leading> {
-        self.model.key_space()?.leading.as_mut()
+        self.leaders.as_mut()?.last.as_mut()
     }
 }

@@ -151,17 +151,17 @@ impl LoadSample {
     }
 
     /// Divides `total` among the databases from 1 on, by their shares of the last window.
-    pub(super) fn by_database(&self, total: u64) -> BTreeMap<u8, u64> {
+    pub(super) fn by_movable(&self, total: u64) -> BTreeMap<u8, u64> {
         let mut weights = BTreeMap::<u8, u64>::new();
         for (extent, weight) in &self.previous.0 {
-            if let Some(database) = extent.database {
-                *weights.entry(database).or_default() += weight;
+            if let Some(number) = extent.movable {
+                *weights.entry(number).or_default() += weight;
             }
         }
         let all = self.previous.weight_of(|_| true);
         let shares = weights
             .into_iter()
-            .map(|(database, weight)| (database, total * weight / all));
+            .map(|(number, weight)| (number, total * weight / all));
         shares.filter(|(_, share)| *share > 0).collect()
     }
 }

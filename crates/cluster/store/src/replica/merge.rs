@@ -14,8 +14,9 @@ use quorate_storage::engine::{EngineError, PreparedBatch, View};
 use quorate_storage::{ShardId, StoreId};
 
 use super::steps::is_settled;
-use crate::model::garbage::{Garbage, data_in, sessions_of};
-use crate::model::{self, Applying, Models, Note};
+use crate::model::garbage::Garbage;
+use crate::model::shard_rows::{data_in, sessions_of};
+use crate::model::{self, Execution, Models, Note};
 use crate::records::descriptor::{Applied, Descriptor};
 
 /// The first state of a merged shard on one store.
@@ -57,7 +58,8 @@ pub(crate) fn fits(descriptor: &Descriptor, merge: &Merge) -> bool {
 /// Applies a step of a merge. One that comes too late or twice changes nothing.
 #[cold]
 pub(super) fn apply_merge_step(
-    state: &mut Applying<'_>,
+    models: Models,
+    state: &mut Execution<'_>,
     descriptor: &mut Descriptor,
     applied: Applied,
     step: &MergeStep,
@@ -69,7 +71,10 @@ pub(super) fn apply_merge_step(
     let refusal = match step {
         MergeStep::Freeze(merge) if !fits(descriptor, merge) => Some(CommandError::ShardChanged),
         MergeStep::Freeze(_) => {
-            let is_at_rest = model::merge::is_at_rest(&state.txn, descriptor)?;
+            // The state of a two-phase commit (C6) or of a migration could not be joined with another shard's.
+            let model = models.of(&descriptor.span);
+            let is_at_rest =
+                !model.has_prepared(&state.txn, descriptor)? && model.is_migrated(&state.txn, descriptor)?;
             (!is_at_rest).then_some(CommandError::NotReady)
         }
         MergeStep::Commit(merged) | MergeStep::Rollback(merged) => {
@@ -134,7 +139,7 @@ pub(crate) fn unite(
         "{frozen:?} does not fit {other:?}"
     );
 
-    let mut garbage = sessions_of(right.sessions);
+    let mut garbage = sessions_of(models, right.sessions);
     for copied in [left, right].into_iter().filter(|of| of.space != space) {
         garbage.extend(data_in(models, copied.spaces(), &copied.span));
     }
@@ -144,7 +149,7 @@ pub(crate) fn unite(
         epoch: merge.epoch(),
         space,
         is_shared: true,
-        // The shard of slot 0 stores the databases that have no shard of their own, and is never a right one.
+        // The shard of slot 0 stores the movable key spaces that have no shard of their own, and is never a right one.
         given_away: left.given_away,
         merge_state: MergeState {
             is_start_automatic: left.merge_state.is_start_automatic,
@@ -159,7 +164,13 @@ pub(crate) fn unite(
         )
     };
     let mut txn = Txn::new(view);
-    let sessions = model::merge::join(models, &mut txn, view, (left, right), &descriptor)?;
+    let sessions = model::merge::join(
+        models.of(&descriptor.span),
+        &mut txn,
+        view,
+        (left, right),
+        &descriptor,
+    )?;
     Ok(United {
         descriptor,
         applied: Applied::first(frozen.stamp_ms.max(other.stamp_ms)), // T1

@@ -19,13 +19,13 @@
 //! | `persist` | appends to the Raft log, and tracks what log compaction may remove |
 //! | `backlog` | committed entries that are not applied yet |
 //! | `execute`, `operations`, `split` | compute the rows that entries and splits write, on any thread |
-//! | `execute_ahead` | executes uncommitted entries, so that scripts can see their rows |
+//! | `execute_ahead` | executes uncommitted entries, for a model that runs requests before it proposes them |
 //! | `merge`, `merge_plan` | applies the steps of a merge, keeps the leader's plan, and computes the merged shard's first state (rules F) |
 //! | `apply_job`, `fetched` | execute entries in background jobs (rules A) |
-//! | `early_answers` | answers plain SETs while such a job waits for the disk |
+//! | `early_answers` | answers blind writes while such a job waits for the disk |
 //! | `apply` | updates the replica with the result, and decides the outcome of writes |
 //! | `detached` | applies entries to a state that belongs to no Raft group |
-//! | `sequencing` | calls the model's sequencer, and ends the requests that cannot go on waiting |
+//! | `model_calls`, `leading` | call the model, and end the requests that cannot go on waiting |
 //! | `stage` | whether the replica takes part, and what it waits for if not |
 //! | `overheard` | who leads, while the replica takes no part |
 //! | `transitions` | state changes for creation, snapshots, repair and splits |
@@ -61,6 +61,7 @@ mod log_progress;
 pub(crate) mod members;
 pub(crate) mod merge;
 mod merge_plan;
+mod model_calls;
 mod new_entries;
 mod operations;
 mod overheard;
@@ -68,7 +69,7 @@ mod persist;
 mod progress;
 pub(crate) mod reads;
 pub(crate) mod reconfiguration;
-mod sequencing;
+
 mod session_expiry;
 pub(crate) mod size;
 pub(crate) mod split;
@@ -91,8 +92,9 @@ use quorate_storage::engine::BatchSeq;
 use rustc_hash::FxHashMap;
 
 use crate::host::Host;
-use crate::model::unsplittables::GivenUp;
-use crate::model::{Model, Models, UnappliedWrites};
+use crate::model::movable::GivenUp;
+use crate::model::slot_model::UnappliedWrites;
+use crate::model::{Leaders, Models, Outdated, ShardModel};
 use crate::outage::Outage;
 use crate::pending::search::Search;
 use crate::pending::waiters::{PendingRead, PendingWrite, Waiter};
@@ -132,7 +134,6 @@ struct Writes {
 }
 
 /// What a leader knows of the entries at the front of its backlog (A12).
-#[derive(Default)]
 struct EarlyAnswers {
     /// The last entry whose commands are in `writes` and `sessions`.
     examined: Index,
@@ -140,7 +141,7 @@ struct EarlyAnswers {
     answered: Index,
     /// An entry of which the leader cannot tell what it will do. Nothing after it is examined until it is applied.
     obstacle: Index,
-    writes: UnappliedWrites,
+    writes: Box<dyn UnappliedWrites>,
     /// For each exactly-once session with an unapplied write: the highest sequence number, and the last entry.
     sessions: FxHashMap<u128, (u64, Index)>,
 }
@@ -223,7 +224,9 @@ pub(crate) struct Replica {
     applied: Applied,
     /// The totals of the shard's session table (S3).
     sessions: SessionTotals,
-    pub(crate) model: Model,
+    models: Models,
+    pub(crate) model: Box<dyn ShardModel>,
+    leaders: Option<Leaders>,
     pub(crate) backlog: Backlog,
     session_expiry: SessionExpiry,
     stage: Stage,
@@ -231,7 +234,7 @@ pub(crate) struct Replica {
     untrusted: Option<Untrusted>,
     /// The search for the mark that an earlier rebuild attempt left in the engine (P3).
     pub(crate) earlier_mark: Search<Option<Term>>,
-    /// The search for the databases that a forced recovery gives up, keyed by applied index and requested databases.
+    /// The search for the key spaces that a forced recovery gives up, with the applied index and the request that it is for.
     pub(crate) giving_up: Search<((Index, UnsplittableSet), GivenUp)>,
     pub(crate) lease: Lease,
     /// The last term in which this leader gave a read index to a follower (R5).
@@ -288,7 +291,9 @@ impl Replica {
             admission: AdmissionQueue::default(),
             window: Window::default(),
             progress: LogProgress::default(),
-            model: Model::of(models, &descriptor, applied),
+            models,
+            model: models.of(&descriptor.span).open(&descriptor, applied),
+            leaders: Leaders::of(models, &descriptor.span),
             backlog: Backlog::default(),
             session_expiry: SessionExpiry::default(),
             raft,
@@ -339,7 +344,6 @@ impl Replica {
     /// outcome cannot be known here.
     pub(crate) fn adopt_snapshot(
         &mut self,
-        models: Models,
         space: Space,
         header: SnapshotHeader,
         sessions: SessionTotals,
@@ -350,6 +354,7 @@ impl Replica {
             "the core takes no snapshot while entries are being applied"
         );
         let SnapshotHeader { meta, .. } = header;
+        let learns_span = self.descriptor.span.is_empty() && !header.span.is_empty();
         self.descriptor = Descriptor {
             shard: self.descriptor.shard,
             replica: self.descriptor.replica,
@@ -375,8 +380,16 @@ impl Replica {
         self.applied.index = meta.index;
         self.applied.term = meta.term;
         self.applied.stamp_ms = self.applied.stamp_ms.max(header.stamp_ms);
+        // A new replica learns its key space, and so its model, only from its first snapshot.
+        if learns_span {
+            self.model = self
+                .models
+                .of(&self.descriptor.span)
+                .open(&self.descriptor, self.applied);
+            self.leaders = Leaders::of(self.models, &self.descriptor.span);
+        }
         self.model
-            .snapshot_installed(models, &self.descriptor, self.applied);
+            .forget(&self.descriptor, Outdated::Entries(self.applied));
         self.lag.snapshot_installed();
         self.skip_writes(meta.index)
     }
@@ -531,7 +544,7 @@ impl Replica {
     pub(crate) fn reset_background_writes(&mut self) {
         self.session_expiry.unapplied = 0;
         self.session_expiry.search = Search::default();
-        self.model.proposals_failed();
+        self.model.forget(&self.descriptor, Outdated::Proposals);
     }
 
     /// Whether the Raft core has work, or the leader or role has changed since the last turn.

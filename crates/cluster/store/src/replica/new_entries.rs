@@ -3,13 +3,13 @@
 //! Consecutive small writes of clients share an entry, whichever node they come from. Each keeps its own session and gets
 //! its own outcome (S8), so nothing but the cost depends on which writes share one.
 //!
-//! Plain SETs of this node's clients have no session and always succeed. Consecutive ones are packed further, into one
-//! operation with one outcome, which spares every replica decoding them one by one.
+//! Blind writes (such as plain SETs) of this node's clients have no session and always succeed. Consecutive ones are packed
+//! further, into one operation with one outcome, which spares every replica decoding them one by one.
 //!
 //! Codes such as S8 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
-use quorate_proto::{Command, Commands, EntryWriter, Op, PlainSet};
+use quorate_proto::{BlindWrite, Command, Commands, EntryWriter, Op};
 
 use crate::pending::cost::Cost;
 use crate::pending::deadline::Deadline;
@@ -17,11 +17,11 @@ use crate::pending::routed::Ticket;
 use crate::pending::waiters::{NewWrite, Waiter};
 
 /// Limits that usually keep a shared entry small enough to be applied on the reactor thread: its size, and the sum of
-/// its writes' [weights](crate::model::weight_in_shared_entry).
+/// its writes' [weights](quorate_proto::properties::weight_in_shared_entry).
 const BYTES_MAX: usize = 32 << 10;
 const WEIGHT_MAX: usize = 128;
 
-/// How much earlier than its own deadline a SET may time out because it is in a batch.
+/// How much earlier than its own deadline a blind write may time out because it is in a batch.
 const DEADLINE_SPREAD_US: u64 = 1_000;
 
 #[derive(Default)]
@@ -81,49 +81,49 @@ impl NewEntries {
         self.writes.push((self.sealed.len(), write));
     }
 
-    /// Whether a SET with this deadline may be packed with the SETs before it, if there are any.
+    /// Whether a blind write with this deadline may be packed with those before it, if there are any.
     #[inline]
-    pub(super) fn can_add_set(&self, deadline: Deadline) -> bool {
+    pub(super) fn can_add_blind_write(&self, deadline: Deadline) -> bool {
         let is_near = |(_, batch): &(usize, NewWrite)| deadline.is_within(DEADLINE_SPREAD_US, batch.deadline);
-        !self.open.ends_with_sets() || self.writes.last().is_some_and(is_near)
+        !self.open.ends_with_blind_writes() || self.writes.last().is_some_and(is_near)
     }
 
-    /// Adds a plain SET after [`NewEntries::make_room`] for a weight of 1. Returns whether it has joined earlier ones.
+    /// Adds a blind write after [`NewEntries::make_room`] for a weight of 1. Returns whether it has joined earlier ones.
     #[inline(always)]
-    pub(super) fn add_set(
+    pub(super) fn add_blind_write(
         &mut self,
-        (slot, set): (u16, PlainSet<'_>),
+        (slot, blind): (u16, BlindWrite<'_>),
         ticket: Ticket,
         deadline: Deadline,
     ) -> bool {
         let (joins, cost) = (
-            self.open.ends_with_sets(),
-            Cost::of_bytes(set.key.len() + set.value.len()),
+            self.open.ends_with_blind_writes(),
+            Cost::of_bytes(blind.key.len() + blind.value.len()),
         );
         self.rows += cost.rows();
-        self.open.add_set(slot, set);
+        self.open.add_blind_write(slot, blind);
         self.open_weight += 1;
         if !joins {
-            self.begin_set_batch(deadline);
+            self.begin_blind_writes(deadline);
         }
         match self
             .writes
             .last_mut()
             .map(|(_, write)| (&mut write.waiter, &mut write.cost))
         {
-            Some((Waiter::SetBatch(tickets), batch_cost)) => {
+            Some((Waiter::BlindWrites(tickets), batch_cost)) => {
                 tickets.push(ticket);
                 batch_cost.add(cost);
             }
-            _ => unreachable!("the last operation is a SET batch"),
+            _ => unreachable!("the last operation is a batch of them"),
         }
         joins
     }
 
     #[inline(never)]
-    fn begin_set_batch(&mut self, deadline: Deadline) {
+    fn begin_blind_writes(&mut self, deadline: Deadline) {
         let batch = NewWrite {
-            waiter: Waiter::SetBatch(Vec::with_capacity(8)),
+            waiter: Waiter::BlindWrites(Vec::with_capacity(8)),
             deadline,
             ..NewWrite::own()
         };

@@ -6,18 +6,18 @@
 //!
 //! 1. `requests::follower_choice` sends the read to a follower, if the client allows that. The follower's request for a
 //!    read index comes here like any other read.
-//! 2. The model's sequencer may make the read wait for locks, or for earlier requests of its connection.
+//! 2. The model may make the read wait for locks, or for earlier requests of its connection.
 //! 3. The policy confirms the leadership. Meanwhile the read waits for earlier writes to its keys, but not for long (R8).
 //! 4. `store::read_queue` reads the rows: on the reactor, or in a job if they are many or not in memory.
 //!
 //! Codes such as R5 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{ArchiveQuery, Query, ReadIndex};
+use quorate_proto::{ArchiveQuery, Query, ReadIndex, properties};
 use quorate_raft::Index;
 
 use super::Replica;
 use crate::host::Host;
-use crate::model::{self, Extent};
+use crate::model::{Extent, ShardEvent};
 use crate::pending::waiters::PendingRead;
 use crate::time::Times;
 
@@ -67,7 +67,7 @@ impl Replica {
         };
         let after = after.max(self.answered_early(Some(query)));
         let follows_round = in_order && self.raft.reads().awaits_round();
-        if !is_confirmed || follows_round || model::needs_quorum(query) {
+        if !is_confirmed || follows_round || properties::needs_quorum(query) {
             // Applying earlier writes would not confirm the leadership: their acknowledgements may be older than the read.
             ReadPolicy::ReadIndex(after)
         } else if after <= self.applied.index {
@@ -80,9 +80,9 @@ impl Replica {
     /// The last entry that a read must follow if it is in order. For a lock that is the last write of its slots (C2).
     #[inline]
     fn last_write_before(&self, query: &Query) -> Index {
-        if let Query::LockSlots(lock) = query
-            && let Some(sequencer) = self.model.sequencer()
-            && let Some(index) = sequencer.logged_write_of_slots(lock, &self.descriptor)
+        if let Some(index) = self
+            .model
+            .last_write(&self.descriptor, self.applied.index, query, true)
         {
             // Writes that Raft has refused never got their index.
             return index.min(self.last_taken()).max(self.shown_by_followers());
@@ -124,7 +124,7 @@ impl Replica {
         None
     }
 
-    /// Takes an archiver's read. It waits for no lock or script. It is no load, so an idle shard hibernates all the same,
+    /// Takes an archiver's read. It waits for nothing in the model. It is no load, so an idle shard hibernates all the same,
     /// and then confirms the read by a round of heartbeats without waking (Z1).
     pub(crate) fn take_archive_read(&mut self, host: &mut Host, times: Times, read: PendingRead) {
         if matches!(read.query, Query::Archive(ArchiveQuery::LogAt { .. })) {
@@ -142,15 +142,11 @@ impl Replica {
     /// R8: the index of the last unapplied entry that writes a key of this read.
     #[inline]
     pub(crate) fn logged_write(&self, query: &Query) -> Option<Index> {
-        let index = self.model.sequencer()?.logged_write(query, self.applied.index)?;
+        let index = self
+            .model
+            .last_write(&self.descriptor, self.applied.index, query, false)?;
         // Writes that Raft has refused never got their index.
         Some(index.min(self.last_taken())).filter(|index| *index > self.applied.index)
-    }
-
-    /// R8: whether a write to a key of this read waits in the sequencer.
-    #[inline]
-    pub(crate) fn has_queued_write(&self, query: &Query) -> bool {
-        (self.model.sequencer()).is_some_and(|sequencer| sequencer.has_queued_write(query))
     }
 
     /// R8: lets the reads that have waited long enough for other connections' writes go on without them. They still wait
@@ -158,11 +154,7 @@ impl Replica {
     pub(crate) fn give_up_optional_waits(&mut self, host: &mut Host, times: Times) {
         let timeouts = host.timeouts(times);
         let has_waited = |read: &PendingRead| read.has_waited_enough(timeouts);
-        let queued = self
-            .model
-            .sequencer_mut()
-            .map(|sequencer| sequencer.take_reads(has_waited));
-        for read in queued.into_iter().flatten() {
+        for read in self.tell_model(host, ShardEvent::EndOptionalWaits(timeouts)) {
             if let Some(read) = self.take_read(host, times, false, read) {
                 self.raft.reads_mut().wait_for(self.applied.index, read);
             }
@@ -193,7 +185,8 @@ impl Replica {
 
     #[inline(always)]
     fn count_read(&mut self, query: &Query) {
-        self.load.read(|| Extent::of_query(&self.descriptor.span, query));
+        self.load
+            .read(|| Extent::of_query(self.models, &self.descriptor.span, query));
     }
 
     /// Answers a follower's request for a read index. The request has been confirmed like any read (R4).

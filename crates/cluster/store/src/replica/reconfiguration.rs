@@ -23,7 +23,7 @@ pub(crate) enum MergePlan {
     AwaitingIds(Checked, NewWrite),
     /// Both shards are large, and the stores copy one of them (F8).
     Copying(Box<Copying>, NewWrite),
-    /// The entry that freezes the shard is proposed, or waits in the sequencer.
+    /// The entry that freezes the shard is proposed, or waits in the model.
     Freezing,
     /// The left shard is frozen, and its leader collects the answers of all replicas (F2).
     Gathering(Gathered),

@@ -5,7 +5,7 @@ use quorate_model_common::{Txn, sessions};
 use quorate_proto::{CommandError, OnDemand, SessionTotals};
 use quorate_storage::engine::{EngineError, PreparedBatch, View};
 
-use crate::model::{self, Models};
+use crate::model::Models;
 use crate::records::descriptor::Descriptor;
 
 /// The result of executing a split entry: the two shards, or why the split is refused.
@@ -55,7 +55,7 @@ pub(crate) fn halves(
     };
     sessions::put_totals(&mut txn, tables.0, &kept);
     sessions::put_totals(&mut txn, tables.1, &given);
-    model::split_off(models, &mut txn, &parent, &child)?;
+    models.of(&parent.span).split(&mut txn, &parent, &child)?;
     let rows = PreparedBatch::new(txn.into_batch())?;
     Ok(Halves {
         child,

@@ -12,6 +12,7 @@ use super::Replica;
 use super::lease::Lease;
 use super::split::narrow;
 use super::stage::{Stage, Untrusted, VotersTerm};
+use crate::model::Outdated;
 use crate::records::descriptor::Descriptor;
 use crate::records::forced::Forced;
 
@@ -152,10 +153,10 @@ impl Replica {
     pub(crate) fn split_off(&mut self, child: &Descriptor, kept: SessionTotals) {
         narrow(&mut self.descriptor, child);
         self.sessions = kept;
-        self.model.forget_cached(&self.descriptor);
-        if child.span.database().is_some() {
+        self.model.forget(&self.descriptor, Outdated::CachedRows);
+        if child.span.movable().is_some() {
             // The split has ended a move and left garbage, so the leader must look for background work anew.
-            self.model.proposals_failed();
+            self.model.forget(&self.descriptor, Outdated::Proposals);
         }
     }
 }

@@ -3,11 +3,12 @@
 //! Codes such as M8 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::ShardUsage;
-use quorate_request::{Address, DATABASES_SLOT};
+use quorate_request::Address;
 
 use super::Replica;
 use super::load::Tenure;
 use super::size::Subject;
+use crate::model::movable;
 
 impl Replica {
     pub(crate) fn tenure(&self) -> Tenure {
@@ -25,9 +26,9 @@ impl Replica {
     }
 
     pub(crate) fn usage(&self) -> ShardUsage {
-        let has_databases = self.descriptor.span.slots().contains(&DATABASES_SLOT);
+        let is_home = movable::is_home(&self.descriptor.span);
         ShardUsage {
-            work: self.load.work(self.tenure(), has_databases),
+            work: self.load.work(self.tenure(), is_home),
             has_load_border: self.load_border().is_some(),
             is_start_automatic: self.descriptor().merge_state.is_start_automatic,
             is_merging: self.is_merging(),

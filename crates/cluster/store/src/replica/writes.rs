@@ -11,7 +11,8 @@ use std::collections::VecDeque;
 use quorate_model_common::Budgeted;
 use quorate_model_common::sessions::OpenSession;
 use quorate_proto::{
-    Command, Commands, Expiry, Feature, ForwardBody, Op, Outcome, PlainSet, SessionWrite, UnknownReason,
+    BlindWrite, Command, Commands, Expiry, Feature, ForwardBody, Op, Outcome, SessionWrite, UnknownReason,
+    properties,
 };
 use quorate_raft::{Entry, Index, Payload, ProposeError, StepError, Term};
 use quorate_storage::StoreId;
@@ -20,7 +21,7 @@ use quorate_storage::engine::{Engine, EngineError};
 use super::{Replica, Writes};
 use crate::error::StoreError;
 use crate::host::Host;
-use crate::model::{self, Encoded, Extent, demand};
+use crate::model::{Encoded, Extent, Outdated, demand};
 use crate::outage::Outage;
 use crate::pending::deadline::Deadline;
 use crate::pending::routed::{Routed, Ticket};
@@ -68,7 +69,7 @@ impl Replica {
 
     /// H1: Whether a leader here must refuse `op` for lack of space.
     pub(crate) fn is_out_of_space(&self, host: &Host, op: &Op) -> bool {
-        self.lacks_space(host) && !model::frees_space(op)
+        self.lacks_space(host) && !host.models.frees_space(op)
     }
 
     /// Whether this store is full, or there is no quorum without a full one.
@@ -97,11 +98,11 @@ impl Replica {
         self.price(host, &op, &mut write);
         let is_own = matches!(write.waiter, Waiter::None);
         if !is_own {
-            (self.load).sample_write(|| Extent::of_op(&self.descriptor.span, &op));
+            (self.load).sample_write(|| Extent::of_op(host.models, &self.descriptor.span, &op));
         }
         // The store's own writes are alone, so that it knows their indexes in advance. A long one would delay the others.
         let may_share = host.knows(Feature::SharedEntries) && !is_own && !write.cost.is_long();
-        let weight = model::weight_in_shared_entry(&op).filter(|_| may_share);
+        let weight = properties::weight_in_shared_entry(&op).filter(|_| may_share);
         let stamp_ms = self.next_stamp_ms(times);
         self.writes.stamp_ms = stamp_ms;
         let mut command = Command::new(stamp_ms, session, Op::Noop);
@@ -118,12 +119,14 @@ impl Replica {
         self.mark_dirty(host);
     }
 
-    /// Gives a cost to a write that has taken no turn, and to the effects of a script, whose own work is done.
+    /// Gives a cost to a write that has taken no turn, and to the effects of a request that the leader has run.
     #[inline]
     fn price(&self, host: &Host, op: &Op, write: &mut NewWrite) {
-        if write.cost.rows() == 0 || matches!(op, Op::Ran(_)) {
+        if write.cost.rows() == 0 || properties::is_effects(op) {
             let view = Budgeted::new(&*host.engine, host.options.work_rows_max);
-            write.cost = host.costs.estimate(demand::of_write(&view, &self.descriptor, op));
+            write.cost = host
+                .costs
+                .estimate(demand::of_write(host.models, &view, &self.descriptor, op));
         }
     }
 
@@ -133,21 +136,21 @@ impl Replica {
         self.writes.pending_rows + self.writes.new.rows()
     }
 
-    /// Whether a plain SET may join a SET batch. Not if a split may be in the log before it: the whole batch would be
+    /// Whether a blind write may join a batch of them. Not if a split may be in the log before it: the whole batch would be
     /// refused for one key, and later writes of the other keys would overtake it.
     #[inline]
-    pub(crate) fn can_batch_set(&self, host: &Host, deadline: Deadline) -> bool {
+    pub(crate) fn can_pack_blind_write(&self, host: &Host, deadline: Deadline) -> bool {
         let keeps_slots = self.applied.term == self.raft.term() && !self.is_splitting();
-        keeps_slots && host.knows(Feature::SharedEntries) && self.writes.new.can_add_set(deadline)
+        keeps_slots && host.knows(Feature::SharedEntries) && self.writes.new.can_add_blind_write(deadline)
     }
 
-    /// Like [`Self::take_write`], for a [`PlainSet`] of a key in `slot`, if [`Self::can_batch_set`] holds.
+    /// Like [`Self::take_write`], for a [`BlindWrite`] of a key in `slot`, if [`Self::can_pack_blind_write`] holds.
     #[inline(always)]
-    pub(crate) fn take_set(
+    pub(crate) fn take_blind_write(
         &mut self,
         host: &mut Host,
         times: Times,
-        (slot, mut set): (u16, PlainSet<'_>),
+        (slot, mut blind): (u16, BlindWrite<'_>),
         ticket: Ticket,
         deadline: Deadline,
     ) {
@@ -157,12 +160,11 @@ impl Replica {
             .writes
             .new
             .make_room((stamp_ms, Some(stamp_ms - times.wall_ms)), Some(1));
-        set.expiry = (set.expiry).map(|expiry| Expiry::At(expiry.absolute_ms(times.wall_ms)));
+        blind.expiry = (blind.expiry).map(|expiry| Expiry::At(expiry.absolute_ms(times.wall_ms)));
         let index = Index(self.raft.last_index().0 + entries_before as u64).next();
-        if let Some(sequencer) = self.model.sequencer_mut() {
-            sequencer.set_proposed(slot, set.key, index, self.applied.index);
-        }
-        if self.writes.new.add_set((slot, set), ticket, deadline) {
+        self.model
+            .blind_write_proposed(slot, blind.key, index, self.applied.index);
+        if self.writes.new.add_blind_write((slot, blind), ticket, deadline) {
             // The batch counts as one write when it is proposed.
             self.load.counts.writes += 1;
         }
@@ -184,7 +186,7 @@ impl Replica {
         }
         self.writes.stamp_ms = entry.stamp_ms;
         self.price(host, &queued.op, &mut queued.write);
-        (self.load).sample_write(|| Extent::of_op(&self.descriptor.span, &queued.op));
+        (self.load).sample_write(|| Extent::of_op(host.models, &self.descriptor.span, &queued.op));
         let (model, shard) = self.model_and_state();
         host.discard(model.propose(&shard, queued.op, times.wall_ms));
         self.writes.new.add_alone(entry.data, queued.write);
@@ -223,9 +225,8 @@ impl Replica {
         self.writes.new.free_buffers();
         self.writes.pending.shrink_to_fit();
         self.writes.last_session = None;
-        if let Some(sequencer) = self.model.sequencer_mut() {
-            sequencer.free_buffers(self.applied.index);
-        }
+        self.model
+            .forget(&self.descriptor, Outdated::Buffers(self.applied.index));
     }
 
     /// Whether somebody waits for a write that is committed but not yet applied here.
@@ -302,7 +303,7 @@ impl Replica {
         for (write, op) in self.writes.new.take_refused() {
             // Writes on the fast path have kept no request.
             let tickets = match write.waiter {
-                Waiter::SetBatch(tickets) => tickets,
+                Waiter::BlindWrites(tickets) => tickets,
                 Waiter::Client(ticket) if write.request.is_none() => vec![ticket],
                 _ => {
                     self.refused(host, write, reason);

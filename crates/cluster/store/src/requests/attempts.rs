@@ -6,14 +6,13 @@
 //!
 //! Codes such as O2 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{Answer, CoordinatorReason, Outcome, SessionRefusal, UnknownReason};
+use quorate_proto::{Answer, CoordinatorReason, Outcome, SessionRefusal, UnknownReason, addressing};
 use quorate_storage::StoreId;
 
 use super::gateway::Requests;
 use crate::api::{ClientOutcome, Refusal, Target};
 use crate::host::Host;
 use crate::host::pending_actions::RequestEvent;
-use crate::model;
 use crate::pending::routed::{OrderingQueueKey, Routed};
 use crate::pending::waiters::Waiter;
 use crate::shards::Shards;
@@ -24,12 +23,12 @@ impl Requests {
         let own = host.id();
         let (ticket, refusal) = match (waiter, outcome) {
             (Waiter::Session(routed), outcome) => return self.attempt_ended(host, routed, own, outcome),
-            (Waiter::SetBatch(tickets), Outcome::Done(Answer::Ok)) => {
+            (Waiter::BlindWrites(tickets), Outcome::Done(Answer::Ok)) => {
                 return tickets
                     .iter()
                     .for_each(|ticket| self.finish(host, ticket, ClientOutcome::Done(Answer::Ok)));
             }
-            (Waiter::SetBatch(tickets), outcome) => {
+            (Waiter::BlindWrites(tickets), outcome) => {
                 return tickets
                     .into_iter()
                     .for_each(|ticket| self.ended(host, Waiter::Client(ticket), outcome.clone()));
@@ -117,7 +116,7 @@ impl Requests {
             Outcome::DiskFull => self.queues.query_write_status(routed),
             Outcome::NeedsCoordinator(reason) => self.needs_coordinator(host, routed, reason),
             Outcome::LegacyNeedsCoordinator => {
-                let reason = model::routing::legacy_reason(&routed.request.body);
+                let reason = host.models.slots.legacy_reason(&routed.request.body);
                 self.needs_coordinator(host, routed, reason);
             }
             Outcome::Late { silent } => {
@@ -152,7 +151,11 @@ impl Requests {
         if reason == CoordinatorReason::Conflict {
             self.queues.note_conflict(host, routed.ticket().ordering_queue);
         }
-        match model::routing::after_refusal(&routed.request, reason, host.version.in_force()) {
+        match host
+            .models
+            .slots
+            .route_again(&routed.request, reason, host.version.in_force())
+        {
             Some(destination) => {
                 routed.readdress(host, destination);
                 self.queues.wait_again(routed);
@@ -236,7 +239,7 @@ impl Requests {
     /// updated, so that no later read is answered meanwhile.
     fn take_back_moved(&mut self, host: &mut Host, routed: Routed) {
         host.counters.rerouted += 1;
-        let names_key = model::address_of_body(&routed.request.body).is_some();
+        let names_key = addressing::address_of_body(&routed.request.body).is_some();
         if matches!(routed.request.target, Target::Shard(_)) && names_key {
             // The client named the shard, and it no longer has the key.
             let outcome = match routed.unsure {
@@ -250,7 +253,7 @@ impl Requests {
     }
 
     /// Retries such a request at once, if the updated shard map names its leader.
-    pub(crate) fn reroute(&mut self, shards: &Shards, queue: OrderingQueueKey) {
+    pub(crate) fn reroute(&mut self, host: &Host, shards: &Shards, queue: OrderingQueueKey) {
         let Some(routed) = self.queues.first(queue) else {
             return;
         };
@@ -260,7 +263,7 @@ impl Requests {
         // again.
         let body = &routed.request.body;
         let leader = leader.filter(|_| {
-            model::unsplittables::of_body(body).is_none() || shards.dedicated_place(body).is_some()
+            host.models.slots.unsplittable_of(body).is_none() || shards.dedicated_place(body).is_some()
         });
         self.queues.retry_at(queue, leader);
     }

@@ -11,7 +11,6 @@ use quorate_storage::StoreId;
 
 use crate::api::{ClientRequest, ReadFrom};
 use crate::host::Host;
-use crate::model;
 use crate::shards::Shards;
 use crate::shards::router::Place;
 
@@ -30,7 +29,7 @@ pub(super) fn follower_for(
         ReadFrom::Follower => leader? != host.id() && host.knows(Feature::FollowerReads),
         ReadFrom::Stale => true,
     };
-    if !is_wanted || !model::suits_follower(&request.body) {
+    if !is_wanted || !host.models.suits_follower(&request.body) {
         return None;
     }
     let (shard, _) = shards.epoch_of(place?)?;

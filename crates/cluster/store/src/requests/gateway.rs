@@ -11,19 +11,22 @@
 
 use std::collections::BTreeMap;
 
-use quorate_proto::{CoordinatorReason, Epoch, Feature, ForwardBody, Response, UnknownReason};
+use quorate_proto::{
+    CoordinatorReason, Epoch, Feature, ForwardBody, Response, UnknownReason, addressing, properties,
+};
 use quorate_storage::{ShardId, StoreId};
 
-use super::code_fetches::CodeFetches;
 use super::follower_choice::follower_for;
 use super::forward_windows::ForwardWindows;
 use super::ordering_queues::{OrderingQueues, Verdict, shard_version};
 use super::own_sessions::OwnSessions;
+use super::prerequisites::Prerequisites;
 use super::reply_sources::ReplySources;
 use super::{returned, spread};
 use crate::api::{ClientOutcome, ClientRequest, Refusal, RequestId, RouteMode};
 use crate::host::Host;
-use crate::model::{self, CodeObstacle};
+use crate::model::slot_model::Obstacle;
+use crate::model::{Models, movable};
 use crate::pending::deadline::Deadline;
 use crate::pending::routed::{AnswerLimit, OrderingQueueKey, Routed, Ticket};
 use crate::pending::waiters::{ForLeader, Waiter};
@@ -40,11 +43,12 @@ impl ForLeader {
         let (deadline, client, session) = (routed.deadline, routed.client(own), routed.request.session);
         let body = routed.request.body.clone();
         let bytes_max = routed.room.bytes_max();
-        let (waiter, request) = if ticket.write && session.is_some() || model::has_watches(&body) {
-            (Waiter::Session(routed), None)
-        } else {
-            (Waiter::Client(ticket), Some(routed))
-        };
+        let (waiter, request) =
+            if ticket.write && session.is_some() || properties::is_changed_by_leader(&body) {
+                (Waiter::Session(routed), None)
+            } else {
+                (Waiter::Client(ticket), Some(routed))
+            };
         Self {
             at,
             waiter,
@@ -81,7 +85,6 @@ impl Forward {
 }
 
 /// Requests of this node's clients.
-#[derive(Debug)]
 pub(crate) struct Requests {
     /// The number of requests that are not answered yet.
     under_way: usize,
@@ -96,13 +99,13 @@ pub(crate) struct Requests {
     /// Orders each connection's requests, and holds those that are waiting.
     pub(super) queues: OrderingQueues,
     pub(super) own: OwnSessions,
-    code_fetches: CodeFetches,
+    prerequisites: Prerequisites,
     pub(super) reply_sources: ReplySources,
 }
 
 impl Requests {
     /// `process` separates the ids of forwards from those of earlier processes, whose answers may still arrive.
-    pub(crate) fn new(process: u64, seed: u64, store: StoreId, worker: Worker) -> Self {
+    pub(crate) fn new(models: Models, process: u64, seed: u64, store: StoreId, worker: Worker) -> Self {
         Self {
             under_way: 0,
             last_forward: worker.first_forward(spread(process)),
@@ -110,9 +113,9 @@ impl Requests {
             forwards: BTreeMap::new(),
             windows: ForwardWindows::default(),
             early: BTreeMap::new(),
-            queues: OrderingQueues::default(),
+            queues: OrderingQueues::new(Box::new(move |op| models.question_about(op))),
             own: OwnSessions::new([seed.wrapping_add(worker.number as u64), process, store.0]),
-            code_fetches: CodeFetches::default(),
+            prerequisites: Prerequisites::default(),
             reply_sources: ReplySources::default(),
         }
     }
@@ -146,11 +149,15 @@ impl Requests {
         room: AnswerLimit,
     ) -> Option<ForLeader> {
         self.under_way += 1;
-        if model::feature_of(&request.body).is_some_and(|feature| !host.knows(feature)) {
+        if host
+            .models
+            .feature_of(&request.body)
+            .is_some_and(|feature| !host.knows(feature))
+        {
             self.reply(host, request.id, ClientOutcome::NotApplied(Refusal::Busy));
             return None;
         }
-        if model::has_too_long_key(&request.body) {
+        if properties::has_too_long_key(&request.body) {
             self.reply(host, request.id, ClientOutcome::NotApplied(Refusal::KeyTooLong));
             return None;
         }
@@ -173,7 +180,7 @@ impl Requests {
             request,
         });
         self.queues.choose_route(host, shards, &mut routed);
-        self.queues.choose_database(shards, &routed);
+        self.queues.choose_dedicated(shards, &routed);
         let place = shards.place_for(&routed.request);
         routed.shard_version = shard_version(host, shards, place, &routed.request);
         let ticket = routed.ticket();
@@ -214,7 +221,7 @@ impl Requests {
             shows_no_data: false,
             shard_version: Some(shard.epoch.version as u32),
         };
-        if !self.queues.try_write(&ticket, host.id(), shard.span.database()) {
+        if !self.queues.try_write(&ticket, host.id(), shard.span.movable()) {
             return None;
         }
         self.under_way += 1;
@@ -225,7 +232,7 @@ impl Requests {
     /// The only store that can answer a request, if that need not be the leader.
     #[inline]
     fn required_store(&self, host: &Host, body: &ForwardBody) -> Option<StoreId> {
-        model::named_store(body).or_else(|| self.reply_sources.store_for(host, body))
+        addressing::named_store(body).or_else(|| self.reply_sources.store_for(host, body))
     }
 
     /// The store that should get a request: the leader if it is known, and otherwise a store that may know it.
@@ -281,7 +288,7 @@ impl Requests {
         (mut routed, verdict): (Box<Routed>, Verdict),
     ) -> Option<ForLeader> {
         let ticket = routed.ticket();
-        if verdict == Verdict::Overtaken && routed.settle() {
+        if verdict == Verdict::Overtaken && routed.settle(&self.queues.question_about) {
             self.queues.wait(*routed);
             return None;
         }
@@ -295,19 +302,19 @@ impl Requests {
             self.queues.examined(ticket.ordering_queue);
             return None;
         }
-        if shards.has_dedicated_databases()
+        if shards.has_dedicated_shards()
             && shards.dedicated_place(&routed.request.body).is_some()
-            && let Some(obstacle) = CodeObstacle::of(&routed.request.body)
+            && let Some(obstacle) = host.models.slots.obstacle(&routed.request.body)
         {
             return self.hold_back(host, shards, times, *routed, obstacle);
         }
         if ticket.settles && !host.knows(Feature::CrossShard) {
-            model::unsplittables::ask_as_before(&mut routed.request.body);
+            movable::ask_as_before(host.models, &mut routed.request.body);
         }
         if to == host.id() {
-            // A script's log entry contains only its effects, so it could not be retried from the entry. With a
+            // If the log entry has only the request's effects, the request cannot be retried from it. With a
             // session, the original request is kept.
-            if model::needs_session(&routed.request.body) {
+            if host.models.needs_session(&routed.request.body) {
                 self.give_session(host, shards, times, place, &mut routed);
             }
             if let Place::Here(at) = place {
@@ -334,8 +341,8 @@ impl Requests {
         None
     }
 
-    /// I7: keeps a request from a dedicated shard, because it was made for the shard that stores scripts and functions.
-    /// Returns the read of its code if a replica of this worker is to take that.
+    /// I7: keeps a request from a dedicated shard, because it was made for the home shard.
+    /// Returns the read of what it lacks if a replica of this worker is to take that.
     #[cold]
     fn hold_back(
         &mut self,
@@ -343,21 +350,27 @@ impl Requests {
         shards: &Shards,
         times: Times,
         mut routed: Routed,
-        obstacle: CodeObstacle,
+        obstacle: Obstacle,
     ) -> Option<ForLeader> {
         let queue = routed.ticket().ordering_queue;
-        if let CodeObstacle::Lacks(code) = obstacle {
-            self.queues.await_code(routed);
-            let read = self.code_fetches.begin(code, queue, self.last_order);
+        if let Obstacle::Lacks(read, prerequisite) = obstacle {
+            self.queues.await_prerequisite(routed);
+            let read = self
+                .prerequisites
+                .begin((read, prerequisite), queue, self.last_order);
             return self.arrive(host, shards, times, read, AnswerLimit::Any);
         }
         let (reason, cluster_version) = (CoordinatorReason::StoredCode, host.version.in_force());
-        if let Some(destination) = model::routing::after_refusal(&routed.request, reason, cluster_version) {
+        if let Some(destination) = host
+            .models
+            .slots
+            .route_again(&routed.request, reason, cluster_version)
+        {
             routed.readdress(host, destination);
             self.queues.wait(routed);
             self.queues.release(queue);
-        } else if routed.settle() {
-            // An earlier attempt may have run before the database moved.
+        } else if routed.settle(&self.queues.question_about) {
+            // An earlier attempt may have run before the key space moved.
             self.queues.wait(routed);
         } else {
             self.end_waiting(host, &routed, Refusal::ShardSplit);
@@ -367,8 +380,8 @@ impl Requests {
     }
 
     /// Takes the outcome of a read that [`Self::hold_back`] has made.
-    pub(crate) fn code_fetched(&mut self, shards: &Shards, id: RequestId, outcome: &ClientOutcome) {
-        self.code_fetches.ended(&mut self.queues, shards, id, outcome);
+    pub(crate) fn prerequisite_fetched(&mut self, shards: &Shards, id: RequestId, outcome: &ClientOutcome) {
+        self.prerequisites.ended(&mut self.queues, shards, id, outcome);
     }
 
     /// Allocates the id of a forwarded request.
@@ -386,10 +399,11 @@ impl Requests {
         place: Place,
         routed: &mut Routed,
     ) {
-        if !matches!(&routed.request.body, ForwardBody::Write(op) if !model::is_step_of_batch(op)) {
+        if !matches!(&routed.request.body, ForwardBody::Write(op) if !properties::is_step_of_batch(op)) {
             return;
         }
-        let home = model::slot_of_answer(&routed.request.body).and_then(|slot| shards.place_of_slot(slot));
+        let home =
+            addressing::slot_of_answer(&routed.request.body).and_then(|slot| shards.place_of_slot(slot));
         let (shard, shard_ms) = match home.unwrap_or(place) {
             Place::Here(at) => {
                 let replica = &shards[at];
@@ -428,7 +442,7 @@ impl Requests {
                 self.queues.date_success(ordering_queue, times.mono_us);
                 loop {
                     self.queues.choose_route_of_first(host, shards, ordering_queue);
-                    self.queues.choose_database_of_first(shards, ordering_queue);
+                    self.queues.choose_dedicated_of_first(shards, ordering_queue);
                     let Some(first) = self.queues.first(ordering_queue) else {
                         break;
                     };

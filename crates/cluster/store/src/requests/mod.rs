@@ -11,14 +11,13 @@
 //! | `waiting` | resumes or times out waiting requests |
 //! | `deferring` | backpressure for reads with large answers |
 //! | `reply_sources` | remembers the store that streams a long reply |
-//! | `code_fetches` | fetches the code of a script whose database has just moved |
+//! | `prerequisites` | fetches what a request needs of the home shard, when its key space has just moved |
 //! | `follower_choice`, `followers` | follower reads, with fallback to the leader |
 //! | `own_sessions` | the sessions that make forwarded writes safe to retry (S6) |
 //!
 //! Codes such as S6 name rules in `docs/internals/rules.md`.
 
 mod attempts;
-mod code_fetches;
 mod deferring;
 mod follower_choice;
 mod followers;
@@ -27,6 +26,7 @@ mod forwarding;
 mod gateway;
 pub(crate) mod ordering_queues;
 pub(crate) mod own_sessions;
+mod prerequisites;
 mod reply_sources;
 mod returned;
 mod waiting;

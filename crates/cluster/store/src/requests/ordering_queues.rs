@@ -31,33 +31,35 @@
 
 mod coordinators;
 mod cross_shard;
-mod databases;
+mod dedicated;
 mod shard_version;
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, VecDeque};
 
-use quorate_proto::ForwardBody;
+use quorate_proto::{ForwardBody, Op, Unsplittable};
 use quorate_storage::StoreId;
 use rustc_hash::FxHashMap;
 
 use crate::api::Deferred;
-use crate::model;
 use crate::pending::routed::{AnswerLimit, OrderingQueueKey, Routed, Ticket};
 
 pub(super) use shard_version::shard_version;
+
+/// Builds the request that asks whether a write has been applied, if there is one.
+pub(crate) type QuestionAbout = Box<dyn Fn(&Op) -> Option<Op> + Send>;
 
 impl Routed {
     /// Turns a write that may have been applied into the question whether it was. Returns false if that is not
     /// possible.
     ///
     /// Never done under a client's own session: if the client retried the write, it would be refused forever.
-    pub(crate) fn settle(&mut self) -> bool {
+    pub(crate) fn settle(&mut self, question_about: &QuestionAbout) -> bool {
         let ForwardBody::Write(op) = &self.request.body else {
             return false;
         };
 
-        let Some(question) = model::question_about(op) else {
+        let Some(question) = question_about(op) else {
             return false;
         };
         if self.in_question.is_some() || self.unsure.is_none() || self.own_session.is_none() {
@@ -118,16 +120,16 @@ pub(crate) struct OrderingQueue {
     /// When a request in flight last made progress, and whether one has succeeded since.
     progress_us: u64,
     has_succeeded: bool,
-    /// Set while no further request may join those in flight; see `cross_shard` and `databases`.
+    /// Set while no further request may join those in flight; see `cross_shard` and `dedicated`.
     is_exclusive: bool,
     /// The number of the coordinator to which the requests in flight were sent; see `cross_shard`.
     coordinator: u8,
     /// Whether a coordinator has sent a request back, so that all further ones go to the first.
     has_met_conflict: bool,
-    /// The database whose dedicated shard has the requests in flight, if any.
-    dedicated: Option<u8>,
-    /// Set while the code of a waiting script is being fetched; see `code_fetches`.
-    awaits_code: bool,
+    /// The key space whose dedicated shard has the requests in flight, if any.
+    dedicated: Option<Unsplittable>,
+    /// Set while something is being fetched for the first waiting request; see `prerequisites`.
+    awaits_prerequisite: bool,
 }
 
 impl OrderingQueue {
@@ -150,7 +152,7 @@ impl OrderingQueue {
             coordinator: 0,
             has_met_conflict: false,
             dedicated: None,
-            awaits_code: false,
+            awaits_prerequisite: false,
         }
     }
 
@@ -179,8 +181,8 @@ impl OrderingQueue {
 }
 
 /// All ordering queues that have requests in flight or waiting.
-#[derive(Debug, Default)]
 pub(crate) struct OrderingQueues {
+    pub(super) question_about: QuestionAbout,
     /// Never iterated, so the hash order cannot break determinism.
     queues: FxHashMap<OrderingQueueKey, OrderingQueue>,
     /// The ordering queues with waiting requests.
@@ -191,6 +193,16 @@ pub(crate) struct OrderingQueues {
 }
 
 impl OrderingQueues {
+    pub(crate) fn new(question_about: QuestionAbout) -> Self {
+        Self {
+            question_about,
+            queues: FxHashMap::default(),
+            with_waiting: BTreeSet::new(),
+            ready: Vec::new(),
+            coordinators: Default::default(),
+        }
+    }
+
     #[inline(always)]
     fn get_or_create(&mut self, key: OrderingQueueKey) -> &mut OrderingQueue {
         self.queues.entry(key).or_insert_with(OrderingQueue::new)
@@ -210,7 +222,12 @@ impl OrderingQueues {
 
     /// If a new write may be sent to `to` now, records it as in flight and returns true.
     #[inline(always)]
-    pub(crate) fn try_write(&mut self, ticket: &Ticket, to: StoreId, dedicated: Option<u8>) -> bool {
+    pub(crate) fn try_write(
+        &mut self,
+        ticket: &Ticket,
+        to: StoreId,
+        dedicated: Option<Unsplittable>,
+    ) -> bool {
         let may_send = |queue: &OrderingQueue| {
             queue.waiting.is_empty()
                 && queue.dedicated == dedicated
@@ -284,7 +301,10 @@ impl OrderingQueues {
         key: OrderingQueueKey,
         to: Option<StoreId>,
     ) -> Option<(Routed, Verdict)> {
-        let queue = self.queues.get_mut(&key).filter(|queue| !queue.awaits_code)?;
+        let queue = self
+            .queues
+            .get_mut(&key)
+            .filter(|queue| !queue.awaits_prerequisite)?;
         let first = queue
             .waiting
             .front()
@@ -462,7 +482,7 @@ impl OrderingQueues {
     fn take_back(&mut self, mut routed: Routed, hint: Option<StoreId>, as_question: bool) {
         let ticket = routed.ticket();
         if as_question {
-            routed.settle();
+            routed.settle(&self.question_about);
         }
         // If the request may have taken effect, earlier ones must not run after it. A question only delays them until
         // its answer is known.

@@ -3,14 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use quorate_proto::{COORDINATOR_SLOT, OnDemand, UnknownReason, Unsplittable};
+use quorate_proto::{COORDINATOR_SLOT, OnDemand, UnknownReason, Unsplittable, addressing};
 use quorate_storage::ShardId;
 
 use super::gateway::{Forward, Requests};
 use crate::api::{ClientOutcome, Refusal, Target};
 use crate::host::Host;
 use crate::host::pending_actions::RequestEvent;
-use crate::model::routing;
 use crate::outage::Outage;
 use crate::pending::routed::{OrderingQueueKey, Routed};
 use crate::shards::Shards;
@@ -66,7 +65,7 @@ impl Requests {
                 Target::Slot(COORDINATOR_SLOT) => Some(Unsplittable::Coordinator.into()),
                 Target::Slot(_) => {
                     let first = &self.queues.first(queue)?.request;
-                    routing::is_for_coordinator(&first.body).then(|| Unsplittable::Coordinator.into())
+                    addressing::cross_shard(&first.body).map(|_| Unsplittable::Coordinator.into())
                 }
                 Target::Slots { .. } | Target::Shard(_) => None,
             })

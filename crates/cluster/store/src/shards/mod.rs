@@ -17,12 +17,12 @@ pub(crate) mod shard_map;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Index, IndexMut, Range};
 
-use quorate_proto::{Epoch, ForwardBody, Outcome, ShardInfo};
-use quorate_request::{Address, COORDINATOR_SLOT, DATABASES_SLOT, OnDemand, Span, Unsplittable};
+use quorate_proto::{Epoch, ForwardBody, Outcome, ShardInfo, addressing};
+use quorate_request::{Address, COORDINATOR_SLOT, OnDemand, Span, Unsplittable};
 use quorate_storage::{ShardId, StoreId};
 
 use crate::api::{ClientRequest, Refusal, Target};
-use crate::model;
+use crate::model::Models;
 use crate::outage::Outage;
 use crate::records::descriptor::Descriptor;
 use crate::records::tombstone::Tombstone;
@@ -34,8 +34,8 @@ use crate::workers::neighbors::{Change, Neighbor};
 ///
 /// A replica is addressed by its index, called `at` throughout the store. Indexes stay valid until a replica is removed
 /// ([`Shards::remove`]), which happens only between turns of the event loop.
-#[derive(Default)]
 pub(crate) struct Shards {
+    models: Models,
     replicas: Vec<Replica>,
     /// The indexes of the replicas that are not hibernating, ascending.
     awake: Vec<usize>,
@@ -67,6 +67,19 @@ impl IndexMut<usize> for Shards {
 }
 
 impl Shards {
+    pub(crate) fn new(models: Models) -> Self {
+        Self {
+            models,
+            replicas: Default::default(),
+            awake: Default::default(),
+            hibernating_bytes: Default::default(),
+            unreported: Default::default(),
+            router: Default::default(),
+            tombstones: Default::default(),
+            neighbors: Default::default(),
+        }
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.replicas.len()
     }
@@ -214,42 +227,40 @@ impl Shards {
     pub(crate) fn place_for(&self, request: &ClientRequest) -> Option<Place> {
         match request.target {
             Target::Key { .. } => self.place_by_key(request),
-            // The request was readdressed because its database has moved.
-            Target::Slot(DATABASES_SLOT) if model::routing::is_for_coordinator(&request.body) => {
+            // The request was readdressed because its key space has moved.
+            Target::Slot(Unsplittable::HOME_SLOT) if addressing::cross_shard(&request.body).is_some() => {
                 self.place_of_slot(COORDINATOR_SLOT)
             }
             Target::Slots { start, .. } => self.whole_shard_at(start).map(|(place, _)| place),
-            Target::Slot(DATABASES_SLOT) => self
+            Target::Slot(Unsplittable::HOME_SLOT) => self
                 .dedicated_place(&request.body)
                 .or_else(|| self.router.place_of(request.target)),
             // The request may be tried at the shard of its keys; see `requests::ordering_queues`.
-            Target::Slot(COORDINATOR_SLOT) => {
-                self.place_of_slot(model::routing::addressed_slot(&request.body))
-            }
+            Target::Slot(COORDINATOR_SLOT) => self.place_of_slot(addressing::addressed_slot(&request.body)),
             target => self.router.place_of(target),
         }
     }
 
-    /// Where a request is served if its database has a dedicated shard. A `MOVED` reply cannot name such a shard.
+    /// Where a request is served if its key space has a dedicated shard. A `MOVED` reply cannot name such a shard.
     pub(crate) fn dedicated_place(&self, body: &ForwardBody) -> Option<Place> {
-        if !self.router.has_dedicated_databases() {
+        if !self.router.has_dedicated_shards() {
             return None;
         }
         self.router
-            .place_at(&model::unsplittables::of_body(body)?.address())
+            .place_at(&self.models.slots.unsplittable_of(body)?.address())
     }
 
-    /// The database of a request, if that has a dedicated shard.
-    pub(crate) fn dedicated_database(&self, body: &ForwardBody) -> Option<u8> {
-        let address = model::unsplittables::of_body(body)?.address();
+    /// The movable key space of a request, if that has a dedicated shard.
+    pub(crate) fn moved_key_space(&self, body: &ForwardBody) -> Option<Unsplittable> {
+        let address = self.models.slots.unsplittable_of(body)?.address();
         self.router
             .place_at(&address)
-            .and(Unsplittable::database_at(address.slot()))
+            .and(Unsplittable::movable_at(address.slot()))
     }
 
     #[inline]
-    pub(crate) fn has_dedicated_databases(&self) -> bool {
-        self.router.has_dedicated_databases()
+    pub(crate) fn has_dedicated_shards(&self) -> bool {
+        self.router.has_dedicated_shards()
     }
 
     /// The shard that has a slot, and all its slots as of [`Shards::epoch_of`]. `None` while that range is known to be
@@ -280,7 +291,7 @@ impl Shards {
     }
 
     fn place_by_key(&self, request: &ClientRequest) -> Option<Place> {
-        self.router.place_at(&model::address_of_body(&request.body)?)
+        self.router.place_at(&addressing::address_of_body(&request.body)?)
     }
 
     /// See [`Router::runs_in`].
@@ -368,8 +379,8 @@ impl Shards {
             Place::Here(_) => None,
             Place::Elsewhere(shard) => self.reported(shard).cloned(),
         };
-        let given_away = replica.descriptor().given_away.databases();
-        let dedicated = given_away.map(|database| Unsplittable::Database(database).address());
+        let given_away = replica.descriptor().given_away.movable();
+        let dedicated = given_away.map(Unsplittable::address);
         let others = address.into_iter().chain(dedicated).filter_map(report_on);
         Outcome::StaleEpoch {
             epoch: replica.descriptor().epoch,

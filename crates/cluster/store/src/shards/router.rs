@@ -40,7 +40,7 @@ pub(crate) struct Router {
     edges: Vec<u16>,
     /// The addresses of the other key spaces at which the place changes, and the place from there on.
     by_key: BTreeMap<Address, Option<Place>>,
-    has_dedicated_databases: bool,
+    has_dedicated_shards: bool,
     here: Vec<Claim>,
     by_shard: BTreeMap<ShardId, usize>,
     shard_by_index: Vec<ShardId>,
@@ -143,7 +143,7 @@ impl Router {
         self.by_slot.resize(usize::from(SLOTS), None);
         self.edges.clear();
         self.by_key.clear();
-        self.has_dedicated_databases = claims.iter().any(|claim| claim.span.database().is_some());
+        self.has_dedicated_shards = claims.iter().any(|claim| claim.span.movable().is_some());
         for claim in &claims {
             if OnDemand::of(&claim.span).is_some() {
                 self.assign(&claim.span, claim.place);
@@ -183,8 +183,8 @@ impl Router {
             .filter_map(|((start, place), (end, _))| Some((Span::between(start, end), (*place)?)))
     }
 
-    pub(crate) fn has_dedicated_databases(&self) -> bool {
-        self.has_dedicated_databases
+    pub(crate) fn has_dedicated_shards(&self) -> bool {
+        self.has_dedicated_shards
     }
 
     pub(crate) fn replica_of(&self, shard: ShardId) -> Option<usize> {

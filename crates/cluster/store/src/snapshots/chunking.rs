@@ -6,7 +6,7 @@ use quorate_proto::encode_pair;
 use quorate_request::Span;
 use quorate_storage::engine::{EngineError, View};
 
-use crate::model::{self, Models};
+use crate::model::Models;
 
 /// The content of a chunk.
 pub(super) struct Chunk {
@@ -28,7 +28,10 @@ pub(super) fn read_chunks(
 ) -> Result<Vec<Chunk>, EngineError> {
     let (mut chunks, mut total) = (Vec::new(), 0);
     loop {
-        let Exported { pairs, more } = model::export(models, view, spaces, span, after.as_deref(), bytes)?;
+        let Exported { pairs, more } =
+            models
+                .of(span)
+                .export(view, (spaces, span), after.as_deref(), bytes)?;
         let mut encoded = Vec::new();
         for (key, value) in &pairs {
             encode_pair(&mut encoded, key, value);

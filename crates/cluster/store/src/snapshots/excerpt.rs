@@ -11,8 +11,8 @@ use quorate_proto::SessionTotals;
 use quorate_storage::ShardId;
 use quorate_storage::engine::{EngineError, Pair, Pairs, View};
 
+use crate::model::Models;
 use crate::model::rsm::CONTROLLER;
-use crate::model::unsplittables;
 
 /// For a data shard, two rows: the exactly-once session totals and the key spaces that have moved away. For the
 /// controller, all rows, since it keeps its state in memory anyway.
@@ -21,9 +21,9 @@ pub(crate) struct Excerpt(BTreeMap<Bytes, Bytes>);
 
 impl Excerpt {
     /// Copies the needed rows from a chunk that is being staged in `space`.
-    pub(super) fn add(&mut self, shard: ShardId, space: Space, pairs: &[Pair]) {
+    pub(super) fn add(&mut self, models: Models, shard: ShardId, space: Space, pairs: &[Pair]) {
         let (totals, _) = sessions::totals_record(space, &SessionTotals::default());
-        let given_away = unsplittables::row_of_given_away(space);
+        let given_away = models.slots.row_of_given_away(space);
         let needed = pairs
             .iter()
             .filter(|(key, _)| shard == CONTROLLER || *key == totals || *key == given_away);

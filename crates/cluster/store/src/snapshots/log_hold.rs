@@ -14,7 +14,7 @@ use quorate_storage::ShardId;
 
 use super::state::Snapshots;
 use crate::host::Host;
-use crate::io::StoreOptions;
+use crate::options::StoreOptions;
 use crate::shards::Shards;
 
 /// All held logs together may exceed the store's log budget by that budget divided by this.

@@ -16,8 +16,7 @@ use quorate_proto::{
     UnknownReason, decode_pairs,
 };
 use quorate_raft::{AppendWork, Message, MessageBody, Snapshot};
-use quorate_request::Span;
-use quorate_request::UnsplittableSet;
+use quorate_request::{Span, UnsplittableSet};
 use quorate_storage::engine::Pair;
 use quorate_storage::{ShardId, StoreId};
 
@@ -26,8 +25,8 @@ use super::state::{Receiving, Snapshots};
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::durability::Next;
-use crate::model::garbage::staged_by;
-use crate::model::{self, Models};
+use crate::model::Models;
+use crate::model::shard_rows::staged_by;
 use crate::replica::Replica;
 use crate::shards::Shards;
 use crate::time::Times;
@@ -52,7 +51,12 @@ impl Snapshots {
             host.drop_data(
                 last,
                 shard,
-                staged_by(receiving.space, &receiving.header.span, UnsplittableSet::NONE),
+                staged_by(
+                    host.models,
+                    receiving.space,
+                    &receiving.header.span,
+                    UnsplittableSet::NONE,
+                ),
             );
         }
     }
@@ -185,13 +189,15 @@ impl Snapshots {
             self.discard(host, chunk.shard);
             return Ok(None);
         };
-        receiving.excerpt.add(chunk.shard, receiving.space, &pairs);
+        receiving
+            .excerpt
+            .add(host.models, chunk.shard, receiving.space, &pairs);
         receiving.next_seq += 1;
         receiving.complete = chunk.last;
         let next = receiving.next_seq;
         let features = pairs
             .iter()
-            .filter_map(|(key, value)| model::feature_of_row(host.models, &chunk.header.span, key, value));
+            .filter_map(|(key, value)| host.models.of(&chunk.header.span).feature_of_row(key, value));
         let of_span = OnDemand::of(&chunk.header.span).map(Feature::of_key_space);
         let of_state = (chunk.header.merge_state != MergeState::default()).then_some(Feature::Merges);
         let newest = features
@@ -226,10 +232,10 @@ impl Snapshots {
         };
         let replica = &mut shards[at];
         let (old, span) = (replica.descriptor().spaces(), replica.descriptor().span.clone());
-        let old_copy = staged_by(old.sessions, &span, replica.descriptor().given_away);
+        let old_copy = staged_by(host.models, old.sessions, &span, replica.descriptor().given_away);
         let sessions = sessions::totals(&staged.excerpt, staged.space)?;
-        let given_away = model::unsplittables::given_away(&staged.excerpt, staged.space)?;
-        let skipped = replica.adopt_snapshot(host.models, staged.space, staged.header, sessions, given_away);
+        let given_away = host.models.slots.given_away(&staged.excerpt, staged.space)?;
+        let skipped = replica.adopt_snapshot(staged.space, staged.header, sessions, given_away);
         let records = [replica.descriptor().record(), replica.applied().record(shard)];
         let records = records.into_iter().map(|(key, value)| (key, Some(value)));
         let batch = host.write(records.collect())?;
@@ -279,7 +285,7 @@ fn pairs_in(models: Models, space: Space, chunk: &SnapshotChunk) -> Option<Vec<P
     let staged = pairs.map(|pair| {
         let (key, value) = pair.ok()?;
         Some((
-            model::import_key(models, &chunk.header.span, space, &key)?.into(),
+            models.of(&chunk.header.span).import_key(space, &key)?.into(),
             value,
         ))
     });

@@ -2,11 +2,10 @@
 //!
 //! The rules are listed in `docs/internals/rules.md`.
 
-use quorate_proto::{Feature, ForwardBody, Outcome};
+use quorate_proto::{Feature, ForwardBody, Outcome, addressing, properties};
 
 use super::Store;
 use crate::error::StoreError;
-use crate::model::{self, Sequencer};
 use crate::pending::cost::Cost;
 use crate::pending::fair_queue::Client;
 use crate::pending::waiters::{ForLeader, Waiter};
@@ -21,8 +20,8 @@ impl Store {
     #[inline]
     pub(super) fn take_as_leader(&mut self, times: Times, request: ForLeader) -> Result<(), StoreError> {
         let replica = &self.shards[request.at];
-        let is_charged =
-            matches!(request.body, ForwardBody::Write(_)) || replica.model.is_transaction(&request.body);
+        let is_charged = matches!(request.body, ForwardBody::Write(_))
+            || addressing::cross_shard(&request.body).is_some() && replica.descriptor().span.is_coordinator();
         match request.client {
             Some(client) if is_charged && replica.admits(&self.host, client) => {
                 self.admit_now(times, request)
@@ -44,7 +43,9 @@ impl Store {
     fn admit_or_queue(&mut self, times: Times, client: Client, request: ForLeader) -> Result<(), StoreError> {
         let (at, replica) = (request.at, &self.shards[request.at]);
         let follows = replica.admission.has(client);
-        if !(follows && request.in_order) && replica.model.is_urgent(&request.body) {
+        let is_urgent = |op| properties::is_urgent(op) || replica.model.is_awaited(op);
+        if !(follows && request.in_order) && matches!(&request.body, ForwardBody::Write(op) if is_urgent(op))
+        {
             return self.admit_now(times, request);
         }
         // What the model held may have moved on since it was last counted.
@@ -89,7 +90,8 @@ impl Store {
         for request in self.shards[at].admission.take_all() {
             let replica = &self.shards[at];
             let outcome = if replica.takes_requests() {
-                self.shards.stale_epoch(at, model::address_of_body(&request.body))
+                self.shards
+                    .stale_epoch(at, addressing::address_of_body(&request.body))
             } else {
                 let leader = replica.leader_for_requests().filter(|_| !replica.is_leader());
                 Outcome::NotLeader { leader }
@@ -103,8 +105,8 @@ impl Store {
     pub(super) fn survey_held(&mut self, times: Times, at: usize) {
         let replica = &mut self.shards[at];
         let shard = replica.descriptor().shard;
-        let mut held = replica.held_by_sequencer(self.host.timeouts(times));
-        self.coordinator.add_held(shard, &mut held);
+        let mut held = replica.model.held(&replica.state(), self.host.timeouts(times));
+        self.worker_model.add_held(shard, &mut held);
         held.add_rows_ahead(replica.kept_rows());
         replica.admission.held = held;
     }
@@ -114,12 +116,7 @@ impl Store {
         let mut backlogs = Vec::from_iter(self.read_queue.backlogs(&self.host));
         for replica in self.shards.awake() {
             let shard = replica.descriptor().shard;
-            let behind_script = replica
-                .model
-                .sequencer()
-                .into_iter()
-                .flat_map(Sequencer::backlogs);
-            let all = replica.admission.backlogs().chain(behind_script);
+            let all = replica.admission.backlogs().chain(replica.model.backlogs());
             backlogs.extend(all.map(|backlog| (shard, backlog)));
         }
         self.saturations.update(backlogs, now_us);

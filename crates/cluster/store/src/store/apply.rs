@@ -8,22 +8,24 @@
 //! Codes such as A5 name rules in `docs/internals/rules.md`.
 
 use quorate_model_common::Budgeted;
-use quorate_proto::{ForwardBody, Outcome};
+use quorate_proto::{ForwardBody, Outcome, properties};
 use quorate_raft::{Entry, Payload};
+use quorate_request::Span;
 use quorate_storage::ShardId;
 use quorate_storage::engine::{PreparedBatch, View};
 
 use super::Store;
+use super::worker_model::{ChangedKeys, WorkerEvent};
 use crate::api::ClientOutcome;
 use crate::error::StoreError;
 use crate::membership::split::{apply_split, begin_split};
-use crate::model::{Lookups, Notifications, Sequencer, Written, garbage};
+use crate::model::{Lookups, Notifications, Occasion, Outdated, ShardEvent};
 use crate::pending::deadline::Deadline;
 use crate::pending::routed::Routed;
 use crate::pending::search::Searcher;
 use crate::pending::waiters::Waiter;
 use crate::pending::waiting::Interruption;
-use crate::replica::apply::{Batch, DecidedWrite, Retry};
+use crate::replica::apply::{Batch, DecidedWrite, Retry, can_be_undone};
 use crate::replica::apply_job::Cause;
 use crate::replica::backlog::{JobOutput, PreparedRun};
 use crate::replica::execute::{Attempt, Executed, data_of};
@@ -63,7 +65,7 @@ impl Store {
                 self.end_step(times, replica_index, &mut observe)?;
             }
             self.to_apply.stepped = stepped;
-            self.follow_pubsub(times);
+            self.poll_worker_model(times)?;
             if !self.handovers.is_empty() {
                 self.finish_handovers(times)?;
             }
@@ -93,7 +95,10 @@ impl Store {
         batch: &mut Batch,
     ) -> Result<u64, StoreError> {
         let (host, replica) = (&mut self.host, &mut self.shards[replica_index]);
-        let key_events = self.services.pubsub.key_events();
+        let Notifications {
+            key_events,
+            tracks_keys,
+        } = host.model_status.notifications;
         let fetched = match (replica.backlog.take_result(host)?, replica.backlog.first()) {
             (Some(JobOutput::Run(run)), _) => return self.take_run(times, replica_index, run, batch),
             (Some(JobOutput::Split(split)), _) => {
@@ -110,7 +115,7 @@ impl Store {
                 Some(data)
                     if (host.engine.is_congested() || host.spaces.pauses(replica.descriptor().shard))
                         && !data.is_empty()
-                        && replica.model.can_be_undone() =>
+                        && can_be_undone(replica.descriptor()) =>
                 {
                     return Ok(0);
                 }
@@ -121,7 +126,7 @@ impl Store {
                 None => return begin_split(host, replica).map(|()| 0),
             },
         };
-        let is_tracked = self.services.pubsub.listening.are_keys_wanted() && replica.is_leader();
+        let is_tracked = tracks_keys && replica.is_leader();
         let limits = replica.limits(host.options.work_rows_max, share);
         let view = Budgeted::new(&*host.engine, 0);
         let fetching = fetched.as_ref().map(|rows| Fetching { view: &view, rows });
@@ -135,18 +140,18 @@ impl Store {
         let mut rows = 0;
         match run.attempt(&view, entries.iter(), limits, &mut rows)? {
             Attempt::Done(mut executed, written) => {
-                if let Some(lookups) = replica.model.lookups(replica.descriptor(), &executed.notes)
+                if let Some(lookups) = replica.model.look_up(replica.descriptor(), &executed.model_notes)
                     && !look_up(host, &lookups, &mut executed)?
                 {
                     let (model, shard) = replica.model_and_state();
-                    model.forget_cached(shard.descriptor);
+                    model.forget(shard.descriptor, Outdated::CachedRows);
                     replica.apply_in_job(host, key_events, Cause::Cold);
                     return Ok(rows);
                 }
                 replica.adopt(
-                    host,
+                    (host, &mut *self.worker_model),
                     &mut executed,
-                    Written::Rows(&written.changes),
+                    Some(&written.changes),
                     is_tracked,
                     batch,
                 )?;
@@ -163,13 +168,15 @@ impl Store {
         Ok(rows)
     }
 
-    /// Answers the plain SETs that wait behind a leader's job (A12), unless clients must hear of writes before they are
+    /// Answers the blind writes that wait behind a leader's job (A12), unless clients must hear of writes before they are
     /// answered: through tracking (E6), or as keyspace events (E9).
     #[cold]
     pub(super) fn answer_early(&mut self, replica_index: usize) -> Result<(), StoreError> {
-        let pubsub = &self.services.pubsub;
-        let key_events = pubsub.key_events();
-        if pubsub.listening.are_keys_wanted() || key_events.by_key() || key_events.by_event() {
+        let Notifications {
+            key_events,
+            tracks_keys,
+        } = self.host.model_status.notifications;
+        if tracks_keys || key_events.by_key() || key_events.by_event() {
             return Ok(());
         }
         for write in self.shards[replica_index].decide_early(&self.host)? {
@@ -189,7 +196,9 @@ impl Store {
         batch: &mut Batch,
     ) -> Result<u64, StoreError> {
         let replica = &mut self.shards[replica_index];
-        if let Some(lookups) = replica.model.lookups(replica.descriptor(), &run.executed.notes)
+        if let Some(lookups) = replica
+            .model
+            .look_up(replica.descriptor(), &run.executed.model_notes)
             && !look_up(&mut self.host, &lookups, &mut run.executed)?
         {
             replica.look_up_in_job(&mut self.host, run, lookups);
@@ -199,18 +208,17 @@ impl Store {
             mut executed,
             rows,
             row_count,
-            mut summary,
         } = *run;
         self.host.counters.rows_written += row_count;
-        let is_tracked = self.services.pubsub.listening.are_keys_wanted() && replica.is_leader();
+        let is_tracked = self.host.model_status.notifications.tracks_keys && replica.is_leader();
         let commands = executed.command_count() as u64;
         let (model, shard) = replica.model_and_state();
-        model.forget_cached(shard.descriptor);
-        let written = Written::ByJob(&mut summary);
-        replica.adopt(&mut self.host, &mut executed, written, is_tracked, batch)?;
+        model.forget(shard.descriptor, Outdated::CachedRows);
+        let worker = (&mut self.host, &mut *self.worker_model as _);
+        let noted_rows = replica.adopt(worker, &mut executed, None, is_tracked, batch)?;
         self.write_batch(times, Some(rows), batch)?;
-        if summary.key_count() as u64 > self.host.options.turn_rows_max() {
-            self.host.discard((summary, executed));
+        if noted_rows as u64 > self.host.options.turn_rows_max() {
+            self.host.discard(executed);
         }
         Ok(commands)
     }
@@ -225,9 +233,7 @@ impl Store {
         for ended in apply_split(&mut self.host, &mut self.shards, times, replica_index, split)? {
             self.end(ended);
         }
-        self.shards[replica_index].with_sequencer(&mut self.host, |sequencer, _, _| {
-            sequencer.interrupt(Interruption::Split)
-        });
+        self.shards[replica_index].tell_model(&mut self.host, ShardEvent::Interrupted(Interruption::Split));
         Ok(())
     }
 
@@ -256,12 +262,14 @@ impl Store {
             Some(prepared) => host.engine.write_prepared(prepared, rows)?,
         };
         for spaces in std::mem::take(&mut batch.dropped) {
-            host.drop_data(seq, ShardId(0), garbage::data_of(spaces));
+            host.drop_data(seq, ShardId(0), host.models.slots.data(spaces, &Span::ALL_SLOTS));
         }
-        self.services
-            .written(host, times.mono_us, std::mem::take(&mut batch.outbox));
-        for decide in std::mem::take(&mut batch.decided) {
-            self.coordinator.decided(&decide);
+        if std::mem::take(&mut batch.has_notes) || !batch.changed.is_empty() {
+            let changed = batch.changed.drain(..).map(|(keys, write)| ChangedKeys {
+                keys,
+                by: write.map(|place| &batch.ended[place].waiter),
+            });
+            self.tell_worker_model(times, WorkerEvent::Written(changed.collect()))?;
         }
         for ended in std::mem::take(&mut batch.ended) {
             self.end(ended);
@@ -293,28 +301,24 @@ impl Store {
         }
         replica.note_applied(times.mono_us);
         self.to_apply.offer(replica);
-        self.coordinator.applied(shard);
+        let is_coordinator = replica.descriptor().span.is_coordinator();
         replica
             .raft
             .apply_done(applied)
             .map_err(StoreError::raft(shard))?;
+        if is_coordinator {
+            self.tell_worker_model(times, WorkerEvent::CoordinatorApplied(shard))?;
+        }
         self.collect_log(replica_index);
         // Usually nothing follows, and scheduling the replica again would be wasted.
         let replica = &mut self.shards[replica_index];
-        if replica.needs_turn()
-            || replica.may_release()
-            || replica.has_blocked()
-            || !replica.admission.is_empty()
+        let pending = replica.pending();
+        if replica.needs_turn() || pending.may_release || pending.has_blocked || !replica.admission.is_empty()
         {
             replica.mark_dirty(&mut self.host);
         }
-        if replica.model.sequencer().is_some_and(Sequencer::has_inheritance) {
-            replica.with_sequencer(&mut self.host, |sequencer, shard, _| {
-                sequencer.adopt_watches(shard, times.mono_us)
-            });
-        }
-        if replica.model.has_sweep_backlog() {
-            replica.continue_sweeps(&mut self.host, times)?;
+        if pending.awaits_entries {
+            replica.let_model_work(&mut self.host, times, Occasion::Applied)?;
         }
         self.serve_applied(times, replica_index)
     }
@@ -336,11 +340,14 @@ impl Store {
         };
         match waiter {
             Waiter::Client(ticket) => {
-                debug_assert!(op.watched().is_empty(), "a retry has its original marks (V3)");
                 let routed = Routed::again(ticket, ForwardBody::Write(op), deadline);
+                debug_assert!(
+                    !properties::is_changed_by_leader(&routed.request.body),
+                    "a retry is the request as it came (V3)"
+                );
                 self.requests.attempt_ended_here(&mut self.host, routed, outcome);
             }
-            Waiter::SetBatch(tickets) => {
+            Waiter::BlindWrites(tickets) => {
                 for (ticket, op) in tickets.into_iter().zip(op.into_single_writes()) {
                     let routed = Routed::again(ticket, ForwardBody::Write(op), deadline);
                     self.requests
@@ -354,7 +361,7 @@ impl Store {
     #[inline]
     fn answer_write(&mut self, replica_index: usize, waiter: Waiter, outcome: Outcome, deadline: Deadline) {
         // A local client's answer skips the queue of pending actions, unless it would overtake something there.
-        let is_next = self.host.actions.is_empty() && self.services.pubsub.receipts.is_idle();
+        let is_next = self.host.actions.is_empty() && !self.host.model_status.is_delivering;
         match (waiter, outcome) {
             (Waiter::Client(ticket), Outcome::Done(answer)) if is_next => {
                 self.requests
@@ -372,10 +379,8 @@ impl Store {
 
 /// Does the lookups on this thread and adds their result to the run. Returns false if they need a job.
 #[cold]
-fn look_up(searcher: &mut impl Searcher, lookups: &Lookups, run: &mut Executed) -> Result<bool, StoreError> {
-    let Some(before) = searcher.try_here(|rows| lookups.run(rows))? else {
-        return Ok(false);
-    };
-    run.notes.push(before);
-    Ok(true)
+fn look_up(searcher: &mut dyn Searcher, lookups: &Lookups, run: &mut Executed) -> Result<bool, StoreError> {
+    Ok(searcher
+        .try_here(|rows| lookups(rows, &mut run.model_notes))?
+        .is_some())
 }

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use quorate_storage::ShardId;
 
-use crate::io::StoreOptions;
+use crate::options::StoreOptions;
 use crate::replica::Replica;
 
 /// The fixed cost of a shard's step, in rows: writing its records and running its Raft core.

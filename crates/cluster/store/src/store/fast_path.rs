@@ -5,12 +5,12 @@
 //! it has to be retried. If anything is in the way, nothing is changed, and the caller makes an ordinary request.
 
 use quorate_model_common::Budgeted;
-use quorate_proto::{Answer, ForwardBody, Op, PlainSet, Query};
-use quorate_request::DATABASES_SLOT;
+use quorate_proto::{Answer, BlindWrite, ForwardBody, Op, Query, properties};
+use quorate_request::Unsplittable;
 
 use super::Store;
 use crate::api::{FastPath, RequestId, Target};
-use crate::model::{self, Admission, unsplittables};
+use crate::model::{Admission, dispatch};
 use crate::pending::deadline::Deadline;
 use crate::pending::routed::OrderingQueueKey;
 use crate::pending::waiters::{NewWrite, Waiter};
@@ -18,8 +18,8 @@ use crate::replica::reads::ReadPolicy;
 use crate::shards::router::Place;
 use crate::time::Times;
 
-/// The budget of a command that reads strings. It is so small that it is not charged to this event-loop iteration's.
-const STRING_ROWS_MAX: u64 = 64;
+/// The budget of a read of single values. It is so small that it is not charged to this event-loop iteration's.
+const POINT_ROWS_MAX: u64 = 64;
 
 impl Store {
     /// The index of the replica at `place`, if it is here and takes requests as the leader.
@@ -31,39 +31,36 @@ impl Store {
         self.shards[at].takes_requests().then_some(at)
     }
 
-    /// Whether the leader at `at` may answer a read from its applied state now.
+    /// Whether the store lets the leader at `at` answer a read from its applied state now. The model may still make it wait.
     #[inline(always)]
-    fn may_read(&mut self, times: Times, at: usize, queue: OrderingQueueKey, query: &Query) -> bool {
-        let (host, replica) = (&self.host, &mut self.shards[at]);
+    fn may_read(&self, times: Times, at: usize, queue: OrderingQueueKey, query: &Query) -> bool {
         let is_next = !self.requests.has_ordering_queue(queue);
-        let must_wait = !is_next
-            || replica.read_policy(host, times, query, false) != ReadPolicy::Local
-            || replica.intercepts_read(query, false)
-            || replica.logged_write(query).is_some()
-            || replica.has_queued_write(query);
-        !must_wait
+        is_next && self.shards[at].read_policy(&self.host, times, query, false) == ReadPolicy::Local
     }
 
-    /// The index of the leader of `slot`, if it is here and may answer a read of one string now.
+    /// The index of the leader of `slot`, if it is here and may answer a read of one value now.
     #[inline(always)]
-    fn leader_for_string(&mut self, times: Times, stream: u64, slot: u16, query: &Query) -> Option<usize> {
+    fn leader_for_key(&self, times: Times, stream: u64, slot: u16, query: &Query) -> Option<usize> {
         let at = self.leader_at(self.shards.place_of_slot(slot))?;
         let target = Target::Slot(slot);
         let queue = OrderingQueueKey { stream, target };
         (self.shards[at].descriptor().has_slot(slot) && self.may_read(times, at, queue, query)).then_some(at)
     }
 
-    /// Answers a read of one string from the applied state of the leader at `at`, and takes its cost from `rows_left`.
+    /// Has the model of the leader at `at` answer a read, and takes its cost from `rows_left`.
     #[inline(always)]
-    fn read_string(&mut self, times: Times, at: usize, query: &Query, rows_left: &mut u64) -> Option<Answer> {
-        let replica = &mut self.shards[at];
+    fn read_at_once(
+        &mut self,
+        times: Times,
+        at: usize,
+        query: &Query,
+        rows_left: &mut u64,
+    ) -> Option<Answer> {
+        let (model, shard) = self.shards[at].model_and_state();
         let view = Budgeted::new(&*self.host.engine, *rows_left);
-        let answer = self
-            .services
-            .read_key(&view, &replica.model_and_state().1, times, query)?;
-        replica.load.counts.read_rows += *rows_left - view.left();
+        let answer = model.read_at_once(&view, &shard, times.wall_ms, query, &mut self.services.key_counts);
         *rows_left = view.left();
-        Some(answer)
+        answer
     }
 
     /// Whether nothing keeps the leader at `at` from putting a write into its log now.
@@ -79,15 +76,17 @@ impl Store {
     /// Whether the write is small, and so has no key that is too long, and its model admits it at once.
     #[inline(always)]
     fn is_admitted(&mut self, times: Times, at: usize, op: &mut Op) -> bool {
-        if model::weight_in_shared_entry(op).is_none() {
+        if properties::weight_in_shared_entry(op).is_none() {
             return false;
         }
-        let (mut read_context, ..) = self.read_context();
-        let (model, context) = read_context.model(times, at);
-        matches!(model.admit(&context, op), Admission::Now)
+        let model = self.shards[at].model_and_state();
+        matches!(
+            dispatch::admit(model, self.control.machine(), times, op),
+            Admission::Now
+        )
     }
 
-    /// Like [`FastPath::write`], but never packs a SET with others. The write's key changes are then reported under its
+    /// Like [`FastPath::write`], but never packs a blind write with others. The write's key changes are then reported under its
     /// `id`, which a client that tracks keys needs.
     #[inline(never)]
     pub(super) fn write_at_leader(
@@ -99,15 +98,19 @@ impl Store {
         body: &mut ForwardBody,
         deadline: Deadline,
     ) -> bool {
-        let dedicated = (slot == DATABASES_SLOT)
+        let dedicated = (slot == Unsplittable::HOME_SLOT)
             .then(|| self.shards.dedicated_place(body))
             .flatten();
         let Some(at) = self.leader_at(dedicated.or_else(|| self.shards.place_of_slot(slot))) else {
             return false;
         };
-        let is_accepted = model::feature_of(body).is_none_or(|feature| self.host.knows(feature))
-            && !model::needs_session(body)
-            && !model::has_watches(body);
+        let is_accepted = self
+            .host
+            .models
+            .feature_of(body)
+            .is_none_or(|feature| self.host.knows(feature))
+            && !self.host.models.needs_session(body)
+            && !properties::is_changed_by_leader(body);
         let target = Target::Slot(slot);
         if let ForwardBody::Write(op) = body
             && is_accepted
@@ -120,7 +123,7 @@ impl Store {
                 self.shards[at].descriptor(),
             )
         {
-            self.services.complete(op);
+            self.worker_model.complete(op);
             let write = NewWrite {
                 waiter: Waiter::Client(ticket),
                 deadline,
@@ -138,7 +141,7 @@ impl Store {
         false
     }
 
-    /// Answers commands that travel as their words, in any database.
+    /// Answers commands that travel as their words.
     #[inline(never)]
     fn read_commands(
         &mut self,
@@ -147,35 +150,43 @@ impl Store {
         queue: OrderingQueueKey,
         query: &Query,
     ) -> Option<Answer> {
-        let dedicated =
-            unsplittables::of_query(query).and_then(|space| Some(self.shards.runs_in(space).next()?.1));
+        let dedicated = self
+            .host
+            .models
+            .slots
+            .unsplittable_of_query(query)
+            .and_then(|space| Some(self.shards.runs_in(space).next()?.1));
         let at = self.leader_at(dedicated.or_else(|| self.shards.place_of_slot(slot)))?;
-        if model::moved_address(self.shards[at].descriptor(), query).is_some()
+        if self
+            .host
+            .models
+            .slots
+            .moved_address(self.shards[at].descriptor(), query)
+            .is_some()
             || !self.may_read(times, at, queue, query)
         {
             return None;
         }
+        let rows = self.host.read_budget.rows();
+        let mut rows_left = rows;
+        let answer = self.read_at_once(times, at, query, &mut rows_left);
         let (host, replica) = (&mut self.host, &mut self.shards[at]);
-        let rows = host.read_budget.rows();
-        let view = Budgeted::new(&*host.engine, rows);
-        let answer = self
-            .services
-            .read_commands(&view, &replica.model_and_state().1, times, query);
-        host.read_budget.spend(rows - view.left());
-        replica.load.counts.read_rows += rows - view.left();
+        host.read_budget.spend(rows - rows_left);
+        replica.load.counts.read_rows += rows - rows_left;
         answer.inspect(|_| replica.count_leased_read(host, query))
     }
 }
 
 impl FastPath for Store {
     fn read(&mut self, times: Times, stream: u64, slot: u16, query: &Query) -> Option<Answer> {
-        if matches!(query, Query::Run(_) | Query::RunIn(_)) {
+        if properties::has_commands(query) {
             let target = Target::Slot(slot);
             return self.read_commands(times, slot, OrderingQueueKey { stream, target }, query);
         }
-        let at = self.leader_for_string(times, stream, slot, query)?;
-        let mut rows_left = STRING_ROWS_MAX;
-        let answer = self.read_string(times, at, query, &mut rows_left)?;
+        let at = self.leader_for_key(times, stream, slot, query)?;
+        let mut rows_left = POINT_ROWS_MAX;
+        let answer = self.read_at_once(times, at, query, &mut rows_left)?;
+        self.shards[at].load.counts.read_rows += POINT_ROWS_MAX - rows_left;
         self.shards[at].count_leased_read(&mut self.host, query);
         Some(answer)
     }
@@ -185,19 +196,22 @@ impl FastPath for Store {
     fn read_together(&mut self, times: Times, stream: u64, reads: &[(u16, Query)]) -> Option<Vec<Answer>> {
         let mut leaders = Vec::with_capacity(reads.len());
         for (slot, query) in reads {
-            leaders.push((self.leader_for_string(times, stream, *slot, query)?, query));
+            leaders.push((self.leader_for_key(times, stream, *slot, query)?, query, 0));
         }
-        let (counted, mut rows_left) = (self.services.key_counts, STRING_ROWS_MAX);
+        let (counted, mut rows_left) = (self.services.key_counts, POINT_ROWS_MAX);
         let mut answers = Vec::with_capacity(reads.len());
-        for &(at, query) in &leaders {
-            let Some(answer) = self.read_string(times, at, query, &mut rows_left) else {
+        for (at, query, rows) in &mut leaders {
+            let rows_before = rows_left;
+            let Some(answer) = self.read_at_once(times, *at, query, &mut rows_left) else {
                 // The ordinary path will count the hits and misses.
                 self.services.key_counts = counted;
                 return None;
             };
+            *rows = rows_before - rows_left;
             answers.push(answer);
         }
-        for (at, query) in leaders {
+        for (at, query, rows) in leaders {
+            self.shards[at].load.counts.read_rows += rows;
             self.shards[at].count_leased_read(&mut self.host, query);
         }
         Some(answers)
@@ -215,10 +229,10 @@ impl FastPath for Store {
         let target = Target::Slot(slot);
         let deadline = Deadline::new(times.mono_us, timeout_ms, None);
         if let ForwardBody::Write(op) = body
-            && let Some(set) = PlainSet::of(op)
+            && let Some(blind) = BlindWrite::of(op)
             && let Some(at) = self.leader_at(self.shards.place_of_slot(slot))
             && self.shards[at].descriptor().has_slot(slot)
-            && self.shards[at].can_batch_set(&self.host, deadline)
+            && self.shards[at].can_pack_blind_write(&self.host, deadline)
             && self.may_write(at, op)
             && let Some(ticket) = self.requests.write_here(
                 &self.host,
@@ -227,7 +241,7 @@ impl FastPath for Store {
                 self.shards[at].descriptor(),
             )
         {
-            self.shards[at].take_set(&mut self.host, times, (slot, set), ticket, deadline);
+            self.shards[at].take_blind_write(&mut self.host, times, (slot, blind), ticket, deadline);
             return true;
         }
         self.write_at_leader(times, id, stream, slot, body, deadline)

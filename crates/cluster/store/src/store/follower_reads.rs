@@ -24,7 +24,7 @@ use super::reader::Reader;
 use crate::api::{ClientOutcome, ClientRequest, RequestId, Requester, Target};
 use crate::error::StoreError;
 use crate::host::Host;
-use crate::model::{self, Served};
+use crate::model::{Reading, Served};
 use crate::pending::jobs::JobKind;
 use crate::pending::waiters::FollowerRead;
 use crate::replica::Replica;
@@ -191,27 +191,28 @@ impl FollowerReads {
 fn serve(context: &mut ReadContext<'_>, read: &FollowerRead, wall_ms: u64) -> Result<Served, EngineError> {
     // R6: after a split the key's rows are still in this space (key prefix), but the index says nothing about the shard
     // that has them.
+    let models = context.host.models;
     let can_serve = |replica: &&Replica| {
-        replica.is_readable() && model::moved_address(replica.descriptor(), &read.query).is_none()
+        replica.is_readable()
+            && models
+                .slots
+                .moved_address(replica.descriptor(), &read.query)
+                .is_none()
     };
     let Some(replica) = context.shards.get(read.shard).filter(can_serve) else {
         return Ok(Served::ELSEWHERE);
     };
     let (host, descriptor, applied) = (&mut *context.host, replica.descriptor(), replica.applied());
-    let (models, rows) = (host.models, host.read_budget.rows());
+    let (model, rows) = (models.of(&descriptor.span), host.read_budget.rows());
     let view = Budgeted::new(&*host.engine, rows);
-    let found =
-        contain(|| model::serve_as_follower(models, &view, (descriptor, applied), wall_ms, &read.query));
+    let found = contain(|| model.read(&view, (descriptor, applied), wall_ms, &read.query));
     host.read_budget.spend(rows - view.left());
     Ok(match found {
         Err(error) if error.is_would_block() => {
-            let reading = model::reading_as_follower(
-                models,
-                &*host.engine,
-                (descriptor, applied),
-                wall_ms,
-                &read.query,
-            );
+            let (descriptor, query) = (descriptor.clone(), read.query.clone());
+            let reading = Reading::now(&*host.engine, move |view| {
+                model.read(view, (&descriptor, applied), wall_ms, &query)
+            });
             Served::Job(reading, JobKind::after(&view))
         }
         Err(error) => host.fail_read(error)?,

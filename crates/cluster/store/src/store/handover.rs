@@ -3,15 +3,15 @@
 //! - A coordinator's decided batches get their replies (C21). A coordinator that loses its leadership can only say that their
 //!   outcome is unknown. A node finds out what became of the writes under its own sessions. But a pipeline under a client's
 //!   session would get errors, because only its last write can be sent again without changing their order.
-//! - A shard applies its log and serves its reads, and then passes its watched keys on (V5).
+//! - A shard applies its log and serves its reads, and then its model passes on what only a leader knows (V5).
 //!
 //! Codes such as C21 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::WatchTable;
 use quorate_raft::Message;
 
 use super::Store;
 use crate::error::StoreError;
+use crate::model::ShardEvent;
 use crate::time::Times;
 
 impl Store {
@@ -44,34 +44,19 @@ impl Store {
                 continue;
             };
             let replica = &mut self.shards[at];
-            let may_have_watches = (replica.model.sequencer())
-                .is_some_and(|sequencer| sequencer.has_watches() || !replica.raft.reads().is_empty());
             let is_at_rest =
                 replica.applied().index == replica.raft.last_index() && replica.raft.reads().is_empty();
             if times.mono_us < until_us
-                && (self.coordinator.is_deciding(shard) || may_have_watches && !is_at_rest)
+                && (self.worker_model.owes_answers(shard) || replica.condition().hands_over && !is_at_rest)
             {
                 self.handovers.insert(shard, (message, until_us));
                 continue;
             }
             if let Some(to) = replica.address_of(message.to) {
-                replica.hand_over_watches(&mut self.host, to);
+                replica.tell_model(&mut self.host, ShardEvent::HandOver(to));
             }
             self.send_raft_now(times, at, message)?;
         }
-        Ok(())
-    }
-
-    /// Takes the watches of a leader whose keys this store is about to lead.
-    pub(super) fn take_watches(&mut self, times: Times, table: WatchTable) -> Result<(), StoreError> {
-        let Some(at) = (self.shards.find(table.shard)).filter(|at| self.shards[*at].is_readable()) else {
-            return Ok(());
-        };
-        let replica = &mut self.shards[at];
-        // The replica must stop at the table's entry, and not apply it together with those of its own term (ADR 2).
-        (replica.raft.report_committed(table.index, table.term)).map_err(StoreError::raft(table.shard))?;
-        replica.mark_dirty(&mut self.host);
-        replica.inherit_watches(table.index, table.watches, times.mono_us);
         Ok(())
     }
 }

@@ -1,11 +1,31 @@
-//! Delivers the result of a finished background job, and resumes the component that waits for it.
+//! Delivers the result of a finished background job or task, and resumes the component that waits for it.
+
+use quorate_storage::engine::EngineError;
 
 use super::Store;
 use crate::error::StoreError;
+use crate::model::{Found, Occasion};
 use crate::pending::jobs::{JobDone, Wake};
+use crate::pending::tasks::TaskRead;
 use crate::time::Times;
 
 impl Store {
+    /// Takes what a [task](crate::Effects::tasks) has found for a read.
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::handle`].
+    pub fn read_task_ended(
+        &mut self,
+        times: Times,
+        read: &TaskRead,
+        found: Result<Found, EngineError>,
+    ) -> Result<(), StoreError> {
+        let (mut context, queue, _) = self.read_context();
+        queue.task_ended(&mut context, times, read, found)?;
+        self.run_queues(times)
+    }
+
     /// Takes the result of a job from [`Effects::jobs`](crate::Effects::jobs).
     ///
     /// # Errors
@@ -24,9 +44,9 @@ impl Store {
                 let (mut context, queue, _) = self.read_context();
                 queue.job_ended(&mut context, times, place, kind)?;
             }
-            Wake::Sweeps(shard) => {
+            Wake::Model(shard) => {
                 if let Some(at) = self.shards.find(shard) {
-                    self.shards[at].continue_sweeps(&mut self.host, times)?;
+                    self.shards[at].let_model_work(&mut self.host, times, Occasion::JobEnded)?;
                 }
             }
             Wake::Replica(shard) => {

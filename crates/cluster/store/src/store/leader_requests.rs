@@ -2,18 +2,23 @@
 //!
 //! Once it is admitted (see `admission`), a write is checked against its exactly-once session, the model's admission rules and the free disk space, and then
 //! goes to the replica to be proposed. A read is confirmed by the lease or a read index, and then served. Either may
-//! first have to wait in the sequencer, or at its model's `Leader`.
+//! first have to wait in the shard's model.
 //!
 //! Codes such as E9 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{Answer, CoordinatorReason, ForwardBody, Op, Outcome, Query, Session, SessionWrite};
+use quorate_proto::{
+    Answer, CoordinatorReason, ForwardBody, Op, Outcome, Query, Session, SessionWrite, continuation,
+    properties,
+};
 
 use super::Store;
 use super::reader::{Reader, Sender};
+use super::worker_model::WorkerEvent;
 use crate::api::{ClientOutcome, ClientRequest, Target};
 use crate::error::StoreError;
 use crate::membership::manage::manage;
-use crate::model::{self, Admission, Served};
+use crate::model::shard_events::Interception;
+use crate::model::{Admission, Served, dispatch};
 use crate::pending::cost::Cost;
 use crate::pending::deadline::Deadline;
 use crate::pending::routed::AnswerLimit;
@@ -38,7 +43,7 @@ impl Store {
         {
             return Ok(());
         }
-        // Services see no request for Redis's keys, which must be cheap.
+        // Services see no request for a hash slot, which must be cheap.
         if !matches!(request.target, Target::Slot(_)) {
             match self.offer_to_services(times, request) {
                 Some(passed) => request = passed,
@@ -51,11 +56,20 @@ impl Store {
             self.host.reply(request.id, ClientOutcome::Done(answer));
             return Ok(());
         }
-        if let Some(served) = self.services.serve_here(&request.body, times.mono_us) {
+        if let Some(served) = self.serve_here(times, &request.body) {
             self.serve_unrouted(times, Sender::Client(request.id), deadline, served);
             return Ok(());
         }
         self.route(times, request)
+    }
+
+    /// Serves a request that needs no routing, because it is invalid or reads from a snapshot that is kept here.
+    #[inline]
+    pub(super) fn serve_here(&self, times: Times, body: &ForwardBody) -> Option<Served> {
+        match continuation::snapshot_of(body) {
+            Some(_) => self.worker_model.continue_read(body, times.mono_us),
+            None => self.services.serve_here(body, times.mono_us),
+        }
     }
 
     /// Sends a request to its shard's leader, which may be here.
@@ -95,9 +109,10 @@ impl Store {
         request: ForLeader,
         cost: Cost,
     ) -> Result<(), StoreError> {
-        if self.shards[request.at].model.coordinates(&request.body) {
-            self.ask_coordinator(times, request, cost);
-            return Ok(());
+        if properties::is_coordinated(&request.body)
+            && self.shards[request.at].descriptor().span.is_coordinator()
+        {
+            return self.ask_coordinator(times, request, cost);
         }
         let ForLeader {
             at,
@@ -147,13 +162,14 @@ impl Store {
                 if let Query::Oracle(query) = read.query {
                     return self.answer_for_round(times, at, query, read);
                 }
-                let must_wait = replica.intercepts_read(&read.query, in_order);
-                read.is_wait_optional = !must_wait && replica.has_queued_write(&read.query);
-                if must_wait || read.is_wait_optional {
+                let (model, shard) = replica.model_and_state();
+                let interception = model.intercepts_read(&shard, &read.query, in_order);
+                read.is_wait_optional = interception == Interception::Optional;
+                if interception != Interception::No {
                     replica.enqueue(&mut self.host, Waiting::Read(read));
                     return Ok(());
                 }
-                if replica.model.key_space().is_some() {
+                if replica.has_leaders() {
                     return self.lead_by_model(times, at, Waiting::Read(read));
                 }
                 self.lead_read(times, at, in_order, read)
@@ -175,11 +191,11 @@ impl Store {
         let host = &mut self.host;
         let session = session.map(|session| SessionWrite {
             session,
-            fingerprint: model::fingerprint(&op),
+            fingerprint: host.models.fingerprint(&op),
         });
         // It has an answer for each key, which only its entry looks up. A full disk must not refuse a retry, so then
         // it is left to the coordinator.
-        let is_each = matches!(op, Op::Each(_));
+        let is_each = properties::has_answer_per_key(&op);
         if is_each && replica.is_out_of_space(host, &op) {
             host.answer(
                 write.waiter.retrying(write.request),
@@ -197,18 +213,16 @@ impl Store {
         {
             // A replica that was elected in this turn (event-loop iteration) has not yet re-sent the messages that the
             // first attempt published (E9).
-            let (shard, term) = (replica.descriptor().shard, replica.raft.term());
+            let shard = replica.descriptor().shard;
             if replica.is_leader() {
-                self.services.pubsub.elected(host, times.mono_us, shard, term);
+                self.tell_worker_model(times, WorkerEvent::Leads(shard))?;
             }
             self.read_context()
                 .0
                 .answer_after_delivery(shard, write.waiter, outcome, write.deadline);
             return Ok(());
         }
-        let (mut read_context, ..) = self.read_context();
-        let (model, context) = read_context.model(times, at);
-        let admission = model.admit(&context, &mut op);
+        let admission = dispatch::admit(replica.model_and_state(), self.control.machine(), times, &mut op);
         let (replica, host) = (&mut self.shards[at], &mut self.host);
         match admission {
             Admission::Now => {}
@@ -238,10 +252,10 @@ impl Store {
             in_order,
             version: replica.descriptor().epoch.version,
         };
-        if replica.model.key_space().is_some() {
+        if replica.has_leaders() {
             return self.lead_by_model(times, at, Waiting::Write(queued));
         }
-        self.services.complete(&mut queued.op);
+        self.worker_model.complete(&mut queued.op);
         if replica.intercepts_write(&queued.op) {
             replica.enqueue(host, Waiting::Write(queued));
         } else {
@@ -257,7 +271,7 @@ impl Store {
             .answer(write.waiter.retrying(write.request), Outcome::Busy);
     }
 
-    /// Takes a read that the sequencer has not intercepted, or has released.
+    /// Takes a read that the model has not intercepted, or has released.
     #[inline(always)]
     pub(super) fn lead_read(
         &mut self,

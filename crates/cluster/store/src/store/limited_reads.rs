@@ -3,11 +3,12 @@
 //! Only the leader finds out how large an answer is, and by then a thousand pipelined reads may be in flight. So each
 //! read carries a limit. A read that exceeds it is deferred, and repeated when the client has caught up.
 
+use quorate_proto::properties;
+
 use super::Store;
 use crate::api::{ClientRequest, Deferred, RequestId};
 use crate::error::StoreError;
 use crate::io::Input;
-use crate::model;
 use crate::pending::routed::AnswerLimit;
 use crate::time::Times;
 
@@ -24,7 +25,7 @@ impl Store {
         request: ClientRequest,
         bytes_max: u32,
     ) -> Result<(), StoreError> {
-        if !model::may_be_limited(&request.body) {
+        if !properties::may_be_limited(&request.body) {
             return self.handle(times, Input::Client(request));
         }
         let room = AnswerLimit::Bytes(bytes_max);

@@ -13,10 +13,11 @@ use quorate_proto::{
 use quorate_storage::StoreId;
 
 use super::Store;
-use super::pubsub::progress;
+use super::worker_model::WorkerEvent;
 use crate::error::StoreError;
 use crate::membership::lifecycle::take_out;
 use crate::membership::merge::{can_freeze, drop_merge_plan, freeze, plan_tick};
+use crate::model::ShardEvent;
 use crate::pending::waiters::NewWrite;
 use crate::pending::waiting::Interruption;
 use crate::records::descriptor::{FIRST, members_only};
@@ -55,7 +56,7 @@ impl Store {
         host.routes_changed();
         if shards[at].descriptor().frozen().is_some() {
             host.durability.request();
-            shards[at].with_sequencer(host, |sequencer, _, _| sequencer.interrupt(Interruption::Split));
+            shards[at].tell_model(host, ShardEvent::Interrupted(Interruption::Split));
             return self.drive_merge(times, at);
         }
         if is_rollback {
@@ -190,7 +191,7 @@ impl Store {
             .frozen()
             .is_some_and(|frozen| frozen.merge == merge);
         let answer = match body {
-            MergeBody::Prepare if is_frozen => self.readiness(at, &merge),
+            MergeBody::Prepare if is_frozen => self.readiness(times, at, &merge)?,
             MergeBody::Prepare if to == merge.right.shard => self.freeze_right(times, at, &merge),
             MergeBody::Prepare => None,
             MergeBody::Copy => self.copy_for(at, &merge)?,
@@ -271,12 +272,15 @@ impl Store {
     }
 
     /// F2: a frozen replica is ready once no crash can thaw it, and nothing would delay its part of the merge.
-    fn readiness(&mut self, at: usize, merge: &Merge) -> Option<MergeBody> {
+    fn readiness(&mut self, times: Times, at: usize, merge: &Merge) -> Result<Option<MergeBody>, StoreError> {
         let (host, replica) = (&mut self.host, &self.shards[at]);
         let of = replica.descriptor();
-        if replica.durable_index() < of.frozen()?.index {
+        if of
+            .frozen()
+            .is_none_or(|frozen| replica.durable_index() < frozen.index)
+        {
             host.durability.request();
-            return None;
+            return Ok(None);
         }
         let other = if of.shard == merge.left.shard {
             &merge.right
@@ -287,26 +291,25 @@ impl Store {
             .shards
             .descriptor_of(other.shard)
             .is_none_or(|other| other.space != of.space);
-        let pubsub = &mut self.services.pubsub;
+
         if replica.is_being_rebuilt()
             || is_copied && !host.spaces.undeleted.admits(of.space, other.shard)
             || self.copies.is_finishing(of.shard)
-            || !pubsub.receipts.is_settled(of.shard)
+            || !self.worker_model.has_delivered(of.shard)
         {
-            return None;
+            return Ok(None);
         }
         let leads = replica.serves() && replica.applied().term == replica.raft.term();
-        if let Some(progress) = progress(replica, true).filter(|_| leads) {
-            pubsub.hand_over(host, progress);
-        }
+
         let shard = of.shard;
         if leads {
+            self.tell_worker_model(times, WorkerEvent::Resigns(shard))?;
             // The left leader's store campaigns first, but another one wins if its disk is slow.
             for (_, store) in &merge.replicas {
-                self.shards[at].hand_over_watches(host, *store);
+                self.shards[at].tell_model(&mut self.host, ShardEvent::HandOver(*store));
             }
         }
-        Some(MergeBody::Ready { shard, leads })
+        Ok(Some(MergeBody::Ready { shard, leads }))
     }
 }
 
@@ -368,14 +371,14 @@ impl Store {
             // It is an empty replica of the new shard, which the merge is about to replace.
             return Ok(());
         };
-        let span = self.shards[at].descriptor().span.clone();
-        let watches = self.shards[at].intact_watches(&span);
+        let state = self.shards[at].state();
+        let inheritance = Vec::from_iter(self.shards[at].model.inheritance(&state, &state.descriptor.span));
         let replica = take_out(host, &mut self.shards, at);
         host.routes_changed();
         let part = Part {
             descriptor: replica.descriptor().clone(),
             has_led: replica.is_leader(),
-            watches,
+            inheritance,
             copied_to: self.copies.take(host, replica.descriptor())?,
         };
         self.ended_logs.take(host, &mut self.archive_hold, replica, end)?;

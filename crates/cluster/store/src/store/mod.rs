@@ -24,13 +24,11 @@
 //! | `oracle` | offers transaction timestamps |
 //! | `reader` | the ways by which the answer of a read goes back |
 //! | `read_context` | the components that serving a read borrows from the store |
-//! | `rounds` | takes the requests that a sequencer releases, and has the driver run scripts |
+//! | `releases` | takes the requests that a model has kept, and now lets go |
+//! | `worker_model`, `worker_context`, `worker_calls` | the part of the slots' model that spans shards, what it may do, and how the store calls it |
 //! | `jobs` | delivers the results of background jobs |
-//! | `in_doubt` | asks the coordinator about batches that stay prepared |
-//! | `coordinate` | drives the coordinator of cross-shard transactions |
 //! | `handover` | lets a coordinator answer its clients before it transfers its leadership |
 //! | `limited_reads` | defers reads whose answers are too long for their client |
-//! | `pubsub` | connects publish/subscribe to the replicas and requests |
 //! | `turn` | sends and stores what the consensus cores ask for |
 //! | `apply`, `apply_queue` | apply committed entries within the budget of a turn, then answer |
 //! | `tick` | runs the periodic work |
@@ -48,13 +46,11 @@ mod apply;
 mod apply_queue;
 mod archive_hold;
 mod archived_logs;
-mod coordinate;
 mod ended_logs;
 mod fast_path;
 mod follower_reads;
 mod handover;
 mod hibernation;
-mod in_doubt;
 mod jobs;
 mod leader_requests;
 mod limited_reads;
@@ -68,17 +64,19 @@ mod models;
 mod open;
 mod oracle;
 mod peers;
-mod pubsub;
 mod read_context;
 mod read_queue;
 mod read_turns;
 mod reader;
 mod regions;
-mod rounds;
+mod releases;
 mod status;
 mod tick;
 mod turn;
 mod under_replicated;
+mod worker_calls;
+pub(crate) mod worker_context;
+pub(crate) mod worker_model;
 mod worker_sync;
 mod workers;
 
@@ -87,9 +85,8 @@ pub use status::ReplicaStatus;
 pub use under_replicated::replicas_wanted;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use quorate_proto::{ControlCommand, KeyEvents, PeerMessage, UnknownReason};
+use quorate_proto::{ControlCommand, PeerMessage, UnknownReason};
 use quorate_raft::{Buffers, Message};
 use quorate_storage::ShardId;
 use quorate_storage::engine::EngineError;
@@ -105,14 +102,13 @@ use crate::host::pending_actions::{Instruction, Purpose, RequestEvent};
 use crate::io::{Effects, Input};
 use crate::membership::assembly::Assemblies;
 use crate::membership::copying::Copies;
-use crate::membership::first_region;
 use crate::membership::leaders::transfer_to;
-use crate::membership::lifecycle::{self, UnknownShards};
+use crate::membership::lifecycle::UnknownShards;
 use crate::membership::merge::ids_for_merge;
 use crate::membership::split::first_records_written;
 use crate::membership::split_checker::ids_for_split;
-use crate::model::coordinator::Coordinators;
-use crate::model::{Audience, Services};
+use crate::membership::{first_region, lifecycle};
+use crate::model::Services;
 use crate::pending::saturation::Saturations;
 use crate::pending::waiting::Interruption;
 use crate::repair::{rebuild, recovery};
@@ -125,11 +121,11 @@ use crate::store::archive_hold::ArchiveHold;
 use crate::store::ended_logs::EndedLogs;
 use crate::store::follower_reads::FollowerReads;
 use crate::store::hibernation::Hibernation;
-use crate::store::in_doubt::InDoubt;
 use crate::store::model_requests::ModelRequests;
 use crate::store::model_services::ModelServices;
 use crate::store::read_context::ReadContext;
 use crate::store::read_queue::ReadQueue;
+use crate::store::worker_model::{WorkerEvent, WorkerModel};
 use crate::store::worker_sync::WorkerSync;
 use crate::time::{SteadyClock, Times};
 use crate::users::UserCopy;
@@ -145,14 +141,14 @@ pub struct Store {
     follower_reads: FollowerReads,
     read_queue: ReadQueue,
     saturations: Saturations,
-    in_doubt: InDoubt,
+    worker_model: Box<dyn WorkerModel>,
     model_services: ModelServices,
     model_requests: ModelRequests,
     snapshots: Snapshots,
     archive_hold: ArchiveHold,
     ended_logs: EndedLogs,
     control: Control,
-    coordinator: Coordinators,
+
     /// The `TimeoutNow` messages that are not sent yet, each with the time at which it is sent in any case. To Raft that is
     /// only a slow network.
     handovers: BTreeMap<ShardId, (Message, u64)>,
@@ -196,7 +192,7 @@ impl Store {
             } => self.connected(times, store, Path::Relayed, version, timing, holds_upgrades)?,
             Input::PeerDown { store } => {
                 self.host.team.tell_all(Note::PeerDown { store });
-                self.peer_down(store);
+                self.peer_down(times, store)?;
             }
             Input::Tick => self.tick(times)?,
             Input::TransferLeader { shard, to } => transfer_to(&mut self.host, &mut self.shards, shard, to)?,
@@ -213,19 +209,7 @@ impl Store {
                 let command = ControlCommand::SetUsers { change, table };
                 self.host.actions.ask_controller(command, Purpose::Users(id));
             }
-            Input::Subscribers { topic, count } => self.with_pubsub(times, |pubsub, host, here| {
-                pubsub.subscribed(host, here, topic, count)
-            }),
-            Input::Tracking(prefixes) => self.with_pubsub(times, |pubsub, host, here| {
-                pubsub.listening.track(host, here, prefixes)
-            }),
-            Input::Confirm(id) => self.with_pubsub(times, |pubsub, host, here| {
-                pubsub.listening.confirm(host, here, id)
-            }),
-            Input::KeyEvents(events) => self
-                .services
-                .pubsub
-                .set_key_events(&mut self.host, times, events)?,
+            Input::Model(input) => self.tell_worker_model(times, WorkerEvent::Input(&input))?,
             Input::WantKeySpace(space) => self.want_key_space(space),
             Input::DiskSpace {
                 available_bytes,
@@ -244,6 +228,7 @@ impl Store {
             shards: &mut self.shards,
             requests: &mut self.requests,
             services: &mut self.services,
+            worker_model: &mut *self.worker_model,
             control: &mut self.control,
         };
         (context, &mut self.read_queue, &mut self.follower_reads)
@@ -342,8 +327,8 @@ impl Store {
             RequestEvent::AttemptEnded(waiter, outcome) => self.requests.ended(host, waiter, outcome),
             RequestEvent::Progressed(ticket, at_us) => {
                 self.requests.progressed(&ticket, at_us);
-                if ticket.id.is_own() && Requester::of(ticket.id) == Requester::Coordinator {
-                    self.coordinator.progressed(ticket.id, at_us);
+                if ticket.id.is_own() && Requester::of(ticket.id) == Requester::WorkerModel {
+                    self.worker_model.progressed(ticket.id, at_us);
                 }
             }
             RequestEvent::ForFollower(read) => self.follower_reads.add(*read),
@@ -355,7 +340,7 @@ impl Store {
                         self.requests.leader_became_known(host, shards, shard);
                     }
                 }
-                self.requests.reroute(shards, queue);
+                self.requests.reroute(host, shards, queue);
             }
         }
     }
@@ -418,8 +403,9 @@ impl Store {
                 Requester::FollowerReads => self
                     .follower_reads
                     .take_read_index(host, shards, reply.0, &reply.1)?,
-                Requester::Coordinator => self.coordinator.answered(times, reply.0, &reply.1),
-                Requester::InDoubt => self.in_doubt.answered(host, shards, times, reply.0, &reply.1),
+                Requester::WorkerModel => {
+                    self.tell_worker_model(times, WorkerEvent::Answered(reply.0, &reply.1))?
+                }
                 Requester::Users => {
                     self.update_users(|store| {
                         store
@@ -427,8 +413,8 @@ impl Store {
                             .question_ended(&mut store.host, times.mono_us, &reply.1)
                     })?;
                 }
-                Requester::CodeCache => self.services.code_cache.renewed(reply.0, &reply.1),
-                Requester::CodeFetches => self.requests.code_fetched(shards, reply.0, &reply.1),
+
+                Requester::Prerequisites => self.requests.prerequisite_fetched(shards, reply.0, &reply.1),
                 Requester::Models => self.model_request_ended(times, reply.0, &reply.1)?,
                 Requester::ControllerClient => self.take_controller_answer(times, reply)?,
             }
@@ -491,18 +477,6 @@ impl Store {
         &self.users
     }
 
-    /// Who subscribes to what, in the whole cluster.
-    #[must_use]
-    pub fn audience(&self) -> &Arc<Audience> {
-        self.services.pubsub.audience()
-    }
-
-    /// Which keyspace notifications are published.
-    #[must_use]
-    pub fn key_events(&self) -> KeyEvents {
-        self.services.pubsub.key_events()
-    }
-
     /// Whether another [`Store::advance`] has work now.
     #[must_use]
     pub fn has_work(&self) -> bool {
@@ -511,7 +485,7 @@ impl Store {
             || self.requests.has_ready()
             || self.follower_reads.has_new()
             || self.model_services.has_new()
-            || self.coordinator.is_due()
+            || self.host.model_status.has_proposals
     }
 
     /// Renews the budgets for reading and applying. The driver calls it each time it has polled for input.
@@ -525,7 +499,12 @@ impl Store {
     /// its next tick. Once that time has come, the store [has work](Store::has_work).
     #[inline]
     pub fn check_alarm(&mut self, now_us: u64) -> Option<u64> {
-        self.coordinator.check_alarm(now_us)
+        let alarm_us = self.host.model_status.alarm_us?;
+        if alarm_us <= now_us {
+            self.worker_model.alarm();
+            self.host.model_status = self.worker_model.status();
+        }
+        alarm_us.checked_sub(now_us).filter(|left_us| *left_us > 0)
     }
 
     /// Whether entries wait for the next turn, so that the driver must not wait for input.
@@ -562,7 +541,7 @@ impl Store {
         self.under_way() == 0
             && !self.shards.iter().any(Replica::has_writes)
             && !self.leads()
-            && !self.services.pubsub.receipts.withholds_answers()
+            && !self.worker_model.status().withholds_answers
     }
 
     /// Whether the store leads a shard that another store could lead.
@@ -576,10 +555,11 @@ impl Store {
 
     /// Answers all requests with what is known of them, for example because the node stops without being drained.
     pub fn abandon(&mut self) {
-        self.abandon_transactions();
+        self.worker_model.shut_down(&mut self.host);
+        self.host.model_status = self.worker_model.status();
         let (mut context, queue, _) = self.read_context();
         queue.shut_down(&mut context);
-        self.abandon_withheld_answers();
+
         self.model_services.shut_down(&mut self.host);
         for at in 0..self.shards.len() {
             self.shards[at].give_up_writes(&mut self.host, UnknownReason::ShuttingDown);

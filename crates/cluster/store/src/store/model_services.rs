@@ -1,5 +1,6 @@
 //! The models' [`Service`]s of a worker, and what they may know of their node.
 
+use quorate_model_common::metrics::Counters;
 use quorate_proto::{Answer, ControlQuery, Feature};
 use quorate_request::KeySpace;
 use quorate_storage::{ShardId, StoreId};
@@ -7,9 +8,8 @@ use quorate_storage::{ShardId, StoreId};
 use crate::api::{ClientOutcome, ClientRequest, Refusal, Target};
 use crate::control::Control;
 use crate::control::heartbeats::leadership;
-use crate::counters::Counters;
 use crate::host::Host;
-use crate::io::StoreOptions;
+use crate::options::StoreOptions;
 use crate::pending::routed::OrderingQueueKey;
 use crate::replica::Replica;
 use crate::requests::Requests;

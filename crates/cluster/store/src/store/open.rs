@@ -3,6 +3,7 @@
 //! Codes such as P1 name rules in `docs/internals/rules.md`.
 
 use quorate_member::{LogToken, first_records};
+use quorate_model_common::layout::allocated_space;
 use quorate_model_common::{Txn, sessions};
 use quorate_raft::{Buffers, HardState, Index, Term};
 use quorate_storage::Identity;
@@ -14,9 +15,9 @@ use super::archive_hold::ArchiveHold;
 use super::ended_logs::EndedLogs;
 use super::follower_reads::FollowerReads;
 use super::hibernation::Hibernation;
-use super::in_doubt::InDoubt;
 use super::model_requests::ModelRequests;
 use super::model_services::ModelServices;
+use super::worker_model::{WorkerModels, WorkerStart};
 use super::worker_sync::WorkerSync;
 use crate::control::Control;
 use crate::control::survey::Survey;
@@ -24,25 +25,23 @@ use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::durability::Next;
 use crate::host::process::Process;
-use crate::io::StoreOptions;
 use crate::membership::assembly::Assemblies;
 use crate::membership::lifecycle::UnknownShards;
-use crate::model::garbage::{self, Garbage};
+use crate::model::garbage::Garbage;
 use crate::model::rsm::{CONTROLLER, StateMachine};
-use crate::model::unsplittables::allocated_space;
-use crate::model::{Models, Services};
+use crate::model::{Models, Services, shard_rows};
+use crate::options::StoreOptions;
 use crate::pending::saturation::Saturations;
-use crate::records::descriptor::{self, Applied, Descriptor};
+use crate::records::descriptor::{Applied, Descriptor};
 use crate::records::forced::Forced;
 use crate::records::log_end::LogEnd;
 use crate::records::marks::load_mark;
 use crate::records::tombstone::Tombstone;
-use crate::records::{atomic, copies};
+use crate::records::{atomic, copies, descriptor};
 use crate::repair::{losses, rebuild};
 use crate::replica::Replica;
 use crate::replica::consensus::new_core;
 use crate::requests::{Requests, ReturnedQueues, spread};
-use crate::service;
 use crate::shards::Shards;
 use crate::shared::Shared;
 use crate::snapshots::Snapshots;
@@ -94,14 +93,14 @@ impl Store {
         identity: Identity,
         process: u64,
         mut options: StoreOptions,
-        (models, services): (Models, service::Services),
+        (models, services): (Models, WorkerModels),
         parts: Vec<(impl Engine + 'static, Recovered, Box<dyn StateMachine>)>,
         times: Times,
     ) -> Result<Vec<Self>, StoreError> {
         let count = parts.len();
         assert!((1..=WORKERS_MAX).contains(&count), "{count} workers");
         let descriptors = Descriptor::load_all(&parts[0].0)?;
-        let mut garbage = garbage::unreferenced(models, &parts[0].0, &descriptors)?;
+        let mut garbage = shard_rows::unreferenced(models, &parts[0].0, &descriptors)?;
         let used = descriptors.iter().flat_map(|of| [of.space, of.sessions]);
         let left = garbage.iter().map(Garbage::space);
         let (mut engines, rest): (Vec<Box<dyn Engine>>, Vec<_>) = parts
@@ -132,12 +131,20 @@ impl Store {
         let mut workers: Vec<Self> = Vec::new();
         for (number, (engine, (recovered, machine))) in engines.into_iter().zip(rest).enumerate() {
             let worker = Worker { number, count };
-            let first = workers.first().map(|first| &first.services);
+            let first = workers.first();
+            let start = WorkerStart {
+                engine: &*engine,
+                store: identity.store,
+                worker: number,
+                first_id,
+                first: first.map(|first| &*first.worker_model as _),
+            };
             let mut store = Self {
-                requests: Requests::new(process, options.seed, identity.store, worker),
+                requests: Requests::new(models, process, options.seed, identity.store, worker),
                 users: UserCopy::load(&*engine)?,
                 control: Control::new(machine, atomic::load(&*engine)?, copies::load(&*engine)?),
-                services: Services::load(&*engine, identity, number, first_id, first)?,
+                services: Services::new(identity, first_id, first.map(|first| &first.services)),
+                worker_model: (services.slots)(start)?,
                 host: Host::new(
                     Process::new(identity, process, times.mono_us),
                     Team::new(worker, common.clone()),
@@ -145,7 +152,7 @@ impl Store {
                     models,
                     engine,
                 )?,
-                shards: Shards::default(),
+                shards: Shards::new(models),
                 snapshots: Snapshots::new(first_id),
                 archive_hold: archive_hold.clone(),
                 ended_logs: ended_logs.clone(),
@@ -156,18 +163,19 @@ impl Store {
                 survey: Survey::default(),
                 worker_sync: WorkerSync::default(),
                 hibernation: Hibernation::default(),
-                coordinator: Default::default(),
+
                 handovers: Default::default(),
                 follower_reads: FollowerReads::default(),
                 read_queue: Default::default(),
                 saturations: Saturations::default(),
-                in_doubt: InDoubt::default(),
+
                 returned: ReturnedQueues::default(),
-                model_services: ModelServices::new(services),
+                model_services: ModelServices::new(services.ordered),
                 model_requests: ModelRequests::default(),
                 to_apply: Default::default(),
                 buffers: Buffers::new(),
             };
+            store.host.model_status = store.worker_model.status();
             if worker.is_first() {
                 let last_batch = store.host.engine.last_batch();
                 store

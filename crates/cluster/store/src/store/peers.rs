@@ -4,21 +4,22 @@
 //! Codes such as K3 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{
-    Answer, Feature, ForwardBody, Manage, Outcome, PeerMessage, Query, RaftEnvelope, Request,
-    UnsplittableSet, UsersMessage,
+    Answer, Feature, ForwardBody, Manage, ModelAddressee, Outcome, PeerMessage, RaftEnvelope, Request,
+    Unsent, UnsplittableSet, UsersMessage, addressing, continuation,
 };
 use quorate_raft::{Index, MessageBody};
 use quorate_storage::StoreId;
 
 use super::Store;
 use super::reader::Sender;
+use super::worker_model::WorkerEvent;
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::pending_actions::Instruction;
-use crate::io::LeaseTiming;
 use crate::membership::leaders;
 use crate::membership::lifecycle::misdirected;
-use crate::model::{self, Served};
+use crate::model::{Outdated, Served};
+use crate::options::LeaseTiming;
 use crate::pending::deadline::Deadline;
 use crate::pending::fair_queue::Client;
 use crate::pending::waiters::{ForLeader, Waiter};
@@ -26,7 +27,6 @@ use crate::repair::rebuild::{answer_term, term_answer};
 use crate::replica::Replica;
 use crate::time::Times;
 use crate::workers::notes::{Note, Path};
-use quorate_proto::Unsent;
 
 impl Store {
     /// Handles a new connection, and tells the other workers of it.
@@ -74,34 +74,26 @@ impl Store {
         self.host.tell_health_to(store);
         self.shards.tell_new_peer(&mut self.host, store);
         self.snapshots.resume(&mut self.host, store)?;
-        let leads = |shard| self.shards.get(shard).is_some_and(Replica::is_leader);
-        self.services.pubsub.peer_up(&mut self.host, store, leads);
-        // A restarted peer cannot confirm the delivery of earlier messages. The other stores do so here, before it can
-        // lead.
-        self.with_pubsub(times, |pubsub, host, here| {
-            pubsub.ask_for_receipts(host, here.now_us);
-            pubsub.listening.probe_replicas(host, here)
-        });
-        Ok(())
+        self.tell_worker_model(times, WorkerEvent::PeerUp(store))
     }
 
-    pub(super) fn peer_down(&mut self, store: StoreId) {
+    pub(super) fn peer_down(&mut self, times: Times, store: StoreId) -> Result<(), StoreError> {
         // Drop the queued messages. On the next connection they could overtake those lost with this one (K3).
         self.host.out.sends.retain(|(to, _)| *to != store);
         self.host.peers.down(store);
         self.users.peer_down(store);
         self.hibernation.peer_down(store);
         self.requests.peer_down(&mut self.host, store);
-        self.services.pubsub.peer_down(&mut self.host, store);
+        self.tell_worker_model(times, WorkerEvent::PeerDown(store))?;
         for replica in self.shards.iter_mut() {
             replica.admission.forget(store);
-            if let Some(sequencer) = replica.model.sequencer_mut() {
-                sequencer.peer_down(store);
-            }
+            let (model, shard) = replica.model_and_state();
+            model.forget(shard.descriptor, Outdated::ClientsOf(store));
             if let Some(peer) = replica.descriptor().replica_on(store) {
                 replica.raft.report_unreachable(peer);
             }
         }
+        Ok(())
     }
 
     /// Takes a message from a connection, and passes it to the workers that it is for.
@@ -113,15 +105,15 @@ impl Store {
     ) -> Result<(), StoreError> {
         self.host.counters.messages_received += 1;
         if self.users.ignores(from, times.mono_us) && !matches!(message, PeerMessage::Users(_)) {
-            if let PeerMessage::PubSub(message) = &message {
-                self.services.pubsub.ignore(from, message);
+            if message.model_addressee().is_some() {
+                self.tell_worker_model(times, WorkerEvent::Ignored(from, &message))?;
             }
             return Ok(());
         }
         self.route_to_worker(times, from, message, |message| Note::Peer { from, message })
     }
 
-    /// Takes a message about the users. If its sender is then no longer ignored, its subscribers begin to count (E13).
+    /// Takes a message about the users. If its sender is then no longer ignored, the model hears of that (E13).
     #[inline(never)]
     fn take_users_message(
         &mut self,
@@ -131,10 +123,7 @@ impl Store {
     ) -> Result<(), StoreError> {
         self.update_users(|store| store.users.message(&mut store.host, times.mono_us, from, message))?;
         if !self.users.ignores(from, times.mono_us) {
-            for ignored in self.services.pubsub.take_ignored(from) {
-                let ignored = PeerMessage::PubSub(Box::new(ignored));
-                self.route_to_worker(times, from, ignored, |message| Note::Peer { from, message })?;
-            }
+            self.tell_worker_model(times, WorkerEvent::Trusted(from))?;
         }
         Ok(())
     }
@@ -167,7 +156,7 @@ impl Store {
     }
 
     #[inline]
-    fn route_to_worker(
+    pub(super) fn route_to_worker(
         &mut self,
         times: Times,
         from: StoreId,
@@ -177,8 +166,11 @@ impl Store {
         let host = &mut self.host;
         if host.worker().has_other_workers() {
             let addressee = host.worker().addressee(&message);
-            if let PeerMessage::PubSub(inner) = &message {
-                for worker in self.services.pubsub.workers_for(host, inner, addressee) {
+            if matches!(
+                message.model_addressee(),
+                Some(ModelAddressee::Worker(_) | ModelAddressee::Any)
+            ) {
+                for worker in self.worker_model.workers_for(host, &message, addressee) {
                     host.team.tell(worker.into(), note(message.clone()));
                 }
                 if addressee.is_some_and(|worker| worker != host.worker().number) {
@@ -245,7 +237,7 @@ impl Store {
                 self.end_replaced();
             }
             PeerMessage::Merge(message) => self.take_merge_message(times, from, *message)?,
-            PeerMessage::Watches(table) => self.take_watches(times, *table)?,
+
             PeerMessage::CatchingUp(report) => {
                 if let Some(at) = shards.find(report.shard) {
                     shards[at].take_report(host, from, report, times.mono_us);
@@ -259,9 +251,7 @@ impl Store {
                 self.control.heartbeat_answered(host, shards, times, from, answer);
             }
             PeerMessage::Survivors(survivors) => self.control.take_survivors(shards, times, from, survivors),
-            PeerMessage::PubSub(message) => self.with_pubsub(times, |pubsub, host, here| {
-                pubsub.message(host, here, from, *message)
-            })?,
+
             // The driver has the connections, and takes these itself.
             PeerMessage::Clients(_)
             | PeerMessage::Circuit(_)
@@ -273,10 +263,11 @@ impl Store {
             PeerMessage::Recover(recovery) => host
                 .actions
                 .instruct(Instruction::Recover(recovery, UnsplittableSet::NONE)),
-            PeerMessage::RecoverWithout { recovery, databases } => {
+            PeerMessage::RecoverWithout { recovery, dedicated } => {
                 host.actions
-                    .instruct(Instruction::Recover(recovery, UnsplittableSet(databases)));
+                    .instruct(Instruction::Recover(recovery, UnsplittableSet(dedicated)));
             }
+            of_model => self.tell_worker_model(times, WorkerEvent::Message(from, of_model))?,
         }
         Ok(())
     }
@@ -299,13 +290,11 @@ impl Store {
             self.host.answer(waiter, Outcome::Done(answer));
             return Ok(());
         }
-        let serve_here = || self.services.serve_here(&request.body, times.mono_us);
-        let unrouted = match request.body {
-            ForwardBody::Read(Query::Rest(_)) => serve_here().or(Some(Served::answer(Answer::Nil))),
-            ForwardBody::Read(Query::Listing { .. }) => serve_here(),
-            _ => None,
-        };
-        if let Some(served) = unrouted {
+        if continuation::snapshot_of(&request.body).is_some()
+            && let Some(served) = self.serve_here(times, &request.body).or_else(|| {
+                continuation::needs_its_snapshot(&request.body).then(|| Served::answer(Answer::Nil))
+            })
+        {
             self.serve_unrouted(times, Sender::Peer(waiter), deadline, served);
             return Ok(());
         }
@@ -322,12 +311,14 @@ impl Store {
         }
         let replica = &self.shards[at];
         if request.epoch.version != replica.descriptor().epoch.version && replica.is_initialized() {
-            let outcome = self.shards.stale_epoch(at, model::address_of_body(&request.body));
+            let outcome = self
+                .shards
+                .stale_epoch(at, addressing::address_of_body(&request.body));
             self.return_request(waiter, outcome);
             return Ok(());
         }
         let cannot_lead = !replica.takes_requests();
-        if cannot_lead && model::named_store(&request.body).is_none() {
+        if cannot_lead && addressing::named_store(&request.body).is_none() {
             let leader = replica.leader_for_requests().filter(|_| !replica.is_leader());
             // O5: the sender waits for this shard to take requests again, and learns only here that this gets on.
             (self.host).renew(

@@ -8,9 +8,11 @@ use quorate_proto::{Answer, Outcome, Query};
 use quorate_storage::ShardId;
 use quorate_storage::engine::EngineError;
 
+use super::worker_model::WorkerModel;
 use crate::control::Control;
 use crate::host::Host;
-use crate::model::{Context, Found, Model, Reading, Served, Services};
+use crate::model::rsm::StateMachine;
+use crate::model::{Context, Found, Reading, Served, Services, ShardModel, dispatch};
 use crate::pending::deadline::Deadline;
 use crate::pending::jobs::JobKind;
 use crate::pending::waiters::{PendingRead, Waiter};
@@ -23,24 +25,29 @@ pub(super) struct ReadContext<'a> {
     pub(super) shards: &'a mut Shards,
     pub(super) requests: &'a mut Requests,
     pub(super) services: &'a mut Services,
+    pub(super) worker_model: &'a mut dyn WorkerModel,
     pub(super) control: &'a mut Control,
 }
 
 impl ReadContext<'_> {
     /// A replica's model, and what it needs to serve a request.
     #[inline]
-    pub(super) fn model(&mut self, times: Times, replica_index: usize) -> (&mut Model, Context<'_>) {
+    fn model(
+        &mut self,
+        times: Times,
+        replica_index: usize,
+    ) -> (&mut dyn ShardModel, Context<'_>, &mut dyn StateMachine) {
         let (model, shard) = self.shards[replica_index].model_and_state();
         let context = Context {
             shard,
-            models: self.host.models,
+
             times,
             cluster_version: self.host.version.in_force(),
             engine: &*self.host.engine,
             services: self.services,
-            machine: self.control.machine(),
+            worker: self.worker_model,
         };
-        (model, context)
+        (model, context, self.control.machine())
     }
 
     /// Serves a confirmed read from a leader's applied state. If that would exceed this event-loop iteration's budget
@@ -61,10 +68,10 @@ impl ReadContext<'_> {
             }
             _ => {}
         }
-        let rows = self.host.read_budget.rows();
-        let (model, mut context) = self.model(times, replica_index);
+        let (models, rows) = (self.host.models, self.host.read_budget.rows());
+        let (model, mut context, machine) = self.model(times, replica_index);
         let view = Budgeted::new(context.engine, rows);
-        let served = model.serve(&mut context, &view, read);
+        let served = dispatch::serve(models, (model, &mut context), machine, &view, read);
         let used = rows - view.left();
         self.host.read_budget.spend(used);
         self.shards[replica_index].load.counts.read_rows += used;
@@ -93,13 +100,7 @@ impl ReadContext<'_> {
         match found {
             Err(error) if error.is_would_block() => Ok(Served::Job(reading, kind)),
             Err(error) => self.host.fail_read(error),
-            Ok(found) => Ok(self.conclude(
-                times,
-                Some((replica_index, read)),
-                read.bytes_max,
-                &reading,
-                found,
-            )),
+            Ok(found) => Ok(self.conclude(times, Some((replica_index, read)), read.bytes_max, found)),
         }
     }
 
@@ -110,19 +111,18 @@ impl ReadContext<'_> {
         times: Times,
         leader: Option<(usize, &PendingRead)>,
         bytes_max: Option<u32>,
-        reading: &Reading,
         found: Found,
     ) -> Served {
         match (found, leader) {
-            (found @ (Found::Expired(..) | Found::Partial(_)), Some((replica_index, read))) => {
-                let (model, mut context) = self.model(times, replica_index);
-                model.conclude(&mut context, read, reading, found)
+            (Found::ForModel(found, _), Some((replica_index, read))) => {
+                let (model, mut context, _) = self.model(times, replica_index);
+                model.conclude(&mut context, read, found)
             }
             (found, _) => self.services.served(found, bytes_max),
         }
     }
 
-    /// E9: answers a request once the subscribers' stores have all messages that its shard has published so far.
+    /// E9: answers a request once the messages that its shard's model has sent so far are delivered.
     #[inline]
     pub(super) fn answer_after_delivery(
         &mut self,
@@ -131,11 +131,10 @@ impl ReadContext<'_> {
         outcome: Outcome,
         deadline: Deadline,
     ) {
-        let receipts = &mut self.services.pubsub.receipts;
-        if receipts.is_idle() {
+        if !self.host.model_status.is_delivering {
             return self.host.answer(waiter, outcome);
         }
-        if let Some((waiter, outcome)) = receipts.withhold(shard, waiter, outcome, deadline) {
+        if let Some((waiter, outcome)) = self.worker_model.withhold(shard, waiter, outcome, deadline) {
             self.host.answer(waiter, outcome);
         }
     }

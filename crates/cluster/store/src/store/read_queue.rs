@@ -13,19 +13,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model_common::Budgeted;
-use quorate_proto::{CoordinatorReason, Delay, Outcome};
+use quorate_proto::Delay;
 use quorate_raft::Index;
 use quorate_storage::ShardId;
 use quorate_storage::engine::EngineError;
 
 use super::long_polls::LongPolls;
 use super::read_context::ReadContext;
-use super::read_turns::{Pool, Task, Turns};
+use super::read_turns::{Pool, Turns, Work};
 use super::reader::{Leadership, Reader, answer_at_leader};
 use crate::host::Host;
-use crate::model::{self, AwaitedScript, Found, Reading, Round, RoundOf, ScriptReadEnd, Served};
+use crate::model::{Found, Reading, Served, ShardEvent};
 use crate::pending::fair_queue::Backlog;
 use crate::pending::jobs::{Awaited, JobKind, Wake};
+use crate::pending::tasks::{AwaitedTask, Task, TaskRead};
 use crate::pending::waiters::{PendingRead, ReadGroup, ReadPlace};
 use crate::pending::waiting::{Interruption, Waiting};
 use crate::time::Times;
@@ -48,8 +49,8 @@ pub(super) struct ReadQueue {
 enum State {
     /// A job reads the rows.
     Job(Awaited<(Box<Reading>, Result<Found, EngineError>)>, JobKind),
-    /// A script thread runs the read's script.
-    Script(AwaitedScript),
+    /// The driver runs the model's task.
+    Task(AwaitedTask),
     /// The read is served again once `index` is applied, or at `tick` if that comes first.
     AwaitsWrite { index: Index, tick: u64 },
     /// The read waits only for the reads before it.
@@ -71,7 +72,7 @@ impl ReadQueue {
         let descriptor = context.shards[replica_index].descriptor();
         let shard = descriptor.shard;
         // R2: the shard may have been split since the read came.
-        let served = match model::moved_address(descriptor, &read.query) {
+        let served = match context.host.models.slots.moved_address(descriptor, &read.query) {
             Some(address) => {
                 let outcome = context.shards.stale_epoch(replica_index, Some(address));
                 context.host.answer(read.waiter.retrying(read.request), outcome);
@@ -99,7 +100,7 @@ impl ReadQueue {
     ) {
         let group = reader.group();
         let follows_job = reader.is_in_order() && self.first_of(group).is_some();
-        if !follows_job && !matches!(served, Served::Job(..) | Served::Script(_)) {
+        if !follows_job && !matches!(served, Served::Job(..) | Served::Task(..)) {
             return self.proceed(context, times, None, reader, served);
         }
         if let Reader::Leader(read, _) = &mut reader {
@@ -128,25 +129,25 @@ impl ReadQueue {
                 let state = self.begin_job(host, times, (place, &reader), reading, kind);
                 (place, reader, state)
             }
-            (Served::Script(script), Some(place), reader, _) => {
-                let state = State::Script(AwaitedScript::of(&script));
-                let task = Task::Script(Round(RoundOf::Read(script, place)));
-                (self.turns(host, Pool::Scripts)).add(host, reader.client(), (place, task), times.mono_us);
-                (place, reader, state)
+            (Served::Task(work, is_cancelled), Some(place), reader, _) => {
+                let (task, awaited) = Task::for_read(work, is_cancelled, place);
+                (self.turns(host, Pool::Tasks)).add(
+                    host,
+                    reader.client(),
+                    (place, Work::Task(task)),
+                    times.mono_us,
+                );
+                (place, reader, State::Task(awaited))
             }
-            (
-                served @ (Served::Done(_) | Served::ForSequencer | Served::Held(..)),
-                Some(place),
-                reader,
-                _,
-            ) => (place, reader, State::Ready(served)),
+            (served @ (Served::Done(_) | Served::Kept | Served::Held(..)), Some(place), reader, _) => {
+                (place, reader, State::Ready(served))
+            }
             (Served::Done(outcome), None, reader, _) => return reader.answer(context, outcome),
             (Served::Held(answer, seen), None, reader, _) => {
                 return self.long_polls.hold(context, reader, *answer, seen);
             }
-            (Served::ForSequencer, None, Reader::Leader(read, _), Some(replica_index)) => {
-                context.shards[replica_index]
-                    .with_sequencer(host, |sequencer, shard, _| sequencer.serve(shard, times, read));
+            (Served::Kept, None, Reader::Leader(read, _), Some(replica_index)) => {
+                context.shards[replica_index].tell_model(host, ShardEvent::Serve(read, times));
                 return context.shards[replica_index].mark_dirty(host);
             }
             (
@@ -181,7 +182,7 @@ impl ReadQueue {
                 let Some(place) = place else {
                     return replica.enqueue(host, Waiting::Read(read.overtakable(times.wall_ms)));
                 };
-                // The read must keep its place here, so only the write that it needs goes to the sequencer.
+                // The read must keep its place here, so only the write that it needs goes to the model.
                 if let Some(op) = write {
                     replica.take_background_write(host, times, *op);
                 }
@@ -192,10 +193,10 @@ impl ReadQueue {
                     State::AwaitsWrite { index, tick },
                 )
             }
-            (Served::ForSequencer | Served::After(..) | Served::AfterQueue(_), place, reader, _) => {
+            (Served::Kept | Served::After(..) | Served::AfterQueue(_), place, reader, _) => {
                 return self.proceed(context, times, place, reader, Served::ELSEWHERE);
             }
-            (Served::Job(..) | Served::Script(_), None, ..) | (Served::Reading(_), ..) => {
+            (Served::Job(..) | Served::Task(..), None, ..) | (Served::Reading(_), ..) => {
                 unreachable!("a reading is run before it comes here, and a job has a place")
             }
         };
@@ -230,38 +231,30 @@ impl ReadQueue {
         (self.turns(host, Pool::Jobs(kind))).add(
             host,
             reader.client(),
-            (place, Task::Job(job)),
+            (place, Work::Job(job)),
             times.mono_us,
         );
         State::Job(awaited, kind)
     }
 
-    /// Takes the result of a read-only script.
-    pub(super) fn script_ended(
+    /// Takes the result of a read's task.
+    pub(super) fn task_ended(
         &mut self,
         context: &mut ReadContext<'_>,
         times: Times,
-        ended: ScriptReadEnd,
+        read: &TaskRead,
+        found: Result<Found, EngineError>,
     ) -> Result<(), EngineError> {
-        let place = ended.place;
-        (self.turns(context.host, Pool::Scripts)).ended(context.host, place, times.mono_us);
+        let place = read.place;
+        (self.turns(context.host, Pool::Tasks)).ended(context.host, place, times.mono_us);
         // Otherwise the read has ended, or was served again.
-        if let Some((_, State::Script(awaited))) = self.reads.get(&place)
-            && awaited.is_for(&ended)
+        if let Some((_, State::Task(awaited))) = self.reads.get(&place)
+            && awaited.is_for(read)
             && let Some((reader, _)) = self.reads.remove(&place)
         {
-            let served = match (ended.found, reader.leader(context)) {
-                (Err(error), _) => context.host.fail_read(error)?,
-                (Ok(None), _) => Served::Done(Outcome::NeedsCoordinator(CoordinatorReason::UndeclaredData)),
-                (Ok(Some(Found::Answer(answer, counts))), _) => {
-                    context.host.counters.scripts += 1;
-                    (context.services).answer_within(answer, counts, reader.bytes_max())
-                }
-                (Ok(Some(Found::Expired(database, key))), Some((replica_index, _))) => {
-                    let (model, shard) = context.shards[replica_index].model_and_state();
-                    model.remove_expired(&shard, (database, key))
-                }
-                (Ok(Some(_)), _) => Served::ELSEWHERE,
+            let served = match found {
+                Err(error) => context.host.fail_read(error)?,
+                Ok(found) => context.conclude(times, reader.leader(context), reader.bytes_max(), found),
             };
             self.proceed(context, times, Some(place), reader, served);
             self.answer_in_order(context, times, place);
@@ -291,9 +284,7 @@ impl ReadQueue {
                     Served::Job(reading, JobKind::Long)
                 }
                 (Err(error), _) => context.host.fail_read(error)?,
-                (Ok(found), _) => {
-                    context.conclude(times, reader.leader(context), reader.bytes_max(), &reading, found)
-                }
+                (Ok(found), _) => context.conclude(times, reader.leader(context), reader.bytes_max(), found),
             };
             self.proceed(context, times, Some(place), reader, served);
             self.answer_in_order(context, times, place);
@@ -391,7 +382,7 @@ impl ReadQueue {
                 // A short job is slow only if the disk is.
                 State::Job(_, JobKind::Short) if at_disk.contains(place) => 0,
                 State::Job(_, JobKind::Short) => disk_us,
-                State::Job(..) | State::Script(_) => timeouts.running_us,
+                State::Job(..) | State::Task(_) => timeouts.running_us,
                 State::AwaitsWrite { .. } => {
                     (reader.leader(context)).map_or(0, |(at, _)| context.shards[at].progress_us())
                 }

@@ -9,9 +9,9 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use crate::host::Host;
-use crate::model::Round;
 use crate::pending::fair_queue::{Backlog, Client, FairQueue};
 use crate::pending::jobs::{Job, JobKind};
+use crate::pending::tasks::Task;
 use crate::pending::waiters::ReadPlace;
 
 /// A pool gets more tasks at once while each ends within this time, so that quick ones need not wait for the reactor.
@@ -23,18 +23,18 @@ const GROWTH_MAX: usize = 8;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Pool {
     Jobs(JobKind),
-    Scripts,
+    Tasks,
 }
 
-pub(super) enum Task {
+pub(super) enum Work {
     Job(Job),
-    Script(Round),
+    Task(Task),
 }
 
 /// The tasks of one worker for one pool.
 pub(super) struct Turns {
     /// Each with the time since which it waits.
-    waiting: FairQueue<((ReadPlace, Task), u64)>,
+    waiting: FairQueue<((ReadPlace, Work), u64)>,
     /// The tasks that the driver (the server or the simulator) has, and since when. Their reads may have timed out.
     running: VecDeque<(ReadPlace, u64)>,
     running_min: usize,
@@ -48,7 +48,7 @@ impl Turns {
         let factor = match pool {
             Pool::Jobs(JobKind::Short) => GROWTH_MAX,
             Pool::Jobs(_) => 1,
-            Pool::Scripts => 2,
+            Pool::Tasks => 2,
         };
         let running_min = host.options.read_jobs_min * factor;
         Self {
@@ -65,7 +65,7 @@ impl Turns {
         &mut self,
         host: &mut Host,
         client: Option<Client>,
-        task: (ReadPlace, Task),
+        task: (ReadPlace, Work),
         now_us: u64,
     ) {
         match client {
@@ -120,11 +120,11 @@ impl Turns {
         self.running.iter().map(|(place, _)| *place).collect()
     }
 
-    fn begin(&mut self, host: &mut Host, (place, task): (ReadPlace, Task), now_us: u64) {
+    fn begin(&mut self, host: &mut Host, (place, task): (ReadPlace, Work), now_us: u64) {
         self.running.push_back((place, now_us));
         match task {
-            Task::Job(job) => host.out.jobs.push(job),
-            Task::Script(round) => host.out.rounds.push(round),
+            Work::Job(job) => host.out.jobs.push(job),
+            Work::Task(task) => host.out.tasks.push(task),
         }
     }
 }

@@ -1,12 +1,11 @@
 //! A read that the store has begun to serve, and the ways by which its answer goes back to its client.
 
-use quorate_proto::Outcome;
+use quorate_proto::{Outcome, addressing};
 use quorate_raft::Term;
 use quorate_storage::ShardId;
 
 use super::read_context::ReadContext;
 use crate::api::{ClientOutcome, Refusal, RequestId};
-use crate::model;
 use crate::model::rsm::CONTROLLER;
 use crate::pending::deadline::Deadline;
 use crate::pending::fair_queue::Client;
@@ -60,13 +59,13 @@ impl Reader {
     pub(super) fn group(&self) -> ReadGroup {
         match self {
             Self::Leader(read, Leadership { shard, .. }) => {
-                match (&read.waiter, model::slot_of_query(&read.query)) {
+                match (&read.waiter, addressing::slot_of_query(&read.query)) {
                     (Waiter::Client(ticket), _) => ReadGroup::OrderingQueue(ticket.ordering_queue),
                     (Waiter::Peer { store, .. }, Some(slot)) if *shard != CONTROLLER => {
                         ReadGroup::Slot(*store, slot)
                     }
                     (Waiter::Peer { store, .. }, _) => ReadGroup::Shard(*store, *shard),
-                    (Waiter::Session(_) | Waiter::None | Waiter::SetBatch(_), _) => ReadGroup::None,
+                    (Waiter::Session(_) | Waiter::None | Waiter::BlindWrites(_), _) => ReadGroup::None,
                 }
             }
             Self::Follower { read, .. } => ReadGroup::Following(read.worker, read.ordering_queue),

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use quorate_model_common::counts::KeyCounts;
+use quorate_model_common::metrics::Counters;
 use quorate_model_common::sessions;
 use quorate_proto::{Answer, ControlQuery, DiskReport, Feature, Membership, SessionTotals};
 use quorate_raft::{Entry, Index, ReplicaId, Role, Term};
@@ -17,10 +18,8 @@ use super::under_replicated::voters;
 use crate::api::ShardRoute;
 use crate::control::UpgradeObstacles;
 use crate::control::heartbeats::leadership;
-use crate::counters::Counters;
 use crate::error::StoreError;
 use crate::host::health::HealthStatus;
-use crate::model;
 use crate::model::rsm::{CONTROLLER, rows};
 use crate::pending::saturation::Saturation;
 use crate::records::descriptor::{self, Applied, Descriptor};
@@ -146,7 +145,11 @@ impl Store {
             .enumerate()
             .map(|(at, replica)| {
                 let log = replica.raft.log();
-                let term = replica.raft.term();
+                let (term, condition, tick_us) = (
+                    replica.raft.term(),
+                    replica.condition(),
+                    self.host.options.tick_us,
+                );
                 ReplicaStatus {
                     shard: replica.descriptor().shard,
                     frozen: replica.descriptor().frozen().is_some(),
@@ -177,8 +180,8 @@ impl Store {
                     installing: replica.is_installing(),
                     asleep: replica.is_asleep(),
                     catching_up: self.is_catching_up(replica),
-                    held_ms: self.held_ms(replica),
-                    sweep_backlog_ms: replica.model.sweep_backlog_ticks() * self.host.options.tick_us / 1000,
+                    held_ms: condition.lock_ticks.saturating_sub(1) * tick_us / 1000,
+                    sweep_backlog_ms: condition.garbage_ticks * tick_us / 1000,
                     saturation: self.saturations.of(replica.descriptor().shard).cloned(),
                 }
             })
@@ -203,7 +206,10 @@ impl Store {
         let replica = &self.shards[at];
         Ok(Some((
             replica.applied(),
-            model::digest(self.host.models, &*self.host.engine, replica.descriptor())?,
+            self.host
+                .models
+                .of(&replica.descriptor().span)
+                .digest(&*self.host.engine, replica.descriptor())?,
         )))
     }
 
@@ -216,7 +222,10 @@ impl Store {
         let state = replica.map(|replica| (replica.applied(), replica.descriptor().clone()));
         let (models, view) = (self.host.models, self.host.engine.snapshot());
         move || match state {
-            Some((applied, descriptor)) => Ok(Some((applied, model::digest(models, &*view, &descriptor)?))),
+            Some((applied, descriptor)) => Ok(Some((
+                applied,
+                models.of(&descriptor.span).digest(&*view, &descriptor)?,
+            ))),
             None => Ok(None),
         }
     }
@@ -362,17 +371,10 @@ impl Store {
         self.control.copies
     }
 
-    /// Whether `MSET`, `DEL`, `UNLINK` and flushes over several slots are to be atomic.
+    /// Whether plain writes, deletes and flushes over several slots are to be atomic.
     #[must_use]
     pub fn is_atomic(&self) -> bool {
         self.control.is_atomic() && self.knows(Feature::CrossShard)
-    }
-
-    /// How many of the shards led here may still have large keys in old encodings.
-    #[must_use]
-    pub fn unconverted_shards(&self) -> u64 {
-        let led = self.shards.awake().filter(|replica| replica.is_leader());
-        led.filter(|replica| replica.model.is_converting()).count() as u64
     }
 
     /// This store's health.
@@ -418,42 +420,4 @@ impl Store {
         };
         rows(&*self.host.engine, of.sessions).map(Some)
     }
-}
-
-/// The locks of cross-shard batches.
-impl Store {
-    /// How many slots are locked in the shards that are led here.
-    #[must_use]
-    pub fn held_slots(&self) -> u32 {
-        self.shards.awake().map(|replica| locks(replica).0).sum()
-    }
-
-    /// The age of the oldest lock, rounded down to ticks.
-    #[must_use]
-    pub fn longest_hold_ms(&self) -> u64 {
-        let each = self.shards.awake().map(|replica| self.held_ms(replica));
-        each.max().unwrap_or(0)
-    }
-
-    fn held_ms(&self, replica: &Replica) -> u64 {
-        locks(replica).1.saturating_sub(1) * self.host.options.tick_us / 1000
-    }
-
-    /// How many replicas here have the row of a prepared batch, or cannot read it. The simulator checks that none is left.
-    #[must_use]
-    pub fn prepared_batches(&self) -> usize {
-        let rows = self
-            .shards
-            .iter()
-            .map(|replica| model::prepared::is_any(&*self.host.engine, replica.descriptor()));
-        rows.filter(|row| !matches!(row, Ok(false))).count()
-    }
-}
-
-/// How many of a replica's slots are locked, and for how many ticks they have been.
-fn locks(replica: &Replica) -> (u32, u64) {
-    let locks = replica.model.locks();
-    locks
-        .and_then(|locks| locks.held(replica.descriptor()))
-        .unwrap_or_default()
 }

@@ -3,12 +3,12 @@
 use quorate_proto::{Feature, Traffic, Unsplittable};
 
 use super::Store;
+use super::worker_model::WorkerEvent;
 use crate::api::ClientRequest;
 use crate::error::StoreError;
 use crate::membership::split::campaign_for_child;
 use crate::membership::split_checker::split_tick;
-use crate::membership::{borders, database_move, leaders, manage};
-use crate::model;
+use crate::membership::{borders, dedication, leaders, manage};
 use crate::repair::rebuild;
 use crate::replica::Replica;
 use crate::replica::stage::Stage;
@@ -53,7 +53,7 @@ impl Store {
             shards[at].time_out(host, times);
             manage::membership_tick(host, shards, times, at)?;
             split_tick(host, shards, times, at)?;
-            database_move::tick(host, shards, times, at)?;
+            dedication::tick(host, shards, times, at)?;
             borders::release_first_border(host, &mut shards[at], times);
             shards.map_tick(host, times, at);
             let turn = host.ticks() + at as u64;
@@ -76,18 +76,14 @@ impl Store {
         queue.tick(&mut context, times)?;
         self.saturation_tick(times.mono_us);
         self.tick_leaders(times, now_ms)?;
-        self.tick_coordinator(times);
+        self.tell_worker_model(times, WorkerEvent::Timeouts)?;
         self.finish_handovers(times)?;
-        self.end_late_withheld_answers(times);
+
         // Drain the queues first, so that requests that came back at their deadline are ended below.
         self.run_queues(times)?;
         let (host, shards) = (&mut self.host, &mut self.shards);
         host.health_tick();
-        model::bound_memory(
-            shards.awake_mut().map(Replica::model_and_state),
-            host.ticks(),
-            times.mono_us,
-        );
+
         self.requests
             .awaited_key_spaces()
             .for_each(|space| self.control.key_spaces.want(space));
@@ -95,7 +91,9 @@ impl Store {
         self.requests.tick(host, shards, times);
         let asked_again = self.control.client.tick(host, self.requests.own_sessions());
         self.survey.tick(host, shards, times)?;
-        self.services.tick(host, times.mono_us);
+        if host.worker().is_first() {
+            self.services.backup_views.lock().tick(times.mono_us);
+        }
         self.control.heartbeat_tick(host, shards, times);
         self.control.record_reports(host, shards, times);
         self.snapshots.tick(host, shards, times)?;
@@ -111,11 +109,8 @@ impl Store {
         for request in asked_again.into_iter().chain(question) {
             self.client(times, request)?;
         }
-        self.renew_cached_code(times)?;
-        for request in self.in_doubt.tick(&self.host, &self.shards) {
-            self.client(times, request)?;
-        }
-        self.with_pubsub(times, |pubsub, host, here| pubsub.tick(host, here));
+
+        self.tell_worker_model(times, WorkerEvent::Tick)?;
         self.host.process.end_tick(times.mono_us);
         self.bound_replay();
         Ok(())

@@ -7,14 +7,15 @@
 //! Codes such as P5 name rules in `docs/internals/rules.md`.
 
 use quorate_member::{LogToken, LogWrites};
-use quorate_proto::{Feature, PeerMessage, RaftEnvelope};
+use quorate_proto::{PeerMessage, RaftEnvelope};
 use quorate_raft::{Message, MessageBody, Ready, Role};
 use quorate_storage::ShardId;
 
 use super::Store;
-use super::pubsub::progress;
+use super::worker_model::WorkerEvent;
 use crate::error::StoreError;
 use crate::membership::split_checker::drop_split_plan;
+use crate::model::Occasion;
 use crate::pending::waiting::{Interruption, Progress};
 use crate::service::ServiceEvent;
 use crate::time::Times;
@@ -32,8 +33,10 @@ impl Store {
         if self.model_services.has_new() {
             self.tell_services(times, ServiceEvent::EndOfTurn)?;
         }
-        if self.coordinator.is_due() {
-            self.coordinate(times)?;
+        if self.host.model_status.has_proposals {
+            self.tell_worker_model(times, WorkerEvent::Proposing)?;
+            self.finish_handovers(times)?;
+            self.run_queues(times)?;
         }
         let mut writes = LogWrites::after(self.host.turn.last_token());
         for op in self.host.turn.take_log_ops() {
@@ -46,7 +49,7 @@ impl Store {
         for &at in &turn {
             let shard = self.shards[at].descriptor().shard;
             let may_admit_more = !self.shards[at].admission.is_empty() && self.admit_waiting(times, at)?;
-            let are_scripts_next = self.shards[at].may_release() && self.release_waiting(times, at)?;
+            let awaits_log = self.shards[at].pending().may_release && self.release_waiting(times, at)?;
             self.shards[at].set_dirty(false);
             if may_admit_more {
                 self.shards[at].mark_dirty(&mut self.host);
@@ -59,23 +62,17 @@ impl Store {
                 let ready = self.shards[at].raft.ready(&mut self.buffers);
                 self.take_ready(times, at, ready.map_err(StoreError::raft(shard))?, &mut writes)?;
             }
-            if are_scripts_next {
-                self.begin_round(times, at)?;
+            if awaits_log {
+                self.report_logged(times, at)?;
             }
             self.to_apply.offer(&mut self.shards[at]);
             if self.shards[at].has_writes_behind_disk() {
                 self.answer_early(at)?;
             }
-            self.handle_role_change(times, at);
-            if self.shards[at].has_blocked() {
-                let may_release = self.shards[at].with_sequencer(&mut self.host, |sequencer, shard, host| {
-                    sequencer
-                        .wake(host, shard, times)
-                        .map(|()| sequencer.follow_ready_keys(shard))
-                });
-                if may_release.transpose()? == Some(true) {
-                    self.shards[at].mark_dirty(&mut self.host);
-                }
+            let has_blocked = self.shards[at].pending().has_blocked;
+            self.handle_role_change(times, at, has_blocked)?;
+            if has_blocked {
+                self.shards[at].let_model_work(&mut self.host, times, Occasion::EndOfTurn)?;
             }
             if self.shards[at].is_asleep() && !self.shards[at].is_undisturbed() {
                 let shard = self.shards[at].descriptor().shard;
@@ -84,7 +81,7 @@ impl Store {
             }
         }
         self.host.turn.reuse_list(turn);
-        self.follow_pubsub(times);
+        self.poll_worker_model(times)?;
         if !writes.is_empty() {
             self.host.give_to_log(writes);
         }
@@ -245,9 +242,8 @@ impl Store {
             }
             MessageBody::TimeoutNow => {
                 replica.lease.switch_off(message.term); // L3
-                if let Some(progress) = progress(replica, self.host.knows(Feature::MessageOrder)) {
-                    self.services.pubsub.hand_over(&mut self.host, progress);
-                }
+                let shard = replica.descriptor().shard;
+                self.tell_worker_model(times, WorkerEvent::Resigns(shard))?;
                 0
             }
             MessageBody::Snapshot(_) => {
@@ -258,7 +254,7 @@ impl Store {
             _ => 0,
         };
         let envelope = RaftEnvelope {
-            shard: replica.descriptor().shard,
+            shard: self.shards[at].descriptor().shard,
             sent_at_us,
             message,
         };
@@ -267,36 +263,34 @@ impl Store {
     }
 
     /// Handles a change of a replica's leader or role.
-    fn handle_role_change(&mut self, times: Times, at: usize) {
+    fn handle_role_change(&mut self, times: Times, at: usize, has_blocked: bool) -> Result<(), StoreError> {
         let replica = &mut self.shards[at];
         let (leader, role) = (replica.raft.leader(), replica.raft.role());
         let seen = replica.end_turn();
         // The replica may have led for only a part of the turn, and taken reads then.
-        let was_leader = seen.1 == Role::Leader || !replica.raft.reads().is_empty() || replica.has_blocked();
+        let was_leader = seen.1 == Role::Leader || !replica.raft.reads().is_empty() || has_blocked;
         if (leader, role) == seen && (role == Role::Leader || !was_leader) {
-            return;
+            return Ok(());
         }
         let is_elected = role == Role::Leader && seen.1 != Role::Leader;
         self.host.routes_changed();
+        let shard = self.shards[at].descriptor().shard;
         if self.shards[at].descriptor().span.is_coordinator() {
-            self.update_coordinator_role(self.shards[at].descriptor().shard);
+            self.tell_worker_model(times, WorkerEvent::CoordinatorRole(shard))?;
         }
         if is_elected {
             self.shards.tell_non_members(&mut self.host, at);
-            let (shard, term) = (self.shards[at].descriptor().shard, self.shards[at].raft.term());
-            self.services
-                .pubsub
-                .elected(&mut self.host, times.mono_us, shard, term);
+            self.tell_worker_model(times, WorkerEvent::Leads(shard))?;
         }
         if was_leader && role != Role::Leader {
             let cause = self.shards[at].not_leader();
             self.interrupt_replica(at, cause);
         }
         if leader.is_some() {
-            let shard = self.shards[at].descriptor().shard;
             self.requests
                 .leader_became_known(&mut self.host, &self.shards, shard);
         }
+        Ok(())
     }
 
     /// Ends the waits of a replica's requests that are not in the log. Proposed writes stay: their entries may still be

@@ -3,6 +3,7 @@
 //! Codes such as K4 name rules in `docs/internals/rules.md`.
 
 use super::Store;
+use super::worker_model::WorkerEvent;
 use crate::error::StoreError;
 use crate::host::pending_actions::Instruction;
 use crate::membership::assembly;
@@ -75,7 +76,7 @@ impl Store {
                 timing,
             } => self.peer_up(times, store, path, version, timing)?,
             Note::StillSending(to, unsent) => self.still_sending(times, to, unsent),
-            Note::PeerDown { store } => self.peer_down(store),
+            Note::PeerDown { store } => self.peer_down(times, store)?,
             Note::Condition(condition) => {
                 host.version.note(condition.version);
                 if message.from == FIRST_WORKER {
@@ -105,10 +106,8 @@ impl Store {
                     .recorded(host, times.mono_us, (message.from, id), answer)?;
             }
             Note::Reply(id, outcome) => host.out.replies.push((id, outcome)),
-            Note::Subscribers { topic, before, now } => {
-                self.services
-                    .pubsub
-                    .count_changed(host, message.from as u8, topic, before, now)
+            Note::Model(note) => {
+                self.tell_worker_model(times, WorkerEvent::Note(message.from as u8, &note))?
             }
         }
         self.run_queues(times)

@@ -2,7 +2,7 @@
 //!
 //! Codes such as K1 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{Outcome, PeerMessage, PubSubMessage};
+use quorate_proto::{ModelAddressee, Outcome, PeerMessage};
 use quorate_storage::ShardId;
 
 use crate::io::BULK_ANSWER_BYTES_MIN;
@@ -41,11 +41,7 @@ pub(crate) fn is_relayed(message: &PeerMessage) -> bool {
             matches!(&response.outcome, Outcome::Done(answer) if answer.bytes() >= BULK_ANSWER_BYTES_MIN)
         }
         // A probe must not overtake the first worker's messages about subscribers and settings (E4).
-        PeerMessage::PubSub(message) => matches!(
-            **message,
-            PubSubMessage::Probe(_) | PubSubMessage::ProbeWithPrefixes { .. }
-        ),
-        _ => false,
+        message => message.is_model_barrier(),
     }
 }
 
@@ -110,7 +106,7 @@ impl Worker {
             PeerMessage::TermAnswer(answer) => answer.shard,
             PeerMessage::FirstRegion(first) => first.shard,
             PeerMessage::Merge(message) => message.to,
-            PeerMessage::Watches(table) => table.shard,
+
             PeerMessage::CatchingUp(report) => report.shard,
             PeerMessage::ShardQuery { shard } => *shard,
             PeerMessage::Response(response) => {
@@ -128,21 +124,19 @@ impl Worker {
             | PeerMessage::Recover(_)
             | PeerMessage::RecoverWithout { .. }
             | PeerMessage::Users(_) => return Some(FIRST_WORKER),
-            PeerMessage::PubSub(message) => {
-                return match &**message {
-                    PubSubMessage::Echo(echo) | PubSubMessage::EchoWithLease(echo) => {
-                        Some(usize::from(echo.probe.worker) % self.count)
-                    }
-                    PubSubMessage::Receipt(receipt) => Some(usize::from(receipt.asker) % self.count),
-                    _ => None,
-                };
-            }
+
             PeerMessage::ShardInfo(_)
             | PeerMessage::StoreHealth(_)
             | PeerMessage::DiskReport(_)
-            | PeerMessage::CoalescedHeartbeat(_) => {
-                return None;
-            }
+            | PeerMessage::CoalescedHeartbeat(_) => return None,
+            of_model => match of_model
+                .model_addressee()
+                .expect("all other messages are a model's")
+            {
+                ModelAddressee::Shard(shard) => shard,
+                ModelAddressee::Worker(number) => return Some(usize::from(number) % self.count),
+                ModelAddressee::Any => return None,
+            },
         };
         Some(self.of(shard))
     }

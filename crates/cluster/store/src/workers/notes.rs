@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use quorate_model_common::Space;
 use quorate_proto::{
-    Answer, DiskReport, Epoch, IntactWatch, Order, Outcome, PeerMessage, Recovery, SessionTotals,
-    ShardHeartbeat, ShardUsage, Survivor, Topic, Unsent, UnsplittableSet, Users,
+    Answer, DiskReport, Epoch, Order, Outcome, PeerMessage, Recovery, SessionTotals, ShardHeartbeat,
+    ShardUsage, Survivor, Unsent, UnsplittableSet, Users,
 };
 use quorate_raft::{ReplicaId, Term};
 use quorate_storage::engine::BatchSeq;
@@ -15,7 +15,9 @@ use quorate_storage::{ShardId, StoreId};
 
 use super::neighbors::Change;
 use crate::api::{ClientOutcome, RequestId};
-use crate::io::{HEARTBEAT_EVERY_TICKS, LeaseTiming};
+use crate::io::HEARTBEAT_EVERY_TICKS;
+use crate::opaque::Opaque;
+use crate::options::LeaseTiming;
 use crate::pending::waiters::FollowerRead;
 use crate::records::descriptor::{Applied, Descriptor};
 use crate::records::tombstone::Tombstone;
@@ -85,12 +87,8 @@ pub(crate) enum Note {
     },
     /// The final outcome of a change of the users, for the worker whose client requested it.
     Reply(RequestId, ClientOutcome),
-    /// The sender's number of subscribers to a topic has changed.
-    Subscribers {
-        topic: Topic,
-        before: u32,
-        now: u32,
-    },
+    /// Something from the sender's model for the receiver's.
+    Model(Opaque),
 }
 
 /// A worker's status, as far as it affects the whole store.
@@ -176,7 +174,7 @@ pub(crate) struct NewReplica {
     /// Whether the replica should campaign immediately, for example because this store led the parent shard.
     pub(crate) campaigns: bool,
     /// The watches on its keys that this store knew (V5).
-    pub(crate) watches: Vec<IntactWatch>,
+    pub(crate) inheritance: Vec<Opaque>,
 }
 
 /// The last state of a replica whose shard is merged. The replica runs no more, but the engine still has its records.
@@ -184,7 +182,7 @@ pub(crate) struct NewReplica {
 pub(crate) struct Part {
     pub(crate) descriptor: Descriptor,
     pub(crate) has_led: bool,
-    pub(crate) watches: Vec<IntactWatch>,
+    pub(crate) inheritance: Vec<Opaque>,
     /// The space that has a complete copy of its rows, and is claimed for that.
     pub(crate) copied_to: Option<Space>,
 }

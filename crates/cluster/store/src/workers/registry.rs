@@ -10,7 +10,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_proto::Merge;
-
 use quorate_raft::{ReplicaId, Term};
 use quorate_request::Span;
 use quorate_storage::ShardId;

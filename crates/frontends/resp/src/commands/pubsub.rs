@@ -13,7 +13,8 @@ use quorate_acl::User;
 use quorate_model_redis::commands::CHANNEL_BYTES_MAX;
 use quorate_model_redis::glob_match;
 use quorate_proto::{ForwardBody, KeyEvents, Query, Topic, TopicKind};
-use quorate_store::{Audience, RouteMode, ShardRoute};
+use quorate_redis_shard::Audience;
+use quorate_store::{RouteMode, ShardRoute};
 
 use super::multi_step::fan_out::AllOk;
 use super::multi_step::outcomes::Outcomes;

@@ -10,8 +10,9 @@ use quorate_api::Access;
 use quorate_model_redis::KeyEvents;
 use quorate_proto::{DiskReport, Feature};
 use quorate_random::scatter;
+use quorate_redis_shard::CodeCache;
 use quorate_storage::{ClusterId, StoreId};
-use quorate_store::{ClientRequest, CodeCache, FastPath, RequestId, RouteMode, SLOTS, ShardRoute};
+use quorate_store::{ClientRequest, FastPath, RequestId, RouteMode, SLOTS, ShardRoute};
 
 use super::numbering::Numbering;
 use super::pipeline::PipelineOrder;

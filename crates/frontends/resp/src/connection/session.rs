@@ -9,7 +9,8 @@
 
 use bytes::{Bytes, BytesMut};
 use quorate_proto::Session;
-use quorate_store::{Audience, RequestId, RouteMode};
+use quorate_redis_shard::Audience;
+use quorate_store::{RequestId, RouteMode};
 
 use super::flow_control::FlowControl;
 use super::identity::{Identity, Label};

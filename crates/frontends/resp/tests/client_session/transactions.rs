@@ -163,8 +163,8 @@ fn a_transaction_that_only_watches_has_a_slot() {
     client.ask(&mut store, "WATCH k");
     client.line("MULTI\r\nEXEC");
     let slot =
-        quorate_store::kv::address_of_body(&client.take().remove(0).body).map(|address| address.slot());
-    assert_eq!(slot, Some(quorate_store::kv::slot_of(b"k")));
+        quorate_model_redis::address_of_body(&client.take().remove(0).body).map(|address| address.slot());
+    assert_eq!(slot, Some(quorate_model_redis::slot_of(b"k")));
 }
 
 #[test]

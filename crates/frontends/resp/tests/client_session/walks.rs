@@ -76,7 +76,7 @@ fn in_cluster_mode_walks_cover_the_shards_led_here() {
         node.output();
         let (keys, _) = scan_all(&mut node, &mut store, "COUNT 7");
         let led = |key: &String| {
-            let slot = quorate_store::kv::slot_of(key.as_bytes());
+            let slot = quorate_model_redis::slot_of(key.as_bytes());
             node.view
                 .route_of(slot)
                 .is_some_and(|route| route.leader == Some(StoreId(id)))

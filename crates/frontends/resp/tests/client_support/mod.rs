@@ -9,6 +9,8 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use bytes::Bytes;
 use quorate_acl::{Digest, SlowHash};
+use quorate_model_redis::watches::{Origin, Watches};
+use quorate_model_redis::{self as kv, Read, ReadTime, Space, Txn, watches};
 use quorate_proto::{Answer, ForwardBody, Op, OptimisticAnswer, Query, ReadVersion, Work};
 use quorate_raft::{Index, Term};
 use quorate_request::Span;
@@ -19,8 +21,6 @@ use quorate_resp::{
 };
 use quorate_storage::engine::{Engine, ModelDisk, ModelEngine, View, WriteBatch};
 use quorate_storage::{ClusterId, ShardId, StoreId};
-use quorate_store::kv::watches::{self, Origin, Watches};
-use quorate_store::kv::{self, Read, ReadTime, Space, Txn};
 use quorate_store::{ClientOutcome, ClientRequest, RouteMode, ShardRoute, Target};
 
 const SPACE: Space = Space(1);

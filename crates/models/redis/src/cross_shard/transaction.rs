@@ -26,6 +26,7 @@ use crate::scripts::{self, Place, Runner, ScriptCall, Setting};
 use crate::sessions::{AnswersPerKey, fingerprint, fingerprint_of_run};
 use crate::text::integer;
 use crate::txn::Txn;
+pub use quorate_proto::addressing::answer_slot;
 
 pub(super) const TOO_MUCH: &str = "ERR what the transaction over slots writes, publishes and replies is too large; do less in each; it has changed nothing";
 
@@ -228,7 +229,7 @@ impl Transaction {
                 // If a SELECT failed, the commands after it would run in the wrong database.
                 let selected = run.commands.iter().filter_map(|args| selected_by(args));
                 for database in [*database, *watched_in].into_iter().chain(selected) {
-                    if setting.cluster_version < Feature::MovableDatabases.since()
+                    if setting.cluster_version < Feature::MovableKeySpaces.since()
                         && database > 0
                         && !Databases::load(txn, setting.spaces.sessions)?.has(database)
                     {
@@ -451,16 +452,6 @@ fn identities(work: &Work) -> Vec<(u16, u64)> {
         ),
         Work::Settle { slot, fingerprint } => vec![(*slot, *fingerprint)],
         Work::Moment { .. } => Vec::new(),
-    }
-}
-
-/// The slot whose shard stores the transaction's answer for its session.
-#[must_use]
-pub fn answer_slot(work: &Work) -> u16 {
-    match work {
-        Work::Run { database: 1.., .. } => DATABASES_SLOT,
-        Work::Settle { slot, .. } => *slot,
-        _ => work.keys().next().map_or(DATABASES_SLOT, |key| slot_of(key)),
     }
 }
 

@@ -34,7 +34,7 @@ pub fn feature_of_pair(key: &[u8], value: &Bytes) -> Option<Feature> {
         return Some(Feature::Redis8Behavior);
     }
     if kind == GENERATIONS && key.get(HEADER_BYTES..) == Some(staging::STATE) {
-        return Some(Feature::MovableDatabases);
+        return Some(Feature::MovableKeySpaces);
     }
     // This is the progress of the conversion. The other row of this kind is a single number.
     if kind == GENERATIONS && value.len() > size_of::<u64>() {

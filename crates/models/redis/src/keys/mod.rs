@@ -80,7 +80,7 @@ pub struct Keys<'t, 'v> {
     pub(crate) is_in_script: bool,
     /// Whether the rows of all shards are accessible. True only at the cross-shard coordinator.
     pub(crate) spans_shards: bool,
-    /// Whether those of dedicated shards are too. True only at the coordinator, from `Feature::MovableDatabases` on.
+    /// Whether those of dedicated shards are too. True only at the coordinator, from `Feature::MovableKeySpaces` on.
     pub(crate) reaches_dedicated: bool,
     /// At the coordinator, the time of each shard.
     pub(crate) clock: Option<&'t TransactionClock<'t>>,

@@ -17,6 +17,8 @@ pub(crate) mod value;
 pub(crate) mod walk;
 
 use bytes::Bytes;
+pub(crate) use quorate_model_common::layout::CONTROL;
+pub use quorate_model_common::layout::{control_key, control_range};
 use quorate_proto::ScanPosition;
 use quorate_request::SLOTS;
 use siphasher::sip::SipHasher13;
@@ -63,8 +65,6 @@ pub(crate) fn own_range(spaces: &Spaces, kind: u8) -> (Vec<u8>, Vec<u8>) {
     }
 }
 
-/// First byte of a row of the controller.
-pub(crate) const CONTROL: u8 = b'c';
 /// First byte of a data key.
 pub(crate) const DATA: u8 = b'd';
 /// First byte of an expiry-index key.
@@ -213,20 +213,6 @@ fn collection_key(kind: u8, space: Space, slot: u16, generation: u64, name_bytes
     encoded
 }
 
-/// The engine's key of a row of the controller.
-#[must_use]
-pub fn control_key(space: Space, row: &[u8]) -> Vec<u8> {
-    let mut encoded = prefix_of(CONTROL, space);
-    encoded.extend_from_slice(row);
-    encoded
-}
-
-/// `[start, end)` of the controller's rows.
-#[must_use]
-pub fn control_range(space: Space) -> (Vec<u8>, Vec<u8>) {
-    range_of(CONTROL, space)
-}
-
 /// The ranges of slots `[start, end)` for every kind of row that is sorted by slot.
 #[must_use]
 pub fn slot_ranges(space: Space, start: u16, end: u16) -> [(Vec<u8>, Vec<u8>); 4] {
@@ -272,7 +258,8 @@ pub fn slot_of_data_key(encoded: &[u8]) -> Option<u16> {
 }
 
 /// Deadline and user's key of an expiry-index key; `None` if it is not one. Copies nothing.
-pub(crate) fn split_expiry_key(encoded: &Bytes) -> Option<(u64, Bytes)> {
+#[must_use]
+pub fn split_expiry_key(encoded: &Bytes) -> Option<(u64, Bytes)> {
     let deadline = encoded.get(HEADER_BYTES..)?.first_chunk::<DEADLINE_BYTES>()?;
     Some((
         u64::from_be_bytes(*deadline),

@@ -10,6 +10,7 @@ use quorate_storage::engine::{EngineError, View};
 use super::unsharded::{COUNT, ELEMENT, EXPIRY, GARBAGE, KEY};
 use super::{DATABASES, Space, generations_key, malformed};
 use crate::txn::Txn;
+pub use quorate_model_common::layout::staging_space;
 
 /// The row of the [`MoveState`] has the key of the generation counter with this suffix.
 pub(crate) const STATE: &[u8] = b"m";
@@ -19,23 +20,6 @@ pub(crate) const STAGED: u8 = b'Y';
 
 /// The kinds of rows in a staging space, in ascending order.
 pub(crate) const KINDS: [u8; 5] = [KEY, ELEMENT, GARBAGE, COUNT, EXPIRY];
-
-/// The spaces from this one on are staging spaces. A store allocates only those below it.
-pub const FIRST_STAGING_SPACE: Space = Space(1 << 31);
-
-const DATABASE_BITS: u32 = DATABASES.ilog2();
-
-/// The space in which the shard with the session space `sessions` stages a database.
-#[must_use]
-pub fn staging_space(sessions: Space, database: u8) -> Space {
-    Space(FIRST_STAGING_SPACE.0 | sessions.0 << DATABASE_BITS | u32::from(database))
-}
-
-/// The allocated space that a space depends on: itself, or the one from which a staging space was computed.
-#[must_use]
-pub fn allocated_space(space: Space) -> Space {
-    (space.0.checked_sub(FIRST_STAGING_SPACE.0)).map_or(space, |rest| Space(rest >> DATABASE_BITS))
-}
 
 /// Whether a shard is moving a database to a dedicated shard. It moves one at a time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -120,7 +120,7 @@ pub fn route(
         )
     };
     let may_cross = conditions.allowed != Allowed::OneSlot;
-    let reaches_dedicated = conditions.knows(Feature::MovableDatabases);
+    let reaches_dedicated = conditions.knows(Feature::MovableKeySpaces);
     match conditions.last_refusal {
         // Transactions that compete for a key meet in one batch there, instead of taking turns.
         Some(CoordinatorReason::Conflict) => return Ok(Destination::Coordinator(0)),

@@ -289,7 +289,7 @@ fn step<T>(
     keys.upkeep_left = place.upkeep_left;
     keys.spans_shards = place.scope.is_none();
     keys.reaches_dedicated =
-        keys.spans_shards && setting.cluster_version >= Feature::MovableDatabases.since();
+        keys.spans_shards && setting.cluster_version >= Feature::MovableKeySpaces.since();
     keys.clock = place.clock;
     if place.database > 0 || keys.spans_shards {
         keys.enter(place.database)?;

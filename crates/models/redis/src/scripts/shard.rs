@@ -166,7 +166,7 @@ impl Shard<'_, '_> {
         match commands::refusal_for_script(&args, self.setting.cluster_version) {
             Some(failure) => Some(Reply::of(|reply| reply.error(failure.text()))),
             // The database may have moved after the script was sent, so this does not depend on what its node expects.
-            None if self.setting.cluster_version >= Feature::MovableDatabases.since()
+            None if self.setting.cluster_version >= Feature::MovableKeySpaces.since()
                 && self.lacks_database_of(&args) =>
             {
                 self.leave();

@@ -5,9 +5,9 @@
 
 use quorate_migrate::{Observer, Progress, Tally as Counts};
 use quorate_model_etcd::Name;
+use quorate_model_redis::glob_match;
 use quorate_proto::ordered::OrderedPiece;
 use quorate_request::KeySpace;
-use quorate_store::kv::glob_match;
 
 use super::calls::backup_step;
 use super::load::{self, Pair};

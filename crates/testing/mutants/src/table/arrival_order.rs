@@ -26,7 +26,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "read-passes-a-batched-set",
         breaks: "R8: a read overtakes a SET of its key that took the fast path",
         check: "a read on the fast path follows",
-        file: "crates/cluster/store/src/model/redis/sequencer.rs",
+        file: "crates/cluster/redis-shard/src/sequencer.rs",
         original: "`self.logged.add(key, index.0, applied.0)`;",
         replacement: "()",
         ..BASE
@@ -35,17 +35,17 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "fast-read-passes-a-logged-write",
         breaks: "R8: a read on the fast path overtakes a write to its key that is in the log",
         check: "a read on the fast path follows",
-        file: "crates/cluster/store/src/store/fast_path.rs",
-        original: "|| `replica.logged_write(query).is_some()`",
-        replacement: "false",
+        file: "crates/cluster/redis-shard/src/key_reads.rs",
+        original: ".is_some_and(|index| `index.min(shard.last_taken()) > shard.applied.index`)",
+        replacement: "index < shard.applied.index && false",
         ..BASE
     },
     Mutant {
         name: "read-passes-a-queued-write",
         breaks: "R8: a read overtakes a write to its key that waits behind a script",
         check: "a read follows a script",
-        file: "crates/cluster/store/src/store/leader_requests.rs",
-        original: "`!must_wait` && replica.has_queued_write",
+        file: "crates/cluster/redis-shard/src/sequencer.rs",
+        original: "else if `self.has_queued_write(query)`",
         replacement: "false",
         ..BASE
     },

@@ -151,7 +151,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "everything",
         check: "every outcome is what it says",
         file: "crates/cluster/store/src/requests/gateway.rs",
-        original: "!model::is_step_of_batch(op)) { return; }``",
+        original: "!properties::is_step_of_batch(op)) { return; }``",
         replacement: "if routed.own_session.is_some() {
                 routed.request.session = None;
             }",
@@ -192,7 +192,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "O6: KEYS begins again because a shard has another leader",
         suite: "batches",
         check: "a command has the reply that the scene expects",
-        file: "crates/cluster/store/src/model/redis/listings.rs",
+        file: "crates/cluster/redis-shard/src/listings.rs",
         original: "`kept.is_in_use` && (kept.slots",
         replacement: "false",
     },

@@ -221,7 +221,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "everything",
         check: "a connection's requests take effect in order",
         file: "crates/cluster/store/src/store/turn.rs",
-        original: "``self.handle_role_change(times, at);",
+        original: "``self.handle_role_change(times, at, has_blocked)",
         replacement: "if self.shards[at].raft.role() != Role::Leader {
                 for read in self.shards[at].raft.reads_mut().take_all() {
                     let (mut context, queue, _) = self.read_context();
@@ -235,7 +235,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "L1: the lease lasts the whole election timeout, whatever the clocks do",
         suite: "lossy",
         check: "one lease at a time",
-        file: "crates/cluster/store/src/io.rs",
+        file: "crates/cluster/store/src/options.rs",
         original: "``let timeout = self.tick_us * u64::from(self.election_ticks.saturating_sub(1));",
         replacement: "return self.election_timeout_us();",
     },

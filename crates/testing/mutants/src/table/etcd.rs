@@ -129,8 +129,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "two key spaces are merged by hand",
         suite: "etcd-key-spaces",
         check: "a key space lasts until it is deleted",
-        file: "crates/cluster/store/src/model/data_model.rs",
-        original: "`self.of(span).is_some_and(DataModel::owns_borders)`",
+        file: "crates/cluster/store/src/model/ordered.rs",
+        original: "`DataModel::owns_borders(self)`",
         replacement: "false",
     },
     Mutant {

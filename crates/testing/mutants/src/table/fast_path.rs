@@ -10,8 +10,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "everything",
         check: "a connection's requests take effect in order",
         file: "crates/cluster/store/src/store/fast_path.rs",
-        original: "let must_wait = `!is_next` ||",
-        replacement: "false",
+        original: "`is_next` && self.shards[at]",
+        replacement: "true",
     },
     Mutant {
         area: "reads",
@@ -20,8 +20,10 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "the fast path needs a lease",
         file: "crates/cluster/store/src/store/fast_path.rs",
-        original: "`replica.read_policy(host, times, query, false)` !=",
-        replacement: "match replica.read_policy(host, times, query, false) { ReadPolicy::ReadIndex(after) if after <= replica.applied().index => ReadPolicy::Local, policy => policy }",
+        original: "`self.shards[at].read_policy(&self.host, times, query, false)` ==",
+        replacement: "match self.shards[at].read_policy(&self.host, times, query, false) { \
+                      ReadPolicy::ReadIndex(after) if after <= self.shards[at].applied().index => ReadPolicy::Local, \
+                      policy => policy }",
     },
     Mutant {
         area: "reads",
@@ -30,8 +32,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "the fast path waits for",
         file: "crates/cluster/store/src/store/fast_path.rs",
-        original: "!= `ReadPolicy::Local`",
-        replacement: "match replica.read_policy(host, times, query, false) { policy @ ReadPolicy::LocalAfter(_) => policy, _ => ReadPolicy::Local }",
+        original: "== `ReadPolicy::Local`",
+        replacement: "match self.shards[at].read_policy(&self.host, times, query, false) { \
+                      policy @ ReadPolicy::LocalAfter(_) => policy, _ => ReadPolicy::Local }",
     },
     Mutant {
         area: "reads",
@@ -39,9 +42,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "C1: a GET shows a slot before a transaction that other shards have committed",
         suite: "holds",
         check: "a prepared slot closes",
-        file: "crates/cluster/store/src/store/fast_path.rs",
-        original: "|| `replica.intercepts_read(query, false)`",
-        replacement: "false",
+        file: "crates/cluster/redis-shard/src/key_reads.rs",
+        original: "`self.sequencer.interception(shard, query, false) != Interception::No`",
+        replacement: "self.sequencer.has_queued_write(query)",
     },
     Mutant {
         area: "reads",
@@ -50,8 +53,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "keys are read together",
         file: "crates/cluster/store/src/store/fast_path.rs",
-        original: "leaders.push((`self.leader_for_string(times, stream, *slot, query)`?",
-        replacement: "self.leader_for_string(times, stream, reads[0].0, &reads[0].1).and(self.leader_at(self.shards.place_of_slot(*slot)))",
+        original: "leaders.push((`self.leader_for_key(times, stream, *slot, query)`?",
+        replacement: "self.leader_for_key(times, stream, reads[0].0, &reads[0].1) \
+                      .and(self.leader_at(self.shards.place_of_slot(*slot)))",
     },
     Mutant {
         area: "outcomes",
@@ -79,7 +83,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "V2: an EXEC is judged before a SET of its watched key is applied",
         suite: "holds",
         check: "a set in a shared entry breaks",
-        file: "crates/cluster/store/src/model/redis/sequencer.rs",
+        file: "crates/cluster/redis-shard/src/sequencer.rs",
         original: "`self.watches.doubt(key, index.0)`;",
         replacement: "()",
     },
@@ -139,9 +143,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "E3: only the first message of an entry reaches subscribers",
         suite: "batches",
         check: "a command has the reply that the scene expects",
-        file: "crates/cluster/store/src/model/execution/applying.rs",
-        original: "if `entry.index == self.entry.index` =>",
-        replacement: "entry.index == self.entry.index && false",
+        file: "crates/cluster/redis-shard/src/execution.rs",
+        original: "if `entry.index == own.index` =>",
+        replacement: "entry.index == own.index && false",
     },
     Mutant {
         area: "outcomes",

@@ -49,9 +49,10 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "R6: a follower answers that a key is gone before the log has removed it",
         suite: "follower-scenes",
         check: "an expired key goes to the leader",
-        file: "crates/cluster/store/src/model/following.rs",
-        original: "Read::ExpiredByWall { .. } => `Found::ForLeader`,",
-        replacement: "if matches!(query, Query::Get { .. }) { Found::Answer(Answer::Nil, counts) } else { Found::ForLeader }",
+        file: "crates/cluster/redis-shard/src/following.rs",
+        original: "Read::ExpiredByWall { .. } => `Found::FOR_LEADER`,",
+        replacement: "if matches!(query, Query::Get { .. }) { Found::Answer(Answer::Nil, counts) } \
+                      else { Found::FOR_LEADER }",
     },
     Mutant {
         area: "reads",

@@ -63,8 +63,8 @@ mod zones;
 /// - `batches`: races of transactions over shards, `crates/testing/sim/tests/batches`
 /// - `controller`: its state machine records splits and recoveries, `crates/cluster/controller/tests/orders.rs` and `recoveries.rs`
 /// - `core`: groups of bare Raft cores that also change members, `crates/raft/tests/safety`
-/// - `health`: which replicas count as current, and whether a node may stop, `crates/cluster/store/tests/store/health.rs`
-/// - `holds`: the scenes of holds, jobs and the fast path, `crates/cluster/store/tests/store`
+/// - `health`: which replicas count as current, and whether a node may stop, `crates/cluster/models/tests/store/health.rs`
+/// - `holds`: the scenes of holds, jobs and the fast path, `crates/cluster/models/tests/store`
 /// - `databases`: a database gets a shard of its own, `crates/testing/sim/tests/lab/databases.rs`
 /// - `etcd-key-spaces`: creations and deletions, `crates/testing/sim/tests/lab/etcd_key_spaces.rs`
 /// - `etcd-leases`: leases while the leadership changes, `crates/testing/sim/tests/lab/etcd_leases.rs`

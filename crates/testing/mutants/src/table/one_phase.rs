@@ -116,7 +116,7 @@ pub(super) const SECOND_PLACES: &[Mutant] = &[
     },
     Mutant {
         name: "marks-outlive-their-term",
-        file: "crates/cluster/store/src/model/key_space.rs",
+        file: "crates/cluster/store/src/model/leading.rs",
         original: "if `std::mem::replace(&mut self.led_in, term) != term` {",
         replacement: "std::mem::replace(&mut self.led_in, term) == Term(0)",
         ..MUTANTS[0]

@@ -9,13 +9,13 @@ const BASE: Mutant = Mutant {
     breaks: "",
     suite: "batches",
     check: "a command has the reply that the scene expects",
-    file: "crates/cluster/store/src/model/redis/rounds.rs",
+    file: "crates/cluster/redis-shard/src/rounds.rs",
     original: "",
     replacement: "",
 };
 
 const LEASES: Mutant = Mutant {
-    file: "crates/cluster/store/src/model/redis/function_leases.rs",
+    file: "crates/cluster/redis-shard/src/function_leases.rs",
     ..BASE
 };
 
@@ -47,14 +47,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "overlay-ignores-a-flush",
         breaks: "X1: a round runs on the keys that an uncommitted flush removes",
         file: "crates/cluster/store/src/replica/execute_ahead.rs",
-        original: "`run.execution.has_flushed()`",
+        original: "`run.execution.flushes() > 0`",
         replacement: "false",
         ..BASE
     },
     Mutant {
         name: "overlay-is-not-counted",
         breaks: "X1: a script's DBSIZE leaves out uncommitted keys",
-        file: "crates/cluster/store/src/model/redis/overlay.rs",
+        file: "crates/cluster/redis-shard/src/overlay.rs",
         original: "`self.changes(counted.start, counted.end).map(share).sum()`",
         replacement: "Ok(0)",
         ..BASE
@@ -70,7 +70,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "lock-misses-the-slot-of-a-write",
         breaks: "C2: a LockSlots does not wait for the last write of its slots",
         check: "a lock waits for the writes of its slots",
-        file: "crates/cluster/store/src/model/redis/participant/written_slots.rs",
+        file: "crates/cluster/redis-shard/src/participant/written_slots.rs",
         original: "Some(`written.fold(self.any, Index::max)`)",
         replacement: "self.any",
         ..BASE
@@ -86,7 +86,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         name: "cached-code-never-expires",
         breaks: "X5: a node that cannot renew its cached code goes on using it",
-        file: "crates/cluster/store/src/model/redis/code_cache.rs",
+        file: "crates/cluster/redis-shard/src/code_cache.rs",
         original: "(`now_us < cached.valid_until_us`).then_some",
         replacement: "true",
         ..BASE

@@ -172,7 +172,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "splits",
         check: "clients see a linearizable history",
         file: "crates/cluster/store/src/replica/execute.rs",
-        original: "= `model::moved_address_of_op(&self.shard.descriptor, &command.op)` {",
+        original: "= `self.models.slots.moved_address_of_op(&self.shard.descriptor, &command.op)` {",
         replacement: "None",
     },
     Mutant {
@@ -182,7 +182,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "splits",
         check: "a process stops only for what its disks do",
         file: "crates/cluster/store/src/membership/split.rs",
-        original: "watches, } = `new_replica`;", replacement: "NewReplica { batch: quorate_storage::engine::BatchSeq(0), ..new_replica }",
+        original: "inheritance, } = `new_replica`;", replacement: "NewReplica { batch: quorate_storage::engine::BatchSeq(0), ..new_replica }",
     },
     Mutant {
         area: "time",
@@ -200,10 +200,10 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "T1: some replicas apply an entry by the shard's time, and others by the entry's wall clock",
         suite: "everything",
         check: "equal positions have equal digests",
-        file: "crates/cluster/store/src/replica/execute.rs",
-        original: "`self.shard.apply(state, command)`",
-        replacement: "let behind_ms = command.behind_ms.filter(|_| self.shard.descriptor.replica.0 % 2 == 0);
-            self.shard.apply(state, &Command { behind_ms, ..command.clone() })",
+        file: "crates/cluster/redis-shard/src/shard.rs",
+        original: "`self.apply(state, shard, command)`",
+        replacement: "let behind_ms = command.behind_ms.filter(|_| shard.descriptor().replica.0 % 2 == 0); \
+                      self.apply(state, shard, &Command { behind_ms, ..command.clone() })",
     },
     Mutant {
         area: "split",

@@ -99,8 +99,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "V1: a write behind a conversion in the same batch does not count",
         suite: "holds",
         check: "a write just behind a conversion breaks a watch",
-        file: "crates/cluster/store/src/model/redis/apply.rs",
-        original: "batch.has_converted = `true`;",
+        file: "crates/cluster/redis-shard/src/apply.rs",
+        original: "batch.notes().has_converted = `true`;",
         replacement: "false",
     },
 ];

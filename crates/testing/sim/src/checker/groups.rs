@@ -8,10 +8,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use quorate_model_redis::commands::Internal;
+use quorate_model_redis::{dedicated, watches};
 use quorate_proto::{Answer, ForwardBody, Op, Run};
-
-use quorate_store::kv::commands::Internal;
-use quorate_store::kv::{dedicated, watches};
 use quorate_store::{ClientOutcome, RequestId};
 
 use super::runs::{DATABASES_GROUP, brief, on_group, replies, run_of};

@@ -4,13 +4,13 @@
 
 use std::collections::BTreeMap;
 
+use quorate_model_redis::database_ranges::{elements, expiry, garbage, keys, table};
+use quorate_model_redis::sessions::Standing;
+use quorate_model_redis::{self as kv, Space, Spaces, Txn, sessions};
 use quorate_proto::{self as proto, Command as LogCommand, Epoch, Merge, MergeStep, Op, SessionTotals};
 use quorate_request::{Address, Span, Unsplittable, UnsplittableSet};
 use quorate_storage::ShardId;
 use quorate_storage::engine::{Engine, EngineError, ModelDisk, ModelEngine, View};
-use quorate_store::kv::database_ranges::{elements, expiry, garbage, keys, table};
-use quorate_store::kv::sessions::{self, Standing};
-use quorate_store::kv::{self, Space, Spaces, Txn};
 
 /// The state that replaying the writes builds. Shards have disjoint keys, which share one space, but each has its own
 /// session table.

@@ -1,9 +1,9 @@
 //! The cluster's interface for Redis clients: opening connections, sending commands or requests, and collecting replies
 //! after an event-loop turn.
 
+use quorate_model_redis::dedicated;
 use quorate_proto::Feature;
 use quorate_resp::ClientLimits;
-use quorate_store::kv::dedicated;
 use quorate_store::{ClientOutcome, ClientRequest, Input, Refusal, RequestId, RouteMode};
 
 use super::connections::record_reply;

@@ -9,9 +9,9 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use quorate_model_redis::request::wire::Marker;
+use quorate_model_redis::scripts::gathered::{self, Replies};
 use quorate_proto::{Answer, ForwardBody, Op, Query, Reply, Run, Token, Work};
-use quorate_store::kv::request::wire::Marker;
-use quorate_store::kv::scripts::gathered::{self, Replies};
 use quorate_store::{ClientOutcome, ClientRequest, Refusal, RequestId};
 
 pub(super) const REFUSED: ClientOutcome = ClientOutcome::NotApplied(Refusal::Busy);

@@ -4,10 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use quorate_model_redis::{KeyEvents, glob_match};
 use quorate_proto::{Publication, Published, Topic, TopicKind};
+use quorate_redis_shard::{Notice, RedisInput};
 use quorate_resp::{PendingAction, TrackingPendingAction};
-use quorate_store::kv::{KeyEvents, glob_match};
-use quorate_store::{Input, Notice};
+use quorate_store::Input;
 
 use super::turn::Connection;
 
@@ -46,13 +47,19 @@ impl Listeners {
                 subscribers.remove(&connection);
                 subscribers.extend(is_on.then_some(connection));
                 let count = subscribers.len() as u32;
-                vec![Input::Subscribers { topic, count }]
+                vec![RedisInput::Subscribers { topic, count }.into()]
             }
-            PendingAction::KeyEvents { id, events } => vec![Input::KeyEvents(events), Input::Confirm(id)],
-            PendingAction::Confirm { id } => vec![Input::Confirm(id)],
+            PendingAction::KeyEvents { id, events } => vec![
+                RedisInput::KeyEvents(events).into(),
+                RedisInput::Confirm(id).into(),
+            ],
+            PendingAction::Confirm { id } => vec![RedisInput::Confirm(id).into()],
             PendingAction::Tracking(TrackingPendingAction::Begin { id, prefixes }) if prefixes.is_empty() => {
                 self.tracked.entry(connection).or_default();
-                vec![Input::Tracking(vec![Bytes::new()]), Input::Confirm(id)]
+                vec![
+                    RedisInput::Tracking(vec![Bytes::new()]).into(),
+                    RedisInput::Confirm(id).into(),
+                ]
             }
             PendingAction::Tracking(TrackingPendingAction::Read { keys, .. }) => {
                 self.track(connection, &keys);

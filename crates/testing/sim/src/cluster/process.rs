@@ -17,7 +17,7 @@ use quorate_storage::disk::{Disk, SimDisk, is_down};
 use quorate_storage::engine::{Engine, ModelDisk, ModelEngine};
 use quorate_storage::log::{LogOptions, LogSet, OpenError};
 use quorate_storage::{Identity, ShardId, StoreId};
-use quorate_store::models::{Models, Services};
+use quorate_store::models::{Models, WorkerModels};
 use quorate_store::rsm::StateMachine;
 use quorate_store::{
     Bootstrap, Counters, Input, Registration, ReplicaStatus, Store, StoreOptions, Times, worker_of,
@@ -91,7 +91,7 @@ pub(crate) struct Startup<'a> {
     pub(crate) large_batch_bytes: Option<u64>,
     pub(crate) prices: Option<Prices>,
     pub(crate) bootstrap: &'a Bootstrap,
-    pub(crate) models: (Models, Services),
+    pub(crate) models: (Models, WorkerModels),
     pub(crate) disk: &'a SimDisk,
     pub(crate) engine: &'a ModelDisk,
     /// A process started from these disks before.
@@ -296,11 +296,7 @@ impl Process {
             Input::Client(request) => (request.stream % count as u64) as usize,
             Input::AskController { id, .. } => (id.0 % count as u64) as usize,
             Input::TransferLeader { shard, .. } => worker_of(*shard, count),
-            Input::ChangeUsers { .. }
-            | Input::Subscribers { .. }
-            | Input::KeyEvents(_)
-            | Input::Tracking(_)
-            | Input::Confirm(_) => count - 1,
+            Input::ChangeUsers { .. } | Input::Model(_) => count - 1,
             _ => 0,
         };
         self.workers[number].inbox.push_back(input);

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use quorate_client_core::resp::Reply;
+use quorate_model_redis::scripts::gathered;
 use quorate_proto::{ForwardBody, Op, Run, UnknownReason};
-use quorate_store::kv::scripts::gathered;
 use quorate_store::{ClientOutcome, ClientRequest, ReadFrom, RequestId, RouteMode};
 
 use super::translation::{self, Expected, Words};

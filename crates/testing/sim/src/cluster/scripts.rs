@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use quorate_lua::{Interpreter, Script};
+use quorate_model_redis::scripts::{Runner, ScriptCall, ScriptMode, Shard};
 use quorate_proto::Reply;
+use quorate_redis_shard::{Round, RoundResult};
 use quorate_resp::{Access, Caller};
 use quorate_storage::engine::ModelDisk;
-use quorate_store::kv::scripts::{Runner, ScriptCall, ScriptMode, Shard};
-use quorate_store::{Round, RoundResult};
 
 use super::jobs::Pool;
 

@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, VecDeque};
 
 use quorate_client_core::resp::decode;
 use quorate_proto::{ClientsQuery, ForwardBody, KeySpace, Op, Published, Query, Traffic};
+use quorate_redis_shard::{Notice, RedisInput, RedisStore as _};
 use quorate_resp::system::{CpuTimes, System};
 use quorate_resp::{
     ClientContext, ClientLimits, ClientSession, Message, NodeView, Numbering, Sentinel, StoreInfo,
 };
 use quorate_storage::{Identity, StoreId};
 use quorate_store::{
-    ClientOutcome, ClientRequest, Deferred, FastPath, Input, Notice, RequestId, RouteMode, ShardRoute, Store,
-    Times,
+    ClientOutcome, ClientRequest, Deferred, FastPath, RequestId, RouteMode, ShardRoute, Store, Times,
 };
 
 use super::gathered::{self, Tags};
@@ -306,7 +306,7 @@ impl Sessions {
             let session = &mut open.session;
             let actions = session.pending_actions().drain(..);
             for input in actions.flat_map(|action| self.listeners.act(connection, action)) {
-                if let Input::Confirm(id) = input {
+                if let Some(&RedisInput::Confirm(id)) = RedisInput::of(&input) {
                     driver.expect_outcome(times, id, open.limits.request_timeout_ms);
                 }
                 driver.store().handle(times, input)?;

@@ -2,16 +2,17 @@
 //! does the inverse. So workloads can be written in terms of requests, and still exercise the real protocol code.
 
 use bytes::Bytes;
+use quorate_api::error_replies;
 use quorate_client_core::resp::Reply;
+use quorate_model_redis::commands::spec::Route;
+use quorate_model_redis::commands::{self, Internal};
+use quorate_model_redis::scripts::ScriptCall;
 use quorate_proto::{
     self as proto, Answer, CommandError, Delay, ExpireCondition, Expiry, ForwardBody, Op, Query, ReplyWriter,
     Run, SetCondition, SetExpiry, Token, UnknownReason,
 };
 use quorate_storage::{ShardId, StoreId};
-use quorate_store::kv::commands::spec::Route;
-use quorate_store::kv::commands::{self, Internal};
-use quorate_store::kv::scripts::ScriptCall;
-use quorate_store::{ClientOutcome, ClientRequest, Refusal, Target, error_replies};
+use quorate_store::{ClientOutcome, ClientRequest, Refusal, Target};
 
 /// A command with its arguments.
 pub(super) type Words = Vec<Bytes>;

@@ -7,12 +7,13 @@ use bytes::Bytes;
 use quorate_client_core::resp::Reply;
 use quorate_proto::{CommandError, Commands, PeerMessage, Published, Run};
 use quorate_raft::{Entry, Payload};
+use quorate_redis_shard::Notice;
 use quorate_resp::ClientSession;
 use quorate_storage::disk::is_down;
 use quorate_storage::engine::{BatchSeq, EngineError};
 use quorate_storage::log::{LogError, LogOp};
 use quorate_storage::{ShardId, StoreId};
-use quorate_store::{ClientOutcome, Notice, RequestId, StoreError};
+use quorate_store::{ClientOutcome, RequestId, StoreError};
 
 use crate::counts::Coverage;
 use crate::violation::Violation;

@@ -10,9 +10,9 @@
 use std::collections::VecDeque;
 
 use quorate_member::{Durable, LogQueue};
-use quorate_proto::{Answer, ForwardBody, Query};
-use quorate_proto::{PeerMessage, PubSubMessage, Unsent};
+use quorate_proto::{Answer, ForwardBody, PeerMessage, PubSubMessage, Query, Unsent};
 use quorate_raft::Entry;
+use quorate_redis_shard::{RedisInput, RedisStore as _, Round};
 use quorate_storage::disk::{PrefixedDisk, SimDisk};
 use quorate_storage::engine::{BatchSeq, ModelDisk};
 use quorate_storage::log::RaftLog;
@@ -27,8 +27,7 @@ use super::jobs::Jobs;
 use super::meter::Meter;
 use super::scripts::Rounds;
 use super::sessions::{Driver, Sessions};
-use super::turn::QUIET_CHANNEL;
-use super::turn::{Connection, Stop, Turn};
+use super::turn::{Connection, QUIET_CHANNEL, Stop, Turn};
 use crate::counts::Coverage;
 use crate::violation::Violation;
 
@@ -218,10 +217,13 @@ impl Worker {
                             .limit(request.id, times.mono_us + 1000 * u64::from(limit_ms));
                     }
                 }
-                Input::Subscribers { ref topic, count } if topic.name != QUIET_CHANNEL => {
-                    turn.subscribers.push(count)
-                }
-                Input::Confirm(id) => turn.confirm = Some(id),
+                Input::Model(_) => match RedisInput::of(&input) {
+                    Some(RedisInput::Subscribers { topic, count }) if topic.name != QUIET_CHANNEL => {
+                        turn.subscribers.push(*count)
+                    }
+                    Some(RedisInput::Confirm(id)) => turn.confirm = Some(*id),
+                    _ => {}
+                },
                 Input::Peer {
                     from,
                     message: PeerMessage::PubSub(ref message),
@@ -316,8 +318,8 @@ impl Worker {
     fn deliver(&mut self, sessions: &mut Sessions, times: Times, turn: &mut Turn) -> Result<(), Stop> {
         let worker = self.store.worker();
         loop {
-            let notices = std::mem::take(&mut self.store.effects().notices);
-            let published = std::mem::take(&mut self.store.effects().published);
+            let notices = std::mem::take(&mut self.store.for_clients().notices);
+            let published = std::mem::take(&mut self.store.for_clients().published);
             if notices.is_empty() && published.is_empty() {
                 return Ok(());
             }
@@ -341,7 +343,7 @@ impl Worker {
             return Err(Stop::Broken(format!("a request has panicked (O4): {message}")));
         }
         turn.sends.append(&mut effects.sends);
-        let rounds = effects.rounds.drain(..);
+        let rounds = effects.tasks.drain(..).map(Round::from);
         turn.rounds
             .extend(rounds.map(|round| (worker.number, self.rounds.begin(round))));
         let jobs = effects.jobs.drain(..);

@@ -87,7 +87,7 @@ impl Faults {
     pub(super) fn move_database(&mut self, cluster: &mut Cluster, operators: &mut Operators) {
         // Before that version the split may be refused, which the checkers could not tell from the log.
         let is_old = |node: &usize| {
-            cluster.nodes[*node].is_up() && !cluster.nodes[*node].knows(Feature::MovableDatabases)
+            cluster.nodes[*node].is_up() && !cluster.nodes[*node].knows(Feature::MovableKeySpaces)
         };
         if (0..cluster.nodes.len()).any(|node| is_old(&node)) {
             return;

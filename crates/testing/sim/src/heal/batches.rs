@@ -1,5 +1,6 @@
 //! Liveness check: cross-shard batches leave no locks, prepared state or commit decisions behind.
 
+use quorate_redis_shard::RedisStore as _;
 use quorate_store::Store;
 
 use crate::cluster::Cluster;

@@ -4,13 +4,13 @@
 use std::collections::BTreeSet;
 
 use quorate_model_ordered as ordered;
+use quorate_model_redis::dedicated::MoveState;
+use quorate_model_redis::{self as kv, Space};
 use quorate_raft::Role;
 use quorate_request::Span;
 use quorate_storage::ShardId;
 use quorate_store::SLOTS;
-use quorate_store::kv::dedicated::MoveState;
-use quorate_store::kv::{self, Space};
-use quorate_store::models::{Models, ShardData};
+use quorate_store::models::Models;
 use quorate_store::rsm::CONTROLLER;
 
 use crate::cluster::{Cluster, Node, Process};
@@ -100,7 +100,14 @@ fn left_on(models: Models, node: &Node, process: &Process) -> Result<Option<Stri
     };
     let ranges = owned
         .iter()
-        .filter_map(|(space, span)| Some(models.of(span)?.ranges(ShardData { space: *space, span })));
+        .filter(|(_, span)| span.key_space().is_some())
+        .map(|(space, span)| {
+            models
+                .of(span)
+                .data((*space).into(), span)
+                .into_iter()
+                .map(|rows| rows.range().clone())
+        });
     let ranges = Vec::from_iter(ranges.flatten());
     let is_owned = |kind: u8, key: &[u8]| match kind {
         ordered::KIND => ranges

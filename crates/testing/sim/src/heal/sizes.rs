@@ -1,8 +1,7 @@
 //! Liveness check: the controller knows the size of every shard within a fifth (M7 in `docs/internals/rules.md`).
 
+use quorate_model_redis as kv;
 use quorate_storage::ShardId;
-use quorate_store::kv;
-use quorate_store::models::ShardData;
 
 use crate::cluster::Cluster;
 use crate::violation::Violation;
@@ -41,11 +40,8 @@ fn true_bytes(cluster: &Cluster, shard: ShardId) -> Result<Option<u64>, Violatio
     let Some((store, of)) = store.and_then(|store| Some((store, store.descriptor(shard)?))) else {
         return Ok(None);
     };
-    let ranges = match cluster.sim.plan.models.0.of(&of.span) {
-        Some(model) => model.ranges(ShardData {
-            space: of.space,
-            span: &of.span,
-        }),
+    let ranges = match of.span.key_space() {
+        Some(_) => cluster.sim.plan.models.0.of(&of.span).sized_ranges(of),
         None => vec![
             kv::own_keys(&of.spaces()),
             kv::own_elements(&of.spaces()),

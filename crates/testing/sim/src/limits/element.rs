@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use quorate_client_core::resp::Reply;
+use quorate_model_redis::commands::dump::{put_length, seal};
+use quorate_model_redis::slot_of;
 use quorate_proto::{Content, Record, limits};
-use quorate_store::kv::commands::dump::{put_length, seal};
-use quorate_store::kv::slot_of;
 
 use super::client::{Words, words};
 use crate::transactions::Harness;

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use quorate_client_core::resp::Reply;
+use quorate_model_redis::backup::DryRun;
+use quorate_model_redis::{backup, slot_of};
 use quorate_proto::{Record, limits};
-use quorate_store::kv::backup::{self, DryRun};
-use quorate_store::kv::slot_of;
 
 use super::client::{Client, Lost, words};
 use super::element::{self, Element, Kind};

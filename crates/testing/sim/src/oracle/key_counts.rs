@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use quorate_model_redis::{self as kv, Kind, Spaces, Stored, database_ranges};
 use quorate_storage::engine::{EngineError, View};
 use quorate_store::SLOTS;
-use quorate_store::kv::{self, Kind, Spaces, Stored, database_ranges};
 
 use crate::violation::Violation;
 

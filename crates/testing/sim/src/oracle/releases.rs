@@ -6,13 +6,12 @@
 //! assigned to its receiver.
 
 use bytes::Bytes;
+use quorate_model_redis::{self as kv, has_several_slots};
 use quorate_proto::{
     BlockedClients, CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Feature, ForwardBody, MergeBody, Op, Outcome,
     PeerMessage, PubSubMessage, Query, TimedLockedSlots, feature_of,
 };
 use quorate_raft::{MessageBody, Payload};
-use quorate_store::kv;
-use quorate_store::kv::has_several_slots;
 
 use crate::cluster::{Cluster, Turn, node_of};
 use crate::violation::Violation;

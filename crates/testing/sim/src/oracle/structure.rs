@@ -16,9 +16,9 @@
 
 use std::collections::BTreeMap;
 
+use quorate_model_redis::{self as kv, Kind, Spaces, Stored, database_ranges};
 use quorate_storage::engine::{Pair, View};
 use quorate_store::SLOTS;
-use quorate_store::kv::{self, Kind, Spaces, Stored, database_ranges};
 
 use crate::violation::Violation;
 
@@ -297,9 +297,11 @@ fn field<const N: usize>(bytes: &[u8], at: usize) -> Result<[u8; N], Violation> 
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use quorate_model_redis::Generations;
+    use quorate_model_redis::Space;
+    use quorate_model_redis::Txn;
     use quorate_proto::{Op, Run, RunIn};
     use quorate_storage::engine::{Engine, ModelDisk, ModelEngine};
-    use quorate_store::kv::{Generations, Space, Txn};
 
     use super::*;
 

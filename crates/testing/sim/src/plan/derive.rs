@@ -456,7 +456,7 @@ fn schedule(seed: u64, profile: Profile, is_placed: bool) -> Option<Policy> {
         load_window_us: usage_rng.range_log(300_000, 8_000_000),
         busy_us: usage_rng.range_log(100, 2_000),
         split_by_load: !usage_rng.one_in(4),
-        move_databases: usage_rng.one_in(2),
+        dedicate_shards: usage_rng.one_in(2),
         merge_after_us: usage_rng.range_log(500_000, 10_000_000),
     };
     (is_placed || may && rng.one_in(2)).then_some(policy)

@@ -21,7 +21,7 @@ use quorate_proto::limits::SizeLimits;
 use quorate_proto::{Labels, ZONE};
 use quorate_resp::ClientLimits;
 use quorate_storage::log::LogOptions;
-use quorate_store::models::{Models, Services};
+use quorate_store::models::{Models, WorkerModels};
 use quorate_store::{LeaseTiming, StoreOptions};
 use quorate_transport::QueueLimits;
 
@@ -247,7 +247,7 @@ pub struct UpgradePlan {
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// The models of the ordered key spaces, and their services.
-    pub models: (Models, Services),
+    pub models: (Models, WorkerModels),
     /// Stores of the cluster.
     pub nodes: u64,
     /// The number of founding stores. The others join one by one.
@@ -381,7 +381,7 @@ impl Plan {
 
     /// Whether a database may get a dedicated shard, from an operator or from the schedulers.
     pub(crate) fn may_move_databases(&self) -> bool {
-        self.uses(Fault::MoveDatabase) || self.store.schedule.is_some_and(|policy| policy.move_databases)
+        self.uses(Fault::MoveDatabase) || self.store.schedule.is_some_and(|policy| policy.dedicate_shards)
     }
 
     /// Whether lease reads may be stale, because clocks may exceed the drift bound or freeze unnoticed. All other

@@ -3,20 +3,19 @@
 
 use std::collections::BTreeMap;
 
+use quorate_model_redis::{self as kv, KeyEvents};
 use quorate_proto::{Answer, Feature, Session, Topic, TopicKind, UnknownReason};
+use quorate_redis_shard::RedisInput;
 use quorate_request::session_id;
-use quorate_store::kv::{self, KeyEvents};
-use quorate_store::{ClientOutcome, Input, Refusal};
+use quorate_store::{ClientOutcome, Refusal, RequestId};
 
 use super::jobs::{self, CHANNEL, JobGenerator, KeyGroup, Part, Source, Step};
 use super::model::flatten_reply;
 use super::sent::{Commands, FIRST, FIRST_CONFIRM, SentCommands};
-use crate::cluster::QUIET_CHANNEL;
-use crate::cluster::{Cluster, Event, QueueStep, Ticket, WALL_START_MS};
+use crate::cluster::{Cluster, Event, QUIET_CHANNEL, QueueStep, Ticket, WALL_START_MS};
 use crate::plan::QueuePlan;
 use crate::rng::{Rng, mix};
 use crate::violation::Violation;
-use quorate_store::RequestId;
 
 /// A database that the key-value workload does not use, since it flushes and swaps 1 and 2.
 const DATABASE: u8 = 3;
@@ -87,14 +86,14 @@ pub(super) fn subscribe(cluster: &mut Cluster, node: usize, count: u32) {
             kind,
             name: name.into(),
         };
-        cluster.input(node, Input::Subscribers { topic, count });
+        cluster.input(node, RedisInput::Subscribers { topic, count }.into());
     }
     cluster.input(
         node,
-        Input::Confirm(RequestId(FIRST_CONFIRM + cluster.sim.now_us)),
+        RedisInput::Confirm(RequestId(FIRST_CONFIRM + cluster.sim.now_us)).into(),
     );
     let events = KeyEvents::parse(b"Ex").expect("valid letters");
-    cluster.input(node, Input::KeyEvents(events));
+    cluster.input(node, RedisInput::KeyEvents(events).into());
 }
 
 impl Clients {

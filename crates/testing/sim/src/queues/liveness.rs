@@ -2,6 +2,7 @@
 //! and every node receives every message.
 
 use quorate_proto::TopicKind;
+use quorate_redis_shard::RedisStore as _;
 use quorate_store::ClientOutcome;
 
 use super::clients::{has_queues, subscribe};

@@ -8,8 +8,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use quorate_proto::{Feature, PeerMessage, PubSubMessage, Publication, Published};
 use quorate_raft::{Index, Payload, Role, Term};
+use quorate_redis_shard::Notice;
 use quorate_storage::{ShardId, StoreId};
-use quorate_store::{Notice, RequestId};
+use quorate_store::RequestId;
 
 use super::jobs::{CHANNEL, lease_of};
 use crate::cluster::{Node, Turn};

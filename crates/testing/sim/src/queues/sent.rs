@@ -2,10 +2,11 @@
 //! table.
 
 use bytes::Bytes;
+use quorate_model_redis::scripts::{ScriptCall, ScriptMode};
+use quorate_model_redis::{self as kv, DATABASES_SLOT};
 use quorate_proto::{Run, Session};
-use quorate_store::kv::scripts::{ScriptCall, ScriptMode};
-use quorate_store::kv::{self, DATABASES_SLOT};
-use quorate_store::{Blocked, ClientOutcome, ClientRequest, Input, ReadFrom, RequestId, RouteMode, Target};
+use quorate_redis_shard::Blocked;
+use quorate_store::{ClientOutcome, ClientRequest, Input, ReadFrom, RequestId, RouteMode, Target};
 
 use crate::cluster::{CONNECTION_LOST, Cluster, Ticket};
 use crate::violation::Violation;

@@ -1,9 +1,10 @@
 //! The types for the calls of a scripted test's clients: requests, retry policies and results.
 
 use bytes::Bytes;
+use quorate_model_redis as kv;
 use quorate_proto::{Answer, ForwardBody, Op, Query, Session, SetCondition, SetExpiry};
 use quorate_storage::ShardId;
-use quorate_store::{RouteMode, Target, kv};
+use quorate_store::{RouteMode, Target};
 
 /// A client of a scripted test.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

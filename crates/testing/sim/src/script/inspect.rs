@@ -1,9 +1,11 @@
 //! The [`World`] methods with which a scripted test inspects the cluster and waits for conditions.
 
+use quorate_model_redis as kv;
 use quorate_proto::Unsent;
 use quorate_raft::{Role, Term};
+use quorate_redis_shard::RedisStore as _;
 use quorate_storage::{ShardId, StoreId};
-use quorate_store::{Counters, ReplicaStatus, kv};
+use quorate_store::{Counters, ReplicaStatus};
 
 use crate::cluster::Traffic;
 use crate::violation::Violation;

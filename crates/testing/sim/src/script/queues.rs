@@ -1,8 +1,9 @@
 //! The [`World`] methods for scripted tests of Lua scripts, blocking commands and pub/sub.
 
+use quorate_model_redis::KeyEvents;
 use quorate_proto::{Feature, Publication, Published, Topic};
-use quorate_store::kv::KeyEvents;
-use quorate_store::{ClientOutcome, Input, Notice, RequestId};
+use quorate_redis_shard::{Notice, RedisInput};
+use quorate_store::{ClientOutcome, RequestId};
 
 use super::SECOND;
 use crate::cluster::Ticket;
@@ -63,12 +64,13 @@ impl World {
 
     /// Sets the number of a node's subscribers to a topic.
     pub fn subscribe(&mut self, node: usize, topic: Topic, count: u32) {
-        self.cluster.input(node, Input::Subscribers { topic, count });
+        self.cluster
+            .input(node, RedisInput::Subscribers { topic, count }.into());
     }
 
     /// Sets through a node which keyspace notifications are published.
     pub fn set_key_events(&mut self, node: usize, events: KeyEvents) {
-        self.cluster.input(node, Input::KeyEvents(events));
+        self.cluster.input(node, RedisInput::KeyEvents(events).into());
     }
 
     /// Whether clients of a node track keys.
@@ -79,14 +81,14 @@ impl World {
     /// Sets the prefixes of the keys that clients of a node track.
     pub fn track_prefixes(&mut self, node: usize, prefixes: &[&'static str]) {
         let prefixes = prefixes.iter().map(|prefix| (*prefix).into()).collect();
-        self.cluster.input(node, Input::Tracking(prefixes));
+        self.cluster.input(node, RedisInput::Tracking(prefixes).into());
     }
 
     /// Asks a node to confirm earlier calls of `subscribe`, `set_key_events` and `track`. [`World::told`] has the
     /// outcome.
     pub fn confirm(&mut self, node: usize) -> RequestId {
         let id = self.operators.shards.next_id();
-        self.cluster.input(node, Input::Confirm(id));
+        self.cluster.input(node, RedisInput::Confirm(id).into());
         id
     }
 

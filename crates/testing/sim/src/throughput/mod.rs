@@ -168,7 +168,7 @@ impl Benchmark {
         let plan = &mut setup.plan;
         plan.store = StoreOptions::default();
         if let Some(policy) = &mut plan.store.schedule {
-            policy.move_databases = self.load == BenchmarkLoad::Databases;
+            policy.dedicate_shards = self.load == BenchmarkLoad::Databases;
         }
         plan.workers = vec![self.workers];
         // Simulated disks are in memory, where segments of the usual size would take gigabytes.

@@ -5,7 +5,7 @@
 //! Codes such as T5 name rules in `docs/internals/rules.md`.
 
 use quorate_client_core::resp::Reply;
-use quorate_store::kv::slot_of;
+use quorate_model_redis::slot_of;
 
 use super::client::Client;
 use super::commands::{TAGS, Words, text};

@@ -5,9 +5,9 @@
 //! which it keeps until it is empty.
 
 use bytes::Bytes;
+use quorate_model_redis::commands::Internal;
+use quorate_model_redis::watches;
 use quorate_proto::{Answer, Op, Query, Run, RunIn};
-use quorate_store::kv::commands::Internal;
-use quorate_store::kv::watches;
 
 use crate::checker::PADDING;
 use crate::cluster::is_logged_whole;

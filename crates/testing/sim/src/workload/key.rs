@@ -2,16 +2,16 @@
 //! the checker for its answers.
 
 use bytes::Bytes;
+use quorate_model_redis as kv;
 use quorate_proto::{ExpireCondition, Expiry, ForwardBody, Op, Query, SetCondition, SetExpiry};
 use quorate_storage::ShardId;
-use quorate_store::{SLOTS, ShardRoute, Target, kv};
-
-use crate::checker::{Counter, DATABASES_GROUP, GROUP, List, ProgramOrder, Register};
-use crate::cluster::Asker;
-use crate::rng::Rng;
+use quorate_store::{SLOTS, ShardRoute, Target};
 
 use super::group::{DATABASES, Group, Role};
 use super::types;
+use crate::checker::{Counter, DATABASES_GROUP, GROUP, List, ProgramOrder, Register};
+use crate::cluster::Asker;
+use crate::rng::Rng;
 
 /// A key's usage pattern, with the state of its checker.
 pub(super) enum Use {

@@ -1,13 +1,14 @@
 //! Adapts the state machine of `quorate-client` to the simulator, which takes the place of the library's sockets and
 //! timers.
 
+use quorate_api::error_replies;
 use quorate_client_core::resp::Reply;
 use quorate_client_core::{
     AttemptEnd, BackgroundCall, Command, Error, Machine, Moment, Reason, Route, Settings,
 };
 use quorate_proto::{Answer, ForwardBody, Session, UnknownReason};
 use quorate_request::Identity;
-use quorate_store::{ClientOutcome, Refusal, RequestId, error_replies};
+use quorate_store::{ClientOutcome, Refusal, RequestId};
 
 use super::key::Operation;
 use crate::rng::Rng;

@@ -5,8 +5,9 @@
 
 use bytes::Bytes;
 use quorate_client_core::{Command, Once};
+use quorate_model_redis as kv;
 use quorate_proto::{Answer, ForwardBody, Op, Run, Session, Unsplittable};
-use quorate_store::{ClientOutcome, Refusal, kv};
+use quorate_store::{ClientOutcome, Refusal};
 
 use crate::rng::Rng;
 use crate::violation::Violation;

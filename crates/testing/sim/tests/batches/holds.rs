@@ -1,9 +1,9 @@
 //! Scripted tests of requests, leader changes, snapshots and splits that meet a locked or prepared slot.
 
+use quorate_model_redis::slot_of;
 use quorate_sim::script::BatchStep::{LockSlots, Prepare};
 use quorate_sim::script::MessageKind;
 use quorate_sim::{Fault, SECOND, Setup};
-use quorate_store::kv::slot_of;
 
 use super::Played;
 use super::stage::{

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use quorate_model_redis::{self as kv, KeyEvents};
 use quorate_proto::{Feature, PeerMessage, PubSubMessage, Publication, Run, Topic, TopicKind};
 use quorate_sim::script::{Commands, Connection, FilterId, MILLISECOND, MessageKind, Verdict};
 use quorate_sim::{SECOND, Setup, Violation};
 use quorate_store::ClientOutcome;
-use quorate_store::kv::{self, KeyEvents};
 
 use super::Played;
 use super::stage::{A, B, COORDINATOR, SHARD_A, SHARD_B, Stage, expect};

@@ -2,10 +2,10 @@
 //!
 //! The keys `f`, `b` and `j` have ascending slots, all in the shard that [`B`] leads.
 
+use quorate_model_redis::slot_of;
 use quorate_proto::{Answer, KeyEvents, Outcome, PeerMessage, Publication, Topic, TopicKind};
 use quorate_sim::script::MessageKind;
 use quorate_sim::{SECOND, Setup};
-use quorate_store::kv::slot_of;
 
 use super::Played;
 use super::stage::{A, B, COORDINATOR, INCREMENT, SHARD_B, Stage, expect, is_raft_of};

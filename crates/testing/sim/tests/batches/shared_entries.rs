@@ -1,9 +1,9 @@
 //! Scripted tests of forwarded writes that share a log entry (rule S8 in docs/internals/rules.md).
 
+use quorate_model_redis::slot_of;
 use quorate_proto::{Feature, Publication, Topic, TopicKind};
 use quorate_sim::script::{MILLISECOND, MessageKind};
 use quorate_sim::{SECOND, Setup, Violation};
-use quorate_store::kv::slot_of;
 
 use super::Played;
 use super::stage::{A, B, COORDINATOR, SHARD_B, Sent, Stage, expect};

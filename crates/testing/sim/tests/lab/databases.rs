@@ -5,6 +5,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use quorate_model_redis as kv;
 use quorate_proto::{
     Answer, CLUSTER_VERSION_MAX, CommandError, Feature, ForwardBody, Manage, Op, PeerMessage, Reply, Run,
     Unsplittable,
@@ -13,7 +14,7 @@ use quorate_raft::{MessageBody, Payload};
 use quorate_request::DATABASES_SLOT;
 use quorate_sim::script::{MILLISECOND, Passing, Verdict};
 use quorate_sim::{SECOND, Setup, Violation, World};
-use quorate_store::{ClientOutcome, RequestId, Target, kv};
+use quorate_store::{ClientOutcome, RequestId, Target};
 
 use super::lost_majority::{node_of, report};
 use super::support::{CLUSTER_SEEDS, Chance, change, close, row};
@@ -130,7 +131,7 @@ fn stays_until_the_upgrade(seed: u64) -> Result<(), Violation> {
         world.run_for(SECOND)?;
     }
     world.wait_until("the cluster switches its version", PATIENCE_US, |world| {
-        (0..5).all(|node| world.knows(node, Feature::MovableDatabases))
+        (0..5).all(|node| world.knows(node, Feature::MovableKeySpaces))
     })?;
     assert_eq!(ask(&mut world, split(1))?, Answer::Ok);
     assert_eq!(ask(&mut world, command(1, "incr n"))?, int(2));

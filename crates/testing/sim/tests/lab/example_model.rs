@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_example_model::{self as registry, Entry, KEY_SPACE, MODELS};
+use quorate_example_model::{self as registry, Entry, KEY_SPACE, REGISTRY};
 use quorate_proto::{Answer, BackupStep, Feature, ForwardBody, Manage, Query, Token, decode_pairs};
 use quorate_request::Address;
 use quorate_sim::script::MILLISECOND;
@@ -25,7 +25,8 @@ scene_tests!(
 );
 
 fn start(mut setup: Setup) -> Result<World, Violation> {
-    setup.plan.models = (MODELS, Vec::new);
+    let (models, services) = &mut setup.plan.models;
+    (models.ordered, services.ordered) = (|_| REGISTRY, Vec::new);
     let mut world = setup.start();
     let has_switched = |world: &World| (0..5).all(|node| world.knows(node, Feature::OpaqueCalls));
     world.wait_until("the version rises", PATIENCE_US, has_switched)?;

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use quorate_controller::DEFAULT_GROUP;
+use quorate_model_redis as kv;
 use quorate_proto::{
     Answer, Config, ControlCommand, ControlQuery, ForwardBody, GroupId, Op, PlacementCommand, Query,
     decode_config,
@@ -16,7 +17,6 @@ use quorate_proto::{
 use quorate_sim::script::{ClientId, MILLISECOND, Next, Opened};
 use quorate_sim::{Call, Ended, Retry, SECOND, Setup, Violation, World};
 use quorate_storage::StoreId;
-use quorate_store::kv;
 
 use super::support::{Chance, close};
 

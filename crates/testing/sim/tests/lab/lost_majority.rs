@@ -5,12 +5,12 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
+use quorate_model_redis::slot_of;
 use quorate_proto::{Answer, CommandError, LossRow, Recovery};
 use quorate_raft::Index;
 use quorate_sim::script::{CallId, MILLISECOND, MessageKind, Verdict};
 use quorate_sim::{Call, SECOND, Setup, Violation, World};
 use quorate_storage::StoreId;
-use quorate_store::kv::slot_of;
 
 use super::support::Chance;
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use quorate_model_redis as kv;
 use quorate_proto::Manage;
 use quorate_sim::script::{CallId, MILLISECOND};
 use quorate_sim::{Call, Ended, Retry, SECOND, Setup, Violation, World};
 use quorate_storage::StoreId;
-use quorate_store::kv;
 
 use super::support::{BUG_SEEDS, Chance, close, row};
 

@@ -3,9 +3,9 @@
 
 use std::cell::Cell;
 
+use quorate_model_redis::slot_of;
 use quorate_proto::Answer;
 use quorate_sim::{Call, SECOND, Setup};
-use quorate_store::kv::slot_of;
 
 use super::left_behind::{self, Judged};
 use super::lost_majority::{PATIENCE_US, Seen, Shape, THREE_OF_EIGHT, TWO_OF_FIVE, present, report, run};

@@ -5,10 +5,10 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use quorate_model_redis as kv;
 use quorate_sim::script::{MILLISECOND, Next};
 use quorate_sim::{Call, Ended, SECOND, Setup, Violation, World};
 use quorate_storage::StoreId;
-use quorate_store::kv;
 
 use super::support::{CLUSTER_SEEDS, Chance, close, row};
 

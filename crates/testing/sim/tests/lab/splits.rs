@@ -1,12 +1,13 @@
 //! Scenarios T and X of docs/internals/scenarios.md about splits.
 
 use bytes::Bytes;
+use quorate_model_redis as kv;
 use quorate_proto::{Answer, CommandError, Expiry, ForwardBody, Manage, Op, Query, SetCondition, SetExpiry};
 use quorate_request::Span;
 use quorate_sim::script::{MILLISECOND, MessageKind, Verdict};
 use quorate_sim::{Call, Ended, Retry, SECOND, Setup, Violation, World};
 use quorate_storage::StoreId;
-use quorate_store::{ClientOutcome, kv};
+use quorate_store::ClientOutcome;
 
 use super::support::{BUG_SEEDS, CLUSTER_SEEDS, Chance, close, row};
 

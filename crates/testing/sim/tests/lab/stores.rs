@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use quorate_model_redis as kv;
 use quorate_proto::{Answer, ForwardBody, Manage, Query, ScanPosition};
 use quorate_sim::script::{MILLISECOND, Next};
 use quorate_sim::{Call, Ended, Retry, SECOND, Setup, Violation, World};
 use quorate_storage::StoreId;
-use quorate_store::kv;
 
 use super::support::{CLUSTER_SEEDS, Chance, close, partitions, row};
 

@@ -1,8 +1,8 @@
 //! Scripted tests of what happens while a background job applies a long entry (rules A).
 
+use quorate_redis_shard::Notice;
 use quorate_sim::script::{Call, Ticket};
 use quorate_sim::{SECOND, Setup, Violation};
-use quorate_store::Notice;
 
 use super::scene::{ELECTED_US, SOON_US, Scene};
 

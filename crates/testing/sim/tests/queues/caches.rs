@@ -1,9 +1,9 @@
 //! Scripted tests of invalidation messages for client-side caching (`CLIENT TRACKING`; rules E6 and E7).
 
 use quorate_proto::{PeerMessage, PubSubMessage};
+use quorate_redis_shard::Notice;
 use quorate_sim::script::Verdict;
 use quorate_sim::{SECOND, Violation};
-use quorate_store::Notice;
 
 use super::scene::{ELECTED_US, SOON_US, Scene};
 

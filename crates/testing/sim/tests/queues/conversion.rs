@@ -2,10 +2,11 @@
 //! the `structure` oracle looks for old encodings.
 
 use bytes::Bytes;
+use quorate_model_redis as kv;
 use quorate_proto::{CLUSTER_VERSION_MAX, Feature};
+use quorate_redis_shard::Notice;
 use quorate_sim::script::MILLISECOND;
 use quorate_sim::{SECOND, Setup, Violation};
-use quorate_store::{Notice, kv};
 
 use super::scene::{ELECTED_US, SOON_US, Scene};
 

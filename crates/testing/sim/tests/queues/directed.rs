@@ -1,9 +1,9 @@
 //! Scripted tests of sending messages only to the stores and workers that want them (rule E13).
 
 use quorate_proto::{PeerMessage, PubSubMessage, Publication};
+use quorate_redis_shard::Notice;
 use quorate_sim::script::Verdict;
 use quorate_sim::{SECOND, Setup, Violation};
-use quorate_store::Notice;
 
 use super::scene::{ELECTED_US, SOON_US, Scene};
 

@@ -1,9 +1,9 @@
 //! Scripted tests of the expiry of hash fields under clock faults, splits and snapshots (rules T).
 
+use quorate_model_redis::KeyEvents;
 use quorate_proto::{Topic, TopicKind};
 use quorate_sim::script::MILLISECOND;
 use quorate_sim::{SECOND, Setup, Violation};
-use quorate_store::kv::KeyEvents;
 
 use super::scene::{SOON_US, Scene};
 

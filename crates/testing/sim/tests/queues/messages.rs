@@ -1,9 +1,9 @@
 //! Scripted tests of pub/sub delivery across leader changes, reconnects and retries (rules E).
 
+use quorate_model_redis::KeyEvents;
 use quorate_proto::{Publication, Topic, TopicKind};
 use quorate_sim::script::{MessageKind, Verdict};
 use quorate_sim::{SECOND, Violation};
-use quorate_store::kv::KeyEvents;
 
 use super::scene::{ELECTED_US, SOON_US, Scene};
 

@@ -1,10 +1,11 @@
 //! The fixture of these tests: a cluster with one shard, and helpers to send commands and check replies.
 
 use bytes::Bytes;
+use quorate_model_redis as kv;
 use quorate_proto::{Answer, PeerMessage, PubSubMessage, Run, Session, Token, Topic, TopicKind};
 use quorate_sim::script::{Commands, FilterId, MILLISECOND, Ticket, Verdict};
 use quorate_sim::{SECOND, Setup, Violation, World};
-use quorate_store::{ClientOutcome, kv};
+use quorate_store::ClientOutcome;
 
 /// Enough for a request without a leader change, and shorter than the reservation of an element for a blocked client.
 pub(super) const SOON_US: u64 = 100 * MILLISECOND;

@@ -1,11 +1,11 @@
 //! Scripted tests of when a subscription is confirmed, and when it is ended because messages were lost (rules E4 and
 //! E5).
 
+use quorate_model_redis::KeyEvents;
 use quorate_proto::{Topic, TopicKind};
+use quorate_redis_shard::Notice;
 use quorate_sim::script::Verdict;
 use quorate_sim::{SECOND, Violation};
-use quorate_store::Notice;
-use quorate_store::kv::KeyEvents;
 
 use super::scene::{ELECTED_US, SOON_US, Scene};
 

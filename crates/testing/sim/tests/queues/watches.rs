@@ -1,10 +1,11 @@
 //! Scripted tests of WATCH (rules V): which writes abort a transaction, across pipelines, retries and leader changes.
 
 use bytes::Bytes;
+use quorate_model_redis::commands::Internal;
+use quorate_model_redis::{self as kv, watches};
 use quorate_proto::{Content, ForwardBody, Op, Record};
 use quorate_sim::script::{Call, Commands, MILLISECOND};
 use quorate_sim::{SECOND, Violation};
-use quorate_store::kv::{self, commands::Internal, watches};
 
 use super::scene::{ELECTED_US, SOON_US, Scene};
 

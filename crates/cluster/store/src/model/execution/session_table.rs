@@ -4,8 +4,8 @@
 //! the session is first used, and encoded only when the session leaves the cache. The resulting rows do not depend on
 //! when that happens.
 
-use quorate_model_common::sessions::{self, OpenSession};
-use quorate_model_common::{Space, Txn};
+use quorate_model_common::sessions::OpenSession;
+use quorate_model_common::{Space, Txn, sessions};
 use quorate_proto::{Answer, AnswerId, Op, Outcome, SessionTotals, SessionWrite};
 use quorate_request::Address;
 use quorate_storage::engine::EngineError;

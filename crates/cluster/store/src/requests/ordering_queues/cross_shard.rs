@@ -17,7 +17,7 @@ use super::coordinators::Coordinators;
 use super::{OrderingQueue, OrderingQueues};
 use crate::api::Target;
 use crate::host::Host;
-use crate::model::routing::{self, Attempt};
+use crate::model::slot_model::Attempt;
 use crate::pending::routed::{OrderingQueueKey, Routed};
 use crate::shards::Shards;
 
@@ -73,12 +73,16 @@ impl OrderingQueue {
         coordinators.list(host, shards);
         let attempt = Attempt {
             cluster_version: host.version.in_force(),
-            shard_of: |slot| shards.place_of_slot(slot),
+            is_one_shard: &|slots| {
+                let mut places = slots.map(|slot| shards.place_of_slot(slot));
+                let first = places.next().flatten();
+                first.is_some() && places.all(|place| place == first)
+            },
             may_try_shard: !self.is_busy() && self.waiting.is_empty() && !routed.needs_coordinator,
             coordinators: coordinators.reachable(),
             required_coordinator: self.required_coordinator(routed, coordinators.is_contended(host)),
         };
-        let destination = attempt.route(&routed.request.body);
+        let destination = host.models.slots.route(&routed.request.body, &attempt);
         let tries_shard = matches!(destination, Some(Destination::Shard(_)));
         // The question whether a write was applied goes where that write went, so it leaves the queue as it is.
         if routed.in_question.is_none()
@@ -116,7 +120,7 @@ impl OrderingQueue {
 impl Routed {
     /// Addresses the next attempt. A request that was once given to a coordinator is never tried at a shard again.
     pub(crate) fn readdress(&mut self, host: &mut Host, destination: Destination) {
-        routing::readdress(&mut self.request, destination);
+        host.models.slots.readdress(&mut self.request, destination);
         let is_new = destination.is_coordinator() && !std::mem::replace(&mut self.needs_coordinator, true);
         if is_new && self.request.target == COORDINATOR && !self.request.id.is_own() {
             host.counters.commands_across_shards += 1;

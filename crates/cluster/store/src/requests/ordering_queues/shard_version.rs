@@ -2,12 +2,12 @@
 //!
 //! Codes such as I8 name rules in `docs/internals/rules.md`.
 
-use quorate_request::{DATABASES_SLOT, Unsplittable};
+use quorate_proto::addressing;
+use quorate_request::Unsplittable;
 use quorate_storage::ShardId;
 
 use crate::api::{ClientRequest, Target};
 use crate::host::Host;
-use crate::model::{routing, unsplittables};
 use crate::shards::Shards;
 use crate::shards::router::Place;
 
@@ -19,7 +19,9 @@ pub(crate) fn shard_version(
     place: Option<Place>,
     request: &ClientRequest,
 ) -> Option<u32> {
-    if request.target == Target::Slot(DATABASES_SLOT) && may_end_at_coordinator(shards, request) {
+    if request.target == Target::Slot(Unsplittable::HOME_SLOT)
+        && may_end_at_coordinator(host, shards, request)
+    {
         return None;
     }
     let (shard, epoch) = shards.epoch_of(place?)?;
@@ -30,31 +32,35 @@ pub(crate) fn shard_version(
     let version = neighbor
         .map_or(epoch, |neighbor| neighbor.descriptor.epoch)
         .version;
-    if request.target == Target::Slot(DATABASES_SLOT) {
-        return Some(version as u32 ^ u32::from(database_in_doubt(shards, shard, version, request)) << 24);
+    if request.target == Target::Slot(Unsplittable::HOME_SLOT) {
+        return Some(
+            version as u32 ^ u32::from(movable_in_doubt(host, shards, shard, version, request)) << 24,
+        );
     }
     Some(version as u32)
 }
 
-/// The request's database if the shard may have given that away in this version, and otherwise 0. A worker can learn of the
-/// version before it learns of the dedicated shard. The leader then returns the requests for that database, and would run
-/// later ones for another (I8).
-fn database_in_doubt(shards: &Shards, shard: ShardId, version: u64, request: &ClientRequest) -> u8 {
-    let Some(space @ Unsplittable::Database(database)) = unsplittables::of_body(&request.body) else {
-        return 0;
-    };
-    match shards
+/// The number of the request's movable key space if the shard may have given that away in this version, and otherwise 0. A
+/// worker can learn of the version before it learns of the dedicated shard. The leader then returns the requests for that key
+/// space, and would run later ones for another (I8).
+fn movable_in_doubt(
+    host: &Host,
+    shards: &Shards,
+    shard: ShardId,
+    version: u64,
+    request: &ClientRequest,
+) -> u8 {
+    let known = shards
         .descriptor_of(shard)
-        .filter(|known| known.epoch.version == version)
-    {
-        Some(known) if !known.given_away.contains(space) => 0,
-        _ => database,
-    }
+        .filter(|known| known.epoch.version == version);
+    let space = host.models.slots.unsplittable_of(&request.body);
+    let in_doubt = space.filter(|space| known.is_none_or(|known| known.given_away.contains(*space)));
+    in_doubt.and_then(Unsplittable::movable_number).unwrap_or(0)
 }
 
-/// Whether a request was made before a database moved, and goes to the coordinator or may have to. Its connection does
+/// Whether a request was made before a key space moved, and goes to the coordinator or may have to. Its connection does
 /// not expect that, and so has not kept the later requests back.
-fn may_end_at_coordinator(shards: &Shards, request: &ClientRequest) -> bool {
-    routing::is_for_coordinator(&request.body)
-        || shards.has_dedicated_databases() && routing::expects_one_shard(&request.body)
+fn may_end_at_coordinator(host: &Host, shards: &Shards, request: &ClientRequest) -> bool {
+    addressing::cross_shard(&request.body).is_some()
+        || shards.has_dedicated_shards() && host.models.slots.expects_one_shard(&request.body)
 }

@@ -1,15 +1,19 @@
 //! Tests of the rules that keep a connection's requests in order.
 
 use bytes::Bytes;
-use quorate_proto::{Op, Query, Run, RunIn, UnknownReason};
+use quorate_proto::{Op, Query, UnknownReason};
 use quorate_storage::ShardId;
 
 use super::*;
 use crate::pending::deadline::Deadline;
-use crate::{ClientRequest, RequestId, Target, model};
+use crate::{ClientRequest, RequestId, Target};
 
 const HERE: Option<StoreId> = Some(StoreId(1));
 const THERE: Option<StoreId> = Some(StoreId(2));
+
+fn question() -> QuestionAbout {
+    Box::new(|op| op.keys().next().cloned().map(|key| Op::Settle { key }))
+}
 const GO_ALONE: Verdict = Verdict::Go { in_order: false };
 const GO_BEHIND: Verdict = Verdict::Go { in_order: true };
 
@@ -79,7 +83,7 @@ fn go_on(queues: &mut OrderingQueues, to: Option<StoreId>) -> (Vec<u64>, Vec<u64
 
 #[test]
 fn writes_and_reads_behind_them_are_sent_at_once_and_an_empty_ordering_queue_is_removed() {
-    let mut queues = OrderingQueues::default();
+    let mut queues = OrderingQueues::new(question());
     assert_eq!(come(&mut queues, write(1), HERE), GO_ALONE);
     assert_eq!(come(&mut queues, write(2), HERE), GO_BEHIND);
     assert_eq!(come(&mut queues, read(3), HERE), GO_BEHIND);
@@ -92,7 +96,7 @@ fn writes_and_reads_behind_them_are_sent_at_once_and_an_empty_ordering_queue_is_
 
 #[test]
 fn a_write_waits_for_the_reads_before_it() {
-    let mut queues = OrderingQueues::default();
+    let mut queues = OrderingQueues::new(question());
     assert_eq!(come(&mut queues, read(1), HERE), GO_ALONE);
     assert_eq!(come(&mut queues, write(2), HERE), Verdict::Wait);
     assert_eq!(
@@ -106,7 +110,7 @@ fn a_write_waits_for_the_reads_before_it() {
 
 #[test]
 fn a_request_for_another_store_waits_until_the_first_one_has_answered_all() {
-    let mut queues = OrderingQueues::default();
+    let mut queues = OrderingQueues::new(question());
     come(&mut queues, write(1), HERE);
     come(&mut queues, write(2), HERE);
     assert_eq!(come(&mut queues, write(3), THERE), Verdict::Wait);
@@ -118,7 +122,7 @@ fn a_request_for_another_store_waits_until_the_first_one_has_answered_all() {
 
 #[test]
 fn returned_requests_are_sent_again_in_order_when_all_are_back() {
-    let mut queues = OrderingQueues::default();
+    let mut queues = OrderingQueues::new(question());
     for order in 1..=3 {
         come(&mut queues, write(order), HERE);
     }
@@ -136,7 +140,7 @@ fn returned_requests_are_sent_again_in_order_when_all_are_back() {
 
 #[test]
 fn the_last_request_is_sent_again_while_earlier_ones_are_under_way() {
-    let mut queues = OrderingQueues::default();
+    let mut queues = OrderingQueues::new(question());
     come(&mut queues, write(1), HERE);
     come(&mut queues, write(2), HERE);
     queues.returned(write(2), HERE);
@@ -145,7 +149,7 @@ fn the_last_request_is_sent_again_while_earlier_ones_are_under_way() {
 
 #[test]
 fn a_returned_request_is_refused_if_a_later_one_has_taken_effect() {
-    let mut queues = OrderingQueues::default();
+    let mut queues = OrderingQueues::new(question());
     for order in 1..=3 {
         come(&mut queues, write(order), HERE);
     }
@@ -157,7 +161,7 @@ fn a_returned_request_is_refused_if_a_later_one_has_taken_effect() {
 
 #[test]
 fn a_request_waits_until_another_attempt_is_worth_it() {
-    let mut queues = OrderingQueues::default();
+    let mut queues = OrderingQueues::new(question());
     come(&mut queues, write(1), HERE);
     queues.returned(write(1), None);
     assert_eq!(go_on(&mut queues, HERE), (vec![], vec![]));
@@ -171,7 +175,7 @@ fn a_request_waits_until_another_attempt_is_worth_it() {
 
 #[test]
 fn late_requests_are_taken_out_of_the_middle() {
-    let mut queues = OrderingQueues::default();
+    let mut queues = OrderingQueues::new(question());
     for order in 1..=3 {
         come(&mut queues, write(order), None);
     }
@@ -188,7 +192,7 @@ fn late_requests_are_taken_out_of_the_middle() {
 /// second had been applied. If the first were sent again, it would run after the second.
 #[test]
 fn of_writes_that_cannot_be_asked_about_only_the_last_is_sent_again() {
-    let mut queues = OrderingQueues::default();
+    let mut queues = OrderingQueues::new(question());
     for order in 1..=2 {
         come(&mut queues, write(order), HERE);
     }
@@ -199,7 +203,7 @@ fn of_writes_that_cannot_be_asked_about_only_the_last_is_sent_again() {
 
 /// Three writes under this node's sessions have lost their leader, and a fourth has come since.
 fn ordering_queue_with_questions() -> (OrderingQueues, [Routed; 3]) {
-    let mut queues = OrderingQueues::default();
+    let mut queues = OrderingQueues::new(question());
     let mut writes = [1, 2, 3].map(|order| {
         let mut routed = unsure(order);
         routed.own_session = Some(ShardId(1));
@@ -209,7 +213,7 @@ fn ordering_queue_with_questions() -> (OrderingQueues, [Routed; 3]) {
     });
     for routed in &mut writes {
         queues.returned(routed.clone(), THERE);
-        assert!(routed.settle());
+        assert!(routed.settle(&question()));
     }
     come(&mut queues, write(4), THERE);
     assert_eq!(go_on(&mut queues, THERE), (vec![3, 2, 1], vec![]));
@@ -235,32 +239,4 @@ fn a_write_that_never_ran_is_refused_if_a_later_one_did() {
     queues.never_ran(third);
     queues.ended(&second.ticket(), true);
     assert_eq!(go_on(&mut queues, THERE), (vec![3, 4], vec![1]));
-}
-
-/// Regression test: the question went to another shard, which kept refusing to answer for the slot.
-#[test]
-fn what_became_of_a_write_is_asked_at_its_own_shard() {
-    let run = Run {
-        keys: vec![Bytes::from_static(b"k")],
-        commands: vec![vec![Bytes::from_static(b"incr"), Bytes::from_static(b"k")]],
-        is_transaction: false,
-        watched: Vec::new(),
-        seed: 0,
-    };
-    let in_database = RunIn {
-        database: 3,
-        run: run.clone(),
-    };
-    for op in [
-        Op::Run(Box::new(run)),
-        Op::RunIn(Box::new(in_database)),
-        Op::FlushDatabases,
-    ] {
-        let address = model::address_of_op(&op);
-        let mut routed = unsure(1);
-        routed.own_session = Some(ShardId(1));
-        routed.request.body = ForwardBody::Write(op);
-        assert!(routed.settle());
-        assert_eq!(model::address_of_body(&routed.request.body), address);
-    }
 }

@@ -10,7 +10,8 @@ use quorate_api::CUT_OFF;
 use quorate_model_redis::slot_of;
 use quorate_proto::{Answer, ForwardBody, Op, Reply, Run, Session, Wait};
 use quorate_random::mix;
-use quorate_store::{Blocked, BlockedStep, ClientOutcome, Standing};
+use quorate_redis_shard::{Blocked, BlockedStep};
+use quorate_store::{ClientOutcome, Standing};
 
 use super::multi_slot::{self, MultiSlotWait};
 use super::{Blocking, Progress, unblocked};

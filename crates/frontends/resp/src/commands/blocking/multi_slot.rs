@@ -1,14 +1,15 @@
 //! A blocking command whose keys are in several slots. It waits at each of their shards, and takes the element in a cross-shard
 //! transaction.
 //!
-//! The store's [`Blocked`](quorate_store::Blocked) sees these waits as one, which ends when the first is woken or when
+//! The store's [`Blocked`](quorate_redis_shard::Blocked) sees these waits as one, which ends when the first is woken or when
 //! all have timed out.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quorate_model_redis::request::router::{self, Allowed, Conditions};
-use quorate_model_redis::request::wire::{self, BodyView};
+use quorate_model_redis::request::router::{Allowed, Conditions};
+use quorate_model_redis::request::wire::BodyView;
+use quorate_model_redis::request::{router, wire};
 use quorate_model_redis::{slot_of, waits};
 use quorate_proto::{Answer, Feature, ForwardBody, Query};
 use quorate_store::{ClientOutcome, Target};

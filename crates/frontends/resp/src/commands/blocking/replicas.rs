@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use quorate_model_redis::DATABASES_SLOT;
 use quorate_proto::{Answer, ForwardBody, Query, Reply};
-use quorate_store::{ClientOutcome, RouteMode, Target, hold_timeout_ms, is_worth_repeating};
+use quorate_redis_shard::{hold_timeout_ms, is_worth_repeating};
+use quorate_store::{ClientOutcome, RouteMode, Target};
 
 use super::{Blocking, Progress, unblocked};
 use crate::commands::integer;

@@ -53,7 +53,7 @@ impl Routing {
     /// Whether some database has a dedicated shard, and the coordinator can use it together with others.
     pub(crate) fn reaches_dedicated_shards(&self, node: &NodeView) -> bool {
         node.dedicated_databases().next().is_some()
-            && node.knows(Feature::MovableDatabases)
+            && node.knows(Feature::MovableKeySpaces)
             && self.allows_cross_shard(node)
     }
 

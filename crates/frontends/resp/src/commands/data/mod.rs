@@ -23,7 +23,7 @@ use quorate_model_redis::commands::spec::Route;
 use quorate_model_redis::commands::{self, Compact, Words};
 use quorate_model_redis::request::{Access, SHARED_DATABASE, Step, Work, wire};
 use quorate_proto::Op;
-use quorate_store::Blocked;
+use quorate_redis_shard::Blocked;
 
 use super::table::CommandSpec;
 use super::{Handler, blocking, commands};

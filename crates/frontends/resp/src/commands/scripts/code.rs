@@ -1,7 +1,7 @@
 //! Supplies calls of scripts and functions with their code.
 //!
 //! Code is stored in the shard of slot 0, but runs in the shard of its keys. So the node sends the code along with the call.
-//! Usually it has the code in its [`CodeCache`](quorate_store::CodeCache). Otherwise the call waits for a [`CodeFetch`].
+//! Usually it has the code in its [`CodeCache`](quorate_redis_shard::CodeCache). Otherwise the call waits for a [`CodeFetch`].
 //!
 //! The fetch of a function must begin after the FCALL or its EXEC has arrived, or it could miss an acknowledged FUNCTION LOAD
 //! (X5). So it serves only consecutive calls that had already arrived in the same pipeline.
@@ -17,8 +17,8 @@ use quorate_proto::Feature;
 
 use super::code_fetch::{CodeFetch, Fetched};
 use super::{is_read, script_of};
-use crate::commands::table::{self, CommandSpec};
-use crate::commands::{once, permissions};
+use crate::commands::table::CommandSpec;
+use crate::commands::{once, permissions, table};
 use crate::connection::reply::Shape;
 use crate::connection::{Client, CommandContext, NodeView, Part};
 use crate::failure::{Failure, Handled, Text};

@@ -213,7 +213,7 @@ fn prepare_eval(
     };
     let expects_stored_code = source.is_none()
         && ctx.routing().is_in_script_shard(ctx.node)
-        && ctx.node.knows(Feature::MovableDatabases);
+        && ctx.node.knows(Feature::MovableKeySpaces);
     let (numbering, user) = (ctx.routing().numbering, ctx.client().auth.user_name());
     let call = ScriptCall {
         caller: &Caller::encode(numbering, may_cross, expects_stored_code, tracker, user),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_proto::{Reply, Token};
-use quorate_store::Audience;
+use quorate_redis_shard::Audience;
 
 use crate::commands::table::CommandSpec;
 use crate::connection::{ClientContext, ClientSession, NodeView};

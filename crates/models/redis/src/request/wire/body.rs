@@ -15,6 +15,7 @@ use crate::commands::Internal;
 use crate::request::script::ScriptCall;
 use crate::request::step::{Access, StepView};
 use crate::request::view::{Scope, View};
+pub use quorate_proto::addressing::cross_shard;
 
 /// The [`View`] of an encoded request.
 #[derive(Clone, Copy, Debug)]
@@ -97,18 +98,6 @@ impl View for BodyView<'_> {
     fn steps(&self) -> impl Iterator<Item = StepView<'_>> {
         let commands = self.run.map_or(&[][..], |run| &run.commands);
         commands.iter().map(|command| StepView::of(command))
-    }
-}
-
-/// The request, if it has the form for a coordinator.
-#[inline]
-#[must_use]
-pub fn cross_shard(body: &ForwardBody) -> Option<&CrossShard> {
-    match body {
-        ForwardBody::Write(Op::CrossShard(request)) | ForwardBody::Read(Query::CrossShard(request)) => {
-            Some(request)
-        }
-        _ => None,
     }
 }
 

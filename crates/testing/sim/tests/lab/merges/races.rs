@@ -1,11 +1,11 @@
 //! Scenarios that hold a merge at one step, so that a single rule decides the outcome (rules F in
 //! docs/internals/rules.md).
 
+use quorate_model_redis::slot_of;
 use quorate_proto::{ForwardBody, Manage, MergeBody, Op, PeerMessage};
 use quorate_sim::script::{Connection, FilterId, MILLISECOND, MessageKind, Verdict};
 use quorate_sim::{Call, SECOND, Setup, Violation, World};
 use quorate_storage::ShardId;
-use quorate_store::kv::slot_of;
 use quorate_store::{ClientOutcome, Refusal};
 
 use super::{

@@ -1,0 +1,54 @@
+//! Migrates large keys from the encodings of older versions (docs/adr/0026). The leader proposes a few conversions at
+//! each tick.
+
+use quorate_model_common::Txn;
+use quorate_model_redis::encodings::Stage;
+use quorate_model_redis::{Generations, encodings};
+use quorate_proto::{Feature, Op};
+use quorate_raft::Index;
+use quorate_storage::engine::EngineError;
+use quorate_store::slot_model::{Search, Searcher, ShardState, Tick};
+
+use crate::participant::locks::SlotLocks;
+
+/// The leader's state of the migration. The progress itself is replicated.
+#[derive(Debug, Default)]
+pub(crate) struct Conversion {
+    pub(crate) has_ended: bool,
+    /// The next search waits until this index is applied.
+    proposed_until: Index,
+    search: Search<Vec<Op>>,
+}
+
+impl Conversion {
+    /// The entries to propose now.
+    pub(crate) fn next(
+        &mut self,
+        generations: &mut Generations,
+        locks: &SlotLocks,
+        searcher: &mut dyn Searcher,
+        shard: &ShardState<'_>,
+        tick: Tick,
+    ) -> Result<Vec<Op>, EngineError> {
+        if let Some(stage) = searcher.try_here(|rows| generations.stage(&Txn::new(rows)))? {
+            self.has_ended = stage == Stage::Converted;
+        }
+        self.has_ended |= shard.descriptor.span.is_empty();
+        // A converted key takes twice its space until the engine has compacted.
+        let may_go_on = tick.version >= Feature::LargeKeys.since() && !tick.is_out_of_space;
+        if self.has_ended || !may_go_on || shard.applied.index < self.proposed_until {
+            return Ok(Vec::new());
+        }
+        let spaces = shard.descriptor.spaces();
+        let Some(mut ops) = self
+            .search
+            .run(searcher, move |rows| encodings::search(rows, spaces))?
+        else {
+            return Ok(Vec::new());
+        };
+        self.has_ended = ops.is_empty();
+        ops.retain(|op| !quorate_model_redis::slot_of_op(op).is_some_and(|slot| locks.is_stalled(slot)));
+        self.proposed_until = Index(shard.last_taken().0 + ops.len() as u64);
+        Ok(ops)
+    }
+}

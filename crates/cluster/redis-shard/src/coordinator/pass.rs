@@ -1,0 +1,75 @@
+//! A pass: one execution of a batch's transactions on the rows fetched so far. The driver (the server or the simulator)
+//! runs it on a script thread.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use quorate_model_common::Space;
+use quorate_model_redis::EntryTime;
+use quorate_model_redis::cross_shard::{BatchExecutor, Need, Signals, Transaction};
+use quorate_model_redis::scripts::{Runner, Setting};
+use quorate_proto::{BatchId, KeyEvents};
+use quorate_storage::engine::EngineError;
+
+use crate::audience::Audience;
+
+pub(crate) struct Pass {
+    pub(super) batch: BatchId,
+    pub(super) executor: Box<BatchExecutor>,
+    /// The transactions that have not completed yet.
+    pub(super) transactions: Vec<Arc<Transaction>>,
+    pub(super) wall_ms: u64,
+    pub(super) key_events: KeyEvents,
+    pub(super) audience: Arc<Audience>,
+    pub(crate) cluster_version: u16,
+    pub(crate) signals: Signals,
+}
+
+#[derive(Debug)]
+pub(crate) struct PassResult {
+    pub(crate) batch: BatchId,
+    pub(super) executor: Box<BatchExecutor>,
+    /// The rows that each attempted transaction missed: see [`BatchExecutor::pass`].
+    pub(super) missed: Vec<Vec<Need>>,
+    pub(crate) panics: Vec<EngineError>,
+}
+
+impl Pass {
+    pub(crate) fn run(self, runner: &mut dyn Runner) -> PassResult {
+        let Self {
+            batch, mut executor, ..
+        } = self;
+        let setting = Setting {
+            spaces: Space::default().into(),
+            time: EntryTime {
+                shard_ms: self.wall_ms,
+                wall_ms: Some(self.wall_ms),
+            },
+            key_events: self.key_events,
+            cluster_version: self.cluster_version,
+            receivers: &|channel, is_sharded| self.audience.receivers(channel, is_sharded),
+            counts: &RefCell::default(),
+            adds_data: &Default::default(),
+            awaited: None,
+        };
+        let missed = executor.pass(&self.transactions, setting, &self.signals, runner);
+        let panics = std::mem::take(&mut executor.panics);
+        PassResult {
+            batch,
+            executor,
+            missed,
+            panics,
+        }
+    }
+}
+
+impl std::fmt::Debug for Pass {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            f,
+            "pass over {} transactions of {:?}",
+            self.transactions.len(),
+            self.batch
+        )
+    }
+}

@@ -1,0 +1,45 @@
+//! Builds a shard's key statistics for the first time. The leader proposes one `CountKeys` step after another until all
+//! keys are counted.
+
+use quorate_model_redis::key_stats;
+use quorate_proto::{Feature, Op};
+use quorate_raft::{Index, Term};
+use quorate_storage::engine::EngineError;
+use quorate_store::slot_model::{Search, Searcher, ShardState, Tick};
+
+#[derive(Debug, Default)]
+pub(crate) struct Counting {
+    pub(crate) is_complete: bool,
+    /// The approximate log position of the last step. An extra step does no harm.
+    proposed: (Term, Index),
+    search: Search<bool>,
+}
+
+impl Counting {
+    pub(crate) fn next_step(
+        &mut self,
+        searcher: &mut dyn Searcher,
+        shard: &ShardState<'_>,
+        tick: Tick,
+    ) -> Result<Option<Op>, EngineError> {
+        let term = shard.raft.term();
+        let is_behind = shard.applied.term < term || (term, shard.applied.index) < self.proposed;
+        if self.is_complete || is_behind || tick.version < Feature::LargeKeys.since() {
+            return Ok(None);
+        }
+        // The controller's shard has no keys.
+        let (has_no_keys, spaces) = (
+            shard.descriptor.span.slots().is_empty(),
+            shard.descriptor.spaces(),
+        );
+        let found = self.search.run(searcher, move |rows| {
+            Ok(has_no_keys || key_stats::is_complete(rows, spaces)?)
+        })?;
+        let Some(is_complete) = found else {
+            return Ok(None);
+        };
+        self.is_complete = is_complete;
+        self.proposed = (term, shard.last_taken().next());
+        Ok((!self.is_complete).then_some(Op::CountKeys))
+    }
+}

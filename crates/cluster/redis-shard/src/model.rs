@@ -1,0 +1,206 @@
+//! [`HashSlots`]: what the store asks of the Redis model without a replica.
+
+use bytes::Bytes;
+use quorate_model_common::{Exported, Space, Spaces, Txn};
+use quorate_model_redis::request::wire;
+use quorate_model_redis::{self as kv, dedicated};
+use quorate_proto::{
+    CommandError, CoordinatorReason, CrossShard, Destination, Feature, ForwardBody, Op, Query, Run,
+    Unsplittable, UnsplittableSet,
+};
+use quorate_request::{Address, Span};
+use quorate_storage::engine::{EngineError, View};
+use quorate_store::models::KeyRanges;
+use quorate_store::slot_model::{
+    Attempt, Demand, Found, Garbage, Model, Obstacle, RowKinds, ShardModel, SlotModel,
+};
+use quorate_store::{Applied, ClientRequest, Descriptor, slot_model};
+
+use crate::coordinator::shard::DecisionLog;
+use crate::moving::database_of;
+use crate::participant::prepared;
+use crate::replica::Redis;
+use crate::unapplied_writes::UnappliedWrites;
+use crate::{demand, following, missing_code, routing, rows};
+
+/// Redis's keys, in 16384 hash slots.
+#[derive(Clone, Copy, Debug)]
+pub struct HashSlots;
+
+impl Model for HashSlots {
+    fn open(&'static self, of: &Descriptor, applied: Applied) -> Box<dyn ShardModel> {
+        match of.span.is_coordinator() {
+            true => Box::new(DecisionLog::new(of, applied)),
+            false => Box::new(Redis::new(of, applied)),
+        }
+    }
+
+    fn read(
+        &self,
+        view: &dyn View,
+        shard: (&Descriptor, Applied),
+        wall_ms: u64,
+        query: &Query,
+    ) -> Result<Found, EngineError> {
+        following::serve_as_follower(view, shard, wall_ms, query)
+    }
+
+    fn data(&self, spaces: Spaces, _: &Span) -> Vec<Garbage> {
+        rows::data(spaces)
+    }
+
+    fn sized_ranges(&self, of: &Descriptor) -> KeyRanges {
+        rows::sized_ranges(of)
+    }
+
+    fn address_of_row(&self, of: &Descriptor, row: &[u8]) -> Option<Address> {
+        rows::address_of_row(of, row)
+    }
+
+    fn export(
+        &self,
+        view: &dyn View,
+        (spaces, _): (Spaces, &Span),
+        after: Option<&[u8]>,
+        bytes_max: usize,
+    ) -> Result<Exported, EngineError> {
+        kv::export(view, spaces, after, bytes_max)
+    }
+
+    fn import_key(&self, space: Space, exported: &[u8]) -> Option<Vec<u8>> {
+        kv::import_key(space, exported)
+    }
+
+    fn feature_of_row(&self, row: &[u8], value: &Bytes) -> Option<Feature> {
+        kv::feature_of_pair(row, value)
+    }
+
+    fn digest(&self, view: &dyn View, of: &Descriptor) -> Result<u64, EngineError> {
+        kv::digest(view, of.spaces())
+    }
+
+    fn has_prepared(&self, view: &dyn View, of: &Descriptor) -> Result<bool, EngineError> {
+        prepared::is_any(view, of)
+    }
+
+    fn is_migrated(&self, view: &dyn View, of: &Descriptor) -> Result<bool, EngineError> {
+        rows::is_migrated(view, of)
+    }
+
+    fn split(&self, txn: &mut Txn<'_>, parent: &Descriptor, child: &Descriptor) -> Result<(), EngineError> {
+        rows::split(txn, parent, child)
+    }
+
+    fn merge(
+        &self,
+        txn: &mut Txn<'_>,
+        parts: (&Descriptor, &Descriptor),
+        merged: &Descriptor,
+    ) -> Result<(), EngineError> {
+        rows::merge(txn, parts, merged)
+    }
+}
+
+impl SlotModel for HashSlots {
+    fn feature_of(&self, run: &Run) -> Feature {
+        kv::commands::feature_of(run)
+    }
+
+    fn frees_space(&self, run: &Run) -> bool {
+        kv::commands::frees_space(&run.commands)
+    }
+
+    fn fingerprint(&self, op: &Op) -> u64 {
+        kv::sessions::fingerprint(op)
+    }
+
+    fn logs_effects(&self, op: &Op) -> bool {
+        kv::scripts::scripted(op).is_some()
+    }
+
+    fn question_about(&self, op: &Op) -> Option<Op> {
+        routing::question_about(op)
+    }
+
+    fn suits_follower(&self, query: &Query) -> bool {
+        following::suits_follower(query)
+    }
+
+    fn demand_of_commands(&self, view: &dyn View, shard: &Descriptor, op: &Op) -> Demand {
+        demand::of_write(view, shard, op)
+    }
+
+    fn demand_of_transaction(&self, request: &CrossShard) -> Demand {
+        demand::of_transaction(request)
+    }
+
+    fn unapplied_writes(&self) -> Box<dyn slot_model::UnappliedWrites> {
+        Box::<UnappliedWrites>::default()
+    }
+
+    fn route(&self, body: &ForwardBody, attempt: &Attempt<'_>) -> Option<Destination> {
+        routing::route(body, attempt)
+    }
+
+    fn route_again(
+        &self,
+        request: &ClientRequest,
+        reason: CoordinatorReason,
+        cluster_version: u16,
+    ) -> Option<Destination> {
+        routing::after_refusal(request, reason, cluster_version)
+    }
+
+    fn readdress(&self, request: &mut ClientRequest, destination: Destination) {
+        routing::readdress(request, destination);
+    }
+
+    fn legacy_reason(&self, body: &ForwardBody) -> CoordinatorReason {
+        wire::legacy_reason(body)
+    }
+
+    fn unsplittable_of_op(&self, op: &Op) -> Option<Unsplittable> {
+        dedicated::unsplittable_of_op(op)
+    }
+
+    fn unsplittable_of_query(&self, query: &Query) -> Option<Unsplittable> {
+        dedicated::unsplittable_of_query(query)
+    }
+
+    fn expects_one_shard(&self, body: &ForwardBody) -> bool {
+        routing::expects_one_shard(body)
+    }
+
+    fn obstacle(&self, body: &ForwardBody) -> Option<Obstacle> {
+        missing_code::obstacle(body)
+    }
+
+    fn row_kinds(&self) -> RowKinds {
+        rows::KINDS
+    }
+
+    fn given_away(&self, view: &dyn View, sessions: Space) -> Result<UnsplittableSet, EngineError> {
+        dedicated::given_away(view, sessions)
+    }
+
+    fn row_of_given_away(&self, sessions: Space) -> Vec<u8> {
+        dedicated::row_of_given_away(sessions)
+    }
+
+    fn give_away(&self, txn: &mut Txn<'_>, sessions: Space, moved: Unsplittable) -> Result<(), EngineError> {
+        dedicated::give_away(txn, sessions, database_of(moved))
+    }
+
+    fn begin_dedicated(&self, txn: &mut Txn<'_>, sessions: Space, moved: Unsplittable) {
+        dedicated::begin(txn, sessions, database_of(moved));
+    }
+
+    fn check_move(
+        &self,
+        view: &dyn View,
+        spaces: Spaces,
+        moved: Unsplittable,
+    ) -> Result<Result<bool, CommandError>, EngineError> {
+        rows::check_move(view, spaces, database_of(moved))
+    }
+}

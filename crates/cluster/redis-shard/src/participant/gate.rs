@@ -1,0 +1,372 @@
+//! Enforces locks at the leader: decides which requests pass while cross-shard batches have locks, and moves each batch
+//! from locked to prepared to finished.
+//!
+//! Locking takes two steps. A `LockSlots` first *marks* its locks (in `marking`), so that later requests for them wait.
+//! It then queues behind the earlier requests, and is *granted* (in `fetch`) when those have completed.
+//!
+//! Codes such as C2 name rules in `docs/internals/rules.md`.
+
+use quorate_proto::{
+    Answer, Delay, Feature, Finish, Lock, LockSlots, MergeStep, Op, Prepare, Query, Release,
+};
+use quorate_raft::{Entry, Payload};
+use quorate_storage::engine::EngineError;
+use quorate_store::slot_model::{
+    Interruption, JobKind, QueuedWrite, Released, Rows, Searcher, ShardState, Timeouts, Waiting, Wake,
+};
+
+use super::lock_queue::Parked;
+use super::locks::{Batch, Phase, SLOW_TICKS};
+use super::{footprint, prepared};
+use crate::ready_keys::UsedKeys;
+use crate::sequencer::Sequencer;
+use crate::two_phase::{LockResult, Vote};
+
+/// What happens to an intercepted request.
+pub(super) enum Verdict {
+    /// The request joins the main queue, after all that passed before it.
+    Pass,
+    /// The request waits in the lock queue, until it can use what these locks protect.
+    Wait(Vec<Lock>),
+    Answer(Answer),
+}
+
+/// Whether an entry may be a Prepare or a Finish.
+fn may_be_of_batch(entry: &Entry) -> bool {
+    matches!(&entry.payload, Payload::Normal(data) if quorate_proto::feature_of(data) == Some(Feature::CrossShard))
+}
+
+fn lock_request(request: &Waiting) -> Option<&LockSlots> {
+    match request {
+        Waiting::Read(read) => match &read.query {
+            Query::LockSlots(lock) => Some(lock),
+            _ => None,
+        },
+        Waiting::Write(_) => None,
+    }
+}
+
+fn is_background(request: &Waiting) -> bool {
+    matches!(request, Waiting::Write(queued) if matches!(
+        queued.op,
+        Op::Sweep { .. } | Op::SweepElements { .. } | Op::SweepDatabases { .. } | Op::Convert { .. }
+    ))
+}
+
+fn is_second_freeze(request: &Waiting, shard: &ShardState<'_>) -> bool {
+    let Waiting::Write(queued) = request else {
+        return false;
+    };
+    matches!(&queued.op, Op::Merge(MergeStep::Freeze(merge)) if merge.right.shard == shard.descriptor.shard)
+}
+
+/// Incoming requests.
+impl Sequencer {
+    /// Whether locks make a read wait. `in_order` says that it must not overtake earlier requests.
+    pub(crate) fn locks_intercept_read(
+        &mut self,
+        shard: &ShardState<'_>,
+        query: &Query,
+        in_order: bool,
+    ) -> bool {
+        if let Query::LockSlots(lock) = query {
+            // C2: only a request for additional locks must wait for earlier writes.
+            let batch = lock
+                .lock_token
+                .and_then(|lock_token| self.locks.unbroken(shard, lock.batch, lock_token));
+            let asked = || footprint::asked_by(lock, shard.descriptor).into_iter();
+            return !batch.is_some_and(|batch| batch.was_granted(asked().map(|(_, lock)| lock)));
+        }
+        if matches!(query, Query::ReadIndex) {
+            self.locks.serves_followers_in = shard.raft.term();
+        }
+        self.locks.known_in != shard.raft.term()
+            || self.locks.blocks_read(query, in_order, u64::MAX).is_some()
+            || self.locks.awaits_finish(query, shard.applied.index)
+    }
+
+    /// Takes a request that was intercepted. It waits in the first stage that concerns it, unless it is a step of a
+    /// cross-shard batch that can be answered at once.
+    pub(crate) fn push(&mut self, shard: &ShardState<'_>, request: Waiting) {
+        let is_parked = self.admit(shard, (request, self.locks.begun));
+        self.locks.counts.waited += u64::from(is_parked);
+    }
+
+    /// Returns whether the request has to wait for locks.
+    fn admit(&mut self, shard: &ShardState<'_>, (request, begun): Parked) -> bool {
+        let unless = |footprint: Option<Vec<Lock>>| footprint.map_or(Verdict::Pass, Verdict::Wait);
+        let verdict = match &request {
+            _ if self.locks.known_in != shard.raft.term() => Verdict::Wait(Vec::new()),
+            Waiting::Read(read) => match &read.query {
+                Query::LockSlots(lock) => self.mark(shard, lock, read.deadline.at_us()),
+                // The follower then forwards its reads to this leader, where those of unlocked keys can proceed.
+                Query::ReadIndex if self.locks.has_slow_batch() => Verdict::Answer(Answer::Nil),
+                query => unless(self.locks.blocks_read(query, read.in_order, begun)),
+            },
+            Waiting::Write(queued) => match &queued.op {
+                Op::Prepare(prepare) => self.take_prepare(shard, prepare),
+                Op::Finish(finish) => self.take_finish(shard, finish),
+                op => unless(self.locks.blocks_write(op, queued.session.as_ref())),
+            },
+        };
+        match (verdict, request) {
+            (Verdict::Pass, Waiting::Write(queued)) => {
+                if let Some(queued) = self.waits.reservations.intercept(queued) {
+                    self.queue.push(Waiting::Write(queued));
+                }
+            }
+            (Verdict::Pass, read) => self.queue.push(read),
+            (Verdict::Wait(footprint), request) => {
+                self.locks.queue.push((request, begun), footprint);
+                return true;
+            }
+            (Verdict::Answer(answer), Waiting::Read(read)) => self.output.answer(read.waiter, answer),
+            (Verdict::Answer(answer), Waiting::Write(queued)) => {
+                self.output.answer(queued.write.waiter, answer)
+            }
+        }
+        false
+    }
+
+    /// Moves on the pops that have waited for earlier ones. Their keys may have been locked meanwhile.
+    pub(crate) fn queue_due_pops(&mut self) {
+        for pop in self.waits.reservations.take_due() {
+            if let Some(footprint) = self.locks.blocks_write(&pop.op, pop.session.as_ref()) {
+                self.locks.counts.waited += 1;
+                self.locks
+                    .queue
+                    .push((Waiting::Write(pop), self.locks.begun), footprint);
+            } else {
+                self.queue.push(Waiting::Write(pop));
+            }
+        }
+    }
+
+    fn take_prepare(&mut self, shard: &ShardState<'_>, prepare: &Prepare) -> Verdict {
+        let Some(batch) = self.locks.unbroken(shard, prepare.batch, prepare.lock_token) else {
+            return Verdict::Answer(Vote::No.into());
+        };
+        // Session rows and the generation counter (which numbers large collections) have no slot and no lock, so a
+        // Prepare must not write them.
+        let is_here = |slot: Option<u16>| slot.is_some_and(|slot| shard.descriptor.has_slot(slot));
+        if !(footprint::slots_written_by(prepare).all(is_here)
+            && batch.was_granted(footprint::written_by(prepare)))
+        {
+            return Verdict::Answer(Vote::No.into());
+        }
+        batch.note_prepare(prepare);
+        batch.written_keys = (!self.waits.is_empty()).then(|| {
+            if prepare.flushes {
+                UsedKeys::All
+            } else {
+                UsedKeys::of_rows(prepare.changes.iter().map(|(row, _)| row))
+            }
+        });
+        Verdict::Pass
+    }
+
+    fn take_finish(&mut self, shard: &ShardState<'_>, finish: &Finish) -> Verdict {
+        let position = self.locks.position(finish.batch);
+        if let Some(batch) = position
+            .map(|position| &mut self.locks.batches[position])
+            .filter(|batch| !batch.is_unprepared())
+        {
+            batch.is_decided = true;
+            return Verdict::Pass;
+        }
+        // C9: only an applied Finish proves that no other leader has the prepared row.
+        if finish.commits {
+            return Verdict::Pass;
+        }
+        // The batch's LockSlots may still be in flight, and must then be refused.
+        self.locks.note_ended(finish.batch);
+        if let Some(position) = position {
+            self.end_batch(shard, position);
+        }
+        Verdict::Answer(Answer::Ok)
+    }
+
+    /// Handles a Release, after leadership was confirmed. Votes no if the lock was lost.
+    pub(crate) fn take_release(&mut self, shard: &ShardState<'_>, release: &Release) -> Vote {
+        let is_unbroken = (self.locks.unbroken(shard, release.batch, release.lock_token)).is_some();
+        let Some(position) = self.locks.position(release.batch).filter(|_| is_unbroken) else {
+            return Vote::No;
+        };
+        self.end_batch(shard, position);
+        Vote::Yes
+    }
+}
+
+/// Outgoing requests, and the end of a batch.
+impl Sequencer {
+    /// C5: a new leader restores the locks of the prepared batches, once no unapplied entry of an earlier term can
+    /// change them.
+    pub(crate) fn inherit_locks(
+        &mut self,
+        searcher: &mut dyn Searcher,
+        shard: &ShardState<'_>,
+    ) -> Result<(), EngineError> {
+        let mut unapplied = shard
+            .raft
+            .log()
+            .iter()
+            .rev()
+            .take_while(|entry| entry.index > shard.applied.index);
+        if self.locks.known_in == shard.raft.term()
+            || !shard.descriptor.span.is_empty() && unapplied.any(may_be_of_batch)
+        {
+            return Ok(());
+        }
+        let descriptor = shard.descriptor.clone();
+        let load = move |rows: &Rows<'_>| {
+            let all = prepared::load(rows, &descriptor)?;
+            Ok(Vec::from_iter(
+                all.iter().map(|prepare| Batch::inherited(prepare, &descriptor)),
+            ))
+        };
+        let found = match &mut self.locks.inheriting {
+            _ if shard.descriptor.span.is_empty() => Some(Vec::new()),
+            // All requests wait during the search, so the prepared rows cannot change.
+            (term, search) if *term == shard.raft.term() => search.take()?,
+            inheriting => searcher.try_here(&load)?.or_else(|| {
+                let wake = Wake::Replica(shard.descriptor.shard);
+                *inheriting = (
+                    shard.raft.term(),
+                    searcher.begin_search(JobKind::Short, wake, load),
+                );
+                None
+            }),
+        };
+        let Some(inherited) = found else { return Ok(()) };
+        self.locks.known_in = shard.raft.term();
+        self.locks.batches = inherited;
+        self.unlock(shard);
+        Ok(())
+    }
+
+    /// Decides how a write that leaves the main queue is proposed.
+    pub(crate) fn release_write(&mut self, shard: &ShardState<'_>, queued: QueuedWrite) -> Released {
+        assert!(
+            !self.locks.forbids(&queued.op, queued.session.as_ref()),
+            "a held slot takes no other write (C1): shard {}",
+            shard.descriptor.shard
+        );
+        if let Op::Finish(finish) = &queued.op
+            && let Some(position) = self.locks.position(finish.batch)
+            && self.locks.batches[position].phase == Phase::Prepared
+        {
+            self.locks.batches[position].phase = Phase::Finishing(shard.last_taken().next());
+            return Released::Urgent(queued);
+        }
+        Released::Write(queued)
+    }
+
+    /// Unlocks the keys as soon as their Finish is in the log, so that the waiting writes share its fsync.
+    pub(crate) fn follow_finish(&mut self, shard: &ShardState<'_>) {
+        let finishing = |(position, batch): (usize, &Batch)| match batch.phase {
+            Phase::Finishing(index) => Some((position, index)),
+            Phase::Locked { .. } | Phase::Prepared => None,
+        };
+        while let Some((position, index)) = self.locks.batches.iter().enumerate().find_map(finishing) {
+            let batch = &mut self.locks.batches[position];
+            if shard.raft.last_index() >= index {
+                self.logged_slots.add_finish(batch.written_slots.as_ref(), index);
+                if let Some(keys) = batch.written_keys.take() {
+                    self.waits.keys_proposed(keys, index);
+                }
+                self.locks
+                    .finishing
+                    .push((std::mem::take(&mut batch.marked), index));
+                self.end_batch(shard, position);
+            } else {
+                batch.phase = Phase::Prepared;
+            }
+        }
+        let locks = &mut self.locks;
+        locks.finishing.retain(|(_, index)| *index > shard.applied.index);
+        if locks.batches.is_empty() && locks.finishing.is_empty() && locks.known_in == shard.raft.term() {
+            assert!(
+                locks.queue.is_empty(),
+                "requests wait for locks only while a batch has them"
+            );
+            locks.open_in = locks.known_in;
+        }
+    }
+
+    pub(super) fn end_batch(&mut self, shard: &ShardState<'_>, position: usize) {
+        let batch = self.locks.batches.remove(position);
+        assert!(
+            batch.phase != Phase::Prepared,
+            "only Finish ends a prepared batch (C6): {}",
+            batch.id
+        );
+        self.locks.note_ended(batch.id);
+        if batch.is_awaited {
+            self.unlock(shard);
+        }
+    }
+
+    fn unlock(&mut self, shard: &ShardState<'_>) {
+        let parked = self.locks.queue.take_all();
+        self.resubmit(shard, parked);
+    }
+
+    /// Resubmits the requests of the lock queue. Those of batches go last, so that a request for one key never waits for
+    /// two batches.
+    fn resubmit(&mut self, shard: &ShardState<'_>, parked: Vec<Parked>) {
+        self.retry_yielding();
+        let (of_batches, others): (Vec<_>, _) =
+            (parked.into_iter()).partition(|(request, _)| lock_request(request).is_some());
+        for requests in [others, of_batches] {
+            requests
+                .into_iter()
+                .for_each(|parked| _ = self.admit(shard, parked));
+            self.queue_due_pops();
+        }
+    }
+
+    /// Ends the locks that their coordinators have not renewed in time, and the parked requests whose time is over. While
+    /// a batch is slow, also drops the background work that waits, so that such work continues on other keys.
+    pub(crate) fn tick_locks(&mut self, shard: &ShardState<'_>, timeouts: Timeouts) {
+        self.locks.batches.iter_mut().for_each(|batch| batch.ticks += 1);
+        // F1: a batch that keeps the right shard of a merge from freezing is probably waiting for the frozen left one.
+        let must_freeze = self
+            .locks
+            .queue
+            .iter()
+            .any(|request| is_second_freeze(request, shard));
+        let is_silent = |batch: &Batch| match batch.phase {
+            Phase::Locked { until_us } => until_us <= timeouts.now_us || must_freeze && batch.is_slow(),
+            Phase::Prepared | Phase::Finishing(_) => false,
+        };
+        while let Some(position) = self.locks.batches.iter().position(is_silent) {
+            self.locks.counts.timed_out += 1;
+            self.end_batch(shard, position);
+        }
+        let locks = &mut self.locks;
+        let has_slow_batch = locks.has_slow_batch();
+        let must_leave =
+            |request: &Waiting| request.has_expired(timeouts) || has_slow_batch && is_background(request);
+        // R8: reads of unlocked keys stop waiting for the writes that came before them.
+        let has_turned_slow =
+            (locks.batches.iter()).any(|batch| batch.is_awaited && batch.ticks == SLOW_TICKS);
+        if !has_turned_slow && !locks.queue.iter().any(must_leave) {
+            return;
+        }
+        let (left, parked): (Vec<_>, _) =
+            (locks.queue.take_all().into_iter()).partition(|(request, _)| must_leave(request));
+        for (request, _) in left {
+            // The shard does answer, and a timeout would make the coordinator avoid it.
+            let is_busy =
+                !locks.batches.is_empty() && lock_request(&request).is_some_and(|lock| lock.batch.lane > 0);
+            match request {
+                Waiting::Read(read) if is_busy => self.output.answer(read.waiter, LockResult::Busy.into()),
+                request if request.has_expired(timeouts) => self
+                    .output
+                    .interrupt([request], Interruption::Delayed(Delay::Lock)),
+                request => self.output.interrupt([request], Interruption::Busy),
+            }
+        }
+        self.resubmit(shard, parked);
+    }
+}

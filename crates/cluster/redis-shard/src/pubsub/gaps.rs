@@ -1,0 +1,70 @@
+//! Detects lost messages (E5). Each message names its shard's previous publishing entry. If the worker has not seen
+//! that entry, something is missing.
+//!
+//! Codes such as E5 name rules in `docs/internals/rules.md`.
+
+use std::collections::BTreeMap;
+
+use quorate_proto::{EntryMark, SkippedEntries};
+use quorate_raft::{Index, Term};
+use quorate_storage::ShardId;
+use quorate_store::FIRST;
+
+/// For each shard, the entry up to which all messages have arrived or are known to be lost. Reset at the first
+/// subscriber, because it is not kept current without probes.
+#[derive(Debug, Default)]
+pub(super) struct Gaps {
+    known: BTreeMap<ShardId, (Term, Index)>,
+    /// For each shard that a merge is to make, the first of its two parts whose last messages have arrived.
+    frozen: BTreeMap<ShardId, ShardId>,
+}
+
+impl Gaps {
+    /// Records that the leader has sent everything published after the entry `after`, up to `through`. Returns whether
+    /// earlier messages are missing.
+    pub(super) fn advance(&mut self, shard: ShardId, after: EntryMark, through: (Term, Index)) -> bool {
+        let known = self.known.entry(shard).or_default();
+        let is_missing = (after.term, after.index) > *known;
+        *known = through.max(*known);
+        is_missing
+    }
+
+    /// Records that all messages of a shard that is frozen for a merge have arrived, or are known to be lost. Once that
+    /// holds for both shards, nothing before the first state of the merged one is missing.
+    pub(super) fn freeze(&mut self, shard: ShardId, merged: ShardId) {
+        if *self.frozen.entry(merged).or_insert(shard) != shard {
+            self.frozen.remove(&merged);
+            self.advance(merged, EntryMark::default(), (FIRST.1, FIRST.0));
+        }
+    }
+
+    /// Records entries that had no subscriber here, if nothing before them is missing. Returns whether that is so.
+    pub(super) fn bridge(&mut self, run: SkippedEntries) -> bool {
+        let known = self.known.entry(run.shard).or_default();
+        let follows = run.after <= *known;
+        if follows {
+            *known = run.through.max(*known);
+        }
+        follows
+    }
+
+    /// Like `advance`, for a leader of an older version, which does not name the previous entry. Such a leader omits
+    /// nothing within one term and connection, so only a new term counts as a gap.
+    pub(super) fn advance_unchained(&mut self, shard: ShardId, through: (Term, Index)) -> bool {
+        let known = self.known.entry(shard).or_insert(through);
+        let is_new_term = through.0 > known.0;
+        *known = through.max(*known);
+        is_new_term
+    }
+
+    /// Records that a follower has seen no message after the entry `after`, up to `through`. This helps if the leader
+    /// restarts and is elected again without that knowledge. It never reports a gap, since the leader's messages may
+    /// still be in flight.
+    pub(super) fn skip(&mut self, shard: ShardId, after: EntryMark, through: (Term, Index)) {
+        if let Some(known) = self.known.get_mut(&shard)
+            && (after.term, after.index) <= *known
+        {
+            *known = through.max(*known);
+        }
+    }
+}

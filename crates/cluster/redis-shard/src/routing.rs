@@ -1,0 +1,129 @@
+//! Asks the Redis model's router where an encoded request runs, and gives the request the form for that destination.
+//!
+//! Only the body changes. The request keeps its session and its target, and so its place among those of its connection.
+//!
+//! Codes such as Q3 name rules in `docs/internals/rules.md`.
+
+use bytes::Bytes;
+use quorate_model_redis as kv;
+use quorate_model_redis::request::router::{Allowed, Conditions, NoShardMap, ShardMap};
+use quorate_model_redis::request::wire::BodyView;
+use quorate_model_redis::request::{ScriptMode, View, router, wire};
+use quorate_proto::{COORDINATOR_SLOT, CoordinatorReason, Destination, ForwardBody, Op};
+use quorate_store::slot_model::Attempt;
+use quorate_store::{ClientRequest, RouteMode, Target};
+
+/// The destination of an attempt. `None` if the request has only one form, so that there is nothing to choose.
+pub(crate) fn route(body: &ForwardBody, attempt: &Attempt<'_>) -> Option<Destination> {
+    let allowed = if attempt.may_try_shard {
+        Allowed::Any
+    } else {
+        Allowed::Coordinator
+    };
+    let conditions = Conditions {
+        coordinator: attempt.required_coordinator,
+        ..Conditions::new(attempt.cluster_version, allowed)
+    };
+    router::route(&BodyView::of(body)?, &KnownShards(attempt), conditions).ok()
+}
+
+struct KnownShards<'a>(&'a Attempt<'a>);
+
+impl ShardMap for KnownShards<'_> {
+    fn is_one_shard(&self, mut slots: impl Iterator<Item = u16>) -> bool {
+        (self.0.is_one_shard)(&mut slots)
+    }
+
+    fn coordinators(&self) -> &[u8] {
+        self.0.coordinators
+    }
+}
+
+/// The next destination of a request that was returned. `None` if the store cannot send it anywhere else.
+///
+/// A connection that has foreseen the refusal reroutes the request itself, because it must reorder its pipeline (Q3). It
+/// cannot foresee that the store tries a shard in place of a coordinator, or that a database moves.
+pub(crate) fn after_refusal(
+    request: &ClientRequest,
+    reason: CoordinatorReason,
+    cluster_version: u16,
+) -> Option<Destination> {
+    let is_unforeseen = request.target == Target::Slot(COORDINATOR_SLOT)
+        || reason == CoordinatorReason::StoredCode
+        || expects_one_shard(&request.body);
+    let allowed = if is_unforeseen {
+        Allowed::Any
+    } else {
+        Allowed::OneSlot
+    };
+    let conditions = Conditions {
+        last_refusal: Some(reason),
+        ..Conditions::new(cluster_version, allowed)
+    };
+    router::route(&BodyView::of(&request.body)?, &NoShardMap, conditions).ok()
+}
+
+/// Gives a request the form for a destination that the router has chosen.
+pub(crate) fn readdress(request: &mut ClientRequest, destination: Destination) {
+    wire::readdress(&mut request.body, destination, request.stream);
+    // A redirect would name the slot of the request's target, which this destination does not have.
+    request.mode = RouteMode::Proxy;
+}
+
+/// Whether a write has a script that was sent on the assumption that the databases 1 to 15 are all in one shard.
+pub(crate) fn expects_one_shard(body: &ForwardBody) -> bool {
+    matches!(body, ForwardBody::Write(Op::RunIn(_)))
+        && BodyView::of(body).is_some_and(|request| {
+            request
+                .scripts()
+                .any(|call| call.mode == ScriptMode::Run && !call.may_cross())
+        })
+}
+
+/// Builds the request that asks whether a write has been applied. `None` for a write on the whole shard.
+pub(crate) fn question_about(op: &Op) -> Option<Op> {
+    if let (Op::RunIn(_), Some(space)) = (op, kv::dedicated::unsplittable_of_op(op)) {
+        return Some(Op::SettleAt(space.address()));
+    }
+    let key = match op {
+        // The question must reach the same shard. Databases from 1 on are stored at the slot of the empty key, whatever
+        // their keys are called.
+        Op::RunIn(_) | Op::FlushDatabases => Some(Bytes::new()),
+        Op::CrossShard(cross_shard) => return kv::cross_shard::question_about(cross_shard),
+        // It has an answer for each key.
+        Op::Each(_) => return None,
+        op => op.keys().next().cloned(),
+    };
+    key.map(|key| Op::Settle { key })
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_proto::addressing::address_of_op;
+    use quorate_proto::{Run, RunIn};
+
+    use super::*;
+
+    /// Another shard would keep refusing to answer for the slot.
+    #[test]
+    fn what_became_of_a_write_is_asked_at_its_own_shard() {
+        let run = Run {
+            keys: vec![Bytes::from_static(b"k")],
+            commands: vec![vec![Bytes::from_static(b"incr"), Bytes::from_static(b"k")]],
+            is_transaction: false,
+            watched: Vec::new(),
+            seed: 0,
+        };
+        let in_database = RunIn {
+            database: 3,
+            run: run.clone(),
+        };
+        for op in [
+            Op::Run(Box::new(run)),
+            Op::RunIn(Box::new(in_database)),
+            Op::FlushDatabases,
+        ] {
+            assert_eq!(address_of_op(&question_about(&op).unwrap()), address_of_op(&op));
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! The rows of a shard of hash slots as a whole: their kinds and ranges, and what a split or a merge does to them.
+
+use quorate_model_common::{Spaces, Txn};
+use quorate_model_redis::dedicated::{MoveState, staging};
+use quorate_model_redis::encodings::Stage;
+use quorate_model_redis::{self as kv, Generations, ReadTime, backup, database_ranges, dedicated, key_stats};
+use quorate_proto::CommandError;
+use quorate_request::{Address, Span};
+use quorate_storage::engine::{EngineError, View};
+use quorate_store::Descriptor;
+use quorate_store::models::KeyRanges;
+use quorate_store::slot_model::{Garbage, Place, RowKinds};
+
+pub(crate) const KINDS: RowKinds = RowKinds {
+    data: &[
+        kv::data_range,
+        kv::expiry_range,
+        kv::element_range,
+        kv::garbage_range,
+        key_stats::slot_counts_range,
+    ],
+    own: &[
+        kv::generations_range,
+        kv::cross_shard::participant::prepared_range,
+        database_ranges::table,
+        database_ranges::keys,
+        database_ranges::elements,
+        database_ranges::garbage,
+        database_ranges::counts,
+        database_ranges::expiry,
+    ],
+    staged: &[
+        database_ranges::keys,
+        database_ranges::elements,
+        database_ranges::garbage,
+        database_ranges::counts,
+        database_ranges::expiry,
+    ],
+};
+
+/// The data of a shard. In a space that other shards use too, the index of deadlines has their keys between its own.
+pub(crate) fn data(spaces: Spaces) -> Vec<Garbage> {
+    let space = spaces.data;
+    let Some((start, end)) = spaces.only else {
+        return Vec::from_iter(KINDS.data.iter().map(|range| Garbage::Keys(space, range(space))));
+    };
+    let deadlines = Garbage::Scattered {
+        space,
+        range: kv::expiry_range(space),
+        spans: vec![Span::from_slots(start..end)],
+        address_of: |row| kv::split_expiry_key(row).map(|(_, key)| Address::hashed(&key)),
+    };
+    let by_slot = kv::slot_ranges(space, start, end).map(|range| Garbage::Keys(space, range));
+    by_slot.into_iter().chain([deadlines]).collect()
+}
+
+pub(crate) fn sized_ranges(of: &Descriptor) -> KeyRanges {
+    if of.span.is_coordinator() {
+        return Vec::new();
+    }
+    vec![
+        kv::own_keys(&of.spaces()),
+        kv::own_elements(&of.spaces()),
+        database_ranges::keys(of.sessions),
+        database_ranges::elements(of.sessions),
+    ]
+}
+
+/// The slot of a row of database 0. The other databases stay with the shard's start.
+pub(crate) fn address_of_row(of: &Descriptor, row: &[u8]) -> Option<Address> {
+    let is_in = |(start, end): (Vec<u8>, Vec<u8>)| (&start[..]..&end[..]).contains(&row);
+    let has_slot = is_in(kv::data_range(of.space)) || is_in(kv::element_range(of.space));
+    has_slot
+        .then(|| kv::slot_of_data_key(row))?
+        .map(Address::from_slot)
+}
+
+/// Whether the first count of a shard's keys, and their conversion to new encodings, have ended.
+pub(crate) fn is_migrated(view: &dyn View, of: &Descriptor) -> Result<bool, EngineError> {
+    Ok(key_stats::is_complete(view, of.spaces())?
+        && Generations::new(of.sessions).stage(&Txn::new(view))? == Stage::Converted)
+}
+
+/// Whether a split can take a database out of the shard now. If so, whether it was staged; otherwise it is empty.
+pub(crate) fn check_move(
+    view: &dyn View,
+    spaces: Spaces,
+    database: u8,
+) -> Result<Result<bool, CommandError>, EngineError> {
+    Ok(if is_staged(view, spaces, database)? {
+        staging::can_finish(view, spaces, database)?
+            .then_some(true)
+            .ok_or(CommandError::DatabaseIsMoving)
+    } else {
+        dedicated::is_empty(view, spaces.sessions, database)?
+            .then_some(false)
+            .ok_or(CommandError::DatabaseNotEmpty)
+    })
+}
+
+fn is_staged(view: &dyn View, spaces: Spaces, database: u8) -> Result<bool, EngineError> {
+    Ok(MoveState::load(view, spaces.sessions)? == MoveState::Staging(database))
+}
+
+/// Gives the new shard of a split its generation counter (which numbers large collections), and its database or its key
+/// statistics.
+pub(crate) fn split(txn: &mut Txn<'_>, parent: &Descriptor, child: &Descriptor) -> Result<(), EngineError> {
+    if let Some(database) = child.span.database() {
+        match is_staged(txn, parent.spaces(), database)? {
+            true => staging::finish(txn, parent.spaces(), database)?,
+            false => dedicated::begin(txn, child.sessions, database),
+        }
+        dedicated::give_away(txn, parent.sessions, database)?;
+    }
+    Generations::new(parent.sessions).copy_to(txn, child.sessions)?;
+    if child.span.as_unsplittable().is_none() {
+        key_stats::split(txn, parent.spaces(), child.sessions, child.span.first_slot())?;
+    }
+    Ok(())
+}
+
+pub(crate) fn merge(
+    txn: &mut Txn<'_>,
+    (left, right): (&Descriptor, &Descriptor),
+    merged: &Descriptor,
+) -> Result<(), EngineError> {
+    key_stats::merge(txn, merged.spaces(), &left.span.slots(), &right.span.slots())?;
+    let last = Generations::new(right.sessions).last(txn)?;
+    Generations::new(merged.sessions).raise(txn, last)
+}
+
+/// Where the backup of a shard begins, if it starts at `slot`.
+pub(crate) fn backup_place(of: &Descriptor, time: ReadTime, slot: u16) -> Place {
+    let state = (of.spaces(), time);
+    Place::new(
+        time.wall_ms,
+        backup::Cursor::first(slot),
+        move |view, span, from| {
+            let page = backup::page(view, state, &span.slots(), from)?;
+            Ok((page.records, page.next))
+        },
+    )
+}

@@ -1,0 +1,121 @@
+//! The work that is handed to the driver (the server or the simulator), to run on a thread with a Lua
+//! interpreter: a shard's scripts, a read-only script, or a pass over a cross-shard batch.
+//!
+//! Codes such as X3 name rules in `docs/internals/rules.md`.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use quorate_model_redis::scripts::Runner;
+use quorate_proto::Feature;
+use quorate_storage::ShardId;
+use quorate_storage::engine::EngineError;
+use quorate_store::slot_model::{Found, Task, TaskRead};
+
+use crate::coordinator::pass::{Pass, PassResult};
+use crate::overlay::Overlay;
+use crate::round;
+use crate::script_reads::ScriptRead;
+
+/// The scripts of a shard, a read-only script, or a pass over a batch of transactions.
+#[derive(Debug)]
+pub struct Round(Box<RoundOf>, Option<TaskRead>);
+
+#[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "it always travels in a box")]
+pub(crate) enum RoundOf {
+    Shard(round::Round, Overlay),
+    Read(ScriptRead),
+    Batch(Pass),
+}
+
+/// What a [`Round`] has done. The driver passes it to [`RedisStore::round_ended`](crate::RedisStore::round_ended).
+#[derive(Debug)]
+pub struct RoundResult(pub(crate) RoundEnd);
+
+#[derive(Debug)]
+pub(crate) enum RoundEnd {
+    Shard(Box<round::ShardRoundResult>),
+    Read(TaskRead, Result<Found, EngineError>),
+    Batch(PassResult),
+}
+
+impl RoundOf {
+    /// The task for a round that serves no read.
+    pub(crate) fn into_task(self) -> Task {
+        Task {
+            work: Box::new(self),
+            read: None,
+        }
+    }
+}
+
+impl From<Task> for Round {
+    fn from(task: Task) -> Self {
+        Self(
+            task.work.downcast().expect("only this model has tasks"),
+            task.read,
+        )
+    }
+}
+
+impl RoundResult {
+    /// The shard that proposes the round's effects. A read has none.
+    #[must_use]
+    pub fn shard(&self) -> Option<ShardId> {
+        match &self.0 {
+            RoundEnd::Shard(result) => Some(result.shard),
+            RoundEnd::Read(..) => None,
+            RoundEnd::Batch(passed) => Some(passed.batch.coordinator),
+        }
+    }
+}
+
+impl Round {
+    /// The feature that the cluster needs before script effects are proposed. Only with it do entries carry the wall
+    /// clock (X3).
+    pub(crate) const FEATURE: Feature = Feature::Queues;
+
+    /// The version of the cluster that is in force.
+    #[must_use]
+    pub fn cluster_version(&self) -> u16 {
+        match &*self.0 {
+            RoundOf::Shard(round, _) => round.cluster_version,
+            RoundOf::Read(read) => read.cluster_version,
+            RoundOf::Batch(pass) => pass.cluster_version,
+        }
+    }
+
+    /// Whether this is a read-only script, for which no write waits.
+    #[must_use]
+    pub fn is_read(&self) -> bool {
+        matches!(*self.0, RoundOf::Read(..))
+    }
+
+    /// Whether this is a coordinator's pass over a batch, which reads fetched rows instead of the engine.
+    #[must_use]
+    pub fn is_pass(&self) -> bool {
+        matches!(*self.0, RoundOf::Batch(..))
+    }
+
+    /// The flag that is set when the running script must be stopped.
+    #[must_use]
+    pub fn is_killed(&self) -> Arc<AtomicBool> {
+        match &*self.0 {
+            RoundOf::Shard(round, _) => Arc::clone(&round.is_killed),
+            RoundOf::Read(read) => Arc::clone(&read.is_killed),
+            RoundOf::Batch(pass) => Arc::clone(&pass.signals.is_killed),
+        }
+    }
+
+    /// Runs at least the first request, and others as long as there is time.
+    pub fn run(self, runner: &mut dyn Runner) -> RoundResult {
+        RoundResult(match *self.0 {
+            RoundOf::Shard(round, overlay) => RoundEnd::Shard(Box::new(round.run(overlay, runner))),
+            RoundOf::Read(read) => {
+                RoundEnd::Read(self.1.expect("the store has named the read"), read.run(runner))
+            }
+            RoundOf::Batch(pass) => RoundEnd::Batch(pass.run(runner)),
+        })
+    }
+}

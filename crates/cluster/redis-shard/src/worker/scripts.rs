@@ -1,0 +1,64 @@
+//! Hands a shard's waiting scripts to the driver as one *round*, and proposes their effects when it has ended (see `rounds`).
+
+use quorate_storage::ShardId;
+use quorate_store::StoreError;
+use quorate_store::slot_model::{Io, LookAhead, ShardState, WorkerContext};
+
+use crate::pubsub::PubSub;
+use crate::replica::Redis;
+use crate::round::ShardRoundResult;
+use crate::sequencer::Sequencer;
+use crate::tasks::{Round, RoundOf};
+
+/// Calls the sequencer of a shard, if its replica is here.
+fn with_sequencer<T>(
+    context: &mut WorkerContext<'_>,
+    shard: ShardId,
+    call: impl FnOnce(&mut Sequencer, &mut dyn Io, &ShardState<'_>) -> T,
+) -> Option<T> {
+    context.with_model(shard, |model, io, shard, output| {
+        let sequencer = &mut Redis::of_mut(model)?.sequencer;
+        let result = call(sequencer, io, shard);
+        sequencer.output.pass_on(io, output);
+        Some(result)
+    })?
+}
+
+/// Begins a round, now that the writes before the scripts are in the log.
+pub(super) fn begin_round(
+    context: &mut WorkerContext<'_>,
+    pubsub: &PubSub,
+    shard: ShardId,
+    look_ahead: LookAhead,
+    is_out_of_space: bool,
+) -> Result<(), StoreError> {
+    // The node that sent the request may have heard of the cluster's version switch before this one.
+    context.io().note_feature(Round::FEATURE)?;
+    let times = context.times;
+    with_sequencer(context, shard, |sequencer, io, shard| {
+        let (round, overlay) = sequencer.begin_round(io, (shard, pubsub), times, look_ahead, is_out_of_space);
+        io.begin_task(RoundOf::Shard(round, overlay).into_task());
+    });
+    Ok(())
+}
+
+pub(crate) fn round_ended(
+    context: &mut WorkerContext<'_>,
+    mut result: ShardRoundResult,
+) -> Result<(), StoreError> {
+    if let Some(panic) = result.panic.take() {
+        context.io().note_panic(panic);
+    }
+    let (shard, counts) = (result.shard, result.counts);
+    let ended = with_sequencer(context, shard, |sequencer, io, shard| {
+        sequencer.round_ended(shard, result, io)
+    });
+    if let Some((proposals, changes)) = ended.transpose()?.flatten() {
+        *context.key_counts += counts;
+        context.propose_now(shard, proposals)?;
+        with_sequencer(context, shard, |sequencer, _, shard| {
+            sequencer.round_proposed(shard, changes)
+        });
+    }
+    Ok(())
+}

@@ -1,0 +1,44 @@
+//! [`Worker`]: what the Redis model keeps at one worker, because it outlives a replica or belongs to no single shard.
+//!
+//! Codes such as E9 name rules in `docs/internals/rules.md`.
+
+use std::any::Any;
+
+use quorate_proto::Decide;
+
+use super::in_doubt::InDoubt;
+use crate::code_cache::CodeCache;
+use crate::coordinator::Coordinators;
+use crate::listings::Listings;
+use crate::long_replies::LongReplies;
+use crate::messages::ForClients;
+use crate::pubsub::{Outbox, PubSub};
+
+pub(crate) struct Worker {
+    pub(crate) pubsub: PubSub,
+    /// Whether answers may have to wait for subscribers somewhere in the cluster (E9).
+    pub(super) has_subscribers: bool,
+    pub(crate) for_clients: ForClients,
+    pub(crate) coordinators: Coordinators,
+    pub(super) in_doubt: InDoubt,
+    pub(crate) code_cache: CodeCache,
+    pub(crate) long_replies: LongReplies,
+    pub(crate) listings: Listings,
+    /// The messages of the entries that are being applied. They are sent once those are written to the engine.
+    pub(crate) outbox: Outbox,
+    /// The coordinators' decisions among those entries.
+    pub(crate) decided: Vec<Decide>,
+}
+
+impl Worker {
+    /// The worker's model, as the store passes it.
+    pub(crate) fn in_use(worker: &dyn Any) -> &Self {
+        worker.downcast_ref().expect("the store runs Redis's model")
+    }
+
+    /// The same, to change it.
+    #[inline]
+    pub(crate) fn of(worker: &mut dyn Any) -> &mut Self {
+        worker.downcast_mut().expect("the store runs Redis's model")
+    }
+}

@@ -1,0 +1,67 @@
+//! Gives a movable key space that has keys a dedicated shard, on the leader of the home shard (rules I; see `model::movable`).
+//!
+//! 1. A request, by an operator or by the controller, has the model propose the first step. From then on the move is
+//!    replicated state.
+//! 2. The model of each leader proposes further steps, which copy the key space while it serves.
+//! 3. Once a step has left nothing to copy, the leader proposes a split, whose new shard begins on the copy.
+//!
+//! The rules are listed in `docs/internals/rules.md`.
+
+use quorate_proto::{Feature, Unsplittable};
+use quorate_request::Address;
+
+use super::split_checker::request_split;
+use crate::error::StoreError;
+use crate::host::Host;
+use crate::model::{ShardEvent, movable};
+use crate::pending::waiters::NewWrite;
+use crate::replica::Replica;
+use crate::shards::Shards;
+use crate::time::Times;
+
+/// The key space that a request to split the shard at `border` moves in steps, if it does.
+pub(super) fn moved_at(host: &Host, replica: &Replica, border: &Address) -> Option<Unsplittable> {
+    movable::split_off_at(replica.descriptor(), border).filter(|_| host.knows(Feature::MovableKeySpaces))
+}
+
+/// Takes a request for a move.
+pub(super) fn request(
+    host: &mut Host,
+    replica: &mut Replica,
+    times: Times,
+    moved: Unsplittable,
+    request: NewWrite,
+) {
+    let is_out_of_space = replica.lacks_space(host);
+    let (model, shard) = replica.model_and_state();
+    let output = model.on(
+        host,
+        &shard,
+        ShardEvent::Move {
+            moved,
+            request,
+            is_out_of_space,
+        },
+    );
+    replica.take_output(host, times, output);
+}
+
+/// Ends a move whose copy is complete. If the shard cannot be split now, the next tick tries again.
+pub(crate) fn tick(host: &mut Host, shards: &mut Shards, times: Times, at: usize) -> Result<(), StoreError> {
+    let replica = &shards[at];
+    if replica.serves()
+        && replica.raft.transferring_to().is_none()
+        && let Some(copied) = replica.condition().copied
+    {
+        return request_split(
+            host,
+            shards,
+            times,
+            at,
+            Some(&copied.address()),
+            None,
+            NewWrite::own(),
+        );
+    }
+    Ok(())
+}

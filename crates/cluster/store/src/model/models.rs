@@ -1,0 +1,78 @@
+//! [`Models`]: chooses the model of a shard or a request.
+//!
+//! Codes such as S4 name rules in `docs/internals/rules.md`.
+
+use quorate_model_common::sessions;
+use quorate_proto::addressing::address_of_op;
+use quorate_proto::{Feature, ForwardBody, Op, properties};
+use quorate_request::{KeySpace, Span};
+
+use super::key_space_model::Model;
+use super::slot_model::SlotModel;
+
+/// The model of each key space. All stores of a cluster must have the same.
+#[derive(Clone, Copy)]
+pub struct Models {
+    /// That of the hash slots.
+    pub slots: &'static dyn SlotModel,
+    /// Those of the ordered key spaces.
+    pub ordered: fn(KeySpace) -> &'static dyn Model,
+}
+
+impl Models {
+    /// The model of the shard with this span.
+    #[must_use]
+    pub fn of(self, span: &Span) -> &'static dyn Model {
+        span.key_space().map_or(self.slots, self.ordered)
+    }
+
+    /// The feature that the cluster's version must have before this request is accepted.
+    #[inline]
+    pub(crate) fn feature_of(self, body: &ForwardBody) -> Option<Feature> {
+        properties::feature_of(body, |commands| self.slots.feature_of(commands))
+    }
+
+    /// Whether a full store accepts this write (H1).
+    pub(crate) fn frees_space(self, op: &Op) -> bool {
+        properties::frees_space(op, |commands| self.slots.frees_space(commands))
+    }
+
+    /// A hash that the repeats of a write share (S4).
+    #[inline]
+    pub(crate) fn fingerprint(self, op: &Op) -> u64 {
+        match op.commands() {
+            Some(_) => self.slots.fingerprint(op),
+            None => sessions::fingerprint(op),
+        }
+    }
+
+    /// Whether a write needs a session even if its leader is local, because it may be sent back without its operation.
+    #[inline]
+    pub(crate) fn needs_session(self, body: &ForwardBody) -> bool {
+        matches!(body, ForwardBody::Write(op)
+            if matches!(op, Op::CrossShard(_)) || op.commands().is_some() && self.slots.logs_effects(op))
+    }
+
+    /// Builds the request that asks whether a write has been applied. `None` for a write on the whole shard.
+    pub(crate) fn question_about(self, op: &Op) -> Option<Op> {
+        match op.call() {
+            Some(_) => address_of_op(op).map(Op::SettleAt),
+            None => self.slots.question_about(op),
+        }
+    }
+
+    /// Whether a follower may try a request (R6).
+    pub(crate) fn suits_follower(self, body: &ForwardBody) -> bool {
+        match body {
+            ForwardBody::Read(query) if query.call().is_some() => !properties::needs_quorum(query),
+            ForwardBody::Read(query) => self.slots.suits_follower(query),
+            ForwardBody::Write(_) | ForwardBody::Manage(_) => false,
+        }
+    }
+}
+
+impl std::fmt::Debug for Models {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Models")
+    }
+}

@@ -1,0 +1,213 @@
+//! [`SlotModel`]: what the store asks of the model of the hash slots, beyond what it asks of any model.
+//!
+//! Codes such as I7 name rules in `docs/internals/rules.md`.
+
+use quorate_model_common::{Space, Spaces, Txn};
+use quorate_proto::addressing::{address_of_op, address_of_query, several_slots_of, several_slots_of_query};
+use quorate_proto::{
+    Answer, CommandError, CoordinatorReason, CrossShard, Destination, Feature, ForwardBody, Op, Query, Run,
+    Unsplittable, UnsplittableSet,
+};
+use quorate_raft::Index;
+use quorate_request::Address;
+use quorate_storage::engine::{EngineError, View};
+
+use super::key_space_model::Model;
+use crate::api::ClientRequest;
+use crate::pending::cost::Demand;
+use crate::records::descriptor::Descriptor;
+
+/// The model of the hash slots. It also has the shards of the coordinators, and the rows of shard 0.
+///
+/// Hash slots differ from an ordered key space in three ways:
+///
+/// - A request may have *commands* that travel as their words, which only the model can read.
+/// - A request may have keys in several shards. It then runs at a *coordinator*, by two-phase commit.
+/// - The shard of [`Unsplittable::HOME_SLOT`] also holds the [movable](Unsplittable::movable_at) key spaces, until a split
+///   gives one a dedicated shard.
+///
+/// Every node must give the same answers, since it may route a request that another one runs.
+#[allow(clippy::missing_errors_doc, reason = "those of `Model`")]
+pub trait SlotModel: Model {
+    /// The feature that the cluster's version must have before it accepts these commands.
+    fn feature_of(&self, commands: &Run) -> Feature;
+
+    /// Whether a full store accepts these commands (H1).
+    fn frees_space(&self, commands: &Run) -> bool;
+
+    /// A hash that all attempts at a write with commands share, whatever a node has added to one (S4).
+    fn fingerprint(&self, op: &Op) -> u64;
+
+    /// Whether the log gets the effects of this write in its place, so that it cannot be retried from its entry.
+    fn logs_effects(&self, op: &Op) -> bool;
+
+    /// Builds the request that asks whether a write has been applied, and otherwise forbids it. `None` if there is none.
+    fn question_about(&self, op: &Op) -> Option<Op>;
+
+    /// Whether a follower may try this read.
+    fn suits_follower(&self, query: &Query) -> bool;
+
+    /// The work of a write with commands. `view` is the applied state, and does not wait for the disk.
+    fn demand_of_commands(&self, view: &dyn View, shard: &Descriptor, op: &Op) -> Demand;
+
+    /// The work of a transaction at its coordinator.
+    fn demand_of_transaction(&self, request: &CrossShard) -> Demand;
+
+    /// Makes an empty list of the writes that a leader has answered before it has applied them (A12).
+    fn unapplied_writes(&self) -> Box<dyn UnappliedWrites>;
+
+    /// Chooses between a shard and the coordinators for a request on several slots. `None` if it has only one form.
+    fn route(&self, body: &ForwardBody, attempt: &Attempt<'_>) -> Option<Destination>;
+
+    /// The next destination of a request that was returned. `None` if only its client can send it elsewhere.
+    fn route_again(
+        &self,
+        request: &ClientRequest,
+        reason: CoordinatorReason,
+        cluster_version: u16,
+    ) -> Option<Destination>;
+
+    /// Gives a request the form for a destination. It keeps its session and its target.
+    fn readdress(&self, request: &mut ClientRequest, destination: Destination);
+
+    /// Why a request was returned by a store of a release that gives no reasons.
+    fn legacy_reason(&self, body: &ForwardBody) -> CoordinatorReason;
+
+    /// The unsplittable key space that a write belongs to, if any. It is routed there once that has a dedicated shard.
+    fn unsplittable_of_op(&self, op: &Op) -> Option<Unsplittable>;
+
+    /// The same for a read.
+    fn unsplittable_of_query(&self, query: &Query) -> Option<Unsplittable>;
+
+    /// Whether a write was made on the assumption that no key space has moved, and needs a coordinator otherwise.
+    fn expects_one_shard(&self, body: &ForwardBody) -> bool;
+
+    /// What keeps a request that was made for the home shard from going to a dedicated one as it is (I7).
+    fn obstacle(&self, body: &ForwardBody) -> Option<Obstacle>;
+
+    /// The kinds of rows that the model writes.
+    fn row_kinds(&self) -> RowKinds;
+
+    /// Reads which key spaces the shard with this session space has given away.
+    fn given_away(&self, view: &dyn View, sessions: Space) -> Result<UnsplittableSet, EngineError>;
+
+    /// The only row that [`SlotModel::given_away`] reads.
+    fn row_of_given_away(&self, sessions: Space) -> Vec<u8>;
+
+    /// Writes that a shard no longer has a key space.
+    fn give_away(&self, txn: &mut Txn<'_>, sessions: Space, moved: Unsplittable) -> Result<(), EngineError>;
+
+    /// Writes the rows with which a dedicated shard without keys begins.
+    fn begin_dedicated(&self, txn: &mut Txn<'_>, sessions: Space, moved: Unsplittable);
+
+    /// Whether a split can take a key space out of a shard now. If so, returns whether the shard has staged a copy of it,
+    /// on which the new shard begins (I5).
+    fn check_move(
+        &self,
+        view: &dyn View,
+        spaces: Spaces,
+        moved: Unsplittable,
+    ) -> Result<Result<bool, CommandError>, EngineError>;
+}
+
+impl dyn SlotModel {
+    /// The unsplittable key space that a request belongs to, if any.
+    pub(crate) fn unsplittable_of(&self, body: &ForwardBody) -> Option<Unsplittable> {
+        match body {
+            ForwardBody::Write(op) => self.unsplittable_of_op(op),
+            ForwardBody::Read(query) => self.unsplittable_of_query(query),
+            ForwardBody::Manage(_) => None,
+        }
+    }
+
+    /// See [`moved_address_of_op`].
+    #[inline]
+    pub(crate) fn moved_address_of_op(&self, shard: &Descriptor, op: &Op) -> Option<Address> {
+        moved_address_of_op(shard, op, |op| self.unsplittable_of_op(op))
+    }
+
+    /// The same for a read.
+    #[inline]
+    pub(crate) fn moved_address(&self, shard: &Descriptor, query: &Query) -> Option<Address> {
+        match several_slots_of_query(query) {
+            Some(slots) => moved_slot(shard, slots),
+            None => (address_of_query(query).filter(|address| !shard.has(address)))
+                .or_else(|| shard.gave_away(|| self.unsplittable_of_query(query))),
+        }
+    }
+}
+
+/// An address of a write that a split has given to another shard, if there is one. The write then does not run (C15).
+/// `unsplittable_of` is [`SlotModel::unsplittable_of_op`].
+#[inline]
+pub fn moved_address_of_op(
+    shard: &Descriptor,
+    op: &Op,
+    unsplittable_of: impl FnOnce(&Op) -> Option<Unsplittable>,
+) -> Option<Address> {
+    match several_slots_of(op) {
+        Some(slots) => moved_slot(shard, slots),
+        None => (address_of_op(op).filter(|address| !shard.has(address)))
+            .or_else(|| shard.gave_away(|| unsplittable_of(op))),
+    }
+}
+
+#[inline]
+fn moved_slot(shard: &Descriptor, mut slots: impl Iterator<Item = u16>) -> Option<Address> {
+    let moved = slots.find(|slot| !shard.has_slot(*slot));
+    moved.map(Address::from_slot)
+}
+
+/// What a worker knows when it sends a request that its connection has addressed to the coordinators.
+pub struct Attempt<'a> {
+    /// The version of the cluster that is in force.
+    pub cluster_version: u16,
+    /// Whether one known shard has all these slots.
+    pub is_one_shard: &'a dyn Fn(&mut dyn Iterator<Item = u16>) -> bool,
+    /// Whether the request would keep its order at a shard.
+    pub may_try_shard: bool,
+    /// The numbers of the coordinators that can be reached.
+    pub coordinators: &'a [u8],
+    /// The only coordinator that the request may use, if the choice is not free.
+    pub required_coordinator: Option<u8>,
+}
+
+/// Why a request cannot go to a dedicated shard as it is.
+pub enum Obstacle {
+    /// It refers to something that only the home shard stores. The read fetches that, and the function takes its answer.
+    Lacks(ForwardBody, Prerequisite),
+    /// It cannot run without the home shard.
+    NeedsHome,
+}
+
+/// Takes what was fetched for a request. Returns `None` if that is an error.
+pub type Prerequisite = Box<dyn FnOnce(&Answer) -> Option<Completion> + Send>;
+
+/// Adds what was fetched to a request that lacks it, and leaves any other as it is.
+pub type Completion = Box<dyn Fn(&mut ForwardBody)>;
+
+/// The range of the rows of one kind in a space.
+pub type RowKind = fn(Space) -> (Vec<u8>, Vec<u8>);
+
+/// The kinds of a model's rows, by the space that has them.
+#[derive(Clone, Copy, Debug)]
+pub struct RowKinds {
+    /// In a shard's data space.
+    pub data: &'static [RowKind],
+    /// In its session space, besides the store's own.
+    pub own: &'static [RowKind],
+    /// In the space in which it stages a movable key space.
+    pub staged: &'static [RowKind],
+}
+
+/// The keys of consecutive entries that are committed and not applied. Only reads of those keys must wait for them (A12).
+pub trait UnappliedWrites: Send {
+    /// Whether an operation changes only the keys that it names, and tells nobody of it. No other is added.
+    fn is_confined(&self, op: &Op) -> bool;
+
+    /// Adds an operation of the entry at `index`.
+    fn add(&mut self, op: &Op, index: Index, applied: Index);
+
+    /// The index that must be applied before a read sees the state after the entry at `position`.
+    fn needed_by(&self, query: &Query, position: Index, applied: Index) -> Index;
+}
