@@ -3,15 +3,16 @@
 //! Codes such as V5 name rules in `docs/internals/rules.md`.
 
 use quorate_model_redis::commands::count_receivers;
-use quorate_proto::{ForwardBody, Op, Outcome, PeerMessage, Query, UnknownReason, WatchTable};
+use quorate_proto::{Feature, ForwardBody, Op, Outcome, PeerMessage, Query, UnknownReason, WatchTable};
 use quorate_storage::ShardId;
 use quorate_storage::engine::EngineError;
 use quorate_store::slot_model::{
-    Deadline, Held, Interruption, Io, Notifications, Served, Waiter, WorkerContext, WorkerEvent, WorkerModel,
-    WorkerStart, WorkerStatus,
+    Deadline, Held, Interruption, Io, Notifications, Served, ShardModel, ShardState, Waiter, WorkerContext,
+    WorkerEvent, WorkerModel, WorkerStart, WorkerStatus,
 };
 use quorate_store::{ClientOutcome, RequestId, StoreError};
 
+use super::publishing::progress;
 use super::scripts;
 use super::state::Worker;
 use crate::listings::Listings;
@@ -79,7 +80,7 @@ impl WorkerModel for Worker {
                 pubsub.peer_down(&mut io, store);
             }
             WorkerEvent::Leads(shard) => self.leads(context, shard),
-            WorkerEvent::Resigns(shard) => self.resigns(context, shard),
+
             WorkerEvent::Written(changed) => {
                 self.send_outbox(context, changed);
                 self.decided
@@ -134,6 +135,13 @@ impl WorkerModel for Worker {
     fn progressed(&mut self, id: RequestId, at_us: u64) {
         if Requester::of(id) == Requester::Coordinator {
             self.coordinators.progressed(id, at_us);
+        }
+    }
+
+    fn resigns(&mut self, io: &mut dyn Io, (model, shard): (&mut dyn ShardModel, ShardState<'_>)) {
+        if let Some(progress) = progress(model, &shard, io.knows(Feature::MessageOrder)) {
+            let (pubsub, mut io) = self.pubsub_and(io);
+            pubsub.hand_over(&mut io, progress);
         }
     }
 

@@ -117,17 +117,6 @@ impl Worker {
         }
     }
 
-    pub(super) fn resigns(&mut self, context: &mut WorkerContext<'_>, shard: ShardId) {
-        let has_order = context.io().knows(Feature::MessageOrder);
-        if let Some(progress) = context
-            .with_model(shard, |model, _, shard, _| progress(model, shard, has_order))
-            .flatten()
-        {
-            let (pubsub, mut io) = self.pubsub_and(context.io());
-            pubsub.hand_over(&mut io, progress);
-        }
-    }
-
     /// Sends the messages and invalidations of applied entries, once their rows are written to the engine.
     pub(super) fn send_outbox(&mut self, context: &mut WorkerContext<'_>, changed: Vec<ChangedKeys<'_>>) {
         let (mut outbox, now_us) = (std::mem::take(&mut self.outbox), context.times.mono_us);
@@ -198,7 +187,11 @@ impl Worker {
 
 /// A replica's progress, if its shard can publish. The coordinator's shard publishes only with
 /// [`Feature::MessageOrder`].
-fn progress(model: &dyn ShardModel, shard: &ShardState<'_>, has_order: bool) -> Option<ShardProgress> {
+pub(super) fn progress(
+    model: &dyn ShardModel,
+    shard: &ShardState<'_>,
+    has_order: bool,
+) -> Option<ShardProgress> {
     let (descriptor, applied) = (shard.descriptor, shard.applied);
     let published = match (model as &dyn Any).downcast_ref::<DecisionLog>() {
         Some(log) if has_order => log.last_published,

@@ -66,8 +66,8 @@ pub(crate) fn take_order(
     times: Times,
     order: &Order,
 ) -> Result<(), StoreError> {
-    let at = shards.find(order.shard).filter(|at| {
-        let replica = &shards[*at];
+    let replica_index = shards.find(order.shard).filter(|replica_index| {
+        let replica = &shards[*replica_index];
         let is_current = replica.descriptor().epoch == order.epoch;
         // A leader may not know the newest members before it has applied an entry of its term.
         replica.serves() && replica.applied().term == replica.raft.term() && is_current
@@ -80,16 +80,16 @@ pub(crate) fn take_order(
         Manage::Merge { .. } => host.knows(Feature::Merges),
         Manage::Split { .. } | Manage::Abort | Manage::ReleaseStart => false,
     };
-    let Some(at) = at.filter(|_| is_order && !host.is_stopping()) else {
+    let Some(replica_index) = replica_index.filter(|_| is_order && !host.is_stopping()) else {
         host.counters.orders_void += 1;
         return Ok(());
     };
-    let descriptor = shards[at].descriptor();
+    let descriptor = shards[replica_index].descriptor();
     assert_eq!(
         descriptor.epoch, order.epoch,
         "shard {}: {order:?} is carried out in another epoch",
         order.shard
     );
     host.counters.orders_taken += 1;
-    manage(host, shards, times, at, &order.wish, NewWrite::own())
+    manage(host, shards, times, replica_index, &order.wish, NewWrite::own())
 }

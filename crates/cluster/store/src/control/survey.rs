@@ -61,23 +61,26 @@ impl Survey {
         };
         let is_same =
             |replica: &Replica| replica.serves() && replica.size_subject() == measuring.begun.subject;
-        let Some(at) = shards.find(measuring.shard).filter(|at| is_same(&shards[*at])) else {
+        let Some(replica_index) = shards
+            .find(measuring.shard)
+            .filter(|replica_index| is_same(&shards[*replica_index]))
+        else {
             return Ok(());
         };
-        let (models, descriptor) = (host.models, shards[at].descriptor().clone());
+        let (models, descriptor) = (host.models, shards[replica_index].descriptor().clone());
         let work = move |rows: &Rows<'_>| Measurement::take(models, rows, &descriptor);
         let Some(found) = measuring.search.run(host, work)? else {
             self.measuring = Some(measuring);
             return Ok(());
         };
-        let size = &mut shards[at].size;
+        let size = &mut shards[replica_index].size;
         // A first measurement is free: there is only one for each election, split or flush.
         if size.bytes().is_some() {
             self.borrowed_rows += found.rows_read;
         }
         size.measured(measuring.begun, &found, host.options.split_bytes);
         shards.note_unreported(measuring.shard);
-        split_if_too_large(host, shards, times, at)
+        split_if_too_large(host, shards, times, replica_index)
     }
 
     /// Chooses the shard with the oldest measurement among those that the budget allows.

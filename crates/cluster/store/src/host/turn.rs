@@ -65,8 +65,8 @@ impl Turn {
 
     /// Schedules the replica with this index.
     #[inline]
-    pub(crate) fn list(&mut self, at: usize) {
-        self.dirty.push(at);
+    pub(crate) fn list(&mut self, replica_index: usize) {
+        self.dirty.push(replica_index);
     }
 
     /// Replaces the list, because the replicas' indexes have changed.

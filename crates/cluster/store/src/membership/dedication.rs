@@ -47,8 +47,13 @@ pub(super) fn request(
 }
 
 /// Ends a move whose copy is complete. If the shard cannot be split now, the next tick tries again.
-pub(crate) fn tick(host: &mut Host, shards: &mut Shards, times: Times, at: usize) -> Result<(), StoreError> {
-    let replica = &shards[at];
+pub(crate) fn tick(
+    host: &mut Host,
+    shards: &mut Shards,
+    times: Times,
+    replica_index: usize,
+) -> Result<(), StoreError> {
+    let replica = &shards[replica_index];
     if replica.serves()
         && replica.raft.transferring_to().is_none()
         && let Some(copied) = replica.condition().copied
@@ -57,7 +62,7 @@ pub(crate) fn tick(host: &mut Host, shards: &mut Shards, times: Times, at: usize
             host,
             shards,
             times,
-            at,
+            replica_index,
             Some(&copied.address()),
             None,
             NewWrite::own(),

@@ -68,8 +68,8 @@ pub(crate) fn note_chosen(replica: &mut Replica) {
 }
 
 /// The store that should lead a shard when all stores are up, chosen round-robin by shard id.
-fn preferred(host: &Host, shards: &Shards, at: usize) -> StoreId {
-    let descriptor = shards[at].descriptor();
+fn preferred(host: &Host, shards: &Shards, replica_index: usize) -> StoreId {
+    let descriptor = shards[replica_index].descriptor();
     let voters = &descriptor.conf_state.voters;
     let nth = descriptor.shard.0 % voters.len().max(1) as u64;
     let voter = voters.get(nth as usize);
@@ -87,9 +87,9 @@ pub(crate) fn campaign_early(
     host: &Host,
     shards: &mut Shards,
     times: Times,
-    at: usize,
+    replica_index: usize,
 ) -> Result<(), StoreError> {
-    let replica = &shards[at];
+    let replica = &shards[replica_index];
     if replica.raft.role() != Role::Follower {
         return Ok(());
     }
@@ -101,7 +101,7 @@ pub(crate) fn campaign_early(
     let leader_lost = replica
         .leader_store()
         .is_some_and(|store| !host.peers.is_up(store));
-    let first = replica.lease.heard_at_us().is_none() && preferred(host, shards, at) == host.id();
+    let first = replica.lease.heard_at_us().is_none() && preferred(host, shards, replica_index) == host.id();
     if !leader_lost && !first {
         return Ok(());
     }
@@ -120,7 +120,10 @@ pub(crate) fn campaign_early(
     // Campaign only once, in the first tick at or after `due`. That tick may be late if the node is busy.
     if host.process.ticked_us() < due && due <= times.mono_us {
         let shard = descriptor.shard;
-        shards[at].raft.campaign().map_err(StoreError::raft(shard))?;
+        shards[replica_index]
+            .raft
+            .campaign()
+            .map_err(StoreError::raft(shard))?;
     }
     Ok(())
 }
@@ -136,17 +139,17 @@ fn spread(host: &mut Host, shards: &mut Shards, times: Times) -> Result<(), Stor
     let seen = shards
         .awake()
         .chain(shards.visit_hibernating(host.ticks() / SPREAD_TICKS));
-    for at in Vec::from_iter(seen.map(Replica::at)) {
-        let preferred = preferred(host, shards, at);
+    for replica_index in Vec::from_iter(seen.map(Replica::index)) {
+        let preferred = preferred(host, shards, replica_index);
         if preferred != host.id()
-            && shards[at].chosen_for != Some(shards[at].raft.term())
+            && shards[replica_index].chosen_for != Some(shards[replica_index].raft.term())
             && !host.health.is_peer_unhealthy(preferred)
             && host.peers.up_for_us(preferred, times.mono_us) >= SETTLED_US
         {
-            let Some(target) = shards[at].descriptor().replica_on(preferred) else {
+            let Some(target) = shards[replica_index].descriptor().replica_on(preferred) else {
                 continue;
             };
-            if transfer(host, shards, at, target)? {
+            if transfer(host, shards, replica_index, target)? {
                 return Ok(());
             }
         }
@@ -156,19 +159,19 @@ fn spread(host: &mut Host, shards: &mut Shards, times: Times) -> Result<(), Stor
 
 /// Transfers all leaderships to healthy stores, because this store is stopping or unhealthy.
 fn hand_over(host: &mut Host, shards: &mut Shards) -> Result<(), StoreError> {
-    for at in 0..shards.len() {
-        if !shards[at].is_leader() {
+    for replica_index in 0..shards.len() {
+        if !shards[replica_index].is_leader() {
             continue;
         }
-        let mut others: Vec<_> = shards[at].other_voters().collect();
+        let mut others: Vec<_> = shards[replica_index].other_voters().collect();
         // Rotate the candidates over time: a store that is stopping too will not accept the leadership.
         let turn = host.ticks() / u64::from(host.options.election_ticks.max(1));
-        let first = (turn + shards[at].descriptor().shard.0) as usize % others.len().max(1);
+        let first = (turn + shards[replica_index].descriptor().shard.0) as usize % others.len().max(1);
         others.rotate_left(first);
         for (target, store) in others {
             if host.peers.is_up(store)
                 && (!host.health.is_peer_unhealthy(store) || relieves(host, host.id(), store))
-                && transfer(host, shards, at, target)?
+                && transfer(host, shards, replica_index, target)?
             {
                 break;
             }
@@ -205,11 +208,11 @@ pub(crate) fn transfer_to(
     shard: ShardId,
     to: StoreId,
 ) -> Result<(), StoreError> {
-    let Some(at) = shards.find(shard) else {
+    let Some(replica_index) = shards.find(shard) else {
         return Ok(());
     };
-    match shards[at].descriptor().replica_on(to) {
-        Some(target) if to != host.id() => transfer(host, shards, at, target).map(|_| ()),
+    match shards[replica_index].descriptor().replica_on(to) {
+        Some(target) if to != host.id() => transfer(host, shards, replica_index, target).map(|_| ()),
         _ => Ok(()),
     }
 }
@@ -218,10 +221,10 @@ pub(crate) fn transfer_to(
 pub(crate) fn transfer(
     host: &mut Host,
     shards: &mut Shards,
-    at: usize,
+    replica_index: usize,
     target: ReplicaId,
 ) -> Result<bool, StoreError> {
-    let replica = &mut shards[at];
+    let replica = &mut shards[replica_index];
     if !replica.is_leader() || replica.raft.transferring_to().is_some() {
         return Ok(false);
     }

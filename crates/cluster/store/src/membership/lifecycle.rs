@@ -106,11 +106,11 @@ pub(crate) fn misdirected(
     host: &mut Host,
     shards: &Shards,
     from: StoreId,
-    at: usize,
+    replica_index: usize,
     envelope: &RaftEnvelope,
 ) {
     let (shard, to) = (envelope.shard, envelope.message.to);
-    let replica = &shards[at];
+    let replica = &shards[replica_index];
     let is_removed = |id| replica.descriptor().membership.has_removed(id);
     if to < replica.descriptor().replica || is_removed(envelope.message.from) {
         shards.tell(host, from, shard);
@@ -181,15 +181,15 @@ fn create(
 }
 
 /// Called when a new replica's initial state is durable. Writes its first log records and lets it participate.
-pub(crate) fn created(host: &mut Host, shards: &mut Shards, at: usize) -> Result<(), StoreError> {
-    let replica = &mut shards[at];
+pub(crate) fn created(host: &mut Host, shards: &mut Shards, replica_index: usize) -> Result<(), StoreError> {
+    let replica = &mut shards[replica_index];
     if !replica.finish_creation(|batch| host.durability.has(batch)) {
         return Ok(());
     }
     let (shard, own) = (replica.descriptor().shard, replica.descriptor().replica);
     host.log_and_then(replica.raft.first_records(), shard, Next::FinishCreation(own));
-    campaign_for_child(host, shards, at)?;
-    shards[at].mark_dirty(host);
+    campaign_for_child(host, shards, replica_index)?;
+    shards[replica_index].mark_dirty(host);
     Ok(())
 }
 
@@ -198,7 +198,7 @@ pub(crate) fn created(host: &mut Host, shards: &mut Shards, at: usize) -> Result
 pub(crate) fn remove(
     host: &mut Host,
     shards: &mut Shards,
-    at: usize,
+    replica_index: usize,
     info: ShardInfo,
     stopped: impl FnOnce(&mut Host, Replica) -> Result<(), EngineError>,
 ) -> Result<(), StoreError> {
@@ -206,11 +206,11 @@ pub(crate) fn remove(
     let mut registry = registry.lock();
     // A split on another worker has just written a newer state of this replica (K2). Skip the removal; it is reported
     // again within a second. The same goes if another worker has just begun to merge the shard (F3).
-    let shard = shards[at].descriptor().shard;
+    let shard = shards[replica_index].descriptor().shard;
     if registry.is_awaiting_start(shard) || registry.is_merging(shard) {
         return Ok(());
     }
-    let replica = take_out(host, shards, at);
+    let replica = take_out(host, shards, replica_index);
     let of = replica.descriptor().clone();
     stopped(host, replica)?;
     // After the engine was recreated, this may be an older replica than the last one that was removed.
@@ -245,16 +245,20 @@ pub(super) fn removals(of: &Descriptor) -> Vec<(Bytes, Option<Bytes>)> {
 }
 
 /// Stops a replica, and fails or reroutes all requests that wait for it.
-pub(crate) fn take_out(host: &mut Host, shards: &mut Shards, at: usize) -> Replica {
-    drop_merge_plan(host, &mut shards[at], Outcome::NotLeader { leader: None });
-    drop_split_plan(host, shards, at, Outcome::NotLeader { leader: None });
-    let replica = &mut shards[at];
+pub(crate) fn take_out(host: &mut Host, shards: &mut Shards, replica_index: usize) -> Replica {
+    drop_merge_plan(
+        host,
+        &mut shards[replica_index],
+        Outcome::NotLeader { leader: None },
+    );
+    drop_split_plan(host, shards, replica_index, Outcome::NotLeader { leader: None });
+    let replica = &mut shards[replica_index];
     replica.return_new_writes(host);
     replica.interrupt(host, replica.not_leader());
-    replica.give_up_writes(host, UnknownReason::Removed);
-    let replica = shards.remove(at);
+    replica.proposed.give_up(host, UnknownReason::Removed);
+    let replica = shards.remove(replica_index);
     let dirty = shards.iter().filter(|replica| replica.is_dirty());
-    host.turn.list_anew(dirty.map(Replica::at));
+    host.turn.list_anew(dirty.map(Replica::index));
     replica
 }
 

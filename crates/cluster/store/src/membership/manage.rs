@@ -65,16 +65,16 @@ pub(crate) fn manage(
     host: &mut Host,
     shards: &mut Shards,
     times: Times,
-    at: usize,
+    replica_index: usize,
     request: &Manage,
     write: NewWrite,
 ) -> Result<(), StoreError> {
-    let descriptor = shards[at].descriptor();
+    let descriptor = shards[replica_index].descriptor();
     let wanted = match request {
         Manage::Transfer { to } => {
-            let answer = match request_transfer(host, shards, at, *to)? {
+            let answer = match request_transfer(host, shards, replica_index, *to)? {
                 None => {
-                    keep_at(host, &mut shards[at], *to);
+                    keep_at(host, &mut shards[replica_index], *to);
                     Answer::Ok
                 }
                 Some(error) => Answer::Error(error),
@@ -83,23 +83,31 @@ pub(crate) fn manage(
             return Ok(());
         }
         Manage::Merge { right, is_automatic } => {
-            request_merge(host, shards, at, (*right, *is_automatic), write);
+            request_merge(host, shards, replica_index, (*right, *is_automatic), write);
             return Ok(());
         }
         Manage::Split { .. } | Manage::SplitAt(_) if names_automatic_start(descriptor, request) => {
-            shards[at].take_write(host, times, Op::Merge(MergeStep::KeepStart), None, write);
+            shards[replica_index].take_write(host, times, Op::Merge(MergeStep::KeepStart), None, write);
             return Ok(());
         }
         Manage::ReleaseStart if host.models.of(&descriptor.span).owns_borders() => {
             Err(CommandError::BorderInUse)
         }
         Manage::ReleaseStart => {
-            shards[at].take_write(host, times, Op::Merge(MergeStep::ReleaseStart), None, write);
+            shards[replica_index].take_write(host, times, Op::Merge(MergeStep::ReleaseStart), None, write);
             return Ok(());
         }
         Manage::Split { slot, ids } => {
             let border = slot.map(Address::from_slot);
-            return request_split(host, shards, times, at, border.as_ref(), ids.as_ref(), write);
+            return request_split(
+                host,
+                shards,
+                times,
+                replica_index,
+                border.as_ref(),
+                ids.as_ref(),
+                write,
+            );
         }
         Manage::SplitAt(border)
             if border == descriptor.span.start()
@@ -109,20 +117,22 @@ pub(crate) fn manage(
             return Ok(());
         }
         Manage::SplitAt(border) => {
-            let Some(moved) = dedication::moved_at(host, &shards[at], border) else {
-                return request_split(host, shards, times, at, Some(border), None, write);
+            let Some(moved) = dedication::moved_at(host, &shards[replica_index], border) else {
+                return request_split(host, shards, times, replica_index, Some(border), None, write);
             };
-            dedication::request(host, &mut shards[at], times, moved, write);
+            dedication::request(host, &mut shards[replica_index], times, moved, write);
             return Ok(());
         }
-        Manage::SplitByLoad => match shards[at].load_border().cloned() {
-            Some(border) => return request_split(host, shards, times, at, Some(&border), None, write),
+        Manage::SplitByLoad => match shards[replica_index].load_border().cloned() {
+            Some(border) => {
+                return request_split(host, shards, times, replica_index, Some(&border), None, write);
+            }
             None => Err(CommandError::NotReady),
         },
-        Manage::Change { .. } | Manage::Abort if shards[at].is_splitting() => {
+        Manage::Change { .. } | Manage::Abort if shards[replica_index].is_splitting() => {
             Err(CommandError::SplitUnderWay)
         }
-        Manage::Change { .. } if shards[at].is_merging() => Err(CommandError::MergeUnderWay),
+        Manage::Change { .. } if shards[replica_index].is_merging() => Err(CommandError::MergeUnderWay),
         Manage::Change { add, .. } if add.iter().any(|store| !host.is_reachable(*store)) => {
             Err(CommandError::StoreAway)
         }
@@ -131,7 +141,14 @@ pub(crate) fn manage(
         }
     };
     match wanted {
-        Ok(wanted) => propose_change(host, shards, times, at, wanted_change(wanted), Some(write)),
+        Ok(wanted) => propose_change(
+            host,
+            shards,
+            times,
+            replica_index,
+            wanted_change(wanted),
+            Some(write),
+        ),
         Err(error) => {
             host.answer(write.waiter, Outcome::Done(Answer::Error(error)));
             Ok(())
@@ -153,10 +170,10 @@ fn names_automatic_start(of: &Descriptor, request: &Manage) -> bool {
 fn request_transfer(
     host: &mut Host,
     shards: &mut Shards,
-    at: usize,
+    replica_index: usize,
     to: StoreId,
 ) -> Result<Option<CommandError>, StoreError> {
-    let descriptor = shards[at].descriptor();
+    let descriptor = shards[replica_index].descriptor();
     let target = descriptor
         .replica_on(to)
         .filter(|id| descriptor.conf_state.voters.contains(id));
@@ -166,7 +183,7 @@ fn request_transfer(
         Some(_) if !host.peers.is_up(to) => Some(CommandError::StoreAway),
         // The target would refuse the leadership, and writes would pause until the transfer times out.
         Some(_) if host.health.is_peer_unhealthy(to) => Some(CommandError::NotReady),
-        Some(target) if transfer(host, shards, at, target)? => None,
+        Some(target) if transfer(host, shards, replica_index, target)? => None,
         Some(_) => Some(CommandError::NotReady),
     })
 }
@@ -176,16 +193,16 @@ fn propose_change(
     host: &mut Host,
     shards: &mut Shards,
     times: Times,
-    at: usize,
+    replica_index: usize,
     change: ConfChange,
     write: Option<NewWrite>,
 ) -> Result<(), StoreError> {
     // Writes that arrived earlier must precede the change in the log.
-    shards[at].propose_new(host, times)?;
-    let replica = &mut shards[at];
+    shards[replica_index].propose_new(host, times)?;
+    let replica = &mut shards[replica_index];
     let shard = replica.descriptor().shard;
     match (replica.raft.propose_conf_change(change), write) {
-        (Ok((term, index)), Some(write)) => replica.await_entry((index, term), write, times),
+        (Ok((term, index)), Some(write)) => replica.proposed.add((index, term), write, times),
         (Ok(_), None) | (Err(StepError::Propose(_)), None) => {}
         (Err(StepError::Propose(reason)), Some(write)) => replica.refused(host, write, &reason),
         (Err(source), _) => return Err(StoreError::Raft { shard, source }),
@@ -199,9 +216,9 @@ pub(crate) fn membership_tick(
     host: &mut Host,
     shards: &mut Shards,
     times: Times,
-    at: usize,
+    replica_index: usize,
 ) -> Result<(), StoreError> {
-    let replica = &shards[at];
+    let replica = &shards[replica_index];
     let descriptor = replica.descriptor();
     let (conf, membership) = (&descriptor.conf_state, &descriptor.membership);
     if !replica.serves()
@@ -211,38 +228,41 @@ pub(crate) fn membership_tick(
         || replica.applied().term != replica.raft.term()
         || is_settled(conf, membership)
     {
-        shards[at].reconfiguration.reset_timers();
+        shards[replica_index].reconfiguration.reset_timers();
         return Ok(());
     }
     let own = descriptor.replica;
-    let step = next_step(conf, membership, own, |id| has_caught_up(host, shards, at, id));
-    let is_stuck =
-        matches!(&step, MembershipStep::Wait(late) if late.iter().any(|id| is_away(host, shards, at, *id)));
+    let step = next_step(conf, membership, own, |id| {
+        has_caught_up(host, shards, replica_index, id)
+    });
+    let is_stuck = matches!(&step, MembershipStep::Wait(late) if late.iter().any(|id| is_away(host, shards, replica_index, *id)));
     if !is_stuck {
-        shards[at].reconfiguration.reset_unreachable_ticks();
+        shards[replica_index].reconfiguration.reset_unreachable_ticks();
     }
     match step {
         MembershipStep::Nothing => Ok(()),
         MembershipStep::Propose(change) => {
-            if removes_too_early(host, shards, at, &change) {
+            if removes_too_early(host, shards, replica_index, &change) {
                 let wait_us = REMOVAL_TIMEOUTS * host.options.election_timeout_us();
-                let deadline_us = shards[at]
+                let deadline_us = shards[replica_index]
                     .reconfiguration
                     .removal_deadline_us(times.mono_us + wait_us);
                 if times.mono_us < deadline_us {
                     return Ok(());
                 }
             }
-            propose_change(host, shards, times, at, change, None)
+            propose_change(host, shards, times, replica_index, change, None)
         }
         MembershipStep::HandOver(voters) => {
             // A disk may stay slow for good, and the change cannot end without a successor.
-            let has_choice = voters.iter().any(|id| is_fit_to_lead(host, shards, at, *id));
+            let has_choice = voters
+                .iter()
+                .any(|id| is_fit_to_lead(host, shards, replica_index, *id));
             for target in voters {
-                let store = shards[at].descriptor().store_of(target);
+                let store = shards[replica_index].descriptor().store_of(target);
                 let must_do = !has_choice && store.is_some_and(|store| host.health.is_peer_only_slow(store));
-                if (must_do || is_fit_to_lead(host, shards, at, target))
-                    && transfer(host, shards, at, target)?
+                if (must_do || is_fit_to_lead(host, shards, replica_index, target))
+                    && transfer(host, shards, replica_index, target)?
                 {
                     break;
                 }
@@ -250,7 +270,7 @@ pub(crate) fn membership_tick(
             Ok(())
         }
         MembershipStep::Wait(_) if is_stuck => {
-            let replica = &mut shards[at];
+            let replica = &mut shards[replica_index];
             let away_ticks = replica.reconfiguration.count_unreachable_tick();
             let most = AWAY_TIMEOUTS * u64::from(host.options.election_ticks);
             let descriptor = replica.descriptor();
@@ -260,7 +280,7 @@ pub(crate) fn membership_tick(
             let before = descriptor.membership.before.clone();
             replica.reconfiguration.reset_unreachable_ticks();
             host.counters.changes_turned_round += 1;
-            propose_change(host, shards, times, at, wanted_change(before), None)
+            propose_change(host, shards, times, replica_index, wanted_change(before), None)
         }
         MembershipStep::Wait(_) => Ok(()),
     }
@@ -268,43 +288,45 @@ pub(crate) fn membership_tick(
 
 /// Whether a change removes a reachable replica that has no entry of the current term yet. It may be the former leader,
 /// with clients waiting for the outcome of their writes. Once removed, it would never learn that outcome.
-fn removes_too_early(host: &Host, shards: &Shards, at: usize, change: &ConfChange) -> bool {
-    let raft = &shards[at].raft;
+fn removes_too_early(host: &Host, shards: &Shards, replica_index: usize, change: &ConfChange) -> bool {
+    let raft = &shards[replica_index].raft;
     let follows = |id| {
         let matched = raft.progress(id).map(|progress| progress.matched);
         matched.is_some_and(|index| raft.log().term(index).is_ok_and(|term| term == raft.term()))
     };
     change.changes.iter().any(|single| {
         let id = single.replica;
-        single.kind == ConfChangeKind::Remove && is_member_up(host, shards, at, id) && !follows(id)
+        single.kind == ConfChangeKind::Remove && is_member_up(host, shards, replica_index, id) && !follows(id)
     })
 }
 
 /// Whether a member has nearly all of the log and is getting the rest.
-fn has_caught_up(host: &Host, shards: &Shards, at: usize, id: ReplicaId) -> bool {
-    let replica = &shards[at];
+fn has_caught_up(host: &Host, shards: &Shards, replica_index: usize, id: ReplicaId) -> bool {
+    let replica = &shards[replica_index];
     let last = replica.raft.last_index().0;
     id == replica.descriptor().replica
         || replica.raft.progress(id).is_some_and(|progress| {
             progress.state == ProgressState::Replicate && progress.matched.0 + TRANSFER_LAG >= last
-        }) && is_member_up(host, shards, at, id)
+        }) && is_member_up(host, shards, replica_index, id)
 }
 
-fn is_member_up(host: &Host, shards: &Shards, at: usize, id: ReplicaId) -> bool {
-    let store = shards[at].descriptor().store_of(id);
+fn is_member_up(host: &Host, shards: &Shards, replica_index: usize, id: ReplicaId) -> bool {
+    let store = shards[replica_index].descriptor().store_of(id);
     store.is_some_and(|store| host.is_reachable(store))
 }
 
 /// Whether a member cannot be reached or does not respond.
-fn is_away(host: &Host, shards: &Shards, at: usize, id: ReplicaId) -> bool {
+fn is_away(host: &Host, shards: &Shards, replica_index: usize, id: ReplicaId) -> bool {
     let is_active = |id| {
-        let progress = shards[at].raft.progress(id);
+        let progress = shards[replica_index].raft.progress(id);
         progress.is_some_and(|progress| progress.recent_active)
     };
-    id != shards[at].descriptor().replica && !(is_member_up(host, shards, at, id) && is_active(id))
+    id != shards[replica_index].descriptor().replica
+        && !(is_member_up(host, shards, replica_index, id) && is_active(id))
 }
 
-fn is_fit_to_lead(host: &Host, shards: &Shards, at: usize, id: ReplicaId) -> bool {
-    let store = shards[at].descriptor().store_of(id);
-    is_member_up(host, shards, at, id) && store.is_some_and(|store| !host.health.is_peer_unhealthy(store))
+fn is_fit_to_lead(host: &Host, shards: &Shards, replica_index: usize, id: ReplicaId) -> bool {
+    let store = shards[replica_index].descriptor().store_of(id);
+    is_member_up(host, shards, replica_index, id)
+        && store.is_some_and(|store| !host.health.is_peer_unhealthy(store))
 }

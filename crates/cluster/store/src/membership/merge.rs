@@ -53,18 +53,18 @@ const COPY_US_MAX: u64 = 1_800_000_000;
 pub(crate) fn request_merge(
     host: &mut Host,
     shards: &mut Shards,
-    at: usize,
+    replica_index: usize,
     (right, is_automatic): (ShardId, bool),
     write: NewWrite,
 ) {
-    let left = shards[at].descriptor().clone();
+    let left = shards[replica_index].descriptor().clone();
     // The shards would freeze in vain, since a space takes the rows of one shard at a time (F4).
     let has_copy = |of: &Descriptor| host.spaces.undeleted.is_claimed(of.space);
     let checked = match shards.shard_with(left.span.end()) {
         _ if has_copy(&left) || shards.descriptor_of(right).is_some_and(has_copy) => {
             Err(CommandError::MergeUnderWay)
         }
-        Some(next) if next == right => can_freeze(host, &shards[at]),
+        Some(next) if next == right => can_freeze(host, &shards[replica_index]),
         _ => Err(CommandError::NotNeighbors),
     };
     if let Err(error) = checked {
@@ -89,9 +89,9 @@ pub(crate) fn request_merge(
                 }),
             )
         });
-    shards[at].plan_merge(MergePlan::Checking(search, write));
+    shards[replica_index].plan_merge(MergePlan::Checking(search, write));
     // Wakes the replica if it is hibernating.
-    shards[at].mark_dirty(host);
+    shards[replica_index].mark_dirty(host);
 }
 
 fn refuse(host: &mut Host, write: NewWrite, error: CommandError) {

@@ -42,10 +42,11 @@ use crate::model::{Models, ShardEvent, movable};
 use crate::pending::jobs::{JobKind, Wake};
 use crate::records::descriptor::{Applied, Descriptor, FIRST};
 use crate::replica::Replica;
-use crate::replica::apply::{DecidedWrite, version_of};
+use crate::replica::apply::version_of;
 use crate::replica::backlog::{JobOutput, Running};
 use crate::replica::consensus::{first_state, new_core};
 use crate::replica::merge::stores_of;
+use crate::replica::proposed::DecidedWrite;
 use crate::replica::split::{Halves, PreparedSplit, halves};
 use crate::replica::stage::Stage;
 use crate::replica::steps::is_settled;
@@ -147,16 +148,16 @@ pub(crate) fn apply_split(
     host: &mut Host,
     shards: &mut Shards,
     times: Times,
-    at: usize,
+    replica_index: usize,
     division: PreparedSplit,
 ) -> Result<Vec<DecidedWrite>, StoreError> {
-    let replica = &mut shards[at];
+    let replica = &mut shards[replica_index];
     let entry = replica.next_entry();
     host.note_version(version_of(&entry))?;
     replica.mark_split_applied(&entry, division.stamp_ms);
     let answer = match division.halves {
         Ok(halves) => {
-            divide(host, shards, times, at, halves)?;
+            divide(host, shards, times, replica_index, halves)?;
             Answer::Ok
         }
         Err(error) => {
@@ -167,7 +168,9 @@ pub(crate) fn apply_split(
     };
     let mut ended = Vec::new();
     let position = (entry.index, entry.term);
-    shards[at].decide_writes(position, Outcome::Done(answer), None, &mut ended);
+    shards[replica_index]
+        .proposed
+        .decide(replica_index, position, Outcome::Done(answer), None, &mut ended);
     Ok(ended)
 }
 
@@ -214,7 +217,7 @@ fn divide(
     host: &mut Host,
     shards: &mut Shards,
     times: Times,
-    at: usize,
+    replica_index: usize,
     halves: Halves,
 ) -> Result<(), StoreError> {
     let Halves {
@@ -225,7 +228,7 @@ fn divide(
     } = halves;
     let (shard, unsplittable) = (child.shard, child.span.as_unsplittable());
     let own = child.store_of(child.replica).map(|_| child.replica);
-    let replica = &mut shards[at];
+    let replica = &mut shards[replica_index];
     let applied = Applied::first(replica.applied().stamp_ms); // T1
     let inheritance = Vec::from_iter(replica.model.inheritance(&replica.state(), &child.span));
     replica.split_off(&child, kept);
@@ -271,7 +274,7 @@ fn divide(
         host.drop_spaces(batch, shard, child.spaces(), &child.span);
     }
     shards.refresh();
-    shards.membership_changed(host, at);
+    shards.membership_changed(host, replica_index);
     Ok(())
 }
 
@@ -293,7 +296,9 @@ pub(crate) fn start_new_replica(
     } = new_replica;
     let (shard, own) = (child.shard, child.replica);
     let empty = shards.find(shard);
-    let before = empty.map_or(HardState::default(), |at| shards[at].raft.hard_state());
+    let before = empty.map_or(HardState::default(), |replica_index| {
+        shards[replica_index].raft.hard_state()
+    });
     let state = first_state(before);
     let raft = new_core(&host.options, &child, applied, state, FIRST, Vec::new())?;
     let stage = Stage::Creating { batch };
@@ -315,8 +320,8 @@ pub(crate) fn start_new_replica(
     }
     host.durability
         .after_batch(batch, shard, Next::WriteFirstRecords(own));
-    if let Some(at) = empty {
-        let old = &mut shards[at];
+    if let Some(replica_index) = empty {
+        let old = &mut shards[replica_index];
         assert!(
             !old.is_initialized() && !old.is_installing(),
             "shard {shard}: its data is here before the split"
@@ -327,7 +332,7 @@ pub(crate) fn start_new_replica(
         );
         let nothing = old.descriptor().spaces();
         replica.inherit_from(old);
-        shards.replace(at, replica);
+        shards.replace(replica_index, replica);
         host.drop_spaces(batch, shard, nothing, &Span::NONE);
         // A snapshot that is being received for it is no longer needed.
         host.actions.forget_snapshot(shard);
@@ -343,8 +348,12 @@ pub(crate) fn start_new_replica(
 
 /// Campaigns for a new shard if this store led its parent, so that clients need not wait for an election timeout.
 /// Repeated for a while, because the other replicas may not exist yet.
-pub(crate) fn campaign_for_child(host: &mut Host, shards: &mut Shards, at: usize) -> Result<(), StoreError> {
-    let replica = &mut shards[at];
+pub(crate) fn campaign_for_child(
+    host: &mut Host,
+    shards: &mut Shards,
+    replica_index: usize,
+) -> Result<(), StoreError> {
+    let replica = &mut shards[replica_index];
     if matches!(replica.stage(), Stage::Creating { .. }) || !replica.reconfiguration.take_campaign_tick() {
         return Ok(());
     }

@@ -36,33 +36,41 @@ pub(crate) fn request_split(
     host: &mut Host,
     shards: &mut Shards,
     times: Times,
-    at: usize,
+    replica_index: usize,
     border: Option<&Address>,
     ids: Option<&SplitIds>,
     write: NewWrite,
 ) -> Result<(), StoreError> {
     let refusal = match (border, ids) {
-        (Some(border), Some(ids)) => match split_at(host, shards, at, border, ids, &write.waiter) {
-            // The split queues like a write to all slots (C1), and also until the model's earlier messages are
-            // delivered (E12).
-            Ok(split)
-                if shards[at].pending().may_have_locks
-                    || host.model_status.awaits_deliveries && !shards[at].has_leaders() =>
-            {
-                shards[at].take_or_queue_write(host, times, Op::Split(Box::new(split)), None, write);
-                return Ok(());
+        (Some(border), Some(ids)) => {
+            match split_at(host, shards, replica_index, border, ids, &write.waiter) {
+                // The split queues like a write to all slots (C1), and also until the model's earlier messages are
+                // delivered (E12).
+                Ok(split)
+                    if shards[replica_index].pending().may_have_locks
+                        || host.model_status.awaits_deliveries && !shards[replica_index].has_leaders() =>
+                {
+                    shards[replica_index].take_or_queue_write(
+                        host,
+                        times,
+                        Op::Split(Box::new(split)),
+                        None,
+                        write,
+                    );
+                    return Ok(());
+                }
+                Ok(split) => return propose_split(host, shards, times, replica_index, split, write),
+                Err(error) => error,
             }
-            Ok(split) => return propose_split(host, shards, times, at, split, write),
-            Err(error) => error,
-        },
+        }
         (None, Some(_)) => CommandError::SlotNotInside,
-        (border, None) => match can_split(shards, at, border) {
+        (border, None) => match can_split(shards, replica_index, border) {
             Ok(()) => {
-                plan_split(shards, at, border, write);
+                plan_split(shards, replica_index, border, write);
                 // Wakes the replica if it is hibernating.
-                shards[at].mark_dirty(host);
+                shards[replica_index].mark_dirty(host);
                 return border.map_or(Ok(()), |border| {
-                    request_split_ids(host, shards, times, at, border)
+                    request_split_ids(host, shards, times, replica_index, border)
                 });
             }
             Err(error) => error,
@@ -73,8 +81,8 @@ pub(crate) fn request_split(
 }
 
 /// Checks whether a split could be proposed now.
-fn can_split(shards: &Shards, at: usize, border: Option<&Address>) -> Result<(), CommandError> {
-    let replica = &shards[at];
+fn can_split(shards: &Shards, replica_index: usize, border: Option<&Address>) -> Result<(), CommandError> {
+    let replica = &shards[replica_index];
     let descriptor = replica.descriptor();
     let is_planned = replica
         .reconfiguration
@@ -100,13 +108,13 @@ fn can_split(shards: &Shards, at: usize, border: Option<&Address>) -> Result<(),
 fn split_at(
     host: &Host,
     shards: &Shards,
-    at: usize,
+    replica_index: usize,
     border: &Address,
     ids: &SplitIds,
     waiter: &Waiter,
 ) -> Result<Split, CommandError> {
-    can_split(shards, at, Some(border))?;
-    let descriptor = shards[at].descriptor();
+    can_split(shards, replica_index, Some(border))?;
+    let descriptor = shards[replica_index].descriptor();
     let members = &descriptor.membership.members;
     let is_known = host.registry().lock().knows(ids.child) || shards.reported(ids.child).is_some();
     if ids.replicas.len() != members.len() || is_known {
@@ -131,20 +139,20 @@ pub(crate) fn split_tick(
     host: &mut Host,
     shards: &mut Shards,
     times: Times,
-    at: usize,
+    replica_index: usize,
 ) -> Result<(), StoreError> {
-    let replica = &shards[at];
+    let replica = &shards[replica_index];
     if let Some(plan) = replica.reconfiguration.plan() {
         let is_over = plan.write.deadline.has_passed(times.mono_us) || plan.term != replica.raft.term();
         if !is_ready(replica) || is_over {
-            drop_split_plan(host, shards, at, Outcome::Busy);
+            drop_split_plan(host, shards, replica_index, Outcome::Busy);
             return Ok(());
         }
-        return measure(host, shards, times, at);
+        return measure(host, shards, times, replica_index);
     }
     // Another attempt, in case the one after the measurement has failed.
     if host.ticks().is_multiple_of(HEARTBEAT_EVERY_TICKS) {
-        split_if_too_large(host, shards, times, at)?;
+        split_if_too_large(host, shards, times, replica_index)?;
     }
     Ok(())
 }
@@ -163,20 +171,31 @@ pub(crate) fn split_if_too_large(
     host: &mut Host,
     shards: &mut Shards,
     times: Times,
-    at: usize,
+    replica_index: usize,
 ) -> Result<(), StoreError> {
-    let replica = &shards[at];
+    let replica = &shards[replica_index];
     match replica.size.border(replica.size_subject()).cloned() {
-        Some(border) if is_ready(replica) => {
-            request_split(host, shards, times, at, Some(&border), None, NewWrite::own())
-        }
+        Some(border) if is_ready(replica) => request_split(
+            host,
+            shards,
+            times,
+            replica_index,
+            Some(&border),
+            None,
+            NewWrite::own(),
+        ),
         _ => Ok(()),
     }
 }
 
 /// Begins to prepare a split, at `border` or halfway.
-pub(crate) fn plan_split(shards: &mut Shards, at: usize, border: Option<&Address>, write: NewWrite) {
-    let replica = &mut shards[at];
+pub(crate) fn plan_split(
+    shards: &mut Shards,
+    replica_index: usize,
+    border: Option<&Address>,
+    write: NewWrite,
+) {
+    let replica = &mut shards[replica_index];
     replica.reconfiguration.begin_plan(Plan {
         term: replica.raft.term(),
         stage: match border {
@@ -190,8 +209,13 @@ pub(crate) fn plan_split(shards: &mut Shards, at: usize, border: Option<&Address
 }
 
 /// Continues a plan that has no border yet. Once the shard is measured, chooses the middle of its data.
-fn measure(host: &mut Host, shards: &mut Shards, times: Times, at: usize) -> Result<(), StoreError> {
-    let replica = &mut shards[at];
+fn measure(
+    host: &mut Host,
+    shards: &mut Shards,
+    times: Times,
+    replica_index: usize,
+) -> Result<(), StoreError> {
+    let replica = &mut shards[replica_index];
     let (descriptor, middle) = (replica.descriptor().clone(), replica.descriptor().span.middle());
     let Some(Stage::Measuring(search)) = replica.reconfiguration.plan_mut().map(|plan| &mut plan.stage)
     else {
@@ -201,7 +225,13 @@ fn measure(host: &mut Host, shards: &mut Shards, times: Times, at: usize) -> Res
     match search.run(host, move |rows: &Rows<'_>| {
         Measurement::take(models, rows, &descriptor)
     })? {
-        Some(found) => request_split_ids(host, shards, times, at, &found.middle().unwrap_or(middle)),
+        Some(found) => request_split_ids(
+            host,
+            shards,
+            times,
+            replica_index,
+            &found.middle().unwrap_or(middle),
+        ),
         None => Ok(()),
     }
 }
@@ -211,10 +241,10 @@ pub(crate) fn request_split_ids(
     host: &mut Host,
     shards: &mut Shards,
     times: Times,
-    at: usize,
+    replica_index: usize,
     border: &Address,
 ) -> Result<(), StoreError> {
-    let replica = &mut shards[at];
+    let replica = &mut shards[replica_index];
     let shard = replica.descriptor().shard;
     let Some(plan) = replica.reconfiguration.plan_mut() else {
         return Ok(());
@@ -242,10 +272,10 @@ pub(crate) fn ids_for_split(
     shard: ShardId,
     answer: &Answer,
 ) -> Result<(), StoreError> {
-    let Some(at) = shards.find(shard) else {
+    let Some(replica_index) = shards.find(shard) else {
         return Ok(());
     };
-    let replica = &mut shards[at];
+    let replica = &mut shards[replica_index];
     let (term, serves) = (replica.raft.term(), replica.serves());
     let is_named = |plan: &Plan| plan.term == term && matches!(plan.stage, Stage::AwaitingIds { .. });
     if !serves || !replica.reconfiguration.plan().is_some_and(is_named) {
@@ -269,12 +299,20 @@ pub(crate) fn ids_for_split(
         child: ShardId(first),
         replicas: (first + 1..=first + voters).map(ReplicaId).collect(),
     };
-    request_split(host, shards, times, at, Some(&border), Some(&ids), plan.write)
+    request_split(
+        host,
+        shards,
+        times,
+        replica_index,
+        Some(&border),
+        Some(&ids),
+        plan.write,
+    )
 }
 
 /// Gives up a split that is being prepared, and answers its request.
-pub(crate) fn drop_split_plan(host: &mut Host, shards: &mut Shards, at: usize, outcome: Outcome) {
-    if let Some(plan) = shards[at].reconfiguration.take_plan() {
+pub(crate) fn drop_split_plan(host: &mut Host, shards: &mut Shards, replica_index: usize, outcome: Outcome) {
+    if let Some(plan) = shards[replica_index].reconfiguration.take_plan() {
         match plan.write.request {
             Some(request) => host.actions.tell_requests(RequestEvent::NotProposed(request)),
             None => host.answer(plan.write.waiter, outcome),
@@ -287,16 +325,16 @@ pub(crate) fn propose_split(
     host: &mut Host,
     shards: &mut Shards,
     times: Times,
-    at: usize,
+    replica_index: usize,
     split: Split,
     write: NewWrite,
 ) -> Result<(), StoreError> {
     // Writes that arrived earlier must precede the split in the log.
-    shards[at].propose_new(host, times)?;
-    shards[at].take_write(host, times, Op::Split(Box::new(split)), None, write);
-    let before = shards[at].raft.last_index();
-    shards[at].propose_new(host, times)?;
-    let replica = &mut shards[at];
+    shards[replica_index].propose_new(host, times)?;
+    shards[replica_index].take_write(host, times, Op::Split(Box::new(split)), None, write);
+    let before = shards[replica_index].raft.last_index();
+    shards[replica_index].propose_new(host, times)?;
+    let replica = &mut shards[replica_index];
     let last = replica.raft.last_index();
     if last > before {
         replica

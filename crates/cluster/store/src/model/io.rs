@@ -95,7 +95,7 @@ pub trait Io: Searcher {
 
 /// What the store must know of a [`WorkerModel`](crate::slot_model::WorkerModel) on its busiest paths. It keeps a copy, and
 /// renews that after each event.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Debug, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct WorkerStatus {
     /// What clients want to be told about writes.

@@ -43,7 +43,7 @@ impl Waiter {
 #[derive(Debug)]
 pub(crate) struct ForLeader {
     /// The replica's index in `Shards`.
-    pub(crate) at: usize,
+    pub(crate) replica_index: usize,
     pub(crate) waiter: Waiter,
     pub(crate) deadline: Deadline,
     /// `None` for a store's own request, which takes no turns (A7).

@@ -194,15 +194,15 @@ impl Replica {
 }
 
 /// Ticks a replica that is being rebuilt. Replaces the Raft core's tick, which could start a campaign.
-pub(crate) fn tick(host: &mut Host, shards: &mut Shards, at: usize) -> Result<(), StoreError> {
-    let replica = &mut shards[at];
+pub(crate) fn tick(host: &mut Host, shards: &mut Shards, replica_index: usize) -> Result<(), StoreError> {
+    let replica = &mut shards[replica_index];
     if matches!(replica.stage(), Stage::Asking(_)) {
-        if (host.ticks() + at as u64).is_multiple_of(ASK_TICKS) {
+        if (host.ticks() + replica_index as u64).is_multiple_of(ASK_TICKS) {
             ask_terms(host, replica);
         }
         // The answers so far may have become sufficient, because the replica may have learned the members since.
         if replica.backlog.is_empty() {
-            mark_if_answered(host, shards, at)?;
+            mark_if_answered(host, shards, replica_index)?;
         }
         return Ok(());
     }
@@ -266,10 +266,10 @@ pub(crate) fn term_answer(
     from: StoreId,
     answer: TermAnswer,
 ) -> Result<(), StoreError> {
-    let Some(at) = shards.find(answer.shard) else {
+    let Some(replica_index) = shards.find(answer.shard) else {
         return Ok(());
     };
-    let replica = &mut shards[at];
+    let replica = &mut shards[replica_index];
     let is_ours = answer.process == host.process.number()
         && answer.to == replica.descriptor().replica
         && replica.address_of(answer.from) == Some(from);
@@ -284,12 +284,12 @@ pub(crate) fn term_answer(
         is_sound: answer.is_sound,
     };
     replica.note_voters_term(answer.from, told);
-    mark_if_answered(host, shards, at)
+    mark_if_answered(host, shards, replica_index)
 }
 
 /// Writes the mark once the voters have reported their terms.
-fn mark_if_answered(host: &mut Host, shards: &mut Shards, at: usize) -> Result<(), StoreError> {
-    let replica = &shards[at];
+fn mark_if_answered(host: &mut Host, shards: &mut Shards, replica_index: usize) -> Result<(), StoreError> {
+    let replica = &shards[replica_index];
     let Stage::Asking(answers) = replica.stage() else {
         return Ok(());
     };
@@ -301,7 +301,7 @@ fn mark_if_answered(host: &mut Host, shards: &mut Shards, at: usize) -> Result<(
         .values()
         .map(|voter| voter.term)
         .fold(replica.raft.term(), Term::max);
-    let replica = &mut shards[at];
+    let replica = &mut shards[replica_index];
     let Some(earlier) = replica
         .earlier_mark
         .run(host, move |rows| load_mark(rows, shard))?
@@ -311,7 +311,7 @@ fn mark_if_answered(host: &mut Host, shards: &mut Shards, at: usize) -> Result<(
     let lost_term = told.max(earlier.unwrap_or_default());
     let batch = host.write(vec![mark_record(shard, Some(lost_term))])?;
     let next = Next::StartLogOver(replica.descriptor().replica, lost_term);
-    shards[at].start_over();
+    shards[replica_index].start_over();
     host.durability.after_batch(batch, shard, next);
     Ok(())
 }
@@ -330,10 +330,10 @@ pub(crate) fn start_log_over(host: &mut Host, replica: &Replica, lost_term: Term
 pub(crate) fn follow(
     host: &mut Host,
     shards: &mut Shards,
-    at: usize,
+    replica_index: usize,
     lost_term: Term,
 ) -> Result<(), StoreError> {
-    let old = &shards[at];
+    let old = &shards[replica_index];
     let (descriptor, applied) = (old.descriptor(), old.applied());
     let state = fresh_state(lost_term, applied.index);
     let base = (applied.index, applied.term);
@@ -341,8 +341,11 @@ pub(crate) fn follow(
     let replica = Replica::new(host.models, raft, descriptor.clone(), applied, old.sessions());
     let untrusted = Some(Untrusted::since(lost_term));
     let forced = old.recovery().forced;
-    shards.replace(at, replica.starting_in(Stage::Serving, untrusted, forced));
-    shards[at].mark_dirty(host);
+    shards.replace(
+        replica_index,
+        replica.starting_in(Stage::Serving, untrusted, forced),
+    );
+    shards[replica_index].mark_dirty(host);
     Ok(())
 }
 

@@ -157,10 +157,12 @@ pub(crate) fn recover(
         return create_empty(host, shards, times, recovery, dedicated);
     };
     let here = shards.find(recovery.shard);
-    let Some(at) = here.filter(|at| can_go_on(host, shards, times, *at, recovery, left.last)) else {
+    let Some(replica_index) =
+        here.filter(|replica_index| can_go_on(host, shards, times, *replica_index, recovery, left.last))
+    else {
         return Ok(());
     };
-    let replica = &shards[at];
+    let replica = &shards[replica_index];
     if replica.raft.commit() < left.commit {
         // Step 1. These entries are committed, so the old configuration and its changes hold for them.
         let state = HardState {
@@ -168,12 +170,12 @@ pub(crate) fn recover(
             ..replica.raft.hard_state()
         };
         let descriptor = replica.descriptor().clone();
-        return restart_core(host, shards, at, &descriptor, state);
+        return restart_core(host, shards, replica_index, &descriptor, state);
     }
     if replica.applied().index < replica.raft.commit() {
         return Ok(());
     }
-    force(host, shards, at, recovery, dedicated)
+    force(host, shards, replica_index, recovery, dedicated)
 }
 
 /// Whether the recovery names this replica, the replica has not changed since its report, and it has no work in
@@ -182,11 +184,11 @@ fn can_go_on(
     host: &Host,
     shards: &Shards,
     times: Times,
-    at: usize,
+    replica_index: usize,
     recovery: &Recovery,
     last: (Index, Term),
 ) -> bool {
-    let replica = &shards[at];
+    let replica = &shards[replica_index];
     let log = replica.raft.log();
     let own = log
         .iter()
@@ -207,18 +209,18 @@ fn can_go_on(
 fn restart_core(
     host: &mut Host,
     shards: &mut Shards,
-    at: usize,
+    replica_index: usize,
     descriptor: &Descriptor,
     state: HardState,
 ) -> Result<(), StoreError> {
-    let replica = &mut shards[at];
+    let replica = &mut shards[replica_index];
     let (shard, applied) = (descriptor.shard, replica.applied());
     let config = consensus::config(&host.options, descriptor, applied);
     replica
         .raft
         .restart(config, state, snapshot_meta(descriptor, applied))
         .map_err(|source| StoreError::Start { shard, source })?;
-    shards[at].mark_dirty(host);
+    shards[replica_index].mark_dirty(host);
     Ok(())
 }
 
@@ -226,12 +228,12 @@ fn restart_core(
 fn force(
     host: &mut Host,
     shards: &mut Shards,
-    at: usize,
+    replica_index: usize,
     recovery: &Recovery,
     dedicated: UnsplittableSet,
 ) -> Result<(), StoreError> {
     let own = host.id();
-    let replica = &mut shards[at];
+    let replica = &mut shards[replica_index];
     let (basis, before) = ((replica.applied().index, dedicated), replica.descriptor().clone());
     let models = host.models;
     let found = replica.giving_up.run(host, move |rows| {
@@ -296,8 +298,12 @@ pub(super) fn forcing_batch(descriptor: &mut Descriptor, forced: Forced, given_u
 }
 
 /// Step 3: the replica campaigns as the shard's only member.
-pub(crate) fn lead_alone(host: &mut Host, shards: &mut Shards, at: usize) -> Result<(), StoreError> {
-    let replica = &mut shards[at];
+pub(crate) fn lead_alone(
+    host: &mut Host,
+    shards: &mut Shards,
+    replica_index: usize,
+) -> Result<(), StoreError> {
+    let replica = &mut shards[replica_index];
     let Some(forced) = replica.serve_alone() else {
         return Ok(());
     };
@@ -306,8 +312,8 @@ pub(crate) fn lead_alone(host: &mut Host, shards: &mut Shards, at: usize) -> Res
         ..forced.raise(replica.raft.hard_state())
     };
     let descriptor = replica.descriptor().clone();
-    restart_core(host, shards, at, &descriptor, state)?;
-    let campaign = shards[at].raft.campaign();
+    restart_core(host, shards, replica_index, &descriptor, state)?;
+    let campaign = shards[replica_index].raft.campaign();
     campaign.map_err(StoreError::raft(descriptor.shard))?;
     host.routes_changed();
     Ok(())

@@ -136,7 +136,7 @@ impl Replica {
         // The removal of another replica may have moved this one since the request arrived.
         Some((
             ForLeader {
-                at: self.at(),
+                replica_index: self.index(),
                 ..queued.request
             },
             cost,

@@ -15,46 +15,24 @@ use bytes::Bytes;
 use quorate_member::entry_bytes;
 use quorate_model_common::{Spaces, sessions};
 use quorate_proto::{
-    Answer, CLUSTER_VERSION_MIN, CommandError, Feature, Op, Outcome, UnknownReason, decode_membership,
-    properties,
+    Answer, CLUSTER_VERSION_MIN, CommandError, Feature, Outcome, UnknownReason, decode_membership,
 };
 use quorate_raft::{ConfChange, ConfChangeKind, ConfChangeSingle, Entry, Index, Payload, ReplicaId, Term};
-use quorate_request::Address;
 use quorate_storage::engine::{EngineError, View, WriteBatch};
 
 use super::Replica;
 use super::execute::{CommandResult, Executed, Limits, Run};
+use super::proposed::DecidedWrite;
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::model::notes::Adoption;
 use crate::model::rsm::{CONTROLLER, StateMachine};
 use crate::model::{Execution, FreshSpaces, Note, Notifications, WorkingShard};
-use crate::pending::deadline::Deadline;
-use crate::pending::waiters::{PendingWrite, Waiter};
 use crate::records::descriptor::Descriptor;
 use crate::replica::steps;
 
 /// An answer up to this size is never dropped, because its connection has reserved that much memory.
 const SHORT_ANSWER_BYTES: usize = 64 << 10;
-
-/// A write whose outcome is known. It is answered once the batch is written.
-pub(crate) struct DecidedWrite {
-    /// The index of the write's replica in `Shards`.
-    pub(crate) replica_index: usize,
-    pub(crate) waiter: Waiter,
-    pub(crate) deadline: Deadline,
-    pub(crate) outcome: Outcome,
-    /// The operation, if it certainly did not run and can be tried again.
-    pub(crate) retry: Option<Box<Retry>>,
-}
-
-/// Why a write did not run, and its operation.
-pub(crate) enum Retry {
-    /// A split has moved the write's address to another shard.
-    Moved(Address, Op),
-    /// Another leader's entry was committed at the write's index.
-    Superseded(Op),
-}
 
 /// The version of the cluster that introduced this kind of entry.
 pub(crate) fn version_of(entry: &Entry) -> u16 {
@@ -170,7 +148,7 @@ impl Replica {
             models: self.models,
             model: &mut *self.model,
             shard: WorkingShard::new(&self.descriptor, self.applied, spaces),
-            keeps_results: notifications.tracks_keys || !self.writes.pending.is_empty(),
+            keeps_results: notifications.tracks_keys || !self.proposed.is_empty(),
             results: std::mem::take(&mut batch.results),
         };
         (run, &self.backlog.entries)
@@ -217,7 +195,9 @@ impl Replica {
                 }
                 Note::Needs(feature) => batch.version = batch.version.max(feature.since()),
                 Note::Merge(state) => {
-                    batch.merge_steps.push((self.at, self.adopt_merge_step(*state)));
+                    batch
+                        .merge_steps
+                        .push((self.replica_index, self.adopt_merge_step(*state)));
                     is_changed = true;
                 }
             }
@@ -227,11 +207,7 @@ impl Replica {
             notes: &mut run.model_notes,
             rows,
             has_flushed,
-            proposed_in: self
-                .writes
-                .pending
-                .back()
-                .map_or(Term(0), |newest| newest.entry.1),
+            proposed_in: self.proposed.last_term(),
         };
         let (model, shard) = self.model_and_state();
         let noted_rows = model.adopt(&shard, worker, adoption)?;
@@ -257,7 +233,7 @@ impl Replica {
         is_tracked: bool,
         batch: &mut Batch,
     ) {
-        if let Some(write) = self.writes.pending.front()
+        if let Some(write) = self.proposed.first()
             && write.entry == result.entry
             && matches!(result.outcome, Outcome::Done(_))
         {
@@ -266,7 +242,13 @@ impl Replica {
         let outcome = std::mem::replace(&mut result.outcome, Outcome::Busy);
         let is_long = matches!(&outcome, Outcome::Done(answer) if answer.bytes() > SHORT_ANSWER_BYTES);
         let decided = batch.ended.len();
-        self.decide_writes(result.entry, outcome, result.moved.take(), &mut batch.ended);
+        self.proposed.decide(
+            self.index(),
+            result.entry,
+            outcome,
+            result.moved.take(),
+            &mut batch.ended,
+        );
         if is_long {
             batch.limit_last_answer(decided);
         }
@@ -353,8 +335,14 @@ impl Replica {
         self.mark_applied(position, entry_bytes(&entry));
         batch.put(self.applied.record(self.descriptor.shard));
         batch.put(self.descriptor.record());
-        batch.new_members.push(self.at);
-        self.decide_writes(position, Outcome::Done(answer), None, &mut batch.ended);
+        batch.new_members.push(self.replica_index);
+        self.proposed.decide(
+            self.index(),
+            position,
+            Outcome::Done(answer),
+            None,
+            &mut batch.ended,
+        );
         Ok(())
     }
 
@@ -363,65 +351,14 @@ impl Replica {
         (self.applied.index, self.applied.term) = last;
         let snapshot = self.raft.snapshot_mut();
         (snapshot.index, snapshot.term) = last;
-        self.applied_bytes(bytes);
+        self.durability.applied(bytes);
+        self.size.grow(bytes);
+        self.load.counts.written_bytes += bytes;
         self.forget_early_answers();
     }
 
     /// Whether a membership change at `index` predates a forced recovery, and must therefore be ignored.
     fn is_obsolete(&self, index: Index) -> bool {
         self.recovery.forced.is_some_and(|forced| index <= forced.through)
-    }
-
-    /// Takes the outcome of an applied entry's next command, and gives it to the first write that waits for that entry.
-    /// Writes that were proposed at its index in other terms were overwritten and did not run (O1).
-    #[inline(always)]
-    pub(crate) fn decide_writes(
-        &mut self,
-        (index, term): (Index, Term),
-        outcome: Outcome,
-        moved: Option<Box<(Address, Op)>>,
-        ended: &mut Vec<DecidedWrite>,
-    ) {
-        let mut result = Some((outcome, moved));
-        while let Some((proposed_at, proposed_in)) = self.writes.pending.front().map(|write| write.entry)
-            && proposed_at <= index
-        {
-            assert_eq!(
-                proposed_at, index,
-                "shard {}: a write at {proposed_at} was skipped",
-                self.descriptor.shard
-            );
-            let own = if proposed_in == term {
-                // S8: the next write of this entry waits for the outcome of the next command.
-                let Some(result) = result.take() else { break };
-                Some(result)
-            } else {
-                None
-            };
-            let Some(PendingWrite {
-                waiter: Some(waiter),
-                deadline,
-                replaced,
-                ..
-            }) = self.writes.pop_pending()
-            else {
-                continue;
-            };
-            let (outcome, retry) = match own {
-                Some((outcome, moved)) => (outcome, moved.map(|moved| Retry::Moved(moved.0, moved.1))),
-                None => {
-                    // Only writes on keys are tried again. Others were meant for the shard as it was.
-                    let op = replaced.map(|op| *op).filter(properties::follows_its_keys);
-                    (Outcome::Superseded, op.map(Retry::Superseded))
-                }
-            };
-            ended.push(DecidedWrite {
-                replica_index: self.at,
-                waiter,
-                deadline,
-                outcome,
-                retry: retry.map(Box::new),
-            });
-        }
     }
 }

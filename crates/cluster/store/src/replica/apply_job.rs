@@ -158,7 +158,7 @@ impl Replica {
         let limits = self.limits(entry_rows, ROWS_MAX);
         let (mut entries, mut trials, mut bytes) = (Vec::new(), Vec::new(), 0);
         // A job answers all its entries at its end, so those before a long one get a job of their own.
-        let long = self.later_long_entry();
+        let long = self.proposed.later_long_entry(self.applied.index);
         for entry in
             (self.backlog.entries.iter().take(ENTRIES_MAX)).take_while(|entry| Some(entry.index) != long)
         {

@@ -10,8 +10,8 @@ use quorate_proto::{Answer, Command, Commands, Outcome, Query, properties};
 use quorate_raft::{Entry, Index};
 use quorate_storage::engine::{Engine, EngineError};
 
-use super::apply::DecidedWrite;
 use super::execute::data_of;
+use super::proposed::DecidedWrite;
 use super::{EarlyAnswers, Replica};
 use crate::host::Host;
 
@@ -76,26 +76,19 @@ impl Replica {
                 early.obstacle = index;
                 break;
             };
-            let first_write = self
-                .writes
-                .pending
-                .partition_point(|write| write.entry < position);
-            for (place, command) in (first_write..).zip(&commands) {
+            for (nth, command) in commands.iter().enumerate() {
                 let will_succeed = self.will_succeed(&*host.engine, &early, command)?;
                 early.writes.add(&command.op, index, applied);
                 if let Some(write) = &command.session {
                     let (highest, last) = early.sessions.entry(write.session.client).or_default();
                     (*highest, *last) = (write.session.seq.max(*highest), index);
                 }
-                let write = self.writes.pending.get_mut(place);
-                if let Some(write) = write.filter(|write| will_succeed && write.entry == position)
-                    && let Some(waiter) = write.waiter.take()
-                {
+                if will_succeed && let Some((waiter, deadline)) = self.proposed.take_waiter(position, nth) {
                     early.answered = index;
                     decided.push(DecidedWrite {
-                        replica_index: self.at,
+                        replica_index: self.replica_index,
                         waiter,
-                        deadline: write.deadline,
+                        deadline,
                         outcome: Outcome::Done(Answer::Ok),
                         retry: None,
                     });

@@ -13,10 +13,10 @@
 //! | --- | --- |
 //! | `admission`, `admission_queue`, `window` | let writes wait before the log, and decide how many may be in it (rules A6 to A11) |
 //! | `progress`, `log_progress` | whether the log moves, for timeouts and for the pace of the followers |
-//! | `writes` | takes and proposes writes, until their outcome is known |
+//! | `writes`, `proposed` | take and propose writes, and keep them until their outcome is known |
 //! | `new_entries` | gathers the writes of a turn into entries |
 //! | `reads` | decides whether a read is served under the lease or needs a read index (rules R) |
-//! | `persist` | appends to the Raft log, and tracks what log compaction may remove |
+//! | `persist`, `log_durability` | append to the Raft log, and track what log compaction may remove |
 //! | `backlog` | committed entries that are not applied yet |
 //! | `execute`, `operations`, `split` | compute the rows that entries and splits write, on any thread |
 //! | `execute_ahead` | executes uncommitted entries, for a model that runs requests before it proposes them |
@@ -57,6 +57,7 @@ pub(crate) mod leading;
 mod lease;
 pub(crate) mod load;
 mod load_sample;
+mod log_durability;
 mod log_progress;
 pub(crate) mod members;
 pub(crate) mod merge;
@@ -67,6 +68,7 @@ mod operations;
 mod overheard;
 mod persist;
 mod progress;
+pub(crate) mod proposed;
 pub(crate) mod reads;
 pub(crate) mod reconfiguration;
 
@@ -80,7 +82,7 @@ mod usage;
 mod window;
 mod writes;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use quorate_member::Member;
 use quorate_model_common::Space;
@@ -88,7 +90,6 @@ use quorate_model_common::sessions::OpenSession;
 use quorate_proto::{AnswerId, Membership, SessionTotals, ShardInfo, SnapshotHeader, UnsplittableSet};
 use quorate_raft::{Index, ReplicaId, Role, Term};
 use quorate_storage::StoreId;
-use quorate_storage::engine::BatchSeq;
 use rustc_hash::FxHashMap;
 
 use crate::host::Host;
@@ -97,7 +98,7 @@ use crate::model::slot_model::UnappliedWrites;
 use crate::model::{Leaders, Models, Outdated, ShardModel};
 use crate::outage::Outage;
 use crate::pending::search::Search;
-use crate::pending::waiters::{PendingRead, PendingWrite, Waiter};
+use crate::pending::waiters::{PendingRead, Waiter};
 use crate::records::descriptor::{Applied, Descriptor};
 use crate::records::forced::Forced;
 use crate::replica::admission_queue::AdmissionQueue;
@@ -105,25 +106,22 @@ use crate::replica::backlog::Backlog;
 use crate::replica::lag::Lag;
 use crate::replica::lease::Lease;
 use crate::replica::load::ShardLoad;
+use crate::replica::log_durability::LogDurability;
 use crate::replica::log_progress::LogProgress;
 use crate::replica::new_entries::NewEntries;
+use crate::replica::proposed::ProposedWrites;
 use crate::replica::reconfiguration::{MergePlan, Reconfiguration};
 use crate::replica::size::Size;
 use crate::replica::stage::{OverheardLeader, Stage, Untrusted};
 use crate::replica::window::Window;
 use crate::time::NothingDue;
 
-/// Writes that are being proposed or applied.
+/// What a leader keeps in order to take writes.
 #[derive(Default)]
 struct Writes {
     /// The writes of this turn, not yet proposed.
     new: NewEntries,
-    /// Proposed writes, sorted by index and term, and then in the order that they have in their entry. An index alone is
-    /// not enough: a replica that lost the end of its log and leads again may propose at an index at which an older write
-    /// still waits. An entry has either all of its writes here, or none.
-    pending: VecDeque<PendingWrite>,
-    /// Their cost.
-    pending_rows: u64,
+
     /// The session that was looked up last, and the applied index at that time. A node forwards many writes of one
     /// session in a row.
     last_session: Option<(Index, OpenSession)>,
@@ -175,17 +173,6 @@ struct SessionsToExpire {
     is_enough: bool,
 }
 
-/// How much of the applied log is durable in the engine, and can therefore be compacted.
-struct LogDurability {
-    /// The applied index that is durable in the engine. Log GC may remove entries up to it.
-    durable: Index,
-    /// The next value of `durable`, once this batch is durable.
-    requested: Option<(BatchSeq, Index)>,
-    bytes_since_durable: u64,
-    /// Ticks since the replica last applied an entry or lacked a connection to a member.
-    idle_ticks: u64,
-}
-
 /// Tracks how long the replica has been idle, for hibernation (Z1).
 #[derive(Default)]
 struct IdleState {
@@ -218,7 +205,7 @@ pub(crate) struct RecoveryState {
 /// One shard's replica on this store. Other modules change it only through its methods and those of its visible fields.
 pub(crate) struct Replica {
     /// The replica's index in `Shards`.
-    at: usize,
+    replica_index: usize,
     pub(crate) raft: Member<PendingRead>,
     descriptor: Descriptor,
     applied: Applied,
@@ -246,7 +233,8 @@ pub(crate) struct Replica {
     window: Window,
     progress: LogProgress,
     writes: Writes,
-    log: LogDurability,
+    pub(crate) proposed: ProposedWrites,
+    pub(crate) durability: LogDurability,
     pub(crate) reconfiguration: Reconfiguration,
     /// The merge that this leader is driving, and the term in which it does.
     merge_plan: Option<(Term, MergePlan)>,
@@ -277,13 +265,9 @@ impl Replica {
         sessions: SessionTotals,
     ) -> Self {
         Self {
-            at: 0,
-            log: LogDurability {
-                durable: applied.index,
-                requested: None,
-                bytes_since_durable: 0,
-                idle_ticks: 0,
-            },
+            replica_index: 0,
+            durability: LogDurability::new(applied.index),
+            proposed: ProposedWrites::default(),
             writes: Writes {
                 stamp_ms: applied.stamp_ms,
                 ..Writes::default()
@@ -324,8 +308,8 @@ impl Replica {
         }
     }
 
-    pub(crate) fn at(&self) -> usize {
-        self.at
+    pub(crate) fn index(&self) -> usize {
+        self.replica_index
     }
 
     pub(crate) fn descriptor(&self) -> &Descriptor {
@@ -391,7 +375,7 @@ impl Replica {
         self.model
             .forget(&self.descriptor, Outdated::Entries(self.applied));
         self.lag.snapshot_installed();
-        self.skip_writes(meta.index)
+        self.proposed.skip(meta.index)
     }
 
     /// An opening time that the shard accepts for a session (S1, S3).
@@ -565,7 +549,7 @@ impl Replica {
     pub(crate) fn mark_dirty(&mut self, host: &mut Host) {
         if !self.dirty {
             self.dirty = true;
-            host.turn.list(self.at);
+            host.turn.list(self.replica_index);
         }
     }
 
@@ -573,15 +557,15 @@ impl Replica {
         self.dirty = dirty;
     }
 
-    pub(crate) fn place_at(&mut self, at: usize) {
-        self.at = at;
+    pub(crate) fn place_at(&mut self, replica_index: usize) {
+        self.replica_index = replica_index;
     }
 
     /// Asserts that the log's base, and the applied, commit and last index, are in order.
     pub(crate) fn validate(&self) {
         let log = self.raft.log();
         assert!(
-            log.base().0 <= self.log.durable
+            log.base().0 <= self.durability.durable_index()
                 && self.applied.index <= self.raft.commit()
                 && self.raft.commit() <= self.raft.last_index(),
             "shard {}: base {} <= applied {} <= commit {} <= last {} does not hold",
@@ -591,11 +575,6 @@ impl Replica {
             self.raft.commit(),
             self.raft.last_index()
         );
-        let costs = self.writes.pending.iter().map(|write| write.cost.rows());
-        debug_assert_eq!(
-            self.writes.pending_rows,
-            costs.sum(),
-            "each write leaves the window once"
-        );
+        self.proposed.validate();
     }
 }

@@ -201,7 +201,7 @@ impl Replica {
     /// Renews the deadlines of the requests whose waits make progress, and ends the requests whose time is over.
     pub(crate) fn time_out(&mut self, host: &mut Host, times: Times) {
         let (timeouts, log_us) = (host.timeouts(times), self.progress_us());
-        self.end_late_writes(host, timeouts);
+        self.proposed.end_late(host, timeouts, log_us, self.outage);
         if !self.admission.is_empty() {
             // A task has a time limit of its own.
             let queue_us = log_us.max(if self.condition().runs_task {

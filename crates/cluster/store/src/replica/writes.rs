@@ -1,32 +1,27 @@
 //! A leader's writes, from their arrival until their entries are applied.
 //!
 //! Writes are stamped with the shard's time and encoded as they arrive, and proposed together at the end of the
-//! event-loop iteration. Each then waits under its index and term, until `apply` decides its outcome or its deadline
-//! passes.
+//! event-loop iteration. Each then waits in `proposed`.
 //!
 //! Codes such as T1 name rules in `docs/internals/rules.md`.
-
-use std::collections::VecDeque;
 
 use quorate_model_common::Budgeted;
 use quorate_model_common::sessions::OpenSession;
 use quorate_proto::{
-    BlindWrite, Command, Commands, Expiry, Feature, ForwardBody, Op, Outcome, SessionWrite, UnknownReason,
-    properties,
+    BlindWrite, Command, Expiry, Feature, ForwardBody, Op, Outcome, SessionWrite, properties,
 };
-use quorate_raft::{Entry, Index, Payload, ProposeError, StepError, Term};
+use quorate_raft::{Index, ProposeError, StepError};
 use quorate_storage::StoreId;
 use quorate_storage::engine::{Engine, EngineError};
 
-use super::{Replica, Writes};
+use super::Replica;
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::model::{Encoded, Extent, Outdated, demand};
-use crate::outage::Outage;
 use crate::pending::deadline::Deadline;
 use crate::pending::routed::{Routed, Ticket};
-use crate::pending::waiters::{NewWrite, PendingWrite, QueuedWrite, Waiter};
-use crate::pending::waiting::{Interruption, Progress, Timeouts};
+use crate::pending::waiters::{NewWrite, QueuedWrite, Waiter};
+use crate::pending::waiting::{Interruption, Progress};
 use crate::time::Times;
 
 impl Replica {
@@ -133,7 +128,7 @@ impl Replica {
     /// The cost of the writes that were taken and are not applied yet.
     #[inline]
     pub(crate) fn log_rows(&self) -> u64 {
-        self.writes.pending_rows + self.writes.new.rows()
+        self.proposed.rows() + self.writes.new.rows()
     }
 
     /// Whether a blind write may join a batch of them. Not if a split may be in the log before it: the whole batch would be
@@ -212,45 +207,16 @@ impl Replica {
 
     /// Whether a proposed write has no outcome yet.
     pub(crate) fn has_writes(&self) -> bool {
-        !self.writes.pending.is_empty()
-    }
-
-    /// When the oldest write without an outcome was proposed.
-    pub(crate) fn oldest_write_us(&self) -> Option<u64> {
-        self.writes.pending.front().map(|write| write.since_us)
+        !self.proposed.is_empty()
     }
 
     /// Releases the spare capacity of the replica's queues.
     pub(crate) fn free_buffers(&mut self) {
         self.writes.new.free_buffers();
-        self.writes.pending.shrink_to_fit();
+        self.proposed.free_buffers();
         self.writes.last_session = None;
         self.model
             .forget(&self.descriptor, Outdated::Buffers(self.applied.index));
-    }
-
-    /// Whether somebody waits for a write that is committed but not yet applied here.
-    pub(crate) fn owes_answers(&self) -> bool {
-        let mut decided = self
-            .writes
-            .pending
-            .range(..self.pending_through(self.raft.commit()));
-        decided.any(|write| !matches!(write.waiter, None | Some(Waiter::None)))
-    }
-
-    /// The number of proposed writes whose entries are at `index` or before.
-    fn pending_through(&self, index: Index) -> usize {
-        self.writes
-            .pending
-            .partition_point(|write| write.entry.0 <= index)
-    }
-
-    /// The first entry after the next to be applied whose write was proposed here, and is expected to take long.
-    pub(super) fn later_long_entry(&self) -> Option<Index> {
-        let mut later = (self.writes.pending).range(self.pending_through(self.applied.index.next())..);
-        later
-            .find(|write| write.cost.is_long())
-            .map(|write| write.entry.0)
     }
 
     /// Hands the turn's writes to the core, as one proposal.
@@ -266,18 +232,11 @@ impl Replica {
                     let last = (term, self.raft.last_index());
                     self.window.proposed(last, self.log_rows(), times.mono_us);
                 }
-                let Writes {
-                    new,
-                    pending,
-                    pending_rows,
-                    ..
-                } = &mut self.writes;
-                *pending_rows += new.rows();
-                let writes = new.take_proposed();
+                let writes = self.writes.new.take_proposed();
                 self.load.counts.writes += writes.len() as u64;
                 for (before, write) in writes {
                     let entry = (Index(first.0 + before as u64), term);
-                    add_pending(pending, entry, write, times);
+                    self.proposed.add(entry, write, times);
                 }
                 Ok(())
             }
@@ -290,12 +249,6 @@ impl Replica {
                 source,
             }),
         }
-    }
-
-    /// Lets a proposed write wait for the entry at its index, which decides its outcome.
-    pub(crate) fn await_entry(&mut self, entry: (Index, Term), write: NewWrite, times: Times) {
-        self.writes.pending_rows += write.cost.rows();
-        add_pending(&mut self.writes.pending, entry, write, times);
     }
 
     /// Sends back the writes of this turn. They were never appended (O1), so they can be tried again.
@@ -333,90 +286,8 @@ impl Replica {
         self.answer_unproposed(host, waiter, cause.outcome(Progress::NotProposed));
     }
 
-    /// Keeps the operations of entries that another leader's entries have replaced, for the writes that wait for them.
-    pub(super) fn keep_replaced(&mut self, replaced: Vec<Entry>) {
-        for entry in replaced {
-            let Payload::Normal(data) = &entry.payload else {
-                continue;
-            };
-            let (position, pending) = ((entry.index, entry.term), &mut self.writes.pending);
-            let first = pending.partition_point(|write| write.entry < position);
-            let writes = pending
-                .range_mut(first..)
-                .take_while(|write| write.entry == position);
-            for (write, command) in writes.zip(Commands::decode(data)) {
-                write.replaced = command.ok().map(|command| Box::new(command.op));
-            }
-        }
-    }
-
-    /// Drops the writes up to `index`, which a snapshot skips. Returns their waiters.
-    pub(super) fn skip_writes(&mut self, index: Index) -> Vec<Waiter> {
-        let count = self.pending_through(index);
-        let skipped = std::iter::from_fn(|| self.writes.pop_pending()).take(count);
-        skipped.filter_map(|write| write.waiter).collect()
-    }
-
-    /// Answers all proposed writes as unknown: their outcome will not be known here.
-    pub(crate) fn give_up_writes(&mut self, host: &mut Host, reason: UnknownReason) {
-        for waiter in std::iter::from_fn(|| self.writes.pop_pending()).filter_map(|write| write.waiter) {
-            host.answer(waiter, Outcome::Unknown(reason));
-        }
-    }
-
     /// Sends back the writes that were taken and not proposed, because the replica is removed.
     pub(crate) fn return_new_writes(&mut self, host: &mut Host) {
         self.refuse_new(host, &ProposeError::NotLeader { leader: None });
-    }
-
-    /// Renews the deadlines of the proposed writes. Answers those whose deadline has passed, or that have waited too long for
-    /// a leader.
-    pub(super) fn end_late_writes(&mut self, host: &mut Host, timeouts: Timeouts) {
-        let progress_us = self.progress_us();
-        for write in &mut self.writes.pending {
-            let Some(waiter) = &write.waiter else { continue };
-            host.renew(waiter, &mut write.deadline, progress_us, timeouts.now_us);
-            let since_us = write.since_us.max(progress_us);
-            let is_over = |outage: &Outage| outage.ends_wait_of(since_us, &host.options, timeouts.now_us);
-            let outcome = if timeouts.has_passed(write.deadline) {
-                Interruption::Timeout(None).outcome(Progress::Proposed)
-            } else if self.outage.as_ref().is_some_and(is_over) {
-                Outcome::Unknown(UnknownReason::NoLeader)
-            } else {
-                continue;
-            };
-            if let Some(waiter) = write.waiter.take() {
-                host.answer(waiter, outcome);
-            }
-        }
-    }
-}
-
-impl Writes {
-    /// Takes out the first proposed write, which frees its part of the window.
-    #[inline(always)]
-    pub(super) fn pop_pending(&mut self) -> Option<PendingWrite> {
-        let write = self.pending.pop_front()?;
-        self.pending_rows -= write.cost.rows();
-        Some(write)
-    }
-}
-
-/// Inserts a proposed write after the earlier writes of its entry. That is at the end, unless writes of an earlier term
-/// wait at higher indexes.
-#[inline(always)]
-fn add_pending(pending: &mut VecDeque<PendingWrite>, entry: (Index, Term), write: NewWrite, times: Times) {
-    let write = PendingWrite {
-        entry,
-        waiter: Some(write.waiter),
-        deadline: write.deadline,
-        cost: write.cost,
-        since_us: times.mono_us,
-        replaced: None,
-    };
-    if pending.back().is_none_or(|last| last.entry <= entry) {
-        pending.push_back(write);
-    } else {
-        pending.insert(pending.partition_point(|other| other.entry <= entry), write);
     }
 }

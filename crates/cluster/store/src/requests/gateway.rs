@@ -38,7 +38,7 @@ use crate::workers::division::Worker;
 
 impl ForLeader {
     #[inline(always)]
-    fn new(at: usize, own: StoreId, in_order: bool, routed: Box<Routed>) -> Self {
+    fn new(replica_index: usize, own: StoreId, in_order: bool, routed: Box<Routed>) -> Self {
         let ticket = routed.ticket();
         let (deadline, client, session) = (routed.deadline, routed.client(own), routed.request.session);
         let body = routed.request.body.clone();
@@ -50,7 +50,7 @@ impl ForLeader {
                 (Waiter::Client(ticket), Some(routed))
             };
         Self {
-            at,
+            replica_index,
             waiter,
             deadline,
             client,
@@ -244,7 +244,7 @@ impl Requests {
         ticket: &Ticket,
     ) -> Option<StoreId> {
         match place? {
-            Place::Here(at) => self.place_of_leader(host, shards, at, ticket),
+            Place::Here(replica_index) => self.place_of_leader(host, shards, replica_index, ticket),
             Place::Elsewhere(shard) => {
                 let is_reachable = |store| store != host.id() && host.peers.is_up(store);
                 let hint = self.queues.hint(ticket.ordering_queue);
@@ -260,8 +260,14 @@ impl Requests {
     }
 
     /// The store that leads the shard of a replica here, if it can take requests now.
-    fn place_of_leader(&self, host: &Host, shards: &Shards, at: usize, ticket: &Ticket) -> Option<StoreId> {
-        let (replica, own) = (&shards[at], host.id());
+    fn place_of_leader(
+        &self,
+        host: &Host,
+        shards: &Shards,
+        replica_index: usize,
+        ticket: &Ticket,
+    ) -> Option<StoreId> {
+        let (replica, own) = (&shards[replica_index], host.id());
         if replica.takes_requests() {
             return Some(own);
         }
@@ -317,9 +323,9 @@ impl Requests {
             if host.models.needs_session(&routed.request.body) {
                 self.give_session(host, shards, times, place, &mut routed);
             }
-            if let Place::Here(at) = place {
+            if let Place::Here(replica_index) = place {
                 self.queues.sent(&ticket, to);
-                return Some(ForLeader::new(at, to, in_order, routed));
+                return Some(ForLeader::new(replica_index, to, in_order, routed));
             }
         } else if follower_for(host, shards, Some(place), Some(to), &routed.request).is_some() {
             self.send_to_follower(host, shards, (place, to), *routed);
@@ -405,8 +411,8 @@ impl Requests {
         let home =
             addressing::slot_of_answer(&routed.request.body).and_then(|slot| shards.place_of_slot(slot));
         let (shard, shard_ms) = match home.unwrap_or(place) {
-            Place::Here(at) => {
-                let replica = &shards[at];
+            Place::Here(replica_index) => {
+                let replica = &shards[replica_index];
                 (replica.descriptor().shard, replica.session_ms())
             }
             Place::Elsewhere(shard) => {

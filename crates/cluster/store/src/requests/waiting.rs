@@ -93,7 +93,7 @@ impl Requests {
                 .first(queue)
                 .and_then(|first| shards.place_for(&first.request))
             {
-                Some(Place::Here(at)) => shards[at].resumption_progress_us(),
+                Some(Place::Here(replica_index)) => shards[replica_index].resumption_progress_us(),
                 _ => outage.map_or(0, |outage| outage.progress_us()),
             };
             if self.queues.note_progress(queue, progress_us)
@@ -197,7 +197,7 @@ impl Requests {
         queue: OrderingQueueKey,
     ) -> Option<Outage> {
         match shards.place_for(&self.queues.first(queue)?.request)? {
-            Place::Here(at) => shards[at].outage(),
+            Place::Here(replica_index) => shards[replica_index].outage(),
             Place::Elsewhere(shard) if shards.is_in_store(shard) => shards.outage_of(shard),
             Place::Elsewhere(shard) => self.queues.is_idle(queue).then(|| {
                 let has_majority = shards

@@ -25,7 +25,9 @@ impl Shards {
     }
 
     pub(crate) fn awake(&self) -> impl Iterator<Item = &Replica> {
-        self.awake.iter().map(|at| &self.replicas[*at])
+        self.awake
+            .iter()
+            .map(|replica_index| &self.replicas[*replica_index])
     }
 
     pub(crate) fn awake_mut(&mut self) -> impl Iterator<Item = &mut Replica> {
@@ -49,33 +51,37 @@ impl Shards {
         visited.filter(|replica| replica.is_asleep())
     }
 
-    pub(crate) fn put_to_sleep(&mut self, at: usize) {
-        if let Ok(nth) = self.awake.binary_search(&at) {
+    pub(crate) fn put_to_sleep(&mut self, replica_index: usize) {
+        if let Ok(nth) = self.awake.binary_search(&replica_index) {
             self.awake.remove(nth);
-            self.replicas[at].fall_asleep();
-            self.hibernating_bytes += self.replicas[at].take_bytes_since_durable();
-            self.note_unreported(self.replicas[at].descriptor().shard);
+            self.replicas[replica_index].fall_asleep();
+            self.hibernating_bytes += self.replicas[replica_index].durability.take_bytes_since_durable();
+            self.note_unreported(self.replicas[replica_index].descriptor().shard);
         }
     }
 
-    pub(crate) fn wake(&mut self, at: usize) {
-        self.replicas[at].end_hibernation();
-        if let Err(nth) = self.awake.binary_search(&at) {
-            self.awake.insert(nth, at);
+    pub(crate) fn wake(&mut self, replica_index: usize) {
+        self.replicas[replica_index].end_hibernation();
+        if let Err(nth) = self.awake.binary_search(&replica_index) {
+            self.awake.insert(nth, replica_index);
         }
     }
 
     /// Bytes that all replicas have applied since the last `durability_requested`, whether or not that request has
     /// completed.
     pub(crate) fn bytes_since_durable(&self) -> u64 {
-        self.hibernating_bytes + self.awake().map(Replica::bytes_since_durable).sum::<u64>()
+        self.hibernating_bytes
+            + self
+                .awake()
+                .map(|replica| replica.durability.bytes_since_durable())
+                .sum::<u64>()
     }
 
     /// Records that the engine was asked to make everything up to `batch`, its newest, durable.
     pub(crate) fn durability_requested(&mut self, batch: BatchSeq) {
         self.hibernating_bytes = 0;
         self.iter_mut()
-            .for_each(|replica| replica.durability_requested(batch));
+            .for_each(|replica| replica.durability.requested(batch, replica.applied().index));
     }
 
     /// Remembers to include a hibernating or removed shard in the next report to the controller.

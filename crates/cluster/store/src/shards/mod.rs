@@ -54,15 +54,15 @@ impl Index<usize> for Shards {
     type Output = Replica;
 
     #[inline]
-    fn index(&self, at: usize) -> &Replica {
-        &self.replicas[at]
+    fn index(&self, replica_index: usize) -> &Replica {
+        &self.replicas[replica_index]
     }
 }
 
 impl IndexMut<usize> for Shards {
     #[inline]
-    fn index_mut(&mut self, at: usize) -> &mut Replica {
-        &mut self.replicas[at]
+    fn index_mut(&mut self, replica_index: usize) -> &mut Replica {
+        &mut self.replicas[replica_index]
     }
 }
 
@@ -99,7 +99,8 @@ impl Shards {
 
     /// A shard's replica, if this worker has one.
     pub(crate) fn get(&self, shard: ShardId) -> Option<&Replica> {
-        self.find(shard).map(|at| &self.replicas[at])
+        self.find(shard)
+            .map(|replica_index| &self.replicas[replica_index])
     }
 
     /// The tombstone of a replica that was removed from this store.
@@ -147,13 +148,13 @@ impl Shards {
     pub(crate) fn replaced(&self) -> impl Iterator<Item = (&Descriptor, &ShardInfo)> {
         self.router
             .replaced()
-            .map(|(at, successor)| (self[at].descriptor(), successor))
+            .map(|(replica_index, successor)| (self[replica_index].descriptor(), successor))
     }
 
     /// The shard that has an address, if that is known.
     pub(crate) fn shard_with(&self, address: &Address) -> Option<ShardId> {
         Some(match self.router.place_at(address)? {
-            Place::Here(at) => self[at].descriptor().shard,
+            Place::Here(replica_index) => self[replica_index].descriptor().shard,
             Place::Elsewhere(shard) => shard,
         })
     }
@@ -187,30 +188,30 @@ impl Shards {
     /// Adds a replica. The caller then calls [`Shards::refresh`].
     pub(crate) fn push(&mut self, mut replica: Replica) {
         replica.place_at(self.replicas.len());
-        self.awake.push(replica.at());
+        self.awake.push(replica.index());
         self.replicas.push(replica);
     }
 
     /// Replaces a replica by another one of the same shard.
-    pub(crate) fn replace(&mut self, at: usize, mut replica: Replica) {
-        replica.place_at(at);
+    pub(crate) fn replace(&mut self, replica_index: usize, mut replica: Replica) {
+        replica.place_at(replica_index);
         assert!(
-            !self.replicas[at].is_asleep(),
+            !self.replicas[replica_index].is_asleep(),
             "a replica that sleeps is replaced"
         );
-        replica.set_dirty(self.replicas[at].is_dirty());
-        self.replicas[at] = replica;
+        replica.set_dirty(self.replicas[replica_index].is_dirty());
+        self.replicas[replica_index] = replica;
     }
 
-    pub(crate) fn remove(&mut self, at: usize) -> Replica {
-        let removed = self.replicas.remove(at);
-        for (at, replica) in self.replicas.iter_mut().enumerate().skip(at) {
-            replica.place_at(at);
+    pub(crate) fn remove(&mut self, replica_index: usize) -> Replica {
+        let removed = self.replicas.remove(replica_index);
+        for (replica_index, replica) in self.replicas.iter_mut().enumerate().skip(replica_index) {
+            replica.place_at(replica_index);
         }
         self.awake = self
             .iter()
             .filter(|replica| !replica.is_asleep())
-            .map(Replica::at)
+            .map(Replica::index)
             .collect();
         self.note_unreported(removed.descriptor().shard);
         self.refresh();
@@ -322,7 +323,7 @@ impl Shards {
 
     pub(crate) fn shard_of(&self, request: &ClientRequest) -> Option<ShardId> {
         Some(match self.place_for(request)? {
-            Place::Here(at) => self[at].descriptor().shard,
+            Place::Here(replica_index) => self[replica_index].descriptor().shard,
             Place::Elsewhere(shard) => shard,
         })
     }
@@ -333,7 +334,7 @@ impl Shards {
 
     pub(crate) fn shard_at(&self, slot: u16) -> Option<ShardId> {
         Some(match self.place_of_slot(slot)? {
-            Place::Here(at) => self[at].descriptor().shard,
+            Place::Here(replica_index) => self[replica_index].descriptor().shard,
             Place::Elsewhere(shard) => shard,
         })
     }
@@ -347,8 +348,8 @@ impl Shards {
     /// A shard and the epoch that requests for it carry.
     pub(crate) fn epoch_of(&self, place: Place) -> Option<(ShardId, Epoch)> {
         match place {
-            Place::Here(at) => {
-                let descriptor = self[at].descriptor();
+            Place::Here(replica_index) => {
+                let descriptor = self[replica_index].descriptor();
                 // The replica may not have applied a split that other stores report.
                 let told = self.reported(descriptor.shard).map(|info| info.epoch);
                 let epoch = told
@@ -369,13 +370,13 @@ impl Shards {
         self.router.store_for(shard, is_reachable)
     }
 
-    /// The refusal for a request that was routed with an outdated epoch of the shard at `at`. It describes this shard,
+    /// The refusal for a request that was routed with an outdated epoch of the shard at `replica_index`. It describes this shard,
     /// the one that now has `address`, and those of the databases that have left, so that the sender can update its routing
     /// table.
-    pub(crate) fn stale_epoch(&self, at: usize, address: Option<Address>) -> Outcome {
-        let replica = &self[at];
+    pub(crate) fn stale_epoch(&self, replica_index: usize, address: Option<Address>) -> Outcome {
+        let replica = &self[replica_index];
         let report_on = |address: Address| match self.router.place_at(&address)? {
-            Place::Here(other) if other != at => self[other].info(),
+            Place::Here(other) if other != replica_index => self[other].info(),
             Place::Here(_) => None,
             Place::Elsewhere(shard) => self.reported(shard).cloned(),
         };

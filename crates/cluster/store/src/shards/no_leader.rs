@@ -11,23 +11,27 @@ use crate::time::Times;
 
 impl Shards {
     /// Checks whether the leader of a replica's shard can be reached.
-    pub(crate) fn outage_tick(&mut self, host: &Host, times: Times, at: usize) {
-        let replica = &self[at];
+    pub(crate) fn outage_tick(&mut self, host: &Host, times: Times, replica_index: usize) {
+        let replica = &self[replica_index];
         let is_led = match replica.leader_for_requests() {
             // A leader without a majority notices that only after an election timeout.
-            Some(leader) if leader == host.id() => self.reaches_majority(host, at),
+            Some(leader) if leader == host.id() => self.reaches_majority(host, replica_index),
             Some(leader) => host.peers.is_up(leader),
             None => false,
         };
         let outage = (!is_led).then(|| {
-            Outage::update(replica.outage(), self.reaches_majority(host, at), times.mono_us)
-                .follow(replica.election_progress_us())
+            Outage::update(
+                replica.outage(),
+                self.reaches_majority(host, replica_index),
+                times.mono_us,
+            )
+            .follow(replica.election_progress_us())
         });
-        self[at].note_outage(outage);
+        self[replica_index].note_outage(outage);
     }
 
-    fn reaches_majority(&self, host: &Host, at: usize) -> bool {
-        let replica = &self[at];
+    fn reaches_majority(&self, host: &Host, replica_index: usize) -> bool {
+        let replica = &self[replica_index];
         let store_of = |id| replica.descriptor().store_of(id);
         replica
             .raft
@@ -44,7 +48,9 @@ impl Shards {
     /// The refusal for a request whose shard has no leader.
     pub(crate) fn why_no_leader(&self, host: &Host, shard: ShardId) -> Refusal {
         let descriptor = match (self.find(shard), self.neighbor(shard)) {
-            (Some(at), _) if !self.reaches_majority(host, at) => self[at].descriptor(),
+            (Some(replica_index), _) if !self.reaches_majority(host, replica_index) => {
+                self[replica_index].descriptor()
+            }
             (_, Some(neighbor)) if neighbor.outage.is_some_and(|outage| !outage.has_majority()) => {
                 &neighbor.descriptor
             }

@@ -61,15 +61,15 @@ impl Router {
             .map(|replica| replica.descriptor().shard)
             .collect();
         self.here.clear();
-        for (at, replica) in replicas.iter().enumerate() {
+        for (replica_index, replica) in replicas.iter().enumerate() {
             let descriptor = replica.descriptor();
-            self.by_shard.insert(descriptor.shard, at);
+            self.by_shard.insert(descriptor.shard, replica_index);
             if !descriptor.span.is_empty() {
                 self.here.push(Claim {
                     shard: descriptor.shard,
                     version: descriptor.epoch.version,
                     span: descriptor.span.clone(),
-                    place: Place::Here(at),
+                    place: Place::Here(replica_index),
                 });
             }
         }
@@ -90,7 +90,7 @@ impl Router {
         let versions: BTreeMap<_, _> = claims.iter().map(|claim| (claim.shard, claim)).collect();
         let successor = |shard: ShardId, span: &Span, version: u64| {
             let new = match self.place_at(span.start())? {
-                Place::Here(at) => self.shard_by_index[at],
+                Place::Here(replica_index) => self.shard_by_index[replica_index],
                 Place::Elsewhere(shard) => shard,
             };
             let claim = versions.get(&new)?;

@@ -57,8 +57,8 @@ impl Shards {
 
     /// Reports a shard to the stores without a replica, if it is led here. So is the child of a split that campaigns here,
     /// because its first election may take long.
-    pub(crate) fn tell_non_members(&self, host: &mut Host, at: usize) {
-        let replica = &self[at];
+    pub(crate) fn tell_non_members(&self, host: &mut Host, replica_index: usize) {
+        let replica = &self[replica_index];
         let is_led = replica.serves() || replica.reconfiguration.is_campaigning();
         let Some(info) = replica.info().filter(|_| is_led) else {
             return;
@@ -80,17 +80,17 @@ impl Shards {
     }
 
     /// Repeats a leader's report if it has become due within the last `ticks` ticks.
-    pub(crate) fn repeat_report(&self, host: &mut Host, at: usize, ticks: u64) {
-        if (host.ticks() + at as u64) % TELL_TICKS < ticks {
-            self.tell_non_members(host, at);
+    pub(crate) fn repeat_report(&self, host: &mut Host, replica_index: usize, ticks: u64) {
+        if (host.ticks() + replica_index as u64) % TELL_TICKS < ticks {
+            self.tell_non_members(host, replica_index);
         }
     }
 
     /// Repeats a leader's report, or asks for one, when that is due.
-    pub(crate) fn map_tick(&self, host: &mut Host, times: Times, at: usize) {
-        let due = host.ticks() + at as u64;
-        self.repeat_report(host, at, 1);
-        let replica = &self[at];
+    pub(crate) fn map_tick(&self, host: &mut Host, times: Times, replica_index: usize) {
+        let due = host.ticks() + replica_index as u64;
+        self.repeat_report(host, replica_index, 1);
+        let replica = &self[replica_index];
         if !due.is_multiple_of(ASK_TICKS) || replica.is_leader() {
             return;
         }
@@ -104,7 +104,7 @@ impl Shards {
     /// Handles another store's report about a shard. Returns whether waiting requests for the shard should be retried.
     pub(crate) fn take_shard_info(&mut self, host: &mut Host, from: StoreId, info: ShardInfo) -> bool {
         let shard = info.shard;
-        let Some(at) = self.find(shard) else {
+        let Some(replica_index) = self.find(shard) else {
             let has_leader = info.leader.is_some();
             let is_news = self.take_report(info);
             if is_news {
@@ -114,13 +114,13 @@ impl Shards {
         };
         if info.has_ended() {
             // An empty replica has no span by which it could tell what replaces it.
-            if !self[at].is_initialized() {
+            if !self[replica_index].is_initialized() {
                 host.actions.remove_replica(shard, info.clone());
             }
             self.take_report(info);
             return false;
         }
-        let replica = &mut self[at];
+        let replica = &mut self[replica_index];
         let Membership { members, wanted, .. } = &info.membership;
         replica.note_addresses(members.iter().chain(wanted).copied());
         let own = replica.descriptor().epoch;
@@ -149,10 +149,10 @@ impl Shards {
     }
 
     /// Reports an applied membership change to the stores that it concerns.
-    pub(crate) fn membership_changed(&self, host: &mut Host, at: usize) {
+    pub(crate) fn membership_changed(&self, host: &mut Host, replica_index: usize) {
         host.routes_changed();
-        self.tell_non_members(host, at);
-        let replica = &self[at];
+        self.tell_non_members(host, replica_index);
+        let replica = &self[replica_index];
         let is_removed = replica
             .descriptor()
             .membership

@@ -60,17 +60,23 @@ impl Snapshots {
         });
         let held = self.held_from(shards);
         let mut logs = held.iter().filter_map(|(shard, _)| shards.find(*shard));
-        self.ignores_rate = logs.any(|at| self.holds_more_than(host, shards, at, &held, 2));
+        self.ignores_rate =
+            logs.any(|replica_index| self.holds_more_than(host, shards, replica_index, &held, 2));
     }
 
     /// The highest index up to which a held log may be compacted. `None` if the log is not held, or has outgrown the
     /// limit for held logs.
-    pub(crate) fn log_needed_from(&self, host: &Host, shards: &Shards, at: usize) -> Option<Index> {
+    pub(crate) fn log_needed_from(
+        &self,
+        host: &Host,
+        shards: &Shards,
+        replica_index: usize,
+    ) -> Option<Index> {
         let held = self.held_from(shards);
-        let shard = shards[at].descriptor().shard;
+        let shard = shards[replica_index].descriptor().shard;
         let of_this = held.iter().filter(|(of, _)| *of == shard);
         let needed = of_this.map(|(_, index)| *index).min()?;
-        (!self.holds_more_than(host, shards, at, &held, 1)).then_some(needed)
+        (!self.holds_more_than(host, shards, replica_index, &held, 1)).then_some(needed)
     }
 
     /// The held logs, each with the index after which entries are needed. Covers snapshots that this store sends,
@@ -91,12 +97,12 @@ impl Snapshots {
         &self,
         host: &Host,
         shards: &Shards,
-        at: usize,
+        replica_index: usize,
         held: &[(ShardId, Index)],
         part: u64,
     ) -> bool {
         let count = held.iter().map(|(of, _)| *of).collect::<BTreeSet<_>>().len() as u64;
-        let log = shards[at].raft.log();
+        let log = shards[replica_index].raft.log();
         let (bytes, entries) = log_bounds(&host.options, shards.len());
         let share = host.options.log_retention_store_bytes / SHARE / count.max(1);
         log.bytes() > bytes.saturating_add(share / part) || log.len() > entries.saturating_add(entries / part)

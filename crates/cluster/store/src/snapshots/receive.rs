@@ -78,8 +78,8 @@ impl Snapshots {
             .iter()
             .filter(|(shard, r)| {
                 r.complete
-                    && shards.find(**shard).is_none_or(|at| {
-                        let replica = &shards[at];
+                    && shards.find(**shard).is_none_or(|replica_index| {
+                        let replica = &shards[replica_index];
                         !replica.is_installing() && !replica.raft.has_ready()
                     })
             })
@@ -99,10 +99,10 @@ impl Snapshots {
         from: StoreId,
         chunk: SnapshotChunk,
     ) -> Result<(), StoreError> {
-        let Some(at) = shards.find(chunk.shard) else {
+        let Some(replica_index) = shards.find(chunk.shard) else {
             return Ok(());
         };
-        let replica = &shards[at];
+        let replica = &shards[replica_index];
         if chunk.to != replica.descriptor().replica
             || replica.address_of(chunk.from).is_some_and(|store| store != from)
             || !replica.takes_part()
@@ -132,7 +132,7 @@ impl Snapshots {
         if is_old || !fits || is_taken || replica.is_installing() {
             if is_old && chunk.seq == 0 {
                 // The core's response tells the leader this replica's actual position.
-                step_snapshot(host, shards, times, at, &chunk)?;
+                step_snapshot(host, shards, times, replica_index, &chunk)?;
             }
             acknowledge(host, from, &chunk, None);
             return Ok(());
@@ -145,7 +145,7 @@ impl Snapshots {
         if !was_complete && self.is_complete(shard) {
             // Reserve the span, so that no other replica of this store gets it before the installation (K2).
             if replica.is_initialized() || host.registry().lock().claim(shard, &header.span) {
-                step_snapshot(host, shards, times, at, &chunk)?;
+                step_snapshot(host, shards, times, replica_index, &chunk)?;
             } else {
                 self.discard(host, shard);
                 next = None;
@@ -216,10 +216,10 @@ impl Snapshots {
         &mut self,
         host: &mut Host,
         shards: &mut Shards,
-        at: usize,
+        replica_index: usize,
         work: AppendWork,
     ) -> Result<Excerpt, StoreError> {
-        let shard = shards[at].descriptor().shard;
+        let shard = shards[replica_index].descriptor().shard;
         let Some(snapshot) = &work.snapshot else {
             unreachable!("shard {shard}: the work has no snapshot")
         };
@@ -230,7 +230,7 @@ impl Snapshots {
         let Some(staged) = staged else {
             unreachable!("shard {shard}: the core only sees snapshots whose data is staged")
         };
-        let replica = &mut shards[at];
+        let replica = &mut shards[replica_index];
         let (old, span) = (replica.descriptor().spaces(), replica.descriptor().span.clone());
         let old_copy = staged_by(host.models, old.sessions, &span, replica.descriptor().given_away);
         let sessions = sessions::totals(&staged.excerpt, staged.space)?;
@@ -300,10 +300,10 @@ fn step_snapshot(
     host: &mut Host,
     shards: &mut Shards,
     times: Times,
-    at: usize,
+    replica_index: usize,
     chunk: &SnapshotChunk,
 ) -> Result<(), StoreError> {
-    let replica = &mut shards[at];
+    let replica = &mut shards[replica_index];
     let shard = replica.descriptor().shard;
     let snapshot = Snapshot {
         meta: chunk.header.meta.clone(),

@@ -21,7 +21,6 @@ use crate::error::StoreError;
 use crate::host::Host;
 use crate::pending::jobs::{JobKind, Wake};
 use crate::pending::search::Search;
-use crate::replica::Replica;
 use crate::shards::Shards;
 use crate::time::Times;
 
@@ -78,12 +77,12 @@ impl Snapshots {
         &mut self,
         host: &mut Host,
         shards: &mut Shards,
-        at: usize,
+        replica_index: usize,
         (peer, to): (ReplicaId, StoreId),
         term: Term,
         requester: Option<Requester>,
     ) -> Result<(), StoreError> {
-        let replica = &shards[at];
+        let replica = &shards[replica_index];
         let shard = replica.descriptor().shard;
         self.last_id = self.last_id.wrapping_add(1);
         host.counters.snapshots_begun += 1;
@@ -231,9 +230,9 @@ impl Snapshots {
         if ok {
             self.hold_log(key.0, key.1);
         }
-        if let Some(at) = shards.find(key.0) {
-            shards[at].raft.report_snapshot(key.1, ok);
-            shards[at].mark_dirty(host);
+        if let Some(replica_index) = shards.find(key.0) {
+            shards[replica_index].raft.report_snapshot(key.1, ok);
+            shards[replica_index].mark_dirty(host);
         }
     }
 
@@ -297,7 +296,7 @@ impl Snapshots {
             self.pace.note_congestion();
         }
         let led = shards.awake().filter(|replica| replica.serves());
-        let oldest_us = led.filter_map(Replica::oldest_write_us).min();
+        let oldest_us = led.filter_map(|replica| replica.proposed.oldest_us()).min();
         let waited_us = oldest_us.map_or(0, |since_us| self.now_us.saturating_sub(since_us));
         self.pace.tick(Observation {
             is_sending: self.is_sending(),
@@ -334,7 +333,7 @@ impl Snapshots {
                 }
                 let leader = shards
                     .find(*shard)
-                    .map(|at| &shards[at])
+                    .map(|replica_index| &shards[replica_index])
                     .filter(|r| r.is_leader());
                 let progress = leader.and_then(|leader| leader.raft.progress(*peer));
                 let installed =

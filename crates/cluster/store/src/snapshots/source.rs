@@ -34,7 +34,7 @@ pub(super) const REPORT_TICKS: u64 = 4;
 const CATCH_UP_TICKS: u64 = 10;
 
 enum Readiness {
-    Ready { at: usize, to: StoreId },
+    Ready { replica_index: usize, to: StoreId },
     NotYet,
     Never,
 }
@@ -45,12 +45,12 @@ impl Snapshots {
         &mut self,
         host: &mut Host,
         shards: &mut Shards,
-        at: usize,
+        replica_index: usize,
         peer: ReplicaId,
         to: StoreId,
         term: Term,
     ) -> Result<(), StoreError> {
-        let key = (shards[at].descriptor().shard, peer);
+        let key = (shards[replica_index].descriptor().shard, peer);
         // A snapshot that this replica sent as a follower belongs to another term.
         self.sending
             .retain(|of, sending| *of != key || sending.requester.is_none());
@@ -74,8 +74,8 @@ impl Snapshots {
                 && let Some((key, term)) = self.queued.get_mut(&store).and_then(VecDeque::pop_front)
             {
                 let has_begun = self.sending.contains_key(&key) || self.delegated.contains_key(&key);
-                if !has_begun && let Some((at, to)) = needed(shards, key, term) {
-                    self.send_or_delegate(host, shards, at, (key.1, to), term)?;
+                if !has_begun && let Some((replica_index, to)) = needed(shards, key, term) {
+                    self.send_or_delegate(host, shards, replica_index, (key.1, to), term)?;
                 }
             }
         }
@@ -96,17 +96,17 @@ impl Snapshots {
         &mut self,
         host: &mut Host,
         shards: &mut Shards,
-        at: usize,
+        replica_index: usize,
         (peer, to): (ReplicaId, StoreId),
         term: Term,
     ) -> Result<(), StoreError> {
-        let shard = shards[at].descriptor().shard;
-        let Some((follower, store)) = self.sender_among_followers(host, shards, at, peer) else {
-            return self.begin_sending(host, shards, at, (peer, to), term, None);
+        let shard = shards[replica_index].descriptor().shard;
+        let Some((follower, store)) = self.sender_among_followers(host, shards, replica_index, peer) else {
+            return self.begin_sending(host, shards, replica_index, (peer, to), term, None);
         };
         self.last_id = self.last_id.wrapping_add(1);
         host.counters.snapshots_asked += 1;
-        let replica = &shards[at];
+        let replica = &shards[replica_index];
         let request = SnapshotRequest {
             shard,
             from: replica.descriptor().replica,
@@ -134,10 +134,10 @@ impl Snapshots {
         &self,
         host: &Host,
         shards: &Shards,
-        at: usize,
+        replica_index: usize,
         peer: ReplicaId,
     ) -> Option<(ReplicaId, StoreId)> {
-        let replica = &shards[at];
+        let replica = &shards[replica_index];
         let members = replica.descriptor().membership.members.iter().copied();
         let able = members.filter_map(|(id, store)| {
             let progress = replica.raft.progress(id)?;
@@ -195,7 +195,9 @@ impl Snapshots {
             return Ok(());
         };
         match needed(shards, key, asked.request.term) {
-            Some((at, to)) => self.begin_sending(host, shards, at, (key.1, to), asked.request.term, None),
+            Some((replica_index, to)) => {
+                self.begin_sending(host, shards, replica_index, (key.1, to), asked.request.term, None)
+            }
             None => Ok(()),
         }
     }
@@ -206,7 +208,7 @@ impl Snapshots {
         for (key, asked) in &self.delegated {
             let leader = shards
                 .find(key.0)
-                .map(|at| &shards[at])
+                .map(|replica_index| &shards[replica_index])
                 .filter(|replica| replica.is_leader() && replica.raft.term() == asked.request.term);
             let Some(progress) = leader.and_then(|leader| leader.raft.progress(key.1)) else {
                 over.push(*key);
@@ -230,9 +232,9 @@ impl Snapshots {
             self.delegated.remove(&key);
             host.counters.snapshots_sent += 1;
             self.hold_log(key.0, key.1);
-            if let Some(at) = shards.find(key.0) {
-                shards[at].raft.report_snapshot(key.1, true);
-                shards[at].mark_dirty(host);
+            if let Some(replica_index) = shards.find(key.0) {
+                shards[replica_index].raft.report_snapshot(key.1, true);
+                shards[replica_index].mark_dirty(host);
             }
         }
         for key in lost {
@@ -292,12 +294,12 @@ impl Snapshots {
                 report(host, requester, SnapshotState::Refused);
                 Ok(())
             }
-            Readiness::Ready { at, to } => {
+            Readiness::Ready { replica_index, to } => {
                 self.waiting.remove(&key);
                 self.sending.remove(&key);
                 report(host, requester, SnapshotState::Sending);
                 let term = requester.request.term;
-                self.begin_sending(host, shards, at, (key.1, to), term, Some(requester))
+                self.begin_sending(host, shards, replica_index, (key.1, to), term, Some(requester))
             }
         }
     }
@@ -305,19 +307,19 @@ impl Snapshots {
 
 /// The place of the leader of `term` and the store of the receiver, if that leader is here and waits for the snapshot.
 fn needed(shards: &Shards, (shard, peer): Receiver, term: Term) -> Option<(usize, StoreId)> {
-    let at = shards.find(shard)?;
-    let replica = &shards[at];
+    let replica_index = shards.find(shard)?;
+    let replica = &shards[replica_index];
     let leads = replica.is_leader() && replica.raft.term() == term;
     let waits = replica.raft.progress(peer)?.state == ProgressState::Snapshot;
-    (leads && waits).then_some((at, replica.address_of(peer)?))
+    (leads && waits).then_some((replica_index, replica.address_of(peer)?))
 }
 
 fn readiness(host: &Host, shards: &Shards, requester: Requester) -> Readiness {
     let request = requester.request;
-    let Some(at) = shards.find(request.shard) else {
+    let Some(replica_index) = shards.find(request.shard) else {
         return Readiness::Never;
     };
-    let replica = &shards[at];
+    let replica = &shards[replica_index];
     let is_sound = replica.takes_part()
         && !replica.is_being_rebuilt()
         && replica.is_initialized()
@@ -332,7 +334,7 @@ fn readiness(host: &Host, shards: &Shards, requester: Requester) -> Readiness {
     }
     // Only members get snapshots. At this index the receiver is a member, unless it has been removed since.
     match replica.descriptor().store_of(request.target) {
-        Some(to) if host.peers.is_up(to) => Readiness::Ready { at, to },
+        Some(to) if host.peers.is_up(to) => Readiness::Ready { replica_index, to },
         // The receiver may have connected to the leader first.
         Some(_) => Readiness::NotYet,
         None => Readiness::Never,

@@ -19,7 +19,7 @@ impl Store {
     /// Takes a request for a shard that this store leads, now or when it is its turn.
     #[inline]
     pub(super) fn take_as_leader(&mut self, times: Times, request: ForLeader) -> Result<(), StoreError> {
-        let replica = &self.shards[request.at];
+        let replica = &self.shards[request.replica_index];
         let is_charged = matches!(request.body, ForwardBody::Write(_))
             || addressing::cross_shard(&request.body).is_some() && replica.descriptor().span.is_coordinator();
         match request.client {
@@ -35,13 +35,17 @@ impl Store {
 
     #[inline]
     fn admit_now(&mut self, times: Times, request: ForLeader) -> Result<(), StoreError> {
-        let cost = estimate(&self.host, self.shards[request.at].descriptor(), &request.body);
+        let cost = estimate(
+            &self.host,
+            self.shards[request.replica_index].descriptor(),
+            &request.body,
+        );
         self.take_admitted(times, request, cost)
     }
 
     #[inline(never)]
     fn admit_or_queue(&mut self, times: Times, client: Client, request: ForLeader) -> Result<(), StoreError> {
-        let (at, replica) = (request.at, &self.shards[request.at]);
+        let (replica_index, replica) = (request.replica_index, &self.shards[request.replica_index]);
         let follows = replica.admission.has(client);
         let is_urgent = |op| properties::is_urgent(op) || replica.model.is_awaited(op);
         if !(follows && request.in_order) && matches!(&request.body, ForwardBody::Write(op) if is_urgent(op))
@@ -50,12 +54,12 @@ impl Store {
         }
         // What the model held may have moved on since it was last counted.
         if replica.admission.is_empty() && !replica.admission.held.is_empty() {
-            self.survey_held(times, at);
-            if self.shards[at].admits(&self.host, client) {
+            self.survey_held(times, replica_index);
+            if self.shards[replica_index].admits(&self.host, client) {
                 return self.admit_now(times, request);
             }
         }
-        let (host, replica) = (&mut self.host, &mut self.shards[at]);
+        let (host, replica) = (&mut self.host, &mut self.shards[replica_index]);
         let bytes_max = UNPACED_WINDOWS * host.options.forwarded_bytes_max;
         if client.number.is_none() && follows && replica.admission.unpaced_bytes() > bytes_max {
             // A10: the request waits at its node instead, and that wait makes progress too.
@@ -73,11 +77,11 @@ impl Store {
     /// Admits waiting requests while the window has room. Returns whether the next turn may find room for more, because some
     /// of these may not stay in the window.
     #[inline(never)]
-    pub(super) fn admit_waiting(&mut self, times: Times, at: usize) -> Result<bool, StoreError> {
-        self.survey_held(times, at);
+    pub(super) fn admit_waiting(&mut self, times: Times, replica_index: usize) -> Result<bool, StoreError> {
+        self.survey_held(times, replica_index);
         let (mut passed, mut has_admitted) = (None, false);
-        while !self.shards[at].must_return_queued() {
-            let replica = &mut self.shards[at];
+        while !self.shards[replica_index].must_return_queued() {
+            let replica = &mut self.shards[replica_index];
             let Some((request, cost)) = replica.next_admitted(&mut self.host, &mut passed, times.mono_us)
             else {
                 return Ok(has_admitted
@@ -87,11 +91,11 @@ impl Store {
             self.take_admitted(times, request, cost)?;
             has_admitted = true;
         }
-        for request in self.shards[at].admission.take_all() {
-            let replica = &self.shards[at];
+        for request in self.shards[replica_index].admission.take_all() {
+            let replica = &self.shards[replica_index];
             let outcome = if replica.takes_requests() {
                 self.shards
-                    .stale_epoch(at, addressing::address_of_body(&request.body))
+                    .stale_epoch(replica_index, addressing::address_of_body(&request.body))
             } else {
                 let leader = replica.leader_for_requests().filter(|_| !replica.is_leader());
                 Outcome::NotLeader { leader }
@@ -102,8 +106,8 @@ impl Store {
     }
 
     /// Counts the admitted requests of a replica that are not in its log.
-    pub(super) fn survey_held(&mut self, times: Times, at: usize) {
-        let replica = &mut self.shards[at];
+    pub(super) fn survey_held(&mut self, times: Times, replica_index: usize) {
+        let replica = &mut self.shards[replica_index];
         let shard = replica.descriptor().shard;
         let mut held = replica.model.held(&replica.state(), self.host.timeouts(times));
         self.worker_model.add_held(shard, &mut held);

@@ -25,11 +25,12 @@ use crate::pending::routed::Routed;
 use crate::pending::search::Searcher;
 use crate::pending::waiters::Waiter;
 use crate::pending::waiting::Interruption;
-use crate::replica::apply::{Batch, DecidedWrite, Retry, can_be_undone};
+use crate::replica::apply::{Batch, can_be_undone};
 use crate::replica::apply_job::Cause;
 use crate::replica::backlog::{JobOutput, PreparedRun};
 use crate::replica::execute::{Attempt, Executed, data_of};
 use crate::replica::fetched::Fetching;
+use crate::replica::proposed::{DecidedWrite, Retry};
 use crate::replica::split::PreparedSplit;
 use crate::time::Times;
 
@@ -66,9 +67,7 @@ impl Store {
             }
             self.to_apply.stepped = stepped;
             self.poll_worker_model(times)?;
-            if !self.handovers.is_empty() {
-                self.finish_handovers(times)?;
-            }
+            self.finish_handovers(times)?;
         }
         if self.follower_reads.has_waiting() {
             let (mut context, queue, follower_reads) = self.read_context();

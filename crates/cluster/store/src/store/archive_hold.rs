@@ -114,12 +114,15 @@ impl ArchiveHold {
         &self,
         host: &Host,
         shards: &Shards,
-        at: usize,
+        replica_index: usize,
         time_ms: u64,
     ) -> Option<Index> {
-        let (log, durable) = (shards[at].raft.log(), shards[at].durable_index());
+        let (log, durable) = (
+            shards[replica_index].raft.log(),
+            shards[replica_index].durability.durable_index(),
+        );
         let archived = stamped_before(log, time_ms.saturating_sub(MARGIN_MS), durable);
-        if archived >= durable || shards[at].descriptor().shard == CONTROLLER {
+        if archived >= durable || shards[replica_index].descriptor().shard == CONTROLLER {
             return None;
         }
         let (live, limit) = (self.totals.live.load(Relaxed), self.limit());

@@ -4,37 +4,45 @@ use quorate_proto::{Answer, ArchiveAnswer, ArchiveQuery, ForwardBody, Frozen, Qu
 use quorate_raft::Storage as _;
 use quorate_storage::engine::EngineError;
 
-use super::Store;
+use super::archive_hold::ArchiveHold;
+use super::ended_logs::EndedLogs;
+use crate::host::Host;
 use crate::model::rsm::CONTROLLER;
 use crate::model::{empty_page, page_after};
 use crate::records::log_end::LogEnd;
 use crate::replica::Replica;
 use crate::replica::stage::Stage;
+use crate::shards::Shards;
 use crate::time::Times;
 
-impl Store {
-    /// The archive's newest time, if this store is to keep the later entries.
-    #[inline]
-    pub(super) fn archived_ms(&self) -> Option<u64> {
-        let archive = self
-            .control
-            .copies
-            .archive
-            .filter(|_| !self.host.health.is_full())?;
-        Some(archive.time_ms)
+/// One worker's part in the logs that its store keeps for an archive. Each worker gets a clone of the new value.
+#[derive(Clone)]
+pub(super) struct ArchivedLogs {
+    pub(super) hold: ArchiveHold,
+    pub(super) ended: EndedLogs,
+}
+
+impl ArchivedLogs {
+    pub(super) fn new(budget: u64) -> Self {
+        Self {
+            hold: ArchiveHold::new(budget),
+            ended: EndedLogs::default(),
+        }
     }
 
-    /// The bytes of log that the whole store keeps of removed replicas.
-    #[must_use]
-    pub fn ended_log_bytes(&self) -> u64 {
-        self.archive_hold.ended_bytes()
+    /// Takes a replica that has stopped, and keeps its log if `end` is given.
+    pub(super) fn take(
+        &mut self,
+        host: &mut Host,
+        replica: Replica,
+        end: Option<LogEnd>,
+    ) -> Result<(), EngineError> {
+        self.ended.take(host, &mut self.hold, replica, end)
     }
 
     /// Describes the end of a replica that is about to be removed, if an archive may need its log. `merged` is its
     /// freeze, if this store carries out that merge.
-    pub(super) fn log_end(&self, times: Times, at: usize, merged: Option<&Frozen>) -> Option<LogEnd> {
-        self.archived_ms()?;
-        let replica = &self.shards[at];
+    pub(super) fn log_end(replica: &Replica, times: Times, merged: Option<&Frozen>) -> Option<LogEnd> {
         let (of, log, applied) = (replica.descriptor(), replica.raft.log(), replica.applied());
         // The log does not match the engine while a snapshot is being installed.
         if of.shard == CONTROLLER
@@ -57,14 +65,13 @@ impl Store {
         })
     }
 
-    pub(super) fn archived_logs_tick(&mut self) -> Result<(), EngineError> {
-        let time_ms = self.archived_ms();
+    /// Drops what an archive with this newest time has passed.
+    pub(super) fn tick(&mut self, host: &mut Host, time_ms: Option<u64>) -> Result<(), EngineError> {
         if time_ms.is_none() {
-            self.archive_hold.forget_all();
+            self.hold.forget_all();
         }
-        if self.ended_log_bytes() > 0 {
-            self.ended_logs
-                .trim(&mut self.host, &self.archive_hold, time_ms)?;
+        if self.hold.ended_bytes() > 0 {
+            self.ended.trim(host, &self.hold, time_ms)?;
         }
         Ok(())
     }
@@ -72,36 +79,36 @@ impl Store {
     /// Answers an archiver that asks this store for entries of a shard which it need not hold. `None` for all other
     /// requests.
     #[inline]
-    pub(super) fn read_kept_log(&self, body: &ForwardBody) -> Option<Answer> {
+    pub(super) fn read(&self, host: &Host, shards: &Shards, body: &ForwardBody) -> Option<Answer> {
         match body {
-            ForwardBody::Read(Query::Archive(query)) => self.answer_archiver(*query),
+            ForwardBody::Read(Query::Archive(query)) => self.answer_archiver(host, shards, *query),
             _ => None,
         }
     }
 
     #[cold]
-    fn answer_archiver(&self, query: ArchiveQuery) -> Option<Answer> {
+    fn answer_archiver(&self, host: &Host, shards: &Shards, query: ArchiveQuery) -> Option<Answer> {
         let answer = match query {
             ArchiveQuery::EndedLog {
                 store,
                 shard,
                 index,
                 term,
-            } if store == self.host.id() => self.ended_logs.page_of_merged(shard, (index, term)),
+            } if store == host.id() => self.ended.page_of_merged(shard, (index, term)),
             ArchiveQuery::KeptLog {
                 store,
                 shard,
                 index,
                 term,
-            } if store == self.host.id() => {
+            } if store == host.id() => {
                 let has_more = |replica: &&Replica| {
                     shard != CONTROLLER && !replica.is_being_rebuilt() && index < replica.applied().index
                 };
-                let live = self.shards.get(shard).filter(has_more).and_then(|replica| {
+                let live = shards.get(shard).filter(has_more).and_then(|replica| {
                     let page = empty_page(replica.descriptor(), replica.applied().index);
                     page_after(replica.raft.log(), page, (index, term))
                 });
-                let page = live.or_else(|| self.ended_logs.page(shard, (index, term)));
+                let page = live.or_else(|| self.ended.page(shard, (index, term)));
                 page.map(|page| ArchiveAnswer::Log(Box::new(page)))
             }
             _ => return None,

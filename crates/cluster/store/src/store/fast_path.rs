@@ -25,48 +25,53 @@ impl Store {
     /// The index of the replica at `place`, if it is here and takes requests as the leader.
     #[inline]
     fn leader_at(&self, place: Option<Place>) -> Option<usize> {
-        let Place::Here(at) = place? else {
+        let Place::Here(replica_index) = place? else {
             return None;
         };
-        self.shards[at].takes_requests().then_some(at)
+        self.shards[replica_index]
+            .takes_requests()
+            .then_some(replica_index)
     }
 
-    /// Whether the store lets the leader at `at` answer a read from its applied state now. The model may still make it wait.
+    /// Whether the store lets the leader at `replica_index` answer a read from its applied state now. The model may still make it wait.
     #[inline(always)]
-    fn may_read(&self, times: Times, at: usize, queue: OrderingQueueKey, query: &Query) -> bool {
+    fn may_read(&self, times: Times, replica_index: usize, queue: OrderingQueueKey, query: &Query) -> bool {
         let is_next = !self.requests.has_ordering_queue(queue);
-        is_next && self.shards[at].read_policy(&self.host, times, query, false) == ReadPolicy::Local
+        is_next
+            && self.shards[replica_index].read_policy(&self.host, times, query, false) == ReadPolicy::Local
     }
 
     /// The index of the leader of `slot`, if it is here and may answer a read of one value now.
     #[inline(always)]
     fn leader_for_key(&self, times: Times, stream: u64, slot: u16, query: &Query) -> Option<usize> {
-        let at = self.leader_at(self.shards.place_of_slot(slot))?;
+        let replica_index = self.leader_at(self.shards.place_of_slot(slot))?;
         let target = Target::Slot(slot);
         let queue = OrderingQueueKey { stream, target };
-        (self.shards[at].descriptor().has_slot(slot) && self.may_read(times, at, queue, query)).then_some(at)
+        (self.shards[replica_index].descriptor().has_slot(slot)
+            && self.may_read(times, replica_index, queue, query))
+        .then_some(replica_index)
     }
 
-    /// Has the model of the leader at `at` answer a read, and takes its cost from `rows_left`.
+    /// Has the model of the leader at `replica_index` answer a read, and takes its cost from `rows_left`.
     #[inline(always)]
     fn read_at_once(
         &mut self,
         times: Times,
-        at: usize,
+        replica_index: usize,
         query: &Query,
         rows_left: &mut u64,
     ) -> Option<Answer> {
-        let (model, shard) = self.shards[at].model_and_state();
+        let (model, shard) = self.shards[replica_index].model_and_state();
         let view = Budgeted::new(&*self.host.engine, *rows_left);
         let answer = model.read_at_once(&view, &shard, times.wall_ms, query, &mut self.services.key_counts);
         *rows_left = view.left();
         answer
     }
 
-    /// Whether nothing keeps the leader at `at` from putting a write into its log now.
+    /// Whether nothing keeps the leader at `replica_index` from putting a write into its log now.
     #[inline(always)]
-    fn may_write(&self, at: usize, op: &Op) -> bool {
-        let replica = &self.shards[at];
+    fn may_write(&self, replica_index: usize, op: &Op) -> bool {
+        let replica = &self.shards[replica_index];
         let must_wait = self.host.health.may_lack_space()
             || replica.intercepts_write(op)
             || !replica.admits_all(&self.host);
@@ -75,11 +80,11 @@ impl Store {
 
     /// Whether the write is small, and so has no key that is too long, and its model admits it at once.
     #[inline(always)]
-    fn is_admitted(&mut self, times: Times, at: usize, op: &mut Op) -> bool {
+    fn is_admitted(&mut self, times: Times, replica_index: usize, op: &mut Op) -> bool {
         if properties::weight_in_shared_entry(op).is_none() {
             return false;
         }
-        let model = self.shards[at].model_and_state();
+        let model = self.shards[replica_index].model_and_state();
         matches!(
             dispatch::admit(model, self.control.machine(), times, op),
             Admission::Now
@@ -101,7 +106,8 @@ impl Store {
         let dedicated = (slot == Unsplittable::HOME_SLOT)
             .then(|| self.shards.dedicated_place(body))
             .flatten();
-        let Some(at) = self.leader_at(dedicated.or_else(|| self.shards.place_of_slot(slot))) else {
+        let Some(replica_index) = self.leader_at(dedicated.or_else(|| self.shards.place_of_slot(slot)))
+        else {
             return false;
         };
         let is_accepted = self
@@ -114,13 +120,13 @@ impl Store {
         let target = Target::Slot(slot);
         if let ForwardBody::Write(op) = body
             && is_accepted
-            && self.may_write(at, op)
-            && self.is_admitted(times, at, op)
+            && self.may_write(replica_index, op)
+            && self.is_admitted(times, replica_index, op)
             && let Some(ticket) = self.requests.write_here(
                 &self.host,
                 id,
                 OrderingQueueKey { stream, target },
-                self.shards[at].descriptor(),
+                self.shards[replica_index].descriptor(),
             )
         {
             self.worker_model.complete(op);
@@ -129,7 +135,7 @@ impl Store {
                 deadline,
                 ..NewWrite::own()
             };
-            self.shards[at].take_write(
+            self.shards[replica_index].take_write(
                 &mut self.host,
                 times,
                 std::mem::replace(op, Op::Noop),
@@ -156,21 +162,21 @@ impl Store {
             .slots
             .unsplittable_of_query(query)
             .and_then(|space| Some(self.shards.runs_in(space).next()?.1));
-        let at = self.leader_at(dedicated.or_else(|| self.shards.place_of_slot(slot)))?;
+        let replica_index = self.leader_at(dedicated.or_else(|| self.shards.place_of_slot(slot)))?;
         if self
             .host
             .models
             .slots
-            .moved_address(self.shards[at].descriptor(), query)
+            .moved_address(self.shards[replica_index].descriptor(), query)
             .is_some()
-            || !self.may_read(times, at, queue, query)
+            || !self.may_read(times, replica_index, queue, query)
         {
             return None;
         }
         let rows = self.host.read_budget.rows();
         let mut rows_left = rows;
-        let answer = self.read_at_once(times, at, query, &mut rows_left);
-        let (host, replica) = (&mut self.host, &mut self.shards[at]);
+        let answer = self.read_at_once(times, replica_index, query, &mut rows_left);
+        let (host, replica) = (&mut self.host, &mut self.shards[replica_index]);
         host.read_budget.spend(rows - rows_left);
         replica.load.counts.read_rows += rows - rows_left;
         answer.inspect(|_| replica.count_leased_read(host, query))
@@ -183,11 +189,11 @@ impl FastPath for Store {
             let target = Target::Slot(slot);
             return self.read_commands(times, slot, OrderingQueueKey { stream, target }, query);
         }
-        let at = self.leader_for_key(times, stream, slot, query)?;
+        let replica_index = self.leader_for_key(times, stream, slot, query)?;
         let mut rows_left = POINT_ROWS_MAX;
-        let answer = self.read_at_once(times, at, query, &mut rows_left)?;
-        self.shards[at].load.counts.read_rows += POINT_ROWS_MAX - rows_left;
-        self.shards[at].count_leased_read(&mut self.host, query);
+        let answer = self.read_at_once(times, replica_index, query, &mut rows_left)?;
+        self.shards[replica_index].load.counts.read_rows += POINT_ROWS_MAX - rows_left;
+        self.shards[replica_index].count_leased_read(&mut self.host, query);
         Some(answer)
     }
 
@@ -200,9 +206,9 @@ impl FastPath for Store {
         }
         let (counted, mut rows_left) = (self.services.key_counts, POINT_ROWS_MAX);
         let mut answers = Vec::with_capacity(reads.len());
-        for (at, query, rows) in &mut leaders {
+        for (replica_index, query, rows) in &mut leaders {
             let rows_before = rows_left;
-            let Some(answer) = self.read_at_once(times, *at, query, &mut rows_left) else {
+            let Some(answer) = self.read_at_once(times, *replica_index, query, &mut rows_left) else {
                 // The ordinary path will count the hits and misses.
                 self.services.key_counts = counted;
                 return None;
@@ -210,9 +216,9 @@ impl FastPath for Store {
             *rows = rows_before - rows_left;
             answers.push(answer);
         }
-        for (at, query, rows) in leaders {
-            self.shards[at].load.counts.read_rows += rows;
-            self.shards[at].count_leased_read(&mut self.host, query);
+        for (replica_index, query, rows) in leaders {
+            self.shards[replica_index].load.counts.read_rows += rows;
+            self.shards[replica_index].count_leased_read(&mut self.host, query);
         }
         Some(answers)
     }
@@ -230,18 +236,24 @@ impl FastPath for Store {
         let deadline = Deadline::new(times.mono_us, timeout_ms, None);
         if let ForwardBody::Write(op) = body
             && let Some(blind) = BlindWrite::of(op)
-            && let Some(at) = self.leader_at(self.shards.place_of_slot(slot))
-            && self.shards[at].descriptor().has_slot(slot)
-            && self.shards[at].can_pack_blind_write(&self.host, deadline)
-            && self.may_write(at, op)
+            && let Some(replica_index) = self.leader_at(self.shards.place_of_slot(slot))
+            && self.shards[replica_index].descriptor().has_slot(slot)
+            && self.shards[replica_index].can_pack_blind_write(&self.host, deadline)
+            && self.may_write(replica_index, op)
             && let Some(ticket) = self.requests.write_here(
                 &self.host,
                 id,
                 OrderingQueueKey { stream, target },
-                self.shards[at].descriptor(),
+                self.shards[replica_index].descriptor(),
             )
         {
-            self.shards[at].take_blind_write(&mut self.host, times, (slot, blind), ticket, deadline);
+            self.shards[replica_index].take_blind_write(
+                &mut self.host,
+                times,
+                (slot, blind),
+                ticket,
+                deadline,
+            );
             return true;
         }
         self.write_at_leader(times, id, stream, slot, body, deadline)

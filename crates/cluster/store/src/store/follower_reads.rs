@@ -126,14 +126,14 @@ impl FollowerReads {
         let Some(shard) = self.asked.remove(&request) else {
             return Ok(());
         };
-        let (Some(at), Some(batches)) = (shards.find(shard), self.waiting.get_mut(&shard)) else {
+        let (Some(replica_index), Some(batches)) = (shards.find(shard), self.waiting.get_mut(&shard)) else {
             return Ok(());
         };
         // R4: the answer says nothing about reads that came after the request.
         let Some(batch) = batches.iter_mut().find(|batch| batch.request == request) else {
             return Ok(());
         };
-        let replica = &mut shards[at];
+        let replica = &mut shards[replica_index];
         replica.mark_dirty(host);
         if let ClientOutcome::Done(Answer::ReadIndex(read)) = *outcome
             && replica.is_readable()

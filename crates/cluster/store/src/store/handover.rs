@@ -7,56 +7,67 @@
 //!
 //! Codes such as C21 name rules in `docs/internals/rules.md`.
 
+use std::collections::BTreeMap;
+
 use quorate_raft::Message;
+use quorate_storage::ShardId;
 
-use super::Store;
-use crate::error::StoreError;
+use super::worker_model::WorkerModel;
+use crate::host::Host;
 use crate::model::ShardEvent;
-use crate::time::Times;
+use crate::shards::Shards;
 
-impl Store {
-    /// Sends a `TimeoutNow` of the Raft core, now or later.
-    #[cold]
-    pub(super) fn begin_handover(
-        &mut self,
-        times: Times,
-        at: usize,
-        message: Message,
-    ) -> Result<(), StoreError> {
-        // Raft abandons a transfer after an election timeout, and a stuck disk or subscriber must not bring that about.
-        let until_us = times.mono_us + self.host.options.election_timeout_us() / 2;
-        let shard = self.shards[at].descriptor().shard;
-        let earlier_us = (self.handovers.get(&shard)).map(|(_, until_us)| *until_us);
-        self.handovers
-            .insert(shard, (message, earlier_us.unwrap_or(until_us)));
-        self.finish_handovers(times)
+/// The `TimeoutNow` messages that are not sent yet, each with the time at which it is sent in any case. To Raft that is
+/// only a slow network.
+#[derive(Default)]
+pub(super) struct Handovers(BTreeMap<ShardId, (Message, u64)>);
+
+impl Handovers {
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
-    /// Sends the messages that need wait no longer, and drops those whose transfer has ended.
+    /// Takes a `TimeoutNow` of a shard's Raft core.
+    pub(super) fn begin(&mut self, host: &Host, now_us: u64, shard: ShardId, message: Message) {
+        // Raft abandons a transfer after an election timeout, and a stuck disk or subscriber must not bring that about.
+        let until_us = now_us + host.options.election_timeout_us() / 2;
+        let earlier_us = self.0.get(&shard).map(|(_, until_us)| *until_us);
+        self.0.insert(shard, (message, earlier_us.unwrap_or(until_us)));
+    }
+
+    /// Returns the messages that need wait no longer, each with its replica's index. Drops those whose transfer has ended.
     #[cold]
-    pub(super) fn finish_handovers(&mut self, times: Times) -> Result<(), StoreError> {
-        for (shard, (message, until_us)) in std::mem::take(&mut self.handovers) {
-            let is_current = |at: &usize| {
-                let raft = &self.shards[*at].raft;
+    pub(super) fn take_due(
+        &mut self,
+        host: &mut Host,
+        shards: &mut Shards,
+        model: &dyn WorkerModel,
+        now_us: u64,
+    ) -> Vec<(usize, Message)> {
+        let mut due = Vec::new();
+        for (shard, (message, until_us)) in std::mem::take(&mut self.0) {
+            let is_current = |replica_index: &usize| {
+                let raft = &shards[*replica_index].raft;
                 raft.term() == message.term && raft.transferring_to() == Some(message.to)
             };
-            let Some(at) = self.shards.find(shard).filter(is_current) else {
+            let Some(replica_index) = shards.find(shard).filter(is_current) else {
                 continue;
             };
-            let replica = &mut self.shards[at];
+            let replica = &mut shards[replica_index];
             let is_at_rest =
                 replica.applied().index == replica.raft.last_index() && replica.raft.reads().is_empty();
-            if times.mono_us < until_us
-                && (self.worker_model.owes_answers(shard) || replica.condition().hands_over && !is_at_rest)
+            if now_us < until_us
+                && (model.owes_answers(shard) || replica.condition().hands_over && !is_at_rest)
             {
-                self.handovers.insert(shard, (message, until_us));
+                self.0.insert(shard, (message, until_us));
                 continue;
             }
             if let Some(to) = replica.address_of(message.to) {
-                replica.tell_model(&mut self.host, ShardEvent::HandOver(to));
+                replica.tell_model(host, ShardEvent::HandOver(to));
             }
-            self.send_raft_now(times, at, message)?;
+            due.push((replica_index, message));
         }
-        Ok(())
+        due
     }
 }

@@ -124,9 +124,9 @@ impl Hibernation {
         shards: &mut Shards,
         times: Times,
         steady_ms: u64,
-        at: usize,
+        replica_index: usize,
     ) -> Result<(), StoreError> {
-        let replica = &mut shards[at];
+        let replica = &mut shards[replica_index];
         let (shard, idle_ticks) = (replica.descriptor().shard, replica.count_undisturbed_tick());
         if let Some(offer) = self.sleepers.get(&shard) {
             if idle_ticks == 0 || host.ticks() > offer.since_tick + 2 * u64::from(host.options.election_ticks)
@@ -134,7 +134,7 @@ impl Hibernation {
                 return self.wake(host, shards, times, shard);
             }
             if offer.partners.iter().all(|(_, worker)| worker.is_some()) && replica.is_followed_by_all() {
-                shards.put_to_sleep(at);
+                shards.put_to_sleep(replica_index);
             }
         } else if idle_ticks >= host.options.sleep_after_ticks.max(IDLE_TICKS_MIN)
             && is_allowed(host)
@@ -248,7 +248,7 @@ impl Hibernation {
             alarm_ms: None,
         };
         self.begin(shard, position, follower);
-        shards.put_to_sleep(replica.at());
+        shards.put_to_sleep(replica.index());
         true
     }
 
@@ -281,14 +281,14 @@ impl Hibernation {
         times: Times,
         shard: ShardId,
     ) -> Result<(), StoreError> {
-        let (Some(heard), Some(at)) = (self.end(shard), shards.find(shard)) else {
+        let (Some(heard), Some(replica_index)) = (self.end(shard), shards.find(shard)) else {
             return Ok(());
         };
-        let was_asleep = shards[at].is_asleep();
-        shards.wake(at);
+        let was_asleep = shards[replica_index].is_asleep();
+        shards.wake(replica_index);
         host.counters.wakes += u64::from(was_asleep);
-        if was_asleep && shards[at].has_same_leader() {
-            replay_ticks(host, &mut shards[at], times, heard)?;
+        if was_asleep && shards[replica_index].has_same_leader() {
+            replay_ticks(host, &mut shards[replica_index], times, heard)?;
         }
         Ok(())
     }

@@ -45,13 +45,13 @@ impl Store {
                 queue.job_ended(&mut context, times, place, kind)?;
             }
             Wake::Model(shard) => {
-                if let Some(at) = self.shards.find(shard) {
-                    self.shards[at].let_model_work(&mut self.host, times, Occasion::JobEnded)?;
+                if let Some(replica_index) = self.shards.find(shard) {
+                    self.shards[replica_index].let_model_work(&mut self.host, times, Occasion::JobEnded)?;
                 }
             }
             Wake::Replica(shard) => {
-                if let Some(at) = self.shards.find(shard) {
-                    self.shards[at].mark_dirty(&mut self.host);
+                if let Some(replica_index) = self.shards.find(shard) {
+                    self.shards[replica_index].mark_dirty(&mut self.host);
                 }
             }
         }

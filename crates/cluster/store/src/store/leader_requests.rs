@@ -11,9 +11,9 @@ use quorate_proto::{
     properties,
 };
 
-use super::Store;
 use super::reader::{Reader, Sender};
 use super::worker_model::WorkerEvent;
+use super::{Store, oracle};
 use crate::api::{ClientOutcome, ClientRequest, Target};
 use crate::error::StoreError;
 use crate::membership::manage::manage;
@@ -51,7 +51,7 @@ impl Store {
             }
         }
         if matches!(request.target, Target::Shard(shard) if self.host.worker().has(shard))
-            && let Some(answer) = self.read_kept_log(&request.body)
+            && let Some(answer) = self.archived_logs.read(&self.host, &self.shards, &request.body)
         {
             self.host.reply(request.id, ClientOutcome::Done(answer));
             return Ok(());
@@ -110,12 +110,15 @@ impl Store {
         cost: Cost,
     ) -> Result<(), StoreError> {
         if properties::is_coordinated(&request.body)
-            && self.shards[request.at].descriptor().span.is_coordinator()
+            && self.shards[request.replica_index]
+                .descriptor()
+                .span
+                .is_coordinator()
         {
             return self.ask_coordinator(times, request, cost);
         }
         let ForLeader {
-            at,
+            replica_index,
             waiter,
             deadline,
             client,
@@ -133,12 +136,24 @@ impl Store {
             request,
         };
         match body {
-            ForwardBody::Write(op) => {
-                self.lead_write(times, at, in_order, op, session, write(waiter, request))
-            }
+            ForwardBody::Write(op) => self.lead_write(
+                times,
+                replica_index,
+                in_order,
+                op,
+                session,
+                write(waiter, request),
+            ),
             ForwardBody::Manage(command) => {
                 let write = write(waiter, request);
-                manage(&mut self.host, &mut self.shards, times, at, &command, write)
+                manage(
+                    &mut self.host,
+                    &mut self.shards,
+                    times,
+                    replica_index,
+                    &command,
+                    write,
+                )
             }
             ForwardBody::Read(query) => {
                 let mut read = PendingRead {
@@ -154,13 +169,19 @@ impl Store {
                     has_awaited_write: false,
                     request,
                 };
-                let replica = &mut self.shards[at];
+                let replica = &mut self.shards[replica_index];
                 if matches!(read.query, Query::Archive(_)) {
                     replica.take_archive_read(&mut self.host, times, read);
-                    return self.serve_applied(times, at);
+                    return self.serve_applied(times, replica_index);
                 }
                 if let Query::Oracle(query) = read.query {
-                    return self.answer_for_round(times, at, query, read);
+                    match oracle::answer(self.control.machine(), replica, times, query) {
+                        Ok(answer) => self.host.answer(read.waiter, Outcome::Done(answer)),
+                        Err(query) => {
+                            self.lead_read(times, replica_index, in_order, PendingRead { query, ..read })?
+                        }
+                    }
+                    return Ok(());
                 }
                 let (model, shard) = replica.model_and_state();
                 let interception = model.intercepts_read(&shard, &read.query, in_order);
@@ -170,9 +191,9 @@ impl Store {
                     return Ok(());
                 }
                 if replica.has_leaders() {
-                    return self.lead_by_model(times, at, Waiting::Read(read));
+                    return self.lead_by_model(times, replica_index, Waiting::Read(read));
                 }
-                self.lead_read(times, at, in_order, read)
+                self.lead_read(times, replica_index, in_order, read)
             }
         }
     }
@@ -181,13 +202,13 @@ impl Store {
     fn lead_write(
         &mut self,
         times: Times,
-        at: usize,
+        replica_index: usize,
         in_order: bool,
         mut op: Op,
         session: Option<Session>,
         write: NewWrite,
     ) -> Result<(), StoreError> {
-        let replica = &mut self.shards[at];
+        let replica = &mut self.shards[replica_index];
         let host = &mut self.host;
         let session = session.map(|session| SessionWrite {
             session,
@@ -223,7 +244,7 @@ impl Store {
             return Ok(());
         }
         let admission = dispatch::admit(replica.model_and_state(), self.control.machine(), times, &mut op);
-        let (replica, host) = (&mut self.shards[at], &mut self.host);
+        let (replica, host) = (&mut self.shards[replica_index], &mut self.host);
         match admission {
             Admission::Now => {}
             Admission::Later => {
@@ -253,7 +274,7 @@ impl Store {
             version: replica.descriptor().epoch.version,
         };
         if replica.has_leaders() {
-            return self.lead_by_model(times, at, Waiting::Write(queued));
+            return self.lead_by_model(times, replica_index, Waiting::Write(queued));
         }
         self.worker_model.complete(&mut queued.op);
         if replica.intercepts_write(&queued.op) {
@@ -276,24 +297,24 @@ impl Store {
     pub(super) fn lead_read(
         &mut self,
         times: Times,
-        at: usize,
+        replica_index: usize,
         in_order: bool,
         read: PendingRead,
     ) -> Result<(), StoreError> {
-        if let Some(read) = self.shards[at].take_read(&mut self.host, times, in_order, read) {
+        if let Some(read) = self.shards[replica_index].take_read(&mut self.host, times, in_order, read) {
             let (mut context, queue, _) = self.read_context();
-            queue.serve(&mut context, times, at, read)?;
+            queue.serve(&mut context, times, replica_index, read)?;
         }
         Ok(())
     }
 
     /// Serves the reads whose index is applied.
     #[inline(always)]
-    pub(super) fn serve_applied(&mut self, times: Times, at: usize) -> Result<(), StoreError> {
-        if !self.shards[at].raft.reads().has_confirmed() && !self.read_queue.awaits_entries() {
+    pub(super) fn serve_applied(&mut self, times: Times, replica_index: usize) -> Result<(), StoreError> {
+        if !self.shards[replica_index].raft.reads().has_confirmed() && !self.read_queue.awaits_entries() {
             return Ok(());
         }
         let (mut context, queue, _) = self.read_context();
-        Ok(queue.serve_applied(&mut context, times, at)?)
+        Ok(queue.serve_applied(&mut context, times, replica_index)?)
     }
 }

@@ -45,9 +45,9 @@ impl Store {
         if self.host.durability.engine_reached(up_to) {
             self.host.health.engine_progressed(self.host.ticks());
         }
-        for at in 0..self.shards.len() {
-            if self.shards[at].engine_durable(up_to) {
-                self.cut_log(at);
+        for replica_index in 0..self.shards.len() {
+            if self.shards[replica_index].durability.engine_durable(up_to) {
+                self.cut_log(replica_index);
             }
         }
     }
@@ -63,37 +63,48 @@ impl Store {
     /// Cuts a log that exceeds the bounds, as far as the engine is durable; the rest is removed when it is. Runs
     /// whenever more is applied or durable, so a log exceeds the bounds only briefly, and now and then for logs that
     /// were too long when the store was opened.
-    pub(super) fn collect_log(&mut self, at: usize) {
-        if !self.cut_log(at) {
+    pub(super) fn collect_log(&mut self, replica_index: usize) {
+        if !self.cut_log(replica_index) {
             self.host.durability.request();
         }
     }
 
     /// Cuts a log if that is due, as far as the engine is durable. Returns false if it exceeds the bounds, and more
     /// durability would help.
-    fn cut_log(&mut self, at: usize) -> bool {
+    fn cut_log(&mut self, replica_index: usize) -> bool {
         let (mut bytes, count) = log_bounds(&self.host.options, self.shards.len());
-        if self.shards[at].idle_ticks() >= IDLE_TICKS && self.host.options.log_compaction {
+        if self.shards[replica_index].durability.idle_ticks() >= IDLE_TICKS
+            && self.host.options.log_compaction
+        {
             bytes = bytes.min(IDLE_BYTES);
         }
-        let (shard, log) = (self.shards[at].descriptor().shard, self.shards[at].raft.log());
+        let (shard, log) = (
+            self.shards[replica_index].descriptor().shard,
+            self.shards[replica_index].raft.log(),
+        );
         let (archived_ms, mut bytes_kept) = (self.archived_ms(), bytes);
         if archived_ms.is_some() {
-            self.archive_hold.count(shard, log.bytes());
-            if self.archive_hold.is_over_budget() {
+            self.archived_logs.hold.count(shard, log.bytes());
+            if self.archived_logs.hold.is_over_budget() {
                 bytes_kept /= OVER_BUDGET_DIVISOR;
             }
         }
         let Some((kept_bytes, kept_count)) = kept((log.bytes(), log.len()), (bytes_kept, count)) else {
             return true;
         };
-        let needed = self.snapshots.log_needed_from(&self.host, &self.shards, at);
+        let needed = self
+            .snapshots
+            .log_needed_from(&self.host, &self.shards, replica_index);
         let archived = archived_ms.and_then(|time_ms| {
-            self.archive_hold
-                .log_archived_to(&self.host, &self.shards, at, time_ms)
+            self.archived_logs
+                .hold
+                .log_archived_to(&self.host, &self.shards, replica_index, time_ms)
         });
-        let replica = &mut self.shards[at];
-        let limit = replica.durable_index().min(needed.unwrap_or(Index(u64::MAX)));
+        let replica = &mut self.shards[replica_index];
+        let limit = replica
+            .durability
+            .durable_index()
+            .min(needed.unwrap_or(Index(u64::MAX)));
         let limit = limit.min(archived.unwrap_or(Index(u64::MAX)));
         let log = replica.raft.log();
         if limit > log.base().0 {
@@ -101,12 +112,29 @@ impl Store {
             let target = log.excess_up_to(kept_bytes, kept_count, limit);
             self.host.turn.log(replica.raft.compact(target));
             if archived_ms.is_some() {
-                self.archive_hold.count(shard, replica.raft.log().bytes());
+                self.archived_logs.hold.count(shard, replica.raft.log().bytes());
             }
         }
         let log = replica.raft.log();
-        let is_held = archived.is_some_and(|archived| archived <= replica.durable_index());
+        let is_held = archived.is_some_and(|archived| archived <= replica.durability.durable_index());
         needed.is_some() || is_held || log.bytes() <= bytes && log.len() <= count
+    }
+
+    /// The archive's newest time, if this store is to keep the later entries.
+    #[inline]
+    pub(super) fn archived_ms(&self) -> Option<u64> {
+        let archive = self
+            .control
+            .copies
+            .archive
+            .filter(|_| !self.host.health.is_full())?;
+        Some(archive.time_ms)
+    }
+
+    /// The bytes of log that the whole store keeps of removed replicas.
+    #[must_use]
+    pub fn ended_log_bytes(&self) -> u64 {
+        self.archived_logs.hold.ended_bytes()
     }
 
     /// The last entry that a shard has applied, and the last that it has taken.
@@ -119,10 +147,10 @@ impl Store {
     /// The position before the first entry that a shard's log keeps, and the last one, for tests and status.
     #[must_use]
     pub fn log_range(&self, shard: ShardId) -> Option<(Index, Index)> {
-        let at = self.shards.find(shard)?;
+        let replica_index = self.shards.find(shard)?;
         Some((
-            self.shards[at].raft.log().base().0,
-            self.shards[at].raft.last_index(),
+            self.shards[replica_index].raft.log().base().0,
+            self.shards[replica_index].raft.last_index(),
         ))
     }
 }

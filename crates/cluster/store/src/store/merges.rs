@@ -1,45 +1,24 @@
-//! Decides a merge whose left shard is frozen, and ends the replicas of shards that were merged (rules F).
-//! `membership::merge` describes the protocol.
-//!
-//! A replica needs no entry to learn that its shard has ended. The existence of a shard that replaces it is proof enough,
-//! and the routing table collects the reports of all shards.
-//!
-//! The rules are listed in `docs/internals/rules.md`.
-
-use quorate_proto::{
-    Answer, CommandError, Feature, Merge, MergeBody, MergeMessage, MergeStep, Op, Outcome, PeerMessage,
-    ShardInfo,
-};
-use quorate_storage::StoreId;
+//! Follows the steps of a merge that a replica has applied, and hands the replicas of merged shards to the new one.
+//! `merge_decisions` decides a merge, and `membership::merge` describes the protocol.
 
 use super::Store;
-use super::worker_model::WorkerEvent;
+use super::archived_logs::ArchivedLogs;
+use super::merge_decisions::MergeDecisions;
 use crate::error::StoreError;
 use crate::membership::lifecycle::take_out;
-use crate::membership::merge::{can_freeze, drop_merge_plan, freeze, plan_tick};
 use crate::model::ShardEvent;
-use crate::pending::waiters::NewWrite;
 use crate::pending::waiting::Interruption;
-use crate::records::descriptor::{FIRST, members_only};
-use crate::replica::merge::fits;
-use crate::replica::reconfiguration::{Gathered, MergePlan};
 use crate::time::Times;
 use crate::workers::notes::{Note, Part};
 
-/// Election timeouts for which the left leader waits until all replicas are ready.
-const GATHER_TIMEOUTS: u64 = 2;
-/// Ticks between two questions of the right leader about the left shard.
-const ASK_TICKS: u64 = 10;
-
-/// Deciding.
 impl Store {
-    /// Takes the next step of a replica that is merging.
-    pub(super) fn merge_tick(&mut self, times: Times, at: usize) -> Result<(), StoreError> {
-        plan_tick(&mut self.host, &mut self.shards[at], times)?;
-        if let Some(merge) = self.shards[at].copying().map(|copying| copying.merge.clone()) {
-            self.tell_all_replicas(times, &merge, MergeBody::Copy)?;
+    pub(super) fn merge_decisions(&mut self) -> MergeDecisions<'_> {
+        MergeDecisions {
+            host: &mut self.host,
+            shards: &mut self.shards,
+            copies: &mut self.copies,
+            worker_model: &mut *self.worker_model,
         }
-        self.drive_merge(times, at)
     }
 
     /// Called once a step of a merge is written to the engine.
@@ -47,323 +26,39 @@ impl Store {
     pub(super) fn merge_step_applied(
         &mut self,
         times: Times,
-        at: usize,
+        replica_index: usize,
         is_rollback: bool,
     ) -> Result<(), StoreError> {
         let (host, shards) = (&mut self.host, &mut self.shards);
-        let shard = shards[at].descriptor().shard;
-        host.registry().lock().written(shards[at].descriptor());
+        let shard = shards[replica_index].descriptor().shard;
+        host.registry().lock().written(shards[replica_index].descriptor());
         host.routes_changed();
-        if shards[at].descriptor().frozen().is_some() {
+        if shards[replica_index].descriptor().frozen().is_some() {
             host.durability.request();
-            shards[at].tell_model(host, ShardEvent::Interrupted(Interruption::Split));
-            return self.drive_merge(times, at);
+            shards[replica_index].tell_model(host, ShardEvent::Interrupted(Interruption::Split));
+            return self.merge_decisions().drive_merge(times, replica_index);
         }
         if is_rollback {
             host.counters.merges_rolled_back += 1;
-            shards[at].reset_background_writes();
+            shards[replica_index].reset_background_writes();
         }
         shards.refresh();
-        shards.tell_non_members(host, at);
+        shards.tell_non_members(host, replica_index);
         self.requests.leader_became_known(host, shards, shard);
         Ok(())
     }
 
-    /// Does what is due for a replica, if it is frozen.
-    fn drive_merge(&mut self, times: Times, at: usize) -> Result<(), StoreError> {
-        // A new leader may have taken a request before it applied its predecessor's freeze. The steps below replace the
-        // plan, so that request is answered first.
-        if self.shards[at].descriptor().frozen().is_some() && self.shards[at].has_merge_request() {
-            drop_merge_plan(&mut self.host, &mut self.shards[at], Outcome::Busy);
-        }
-        let replica = &self.shards[at];
-        let Some(frozen) = replica.descriptor().frozen() else {
-            return Ok(());
-        };
-        let merge = frozen.merge.clone();
-        if frozen.is_decided {
-            self.announce(at, &merge, frozen.stamp_ms);
-        } else if !replica.serves() || replica.applied().term != replica.raft.term() {
-            // Only a leader that has applied all earlier entries knows that the merge is still open.
-        } else if merge.left.shard == replica.descriptor().shard {
-            self.gather(times, at, &merge)?;
-        } else if self.shards.version_of(merge.left.shard) > merge.left.epoch.version {
-            self.decide(times, at, MergeStep::Rollback(merge.merged));
-        } else if self.host.ticks().is_multiple_of(ASK_TICKS) {
-            // The left shard may have rolled back and left this store, unnoticed.
-            for store in Vec::from_iter(self.host.peers.all_up()) {
-                self.host.send((
-                    store,
-                    PeerMessage::ShardQuery {
-                        shard: merge.left.shard,
-                    },
-                ));
-            }
-        }
-        Ok(())
-    }
-
-    /// Asks all replicas of both shards whether they are ready, or gives up waiting for them.
-    fn gather(&mut self, times: Times, at: usize, merge: &Merge) -> Result<(), StoreError> {
-        let (host, replica) = (&self.host, &mut self.shards[at]);
-        let since_tick = match replica.take_merge_plan() {
-            Some((MergePlan::Gathering(gathered), true)) => {
-                let since_tick = gathered.since_tick;
-                replica.plan_merge(MergePlan::Gathering(gathered));
-                since_tick
-            }
-            Some((plan @ MergePlan::Deciding(_), true)) => {
-                replica.plan_merge(plan);
-                // If Raft has refused the entry, a rollback is as good. Otherwise it comes too late to count.
-                self.decide(times, at, MergeStep::Rollback(merge.merged));
-                return Ok(());
-            }
-            _ => {
-                let since_tick = host.ticks();
-                replica.plan_merge(MergePlan::Gathering(Gathered {
-                    since_tick,
-                    ..Gathered::default()
-                }));
-                since_tick
-            }
-        };
-        let is_late = host.ticks() > since_tick + GATHER_TIMEOUTS * u64::from(host.options.election_ticks);
-        if is_late || merge.replicas.iter().any(|(_, store)| !host.is_reachable(*store)) {
-            self.decide(times, at, MergeStep::Rollback(merge.merged));
-            return Ok(());
-        }
-        self.tell_all_replicas(times, merge, MergeBody::Prepare)
-    }
-
-    fn tell_all_replicas(&mut self, times: Times, merge: &Merge, body: MergeBody) -> Result<(), StoreError> {
-        for (_, store) in &merge.replicas {
-            for to in [merge.left.shard, merge.right.shard] {
-                let merge = merge.clone();
-                self.send_merge_message(times, *store, MergeMessage { merge, to, body })?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Proposes to commit or roll back, unless one of the two was proposed within an election timeout.
-    fn decide(&mut self, times: Times, at: usize, step: MergeStep) {
-        let (host, replica) = (&mut self.host, &mut self.shards[at]);
-        let tick = match replica.take_merge_plan() {
-            Some((MergePlan::Deciding(tick), true))
-                if host.ticks() < tick + u64::from(host.options.election_ticks) =>
-            {
-                tick
-            }
-            _ => {
-                replica.take_own_write(host, times, Op::Merge(step));
-                host.ticks()
-            }
-        };
-        replica.plan_merge(MergePlan::Deciding(tick));
-    }
-
-    fn send_merge_message(
-        &mut self,
-        times: Times,
-        to: StoreId,
-        message: MergeMessage,
-    ) -> Result<(), StoreError> {
-        if to == self.host.id() && self.host.worker().has(message.to) {
-            return self.take_merge_message(times, to, message);
-        }
-        self.host.pass(to, PeerMessage::Merge(Box::new(message)));
-        Ok(())
-    }
-
-    pub(super) fn take_merge_message(
-        &mut self,
-        times: Times,
-        from: StoreId,
-        message: MergeMessage,
-    ) -> Result<(), StoreError> {
-        let MergeMessage { merge, to, body } = message;
-        let Some(at) = self.shards.find(to) else {
-            return Ok(());
-        };
-        let replica = &mut self.shards[at];
-        let is_frozen = replica
-            .descriptor()
-            .frozen()
-            .is_some_and(|frozen| frozen.merge == merge);
-        let answer = match body {
-            MergeBody::Prepare if is_frozen => self.readiness(times, at, &merge)?,
-            MergeBody::Prepare if to == merge.right.shard => self.freeze_right(times, at, &merge),
-            MergeBody::Prepare => None,
-            MergeBody::Copy => self.copy_for(at, &merge)?,
-            MergeBody::Copying { is_done } => {
-                if let Some(copying) = replica.copying().filter(|copying| copying.merge == merge) {
-                    copying.stores.insert(from, (self.host.ticks(), is_done));
-                }
-                None
-            }
-            MergeBody::Refused if replica.copying().is_some_and(|copying| copying.merge == merge) => {
-                drop_merge_plan(
-                    &mut self.host,
-                    replica,
-                    Outcome::Done(Answer::Error(CommandError::NotReady)),
-                );
-                None
-            }
-            MergeBody::Ready { .. } | MergeBody::Refused => {
-                let Some(gathered) = replica.gathered().filter(|_| is_frozen) else {
-                    return Ok(());
-                };
-                let MergeBody::Ready { shard, leads } = body else {
-                    self.decide(times, at, MergeStep::Rollback(merge.merged));
-                    return Ok(());
-                };
-                gathered.replicas.insert((shard, from));
-                gathered.leaders.extend(leads.then_some(shard));
-                if gathered.replicas.len() == 2 * merge.replicas.len() && gathered.leaders.len() == 2 {
-                    self.decide(times, at, MergeStep::Commit(merge.merged));
-                }
-                None
-            }
-        };
-        let to = merge.left.shard;
-        answer.map_or(Ok(()), |body| {
-            self.send_merge_message(times, from, MergeMessage { merge, to, body })
-        })
-    }
-
-    /// F8: does a replica's part in bringing two large shards into one data space. One shares its space, and the other
-    /// copies its rows there and reports how far it is.
-    fn copy_for(&mut self, at: usize, merge: &Merge) -> Result<Option<MergeBody>, StoreError> {
-        let (host, replica, (copied, kept)) = (&mut self.host, &mut self.shards[at], merge.copied());
-        if host.health.is_full() || replica.serves() && !fits(replica.descriptor(), merge) {
-            return Ok(Some(MergeBody::Refused));
-        }
-        if !fits(replica.descriptor(), merge) || !replica.is_readable() {
-            return Ok(None);
-        }
-        if replica.descriptor().shard != copied.shard {
-            if replica.share_space() {
-                let (key, value) = replica.descriptor().record();
-                host.write(vec![(key, Some(value))])?;
-                host.routes_changed();
-            }
-            replica.mark_dirty(host);
-            return Ok(None);
-        }
-        let of = self.shards[at].descriptor();
-        Ok(match self.shards.descriptor_of(kept.shard) {
-            Some(kept) if kept.space == of.space => Some(MergeBody::Copying { is_done: true }),
-            Some(kept) if kept.is_shared => Some(self.copies.request(host, of, kept)?),
-            _ => None,
-        })
-    }
-
-    /// Freezes the right shard if this replica leads it, or returns the refusal.
-    fn freeze_right(&mut self, times: Times, at: usize, merge: &Merge) -> Option<MergeBody> {
-        let (host, replica) = (&mut self.host, &mut self.shards[at]);
-        if !replica.serves() || replica.is_changing_span() || !host.knows(Feature::Merges) {
-            return None;
-        }
-        if !fits(replica.descriptor(), merge) || can_freeze(host, replica).is_err() {
-            return Some(MergeBody::Refused);
-        }
-        freeze(host, replica, times, merge.clone(), NewWrite::own());
-        None
-    }
-
-    /// F2: a frozen replica is ready once no crash can thaw it, and nothing would delay its part of the merge.
-    fn readiness(&mut self, times: Times, at: usize, merge: &Merge) -> Result<Option<MergeBody>, StoreError> {
-        let (host, replica) = (&mut self.host, &self.shards[at]);
-        let of = replica.descriptor();
-        if of
-            .frozen()
-            .is_none_or(|frozen| replica.durable_index() < frozen.index)
-        {
-            host.durability.request();
-            return Ok(None);
-        }
-        let other = if of.shard == merge.left.shard {
-            &merge.right
-        } else {
-            &merge.left
-        };
-        let is_copied = self
-            .shards
-            .descriptor_of(other.shard)
-            .is_none_or(|other| other.space != of.space);
-
-        if replica.is_being_rebuilt()
-            || is_copied && !host.spaces.undeleted.admits(of.space, other.shard)
-            || self.copies.is_finishing(of.shard)
-            || !self.worker_model.has_delivered(of.shard)
-        {
-            return Ok(None);
-        }
-        let leads = replica.serves() && replica.applied().term == replica.raft.term();
-
-        let shard = of.shard;
-        if leads {
-            self.tell_worker_model(times, WorkerEvent::Resigns(shard))?;
-            // The left leader's store campaigns first, but another one wins if its disk is slow.
-            for (_, store) in &merge.replicas {
-                self.shards[at].tell_model(&mut self.host, ShardEvent::HandOver(*store));
-            }
-        }
-        Ok(Some(MergeBody::Ready { shard, leads }))
-    }
-}
-
-/// Ending.
-impl Store {
-    /// Reports the new shard of a decided merge to all workers and, from the left leader, to the other stores.
-    fn announce(&mut self, at: usize, merge: &Merge, session_ms: u64) {
-        let info = ShardInfo {
-            shard: merge.merged,
-            span: merge.span(),
-            epoch: merge.epoch(),
-            membership: members_only(merge.replicas.clone()),
-            leader: None,
-            term: FIRST.1,
-            session_ms,
-        };
-        let (host, message) = (&mut self.host, PeerMessage::ShardInfo(info.clone()));
-        if self.shards[at].is_leader() {
-            for store in Vec::from_iter(host.peers.all_up()) {
-                host.send((store, message.clone()));
-            }
-        }
-        host.team.tell_all(Note::Peer {
-            from: host.id(),
-            message,
-        });
-        self.shards.take_report(info);
-        self.end_replaced();
-    }
-
-    /// Ends the replicas whose shards were merged.
-    pub(super) fn end_replaced(&mut self) {
-        for (of, successor) in self.shards.replaced() {
-            let mut registry = self.host.registry().lock();
-            if let Some(frozen) = of
-                .frozen()
-                .filter(|frozen| frozen.merge.merged == successor.shard)
-            {
-                registry.begin_merge(&frozen.merge);
-            }
-            // F3: until the new shard has had a leader, it may need this store's state.
-            let may_end = registry.is_merging(of.shard) || successor.leader.is_some();
-            drop(registry);
-            if may_end {
-                self.host.actions.remove_replica(of.shard, of.ended());
-            }
-        }
-    }
-
     /// Stops a replica that this store is merging, and passes it to the worker of the new shard.
-    pub(super) fn retire(&mut self, times: Times, at: usize) -> Result<(), StoreError> {
-        let end = self.log_end(times, at, self.shards[at].descriptor().frozen());
+    pub(super) fn retire(&mut self, times: Times, replica_index: usize) -> Result<(), StoreError> {
+        let end = self.archived_ms().and_then(|_| {
+            ArchivedLogs::log_end(
+                &self.shards[replica_index],
+                times,
+                self.shards[replica_index].descriptor().frozen(),
+            )
+        });
         let host = &mut self.host;
-        let Some(merged) = self.shards[at]
+        let Some(merged) = self.shards[replica_index]
             .descriptor()
             .frozen()
             .map(|frozen| frozen.merge.merged)
@@ -371,9 +66,13 @@ impl Store {
             // It is an empty replica of the new shard, which the merge is about to replace.
             return Ok(());
         };
-        let state = self.shards[at].state();
-        let inheritance = Vec::from_iter(self.shards[at].model.inheritance(&state, &state.descriptor.span));
-        let replica = take_out(host, &mut self.shards, at);
+        let state = self.shards[replica_index].state();
+        let inheritance = Vec::from_iter(
+            self.shards[replica_index]
+                .model
+                .inheritance(&state, &state.descriptor.span),
+        );
+        let replica = take_out(host, &mut self.shards, replica_index);
         host.routes_changed();
         let part = Part {
             descriptor: replica.descriptor().clone(),
@@ -381,7 +80,7 @@ impl Store {
             inheritance,
             copied_to: self.copies.take(host, replica.descriptor())?,
         };
-        self.ended_logs.take(host, &mut self.archive_hold, replica, end)?;
+        self.archived_logs.take(host, replica, end)?;
         if host.worker().has(merged) {
             return self.take_part(times, part);
         }

@@ -35,7 +35,7 @@
 //! | `hibernation` | stops the ticks of idle shards, and wakes them |
 //! | `log_gc` | removes log entries that the engine has made durable |
 //! | `archived_logs`, `archive_hold`, `ended_logs` | keep the entries that an archive lacks, also of removed replicas |
-//! | `merges` | decides merges, and ends the replicas of merged shards |
+//! | `merge_decisions`, `merges` | decide merges, and end the replicas of merged shards |
 //! | `may_stop` | says whether all shards can do without a node |
 //! | `status`, `regions`, `under_replicated` | report to operators, routers and checks |
 //!
@@ -57,6 +57,7 @@ mod limited_reads;
 mod log_gc;
 mod long_polls;
 mod may_stop;
+mod merge_decisions;
 mod merges;
 mod model_requests;
 mod model_services;
@@ -84,10 +85,8 @@ pub use may_stop::obstacles_to_stop;
 pub use status::ReplicaStatus;
 pub use under_replicated::replicas_wanted;
 
-use std::collections::BTreeMap;
-
 use quorate_proto::{ControlCommand, PeerMessage, UnknownReason};
-use quorate_raft::{Buffers, Message};
+use quorate_raft::Buffers;
 use quorate_storage::ShardId;
 use quorate_storage::engine::EngineError;
 
@@ -117,9 +116,9 @@ use crate::requests::{Requests, ReturnedQueues};
 use crate::shards::Shards;
 use crate::snapshots::Snapshots;
 use crate::store::apply_queue::ApplyQueue;
-use crate::store::archive_hold::ArchiveHold;
-use crate::store::ended_logs::EndedLogs;
+use crate::store::archived_logs::ArchivedLogs;
 use crate::store::follower_reads::FollowerReads;
+use crate::store::handover::Handovers;
 use crate::store::hibernation::Hibernation;
 use crate::store::model_requests::ModelRequests;
 use crate::store::model_services::ModelServices;
@@ -145,13 +144,10 @@ pub struct Store {
     model_services: ModelServices,
     model_requests: ModelRequests,
     snapshots: Snapshots,
-    archive_hold: ArchiveHold,
-    ended_logs: EndedLogs,
+    archived_logs: ArchivedLogs,
     control: Control,
 
-    /// The `TimeoutNow` messages that are not sent yet, each with the time at which it is sent in any case. To Raft that is
-    /// only a slow network.
-    handovers: BTreeMap<ShardId, (Message, u64)>,
+    handovers: Handovers,
     users: UserCopy,
     services: Services,
     unknown_shards: UnknownShards,
@@ -290,23 +286,25 @@ impl Store {
                 for (shard, info) in removed {
                     // A replica that owes answers applies its writes first. The removal is requested again within a
                     // second.
-                    if let Some(at) = self.shards.find(shard)
-                        && !self.shards[at].owes_answers()
+                    if let Some(replica_index) = self.shards.find(shard)
+                        && !self.shards[replica_index]
+                            .proposed
+                            .owes_answers(self.shards[replica_index].raft.commit())
                     {
                         self.hibernation
                             .wake(&mut self.host, &mut self.shards, times, shard)?;
                         if self.host.registry().lock().is_merging(shard) {
-                            self.retire(times, at)?;
+                            self.retire(times, replica_index)?;
                         } else {
-                            let end = self.log_end(times, at, None);
+                            let end = self.archived_ms().and_then(|_| {
+                                ArchivedLogs::log_end(&self.shards[replica_index], times, None)
+                            });
                             lifecycle::remove(
                                 &mut self.host,
                                 &mut self.shards,
-                                at,
+                                replica_index,
                                 info,
-                                |host, replica| {
-                                    self.ended_logs.take(host, &mut self.archive_hold, replica, end)
-                                },
+                                |host, replica| self.archived_logs.take(host, replica, end),
                             )?;
                         }
                         self.snapshots.forget(&mut self.host, shard);
@@ -358,35 +356,39 @@ impl Store {
             | Next::Trust(own)
             | Next::LeadAlone(own) => Some(*own),
         };
-        let at = shards
+        let replica_index = shards
             .find(shard)
-            .filter(|at| Some(shards[*at].descriptor().replica) == own);
-        match (next, at) {
+            .filter(|replica_index| Some(shards[*replica_index].descriptor().replica) == own);
+        match (next, replica_index) {
             (Next::Drop(garbage), _) => host.spaces.drop_data(garbage),
             (Next::Erase(replica, garbage), _) => {
                 host.spaces.drop_data(garbage);
-                self.ended_logs.erase_when_archived(host, shard, replica);
+                self.archived_logs.ended.erase_when_archived(host, shard, replica);
             }
             (Next::UseVersion(version), _) => host.version.record_is_durable(version),
             (Next::TellOfUsers(edition), _) => self.users.became_durable(host, times.mono_us, edition),
             (_, None) => {} // it was removed
-            (Next::WriteFirstRecords(_), Some(at)) => {
-                self.ended_logs.make_room(host, shard)?;
-                lifecycle::created(host, shards, at)?;
+            (Next::WriteFirstRecords(_), Some(replica_index)) => {
+                self.archived_logs.ended.make_room(host, shard)?;
+                lifecycle::created(host, shards, replica_index)?;
             }
-            (Next::FinishCreation(_), Some(at)) => first_records_written(host, &mut shards[at])?,
-            (Next::ResetLog(_), Some(at)) => {
-                let replica = &mut shards[at];
+            (Next::FinishCreation(_), Some(replica_index)) => {
+                first_records_written(host, &mut shards[replica_index])?
+            }
+            (Next::ResetLog(_), Some(replica_index)) => {
+                let replica = &mut shards[replica_index];
                 replica.snapshot_is_durable();
                 replica.mark_dirty(host);
             }
-            (Next::StartLogOver(_, lost_term), Some(at)) => {
-                self.ended_logs.make_room(host, shard)?;
-                rebuild::start_log_over(host, &shards[at], lost_term)
+            (Next::StartLogOver(_, lost_term), Some(replica_index)) => {
+                self.archived_logs.ended.make_room(host, shard)?;
+                rebuild::start_log_over(host, &shards[replica_index], lost_term)
             }
-            (Next::Follow(_, lost_term), Some(at)) => rebuild::follow(host, shards, at, lost_term)?,
-            (Next::Trust(_), Some(at)) => rebuild::trust(host, &mut shards[at])?,
-            (Next::LeadAlone(_), Some(at)) => recovery::lead_alone(host, shards, at)?,
+            (Next::Follow(_, lost_term), Some(replica_index)) => {
+                rebuild::follow(host, shards, replica_index, lost_term)?
+            }
+            (Next::Trust(_), Some(replica_index)) => rebuild::trust(host, &mut shards[replica_index])?,
+            (Next::LeadAlone(_), Some(replica_index)) => recovery::lead_alone(host, shards, replica_index)?,
         }
         Ok(())
     }
@@ -448,8 +450,8 @@ impl Store {
             Purpose::KeySpace(space) => self.control.key_spaces.answered(space, host.ticks()),
             Purpose::Split(shard) => ids_for_split(host, &mut self.shards, times, shard, &answer)?,
             Purpose::Merge(shard) => {
-                if let Some(at) = self.shards.find(shard) {
-                    ids_for_merge(host, &mut self.shards[at], times, &answer);
+                if let Some(replica_index) = self.shards.find(shard) {
+                    ids_for_merge(host, &mut self.shards[replica_index], times, &answer);
                 }
             }
             Purpose::Registration => self.control.client.registration_answered(host, answer)?,
@@ -541,7 +543,7 @@ impl Store {
         self.under_way() == 0
             && !self.shards.iter().any(Replica::has_writes)
             && !self.leads()
-            && !self.worker_model.status().withholds_answers
+            && !self.host.model_status.withholds_answers
     }
 
     /// Whether the store leads a shard that another store could lead.
@@ -561,9 +563,11 @@ impl Store {
         queue.shut_down(&mut context);
 
         self.model_services.shut_down(&mut self.host);
-        for at in 0..self.shards.len() {
-            self.shards[at].give_up_writes(&mut self.host, UnknownReason::ShuttingDown);
-            self.interrupt_replica(at, Interruption::Shutdown);
+        for replica_index in 0..self.shards.len() {
+            self.shards[replica_index]
+                .proposed
+                .give_up(&mut self.host, UnknownReason::ShuttingDown);
+            self.interrupt_replica(replica_index, Interruption::Shutdown);
         }
         while let Some(event) = self.host.actions.next_request_event() {
             self.take_request_event(event);

@@ -11,8 +11,7 @@ use quorate_storage::engine::Engine;
 use quorate_storage::log::{LogOp, Recovered, RecoveredShard};
 
 use super::Store;
-use super::archive_hold::ArchiveHold;
-use super::ended_logs::EndedLogs;
+use super::archived_logs::ArchivedLogs;
 use super::follower_reads::FollowerReads;
 use super::hibernation::Hibernation;
 use super::model_requests::ModelRequests;
@@ -124,8 +123,7 @@ impl Store {
             version: Shared::default(),
             undeleted: Default::default(),
         };
-        let archive_hold = ArchiveHold::new(options.log_retention_store_bytes);
-        let ended_logs = EndedLogs::default();
+        let archived_logs = ArchivedLogs::new(options.log_retention_store_bytes);
         options.log_retention_store_bytes /= count as u64;
         let first_id = spread(process);
         let mut workers: Vec<Self> = Vec::new();
@@ -154,8 +152,7 @@ impl Store {
                 )?,
                 shards: Shards::new(models),
                 snapshots: Snapshots::new(first_id),
-                archive_hold: archive_hold.clone(),
-                ended_logs: ended_logs.clone(),
+                archived_logs: archived_logs.clone(),
                 unknown_shards: UnknownShards::default(),
                 copies: Default::default(),
                 assemblies: Assemblies::default(),
@@ -232,7 +229,10 @@ impl Store {
                 log.replica == Some(end.replica) && !log.quarantined && term_at(log, index) == Some(term)
             };
             match recovered.get_mut(&end.shard).filter(is_intact) {
-                Some(log) => self.ended_logs.reopen(&self.archive_hold, end, log),
+                Some(log) => self
+                    .archived_logs
+                    .ended
+                    .reopen(&self.archived_logs.hold, end, log),
                 None => _ = self.host.write(vec![descriptor::removed(end.record())])?,
             }
         }
@@ -249,7 +249,8 @@ impl Store {
                 && replica <= tombstone.replica
                 && log.is_none_or(|log| log.replica.is_some() || log.tombstone < Some(replica))
             {
-                self.ended_logs
+                self.archived_logs
+                    .ended
                     .erase_when_archived(&mut self.host, shard, replica);
             }
             self.shards.add_tombstone(tombstone);

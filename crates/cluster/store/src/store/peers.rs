@@ -234,13 +234,15 @@ impl Store {
                 if shards.take_shard_info(host, from, info) {
                     self.requests.leader_became_known(host, shards, shard);
                 }
-                self.end_replaced();
+                self.merge_decisions().end_replaced();
             }
-            PeerMessage::Merge(message) => self.take_merge_message(times, from, *message)?,
+            PeerMessage::Merge(message) => {
+                self.merge_decisions().take_merge_message(times, from, *message)?
+            }
 
             PeerMessage::CatchingUp(report) => {
-                if let Some(at) = shards.find(report.shard) {
-                    shards[at].take_report(host, from, report, times.mono_us);
+                if let Some(replica_index) = shards.find(report.shard) {
+                    shards[replica_index].take_report(host, from, report, times.mono_us);
                 }
             }
             PeerMessage::ShardQuery { shard } => shards.tell(host, from, shard),
@@ -286,7 +288,7 @@ impl Store {
         };
         let mut deadline = Deadline::of_forwarded(times.mono_us, request.timeout_ms, request.sender);
         let would_overtake = self.returned.would_overtake(&self.host, from, &request);
-        if let Some(answer) = self.read_kept_log(&request.body) {
+        if let Some(answer) = self.archived_logs.read(&self.host, &self.shards, &request.body) {
             self.host.answer(waiter, Outcome::Done(answer));
             return Ok(());
         }
@@ -298,7 +300,7 @@ impl Store {
             self.serve_unrouted(times, Sender::Peer(waiter), deadline, served);
             return Ok(());
         }
-        let Some(at) = self.shards.find(request.shard) else {
+        let Some(replica_index) = self.shards.find(request.shard) else {
             let leader = self.shards.leader_of(request.shard);
             self.return_request(waiter, Outcome::NotLeader { leader });
             if from != self.host.id() && self.shards.has_ended(request.shard) {
@@ -307,13 +309,13 @@ impl Store {
             return Ok(());
         };
         if matches!(request.body, ForwardBody::Manage(Manage::Transfer { to }) if to == self.host.id()) {
-            leaders::note_chosen(&mut self.shards[at]);
+            leaders::note_chosen(&mut self.shards[replica_index]);
         }
-        let replica = &self.shards[at];
+        let replica = &self.shards[replica_index];
         if request.epoch.version != replica.descriptor().epoch.version && replica.is_initialized() {
             let outcome = self
                 .shards
-                .stale_epoch(at, addressing::address_of_body(&request.body));
+                .stale_epoch(replica_index, addressing::address_of_body(&request.body));
             self.return_request(waiter, outcome);
             return Ok(());
         }
@@ -347,7 +349,7 @@ impl Store {
             }),
         };
         let request = ForLeader {
-            at,
+            replica_index,
             waiter,
             deadline,
             client,
@@ -383,8 +385,8 @@ impl Store {
                 (self.host).tell_of_progress(&Waiter::Peer { store: to, id }, deadline, times.mono_us);
             }
             Unsent::Append(shard) => {
-                if let Some(at) = self.shards.find(shard) {
-                    self.shards[at].note_progress(times.mono_us);
+                if let Some(replica_index) = self.shards.find(shard) {
+                    self.shards[replica_index].note_progress(times.mono_us);
                 }
             }
         }
@@ -392,13 +394,13 @@ impl Store {
 
     /// Steps a message into the core of the replica that it is for.
     fn step(&mut self, times: Times, from: StoreId, envelope: RaftEnvelope) -> Result<(), StoreError> {
-        let Some(at) = self.shards.find(envelope.shard) else {
+        let Some(replica_index) = self.shards.find(envelope.shard) else {
             return self
                 .unknown_shards
                 .message(&mut self.host, &mut self.shards, from, &envelope);
         };
-        if envelope.message.to != self.shards[at].descriptor().replica {
-            misdirected(&mut self.host, &self.shards, from, at, &envelope);
+        if envelope.message.to != self.shards[replica_index].descriptor().replica {
+            misdirected(&mut self.host, &self.shards, from, replica_index, &envelope);
             return Ok(());
         }
         if matches!(
@@ -409,7 +411,7 @@ impl Store {
             self.hibernation
                 .wake(&mut self.host, &mut self.shards, times, envelope.shard)?;
         }
-        let replica = &mut self.shards[at];
+        let replica = &mut self.shards[replica_index];
         let message = envelope.message;
         if replica.descriptor().membership.has_removed(message.from) {
             // M4: tells the sender that it was removed.

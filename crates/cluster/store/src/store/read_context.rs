@@ -134,8 +134,9 @@ impl ReadContext<'_> {
         if !self.host.model_status.is_delivering {
             return self.host.answer(waiter, outcome);
         }
-        if let Some((waiter, outcome)) = self.worker_model.withhold(shard, waiter, outcome, deadline) {
-            self.host.answer(waiter, outcome);
+        match self.worker_model.withhold(shard, waiter, outcome, deadline) {
+            Some((waiter, outcome)) => self.host.answer(waiter, outcome),
+            None => self.host.model_status = self.worker_model.status(),
         }
     }
 }

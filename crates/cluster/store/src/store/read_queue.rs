@@ -383,9 +383,9 @@ impl ReadQueue {
                 State::Job(_, JobKind::Short) if at_disk.contains(place) => 0,
                 State::Job(_, JobKind::Short) => disk_us,
                 State::Job(..) | State::Task(_) => timeouts.running_us,
-                State::AwaitsWrite { .. } => {
-                    (reader.leader(context)).map_or(0, |(at, _)| context.shards[at].progress_us())
-                }
+                State::AwaitsWrite { .. } => (reader.leader(context)).map_or(0, |(replica_index, _)| {
+                    context.shards[replica_index].progress_us()
+                }),
                 State::Ready(_) if before.0 == place.0 => before.1,
                 State::Ready(_) => 0,
             };

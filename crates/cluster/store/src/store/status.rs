@@ -115,8 +115,8 @@ impl Store {
 
     fn route_of(&self, span: Span, place: Place) -> Option<ShardRoute> {
         let (shard, leader, membership) = match place {
-            Place::Here(at) => {
-                let replica = &self.shards[at];
+            Place::Here(replica_index) => {
+                let replica = &self.shards[replica_index];
                 let descriptor = replica.descriptor();
                 (
                     descriptor.shard,
@@ -143,7 +143,7 @@ impl Store {
         self.shards
             .iter()
             .enumerate()
-            .map(|(at, replica)| {
+            .map(|(replica_index, replica)| {
                 let log = replica.raft.log();
                 let (term, condition, tick_us) = (
                     replica.raft.term(),
@@ -165,7 +165,7 @@ impl Store {
                     log_bytes: log.bytes(),
                     log_held: self
                         .snapshots
-                        .log_needed_from(&self.host, &self.shards, at)
+                        .log_needed_from(&self.host, &self.shards, replica_index)
                         .is_some(),
                     lease: self.host.options.leases
                         && replica.is_leader()
@@ -200,10 +200,10 @@ impl Store {
     /// The applied position of a shard and a digest of its content. Replicas with equal positions have equal digests.
     /// Reads the whole shard.
     pub fn digest(&self, shard: ShardId) -> Result<Option<(Applied, u64)>, StoreError> {
-        let Some(at) = self.shards.find(shard) else {
+        let Some(replica_index) = self.shards.find(shard) else {
             return Ok(None);
         };
-        let replica = &self.shards[at];
+        let replica = &self.shards[replica_index];
         Ok(Some((
             replica.applied(),
             self.host
@@ -232,10 +232,10 @@ impl Store {
 
     /// The totals of a shard's session table, as stored and as counted anew. Reads the whole table.
     pub fn sessions(&self, shard: ShardId) -> Result<Option<(SessionTotals, SessionTotals)>, StoreError> {
-        let Some(at) = self.shards.find(shard) else {
+        let Some(replica_index) = self.shards.find(shard) else {
             return Ok(None);
         };
-        let replica = &self.shards[at];
+        let replica = &self.shards[replica_index];
         let counted = sessions::count(&*self.host.engine, replica.descriptor().sessions)?;
         Ok(Some((replica.sessions(), counted)))
     }

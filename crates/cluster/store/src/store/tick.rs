@@ -35,41 +35,42 @@ impl Store {
         // Before the replicas, which must end these requests in this tick if a pause has used up their time.
         self.tell_services(times, ServiceEvent::Tick)?;
         for nth in 0..self.shards.awake_indexes().len() {
-            let at = self.shards.awake_indexes()[nth];
-            self.tick_core(times, at)?;
-            if !self.shards[at].admission.held.is_empty() {
-                self.survey_held(times, at);
+            let replica_index = self.shards.awake_indexes()[nth];
+            self.tick_core(times, replica_index)?;
+            if !self.shards[replica_index].admission.held.is_empty() {
+                self.survey_held(times, replica_index);
             }
-            if self.shards[at].serves() {
-                self.shards[at].give_up_optional_waits(&mut self.host, times);
-                self.serve_applied(times, at)?;
+            if self.shards[replica_index].serves() {
+                self.shards[replica_index].give_up_optional_waits(&mut self.host, times);
+                self.serve_applied(times, replica_index)?;
             }
             let (host, shards) = (&mut self.host, &mut self.shards);
-            shards[at].lag_tick(host.options.election_ticks, |store| host.peers.is_up(store));
-            shards[at].backlog_tick(host);
-            shards[at].progress_tick(host, host.timeouts(times));
-            shards[at].forget_silent_leader(host);
-            shards.outage_tick(host, times, at);
-            shards[at].time_out(host, times);
-            manage::membership_tick(host, shards, times, at)?;
-            split_tick(host, shards, times, at)?;
-            dedication::tick(host, shards, times, at)?;
-            borders::release_first_border(host, &mut shards[at], times);
-            shards.map_tick(host, times, at);
-            let turn = host.ticks() + at as u64;
-            shards[at].work_in_background(host, times, turn, now_ms)?;
-            shards[at].expire_sessions(host, times, now_ms)?;
+            shards[replica_index].lag_tick(host.options.election_ticks, |store| host.peers.is_up(store));
+            shards[replica_index].backlog_tick(host);
+            shards[replica_index].progress_tick(host, host.timeouts(times));
+            shards[replica_index].forget_silent_leader(host);
+            shards.outage_tick(host, times, replica_index);
+            shards[replica_index].time_out(host, times);
+            manage::membership_tick(host, shards, times, replica_index)?;
+            split_tick(host, shards, times, replica_index)?;
+            dedication::tick(host, shards, times, replica_index)?;
+            borders::release_first_border(host, &mut shards[replica_index], times);
+            shards.map_tick(host, times, replica_index);
+            let turn = host.ticks() + replica_index as u64;
+            shards[replica_index].work_in_background(host, times, turn, now_ms)?;
+            shards[replica_index].expire_sessions(host, times, now_ms)?;
             if turn.is_multiple_of(GC_TICKS) {
-                shards[at].count_idle(host, GC_TICKS);
-                self.collect_log(at);
+                shards[replica_index].count_idle(host, GC_TICKS);
+                self.collect_log(replica_index);
             }
-            if self.shards[at].is_merging() {
-                self.merge_tick(times, at)?;
+            if self.shards[replica_index].is_merging() {
+                self.merge_decisions().merge_tick(times, replica_index)?;
             }
-            self.shards[at].mark_dirty(&mut self.host);
+            self.shards[replica_index].mark_dirty(&mut self.host);
         }
-        self.archived_logs_tick()?;
-        self.end_replaced();
+        let archived_ms = self.archived_ms();
+        self.archived_logs.tick(&mut self.host, archived_ms)?;
+        self.merge_decisions().end_replaced();
         self.copies.tick(&mut self.host, &self.shards)?;
         self.assemble(times)?;
         let (mut context, queue, _) = self.read_context();
@@ -119,14 +120,14 @@ impl Store {
     /// Compacts the logs of a few hibernating replicas, and repeats their reports to the stores that do not hold them.
     fn visit_hibernating(&mut self, times: Times) {
         let (ticks, steps) = (self.host.ticks(), self.shards.visit_steps());
-        for at in Vec::from_iter(self.shards.visit_hibernating(ticks).map(Replica::at)) {
+        for replica_index in Vec::from_iter(self.shards.visit_hibernating(ticks).map(Replica::index)) {
             // An archiver's read does not wake the replica, and its round of heartbeats may be lost.
-            if !self.shards[at].raft.reads().is_empty() {
-                self.shards[at].time_out(&mut self.host, times);
+            if !self.shards[replica_index].raft.reads().is_empty() {
+                self.shards[replica_index].time_out(&mut self.host, times);
             }
-            self.shards[at].count_idle(&self.host, steps);
-            self.collect_log(at);
-            self.shards.repeat_report(&mut self.host, at, steps);
+            self.shards[replica_index].count_idle(&self.host, steps);
+            self.collect_log(replica_index);
+            self.shards.repeat_report(&mut self.host, replica_index, steps);
         }
     }
 
@@ -146,20 +147,23 @@ impl Store {
     }
 
     /// Ticks the core, if the replica takes part.
-    fn tick_core(&mut self, times: Times, at: usize) -> Result<(), StoreError> {
+    fn tick_core(&mut self, times: Times, replica_index: usize) -> Result<(), StoreError> {
         let (host, shards) = (&mut self.host, &mut self.shards);
-        if shards[at].is_being_rebuilt() {
-            return rebuild::tick(host, shards, at);
+        if shards[replica_index].is_being_rebuilt() {
+            return rebuild::tick(host, shards, replica_index);
         }
         if matches!(
-            shards[at].stage(),
+            shards[replica_index].stage(),
             Stage::Creating { .. } | Stage::BecomingOnlyMember
         ) {
             return Ok(());
         }
-        campaign_for_child(host, shards, at)?;
-        let shard = shards[at].descriptor().shard;
-        shards[at].raft.tick().map_err(StoreError::raft(shard))?;
-        leaders::campaign_early(host, shards, times, at)
+        campaign_for_child(host, shards, replica_index)?;
+        let shard = shards[replica_index].descriptor().shard;
+        shards[replica_index]
+            .raft
+            .tick()
+            .map_err(StoreError::raft(shard))?;
+        leaders::campaign_early(host, shards, times, replica_index)
     }
 }

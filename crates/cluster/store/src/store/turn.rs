@@ -41,41 +41,50 @@ impl Store {
         let mut writes = LogWrites::after(self.host.turn.last_token());
         for op in self.host.turn.take_log_ops() {
             match self.shards.find(op.shard()) {
-                Some(at) => _ = self.shards[at].raft.store(op, &mut writes),
+                Some(replica_index) => _ = self.shards[replica_index].raft.store(op, &mut writes),
                 None => writes.store(op),
             }
         }
         let turn = self.host.turn.take_list();
-        for &at in &turn {
-            let shard = self.shards[at].descriptor().shard;
-            let may_admit_more = !self.shards[at].admission.is_empty() && self.admit_waiting(times, at)?;
-            let awaits_log = self.shards[at].pending().may_release && self.release_waiting(times, at)?;
-            self.shards[at].set_dirty(false);
+        for &replica_index in &turn {
+            let shard = self.shards[replica_index].descriptor().shard;
+            let may_admit_more = !self.shards[replica_index].admission.is_empty()
+                && self.admit_waiting(times, replica_index)?;
+            let awaits_log = self.shards[replica_index].pending().may_release
+                && self.release_waiting(times, replica_index)?;
+            self.shards[replica_index].set_dirty(false);
             if may_admit_more {
-                self.shards[at].mark_dirty(&mut self.host);
+                self.shards[replica_index].mark_dirty(&mut self.host);
             }
-            self.reset_log(times, at, &mut writes)?;
-            self.shards[at].propose_new(&mut self.host, times)?;
-            let started = self.shards[at].raft.start_round(self.host.turn.rounds());
+            self.reset_log(times, replica_index, &mut writes)?;
+            self.shards[replica_index].propose_new(&mut self.host, times)?;
+            let started = self.shards[replica_index]
+                .raft
+                .start_round(self.host.turn.rounds());
             started.map_err(StoreError::raft(shard))?;
-            while !self.shards[at].is_installing() && self.shards[at].raft.has_ready() {
-                let ready = self.shards[at].raft.ready(&mut self.buffers);
-                self.take_ready(times, at, ready.map_err(StoreError::raft(shard))?, &mut writes)?;
+            while !self.shards[replica_index].is_installing() && self.shards[replica_index].raft.has_ready() {
+                let ready = self.shards[replica_index].raft.ready(&mut self.buffers);
+                self.take_ready(
+                    times,
+                    replica_index,
+                    ready.map_err(StoreError::raft(shard))?,
+                    &mut writes,
+                )?;
             }
             if awaits_log {
-                self.report_logged(times, at)?;
+                self.report_logged(times, replica_index)?;
             }
-            self.to_apply.offer(&mut self.shards[at]);
-            if self.shards[at].has_writes_behind_disk() {
-                self.answer_early(at)?;
+            self.to_apply.offer(&mut self.shards[replica_index]);
+            if self.shards[replica_index].has_writes_behind_disk() {
+                self.answer_early(replica_index)?;
             }
-            let has_blocked = self.shards[at].pending().has_blocked;
-            self.handle_role_change(times, at, has_blocked)?;
+            let has_blocked = self.shards[replica_index].pending().has_blocked;
+            self.handle_role_change(times, replica_index, has_blocked)?;
             if has_blocked {
-                self.shards[at].let_model_work(&mut self.host, times, Occasion::EndOfTurn)?;
+                self.shards[replica_index].let_model_work(&mut self.host, times, Occasion::EndOfTurn)?;
             }
-            if self.shards[at].is_asleep() && !self.shards[at].is_undisturbed() {
-                let shard = self.shards[at].descriptor().shard;
+            if self.shards[replica_index].is_asleep() && !self.shards[replica_index].is_undisturbed() {
+                let shard = self.shards[replica_index].descriptor().shard;
                 self.hibernation
                     .wake(&mut self.host, &mut self.shards, times, shard)?;
             }
@@ -105,71 +114,76 @@ impl Store {
     fn take_ready(
         &mut self,
         times: Times,
-        at: usize,
+        replica_index: usize,
         mut ready: Ready,
         writes: &mut LogWrites,
     ) -> Result<(), StoreError> {
         for message in ready.send_now.drain(..) {
-            self.send_raft(times, at, message)?;
+            self.send_raft(times, replica_index, message)?;
         }
         self.buffers.reuse_messages(ready.send_now);
         // The index of a confirmed read may be applied already, and then no later entry would trigger the answer.
-        self.serve_applied(times, at)?;
+        self.serve_applied(times, replica_index)?;
         if let Some(work) = ready.append {
             if work.snapshot.is_some() {
                 let (host, shards) = (&mut self.host, &mut self.shards);
-                let rows = self.snapshots.install(host, shards, at, work)?;
-                self.control.load(&rows, shards[at].descriptor())?;
+                let rows = self.snapshots.install(host, shards, replica_index, work)?;
+                self.control.load(&rows, shards[replica_index].descriptor())?;
             } else {
-                let answers = self.shards[at].append(&mut self.host, work, writes)?;
-                self.send_responses(times, at, answers)?;
+                let answers = self.shards[replica_index].append(&mut self.host, work, writes)?;
+                self.send_responses(times, replica_index, answers)?;
             }
         }
         if let Some(work) = ready.apply
             && !work.entries.is_empty()
         {
-            self.shards[at].backlog.add(work.entries);
+            self.shards[replica_index].backlog.add(work.entries);
         }
         Ok(())
     }
 
     /// Adds the log reset of an installed snapshot to the turn's log write, once the snapshot is durable in the engine
     /// (P5).
-    fn reset_log(&mut self, times: Times, at: usize, writes: &mut LogWrites) -> Result<(), StoreError> {
-        let replica = &mut self.shards[at];
+    fn reset_log(
+        &mut self,
+        times: Times,
+        replica_index: usize,
+        writes: &mut LogWrites,
+    ) -> Result<(), StoreError> {
+        let replica = &mut self.shards[replica_index];
         let Some(work) = replica.take_installed() else {
             return Ok(());
         };
-        replica.set_durable(replica.applied().index);
+        replica.durability.set_durable(replica.applied().index);
         self.host.counters.snapshots_installed += 1;
         let answers = replica.append(&mut self.host, work, writes)?;
-        self.send_responses(times, at, answers)
+        self.send_responses(times, replica_index, answers)
     }
 
     /// Sends responses that promise that something is durable, now that it is.
     fn send_responses(
         &mut self,
         times: Times,
-        at: usize,
+        replica_index: usize,
         answers: Option<Vec<Message>>,
     ) -> Result<(), StoreError> {
         let Some(mut messages) = answers else {
             return Ok(());
         };
         for message in messages.drain(..) {
-            self.send_raft(times, at, message)?;
+            self.send_raft(times, replica_index, message)?;
         }
         self.buffers.reuse_messages(messages);
-        self.shards[at].mark_dirty(&mut self.host);
+        self.shards[replica_index].mark_dirty(&mut self.host);
         Ok(())
     }
 
     pub(super) fn log_written(&mut self, times: Times, token: LogToken) -> Result<(), StoreError> {
         self.host.health.syncs.written(token);
         for nth in 0..self.shards.awake_indexes().len() {
-            let at = self.shards.awake_indexes()[nth];
-            if self.shards[at].raft.awaits_log() {
-                self.log_written_of(times, at, token)?;
+            let replica_index = self.shards.awake_indexes()[nth];
+            if self.shards[replica_index].raft.awaits_log() {
+                self.log_written_of(times, replica_index, token)?;
             }
         }
         if self.host.durability.awaits_log() {
@@ -195,8 +209,8 @@ impl Store {
         self.host.health.syncs.overtaken(token);
         let times = Times::default();
         for shard in shards {
-            if let Some(at) = self.shards.find(*shard) {
-                self.log_written_of(times, at, token)?;
+            if let Some(replica_index) = self.shards.find(*shard) {
+                self.log_written_of(times, replica_index, token)?;
             }
             for (shard, next) in self.host.durability.log_reached(token, Some(*shard)) {
                 self.take_step(times, shard, next)?;
@@ -205,33 +219,56 @@ impl Store {
         Ok(())
     }
 
-    fn log_written_of(&mut self, times: Times, at: usize, token: LogToken) -> Result<(), StoreError> {
-        let shard = self.shards[at].descriptor().shard;
-        while let answers @ Some(_) = self.shards[at]
+    fn log_written_of(
+        &mut self,
+        times: Times,
+        replica_index: usize,
+        token: LogToken,
+    ) -> Result<(), StoreError> {
+        let shard = self.shards[replica_index].descriptor().shard;
+        while let answers @ Some(_) = self.shards[replica_index]
             .raft
             .written(token)
             .map_err(StoreError::raft(shard))?
         {
-            self.send_responses(times, at, answers)?;
+            self.send_responses(times, replica_index, answers)?;
         }
         Ok(())
     }
 
-    fn send_raft(&mut self, times: Times, at: usize, message: Message) -> Result<(), StoreError> {
+    fn send_raft(&mut self, times: Times, replica_index: usize, message: Message) -> Result<(), StoreError> {
         if matches!(message.body, MessageBody::TimeoutNow) {
-            return self.begin_handover(times, at, message);
+            let shard = self.shards[replica_index].descriptor().shard;
+            self.handovers.begin(&self.host, times.mono_us, shard, message);
+            return self.finish_handovers(times);
         }
-        self.send_raft_now(times, at, message)
+        self.send_raft_now(times, replica_index, message)
+    }
+
+    /// Sends the `TimeoutNow` messages that need wait no longer.
+    #[inline]
+    pub(super) fn finish_handovers(&mut self, times: Times) -> Result<(), StoreError> {
+        if !self.handovers.is_empty() {
+            for (replica_index, message) in self.handovers.take_due(
+                &mut self.host,
+                &mut self.shards,
+                &*self.worker_model,
+                times.mono_us,
+            ) {
+                self.send_raft_now(times, replica_index, message)?;
+            }
+        }
+        Ok(())
     }
 
     #[inline]
-    pub(super) fn send_raft_now(
+    fn send_raft_now(
         &mut self,
         times: Times,
-        at: usize,
+        replica_index: usize,
         message: Message,
     ) -> Result<(), StoreError> {
-        let replica = &mut self.shards[at];
+        let replica = &mut self.shards[replica_index];
         let Some(to) = replica.address_of(message.to) else {
             return Ok(()); // this replica does not know yet where the member is; the core repeats what is lost
         };
@@ -242,19 +279,19 @@ impl Store {
             }
             MessageBody::TimeoutNow => {
                 replica.lease.switch_off(message.term); // L3
-                let shard = replica.descriptor().shard;
-                self.tell_worker_model(times, WorkerEvent::Resigns(shard))?;
+                self.worker_model
+                    .resigns(&mut self.host, replica.model_and_state());
                 0
             }
             MessageBody::Snapshot(_) => {
                 let (peer, term) = (message.to, message.term);
                 let (host, shards) = (&mut self.host, &mut self.shards);
-                return self.snapshots.send(host, shards, at, peer, to, term);
+                return self.snapshots.send(host, shards, replica_index, peer, to, term);
             }
             _ => 0,
         };
         let envelope = RaftEnvelope {
-            shard: self.shards[at].descriptor().shard,
+            shard: self.shards[replica_index].descriptor().shard,
             sent_at_us,
             message,
         };
@@ -263,8 +300,13 @@ impl Store {
     }
 
     /// Handles a change of a replica's leader or role.
-    fn handle_role_change(&mut self, times: Times, at: usize, has_blocked: bool) -> Result<(), StoreError> {
-        let replica = &mut self.shards[at];
+    fn handle_role_change(
+        &mut self,
+        times: Times,
+        replica_index: usize,
+        has_blocked: bool,
+    ) -> Result<(), StoreError> {
+        let replica = &mut self.shards[replica_index];
         let (leader, role) = (replica.raft.leader(), replica.raft.role());
         let seen = replica.end_turn();
         // The replica may have led for only a part of the turn, and taken reads then.
@@ -274,17 +316,17 @@ impl Store {
         }
         let is_elected = role == Role::Leader && seen.1 != Role::Leader;
         self.host.routes_changed();
-        let shard = self.shards[at].descriptor().shard;
-        if self.shards[at].descriptor().span.is_coordinator() {
+        let shard = self.shards[replica_index].descriptor().shard;
+        if self.shards[replica_index].descriptor().span.is_coordinator() {
             self.tell_worker_model(times, WorkerEvent::CoordinatorRole(shard))?;
         }
         if is_elected {
-            self.shards.tell_non_members(&mut self.host, at);
+            self.shards.tell_non_members(&mut self.host, replica_index);
             self.tell_worker_model(times, WorkerEvent::Leads(shard))?;
         }
         if was_leader && role != Role::Leader {
-            let cause = self.shards[at].not_leader();
-            self.interrupt_replica(at, cause);
+            let cause = self.shards[replica_index].not_leader();
+            self.interrupt_replica(replica_index, cause);
         }
         if leader.is_some() {
             self.requests
@@ -295,9 +337,9 @@ impl Store {
 
     /// Ends the waits of a replica's requests that are not in the log. Proposed writes stay: their entries may still be
     /// applied, and then they are answered (O1).
-    pub(super) fn interrupt_replica(&mut self, at: usize, cause: Interruption) {
-        self.shards[at].interrupt(&mut self.host, cause);
+    pub(super) fn interrupt_replica(&mut self, replica_index: usize, cause: Interruption) {
+        self.shards[replica_index].interrupt(&mut self.host, cause);
         let outcome = cause.outcome(Progress::NotProposed);
-        drop_split_plan(&mut self.host, &mut self.shards, at, outcome);
+        drop_split_plan(&mut self.host, &mut self.shards, replica_index, outcome);
     }
 }

@@ -66,6 +66,11 @@ impl Store {
 
     #[inline]
     pub(super) fn poll_worker_model(&mut self, times: Times) -> Result<(), StoreError> {
+        debug_assert_eq!(
+            self.host.model_status,
+            self.worker_model.status(),
+            "the model has changed its status unseen"
+        );
         if self.host.model_status.needs_poll {
             return self.tell_worker_model(times, WorkerEvent::Poll);
         }
@@ -111,7 +116,7 @@ impl Store {
     ) -> Result<(), StoreError> {
         // Keep the request with the waiter, so that a local client's read can be retried like a forwarded one.
         let (replica, waiter) = (
-            &mut self.shards[request.at],
+            &mut self.shards[request.replica_index],
             request.waiter.retrying(request.request),
         );
         let shard = replica.descriptor().shard;

@@ -12,8 +12,8 @@ use quorate_storage::{ShardId, StoreId};
 use super::worker_context::WorkerContext;
 use crate::api::{ClientOutcome, RequestId};
 use crate::error::StoreError;
-use crate::model::Served;
 use crate::model::io::{Io, WorkerStatus};
+use crate::model::{Served, ShardModel, ShardState};
 use crate::opaque::Opaque;
 use crate::pending::cost::Cost;
 use crate::pending::deadline::Deadline;
@@ -37,8 +37,8 @@ pub trait WorkerModel: Any + Send {
     /// If the node must stop.
     fn on(&mut self, context: &mut WorkerContext<'_>, event: WorkerEvent<'_>) -> Result<(), StoreError>;
 
-    /// Which calls it needs. That may change only in [`on`](Self::on), [`alarm`](Self::alarm) and
-    /// [`Store::with_worker_model`](crate::Store::with_worker_model).
+    /// Which calls it needs. That may change only in [`on`](Self::on), [`alarm`](Self::alarm),
+    /// [`withhold`](Self::withhold), [`shut_down`](Self::shut_down) and [`Store::with_worker_model`](crate::Store::with_worker_model).
     fn status(&self) -> WorkerStatus;
 
     /// The time has come that its status names.
@@ -46,6 +46,9 @@ pub trait WorkerModel: Any + Send {
 
     /// What one of its own requests waits for has made progress (O5).
     fn progressed(&mut self, id: RequestId, at_us: u64);
+
+    /// A replica here is about to give up its leadership, in a transfer or a merge.
+    fn resigns(&mut self, io: &mut dyn Io, replica: (&mut dyn ShardModel, ShardState<'_>));
 
     /// Adds to a write what only its leader's node knows.
     fn complete(&self, op: &mut Op);
@@ -119,8 +122,7 @@ pub enum WorkerEvent<'a> {
     PeerDown(StoreId),
     /// The replica here leads a shard. This comes after its election, and may come again.
     Leads(ShardId),
-    /// The replica here is about to give up its leadership, in a transfer or a merge.
-    Resigns(ShardId),
+
     /// The rows are written of entries on which a shard's model has had notes, or whose keys are tracked. Their answers follow.
     Written(Vec<ChangedKeys<'a>>),
     /// Raft has all writes that a leader has taken, after [`Released::OnceLogged`](crate::slot_model::Released::OnceLogged).

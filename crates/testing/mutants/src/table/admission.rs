@@ -200,7 +200,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "admission",
         check: "a cheap write is answered before",
         file: "crates/cluster/store/src/replica/apply_job.rs",
-        original: "let long = `self.later_long_entry()`;",
+        original: "let long = `self.proposed.later_long_entry(self.applied.index)`;",
         replacement: "None",
     },
     Mutant {

@@ -51,7 +51,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "Y6: a short absence of the archiver leaves a gap",
         suite: "holds",
         check: "a new leader has the entries that the archive lacks",
-        file: "crates/cluster/store/src/store/archived_logs.rs",
+        file: "crates/cluster/store/src/store/log_gc.rs",
         original: ".filter(|_| `!self.host.health.is_full()`)",
         replacement: "false",
     },

@@ -310,7 +310,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/store/src/store/handover.rs",
-        original: "if `times.mono_us < until_us`",
+        original: "if `now_us < until_us`",
         replacement: "false",
     },
     Mutant {
@@ -320,7 +320,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "batches",
         check: "a coordinator hands over",
         file: "crates/cluster/store/src/store/handover.rs",
-        original: "times.mono_us + `self.host.options.election_timeout_us() / 2`",
+        original: "now_us + `host.options.election_timeout_us() / 2`",
         replacement: "u64::MAX / 2",
     },
     Mutant {

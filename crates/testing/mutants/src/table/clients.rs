@@ -94,7 +94,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "O1: a write is acknowledged when another term's entry is applied at its index",
         suite: "everything",
         check: "clients see a linearizable history",
-        file: "crates/cluster/store/src/replica/apply.rs",
+        file: "crates/cluster/store/src/replica/proposed.rs",
         original: "if `proposed_in == term` {",
         replacement: "true",
     },
@@ -104,15 +104,10 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "O1: losing leadership is taken for not applied",
         suite: "everything",
         check: "every outcome is what it says",
-        file: "crates/cluster/store/src/replica/writes.rs",
-        original: "``let progress_us = self.progress_us();",
-        replacement: "if !self.is_leader() {
-                while let Some(write) = self.writes.pop_pending() {
-                    if let Some(waiter) = write.waiter {
-                        host.answer(waiter, Outcome::Superseded);
-                    }
-                }
-            }",
+        file: "crates/cluster/store/src/replica/model_calls.rs",
+        original: "``self.proposed.end_late(",
+        replacement: "if !self.is_leader() { \
+                      for waiter in self.proposed.skip(quorate_raft::Index(u64::MAX)) { host.answer(waiter, Outcome::Superseded); } }",
     },
     Mutant {
         area: "outcomes",
@@ -130,7 +125,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "O1: a deadline that passed is taken for not applied",
         suite: "everything",
         check: "every outcome is what it says",
-        file: "crates/cluster/store/src/replica/writes.rs",
+        file: "crates/cluster/store/src/replica/proposed.rs",
         original: "`Interruption::Timeout(None).outcome(Progress::Proposed)`",
         replacement: "Outcome::Busy",
     },

@@ -221,11 +221,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "everything",
         check: "a connection's requests take effect in order",
         file: "crates/cluster/store/src/store/turn.rs",
-        original: "``self.handle_role_change(times, at, has_blocked)",
-        replacement: "if self.shards[at].raft.role() != Role::Leader {
-                for read in self.shards[at].raft.reads_mut().take_all() {
+        original: "``self.handle_role_change(times, replica_index, has_blocked)",
+        replacement: "if self.shards[replica_index].raft.role() != Role::Leader {
+                for read in self.shards[replica_index].raft.reads_mut().take_all() {
                     let (mut context, queue, _) = self.read_context();
-                    queue.serve(&mut context, times, at, read)?;
+                    queue.serve(&mut context, times, replica_index, read)?;
                 }
             }",
     },

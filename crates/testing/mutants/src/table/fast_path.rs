@@ -10,7 +10,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "everything",
         check: "a connection's requests take effect in order",
         file: "crates/cluster/store/src/store/fast_path.rs",
-        original: "`is_next` && self.shards[at]",
+        original: "`is_next` && self.shards[replica_index]",
         replacement: "true",
     },
     Mutant {
@@ -20,9 +20,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "the fast path needs a lease",
         file: "crates/cluster/store/src/store/fast_path.rs",
-        original: "`self.shards[at].read_policy(&self.host, times, query, false)` ==",
-        replacement: "match self.shards[at].read_policy(&self.host, times, query, false) { \
-                      ReadPolicy::ReadIndex(after) if after <= self.shards[at].applied().index => ReadPolicy::Local, \
+        original: "`self.shards[replica_index].read_policy(&self.host, times, query, false)` ==",
+        replacement: "match self.shards[replica_index].read_policy(&self.host, times, query, false) { \
+                      ReadPolicy::ReadIndex(after) if after <= self.shards[replica_index].applied().index => ReadPolicy::Local, \
                       policy => policy }",
     },
     Mutant {
@@ -33,7 +33,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         check: "the fast path waits for",
         file: "crates/cluster/store/src/store/fast_path.rs",
         original: "== `ReadPolicy::Local`",
-        replacement: "match self.shards[at].read_policy(&self.host, times, query, false) { \
+        replacement: "match self.shards[replica_index].read_policy(&self.host, times, query, false) { \
                       policy @ ReadPolicy::LocalAfter(_) => policy, _ => ReadPolicy::Local }",
     },
     Mutant {
@@ -113,7 +113,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "S8: the writes of an entry after the first are reported as not applied",
         suite: "holds",
         check: "the writes of a turn share",
-        file: "crates/cluster/store/src/replica/apply.rs",
+        file: "crates/cluster/store/src/replica/proposed.rs",
         original: "``let Some(result) = result.take() else",
         replacement: "if result.is_none() { result = Some((Outcome::Superseded, None)); }",
     },

@@ -40,7 +40,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "requests on all slots wait",
         file: "crates/cluster/store/src/membership/split_checker.rs",
-        original: "if `shards[at].pending().may_have_locks`",
+        original: "if `shards[replica_index].pending().may_have_locks`",
         replacement: "false",
     },
     Mutant {

@@ -474,7 +474,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "log GC takes entries that the engine has not made durable",
         suite: "everything",
         check: "a process stops only for what its disks do",
-        file: "crates/cluster/store/src/replica/persist.rs",
+        file: "crates/cluster/store/src/replica/log_durability.rs",
         original: "self.set_durable(`applied`);",
         replacement: "self.applied.index",
     },

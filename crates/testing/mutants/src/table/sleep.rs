@@ -40,7 +40,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "scenes",
         check: "assertion `left == right` failed: a write wakes",
         file: "crates/cluster/store/src/store/turn.rs",
-        original: "is_asleep() && !`self.shards[at].is_undisturbed()` {",
+        original: "is_asleep() && !`self.shards[replica_index].is_undisturbed()` {",
         replacement: "true",
     },
     Mutant {

@@ -110,7 +110,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/store/src/store/handover.rs",
-        original: "`replica.tell_model(&mut self.host, ShardEvent::HandOver(to));`",
+        original: "`replica.tell_model(host, ShardEvent::HandOver(to));`",
         replacement: "_ = to;",
     },
     Mutant {

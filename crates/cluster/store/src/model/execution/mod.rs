@@ -51,7 +51,7 @@ pub struct Execution<'a> {
 }
 
 /// What clients are to be told about the commands. It never affects the rows. The default is nothing.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub struct Notifications {
     /// The kinds of changes that are announced.
     pub key_events: KeyEvents,
