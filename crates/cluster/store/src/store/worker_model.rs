@@ -82,12 +82,19 @@ pub trait WorkerModel: Any + Send {
 }
 
 /// Makes what the models keep at each worker.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub struct WorkerModels {
     /// That of the hash slots.
     pub slots: fn(WorkerStart<'_>) -> Result<Box<dyn WorkerModel>, EngineError>,
     /// The services of the ordered key spaces.
     pub ordered: Services,
+}
+
+/// Leaves out the functions' addresses, which differ between two runs of one seed.
+impl std::fmt::Debug for WorkerModels {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("WorkerModels").finish_non_exhaustive()
+    }
 }
 
 /// What a [`WorkerModel`] begins with.
