@@ -24,7 +24,7 @@ impl Controller {
     pub(crate) fn stores_for(&self, leadership: Leadership, space: OnDemand) -> Option<Vec<StoreId>> {
         // Only heartbeats show whether the key space exists, so a new leader must first have collected them.
         let overview = self.heard_in(leadership)?;
-        if !overview.is_warm(leadership.now_us) || overview.map.has_part_of(space) {
+        if !overview.has_warmed_up(leadership.now_us) || overview.map.has_part_of(space) {
             return None;
         }
         let (config, counts) = (self.history.newest(), overview.map.counts());

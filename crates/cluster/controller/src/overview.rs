@@ -42,6 +42,10 @@ pub struct Overview {
     journal: Journal,
     /// The borders that operators want to have removed, and when each was last asked for.
     merge_requests: BTreeMap<Address, u64>,
+    /// The splits that have asked for ids lately: the shard, its version before the split, and when it asked.
+    announced_splits: Vec<(ShardId, u64, u64)>,
+    /// Whether the map has been complete in this term. Every split leaves a gap in it until both halves have reported.
+    was_complete: bool,
     /// When this replica began to lead.
     since_us: u64,
     /// Since when this leader has known that a store drains.
@@ -71,6 +75,8 @@ impl Overview {
             trends: Trends::new(leadership.now_us),
             journal: Journal::default(),
             merge_requests: BTreeMap::new(),
+            announced_splits: Vec::new(),
+            was_complete: false,
             since_us: leadership.now_us,
             draining: BTreeMap::new(),
             round_us: None,
@@ -78,6 +84,12 @@ impl Overview {
             idle_until_us: 0,
             were_all_cold: false,
         }
+    }
+
+    /// The overview of this term, which replaces that of an earlier one.
+    pub(crate) fn current(kept: &mut Option<Self>, leadership: Leadership) -> &mut Self {
+        kept.take_if(|overview| !overview.is_of(leadership));
+        kept.get_or_insert_with(|| Self::new(leadership))
     }
 
     /// Whether this overview was built in the term of `leadership`.
@@ -120,7 +132,24 @@ impl Overview {
             self.merge_requests
                 .retain(|border, _| border == span.start() || !span.contains(border));
         }
+        self.was_complete = self.was_complete || self.map.is_complete();
         Some(refused)
+    }
+
+    /// Notes that a shard is about to split, which heartbeats will show only after its client has been answered.
+    pub(crate) fn announce_split(&mut self, now_us: u64, shard: ShardId, version: u64) {
+        self.announced_splits
+            .retain(|(.., asked_us)| now_us < asked_us + SETTLE_US);
+        self.announced_splits.push((shard, version, now_us));
+    }
+
+    /// Whether the span that `last` reports may have been split since. The split of a shard that the map lacks could be
+    /// anywhere. One that has not shown after [`SETTLE_US`] was abandoned.
+    pub(crate) fn may_have_split(&self, now_us: u64, last: &ShardHeartbeat) -> bool {
+        self.announced_splits.iter().any(|(shard, version, asked_us)| {
+            let is_here = *shard == last.shard || self.map.get(*shard).is_none();
+            is_here && last.epoch.version <= *version && now_us < asked_us + SETTLE_US
+        })
     }
 
     /// Has the schedulers merge the shards that meet at `border`. They give up after [`END_US`] without a repetition.
@@ -181,7 +210,12 @@ impl Overview {
         is_due && self.is_warm(now_us)
     }
 
-    pub(crate) fn is_warm(&self, now_us: u64) -> bool {
+    /// Whether this leader has had time to hear of every shard that existed when it was elected.
+    pub(crate) fn has_warmed_up(&self, now_us: u64) -> bool {
+        self.was_complete || self.is_warm(now_us)
+    }
+
+    fn is_warm(&self, now_us: u64) -> bool {
         schedule::is_warm(now_us.saturating_sub(self.since_us), &self.map)
     }
 

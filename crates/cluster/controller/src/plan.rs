@@ -90,6 +90,7 @@ impl Controller {
     /// The shard that has `border` inside it, or `None` if two shards meet there and may be merged.
     pub(crate) fn merged_at(
         &self,
+        now_us: u64,
         overview: &Overview,
         border: &Address,
     ) -> Result<Option<ShardId>, CommandError> {
@@ -100,6 +101,9 @@ impl Controller {
         }
         let right = &overview.map.at(border).ok_or(CommandError::NotHeardYet)?.last;
         if right.span.start() != border {
+            if overview.may_have_split(now_us, right) {
+                return Err(CommandError::NotHeardYet);
+            }
             return Ok(Some(right.shard));
         }
         let left = overview

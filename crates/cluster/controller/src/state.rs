@@ -311,9 +311,19 @@ impl StateMachine for Controller {
         answer.unwrap_or_else(Answer::Error)
     }
 
-    fn complete(&self, leadership: Leadership, command: &mut ControlCommand) {
-        if let ControlCommand::MakeKeySpace { space, stores } = command {
-            *stores = self.stores_for(leadership, *space).unwrap_or_default();
+    fn prepare(&mut self, leadership: Leadership, command: &mut ControlCommand) {
+        match command {
+            ControlCommand::MakeKeySpace { space, stores } => {
+                *stores = self.stores_for(leadership, *space).unwrap_or_default();
+            }
+            ControlCommand::NameSplit { shard, epoch, .. } => {
+                Overview::current(&mut self.overview, leadership).announce_split(
+                    leadership.now_us,
+                    *shard,
+                    epoch.version,
+                );
+            }
+            _ => {}
         }
     }
 
@@ -354,8 +364,7 @@ impl StateMachine for Controller {
         if known.incarnation != beat.store.incarnation || self.check_removed(known.store).is_err() {
             return None;
         }
-        self.overview.take_if(|overview| !overview.is_of(leadership));
-        let overview = self.overview.get_or_insert_with(|| Overview::new(leadership));
+        let overview = Overview::current(&mut self.overview, leadership);
         let services = self.services.iter();
         let draining = services.filter(|(_, service)| **service == Service::Draining);
         overview.note_draining(leadership.now_us, draining.map(|(store, _)| *store));
@@ -394,7 +403,7 @@ impl StateMachine for Controller {
     }
 
     fn take_merge_request(&mut self, leadership: Leadership, border: &Address) {
-        let is_wanted = |overview| self.merged_at(overview, border) == Ok(None);
+        let is_wanted = |overview| self.merged_at(leadership.now_us, overview, border) == Ok(None);
         if self.heard_in(leadership).is_some_and(is_wanted)
             && let Some(overview) = &mut self.overview
         {
@@ -529,7 +538,7 @@ impl StateMachine for Controller {
                 let answer =
                     |merged: Option<ShardId>| merged.map_or(Answer::Nil, |shard| Answer::Int(shard.0 as i64));
                 return self
-                    .merged_at(&overview, border)
+                    .merged_at(leadership.now_us, &overview, border)
                     .map_or_else(Answer::Error, answer);
             }
         })

@@ -37,7 +37,7 @@ fn make(hosted: &mut Hosted) -> Answer {
         space: KeySpace::Raw.into(),
         stores: Vec::new(),
     };
-    hosted.machine.complete(LEADERSHIP, &mut command);
+    hosted.machine.prepare(LEADERSHIP, &mut command);
     hosted.machine.apply(7, &command, &mut Vec::new())
 }
 
@@ -62,6 +62,13 @@ fn it_waits_for_a_majority_and_stores_are_told_until_the_shard_reports() {
     );
     hear(&mut hosted, 2, &[region(first.shard.0, b"", b"")]);
     assert_eq!(hosted.machine.first_regions(LEADERSHIP, StoreId(2)), []);
+}
+
+#[test]
+fn it_does_not_wait_for_the_other_half_of_a_split() {
+    let mut hosted = warm();
+    hear(&mut hosted, 5, &[shard(1, (0, 100), &ALL, 2)]);
+    assert_eq!(make(&mut hosted), Answer::Ok);
 }
 
 /// The controller was recovered from a replica that lacked the entry.

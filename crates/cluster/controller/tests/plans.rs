@@ -1,14 +1,15 @@
-//! Tests the dry run of placement commands, and the list of outstanding moves.
+//! Tests the dry run of placement commands, the answer to a merge request, and the list of outstanding moves.
 
 use std::collections::BTreeSet;
 
-use quorate_controller::DEFAULT_GROUP;
+use quorate_controller::{DEFAULT_GROUP, SETTLE_US};
 use quorate_proto::{
     Answer, CommandError, ControlCommand, ControlQuery, GroupId, Groups, Labels, MemberRole, MoveRow,
     PlacementCommand, PlannedMove, Service, ShardMember, StoreRecord, decode_config, decode_moves,
     decode_plan,
 };
 use quorate_raft::{ReplicaId, Term};
+use quorate_request::Address;
 use quorate_storage::{Incarnation, ShardId, StoreId};
 use quorate_store::rsm::{Leadership, StateMachine};
 
@@ -285,4 +286,37 @@ fn moves_are_what_is_elsewhere_or_on_its_way() {
         bytes: Some(1000),
     };
     assert_eq!(plan(&hosted, &back), Ok(vec![planned]));
+}
+
+/// The client of a split is answered before the controller has a heartbeat of either half, and may ask for the merge at once.
+#[test]
+fn a_merge_is_not_called_done_while_a_split_may_be_unreported() {
+    let mut hosted = Hosted::registered(2);
+    let shards = [shard(1, (0, 8192), &[1], 1), shard(2, (8192, 16384), &[1], 1)];
+    let first = beat((1, 1), 1, 1, &shards);
+    assert_eq!(hosted.machine.take_heartbeat(LEADERSHIP, &first), Some(0));
+    let merge = |hosted: &Hosted, after_us: u64, slot| {
+        let now_us = LEADERSHIP.now_us + after_us;
+        let query = ControlQuery::Merge(Address::from_slot(slot));
+        hosted.machine.query(Leadership { now_us, ..LEADERSHIP }, &query)
+    };
+    assert_eq!(merge(&hosted, 0, 100), Answer::Int(1));
+
+    let mut split = ControlCommand::NameSplit {
+        shard: ShardId(1),
+        epoch: shards[0].epoch,
+        count: 2,
+    };
+    hosted.machine.prepare(LEADERSHIP, &mut split);
+    assert_eq!(merge(&hosted, 0, 100), Answer::Error(CommandError::NotHeardYet));
+    assert_eq!(merge(&hosted, 0, 9000), Answer::Int(2), "another shard");
+    assert_eq!(
+        merge(&hosted, SETTLE_US, 100),
+        Answer::Int(1),
+        "the split was abandoned"
+    );
+
+    let second = beat((1, 1), 2, 1, &[shard(1, (0, 4096), &[1], 2)]);
+    assert_eq!(hosted.machine.take_heartbeat(LEADERSHIP, &second), Some(0));
+    assert_eq!(merge(&hosted, 0, 100), Answer::Int(1), "it was split elsewhere");
 }

@@ -215,3 +215,12 @@ fn a_neighbor_does_not_wait_for_a_long_cycle_of_sweeps() {
         panic!("{failure}");
     }
 }
+
+/// The first command across shards needs a coordinator. The controller refused to create its shard while some split had not
+/// been reported by both halves, and with this seed that lasted until the command had timed out.
+#[test]
+fn the_first_coordinator_is_created_while_shards_split() {
+    if let Err(failure) = quorate_sim::run(1_799_063_107_604_323, Profile::Overload, &Options::default()) {
+        panic!("{failure}");
+    }
+}

@@ -15,7 +15,7 @@ fn leadership(shard: &ShardState<'_>, times: Times) -> Option<Leadership> {
 }
 
 pub(super) fn admit(
-    machine: &dyn StateMachine,
+    machine: &mut dyn StateMachine,
     shard: &ShardState<'_>,
     times: Times,
     command: &mut ControlCommand,
@@ -24,7 +24,7 @@ pub(super) fn admit(
         return Admission::Later;
     }
     if let Some(leadership) = leadership(shard, times) {
-        machine.complete(leadership, command);
+        machine.prepare(leadership, command);
     }
     match machine.precheck(leadership(shard, times), command) {
         Ok(()) => Admission::Now,

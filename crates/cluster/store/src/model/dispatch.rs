@@ -17,7 +17,7 @@ use crate::time::Times;
 #[inline]
 pub(crate) fn admit(
     (model, shard): (&mut dyn ShardModel, ShardState<'_>),
-    machine: &dyn StateMachine,
+    machine: &mut dyn StateMachine,
     times: Times,
     op: &mut Op,
 ) -> Admission {

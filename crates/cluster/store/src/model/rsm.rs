@@ -61,8 +61,9 @@ pub trait StateMachine: Send {
     /// empty. An [`Answer::Error`] changes nothing.
     fn apply(&mut self, stamp_ms: u64, command: &ControlCommand, rows: &mut RowChanges) -> Answer;
 
-    /// Adds to a command what only the leader knows, before it is checked.
-    fn complete(&self, _leadership: Leadership, _command: &mut ControlCommand) {}
+    /// Shows the leader a command before it is checked. The leader may add what only it knows, and take note of what is
+    /// about to happen. Like heartbeats, its notes are neither replicated nor stored.
+    fn prepare(&mut self, _leadership: Leadership, _command: &mut ControlCommand) {}
 
     /// Checks a command before the leader proposes it. This check can use what heartbeats have reported, which
     /// [`StateMachine::apply`] cannot, since that is not replicated. If it refuses, the refusal is the command's
