@@ -31,7 +31,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         check: "a long entry is left to a job",
         file: "crates/cluster/store/src/replica/execute.rs",
         original: "*rows += work; `ended?;`",
-        replacement: "if ended.is_err() { (self.shard.applied.index, self.shard.applied.term) = position; self.end_unchanged(position, Outcome::Done(Answer::Ok), None); self.execution.allow(u64::MAX); return Ok(()); }",
+        replacement: "if ended.is_err() { (self.shard.applied.index, self.shard.applied.term) = position; self.end_unchanged(position, Outcome::Done(Answer::Ok), None); self.execution.txn.allow(u64::MAX); return Ok(()); }",
     },
     Mutant {
         area: "applying",

@@ -12,7 +12,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         file: "crates/cluster/store/src/model/execution/mod.rs",
         original: "return Ok(`recorded`);",
         replacement: "match recorded {
-            Outcome::Done(_) => Outcome::Done(apply(&mut self.state, command)?),
+            Outcome::Done(_) => Outcome::Done(apply(self)?),
             refusal => refusal,
         }",
     },

@@ -193,7 +193,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         check: "a process stops only for what its disks do",
         file: "crates/cluster/redis-shard/src/execution.rs",
         original: "MoveAction::Mirror(mirror) => `Some(mirror)`,",
-        // Only rounds of scripts cache sessions.
-        replacement: "(self.state.sessions.earlier_max == 0).then_some(mirror)",
+        // Only rounds of scripts execute commands that have no entry yet.
+        replacement: "(self.entry.index.0 > 0).then_some(mirror)",
     },
 ];

@@ -49,13 +49,13 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "reads",
         name: "fast-mget-checks-only-its-first-key",
-        breaks: "Q4: an MGET shows one key after a transaction, and another before it",
+        breaks: "Q4: an MGET does not wait for a transaction that has locked one of its later keys",
         suite: "holds",
         check: "keys are read together",
         file: "crates/cluster/store/src/store/fast_path.rs",
-        original: "leaders.push((`self.leader_for_key(times, stream, *slot, query)`?",
-        replacement: "self.leader_for_key(times, stream, reads[0].0, &reads[0].1) \
-                      .and(self.leader_at(self.shards.place_of_slot(*slot)))",
+        original: "let Some(answer) = `self.read_at_once(times, *replica_index, query, &mut rows_left)` else",
+        replacement: "self.read_at_once(times, *replica_index, query, &mut rows_left) \
+                      .or((!answers.is_empty()).then_some(Answer::Nil))",
     },
     Mutant {
         area: "outcomes",

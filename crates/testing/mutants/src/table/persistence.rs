@@ -474,9 +474,10 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "log GC takes entries that the engine has not made durable",
         suite: "everything",
         check: "a process stops only for what its disks do",
-        file: "crates/cluster/store/src/replica/log_durability.rs",
-        original: "self.set_durable(`applied`);",
-        replacement: "self.applied.index",
+        file: "crates/cluster/store/src/store/log_gc.rs",
+        original: "engine_durable(up_to) { `self.cut_log(replica_index);`",
+        replacement: "let replica = &mut self.shards[replica_index]; replica.durability.set_durable(replica.applied().index); \
+                      self.cut_log(replica_index);",
     },
     Mutant {
         area: "persistence",

@@ -61,7 +61,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         check: "scripts and pops answer as if they ran one at a time",
         file: "crates/cluster/store/src/store/worker_context.rs",
         original: "wall_ms: `proposals.wall_ms`,",
-        replacement: "times.wall_ms",
+        replacement: "self.times.wall_ms",
     },
     Mutant {
         area: "scripts",
