@@ -5,16 +5,16 @@ mod throughput;
 use std::fs::File;
 use std::io::{BufWriter, Stdout, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
+use parking_lot::Mutex;
 use quorate_linearizability::{History, ModelKind, write_history};
 use quorate_sim::{
     Batch, Counts, Fault, LimitCounts, Options, PlacementCounts, Profile, Report, Sink, Size, Summary,
     TransactionCounts, run_recorded, shrink,
 };
-
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::cli::Failure;
@@ -190,7 +190,7 @@ fn replay(args: &SimArgs, seed: u64, options: &Options) -> Result<(), Failure> {
     };
     for profile in &args.profile.0 {
         let (result, history) = run_recorded(seed, *profile, &options);
-        lock(&out)
+        out.lock()
             .flush()
             .unwrap_or_else(|error| output::stdout_failed(&error));
         let saved = args.history.as_ref().map_or(Ok(()), |path| save(&history, path));
@@ -266,13 +266,9 @@ fn save(history: &History, path: &Path) -> Result<(), Failure> {
     write().map_err(|error| Failure::new(format!("cannot write {}: {error}", path.display())))
 }
 
-fn lock(out: &Mutex<BufWriter<Stdout>>) -> std::sync::MutexGuard<'_, BufWriter<Stdout>> {
-    out.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 fn trace_to(out: Arc<Mutex<BufWriter<Stdout>>>) -> Sink {
     Sink::new(move |line| {
-        if let Err(error) = writeln!(lock(&out), "{line}") {
+        if let Err(error) = writeln!(out.lock(), "{line}") {
             output::stdout_failed(&error);
         }
     })

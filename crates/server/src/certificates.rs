@@ -1,9 +1,10 @@
 //! The node's certificates and secrets, with a thread that reloads them when their files change.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_tls::node::{NodeFiles, NodeTls};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -29,7 +30,7 @@ impl Certificates {
     }
 
     fn lock(&self) -> MutexGuard<'_, NodeTls> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

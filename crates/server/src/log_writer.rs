@@ -12,12 +12,14 @@
 
 mod queue;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
+use queue::Queue;
 use quorate_member::{Durable, batch_bytes};
 use quorate_resp::histogram::{BUCKETS, Histogram};
 use quorate_storage::ShardId;
@@ -27,7 +29,6 @@ use quorate_store::LogToken;
 
 use crate::clock;
 use crate::config::LogSync;
-use queue::Queue;
 
 /// If a write takes longer than `SLOW_US` on average, the thread takes over; below `QUICK_US` the reactor writes again.
 /// A write in the reactor saves two wake-ups, about 20 us of latency. Above these limits, it costs more to delay the
@@ -151,7 +152,7 @@ impl LogWriter {
         if !self.on_thread
             && bytes < INLINE_BYTES_MAX
             && self.submitted == self.reported
-            && let Ok(mut log) = shared.log.try_lock()
+            && let Some(mut log) = shared.log.try_lock()
         {
             let started_us = clock::mono_us();
             let mut sync = false;
@@ -207,12 +208,12 @@ impl LogWriter {
 
     /// Bytes on disk in live segments; `None` while the log is busy.
     pub(crate) fn bytes_on_disk(&self) -> Option<u64> {
-        self.shared.log.try_lock().ok().map(|log| log.bytes_on_disk())
+        self.shared.log.try_lock().map(|log| log.bytes_on_disk())
     }
 
     /// Free bytes on the log's disk; `None` while the log is busy, or if the system does not say.
     pub(crate) fn available_bytes(&self) -> Option<u64> {
-        self.shared.log.try_lock().ok()?.available_bytes()
+        self.shared.log.try_lock()?.available_bytes()
     }
 
     pub(crate) fn stats(&self) -> LogStats {
@@ -281,8 +282,7 @@ impl Drop for LogWriter {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, RaftLog<PrefixedDisk<RealDisk>>> {
-        // A poisoned lock is safe to use: after a failure the log itself refuses to go on (P2).
-        self.log.lock().unwrap_or_else(PoisonError::into_inner)
+        self.log.lock()
     }
 
     /// Returns whether the batch needs a sync.

@@ -6,9 +6,10 @@
 //!
 //! Codes such as K4 name rules in `docs/internals/rules.md`.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use mio::Waker;
+use parking_lot::{Mutex, MutexGuard};
 use quorate_store::Worker;
 
 /// A worker counts as stuck if a message has waited in its mailbox for this long.
@@ -220,8 +221,7 @@ impl<M> Mailboxes<M> {
     }
 
     fn lock(&self) -> MutexGuard<'_, State<M>> {
-        // No code under the lock can leave the state inconsistent, so poisoning is ignored.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -9,12 +9,13 @@
 //! A panic in a task aborts the process, because somebody would otherwise wait for its result for ever.
 
 use std::collections::VecDeque;
-use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread::{self, JoinHandle, Thread, ThreadId};
+use std::sync::Arc;
+use std::thread::{JoinHandle, Thread, ThreadId};
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
+use parking_lot::{Mutex, MutexGuard};
 use rustix::process::setpriority_process;
 
 /// The threads of a pool.
@@ -59,11 +60,11 @@ impl<T> Inbox<T> {
 
     /// Takes all results, in the order in which their tasks finished.
     pub(crate) fn take(&self) -> Vec<T> {
-        std::mem::take(&mut *lock(&self.results))
+        std::mem::take(&mut *self.results.lock())
     }
 
     fn put(&self, result: T) {
-        let mut results = lock(&self.results);
+        let mut results = self.results.lock();
         results.push(result);
         if results.len() == 1 {
             drop(results);
@@ -112,7 +113,7 @@ impl<T: Send + 'static, Local: Default + 'static> Pool<T, Local> {
     /// A pool whose only thread starts now and never times out, so that [`Pool::submit`] cannot fail.
     pub(crate) fn single(name: &'static str) -> io::Result<Self> {
         let pool = Self::new(Options::new(name, 1));
-        pool.0.spawn(&mut lock(&pool.0.state))?;
+        pool.0.spawn(&mut pool.0.state.lock())?;
         Ok(pool)
     }
 
@@ -122,7 +123,7 @@ impl<T: Send + 'static, Local: Default + 'static> Pool<T, Local> {
         inbox: &Arc<Inbox<T>>,
         tasks: impl IntoIterator<Item = impl FnOnce(&mut Local) -> T + Send + 'static>,
     ) -> io::Result<()> {
-        let mut state = lock(&self.0.state);
+        let mut state = self.0.state.lock();
         for task in tasks {
             state.tasks.push_back((Box::new(task), Arc::clone(inbox)));
         }
@@ -133,7 +134,7 @@ impl<T: Send + 'static, Local: Default + 'static> Pool<T, Local> {
 impl<T, Local> Drop for Pool<T, Local> {
     /// Discards the queued tasks, and waits for the running ones, which may hold a view of the engine.
     fn drop(&mut self) {
-        let mut state = lock(&self.0.state);
+        let mut state = self.0.state.lock();
         state.is_closed = true;
         state.tasks.clear();
         let handles = std::mem::take(&mut state.handles);
@@ -188,7 +189,7 @@ impl<T: Send + 'static, Local: Default + 'static> Shared<T, Local> {
             let result = catch_unwind(AssertUnwindSafe(|| task(&mut local)));
             let result = result.unwrap_or_else(|_| std::process::abort());
             // Idle before the reactor sees the result, so that a follow-up task reuses this thread.
-            lock(&self.state).idle.push(this.clone());
+            self.state.lock().idle.push(this.clone());
             inbox.put(result);
         }
     }
@@ -197,7 +198,7 @@ impl<T: Send + 'static, Local: Default + 'static> Shared<T, Local> {
     fn next_task(self: &Arc<Self>, this: &Thread) -> Option<Task<T, Local>> {
         let idle_since = Instant::now();
         loop {
-            let mut state = lock(&self.state);
+            let mut state = self.state.lock();
             state.waking.take_if(|waking| *waking == this.id());
             state.idle.retain(|idle| idle.id() != this.id());
             if let Some(task) = state.tasks.pop_front() {
@@ -215,11 +216,6 @@ impl<T: Send + 'static, Local: Default + 'static> Shared<T, Local> {
             thread::park_timeout(left);
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // No task runs under these locks, so their contents stay consistent.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -268,7 +264,7 @@ mod tests {
         }
         let shared = Arc::clone(&pool.0);
         drop(pool);
-        assert_eq!(lock(&shared.state).threads, 0);
+        assert_eq!(shared.state.lock().threads, 0);
     }
 
     #[test]
@@ -295,7 +291,7 @@ mod tests {
         });
         for _ in 0..3 {
             assert_eq!(run_all(&pool, vec![count]), [1]);
-            while lock(&pool.0.state).threads > 0 {
+            while pool.0.state.lock().threads > 0 {
                 thread::sleep(Duration::from_millis(1));
             }
         }

@@ -7,10 +7,11 @@
 //! Codes such as P3 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_acl::Table;
 use quorate_proto::DiskReport;
 use quorate_storage::engine::EngineFigures;
@@ -21,6 +22,7 @@ use tokio::sync::{Notify, watch};
 use crate::grpc;
 use crate::health::{Copies, Saturation, Verdict};
 use crate::rates::History;
+
 pub use quorate_resp::histogram::Histogram;
 pub use quorate_resp::latency::Latencies;
 
@@ -345,16 +347,16 @@ impl Shared {
 
     /// The users, once the reactor has read them.
     pub(crate) fn users(&self) -> MutexGuard<'_, Option<Arc<Table>>> {
-        self.users.lock().unwrap_or_else(PoisonError::into_inner)
+        self.users.lock()
     }
 
     /// The last verdict on the cluster, if this node makes the one for the metrics.
     pub(crate) fn verdict(&self) -> MutexGuard<'_, Option<(Verdict, Copies)>> {
-        self.verdict.lock().unwrap_or_else(PoisonError::into_inner)
+        self.verdict.lock()
     }
 
     pub(crate) fn history(&self) -> MutexGuard<'_, History> {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+        self.history.lock()
     }
 
     /// The newest status, if any.
@@ -428,8 +430,7 @@ impl Shared {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<(Instant, Arc<NodeStatus>)>> {
-        // No code under the lock can leave the state inconsistent, so poisoning is ignored.
-        self.newest.lock().unwrap_or_else(PoisonError::into_inner)
+        self.newest.lock()
     }
 }
 

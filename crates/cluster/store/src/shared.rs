@@ -1,6 +1,8 @@
 //! A mutex-protected value that the workers of a store share.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// A handle to a shared value. Clones refer to the same value.
 #[derive(Debug, Default)]
@@ -13,8 +15,7 @@ impl<T> Shared<T> {
 
     /// Waits until no other worker uses the value.
     pub fn lock(&self) -> MutexGuard<'_, T> {
-        // Poisoning can be ignored, because a panic in one worker stops them all.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

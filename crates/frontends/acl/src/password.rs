@@ -3,6 +3,7 @@
 use std::fmt;
 
 use argon2::{Algorithm, Argon2, Params, Version};
+use data_encoding::HEXLOWER;
 use ring::digest::{SHA256, digest};
 
 /// A password's SHA-256, by which Redis identifies it. It is easy to brute-force, so it is never stored or shown.
@@ -51,16 +52,9 @@ impl SlowHash {
 
 /// Hexadecimal digits in lower case.
 pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    HEXLOWER.encode(bytes)
 }
 
 pub(crate) fn from_hex(digits: &[u8]) -> Option<[u8; 32]> {
-    let value = |digit: &u8| b"0123456789abcdef".iter().position(|known| known == digit);
-    let byte = |pair: &[u8]| Some((value(&pair[0])? << 4 | value(pair.get(1)?)?) as u8);
-    digits
-        .chunks(2)
-        .map(byte)
-        .collect::<Option<Vec<u8>>>()?
-        .try_into()
-        .ok()
+    HEXLOWER.decode(digits).ok()?.try_into().ok()
 }

@@ -1,9 +1,10 @@
 //! What all connections of a node share.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
+use parking_lot::{RwLock, RwLockReadGuard};
 use quorate_api::etcd::Destination;
 use quorate_grpc::Memory;
 use quorate_model_etcd::Name;
@@ -61,7 +62,7 @@ impl Server {
     }
 
     fn tenants(&self) -> RwLockReadGuard<'_, BTreeMap<Name, Arc<Tenant>>> {
-        self.tenants.read().unwrap_or_else(PoisonError::into_inner)
+        self.tenants.read()
     }
 
     /// The tenant that was last known to have this name. It has no id unless its key space was found.
@@ -72,7 +73,7 @@ impl Server {
 
     /// Notes which key space has a name, and returns its tenant.
     pub(crate) fn learn(&self, name: &Name, id: Option<u64>) -> Arc<Tenant> {
-        let mut tenants = self.tenants.write().unwrap_or_else(PoisonError::into_inner);
+        let mut tenants = self.tenants.write();
         if let Some(known) = tenants.get(name).filter(|known| known.key_space.id == id) {
             return Arc::clone(known);
         }

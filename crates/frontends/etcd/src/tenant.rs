@@ -4,9 +4,11 @@
 //! tenant has a few places of its own for them, and competes for the others with a bounded number of calls.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicI64, AtomicUsize};
 
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use quorate_api::etcd::{Call, Destination};
 use quorate_grpc::transport::{Usage, is_fair_share};
@@ -138,11 +140,11 @@ impl Tenant {
     }
 
     pub(crate) fn feed(&self) -> MutexGuard<'_, Feed> {
-        self.feed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.feed.lock()
     }
 
     pub(crate) fn counts(&self) -> MutexGuard<'_, HashMap<RangeAt, i64>> {
-        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.counts.lock()
     }
 }
 

@@ -1,13 +1,14 @@
 //! Receives the requests of a call from HTTP/2 through tonic, and charges them to the memory budget.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use h2::RecvStream;
 use http_body::{Body, Frame};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::{Sleep, sleep};
 use tonic::codec::CompressionEncoding;
@@ -93,7 +94,7 @@ impl Metered {
     }
 
     fn meter(&self) -> MutexGuard<'_, Meter> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::histogram::{BUCKETS, Histogram};
 
@@ -128,7 +129,7 @@ pub(crate) fn errors() -> MutexGuard<'static, Errors> {
         by_code: BTreeMap::new(),
         last_refusal: None,
     });
-    ERRORS.lock().unwrap_or_else(PoisonError::into_inner)
+    ERRORS.lock()
 }
 
 /// How many error replies the process has given.

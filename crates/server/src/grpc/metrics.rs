@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock, Weak};
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_grpc::{Ending, Memory, Unknown};
 use quorate_resp::histogram::Histogram;
 
@@ -45,7 +47,7 @@ impl Default for Metrics {
 impl Metrics {
     /// The durations of calls, by method and result.
     pub(crate) fn durations(&self) -> MutexGuard<'_, Durations> {
-        self.durations.lock().unwrap_or_else(PoisonError::into_inner)
+        self.durations.lock()
     }
 
     /// Counts an unknown call or field, and logs its name the first time.
@@ -59,7 +61,7 @@ impl Metrics {
         };
         counter.fetch_add(1, Relaxed);
         let name = String::from_iter(name.chars().take(NAME_CHARS_MAX));
-        let mut logged = self.logged_unknown.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.logged_unknown.lock();
         if logged.len() < UNKNOWN_NAMES_MAX && logged.insert(name.clone()) {
             tracing::warn!(name, %client, "{text}");
         }

@@ -1,9 +1,10 @@
 //! Runs a range of seeds on several threads and sums up the results.
 
 use std::ops::Range;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use crate::counts::Counts;
 use crate::plan::{Options, Profile};
@@ -85,7 +86,7 @@ impl Batch {
         let next = AtomicU64::new(self.seeds.start);
         let stop = AtomicBool::new(false);
         let summary = Mutex::new(Summary::default());
-        let lock = || summary.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let lock = || summary.lock();
         std::thread::scope(|scope| {
             for _ in 0..self.threads.max(1) {
                 scope.spawn(|| {
@@ -109,9 +110,7 @@ impl Batch {
                 });
             }
         });
-        let mut summary = summary
-            .into_inner()
-            .unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut summary = summary.into_inner();
         summary.failures.sort_by_key(|failure| failure.seed);
         summary.wall = began.elapsed();
         summary

@@ -1,9 +1,10 @@
 //! Wraps an engine to record which rows are written, and to undo tentative writes.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use quorate_storage::engine::{
     BatchSeq, Durability, Engine, EngineError, Pair, Pairs, Snapshot, View, WriteBatch,
 };
@@ -56,7 +57,7 @@ impl Journal {
     }
 
     fn lock(&self) -> MutexGuard<'_, Records> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -7,8 +7,9 @@
 //! The rules are listed in `docs/internals/rules.md`.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use quorate_model_common::Budgeted;
 use quorate_raft::ReplicaId;
 use quorate_storage::ShardId;
@@ -92,7 +93,7 @@ impl Job {
             let result = is_wanted().then(work).filter(|_| is_wanted())?;
             Some(Box::new(move || {
                 if let Some(place) = place.upgrade() {
-                    *place.lock().unwrap_or_else(PoisonError::into_inner) = Some(result);
+                    *place.lock() = Some(result);
                 }
             }))
         });
@@ -127,12 +128,12 @@ impl JobDone {
 impl<T> Awaited<T> {
     /// Takes the result out, if it is there.
     pub(crate) fn take(&self) -> Option<T> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.lock().take()
     }
 
     /// Whether the result is there.
     pub(crate) fn has_ended(&self) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+        self.0.lock().is_some()
     }
 }
 

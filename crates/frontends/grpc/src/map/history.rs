@@ -4,8 +4,9 @@
 //! a merge, the current regions do not show what they were.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
 use quorate_proto::KeySpace;
 use quorate_proto::ordered::KeyRange;
@@ -30,7 +31,7 @@ struct Route {
 
 impl Former {
     fn routes(&self) -> MutexGuard<'_, VecDeque<Route>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn add(&self, route: Route) {

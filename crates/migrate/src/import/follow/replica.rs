@@ -5,11 +5,10 @@
 
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Write as _};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use quorate_client::Endpoint;
-use quorate_client::resp;
+use parking_lot::{Mutex, MutexGuard};
+use quorate_client::{Endpoint, resp};
 
 use super::halt::Halt;
 use super::source::Master;
@@ -87,7 +86,7 @@ impl Replica {
     }
 
     pub(super) fn status(&self) -> MutexGuard<'_, Status> {
-        self.status.lock().unwrap_or_else(PoisonError::into_inner)
+        self.status.lock()
     }
 
     /// Receives the stream until the spool is closed, or the stream cannot be continued.

@@ -7,7 +7,8 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt as _;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// The size of each file. A file has no name, and its space is freed once it has been read.
 const SEGMENT_BYTES: u64 = 256 << 20;
@@ -30,7 +31,7 @@ struct Queue {
 
 impl Spool {
     fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 
     pub(super) fn append(&self, mut bytes: &[u8]) -> io::Result<()> {
@@ -72,10 +73,8 @@ impl Spool {
 impl Read for &Spool {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let is_empty = |queue: &mut Queue| queue.read == queue.written && !queue.is_closed;
-        let mut queue = self
-            .changed
-            .wait_while(self.lock(), is_empty)
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut queue = self.lock();
+        self.changed.wait_while(&mut queue, is_empty);
         let at = queue.read % SEGMENT_BYTES;
         let count = (queue.written - queue.read)
             .min(SEGMENT_BYTES - at)

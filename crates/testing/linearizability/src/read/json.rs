@@ -368,17 +368,6 @@ fn bytes(value: Value) -> Result<Vec<u8>, String> {
         _ => None,
     };
     digits
-        .and_then(unhex)
+        .and_then(|digits| data_encoding::HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok())
         .ok_or_else(|| format!("a value must be a string or {{\"hex\":\"00ff\"}}, not {value}"))
-}
-
-fn unhex(digits: &str) -> Option<Vec<u8>> {
-    let digit = |byte: u8| (byte as char).to_digit(16).map(|digit| digit as u8);
-    let pairs = digits.as_bytes().chunks(2);
-    pairs
-        .map(|pair| match pair {
-            [high, low] => Some(digit(*high)? << 4 | digit(*low)?),
-            _ => None,
-        })
-        .collect()
 }

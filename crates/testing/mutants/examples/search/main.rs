@@ -8,12 +8,12 @@
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use left_behind::Judged;
 use lost_majority::{Seen, THREE_OF_EIGHT, TWO_OF_FIVE};
+use parking_lot::Mutex;
 use quorate_mutants::options::{HELP, Options};
 use quorate_mutants::table::{COMPONENT_SUITES, Mutant};
 use quorate_raft::mutants::activate;
@@ -333,7 +333,7 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
 /// Whether a seed passes without a mutant. Most mutants are caught by the same few seeds, so each is run once.
 fn passes(suite: &str, seed: u64, short: bool) -> bool {
     static KNOWN: Mutex<BTreeMap<(String, u64), bool>> = Mutex::new(BTreeMap::new());
-    let known = || KNOWN.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+    let known = || KNOWN.lock();
     let key = (suite.to_owned(), seed);
     if let Some(passes) = known().get(&key) {
         return *passes;
@@ -517,7 +517,7 @@ fn main() -> ExitCode {
     }
     let next = AtomicUsize::new(0);
     let all: Mutex<Vec<Option<Found>>> = Mutex::new(options.mutants.iter().map(|_| None).collect());
-    let lock = || all.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+    let lock = || all.lock();
     std::thread::scope(|scope| {
         for _ in 0..options.threads.min(options.mutants.len()) {
             scope.spawn(|| {
@@ -537,12 +537,7 @@ fn main() -> ExitCode {
             });
         }
     });
-    let found: Vec<Found> = all
-        .into_inner()
-        .unwrap_or_else(std::sync::PoisonError::into_inner)
-        .into_iter()
-        .flatten()
-        .collect();
+    let found: Vec<Found> = all.into_inner().into_iter().flatten().collect();
     if options.markdown {
         println!(
             "| area | mutant | what it breaks | suite | seeds | seen by |\n| --- | --- | --- | --- | --- | --- |"

@@ -2,12 +2,14 @@
 //! delayed, duplicated much later, or followed by the client's crash.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use quorate_client_core::ordered::Link;
 use quorate_client_core::resp::{Reply, decode};
 use quorate_client_core::{Effect, Error, Moment, Reason, ServerError};
@@ -106,7 +108,7 @@ impl SimLink {
     }
 
     pub(super) fn shared(&self) -> MutexGuard<'_, Shared> {
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.lock()
     }
 
     pub(super) fn now_us(&self) -> u64 {

@@ -1,11 +1,12 @@
 //! A client's connection, as its operations use it. An operation is a future that waits for one thing at a time: it leaves
 //! a [`Wait`] here, and `clients` polls it again when that is over.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use quorate_client_core::ordered::Link;
 use quorate_client_core::resp::Reply;
 use quorate_client_core::{Effect, Error, Moment, ServerError};
@@ -36,7 +37,7 @@ pub(super) struct ClientLink(Arc<Mutex<State>>);
 
 impl ClientLink {
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Sends a pipeline, and returns its last reply.

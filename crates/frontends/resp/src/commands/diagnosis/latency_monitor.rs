@@ -2,9 +2,10 @@
 //! histograms of commands.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Mutex;
 
-use super::{Diagnosis, Setting, lock};
+use parking_lot::Mutex;
+
+use super::{Diagnosis, Setting};
 use crate::commands::{Handler, commands, table};
 use crate::connection::CommandContext;
 use crate::failure::{self, Handled};
@@ -121,7 +122,7 @@ impl Default for LatencyMonitor {
 impl LatencyMonitor {
     #[cold]
     fn add(&self, event: LatencyEvent, took_ms: u64, wall_s: u64) {
-        let mut events = lock(&self.events);
+        let mut events = self.events.lock();
         let History { spikes, longest_ms } = events.entry(event).or_default();
         *longest_ms = took_ms.max(*longest_ms);
         match spikes.back_mut() {
@@ -134,7 +135,7 @@ impl LatencyMonitor {
     }
 
     fn history(&self, name: &[u8]) -> Option<History> {
-        let events = lock(&self.events);
+        let events = self.events.lock();
         events
             .iter()
             .find(|(event, _)| event.name().as_bytes() == name)
@@ -155,7 +156,7 @@ impl Diagnosis {
 
 /// LATENCY LATEST
 fn latest(ctx: &mut CommandContext<'_>, _: &Args) -> Handled {
-    let events = lock(&ctx.node.diagnosis.spikes.events);
+    let events = ctx.node.diagnosis.spikes.events.lock();
     ctx.reply(|writer| {
         writer.array(events.len());
         for (event, history) in &*events {
@@ -208,7 +209,7 @@ fn graph(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
 /// LATENCY DOCTOR
 fn doctor(ctx: &mut CommandContext<'_>, _: &Args) -> Handled {
     let spikes = &ctx.node.diagnosis.spikes;
-    let findings = String::from_iter(lock(&spikes.events).iter().map(|(event, history)| {
+    let findings = String::from_iter(spikes.events.lock().iter().map(|(event, history)| {
         let (name, count, worst) = (event.name(), history.spikes.len(), history.longest_ms);
         format!(
             "{name}: {count} latency spikes, the worst of {worst} ms. {}\n",
@@ -235,7 +236,7 @@ fn reset(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
                 .skip(2)
                 .any(|word| word.eq_ignore_ascii_case(name.as_bytes()))
     };
-    let mut events = lock(&ctx.node.diagnosis.spikes.events);
+    let mut events = ctx.node.diagnosis.spikes.events.lock();
     let before = events.len();
     events.retain(|event, _| !is_named(event.name()));
     ctx.reply(|writer| writer.int((before - events.len()) as i64));

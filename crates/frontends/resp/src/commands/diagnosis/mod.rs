@@ -15,8 +15,8 @@ mod traffic;
 
 use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use quorate_proto::{ClientsQuery, HotKey, SAMPLED_ONE_IN, SlowCommand, Subject, Traffic};
 use quorate_random::scatter;
 
@@ -50,13 +50,13 @@ impl Diagnosis {
     /// This node's most used keys, for the cluster-wide QUORATE HOTKEYS.
     #[must_use]
     pub fn hot_keys(&self, wall_ms: u64) -> Vec<HotKey> {
-        lock(&self.hot_keys).hottest(wall_ms)
+        self.hot_keys.lock().hottest(wall_ms)
     }
 
     /// The commands that were sampled since the last call, for the store's heartbeat.
     #[must_use]
     pub fn take_traffic(&self) -> Traffic {
-        lock(&self.traffic).take()
+        self.traffic.lock().take()
     }
 
     pub(crate) fn settings(&self) -> [&Setting; 3] {
@@ -81,13 +81,13 @@ impl Diagnosis {
             return self.sample(&inner, routing, transaction, wall_ms);
         }
         if let Some(sample) = traffic::describe((spec, args), transaction.last_queued(), routing) {
-            lock(&self.traffic).add(sample);
+            self.traffic.lock().add(sample);
         }
         let mut left = hot_keys::KEYS_PER_SAMPLE_MAX;
         spec.each_key(args, |at, flags| {
             if left > 0 && flags != "not_key" {
                 left -= 1;
-                lock(&self.hot_keys).add(routing.database, args.get(at), wall_ms);
+                self.hot_keys.lock().add(routing.database, args.get(at), wall_ms);
             }
         });
     }
@@ -166,9 +166,4 @@ pub(crate) fn survey(ctx: &mut CommandContext<'_>, args: &Args, subject: Subject
     }
     ctx.ask_clients(ClientsQuery::Survey(subject), true);
     Ok(())
-}
-
-/// Ignores poisoning, because a panic ends all workers anyway.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,15 +1,15 @@
 //! MONITOR. While any client monitors, each connection appends its commands to the *feed*, a text buffer of the node.
 //! The driver (the server's event loop) empties the feed and delivers it to the monitoring clients.
 
-use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use quorate_proto::ClientsQuery;
 use quorate_store::RouteMode;
 
-use super::{Diagnosis, lock, redaction};
+use super::{Diagnosis, redaction};
 use crate::commands::{Handler, commands, table};
 use crate::connection::CommandContext;
 use crate::failure::{Failure, Handled};
@@ -51,7 +51,7 @@ impl Diagnosis {
     /// Empties the feed and returns its lines, for `ClientSession::show`.
     #[must_use]
     pub fn take_feed(&self, wall_ms: u64) -> Bytes {
-        let Lines { mut text, dropped } = std::mem::take(&mut *lock(&self.feed.lines));
+        let Lines { mut text, dropped } = std::mem::take(&mut *self.feed.lines.lock());
         if dropped > 0 {
             // The note is formatted like a command, because client libraries parse every line.
             let note = format!("({dropped} commands not shown)").into_bytes();
@@ -73,7 +73,7 @@ impl Diagnosis {
         if table::look_up(args).is_ok_and(|spec| spec.has_flag("admin")) {
             return;
         }
-        let mut lines = lock(&self.feed.lines);
+        let mut lines = self.feed.lines.lock();
         if lines.text.len() >= FEED_BYTES_MAX {
             lines.dropped += 1;
             return;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use quorate_model_redis::scripts::{ScriptCall, ScriptMode};
 use quorate_proto::{Answer, Reply, ReplyWriter, Token};
 
-use super::{Diagnosis, DiagnosisState, lock};
+use super::{Diagnosis, DiagnosisState};
 
 /// At most this many words of a call are kept, and this many bytes of each key and argument.
 const WORDS_MAX: usize = 32;
@@ -28,7 +28,7 @@ pub struct RunningFunction<'a> {
 
 impl Drop for RunningFunction<'_> {
     fn drop(&mut self) {
-        lock(&self.diagnosis.functions).remove(&self.number);
+        self.diagnosis.functions.lock().remove(&self.number);
     }
 }
 
@@ -48,7 +48,7 @@ impl Diagnosis {
             .into_iter()
             .chain(call.keys.iter().chain(call.args).map(shortened));
         let words = words.take(WORDS_MAX).collect();
-        let mut calls = lock(&self.functions);
+        let mut calls = self.functions.lock();
         let number = calls.last_key_value().map_or(0, |(last, _)| last + 1);
         calls.insert(number, (wall_ms, words));
         Some(RunningFunction {
@@ -61,7 +61,7 @@ impl Diagnosis {
     /// empty if no function runs.
     #[must_use]
     pub fn running_function(&self, wall_ms: u64) -> String {
-        let Some((began_ms, words)) = lock(&self.functions).values().next().cloned() else {
+        let Some((began_ms, words)) = self.functions.lock().values().next().cloned() else {
             return String::new();
         };
         let mut line = wall_ms.saturating_sub(began_ms).to_string();

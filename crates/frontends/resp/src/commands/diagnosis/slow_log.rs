@@ -2,13 +2,13 @@
 //! and earlier replies.
 
 use std::collections::VecDeque;
-use std::sync::Mutex;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use quorate_api::SURVEY_ROWS_MAX;
 use quorate_proto::SlowCommand;
 
-use super::{Diagnosis, Setting, lock, redaction};
+use super::{Diagnosis, Setting, redaction};
 use crate::commands::{Handler, commands};
 use crate::connection::{ClientSession, CommandContext};
 use crate::failure::{self, Failure, Handled};
@@ -84,7 +84,7 @@ impl Default for SlowLog {
 
 impl SlowLog {
     pub(super) fn newest(&self) -> Vec<SlowCommand> {
-        let entries = lock(&self.entries);
+        let entries = self.entries.lock();
         entries
             .kept
             .iter()
@@ -159,7 +159,7 @@ impl Diagnosis {
 
     /// Gives an entry the next id, and keeps it.
     fn keep_slow(&self, mut command: SlowCommand, words: Vec<Vec<u8>>) {
-        let mut entries = lock(&self.slow_log.entries);
+        let mut entries = self.slow_log.entries.lock();
         command.id = entries.next_id;
         entries.next_id += 1;
         entries.kept.push_front((command, words));
@@ -178,7 +178,7 @@ fn get(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
         .map_or(Some(10), parse_i64)
         .filter(|count| *count >= -1);
     let count = count.ok_or(Failure::Fixed("ERR count should be greater than or equal to -1"))?;
-    let entries = lock(&ctx.node.diagnosis.slow_log.entries);
+    let entries = ctx.node.diagnosis.slow_log.entries.lock();
     let newest = entries
         .kept
         .iter()
@@ -201,14 +201,14 @@ fn get(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
 
 /// SLOWLOG LEN
 fn length(ctx: &mut CommandContext<'_>, _: &Args) -> Handled {
-    let length = lock(&ctx.node.diagnosis.slow_log.entries).kept.len();
+    let length = ctx.node.diagnosis.slow_log.entries.lock().kept.len();
     ctx.reply(|writer| writer.int(length as i64));
     Ok(())
 }
 
 /// SLOWLOG RESET
 fn reset(ctx: &mut CommandContext<'_>, _: &Args) -> Handled {
-    lock(&ctx.node.diagnosis.slow_log.entries).kept.clear();
+    ctx.node.diagnosis.slow_log.entries.lock().kept.clear();
     ctx.reply_ok()
 }
 

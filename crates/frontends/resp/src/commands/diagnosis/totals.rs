@@ -3,7 +3,7 @@
 //! The same counters are Prometheus metrics, which must never decrease. So CONFIG RESETSTAT only records their current
 //! values, and INFO reports the difference.
 
-use super::{Diagnosis, DiagnosisState, lock};
+use super::{Diagnosis, DiagnosisState};
 use crate::command_stats;
 use crate::commands::table;
 use crate::connection::{CommandContext, PendingAction};
@@ -72,7 +72,7 @@ impl DiagnosisState {
     pub(crate) fn totals(&self, diagnosis: &Diagnosis) -> Vec<(&'static str, u64)> {
         self.totals
             .as_ref()
-            .map_or_else(Vec::new, |now| now.since(&lock(&diagnosis.reset_at)))
+            .map_or_else(Vec::new, |now| now.since(&diagnosis.reset_at.lock()))
     }
 }
 
@@ -82,7 +82,7 @@ pub(crate) fn reset(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
         && let Some(now) = ctx.client_mut().diagnosis.totals.take()
     {
         // `held_slots`, the number of locked slots, is a gauge and is not reset.
-        *lock(&ctx.node.diagnosis.reset_at) = Totals {
+        *ctx.node.diagnosis.reset_at.lock() = Totals {
             held_slots: 0,
             ..*now
         };

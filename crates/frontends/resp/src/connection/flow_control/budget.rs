@@ -14,9 +14,11 @@
 //! The gaps keep one kind of load from starving another. Small commands with short replies always run.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// Accounts round down to a multiple of this, so that small commands do not write to counters that all workers share.
 pub(super) const UNIT_BYTES: usize = 2 << 10;
@@ -146,7 +148,7 @@ impl ClientMemory {
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 }
 

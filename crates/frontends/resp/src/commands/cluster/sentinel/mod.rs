@@ -17,8 +17,8 @@ pub(crate) mod port;
 pub(crate) mod topology;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_proto::{MasterClaim, Reply};
 use quorate_store::RouteMode;
 
@@ -167,11 +167,11 @@ impl Sentinel {
     /// The claim of the last SENTINEL FAILOVER, for the election to adopt.
     #[must_use]
     pub fn requested_claim(&self) -> Option<MasterClaim> {
-        *self.requested.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.requested.lock()
     }
 
     fn request_failover(&self, topology: &Topology) -> Handled {
-        let mut requested = self.requested.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut requested = self.requested.lock();
         if *requested > topology.claim {
             return Err(Failure::Fixed("INPROG Failover already in progress"));
         }
@@ -188,7 +188,7 @@ impl Sentinel {
     }
 
     fn topology(&self) -> MutexGuard<'_, Topology> {
-        self.topology.lock().unwrap_or_else(PoisonError::into_inner)
+        self.topology.lock()
     }
 
     /// Sets whether the node offers itself as the master. Returns whether it has stopped serving clients that it had
