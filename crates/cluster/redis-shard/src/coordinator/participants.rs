@@ -1,5 +1,7 @@
-//! The shards that take part in a batch: their lock tokens, and the requests that lock, renew, prepare and release
-//! them.
+//! The shards that take part in a batch (cross-shard transactions that commit together): their lock tokens, and the
+//! requests that lock, renew, prepare and release them.
+//!
+//! A lock token names the shard and the term of its leader, whose memory has the locks. A new token thus means lost locks.
 //!
 //! Codes such as E12 name rules in `docs/internals/rules.md`.
 

@@ -1,4 +1,5 @@
-//! Grants a `LockSlots` and reads the rows that it asks for, once all earlier requests for those keys have completed.
+//! Grants a coordinator's request for locks (`LockSlots`) and reads the rows that it asks for, once all earlier requests for
+//! those keys have completed. `gate` has marked the locks before, so that no later request gets in between.
 
 use quorate_model_common::Txn;
 use quorate_model_common::sessions::{Standing, standing};

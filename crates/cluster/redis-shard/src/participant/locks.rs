@@ -1,5 +1,8 @@
 //! The leader's in-memory lock table: the cross-shard batches that have locks in this shard, and their phases.
 //!
+//! A batch is a coordinator's unit of two-phase commit. It locks with `LockSlots`, then logs a Prepare and a Finish. A
+//! coordinator runs several batches at a time, each in a lane of its own.
+//!
 //! Codes such as C5 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,7 +71,7 @@ pub(super) struct Batch {
     pub(super) written_slots: Option<BTreeSet<u16>>,
     /// The keys that its Prepare writes, if the shard had blocked clients then (W5).
     pub(super) written_keys: Option<UsedKeys>,
-    /// The index of the last entry by which such an earlier request removes an expired key.
+    /// The index of the last entry by which a request that came before the locks removes an expired key.
     pub(super) removals_until: Index,
     pub(super) ticks: u64,
     /// When its coordinator last said that it is at work on the decision.

@@ -1,4 +1,5 @@
-//! Remembers which slots have writes in the log, so that a `LockSlots` waits only for the entries that concern it (C2).
+//! Remembers which slots have writes in the log, so that a coordinator's request for locks (`LockSlots`) waits only for the
+//! entries that concern it (C2).
 //!
 //! Codes such as C2 name rules in `docs/internals/rules.md`.
 

@@ -1,8 +1,8 @@
 //! Answers a leader's committed blind writes while a job waits for the disk to apply them, or the entries before them (A12).
 //!
-//! The leader goes through its backlog as far as it can tell which commands will run, and which keys they will write. From
-//! then on reads wait for those of these entries that concern them. Nothing here changes the replica's rows: the entries are
-//! applied as always.
+//! A blind write, such as a plain SET, has an answer that does not depend on the stored value. The leader goes through its
+//! unapplied entries as far as it can tell which commands will run, and which keys they will write. From then on reads wait for
+//! those of these entries that concern them. Nothing here changes the replica's rows: the entries are applied as always.
 //!
 //! Codes such as A12 name rules in `docs/internals/rules.md`.
 

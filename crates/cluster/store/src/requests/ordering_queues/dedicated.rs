@@ -1,8 +1,9 @@
 //! Keeps a connection's order across movable key spaces that are in different shards (I6).
 //!
-//! All requests for them (for Redis's databases 1 to 15) name the home slot, so they share an ordering queue. A shard keeps the order of those
-//! that it gets, but two shards know nothing of each other, even if one store leads both. So a request for another shard
-//! waits until those in flight have ended.
+//! A movable key space, such as one of Redis's databases 1 to 15, is in the shard of the home slot until it gets a dedicated
+//! shard. All requests for them name the home slot, so they share an ordering queue. A shard keeps the order of those that it
+//! gets, but two shards know nothing of each other, even if one store leads both. So a request for another shard waits until
+//! those in flight have ended.
 //!
 //! Codes such as I6 name rules in `docs/internals/rules.md`.
 
