@@ -114,6 +114,9 @@ impl Reactor {
     /// gap.
     #[inline]
     pub(super) fn deliver(&mut self) -> Result<(), RunError> {
+        if self.store.for_clients().is_empty() {
+            return Ok(());
+        }
         while !self.store.for_clients().notices.is_empty() {
             self.deliver_notices()?;
         }

@@ -48,7 +48,8 @@ pub(crate) fn can_be_undone(shard: &Descriptor) -> bool {
     shard.shard != CONTROLLER
 }
 
-/// The engine's next write batch, and the work to do once it is written.
+/// The engine's next write batch, and the work to do once it is written. It is kept from turn to turn for its allocations.
+#[derive(Default)]
 pub(crate) struct Batch {
     pub(crate) rows: WriteBatch,
     /// The highest cluster version that an entry in the batch requires.
@@ -68,23 +69,21 @@ pub(crate) struct Batch {
     room_bytes: u64,
     /// An empty vector, kept so that runs can reuse its allocation.
     results: Vec<CommandResult>,
+    /// Another one, for the next value of `rows`.
+    spare_rows: WriteBatch,
 }
 
 impl Batch {
+    /// Prepares an empty batch for a turn.
     #[inline]
-    pub(crate) fn new(room_bytes: u64) -> Self {
-        Self {
-            rows: WriteBatch::default(),
-            version: CLUSTER_VERSION_MIN,
-            dropped: Vec::new(),
-            has_notes: false,
-            changed: Vec::new(),
-            ended: Vec::new(),
-            new_members: Vec::new(),
-            merge_steps: Vec::new(),
-            room_bytes,
-            results: Vec::new(),
-        }
+    pub(crate) fn begin(&mut self, room_bytes: u64) {
+        debug_assert!(self.rows.changes.is_empty() && self.ended.is_empty());
+        (self.version, self.room_bytes) = (CLUSTER_VERSION_MIN, room_bytes);
+    }
+
+    #[inline]
+    pub(crate) fn take_rows(&mut self) -> WriteBatch {
+        std::mem::replace(&mut self.rows, std::mem::take(&mut self.spare_rows))
     }
 
     /// Adds the rows of a run after its replica has adopted it.
@@ -95,6 +94,7 @@ impl Batch {
             std::mem::swap(&mut rows, &mut self.rows);
         }
         self.rows.changes.append(&mut rows.changes);
+        self.spare_rows.changes = rows.changes;
         self.results = executed.results;
         self.results.clear();
     }

@@ -48,7 +48,8 @@ impl Store {
     ) -> Result<(), StoreError> {
         if self.to_apply.has_work(&self.host.options) {
             let mut stepped = std::mem::take(&mut self.to_apply.stepped);
-            let mut batch = Batch::new(self.host.options.answers_bytes_max);
+            let mut batch = self.to_apply.batch.take().unwrap_or_default();
+            batch.begin(self.host.options.answers_bytes_max);
             while let Some((shard, share)) = self.to_apply.next(&self.host.options) {
                 // The replica may have been removed since it was queued.
                 if let Some(replica_index) = self.shards.find(shard)
@@ -65,7 +66,7 @@ impl Store {
             for replica_index in stepped.drain(..) {
                 self.end_step(times, replica_index, &mut observe)?;
             }
-            self.to_apply.stepped = stepped;
+            (self.to_apply.stepped, self.to_apply.batch) = (stepped, Some(batch));
             self.poll_worker_model(times)?;
             self.finish_handovers(times)?;
         }
@@ -250,7 +251,7 @@ impl Store {
         let host = &mut self.host;
         // Before the entries themselves: if a power loss keeps any of them, the store still knows the version.
         host.note_version(batch.version)?;
-        let rows = std::mem::take(&mut batch.rows);
+        let rows = batch.take_rows();
         host.counters.rows_written += rows.changes.len() as u64;
         if !self.copies.is_empty() {
             self.copies.note_writes(&rows, of_job.as_ref());
@@ -270,7 +271,7 @@ impl Store {
             });
             self.tell_worker_model(times, WorkerEvent::Written(changed.collect()))?;
         }
-        for ended in std::mem::take(&mut batch.ended) {
+        for ended in batch.ended.drain(..) {
             self.end(ended);
         }
         for replica_index in std::mem::take(&mut batch.new_members) {

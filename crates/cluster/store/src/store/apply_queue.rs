@@ -9,6 +9,7 @@ use quorate_storage::ShardId;
 
 use crate::options::StoreOptions;
 use crate::replica::Replica;
+use crate::replica::apply::Batch;
 
 /// The fixed cost of a shard's step, in rows: writing its records and running its Raft core.
 const STEP_ROWS: u64 = 8;
@@ -22,6 +23,8 @@ pub(super) struct ApplyQueue {
     spent_rows: u64,
     /// The indexes of the replicas that have a step in the current batch. Kept here to reuse the allocation.
     pub(super) stepped: Vec<usize>,
+    /// The batch of an earlier turn, for the same reason.
+    pub(super) batch: Option<Box<Batch>>,
 }
 
 impl ApplyQueue {

@@ -525,6 +525,7 @@ impl Store {
     /// its peak size.
     pub fn free_buffers(&mut self) {
         self.buffers = Buffers::new();
+        self.to_apply.batch = None;
         self.host.free_buffers();
         self.requests.free_buffers();
         self.shards.awake_mut().for_each(Replica::free_buffers);
