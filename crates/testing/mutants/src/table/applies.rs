@@ -20,7 +20,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "scenes",
         check: "equal positions have equal digests",
         file: "crates/cluster/store/src/store/apply.rs",
-        original: "let rows = `std::mem::take(&mut batch.rows)`;",
+        original: "let rows = `batch.take_rows()`;",
         replacement: "if of_job.is_some() { host.engine.write(std::mem::take(&mut batch.rows))?; } std::mem::take(&mut batch.rows)",
     },
     Mutant {

@@ -101,6 +101,6 @@ pub(super) const MUTANTS: &[Mutant] = &[
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/redis-shard/src/worker/calls.rs",
         original: "=> `self.pubsub.ignore(from, message)`",
-        replacement: "drop((from, message))",
+        replacement: "{ let _ = (from, message); }",
     },
 ];

@@ -19,11 +19,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: AREA,
         name: "watched-slots-not-checked",
-        breaks: "C15: a transaction passes the lock on a slot that it only watches",
+        breaks: "C15: a transaction passes the lock on a key that it only watches",
         suite: "batches",
         check: REPLY,
-        file: "crates/replication/proto/src/addressing.rs",
-        original: "let watched = `run.watched.iter()`.map(",
+        file: "crates/cluster/redis-shard/src/participant/footprint.rs",
+        original: "of_keys(run.keys.iter().chain(`run.watched.iter()`.map(",
         replacement: "run.watched[..0].iter()",
     },
     Mutant {

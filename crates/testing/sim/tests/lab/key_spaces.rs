@@ -7,6 +7,7 @@ use quorate_proto::ordered::{
 };
 use quorate_proto::{
     Answer, CommandError, ControlCommand, FirstRegion, ForwardBody, Manage, Op, PeerMessage, Query, Region,
+    TIMESTAMPS_MAX,
 };
 use quorate_request::KeySpace::{Raw, Txn};
 use quorate_request::{Address, KeySpace};
@@ -316,11 +317,21 @@ fn timestamps_need_a_quorum_and_can_be_raised(seed: u64) -> Result<(), Violation
             Verdict::Pass
         }
     });
-    let asked = [Query::Timestamps { count: 1 }, Query::TxnTimestamps { count: 1 }];
-    let [leased, confirmed] = asked.map(|query| send(&mut world, leader, ForwardBody::Read(query)));
+    // The largest request is an ordinary read, whereas small ones share a round of their node.
+    let asked = [
+        Query::Timestamps { count: 1 },
+        Query::TxnTimestamps { count: 1 },
+        Query::TxnTimestamps {
+            count: TIMESTAMPS_MAX,
+        },
+    ];
+    let [leased, shared, alone] = asked.map(|query| send(&mut world, leader, ForwardBody::Read(query)));
     world.run_for(50 * MILLISECOND)?;
     assert!(matches!(world.told(leased), Some(ClientOutcome::Done(_))));
-    assert!(world.told(confirmed).is_none(), "a quorum confirms timestamps");
+    assert!(
+        world.told(shared).is_none() && world.told(alone).is_none(),
+        "a quorum confirms timestamps"
+    );
     world.unfilter(filter);
     close(world)
 }

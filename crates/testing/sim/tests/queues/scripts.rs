@@ -139,9 +139,9 @@ fn the_writes_of_a_round_have_the_time_that_its_scripts_have_seen(seed: u64) -> 
     let mut scene = Scene::new(seed)?;
     let leader = scene.nodes[0];
     scene.ask(leader, "set {t}n 5 px 200", "OK")?;
-    scene.world.set_round_us(500 * MILLISECOND);
+    scene.world.set_round_us(800 * MILLISECOND);
     let tickets = scene.pipeline(leader, [COUNT, "incr {t}n", COUNT]);
-    // This read finds the key expired while the round runs.
+    // This read stops waiting for the writes (R8), and finds the key expired while the round runs.
     scene.world.run_for(300 * MILLISECOND)?;
     let read = scene.send(leader, "get {t}n");
     for (ticket, reply) in tickets.into_iter().zip(["6", "7", "8"]) {

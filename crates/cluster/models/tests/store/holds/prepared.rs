@@ -70,6 +70,8 @@ fn writes_follow_a_finish_into_the_log_and_reads_wait_for_it(scene: &mut Scene) 
     assert_eq!(scene.ask([incr("a"), commit(1)]), []);
     assert_eq!(scene.store().counters().proposals - before, 2);
     assert_eq!(scene.ask([get("a"), get("b")]), [value("2")]);
+    // By now the read would have stopped waiting for the INCR (R8).
+    assert_eq!(scene.after(6), []);
     scene.stall(false);
     assert_eq!(scene.ask([]), [OK, Int(11), value("11")]);
 }
