@@ -32,7 +32,7 @@ const BYTES_MAX: usize = 32 << 20;
 
 const KINDS: [CodeKind; 2] = [CodeKind::Script, CodeKind::Function];
 
-/// A handle to the cache, which all workers of a node share. Times are those of [`Times::mono_us`](crate::Times).
+/// A handle to the cache, which all workers of a node share. Times are those of [`Times::mono_us`](quorate_store::Times).
 #[derive(Clone, Debug, Default)]
 pub struct CodeCache {
     scripts: Shared<Table>,
