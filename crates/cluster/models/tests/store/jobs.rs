@@ -151,6 +151,8 @@ fn a_deadline_that_is_written_during_a_search_is_found(scene: &mut Scene) {
     scene.begin_transfer(next);
     scene.cluster.run();
     scene.leader = next;
+    // Its first search is for garbage, and that for keys would wait for it.
+    scene.cluster.tick(1);
     let jobs = scene.while_cold(scene.leader, |scene| scene.cluster.tick(6));
     scene.ask([expire("a", 100)]);
     scene.end_jobs(scene.leader, jobs);
