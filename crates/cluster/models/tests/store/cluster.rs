@@ -143,32 +143,15 @@ impl Cluster {
     fn connect(&mut self, node: usize) {
         for other in (0..self.nodes.len()).filter(|other| *other != node) {
             let version = self.versions[node].min(self.versions[other]);
-            let store = StoreId(other as u64 + 1);
-            self.nodes[node]
-                .store
-                .handle(
-                    self.times,
-                    Input::PeerUp {
-                        store,
-                        version,
-                        timing: None,
-                        holds_upgrades: false,
-                    },
-                )
-                .unwrap();
-            let store = StoreId(node as u64 + 1);
-            self.nodes[other]
-                .store
-                .handle(
-                    self.times,
-                    Input::PeerUp {
-                        store,
-                        version,
-                        timing: None,
-                        holds_upgrades: false,
-                    },
-                )
-                .unwrap();
+            for (here, peer) in [(node, other), (other, node)] {
+                let up = Input::PeerUp {
+                    store: StoreId(peer as u64 + 1),
+                    version,
+                    timing: None,
+                    holds_upgrades: false,
+                };
+                self.nodes[here].store.handle(self.times, up).unwrap();
+            }
         }
         self.run();
     }
