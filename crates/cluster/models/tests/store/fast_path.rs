@@ -71,15 +71,20 @@ fn the_fast_path_needs_a_lease(scene: &mut Scene) {
     assert_eq!(read(scene, "a"), None);
 }
 
-/// The write is a flush, which names no key. A read waits for a logged write of its own key in any case (R8).
 fn the_fast_path_waits_for_what_a_follower_has_shown(scene: &mut Scene) {
     let [follower, _] = scene.followers();
     scene.cluster.nodes[scene.leader].log_stalls = true;
-    assert_eq!(scene.ask([ForwardBody::Write(Op::Flush)]), []);
-    scene.cluster.tick(3);
-    scene.cluster.ask_from(ReadFrom::Follower, follower, 1, get("a"));
-    assert_eq!(scene.answers_at(follower), [Answer::Nil]);
-    assert_eq!(read(scene, "a"), None);
+    // The flush names no key, so the wait for a logged write of the read's own key (R8) cannot stand in.
+    for (write, shown) in [
+        (ForwardBody::Write(Op::Flush), Answer::Nil),
+        (put("a", "3"), value("3")),
+    ] {
+        assert_eq!(scene.ask([write]), []);
+        scene.cluster.tick(3);
+        scene.cluster.ask_from(ReadFrom::Follower, follower, 1, get("a"));
+        assert_eq!(scene.answers_at(follower), [shown]);
+        assert_eq!(read(scene, "a"), None);
+    }
 }
 
 fn a_prepared_slot_closes_the_fast_path(scene: &mut Scene) {
