@@ -89,7 +89,7 @@ impl Coordinators {
         self.alarm_us
     }
 
-    /// That time has come.
+    /// Called at the time that [`Self::alarm_us`] has named.
     pub(crate) fn alarm(&mut self) {
         (self.is_due, self.alarm_us) = (true, None);
     }

@@ -36,7 +36,7 @@ impl Worker {
         worker.downcast_ref().expect("the store runs Redis's model")
     }
 
-    /// The same, to change it.
+    /// The worker's model, as the store passes it for changes.
     #[inline]
     pub(crate) fn of(worker: &mut dyn Any) -> &mut Self {
         worker.downcast_mut().expect("the store runs Redis's model")

@@ -13,7 +13,7 @@ use crate::pending::waiting::Waiting;
 /// The [`Leader`]s that a replica has had, one for each term in which it has led.
 pub(crate) struct Leaders {
     model: &'static dyn Model,
-    /// That of the last such term, if the model has any.
+    /// The `Leader` of the last term in which the replica led. `None` if the model keeps no state at leaders.
     pub(crate) last: Option<Leading>,
     /// The last term for which the model was asked for one.
     led_in: Term,

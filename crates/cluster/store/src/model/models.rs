@@ -13,9 +13,9 @@ use super::slot_model::SlotModel;
 /// The model of each key space. All stores of a cluster must have the same.
 #[derive(Clone, Copy)]
 pub struct Models {
-    /// That of the hash slots.
+    /// The model of the hash slots.
     pub slots: &'static dyn SlotModel,
-    /// Those of the ordered key spaces.
+    /// Gives the model of an ordered key space.
     pub ordered: fn(KeySpace) -> &'static dyn Model,
 }
 

@@ -76,7 +76,7 @@ pub trait SlotModel: Model {
     /// The unsplittable key space that a write belongs to, if any. It is routed there once that has a dedicated shard.
     fn unsplittable_of_op(&self, op: &Op) -> Option<Unsplittable>;
 
-    /// The same for a read.
+    /// The unsplittable key space that a read belongs to, if any.
     fn unsplittable_of_query(&self, query: &Query) -> Option<Unsplittable>;
 
     /// Whether a write was made on the assumption that no key space has moved, and needs a coordinator otherwise.
@@ -126,7 +126,7 @@ impl dyn SlotModel {
         moved_address_of_op(shard, op, |op| self.unsplittable_of_op(op))
     }
 
-    /// The same for a read.
+    /// Where a read must go instead, if this shard no longer has what it reads.
     #[inline]
     pub(crate) fn moved_address(&self, shard: &Descriptor, query: &Query) -> Option<Address> {
         match several_slots_of_query(query) {

@@ -69,7 +69,7 @@ pub(crate) struct Batch {
     room_bytes: u64,
     /// An empty vector, kept so that runs can reuse its allocation.
     results: Vec<CommandResult>,
-    /// Another one, for the next value of `rows`.
+    /// An empty batch, whose allocation `rows` takes over once the engine has the current rows.
     spare_rows: WriteBatch,
 }
 

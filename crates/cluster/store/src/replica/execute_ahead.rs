@@ -27,7 +27,7 @@ pub type Change = (Bytes, Option<Bytes>);
 /// A shard's state after some entry, besides its rows.
 #[derive(Clone, Copy, Debug)]
 pub struct LogState {
-    /// That entry.
+    /// The last entry that the state includes.
     pub last: Applied,
     /// The totals of the table of sessions.
     pub sessions: SessionTotals,

@@ -150,7 +150,8 @@ impl ShardLoad {
         self.known(tenure).map(|counts| counts.requests())
     }
 
-    /// The same as work. It is divided among databases only if the shard `is_home`.
+    /// The shard's work, once it has been counted for long enough in this tenure. It is divided among the movable key
+    /// spaces only if the shard `is_home`.
     pub(super) fn work(&self, tenure: Tenure, is_home: bool) -> Option<ShardWork> {
         let counts = self.known(tenure)?;
         let leader_us =

@@ -23,7 +23,7 @@ pub(super) struct ApplyQueue {
     spent_rows: u64,
     /// The indexes of the replicas that have a step in the current batch. Kept here to reuse the allocation.
     pub(super) stepped: Vec<usize>,
-    /// The batch of an earlier turn, for the same reason.
+    /// The emptied batch of an earlier turn, kept to reuse its allocations.
     pub(super) batch: Option<Box<Batch>>,
 }
 

@@ -179,7 +179,7 @@ impl<'a> Replicas<'a> {
             .map(|replica| (&*replica.model, replica.state()))
     }
 
-    /// Those that do not hibernate.
+    /// The models and states of the replicas that do not hibernate.
     pub fn awake(self) -> impl Iterator<Item = (&'a dyn ShardModel, ShardState<'a>)> {
         self.shards
             .awake()

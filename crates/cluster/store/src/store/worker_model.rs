@@ -84,7 +84,7 @@ pub trait WorkerModel: Any + Send {
 /// Makes what the models keep at each worker.
 #[derive(Clone, Copy)]
 pub struct WorkerModels {
-    /// That of the hash slots.
+    /// Makes a worker's state for the model of the hash slots.
     pub slots: fn(WorkerStart<'_>) -> Result<Box<dyn WorkerModel>, EngineError>,
     /// The services of the ordered key spaces.
     pub ordered: Services,
