@@ -15,6 +15,7 @@ scenes! {
     a_read_does_not_pass_a_set_of_its_connection
     the_fast_path_needs_a_lease
     the_fast_path_waits_for_what_a_follower_has_shown
+    the_fast_path_waits_for_a_flush_that_a_follower_has_shown
     a_prepared_slot_closes_the_fast_path
     keys_are_read_together_or_not_at_all
     a_split_refuses_only_the_writes_of_an_entry_whose_keys_it_takes
@@ -71,20 +72,27 @@ fn the_fast_path_needs_a_lease(scene: &mut Scene) {
     assert_eq!(read(scene, "a"), None);
 }
 
-fn the_fast_path_waits_for_what_a_follower_has_shown(scene: &mut Scene) {
+/// Has a follower show the effect of a write that the leader has not applied, and then tries the leader's fast path.
+fn read_after_a_follower(scene: &mut Scene, write: ForwardBody, shown: Answer) -> Option<Answer> {
     let [follower, _] = scene.followers();
     scene.cluster.nodes[scene.leader].log_stalls = true;
-    // The flush names no key, so the wait for a logged write of the read's own key (R8) cannot stand in.
-    for (write, shown) in [
-        (ForwardBody::Write(Op::Flush), Answer::Nil),
-        (put("a", "3"), value("3")),
-    ] {
-        assert_eq!(scene.ask([write]), []);
-        scene.cluster.tick(3);
-        scene.cluster.ask_from(ReadFrom::Follower, follower, 1, get("a"));
-        assert_eq!(scene.answers_at(follower), [shown]);
-        assert_eq!(read(scene, "a"), None);
-    }
+    assert_eq!(scene.ask([write]), []);
+    scene.cluster.tick(3);
+    scene.cluster.ask_from(ReadFrom::Follower, follower, 1, get("a"));
+    assert_eq!(scene.answers_at(follower), [shown]);
+    read(scene, "a")
+}
+
+fn the_fast_path_waits_for_what_a_follower_has_shown(scene: &mut Scene) {
+    assert_eq!(read_after_a_follower(scene, put("a", "3"), value("3")), None);
+}
+
+/// A flush names no key, so the wait for a logged write of the read's own key (R8) does not cover it.
+fn the_fast_path_waits_for_a_flush_that_a_follower_has_shown(scene: &mut Scene) {
+    assert_eq!(
+        read_after_a_follower(scene, ForwardBody::Write(Op::Flush), Answer::Nil),
+        None
+    );
 }
 
 fn a_prepared_slot_closes_the_fast_path(scene: &mut Scene) {
