@@ -1,6 +1,7 @@
 //! Slot locks in a leader's memory: which requests wait for them, and what releases them.
 
 use bytes::Bytes;
+use quorate_model_redis::slot_of;
 use quorate_proto::Answer::Int;
 use quorate_proto::{ForwardBody, LockSlots, Op, Prepare, Query, Run, ScanPosition, Wait};
 use quorate_redis_shard::RedisStore as _;
@@ -93,15 +94,27 @@ fn a_pop_that_waited_for_another_passes_no_hold(scene: &mut Scene) {
             session: None,
         })))
     };
-    assert_eq!(scene.ask([wait(1), wait(2)]), []);
-    assert_eq!(
-        scene.ask([command(&["rpush", "{a}q", "x", "y"]).into_body(0, true)])[1..],
-        [OK, OK]
-    );
-    assert_eq!(scene.ask([pop(2).into_body(0, true)]), []);
-    scene.prepare_a(1);
-    assert_eq!(scene.after(20), []);
-    assert_eq!(scene.ask([commit(1)]).len(), 2);
+    // The first client leaves, or its reservation runs out. Then that of the second one has run out too.
+    for (number, leaves) in [(1, true), (2, false)] {
+        let [first, second] = [2 * number, 2 * number + 1];
+        scene.ask([command(&["del", "{a}q"]).into_body(0, true)]);
+        assert_eq!(scene.ask([wait(first), wait(second)]), []);
+        assert_eq!(
+            scene.ask([command(&["rpush", "{a}q", "x", "y"]).into_body(0, true)])[1..],
+            [OK, OK]
+        );
+        assert_eq!(scene.ask([pop(second).into_body(0, true)]), []);
+        scene.prepare_a(number);
+        if leaves {
+            let leave = Query::Leave {
+                slot: slot_of(b"a"),
+                seed: first,
+            };
+            assert_eq!(scene.ask([ForwardBody::Read(leave)]).len(), 1);
+        }
+        assert_eq!(scene.after(20), []);
+        assert_eq!(scene.ask([commit(number)]).len(), 2);
+    }
 }
 
 fn a_hold_waits_for_earlier_writes_and_not_for_later_ones(scene: &mut Scene) {
