@@ -62,7 +62,13 @@ fn a_store_is_labelled_drained_and_removed_and_its_id_is_gone() {
     }
 
     refused(&cluster, "remove 2", "drain it first");
-    refused(&cluster, "drain 9", "no id of this cluster");
+    for command in ["drain 9", "undrain 9", "remove 9"] {
+        refused(
+            &cluster,
+            command,
+            "no id of this cluster; store 9 never registered",
+        );
+    }
     for _ in 0..2 {
         expect_output(&cluster, "drain 2", "store 2: draining");
     }

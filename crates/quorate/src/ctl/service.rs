@@ -1,6 +1,7 @@
 //! `ctl drain`, `undrain` and `remove`: whether stores may hold shards.
 
 use clap::Args;
+use quorate_proto::CommandError;
 use serde_json::json;
 
 use super::rows::{self, Fields as _, request};
@@ -53,13 +54,13 @@ pub(super) fn drain(target: &Target, args: &Drain, json: bool) -> Result<(), Fai
     if let Some(warning) = warning {
         args.yes.confirm(&warning)?;
     }
-    retry_until_known(|| request(target, &["STORE", "DRAIN", &store.to_string()]))?;
+    retry_until_known(|| change(target, "DRAIN", store))?;
     print_service(store, "draining", json);
     Ok(())
 }
 
 pub(super) fn undrain(target: &Target, store: u64, json: bool) -> Result<(), Failure> {
-    retry_until_known(|| request(target, &["STORE", "UNDRAIN", &store.to_string()]))?;
+    retry_until_known(|| change(target, "UNDRAIN", store))?;
     print_service(store, "active", json);
     Ok(())
 }
@@ -69,7 +70,7 @@ pub(super) fn remove(target: &Target, args: &Remove, json: bool) -> Result<(), F
     if let Some(warning) = warning(target, store, "draining") {
         args.yes.confirm(&warning)?;
     }
-    let remove = || request(target, &["STORE", "REMOVE", &store.to_string()]);
+    let remove = || change(target, "REMOVE", store);
     let mut waiting = Waiting::up_to(args.wait.seconds);
     let mut outcome = remove();
     while outcome.as_ref().is_err_and(is_busy) && waiting.goes_on() {
@@ -93,6 +94,16 @@ pub(super) fn remove(target: &Target, args: &Remove, json: bool) -> Result<(), F
         println!("its process may be stopped now, and its directory erased");
     }
     Ok(())
+}
+
+/// Sends `QUORATE STORE VERB ID`. The controller's refusal of an unknown id names no store, so that is added.
+fn change(target: &Target, verb: &str, store: u64) -> Result<(), Failure> {
+    request(target, &["STORE", verb, &store.to_string()]).map_err(|mut failure| {
+        if failure.message.contains(&CommandError::UnknownStore.to_string()) {
+            failure.message += &format!("; store {store} never registered, see `ctl stores`");
+        }
+        failure
+    })
 }
 
 /// The shortage that the cluster would have without this store. `None` if the store is not in state `is`: then the
