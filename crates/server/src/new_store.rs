@@ -8,7 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate_client::plain::{Client, resolved_first};
+use quorate_client::plain::{Client, ClientError, resolved_first};
 use quorate_client::resp::Reply;
 use quorate_controller::Controller;
 use quorate_proto::{Admission, decode_admission};
@@ -231,8 +231,8 @@ fn ask_to_join(
     config: &ServerConfig,
     incarnation: Incarnation,
 ) -> Result<(Admission, Inherited), String> {
-    let mut client = Client::open(&config.security.joining.at(node), JOIN_ATTEMPT_TIMEOUT)
-        .map_err(|error| error.to_string())?;
+    let mut client =
+        Client::open(&config.security.joining.at(node), JOIN_ATTEMPT_TIMEOUT).map_err(unanswered)?;
     let mut words = vec![
         "QUORATE".to_owned(),
         "JOIN".to_owned(),
@@ -250,7 +250,7 @@ fn ask_to_join(
         Ok(Reply::Bulk(bytes)) => decode_admission(&bytes.into()).map_err(|error| error.to_string()),
         Ok(Reply::Error(text)) => Err(text),
         Ok(other) => Err(format!("unexpected reply: {other:?}")),
-        Err(error) => Err(error.to_string()),
+        Err(error) => Err(unanswered(error)),
     }?;
     match client
         .command(&[b"QUORATE", b"MODE"])
@@ -259,6 +259,17 @@ fn ask_to_join(
         Reply::Bulk(mode) if mode == b"single" => Ok((admission, Inherited::Single)),
         Reply::Error(text) => Err(text),
         _ => Ok((admission, Inherited::Proxy)),
+    }
+}
+
+/// Why a node gave no answer. `--bootstrap` takes peer addresses, so `--join` is easily given one, which hangs up on clients.
+fn unanswered(error: ClientError) -> String {
+    use io::ErrorKind::{ConnectionReset, UnexpectedEof};
+    match &error {
+        ClientError::Broken { source, .. } if matches!(source.kind(), UnexpectedEof | ConnectionReset) => {
+            format!("{error} (--join takes a node's address for clients, not that for peers)")
+        }
+        _ => error.to_string(),
     }
 }
 

@@ -1,14 +1,18 @@
-//! SIGTERM while a node is still starting.
+//! A node that is still starting: what it says while it waits, and SIGTERM.
 
 use std::os::unix::process::ExitStatusExt as _;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::support::{Cluster, ask, ok};
+use crate::support::{Cluster, Node, ask, ok, until};
 
 /// Less than the minute after which a node stops trying to join.
 const PATIENCE: Duration = Duration::from_secs(30);
+
+fn has_logged(node: &Node, text: &str) -> bool {
+    std::fs::read_to_string(node.log()).unwrap().contains(text)
+}
 
 #[test]
 fn a_node_that_waits_to_join_ends_with_sigterm() {
@@ -17,16 +21,22 @@ fn a_node_that_waits_to_join_ends_with_sigterm() {
     // No node listens there.
     node.args = ["--join", "127.0.0.1:1"].map(str::to_owned).into();
     node.start();
-    let deadline = Instant::now() + PATIENCE;
-    while !std::fs::read_to_string(node.log())
-        .unwrap()
-        .contains("not joined yet")
-    {
-        assert!(Instant::now() < deadline, "it does not try to join");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    until("it tries to join", || has_logged(node, "not joined yet"));
     node.signal(Signal::TERM);
     assert_eq!(node.wait_exit(PATIENCE).code(), Some(0));
+}
+
+#[test]
+fn a_node_that_is_given_a_peer_address_to_join_says_so_while_it_waits() {
+    let running = Cluster::alone();
+    let mut cluster = Cluster::prepare(1, &[]);
+    let node = &mut cluster.nodes[0];
+    node.args = vec![
+        "--join".to_owned(),
+        format!("127.0.0.1:{}", running.nodes[0].peer),
+    ];
+    node.start();
+    until("it names the cause", || has_logged(node, "not that for peers"));
 }
 
 #[test]
