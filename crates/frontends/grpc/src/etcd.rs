@@ -7,6 +7,10 @@ use crate::messages::{etcdserverpb as etcd, meta_storagepb as meta};
 use crate::scheduler::{authorized_map, member};
 use crate::session::Session;
 
+/// The answer to an etcd client that has come to this port.
+pub(crate) const OTHER_PORT: &str =
+    "this port serves TiKV's clients; etcd's API is at the address of --etcd-listen";
+
 /// The Go client stops reading unless it can poll this etcd key for a safe point. An empty answer is enough, since
 /// shards refuse reads below the safe point.
 pub(crate) async fn range(
@@ -14,7 +18,7 @@ pub(crate) async fn range(
     request: etcd::RangeRequest,
 ) -> Result<etcd::RangeResponse, Status> {
     if !request.key.ends_with(b"/tidb/store/gcworker/saved_safe_point") {
-        return Err(Status::unimplemented("Quorate does not serve etcd's keys"));
+        return Err(Status::unimplemented(OTHER_PORT));
     }
     let cluster_id = authorized_map(session).await?.cluster;
     Ok(etcd::RangeResponse {

@@ -218,6 +218,9 @@ pub(crate) fn unimplemented(session: &Session, path: &str) -> Status {
         Some(name) => Timer::start(session, name).end(Ending::Refused),
         None => session.node.count_unknown(Unknown::Call, path),
     }
+    if path.starts_with("/etcdserverpb.") {
+        return Status::unimplemented(format!("{path:.128}: {}", etcd::OTHER_PORT));
+    }
     Status::unimplemented(format!("Quorate does not serve {path:.128}"))
 }
 

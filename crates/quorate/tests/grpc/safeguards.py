@@ -110,6 +110,13 @@ def unknown_calls_and_fields_are_counted_and_named():
 
 
 @check
+def etcd_clients_are_sent_to_their_own_port():
+    for method in ("Range", "Put"):
+        call = tikv.channel.unary_unary(f"/etcdserverpb.KV/{method}")
+        assert "--etcd-listen" in fails("UNIMPLEMENTED", call, field(b"\x0a", b"key"))
+
+
+@check
 def clients_split_regions_and_find_them():
     parts = tikv.SplitRegion(split_keys=[b"p", b"g"]).regions
     g, p, x = (letter + bytes(7) + b"\xf8" for letter in (b"g", b"p", b"x"))
