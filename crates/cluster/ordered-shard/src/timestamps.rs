@@ -271,7 +271,9 @@ impl Timestamps {
                            ..
                        }| {
             let waited_ms = times.mono_us.saturating_sub(since_us).div_ceil(1000);
-            request.timeout_ms = u64::from(request.timeout_ms).saturating_sub(waited_ms) as u32;
+            let left = |ms: u32| u64::from(ms).saturating_sub(waited_ms) as u32;
+            request.timeout_ms = left(request.timeout_ms);
+            request.limit_ms = request.limit_ms.map(left);
             ServiceAction::Release(request)
         };
         self.take_all().into_iter().map(release).collect()

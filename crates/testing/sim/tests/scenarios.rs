@@ -224,3 +224,12 @@ fn the_first_coordinator_is_created_while_shards_split() {
         panic!("{failure}");
     }
 }
+
+/// A request for timestamps waited for its round, and then went to the controller's leader with all the time of its limit.
+/// It made progress there, and so ended later than the client's own deadline.
+#[test]
+fn the_wait_for_a_round_of_timestamps_counts_towards_the_limit_of_a_request() {
+    if let Err(failure) = quorate_sim::run(1_799_078_525_605_672, Profile::Ordered, &Options::default()) {
+        panic!("{failure}");
+    }
+}
