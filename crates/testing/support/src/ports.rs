@@ -5,8 +5,7 @@
 
 use std::net::{TcpListener, UdpSocket};
 use std::ops::Range;
-
-use parking_lot::Mutex;
+use std::sync::{Mutex, PoisonError};
 
 /// The ports for tests. They are below the ports that `scripts/` uses, and below the ephemeral ports.
 const ALL: Range<u16> = 10_000..24_000;
@@ -16,7 +15,7 @@ const BLOCK: u16 = 250;
 /// Reserves one port.
 pub fn one() -> u16 {
     static LEFT: Mutex<Range<u16>> = Mutex::new(0..0);
-    let mut left = LEFT.lock();
+    let mut left = LEFT.lock().unwrap_or_else(PoisonError::into_inner);
     loop {
         match left.next() {
             Some(port) => return port,

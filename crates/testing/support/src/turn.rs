@@ -4,8 +4,7 @@
 //! permits ("places") until its thread ends.
 
 use std::cell::OnceCell;
-
-use parking_lot::{Condvar, Mutex};
+use std::sync::{Condvar, Mutex, PoisonError};
 
 /// How many places have been requested, and how many released, since the process started.
 static COUNTS: Mutex<(usize, usize)> = Mutex::new((0, 0));
@@ -43,17 +42,17 @@ struct Turn {
 
 impl Turn {
     fn wait(places: usize) -> Self {
-        let mut counts = COUNTS.lock();
+        let mut counts = COUNTS.lock().unwrap_or_else(PoisonError::into_inner);
         counts.0 += places;
         let needed = counts.0.saturating_sub(all_places());
-        GIVEN_BACK.wait_while(&mut counts, |(_, given_back)| *given_back < needed);
+        drop(GIVEN_BACK.wait_while(counts, |(_, given_back)| *given_back < needed));
         Self { places }
     }
 }
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        COUNTS.lock().1 += self.places;
+        COUNTS.lock().unwrap_or_else(PoisonError::into_inner).1 += self.places;
         GIVEN_BACK.notify_all();
     }
 }
