@@ -79,7 +79,7 @@ pub enum When {
 
 /// Why a time cannot be restored, and which times can.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot restore {}: {fault}; {}", format_time(*.time_ms), times::describe(.times))]
+#[error("cannot restore {}: {fault}; {}{}", format_time(*.time_ms), times::describe(.times), self.advice())]
 pub struct Refusal {
     /// The time that was asked for.
     pub time_ms: u64,
@@ -87,6 +87,19 @@ pub struct Refusal {
     pub fault: Fault,
     /// The times that can be restored.
     pub times: Vec<RangeInclusive<u64>>,
+}
+
+impl Refusal {
+    /// After a mistake, users ask for a time that a running archiver has not reached yet.
+    fn advice(&self) -> &'static str {
+        const LATE_MS: u64 = 60_000;
+        let ahead_ms = (self.times.last()).map_or(0, |last| self.time_ms.saturating_sub(*last.end()));
+        if matches!(self.fault, Fault::Outside) && (1..=LATE_MS).contains(&ahead_ms) {
+            "; if its archiver is running, try again in a few seconds"
+        } else {
+            ""
+        }
+    }
 }
 
 /// A failed replay.

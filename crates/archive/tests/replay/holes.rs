@@ -59,7 +59,9 @@ fn a_time_outside_the_archive_is_refused() {
     assert!(archive.restore(first).unwrap().redis.is_empty());
     assert_eq!(counted(&archive, last), "1");
     for time_ms in [0, first - 1, last + 1, u64::MAX] {
-        assert_eq!(refusal(&archive, time_ms).times, times);
+        let refusal = refusal(&archive, time_ms);
+        assert_eq!(refusal.times, times);
+        assert_eq!(refusal.to_string().contains("try again"), time_ms == last + 1);
     }
     assert_eq!(
         refusal(&archive, 0).to_string(),
