@@ -35,6 +35,11 @@ const MISTAKES: &[(&[u8], &str)] = &[
         quorate_proto::BACKUP_MAGIC,
         "a backup of Quorate; use `quorate restore`",
     ),
+    (
+        // The header of bbolt's first meta page, and its magic number.
+        b"\0\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\xed\xda\x0c\xed",
+        "a snapshot of etcd; restore it into a temporary etcd, and import that (docs/etcd-migration.md)",
+    ),
 ];
 
 /// The number of bytes that are examined to detect the format.

@@ -287,6 +287,10 @@ fn damaged_commands_are_refused_with_their_place() {
         (b"*2\r\n$4\r\nINCR\r\n$99999999999999\r\n", "cut off"),
         (b"\x1f\x8b\x08", "gzip"),
         (b"QUORATE-BAK\n\x01\0\0\0", "use `quorate restore`"),
+        (
+            b"\0\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\xed\xda\x0c\xed\x02\0\0\0",
+            "a snapshot of etcd",
+        ),
     ] {
         let said = read(bytes).unwrap_err();
         assert!(said.contains(why), "{said}");
