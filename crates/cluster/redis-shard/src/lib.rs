@@ -21,6 +21,7 @@
 //! | `written_keys` | which keys have a write under way, for reads that must follow it (R8) |
 //! | `unapplied_writes` | which writes can be answered before they are applied, and which reads then wait (A12) |
 //! | `rounds`, `round` | running scripts |
+//! | `leftovers` | since when the rest of a gathered pipeline has waited |
 //! | `overlay` | the rows of unapplied entries, which scripts see |
 //! | `script_reads` | read-only scripts |
 //! | `code_cache`, `function_leases` | a node's cache of scripts and functions, and what keeps it current |
@@ -56,6 +57,7 @@ mod following;
 mod function_leases;
 mod idle;
 mod key_reads;
+mod leftovers;
 mod listings;
 mod long_replies;
 mod messages;

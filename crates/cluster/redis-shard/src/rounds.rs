@@ -253,7 +253,9 @@ impl Sequencer {
         let Some(round) = self.queue.running.take_if(|round| round.number == result.number) else {
             return Ok(None);
         };
+        let mut ended_us = round.began.mono_us;
         for (queued, took_us) in round.writes.iter().zip(result.took_us) {
+            ended_us += took_us;
             if scripted(&queued.op).is_some() {
                 io.costs().learn(queued.write.cost, took_us);
             }
@@ -290,6 +292,7 @@ impl Sequencer {
         for ((ran, verdicts), mut queued) in effects.into_iter().zip(round.verdicts).zip(&mut writes) {
             queued.op.watched_mut().clone_from_slice(&verdicts);
             if let Some(ran) = ran {
+                self.leftovers.note(&queued, &ran, ended_us);
                 let script = std::mem::replace(&mut queued.op, Op::Ran(ran));
                 changes.scripts.push(script);
             }

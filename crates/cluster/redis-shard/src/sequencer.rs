@@ -23,7 +23,7 @@
 //! Codes such as O4 name rules in `docs/internals/rules.md`.
 
 use quorate_model_redis::cross_shard::locks::may_use_undeclared_keys;
-use quorate_model_redis::scripts::{gathered, scripted};
+use quorate_model_redis::scripts::scripted;
 use quorate_model_redis::watches::Watches;
 use quorate_model_redis::{EntryTime, key_of_query, slots_of_query};
 use quorate_proto::{Answer, Delay, IntactWatch, LockSlots, Op, Outcome, Query, Unsplittable};
@@ -36,6 +36,7 @@ use quorate_store::slot_model::{
 use quorate_store::{Descriptor, Times};
 
 use crate::function_leases::FunctionLeases;
+use crate::leftovers::{Leftovers, steps_of};
 use crate::overlay::Overlay;
 use crate::participant::locks::SlotLocks;
 use crate::participant::optimistic_reads::OptimisticReads;
@@ -50,6 +51,7 @@ use crate::yield_queue::YieldQueue;
 pub(crate) struct Sequencer {
     pub(crate) locks: SlotLocks,
     pub(crate) queue: Queue,
+    pub(crate) leftovers: Leftovers,
     /// What the last round of scripts has left for the next.
     pub(crate) overlay: Option<Overlay>,
     /// No round begins until this index is applied, because the entries up to it cannot be executed in advance.
@@ -271,12 +273,12 @@ impl Sequencer {
             return Vec::new();
         };
         let backlog_of = |queued: &QueuedWrite| {
-            let steps = (queued.op.commands()).map_or(0, |(_, run)| gathered::steps(run).count());
+            let client = queued.write.client?;
             Some(Backlog {
-                client: queued.write.client?,
-                requests: steps.max(1) as u64,
+                client,
+                requests: steps_of(queued).max(1) as u64,
                 rows: queued.write.cost.rows(),
-                since_us: queued.since_us,
+                since_us: self.leftovers.since_us(client).unwrap_or(queued.since_us),
             })
         };
         let backlogs = Vec::from_iter(
@@ -314,6 +316,7 @@ impl Sequencer {
     pub(crate) fn tick(&mut self, shard: &ShardState<'_>, times: Times, timeouts: Timeouts) {
         self.tick_locks(shard, timeouts);
         self.optimistic_reads.tick();
+        self.leftovers.tick(times.mono_us);
         self.expire_unused_watches(shard, times.mono_us);
         self.drop_applied_overlay(shard.applied.index);
         self.script_reads.forget_ended();

@@ -13,6 +13,7 @@ type Played = Result<(), Violation>;
 seeded_scenes! {
     a_pipeline_that_turns_costly_holds_up_nobody
     one_pipeline_of_long_scripts_saturates_its_shard
+    one_pipeline_of_many_scripts_saturates_its_shard
     a_key_that_grows_holds_up_nobody
     the_window_follows_the_speed_of_its_shard
     a_cheap_write_is_answered_before_the_long_one_after_it
@@ -225,11 +226,20 @@ fn a_pipeline_that_turns_costly_holds_up_nobody(seed: u64) -> Played {
 
 /// The pipeline is gathered into one request at a time, so nothing waits for admission. A script takes 250 ms.
 fn one_pipeline_of_long_scripts_saturates_its_shard(seed: u64) -> Played {
+    one_pipeline_saturates_its_shard(seed, 50_000, 30)
+}
+
+/// A script takes 25 ms, so no single request stays at the shard for long.
+fn one_pipeline_of_many_scripts_saturates_its_shard(seed: u64) -> Played {
+    one_pipeline_saturates_its_shard(seed, 5_000, 300)
+}
+
+fn one_pipeline_saturates_its_shard(seed: u64, loops: u32, scripts: usize) -> Played {
     let mut setup = patient(seed);
     (setup.plan.row_us, setup.plan.store.admitted_rows_max) = (Some(500), u64::MAX);
     let mut scene = Scene::start(setup)?;
-    let script = "eval for\ti=1,50000\tdo\tend\treturn\tredis.call('incr',KEYS[1]) 1 {s}scripts";
-    let load = scene.send(1, repeated(&[script], 30));
+    let script = format!("eval for\ti=1,{loops}\tdo\tend\treturn\tredis.call('incr',KEYS[1]) 1 {{s}}scripts");
+    let load = scene.send(1, repeated(&[&script], scripts));
     scene.world.run_for(5 * SECOND)?;
     let saturation = scene.saturation();
     expect(

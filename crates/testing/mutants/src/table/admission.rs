@@ -243,4 +243,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         original: "_ => `backlogs`, } }",
         replacement: "Vec::new()",
     },
+    Mutant {
+        area: "overload",
+        name: "the-rest-of-a-pipeline-waits-anew",
+        breaks: "operators see nothing of one connection that pipelines many short scripts",
+        suite: "admission",
+        check: "a saturated shard names its clients",
+        file: "crates/cluster/redis-shard/src/sequencer.rs",
+        original: "`self.leftovers.since_us(client)`.unwrap_or(",
+        replacement: "None",
+    },
 ];
