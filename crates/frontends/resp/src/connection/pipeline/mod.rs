@@ -259,6 +259,15 @@ impl Pipeline {
 
     /// Puts requests that were in flight and have not run before the held ones.
     fn hold_again(&mut self, requests: Vec<Held>) {
+        // The first held request was not compared with them while they were in flight. A pipeline that ends after each step
+        // would otherwise stop being gathered, and its leader would not see how much waits.
+        if let (Some(last), Some(next)) = (requests.last(), self.held.front_mut())
+            && !next.waits
+            && next.footprint.follows(last.footprint, self.rules.order)
+        {
+            next.waits = true;
+            self.waits += 1;
+        }
         for held in requests.into_iter().rev() {
             self.count(&held, true);
             self.held.push_front(held);
