@@ -32,7 +32,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "script-replies-before-its-commit",
         breaks: "X1: a script that writes nothing is answered at once, with what it has read of uncommitted entries",
         check: "no reply shows what is not committed",
-        original: "if let Some(ran) = ran { `` let script",
+        original: "if let Some(ran) = ran { `` self.leftovers",
         replacement: "if ran.changes.is_empty() { self.output.answer(queued.write.waiter, Answer::Reply(ran.reply)); continue; }",
         ..BASE
     },
