@@ -292,6 +292,25 @@ fn the_master_changes_when_it_crashes_hangs_or_stops_and_not_when_it_returns() {
 }
 
 #[test]
+fn a_sentinel_that_has_lost_the_master_does_not_list_it_as_healthy() {
+    // One worker answers both questions, so the second answer is no older than the first.
+    let mut sentinels = Sentinels::start(Cluster::prepare(3, &["--workers", "1"]));
+    let old = sentinels.master_among(&[0, 1, 2]);
+    let other = (old + 1) % 3;
+    let (client, sentinel) = (
+        &mut sentinels.cluster.client(other),
+        &mut connect(sentinels.ports[other]),
+    );
+    sentinels.cluster.nodes[old].kill();
+    until("the connection breaks", || {
+        say(client, "CLUSTER NODES").contains("disconnected")
+    });
+    let master = say(sentinel, "SENTINEL master mymaster");
+    let is_old = master.contains(&format!("port {} ", sentinels.advertised[old]));
+    assert!(!is_old || master.contains("master,disconnected"), "{master}");
+}
+
+#[test]
 fn a_master_that_is_cut_off_is_replaced_and_sends_its_clients_away() {
     let proxy = Proxy::new(1);
     let cluster = Cluster::prepare_each(3, SHARDS, &[], |own, peers| {

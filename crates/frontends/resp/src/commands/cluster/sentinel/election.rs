@@ -63,6 +63,8 @@ pub struct Election {
 struct Peer {
     hello: SentinelHello,
     silent_ticks: u64,
+    /// Whether its connection has broken since that hello.
+    is_disconnected: bool,
     /// `None` if its release sends no reports. It then ranks last by uptime, since an upgrade is about to restart it.
     uptime_ms: Option<u64>,
     probes: BTreeMap<StoreId, bool>,
@@ -149,6 +151,7 @@ impl Election {
         let peer = Peer {
             hello,
             silent_ticks: 0,
+            is_disconnected: false,
             uptime_ms,
             probes,
         };
@@ -184,6 +187,7 @@ impl Election {
         let almost_down = self.down_ticks() - self.hello_ticks();
         if let Some(peer) = self.peers.get_mut(&store) {
             peer.silent_ticks = peer.silent_ticks.max(almost_down);
+            peer.is_disconnected = true;
         }
     }
 
@@ -225,6 +229,7 @@ impl Election {
             sentinel_port: port,
             silent_ms: silent_ticks * self.tick_ms,
             is_heard: silent_ticks < self.down_ticks(),
+            is_disconnected: self.peers.get(&store).is_some_and(|peer| peer.is_disconnected),
             can_serve,
             is_unreachable: master_reach == Some(Reach::Reachable) && self.reach(store) == Reach::Unreachable,
         };

@@ -129,11 +129,7 @@ fn describe(writer: &mut Writer<'_>, node: &NodeView, topology: &Topology, insta
     add("ip", &instance.host);
     add("port", &instance.port);
     add("runid", &node.cluster_node_id(instance.store));
-    if instance.is_down {
-        add("flags", &format!("s_down,{role},disconnected"));
-    } else {
-        add("flags", &role);
-    }
+    add("flags", &instance.flags());
     add("link-pending-commands", &0);
     add("link-refcount", &1);
     add("last-ping-sent", &0);

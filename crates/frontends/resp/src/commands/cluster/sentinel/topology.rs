@@ -33,6 +33,8 @@ pub(super) struct Member {
     /// The time since its last hello.
     pub(super) silent_ms: u64,
     pub(super) is_heard: bool,
+    /// Whether its connection has broken since its last hello.
+    pub(super) is_disconnected: bool,
     pub(super) can_serve: bool,
     /// Whether most Sentinels cannot connect to its client address, although the master's is reachable.
     pub(super) is_unreachable: bool,
@@ -54,6 +56,7 @@ pub(super) struct Instance<'a> {
     pub(super) port: u16,
     pub(super) silent_ms: u64,
     pub(super) is_down: bool,
+    is_disconnected: bool,
 }
 
 /// A channel of the Sentinel port, and a message on it.
@@ -83,6 +86,7 @@ impl Topology {
             port: member.sentinel_port,
             silent_ms: member.silent_ms,
             is_down: !member.is_heard,
+            is_disconnected: member.is_disconnected,
         });
         sentinels.collect()
     }
@@ -100,6 +104,7 @@ impl Topology {
             silent_ms: member.map_or(0, |member| member.silent_ms),
             is_down: !member
                 .is_some_and(|member| member.is_heard && member.can_serve && !member.is_unreachable),
+            is_disconnected: member.is_some_and(|member| member.is_disconnected),
         })
     }
 
@@ -162,6 +167,17 @@ impl Instance<'_> {
             Role::Master => node.sentinel.name.clone(),
             Role::Replica => self.address(),
             Role::Sentinel => node.cluster_node_id(self.store),
+        }
+    }
+
+    /// As in Redis, a broken connection shows before the instance counts as down. node-redis relies on that: it would
+    /// connect to a dead master for ever, and ignore the switch.
+    pub(super) fn flags(&self) -> String {
+        let role = self.role.name();
+        match (self.is_down, self.is_disconnected) {
+            (true, _) => format!("s_down,{role},disconnected"),
+            (false, true) => format!("{role},disconnected"),
+            (false, false) => role.to_owned(),
         }
     }
 
