@@ -271,9 +271,9 @@ impl Timestamps {
                            ..
                        }| {
             let waited_ms = times.mono_us.saturating_sub(since_us).div_ceil(1000);
-            let left = |ms: u32| u64::from(ms).saturating_sub(waited_ms) as u32;
-            request.timeout_ms = left(request.timeout_ms);
-            request.limit_ms = request.limit_ms.map(left);
+            let waited_ms = u32::try_from(waited_ms).unwrap_or(u32::MAX);
+            request.timeout_ms = request.timeout_ms.saturating_sub(waited_ms);
+            request.limit_ms = request.limit_ms.map(|ms| ms.saturating_sub(waited_ms));
             ServiceAction::Release(request)
         };
         self.take_all().into_iter().map(release).collect()
