@@ -1,7 +1,8 @@
 //! Remembers since when the rest of a gathered pipeline has waited, for the reports of saturated shards.
 //!
-//! A gathered pipeline ends after a few milliseconds of scripts, and its node sends the remaining steps as a new request.
-//! By the arrival of that request alone, they would never seem to wait for longer than one script.
+//! A node gathers consecutive commands of a pipeline into one request, in which each is a step. The leader ends that request
+//! after a few milliseconds of scripts, and the node sends the remaining steps as a new one. By the arrival of that request
+//! alone, they would never seem to wait for longer than one script.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +31,7 @@ pub(crate) fn steps_of(queued: &QueuedWrite) -> usize {
 }
 
 impl Leftovers {
-    /// Takes the result of a write with scripts.
+    /// Records how many of its client's oldest steps are left after a write with scripts has run.
     pub(crate) fn note(&mut self, queued: &QueuedWrite, ran: &Ran, now_us: u64) {
         let Some(client) = queued.write.client else {
             return;
