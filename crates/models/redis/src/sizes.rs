@@ -8,7 +8,7 @@ use quorate_model_common::budget::BYTES_PER_ROW;
 use quorate_storage::engine::View;
 
 use crate::collections::Rows;
-use crate::commands;
+use crate::commands::{self, spec::KeySpec};
 use crate::layout::databases::Databases;
 use crate::layout::{FieldTimes, Kind, LARGE, Location, Spaces, Stored};
 use crate::txn::Txn;
@@ -23,11 +23,12 @@ const ELEMENT_BYTES: usize = 16;
 const ROWS_PER_CHUNK: u64 = 32;
 
 /// Whether the work of the command with this name may grow with the size of its keys' values. Redis marks the commands
-/// whose work does not as `fast`.
+/// whose work does not as `fast`. Nor does the work of overwriting or removing a key, since sweeps remove its elements.
 #[must_use]
 #[inline]
 pub fn may_use_whole_values(name: &[u8]) -> bool {
-    commands::find(name).is_some_and(|spec| !spec.keys.is_empty() && !spec.flags.contains("fast"))
+    let is_read = |keys: &KeySpec| !keys.flags.starts_with("OW") && !keys.flags.starts_with("RM");
+    commands::find(name).is_some_and(|spec| spec.keys.iter().any(is_read) && !spec.flags.contains("fast"))
 }
 
 /// About how many rows the values of these keys have together. `None` if `view` cannot tell at once.
@@ -62,5 +63,21 @@ fn rows_of(stored: &Stored) -> Option<u64> {
         Kind::List => Some(number(1)?.wrapping_sub(number(0)?)),
         Kind::Json => Some(number(0)?.saturating_mul(ROWS_PER_CHUNK)),
         _ => number(0),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A leader looks up the keys of these commands before it admits them, which costs a short one a tenth of its time.
+    #[test]
+    fn only_commands_that_read_a_value_may_use_all_of_it() {
+        for name in ["copy", "sunionstore", "rename", "sort", "ltrim", "json.arrappend"] {
+            assert!(may_use_whole_values(name.as_bytes()), "{name}");
+        }
+        for name in ["mset", "msetex", "setex", "del", "zadd", "publish"] {
+            assert!(!may_use_whole_values(name.as_bytes()), "{name}");
+        }
     }
 }
