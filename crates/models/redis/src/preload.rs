@@ -1,6 +1,7 @@
 //! Reads the keys of a log entry together, before its commands run. Most of a lookup's time goes to misses of the
 //! processor's cache, which then overlap.
 
+use bytes::Bytes;
 use quorate_proto::{Command, Op, SetCondition};
 use smallvec::SmallVec;
 
@@ -26,6 +27,7 @@ pub fn preload(txn: &mut Txn<'_>, space: Space, generations: &Generations, comma
                 get: false,
                 ..
             } if are_sets_blind => {}
+            Op::Run(run) if are_sets_blind && is_mset(&run.commands) => {}
             Op::Sets { sets, .. } => keys.extend(sets.iter().map(|set| set.key).take(room)),
             Op::RunIn(_) | Op::Convert { .. } => {}
             op => keys.extend(op.keys().map(|key| &key[..]).take(room)),
@@ -36,4 +38,8 @@ pub fn preload(txn: &mut Txn<'_>, space: Space, generations: &Generations, comma
     if keys.len() >= KEYS_MIN {
         txn.preload(keys.into_iter().map(|key| data_key(space, key)).collect());
     }
+}
+
+fn is_mset(commands: &[Vec<Bytes>]) -> bool {
+    matches!(commands, [words] if words.first().is_some_and(|name| name.eq_ignore_ascii_case(b"mset")))
 }

@@ -15,7 +15,6 @@ use super::{Args, Compact, Done, Failure, Function, Parsed, Stop, Words, command
 use crate::keys::Keys;
 use crate::keys::strings::value;
 use crate::layout::fits_value;
-use crate::ops;
 use crate::text::decimal;
 
 commands! {
@@ -474,9 +473,8 @@ fn increment_float(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWr
 }
 
 fn set_many(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    for pair in 0..args.pairs_from(1)?.len() {
-        let op = plain_set(args, 1 + 2 * pair, SetCondition::Always, false);
-        if let Answer::Error(error) = ops::apply(keys, &op)? {
+    for [key, value] in args.pairs_from(1)? {
+        if let Answer::Error(error) = keys.set_unread(key, (value, value), None)? {
             return Err(Failure::from(error.to_string()).into());
         }
     }

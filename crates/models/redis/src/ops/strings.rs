@@ -17,7 +17,7 @@ impl Keys<'_, '_> {
     ///
     /// `value` is a slice of `within`, so that a long value can share that buffer.
     #[inline(always)]
-    pub(super) fn set_unread(
+    pub(crate) fn set_unread(
         &mut self,
         key: &[u8],
         (value, within): (&[u8], &Bytes),
