@@ -4,10 +4,10 @@ use std::sync::atomic::Ordering::{Relaxed, Release};
 
 use bytes::Bytes;
 
+use super::order::Start;
 use super::stripe::{Outcome, Value};
 use super::{Hash, Memtable, Row, STRIPES, hash_index, order};
 use crate::engine::lsm::group::{GROUP_KEYS, Subset};
-use crate::engine::lsm::keys::head;
 use crate::engine::lsm::locks::{locked, read, write};
 
 /// Longer values are copied outside the lock, and are reference-counted instead of copied for readers.
@@ -66,9 +66,7 @@ impl Memtable {
     fn write_group(&self, group: &mut [Change<'_>], batch: u64, pins: &[u64]) -> usize {
         if group.len() >= PREFETCHED_MIN {
             let stripes = self.read_stripes(group.iter().map(|change| change.hash.stripe()));
-            for &Change { hash, .. } in &*group {
-                stripes.get(hash.stripe()).prefetch(hash.0 as u32);
-            }
+            stripes.prefetch(Subset::all(group.len()), |at| group[at].hash);
         }
         let (mut used, mut members) = (Subset::default(), [Subset::default(); STRIPES]);
         for (at, change) in group.iter().enumerate() {
@@ -109,10 +107,10 @@ impl Memtable {
             let (word, bits) = self.filter_bits(group[at].hash);
             word.store(word.load(Relaxed) | bits, Relaxed);
         }
-        let heads = gains.map(|at| head(group[at].key));
-        // Keys with one head would all load the same nodes.
-        if gains.count() >= PREFETCHED_MIN && heads.clone().next() != heads.clone().last() {
-            read(&self.order.0).prefetch(heads);
+        let starts = gains.map(|at| Start::of(group[at].key));
+        // Ascending keys are mostly neighbors, and need no search.
+        if gains.count() >= PREFETCHED_MIN && !starts.clone().is_sorted() {
+            read(&self.order.0).prefetch(starts);
         }
         let mut order = write(&self.order.0);
         let (before, mut finger) = (order.len(), None);

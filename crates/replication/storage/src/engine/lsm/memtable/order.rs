@@ -34,7 +34,31 @@ struct Entry {
     links: u32,
 }
 
+/// The first 24 bytes of a key.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Start {
+    head: u128,
+    next_word: u64,
+}
+
+impl Start {
+    #[inline(always)]
+    pub(super) fn of(key: &[u8]) -> Self {
+        Self {
+            head: head(key),
+            next_word: word(key, 16),
+        }
+    }
+}
+
 impl Entry {
+    /// Whether the first 24 bytes show that this entry is before a key, without a branch. If both have the highest head, as
+    /// the sentinel does, the answer is no.
+    #[inline(always)]
+    fn is_before(&self, key: Start) -> bool {
+        self.head < key.head.saturating_add((self.next_word < key.next_word).into())
+    }
+
     fn row(&self) -> Row {
         Row {
             stripe: self.links as usize % STRIPES,
@@ -103,13 +127,13 @@ impl Node {
 
     /// The first entry from `from` on that is not before a key.
     #[inline(always)]
-    fn seek(&self, from: usize, head: u128, key: &[u8], keys: &Memtable) -> usize {
+    fn seek(&self, from: usize, start: Start, key: &[u8], keys: &Memtable) -> usize {
         let mut at = 0;
         for step in STEPS {
-            at += step * usize::from(self.entry(at + step - 1).head < head);
+            at += step * usize::from(self.entry(at + step - 1).is_before(start));
         }
         let at = at.max(from);
-        if at < self.len && self.entry(at).head == head {
+        if at < self.len && self.entry(at).head == start.head && self.entry(at).next_word <= start.next_word {
             return self.seek_among_alike(at, key, keys);
         }
         at
@@ -172,14 +196,14 @@ impl Order {
         self.len
     }
 
-    /// Loads into the CPU cache what inserting a group of keys with these heads will touch. All keys descend together.
-    pub(super) fn prefetch(&self, heads: impl Iterator<Item = u128>) {
+    /// Loads into the CPU cache what inserting a group of keys will touch. All keys descend together.
+    pub(super) fn prefetch(&self, starts: impl Iterator<Item = Start>) {
         let mut searches = Vec::with_capacity(GROUP_KEYS);
-        searches.extend(heads.map(|head| (head, &*self.nodes[self.root as usize], 0)));
+        searches.extend(starts.map(|start| (start, &*self.nodes[self.root as usize], 0)));
         for level in (0..=self.height).rev() {
             for step in STEPS {
-                for (head, node, at) in &mut searches {
-                    *at += step * usize::from(node.entry(*at + step - 1).head < *head);
+                for (start, node, at) in &mut searches {
+                    *at += step * usize::from(node.entry(*at + step - 1).is_before(*start));
                 }
             }
             for (_, node, at) in &mut searches {
@@ -337,16 +361,16 @@ impl Order {
     /// Seeks like `seek`, and records in `path` the position after the entry that it followed in each inner node.
     #[inline(always)]
     fn descend(&self, key: &[u8], keys: &Memtable, path: &mut [Gap; HEIGHT_MAX]) -> Gap {
-        let (head, mut node) = (head(key), self.root);
+        let (start, mut node) = (Start::of(key), self.root);
         for step in &mut path[..self.height] {
             let inner = &self.nodes[node as usize];
             // Skip the first entry: the first child takes all keys before the second, even those below its own first
             // key.
-            let at = inner.seek(1, head, key, keys);
+            let at = inner.seek(1, start, key, keys);
             *step = Gap { node, at: at as u32 };
             node = inner.entry(at - 1).child();
         }
-        let at = self.nodes[node as usize].seek(0, head, key, keys) as u32;
+        let at = self.nodes[node as usize].seek(0, start, key, keys) as u32;
         Gap { node, at }
     }
 

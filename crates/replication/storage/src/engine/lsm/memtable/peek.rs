@@ -3,8 +3,35 @@
 use std::hint::black_box;
 use std::sync::atomic::Ordering::Acquire;
 
-use super::{Hash, Memtable};
+use super::{Hash, Memtable, Stripes};
 use crate::engine::lsm::group::{GROUP_KEYS, Subset};
+
+impl Stripes<'_> {
+    /// Loads into the CPU cache what reading or writing some keys of a group will touch. Returns those whose hash is in the
+    /// memtable.
+    #[inline(always)]
+    pub(super) fn prefetch(&self, keys: Subset, hash_of: impl Fn(usize) -> Hash) -> Subset {
+        for hash in keys.map(&hash_of) {
+            self.get(hash.stripe()).prefetch(hash.0 as u32);
+        }
+        let (mut records, mut guessed) = ([0; GROUP_KEYS], Subset::default());
+        for at in keys {
+            let hash = hash_of(at);
+            if let Some(key) = self.get(hash.stripe()).guess(hash.0 as u32) {
+                records[at] = key;
+                guessed.insert(at);
+            }
+        }
+        // Load the key's record, its newest version, and the version that a write would reuse.
+        for _ in 0..3 {
+            for at in guessed {
+                records[at] = self.get(hash_of(at).stripe()).follow(records[at]);
+            }
+        }
+        black_box(&records);
+        guessed
+    }
+}
 
 impl Memtable {
     /// Looks up the keys in `wanted` at a pinned batch or at `NEWEST`, and passes those that it finds to `seen`, with
@@ -22,23 +49,7 @@ impl Memtable {
             return wanted;
         }
         let stripes = self.read_stripes(candidates.map(|at| hashes[at].stripe()));
-        for hash in candidates.map(|at| hashes[at]) {
-            stripes.get(hash.stripe()).prefetch(hash.0 as u32);
-        }
-        let (mut records, mut guessed) = ([0; GROUP_KEYS], Subset::default());
-        for at in candidates {
-            if let Some(key) = stripes.get(hashes[at].stripe()).guess(hashes[at].0 as u32) {
-                records[at] = key;
-                guessed.insert(at);
-            }
-        }
-        // Load the key's record, its newest version, and the version that a write would reuse.
-        for _ in 0..3 {
-            for at in guessed {
-                records[at] = stripes.get(hashes[at].stripe()).follow(records[at]);
-            }
-        }
-        black_box(&records);
+        let guessed = stripes.prefetch(candidates, |at| hashes[at]);
         // Loaded under the locks, as in `get`.
         let batch = batch.min(self.visible.load(Acquire));
         for at in guessed {
