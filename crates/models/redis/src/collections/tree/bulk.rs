@@ -6,6 +6,9 @@ use super::edit::{Editor, Split, link};
 use super::page::{GROWTH_BYTES, PAGE_BYTES_MAX, Page, take_cells};
 use super::root::Tree;
 
+/// A page that would grow beyond this is filled and split step by step.
+const SPLIT_FROM: usize = PAGE_BYTES_MAX + GROWTH_BYTES;
+
 impl Editor<'_, '_, '_> {
     /// Adds ascending keys, and returns the updated tree.
     pub(super) fn add_all(&mut self, mut tree: Tree, new: &[Vec<u8>]) -> Result<Tree, EngineError> {
@@ -33,31 +36,35 @@ impl Editor<'_, '_, '_> {
         mut split: Split,
     ) -> Result<(u8, Vec<u8>), EngineError> {
         let page = self.reader().root_of(tree)?;
-        let (mut cells, mut copied) = (Vec::with_capacity(PAGE_BYTES_MAX + GROWTH_BYTES), 0);
+        let (mut cells, mut copied) = (Vec::new(), 0);
         while let Some(first) = new.first() {
             // Positions can decrease only in a corrupt page.
             let at = self.reader().place_in(&page, first)?.0.max(copied);
-            cells.extend_from_slice(page.cells(copied..at));
-            copied = at + usize::from(!page.is_leaf());
-            let mut count = new.len();
-            if copied < page.len() {
+            let (next, mut count) = (at + usize::from(!page.is_leaf()), new.len());
+            if next < page.len() {
                 (count, split) = (1, Split::InHalves);
-                while count < new.len() && self.reader().compare(page.key(copied), &new[count])?.is_gt() {
+                while count < new.len() && self.reader().compare(page.key(next), &new[count])?.is_gt() {
                     count += 1;
                 }
             }
-            if page.is_leaf() {
-                for key in &new[..count] {
-                    cells.append(&mut self.new_cell(key, b""));
-                }
+            let added = if page.is_leaf() {
+                let mut added = self.new_cell(first, b"");
+                (new[1..count].iter()).for_each(|key| added.append(&mut self.new_cell(key, b"")));
+                added
             } else {
-                cells.append(
-                    &mut self
-                        .add_below(page.child(at)?, page.key(at), &new[..count], split)?
-                        .1,
-                );
-            }
+                self.add_below(page.child(at)?, page.key(at), &new[..count], split)?
+                    .1
+            };
             new = &new[count..];
+            // Scattered keys change most pages in only one place. The other cells then need not be parsed again.
+            if cells.is_empty() && new.is_empty() && page.bytes.len() + added.len() <= SPLIT_FROM {
+                let changed = page.splice(at..next, &added)?;
+                return Ok((page.height(), self.put(tree.root, key, changed, split)?));
+            }
+            cells.reserve(SPLIT_FROM.saturating_sub(cells.len()));
+            cells.extend_from_slice(page.cells(copied..at));
+            cells.extend_from_slice(&added);
+            copied = next;
         }
         cells.extend_from_slice(page.cells(copied..page.len()));
         Ok((
@@ -74,7 +81,6 @@ impl Editor<'_, '_, '_> {
         (height, mut cells): (u8, &[u8]),
         split: Split,
     ) -> Result<Vec<u8>, EngineError> {
-        const SPLIT_FROM: usize = PAGE_BYTES_MAX + GROWTH_BYTES;
         let mut page = Page::new(height, take_cells(&mut cells, SPLIT_FROM - 1))?;
         let (mut links, mut key) = (Vec::new(), key.to_vec());
         while !cells.is_empty() {

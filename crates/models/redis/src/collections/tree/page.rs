@@ -110,6 +110,17 @@ impl Page {
         self.cell(at).0
     }
 
+    /// The first cell from `from` on whose key is not less than `key` by its first eight bytes. The search has no branch
+    /// to mispredict, and in a sorted set those bytes are the score.
+    pub(super) fn skip_less(&self, from: usize, key: &[u8]) -> usize {
+        let wanted = first_word(key, key.len());
+        let is_less = |start: &u16| {
+            let cell = &self.bytes[usize::from(*start)..];
+            first_word(&cell[2..], cell[0].into()) < wanted
+        };
+        from + self.starts[from..self.len()].partition_point(is_less)
+    }
+
     pub(super) fn value(&self, at: usize) -> Bytes {
         self.bytes.slice_ref(self.cell(at).1)
     }
@@ -203,6 +214,14 @@ fn read_cells(page: &[u8], from: usize, ends: &mut Vec<u16>) -> Result<u64, Engi
         ends.push((page.len() - rest.len()) as u16);
     }
     rest.is_empty().then_some(entries).ok_or_else(damaged)
+}
+
+/// The first eight bytes of the key with which `bytes` begin, as a big-endian number padded with zeros.
+#[inline]
+fn first_word(bytes: &[u8], key_bytes: usize) -> u64 {
+    let padded = || std::array::from_fn(|at| bytes.get(at).copied().unwrap_or(0));
+    let word = u64::from_be_bytes(bytes.first_chunk().copied().unwrap_or_else(padded));
+    word & !u64::MAX.unbounded_shr(8 * key_bytes.min(8) as u32)
 }
 
 pub(super) fn cell(key: &[u8], value: &[u8]) -> Vec<u8> {

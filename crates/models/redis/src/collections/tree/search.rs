@@ -93,14 +93,16 @@ impl<'r, 't, 'v> Reader<'r, 't, 'v> {
     /// that key.
     pub(super) fn place_in(self, page: &Page, key: &[u8]) -> Result<(usize, bool), EngineError> {
         let first = usize::from(!page.is_leaf());
-        let (mut low, mut high) = (first, page.len());
+        let (mut low, mut high) = (page.skip_less(first, key), page.len());
+        // Unless other keys begin like this one, the first comparison ends the search.
+        let mut probe = low;
         while low < high {
-            let middle = low.midpoint(high);
-            match self.compare(page.key(middle), key)? {
-                Ordering::Less => low = middle + 1,
-                Ordering::Greater => high = middle,
-                Ordering::Equal => return Ok((middle, true)),
+            match self.compare(page.key(probe), key)? {
+                Ordering::Less => low = probe + 1,
+                Ordering::Greater => high = probe,
+                Ordering::Equal => return Ok((probe, true)),
             }
+            probe = low.midpoint(high);
         }
         Ok((low - first, false))
     }
