@@ -95,8 +95,9 @@ impl<'a> Budgeted<'a> {
     }
 }
 
+/// The cost of reading a row of this size.
 #[inline]
-fn rows_of(bytes: usize) -> u64 {
+pub(crate) fn rows_of(bytes: usize) -> u64 {
     1 + (bytes / BYTES_PER_ROW) as u64
 }
 

@@ -25,7 +25,7 @@ use self::index::{Index, hash_of};
 use self::ordered::Ordered;
 use self::preloaded::Preloaded;
 use self::surplus::Surplus;
-use crate::budget::BYTES_PER_ROW;
+use crate::budget::rows_of;
 use crate::meter::Meter;
 
 /// An ascending scan tries to skip ahead after passing this many consecutive deletes; see `Ordered::deleted_ranges`.
@@ -130,6 +130,27 @@ impl<'a> Txn<'a> {
                 None => self.view.get(key),
             },
         }
+    }
+
+    /// Like [`Txn::get`] for each key, but faster, because the waits for the processor's cache overlap. The budget is
+    /// checked only after all rows in memory are copied, so they must be few and short.
+    ///
+    /// # Errors
+    ///
+    /// If the underlying view fails, or postpones a read.
+    pub fn get_all(&self, keys: &[Vec<u8>]) -> Result<Vec<Option<Bytes>>, EngineError> {
+        let places = Vec::from_iter((0..keys.len()).filter(|at| self.change_of(&keys[*at]).is_none()));
+        let (unchanged, mut found) = (places.iter().map(|at| &keys[*at][..]), vec![None; keys.len()]);
+        self.view.peek(&Vec::from_iter(unchanged), &mut |at, value| {
+            found[places[at]] = Some(value.map(Bytes::copy_from_slice));
+        });
+        let value = |(key, found): (&Vec<u8>, _)| match found {
+            Some(value) if !self.is_spent() => self
+                .charge(rows_of(length(Option::as_ref(&value))))
+                .map(|()| value),
+            _ => self.get(key),
+        };
+        keys.iter().zip(found).map(value).collect()
     }
 
     /// Reads rows that will be needed soon, all together, which is faster than one by one. It leaves out those that are
@@ -397,7 +418,7 @@ impl<'a> Txn<'a> {
 
     #[inline]
     fn count(&self, bytes: usize) {
-        self.work.set(self.work() + 1 + (bytes / BYTES_PER_ROW) as u64);
+        self.work.set(self.work() + rows_of(bytes));
     }
 
     /// Whether there are no changes.

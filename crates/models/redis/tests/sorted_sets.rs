@@ -371,6 +371,40 @@ fn many_changed_or_removed_members_read_and_write_each_page_once() {
 }
 
 #[test]
+fn members_that_are_read_together_get_the_scores_of_single_commands() {
+    let mut rng = Rng::new(1);
+    let [mut together, mut singly] = [true; 2].map(Shard::new);
+    for shard in [&mut together, &mut singly] {
+        shard.run(&format!("zadd k {}", many(3000, "5 m#")));
+    }
+    for round in 0..60 {
+        let options = ["ch", "nx", "xx ch", "gt ch", "lt"][round % 5];
+        // Few numbers give repeated members, and the highest ones new members. Some are too long for the key of a row.
+        let (numbers, count) = (*rng.pick(&[20, 6000]), *rng.pick(&[10, 40, 300]));
+        let pairs = Vec::from_iter((0..count).map(|_| {
+            let number = rng.below(numbers);
+            let padding = if number % 100 == 99 { 600 } else { 0 };
+            format!("{} m{number:0padding$}", rng.below(10))
+        }));
+        let add = |shard: &mut Shard, pairs: &str| -> u64 {
+            shard.run(&format!("zadd k {options} {pairs}"))[0]
+                .parse()
+                .unwrap()
+        };
+        let sum = pairs.iter().map(|pair| add(&mut singly, pair)).sum();
+        assert_eq!(add(&mut together, &pairs.join(" ")), sum, "round {round}");
+    }
+    let [all, expected] = [&mut together, &mut singly].map(|shard| shard.run("zrange k 0 -1 withscores"));
+    assert!(all == expected);
+    together.check(all.len() / 2);
+
+    let reads_before = together.engine.waiting_reads();
+    together.run(&format!("zadd k nx {}", many(1000, "0 m1#")));
+    let reads = together.engine.waiting_reads() - reads_before;
+    assert!(reads < 200, "{reads} single reads for 1,000 members");
+}
+
+#[test]
 fn an_intersection_adds_the_scores_of_the_smallest_set_first() {
     let mut shard = Shard::new(true);
     for line in ["zadd a 1e16 m 0 x 0 y", "zadd b -1e16 m 0 x", "zadd c 1 m"] {

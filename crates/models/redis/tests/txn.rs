@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use quorate_model_common::Budgeted;
 use quorate_model_redis::{Generations, Order, Space, Txn, apply};
 use quorate_proto::{Answer, Op};
 use quorate_storage::engine::{Engine, ModelDisk, ModelEngine, WriteBatch};
@@ -82,6 +83,22 @@ fn preloaded_keys_are_read_once_and_yield_to_changes() {
 
     txn.preload((0..5000).map(|number| format!("k{number}").into()).collect());
     assert_eq!((txn.room_to_preload(), txn.preloaded(b"k4999")), (0, None));
+}
+
+#[test]
+fn keys_that_are_read_together_yield_to_changes_and_to_the_budget() {
+    let mut engine = ModelEngine::open(&ModelDisk::new()).unwrap();
+    let changes = ["a", "b", "c"].map(|key| (key.into(), Some("old".into()))).into();
+    engine.write(WriteBatch { changes }).unwrap();
+    let view = Budgeted::waiting(&engine, 3);
+    let mut txn = Txn::new(&view);
+    txn.put("a", "new");
+    txn.delete("b");
+    let keys = ["a", "b", "c", "absent"].map(Vec::from);
+    let found = txn.get_all(&keys).unwrap();
+    assert_eq!(found, [Some("new".into()), None, Some("old".into()), None]);
+    assert_eq!((engine.waiting_reads(), view.left()), (0, 1));
+    assert!(txn.get_all(&keys).unwrap_err().is_would_block());
 }
 
 #[test]

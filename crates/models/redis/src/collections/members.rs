@@ -153,6 +153,20 @@ impl Members {
         }
     }
 
+    /// [`Self::get`] for a group of members whose values are short.
+    pub(super) fn get_all<'m>(
+        &self,
+        keys: &Keys<'_, '_>,
+        members: impl Iterator<Item = &'m [u8]> + Clone,
+    ) -> Result<Vec<Option<Bytes>>, EngineError> {
+        match self {
+            Self::Large { rows, rehash, .. } if members.clone().all(is_in_key) => {
+                rows.get_all(keys, members.map(|member| name_of(rehash, member)))
+            }
+            _ => members.map(|member| self.get(keys, member)).collect(),
+        }
+    }
+
     /// Adds a member or replaces its value. Returns the old value. `slot` is the key's slot.
     pub(crate) fn insert(
         &mut self,

@@ -117,6 +117,19 @@ impl Rows {
         keys.txn.get(&key)
     }
 
+    /// [`Self::get`] for a group of short rows. See [`crate::txn::Txn::get_all`].
+    pub(super) fn get_all(
+        &self,
+        keys: &Keys<'_, '_>,
+        names: impl Iterator<Item = impl AsRef<[u8]>>,
+    ) -> Result<Vec<Option<Bytes>>, EngineError> {
+        if self.is_new {
+            return names.map(|name| self.get(keys, name.as_ref())).collect();
+        }
+        keys.txn
+            .get_all(&Vec::from_iter(names.map(|name| self.key(keys, name.as_ref()))))
+    }
+
     pub(crate) fn put(&mut self, keys: &mut Keys<'_, '_>, name: &[u8], value: Bytes) {
         self.changes += 1;
         let key = self.key(keys, name);

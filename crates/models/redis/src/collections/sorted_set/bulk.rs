@@ -2,13 +2,20 @@
 //! changed page once.
 
 use std::collections::BTreeSet;
+use std::hash::BuildHasher as _;
 
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
+use rustc_hash::FxBuildHasher;
 
-use super::scores::{key_of, value_of};
+use super::scores::{key_of, score_of, value_of};
 use super::{Draft, SortedSet, rows_of};
 use crate::keys::Keys;
+
+/// For fewer members than this, single lookups are faster than a group.
+const GROUP_MIN: usize = 8;
+/// So they are in a smaller set than this, whose rows probably are in the processor's cache.
+const GROUPED_FROM: u64 = 2048;
 
 /// A sorted set whose tree is incomplete until [`Bulk::finish`].
 #[must_use]
@@ -22,6 +29,9 @@ pub(crate) struct Bulk<'s> {
 }
 
 impl<'s> Bulk<'s> {
+    /// The most members for one call of [`Self::scores`].
+    pub(crate) const GROUP_MAX: usize = 128;
+
     /// Prepares to insert `count` members. `slot` is the key's slot.
     pub(crate) fn new(set: &'s mut SortedSet, slot: u16, count: usize) -> Self {
         Self {
@@ -35,6 +45,23 @@ impl<'s> Bulk<'s> {
 
     pub(crate) fn score(&self, keys: &Keys<'_, '_>, member: &[u8]) -> Result<Option<f64>, EngineError> {
         self.set.score(keys, member)
+    }
+
+    /// The scores of the members that are inserted next, read together. Empty if that would gain nothing, or if a score may
+    /// change before its turn, because a member is given twice.
+    pub(crate) fn scores<'m>(
+        &self,
+        keys: &Keys<'_, '_>,
+        group: impl ExactSizeIterator<Item = &'m [u8]> + Clone,
+    ) -> Result<Vec<Option<f64>>, EngineError> {
+        let is_worthwhile = group.len() >= GROUP_MIN && self.set.len() >= GROUPED_FROM && !keys.spans_shards;
+        if !is_worthwhile || !are_distinct(group.clone()) {
+            return Ok(Vec::new());
+        }
+        let values = self.set.members.get_all(keys, group)?.into_iter();
+        values
+            .map(|value| value.as_deref().map(score_of).transpose())
+            .collect()
     }
 
     /// As [`SortedSet::insert`].
@@ -81,4 +108,11 @@ impl<'s> Bulk<'s> {
         self.draft.write(rows, keys);
         Ok(())
     }
+}
+
+/// Whether no member is there twice. Members with the same hash count as one.
+fn are_distinct<'m>(members: impl Iterator<Item = &'m [u8]>) -> bool {
+    let mut hashes = Vec::from_iter(members.map(|member| FxBuildHasher.hash_one(member)));
+    hashes.sort_unstable();
+    hashes.is_sorted_by(|a, b| a < b)
 }

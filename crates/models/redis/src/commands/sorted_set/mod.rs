@@ -207,31 +207,36 @@ pub(super) fn add(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWri
     if !refused.is_empty() {
         return Err(Failure::new(refused).into());
     }
-    let scores: Vec<f64> = pairs
+    let scored: Vec<(f64, &Bytes)> = pairs
         .iter()
-        .map(|[score, _]| number(score))
+        .map(|[score, member]| number(score).map(|score| (score, member)))
         .collect::<Result<_, _>>()?;
     let key = args.get(1)?;
     let mut set = keys.open::<SortedSet>(key)?;
     let (mut added, mut changed, mut result) = (0, 0, None);
-    keys.look_ahead(scores.iter().zip(pairs), |(score, [_, member])| {
+    keys.look_ahead(&scored, |(score, member)| {
         set.value
             .read_for_insert(keys, member, |before| condition.score_after(before, *score))
     })?;
     let mut bulk = Bulk::new(&mut set.value, slot_of(key), pairs.len());
-    for (score, [_, member]) in scores.into_iter().zip(pairs) {
-        let before = bulk.score(keys, member)?;
-        let Some(score) = condition.score_after(before, score) else {
-            continue;
-        };
-        if score.is_nan() {
-            return Err(NAN.into());
-        }
-        result = Some(score);
-        added += i64::from(before.is_none());
-        if before != Some(score) {
-            changed += 1;
-            bulk.replace(keys, member, before, score)?;
+    for group in scored.chunks(Bulk::GROUP_MAX) {
+        let known = bulk.scores(keys, group.iter().map(|(_, member)| &member[..]))?;
+        for (nth, (score, member)) in group.iter().enumerate() {
+            let before = known
+                .get(nth)
+                .map_or_else(|| bulk.score(keys, member), |known| Ok(*known))?;
+            let Some(score) = condition.score_after(before, *score) else {
+                continue;
+            };
+            if score.is_nan() {
+                return Err(NAN.into());
+            }
+            result = Some(score);
+            added += i64::from(before.is_none());
+            if before != Some(score) {
+                changed += 1;
+                bulk.replace(keys, member, before, score)?;
+            }
         }
     }
     bulk.finish(keys)?;
