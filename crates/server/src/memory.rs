@@ -14,6 +14,12 @@ pub(crate) fn usable_bytes() -> u64 {
     platform::memory_limit_bytes().map_or(machine, |limit| limit.min(machine))
 }
 
+/// Returns a check of whether the node has used two thirds of its memory.
+pub(crate) fn shortage_check() -> impl Fn() -> bool {
+    let short_from = usable_bytes() / 3 * 2;
+    move || platform::resident_bytes() >= short_from
+}
+
 /// The memory limit for all running scripts together.
 pub(crate) fn for_scripts() -> u64 {
     usable_bytes() / 8

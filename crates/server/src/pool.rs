@@ -191,6 +191,8 @@ impl<T: Send + 'static, Local: Default + 'static> Shared<T, Local> {
             // Idle before the reactor sees the result, so that a follow-up task reuses this thread.
             self.state.lock().idle.push(this.clone());
             inbox.put(result);
+            // Each thread keeps empty pages for every size that it has allocated, which adds up in a large pool.
+            quorate_allocator::tidy_if_due();
         }
     }
 

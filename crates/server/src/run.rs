@@ -169,7 +169,8 @@ pub fn run_and_notify(
     let certificates = Certificates::load(&config.security.files)
         .map_err(|error| ConfigError::Unusable(error.to_string()))?;
     platform::disable_huge_pages();
-    let _purger = Purger::start().map_err(RunError::os("starting the purge thread"))?;
+    let _purger =
+        Purger::start(memory::shortage_check()).map_err(RunError::os("starting the purge thread"))?;
     descriptors::raise();
     config.settings.connections_max =
         descriptors::clients_max(config.connections_max, log_segments_max(&config));

@@ -8,4 +8,4 @@ mod memory_tests;
 mod purge;
 
 pub use global::Allocator;
-pub use purge::{Purger, tidy};
+pub use purge::{Purger, tidy, tidy_if_due};

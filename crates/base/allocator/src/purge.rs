@@ -6,11 +6,16 @@
 //!
 //! mimalloc purges those arenas (returns their pages to the system) on whichever thread happens to allocate. After a
 //! large job that takes tens of milliseconds, too long for a reactor, so the [`Purger`] thread does it first.
+//!
+//! Under a bulk load, a second's worth of freed pages and those of all job threads can exceed 150 MiB. That gets a small
+//! node killed, so the purger works ten times as often while memory is short.
 
 #![allow(unsafe_code, reason = "mimalloc's crate has no safe functions for it")]
 
+use std::cell::Cell;
 use std::ffi::c_long;
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
@@ -20,13 +25,28 @@ use libmimalloc_sys::{mi_collect, mi_option_set, mi_option_t, mi_thread_init};
 const PURGE_DELAY: mi_option_t = 15;
 /// Other threads purge only memory that has been free for this long.
 const PURGE_DELAY_MS: c_long = 60_000;
-const PURGE_EVERY: Duration = Duration::from_secs(1);
+/// The purger asks this often whether memory is short.
+const CHECK_EVERY: Duration = Duration::from_millis(100);
+/// While memory is not short, it purges after this many checks. Memory that is used again in between needs no page fault.
+const CHECKS_PER_PURGE: u64 = 10;
 /// A heap keeps an empty page for up to this many unforced collections. A forced collection would also purge.
 const COLLECTIONS: usize = 16;
+
+/// How often a [`Purger`] has run.
+static PURGES: AtomicU64 = AtomicU64::new(0);
 
 /// Hands the calling thread's empty pages to the [`Purger`].
 pub fn tidy() {
     (0..COLLECTIONS).for_each(|_| collect(false));
+}
+
+/// Calls [`tidy`] if the [`Purger`] has run since the calling thread last did so here. For threads without a timer.
+pub fn tidy_if_due() {
+    thread_local!(static SEEN: Cell<u64> = const { Cell::new(0) });
+    let purges = PURGES.load(Relaxed);
+    if SEEN.replace(purges) != purges {
+        tidy();
+    }
 }
 
 fn collect(is_forced: bool) {
@@ -42,19 +62,24 @@ pub struct Purger {
 }
 
 impl Purger {
-    /// Starts the thread.
+    /// Starts the thread. `is_short` tells whether the process is near its limit of memory.
     ///
     /// # Errors
     /// If the system refuses another thread.
-    pub fn start() -> io::Result<Self> {
+    pub fn start(is_short: impl Fn() -> bool + Send + 'static) -> io::Result<Self> {
         let (alive, dropped) = channel();
         // SAFETY: it stores one aligned word, and other threads work with the old delay as well as with the new one.
         unsafe { mi_option_set(PURGE_DELAY, PURGE_DELAY_MS) };
         std::thread::Builder::new().name("purge".into()).spawn(move || {
             // SAFETY: any thread may call it at any time. Without a heap of its own, a thread collects nothing.
             unsafe { mi_thread_init() };
-            while dropped.recv_timeout(PURGE_EVERY) == Err(RecvTimeoutError::Timeout) {
-                collect(true);
+            let mut checks = 0;
+            while dropped.recv_timeout(CHECK_EVERY) == Err(RecvTimeoutError::Timeout) {
+                checks += 1;
+                if checks % CHECKS_PER_PURGE == 0 || is_short() {
+                    collect(true);
+                    PURGES.fetch_add(1, Relaxed);
+                }
             }
         })?;
         Ok(Self { _alive: alive })
@@ -88,7 +113,7 @@ mod tests {
             1000,
             "another option has this number"
         );
-        drop(Purger::start().unwrap());
+        drop(Purger::start(|| false).unwrap());
         // SAFETY: the block is written within its size, and only its address is used after it is freed.
         let middles = SIZES.map(|bytes| unsafe {
             let block = mi_malloc(bytes);
@@ -98,13 +123,20 @@ mod tests {
             block.addr() + bytes / 2
         });
         // Longer than mimalloc's default delay.
-        std::thread::sleep(2 * PURGE_EVERY);
+        std::thread::sleep(Duration::from_secs(2));
         tidy();
         assert_eq!(middles.map(is_resident), [true; 2]);
-        let _purger = Purger::start().unwrap();
-        assert!((0..100).any(|_| {
-            std::thread::sleep(PURGE_EVERY);
+        let purger = Purger::start(|| false).unwrap();
+        assert!((0..1000).any(|_| {
+            std::thread::sleep(CHECK_EVERY);
             middles.map(is_resident) == [false; 2]
         }));
+        drop(purger);
+
+        // While memory is short, each check is followed by a purge.
+        let (checked, checks) = channel();
+        let _purger = Purger::start(move || checked.send(PURGES.load(Relaxed)).is_ok()).unwrap();
+        let purges = Vec::from_iter(checks.iter().take(3));
+        assert!(purges.is_sorted_by(|a, b| a < b), "{purges:?}");
     }
 }
