@@ -40,6 +40,9 @@ def run_workload(given: argparse.Namespace, servers: list[Server], workload: Wor
     rates = [run_round(given.load, server, workload, 4 * CONNECTIONS * min(workload.pipeline, 8))[0] for server in servers]
     turns = []
     for _ in range(given.rounds):
+        if given.before:
+            # With more commands the faster build would hold more data, and so need more memory.
+            rates[-1] = rates[0]
         turns.append([run_round(given.load, server, workload, int(rate * given.seconds)) for server, rate in zip(servers, rates, strict=True)])
         rates = [rate for rate, _ in turns[-1]]
     return [(statistics.median(rate for rate, _ in own), statistics.median(cpu for _, cpu in own)) for own in zip(*turns, strict=True)]
@@ -85,3 +88,5 @@ def measure(stack: contextlib.ExitStack, given: argparse.Namespace, workloads: l
         report.print_row(workload.name, report.rate(rate), report.rate(cpu_us), *map(report.ratio, ratios[-1]))
     for name, figure in (("geometric mean", statistics.geometric_mean), ("worst", min)):
         report.print_row(f"**{name}**", "", "", *(f"**{report.ratio(figure(column))}**" for column in zip(*ratios, strict=True)))
+    if given.before:
+        report.print_line(f"\nPeak memory of a node: {servers[0].peak_memory()}; before: {servers[-1].peak_memory()}.")

@@ -4,6 +4,7 @@ import contextlib
 import dataclasses
 import os
 import pathlib
+import re
 import subprocess
 import sys
 import tempfile
@@ -39,6 +40,12 @@ class Server:
     def cpu_seconds(self) -> float:
         stats = (pathlib.Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split() for process in self.processes)
         return sum(int(fields[11]) + int(fields[12]) for fields in stats) / os.sysconf("SC_CLK_TCK")
+
+    def peak_memory(self) -> str:
+        """That of the process which has needed most."""
+        statuses = "".join(pathlib.Path(f"/proc/{process.pid}/status").read_text() for process in self.processes)
+        kibibytes = max(map(int, re.findall(r"VmHWM:\s*(\d+)", statuses)))
+        return f"{kibibytes >> 10:,} MiB"
 
     def drop_page_cache(self) -> None:
         """Makes the kernel forget the files of this server, and of nothing else."""

@@ -3,8 +3,6 @@
 import argparse
 import contextlib
 import json
-import pathlib
-import re
 import statistics
 import subprocess
 import sys
@@ -63,18 +61,12 @@ def settle(given: argparse.Namespace, server: Server, keys: int) -> None:
         rates.append(run_kvload(given, server, 0, keys, "--op=get --clients=64 --pipeline=16 --warmup=0 --seconds=3")["ops_per_s"])
 
 
-def peak_memory(server: Server) -> str:
-    statuses = "".join(pathlib.Path(f"/proc/{process.pid}/status").read_text() for process in server.processes)
-    kibibytes = max(map(int, re.findall(r"VmHWM:\s*(\d+)", statuses)))
-    return f"{kibibytes >> 10:,} MiB"
-
-
 def measure_many_keys(stack: contextlib.ExitStack, given: argparse.Namespace) -> None:
     small, large = start_quorate(stack, given.binary), start_quorate(stack, given.binary)
     report.print_heading("keys", "loaded per second", "steady after", "GET", "SET", "peak memory of a node")
-    report.print_row(f"{KEYS:,}", report.rate(load(given, small, KEYS)), "", "1x", "1x", peak_memory(small))
+    report.print_row(f"{KEYS:,}", report.rate(load(given, small, KEYS)), "", "1x", "1x", small.peak_memory())
     loaded, began = load(given, large, given.keys), time.monotonic()
     settle(given, large, given.keys)
     steady = f"{time.monotonic() - began:.0f} s"
     rates = [compare(given, [(large, given.keys), (small, KEYS)], f"--op={operation} --clients=64") for operation in ("get", "put")]
-    report.print_row(f"{given.keys:,}", report.rate(loaded), steady, *(report.ratio(many / few) for many, few in rates), peak_memory(large))
+    report.print_row(f"{given.keys:,}", report.rate(loaded), steady, *(report.ratio(many / few) for many, few in rates), large.peak_memory())
