@@ -32,6 +32,11 @@ impl ShardModel for Redis {
         }
     }
 
+    fn prefetch(&self, view: &dyn View, of: &Descriptor, keys: &[Bytes]) {
+        let rows = Vec::from_iter(keys.iter().map(|key| kv::data_key(of.space, key)));
+        view.prefetch(&Vec::from_iter(rows.iter().map(Vec::as_slice)));
+    }
+
     fn execute(
         &mut self,
         execution: &mut Execution<'_>,

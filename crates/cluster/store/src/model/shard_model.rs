@@ -47,6 +47,9 @@ pub trait ShardModel: Any + Send {
     /// Reads at once what the commands of an entry will read one by one. It must change no result.
     fn preload(&self, _txn: &mut Txn<'_>, _of: &Descriptor, _commands: &[Command]) {}
 
+    /// Has `view` [prefetch](View::prefetch) the rows of these keys, which a job's commands will read.
+    fn prefetch(&self, _view: &dyn View, _of: &Descriptor, _keys: &[Bytes]) {}
+
     /// Executes a committed command, through [`Execution::once`]. Returns its outcome, and the keys that it has changed if
     /// those are [tracked](super::Notifications::tracks_keys). `None` stands for all keys.
     ///

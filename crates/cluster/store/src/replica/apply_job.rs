@@ -2,15 +2,17 @@
 //! (rules A).
 //!
 //! The job executes them on a snapshot of the engine and a copy of the shard's state. It does its own blocking reads,
-//! so it makes progress whatever the caches evict. Prefetch jobs only speed it up: they dry-run the later commands, so
-//! that those rows are read in parallel.
+//! so it makes progress whatever the caches evict. Prefetching only speeds it up, by reading the rows of its later
+//! commands in parallel. For a few plain keys the job asks the disk itself, which spares waking a thread for each. Other
+//! commands are dry-run by prefetch jobs.
 //!
 //! Codes such as A3 name rules in `docs/internals/rules.md`.
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use quorate_model_common::{Budgeted, panics};
-use quorate_proto::{Command, Commands, KeyEvents, SessionTotals, properties};
+use quorate_proto::{Command, Commands, KeyEvents, Op, SessionTotals, properties};
 use quorate_raft::Entry;
 use quorate_storage::engine::{EngineError, PreparedBatch, View};
 
@@ -35,6 +37,9 @@ const ROWS_MAX: u64 = 8192;
 /// The most prefetch jobs per shard, and the most bytes of entries that the reactor decodes for them.
 const FETCHES_MAX: usize = 16;
 const FETCHED_BYTES_MAX: usize = 256 << 10;
+
+/// The most keys that a job prefetches itself. Syncs of the log may wait behind these reads.
+const OWN_KEYS_MAX: usize = 16;
 
 /// A follower ignores appends while more than this many entries, or bytes, are committed but not applied.
 const WAITING_MAX: u64 = 65_536;
@@ -85,8 +90,10 @@ impl ReplicaCopy {
             .open(&self.descriptor, self.applied)
     }
 
-    fn apply(&self, view: &dyn View, entries: &[Entry]) -> Result<JobOutput, StoreError> {
-        let (view, mut model) = (Budgeted::waiting(view, 0), self.open_model());
+    fn apply(&self, view: &dyn View, entries: &[Entry], keys: &[Bytes]) -> Result<JobOutput, StoreError> {
+        let mut model = self.open_model();
+        model.prefetch(view, &self.descriptor, keys);
+        let view = Budgeted::waiting(view, 0);
         let fetched = Fetched::default();
         let fetching = Fetching {
             view: &view,
@@ -146,6 +153,26 @@ impl ReplicaCopy {
     }
 }
 
+/// Divides the commands to prefetch for into the keys for the apply job, and the shares of prefetch jobs.
+fn divide(trials: Vec<Command>) -> (Vec<Bytes>, [Vec<Command>; FETCHES_MAX]) {
+    let (mut keys, mut shares, mut shared) = (Vec::new(), [const { Vec::new() }; FETCHES_MAX], 0);
+    // The apply job begins with the first command anyway.
+    for trial in trials.into_iter().skip(1) {
+        match trial.op {
+            Op::Persist { key } | Op::Set { key, .. } | Op::Increment { key, .. }
+                if keys.len() < OWN_KEYS_MAX =>
+            {
+                keys.push(key)
+            }
+            _ => {
+                shares[shared % FETCHES_MAX].push(trial);
+                shared += 1;
+            }
+        }
+    }
+    (keys, shares)
+}
+
 impl Replica {
     /// Hands the first entries of the backlog to a job.
     #[cold]
@@ -185,12 +212,8 @@ impl Replica {
         });
         let (own, view) = (Arc::clone(&origin), host.engine.snapshot());
         let wake = Wake::Replica(self.descriptor.shard);
-        let result = host.begin_job(kind, wake, move || own.apply(&*view, &entries));
-        let mut shares = [const { Vec::new() }; FETCHES_MAX];
-        // The apply job reads the first command's rows itself.
-        for (number, trial) in trials.into_iter().skip(1).enumerate() {
-            shares[number % FETCHES_MAX].push(trial);
-        }
+        let (keys, shares) = divide(trials);
+        let result = host.begin_job(kind, wake, move || own.apply(&*view, &entries, &keys));
         let fetches = shares.into_iter().filter(|share| !share.is_empty()).map(|share| {
             let (own, view) = (Arc::clone(&origin), host.engine.snapshot());
             host.begin_job(JobKind::Short, Wake::Nobody, move || own.fetch(&*view, share))
@@ -244,5 +267,34 @@ impl Replica {
             WAITING_BYTES_MAX
         };
         self.backlog.is_full = commit.0 - applied.0 > WAITING_MAX || sizes.sum::<u64>() > bytes_max;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_command_but_the_first_is_prefetched_once() {
+        let key = |number: usize| Bytes::from(number.to_string());
+        let op = |number| match number % 4 {
+            3 => Op::Delete { key: key(number) },
+            _ => Op::Persist { key: key(number) },
+        };
+        let divided = |count| {
+            divide(
+                (0..count)
+                    .map(|number| Command::new(0, None, op(number)))
+                    .collect(),
+            )
+        };
+        let (keys, shares) = divided(3);
+        assert_eq!((keys, shares.concat()), (vec![key(1), key(2)], Vec::new()));
+        let (keys, shares) = divided(1 + OWN_KEYS_MAX + 2 * FETCHES_MAX);
+        assert_eq!(
+            (keys.len(), shares.each_ref().map(Vec::len)),
+            (OWN_KEYS_MAX, [2; FETCHES_MAX])
+        );
+        assert_eq!(shares[0][0].op, op(3));
     }
 }

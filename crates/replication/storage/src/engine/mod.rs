@@ -199,6 +199,9 @@ pub trait View {
     /// A best-effort multi-get, faster than one [`View::get`] per key: calls `seen` at most once for each key, in any
     /// order. Keys that are not cheaply available are skipped. `seen` must not use the view.
     fn peek(&self, _keys: &[&[u8]], _seen: &mut Seen<'_>) {}
+    /// Asks the disk for the rows of all these keys at once, so that the reads that follow need not wait one after the other.
+    /// It may itself wait for the disk. Errors are left for those reads to report.
+    fn prefetch(&self, _keys: &[&[u8]]) {}
     /// Estimates the bytes of keys and values in `[start, end)`, and where they lie. A snapshot of [`LsmEngine`] samples
     /// its tables, which takes about as long for any size. Other views scan the range.
     fn sample_size(&self, start: &[u8], end: &[u8]) -> Result<SizeSample, EngineError> {

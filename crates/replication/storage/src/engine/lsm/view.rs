@@ -126,17 +126,23 @@ impl LsmSnapshot {
         memtables.map(|(nth, memtable)| (memtable, if nth == 0 { self.0.batch } else { NEWEST }))
     }
 
-    fn value(&self, key: &[u8], disk: Disk) -> Result<Option<Bytes>, EngineError> {
+    /// The key's newest change in the memtables. `Some(None)` is a tombstone.
+    #[inline(always)]
+    fn in_memtables(&self, key: &[u8]) -> Option<Option<Bytes>> {
         let hash = Hash::of(key);
         let unflushed = self
             .memtables()
             .find_map(|(memtable, batch)| memtable.get(hash, key, batch));
-        let found = unflushed.or_else(|| {
+        unflushed.or_else(|| {
             let origin = self.0.origin.upgrade()?;
             let mut recent = origin.recent().iter();
             recent.find_map(|memtable| memtable.get(hash, key, NEWEST))
-        });
-        found.map_or_else(|| self.tables().get(key, disk), Ok)
+        })
+    }
+
+    fn value(&self, key: &[u8], disk: Disk) -> Result<Option<Bytes>, EngineError> {
+        self.in_memtables(key)
+            .map_or_else(|| self.tables().get(key, disk), Ok)
     }
 
     fn lend(
@@ -192,6 +198,14 @@ impl View for LsmSnapshot {
             .memtables()
             .chain(recent.iter().map(|memtable| (memtable, NEWEST)));
         peek(memtables, self.tables(), keys, seen);
+    }
+
+    fn prefetch(&self, keys: &[&[u8]]) {
+        let mut left = Vec::from_iter(keys.iter().filter(|key| self.in_memtables(key).is_none()));
+        // The first pass asks for the filters and indexes that are missing, and the second waits for them.
+        for disk in [Disk::Avoid, Disk::Wait] {
+            left.retain(|key| !self.tables().prefetch(key, disk));
+        }
     }
 
     fn visit(&self, start: &[u8], end: &[u8], visitor: &mut Visitor<'_>) -> Result<(), EngineError> {

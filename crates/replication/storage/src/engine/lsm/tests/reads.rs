@@ -140,6 +140,26 @@ fn a_cold_try_is_postponed_until_a_read_has_waited() {
     );
 }
 
+/// Closed files stand for cold ones: a read that must not wait is postponed until somebody has opened its file.
+#[test]
+fn a_prefetch_asks_for_the_blocks_of_stored_keys_and_reads_none() {
+    let scratch = Scratch::new("prefetch");
+    let mut engine = scratch.open_without_merges(options());
+    flush(&mut engine, batch(0..4_000, text));
+    put(&mut engine, 3_000, text(1)).unwrap();
+    let snapshot = engine.snapshot();
+    close_files(&engine);
+    let misses = engine.figures().cache_misses;
+    snapshot.prefetch(&[b"key000700 is absent", &key(3_000)]);
+    assert!(snapshot.try_get(&key(500)).unwrap_err().is_would_block());
+    snapshot.prefetch(&[&key(500), &key(2_000)]);
+    assert_eq!(engine.figures().cache_misses, misses);
+    assert_eq!(
+        [500, 2_000].map(|n| snapshot.get(&key(n)).unwrap()),
+        [500, 2_000].map(text)
+    );
+}
+
 #[test]
 fn a_cold_visit_is_postponed_too_and_gets_large_values_whole() {
     let scratch = Scratch::new("visit");

@@ -98,6 +98,13 @@ impl<T: Cached> Blocks<T> {
         }
     }
 
+    /// Starts to load a block into the page cache, unless it is in the block cache.
+    pub(super) fn begin_load(&self, at: usize, file: &TableFile) {
+        if self.lock(at).is_none() {
+            file.begin_read(self.handle(at));
+        }
+    }
+
     /// Returns a block without adding it to the cache.
     pub(super) fn peek(&self, at: usize, file: &TableFile, disk: Disk) -> Result<T, EngineError> {
         self.cached(at, T::clone)

@@ -77,6 +77,13 @@ impl TableFile {
         Ok(block)
     }
 
+    /// Starts to load a block into the page cache. It waits only if the file must be opened.
+    pub(super) fn begin_read(&self, at: BlockHandle) {
+        if let Ok(file) = self.opened() {
+            begin_to_read(&file, *at.offset(), at.size().into());
+        }
+    }
+
     /// Starts to load the neighbors of a block into the page cache, so that reads of them need not wait for the disk.
     pub(super) fn read_around(&self, at: BlockHandle) {
         if let Some(file) = self.open.access_for_table(&self.id) {

@@ -50,6 +50,19 @@ impl Tables {
         }
         wanted.for_each(|at| seen(at, None));
     }
+
+    /// Starts to load the block that probably has a key. Returns false if it could not tell which one that is.
+    pub(in super::super) fn prefetch(&self, key: &[u8], disk: Disk) -> bool {
+        let (hash, mut is_sure) = (hash(key), true);
+        for table in self.runs.iter().filter_map(|run| run.table_of(key)) {
+            match table.prefetch(key, hash, disk) {
+                Ok(true) => break,
+                Ok(false) => {}
+                Err(_) => is_sure = false,
+            }
+        }
+        is_sure
+    }
 }
 
 /// The keys in `wanted` that the cached filters of a run do not reject.

@@ -66,6 +66,31 @@ impl Reader {
         })?
     }
 
+    /// Starts to load the block that would have a key, unless it is cached. Returns whether the table may have the key.
+    ///
+    /// Fails if `disk` forbids waiting for a part of the filter or the index. It has then started to load those.
+    pub(super) fn prefetch(&self, key: &[u8], hash: u64, disk: Disk) -> Result<bool, EngineError> {
+        let Some(in_index) = self.index.last_keys.seek(key).filter(|_| key >= self.first_key()) else {
+            return Ok(false);
+        };
+        if let Some(at) = self.filter.last_keys.seek(key) {
+            let passes = self
+                .filter
+                .with(at, &self.file, disk, |filter| filter.may_have(hash, usize::MAX));
+            if !passes.inspect_err(|_| {
+                self.filter.begin_load(at, &self.file);
+                self.index.begin_load(in_index, &self.file);
+            })? {
+                return Ok(false);
+            }
+        }
+        let begun = self.index.with(in_index, &self.file, disk, |part| {
+            let at = part.last_keys.seek(key);
+            at.inspect(|at| part.begin_load(*at, &self.file)).is_some()
+        });
+        begun.inspect_err(|_| self.index.begin_load(in_index, &self.file))
+    }
+
     /// If the table has the key, applies `take` to its value, which is `None` for a tombstone.
     pub(super) fn get<T>(
         &self,
