@@ -20,7 +20,7 @@ pub struct RealDisk {
     dir: File,
     shrinker: Shrinker,
     /// Locked until dropped.
-    _lock: File,
+    lock: File,
 }
 
 impl RealDisk {
@@ -52,7 +52,7 @@ impl RealDisk {
                 path,
                 dir,
                 shrinker: Shrinker::begin()?,
-                _lock: lock,
+                lock,
             }),
             Err(TryLockError::WouldBlock) => {
                 let text = format!(
@@ -68,6 +68,13 @@ impl RealDisk {
     /// The directory.
     pub fn path(&self) -> &Path {
         &self.path
+    }
+}
+
+impl Drop for RealDisk {
+    /// Closing the file would not release the lock while a child that another thread has forked still has a copy of it.
+    fn drop(&mut self) {
+        let _ = self.lock.unlock();
     }
 }
 
@@ -158,5 +165,21 @@ impl Disk for RealDisk {
         fs::remove_file(path)?;
         self.shrinker.take(file);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_opens_again_while_a_child_has_a_copy_of_its_lock_file() {
+        let path = std::env::temp_dir().join(format!("quorate-real-disk-{}", std::process::id()));
+        let disk = RealDisk::open(&path).unwrap();
+        let _inherited = disk.lock.try_clone().unwrap();
+        drop(disk);
+        let opened = RealDisk::open(&path);
+        fs::remove_dir_all(&path).unwrap();
+        opened.unwrap();
     }
 }
