@@ -1,4 +1,4 @@
-//! The global allocator: mimalloc, with a fast path for ordinary alignments.
+//! The global allocator: mimalloc, behind the thread's [cache](crate::cache) and with a fast path for ordinary alignments.
 //!
 //! The `mimalloc` crate always calls the aligned allocation function. That costs about 40 more instructions per
 //! allocation, and a SET makes fourteen.
@@ -9,14 +9,21 @@ use std::alloc::{GlobalAlloc, Layout};
 
 use mimalloc::MiMalloc;
 
+use crate::cache;
+
 /// For `#[global_allocator]`.
 #[derive(Debug)]
 pub struct Allocator;
 
+// The frequent methods are not inlined, because they would be optimized for size with the executable's own crate.
+//
 // SAFETY: all blocks are mimalloc's, whose functions take each other's blocks. Every one is aligned to a word at least.
 unsafe impl GlobalAlloc for Allocator {
-    #[inline(always)]
+    #[inline(never)]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        if let Some(block) = cache::take(layout) {
+            return block;
+        }
         // SAFETY: `mi_malloc` takes any size, and the other call has the caller's contract.
         unsafe {
             if layout.align() <= align_of::<usize>() {
@@ -27,22 +34,32 @@ unsafe impl GlobalAlloc for Allocator {
         }
     }
 
-    #[inline(always)]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the caller's contract.
         unsafe { MiMalloc.alloc_zeroed(layout) }
     }
 
-    #[inline(always)]
-    unsafe fn dealloc(&self, block: *mut u8, _layout: Layout) {
+    #[inline(never)]
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         // SAFETY: the caller's contract.
-        unsafe { libmimalloc_sys::mi_free(block.cast()) }
+        unsafe {
+            if !cache::keep(block, layout) {
+                libmimalloc_sys::mi_free(block.cast());
+            }
+        }
     }
 
-    #[inline(always)]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        // SAFETY: the caller's contract.
-        unsafe { MiMalloc.realloc(block, layout, size) }
+        let resized = Layout::from_size_align(size, layout.align()).ok();
+        // SAFETY: the caller's contract. The cached block is another one, and has room for `size` bytes.
+        unsafe {
+            let Some(cached) = resized.and_then(cache::take) else {
+                return MiMalloc.realloc(block, layout, size);
+            };
+            cached.copy_from_nonoverlapping(block, layout.size().min(size));
+            self.dealloc(block, layout);
+            cached
+        }
     }
 }
 

@@ -35,8 +35,9 @@ const COLLECTIONS: usize = 16;
 /// How often a [`Purger`] has run.
 static PURGES: AtomicU64 = AtomicU64::new(0);
 
-/// Hands the calling thread's empty pages to the [`Purger`].
+/// Empties the calling thread's [`BlockCache`](crate::BlockCache), and hands its empty pages to the [`Purger`].
 pub fn tidy() {
+    crate::cache::empty();
     (0..COLLECTIONS).for_each(|_| collect(false));
 }
 

@@ -155,6 +155,7 @@ impl Reactor {
     /// loses one connection closes all of them.
     fn run_or_end_all(mut self) -> Result<WorkerLinks, RunError> {
         let mut guard = CloseOnDrop(Some(Arc::clone(&self.workers.mailboxes)));
+        let _cache = quorate_allocator::BlockCache::for_this_thread();
         self.run()?;
         guard.0 = None;
         Ok(self.worker_links)
