@@ -45,7 +45,10 @@ impl WrittenKeys {
     #[cold]
     fn make_room(&mut self, passed: u64) {
         let current = Vec::from_iter(self.positions.drain().filter(|(_, position)| *position > passed));
-        self.positions.reserve(2 * current.len() + 64);
+        let capacity = 2 * current.len() + 64;
+        // A table that a burst has made large would miss the processor's cache at every write.
+        self.positions.shrink_to(4 * capacity);
+        self.positions.reserve(capacity);
         self.positions.extend(current);
     }
 
