@@ -16,6 +16,7 @@ mod clients;
 mod disk;
 mod exchange;
 mod failover;
+mod group_commit;
 mod messages;
 mod monitors;
 mod peers;
@@ -79,10 +80,6 @@ const FIRST_CLIENT_TOKEN: usize = 2;
 pub(crate) const FIRST_PEER_TOKEN: usize = 1 << 24;
 /// Tokens from here on belong to worker links: this worker's own connections to peers.
 pub(crate) const FIRST_WORKER_LINK_TOKEN: usize = usize::MAX / 2;
-/// How many times [`Reactor::gather`] polls before a sync, and how many log operations must be waiting for it to poll
-/// at all.
-const GATHER_ROUNDS: usize = 4;
-const GATHER_ENTRIES: usize = 2;
 
 const _: () = assert!(
     FIRST_CLIENT_TOKEN + PLACES < FIRST_PEER_TOKEN,
@@ -391,35 +388,6 @@ impl Reactor {
         self.jobs
             .begin(jobs)
             .map_err(RunError::os("starting a thread for jobs"))
-    }
-
-    /// Improves group commit: if several entries wait for the next sync, polls briefly for more that can share it.
-    /// Nodes on the same cores are often about to send some (docs/adr/0001). A single entry is not delayed.
-    fn gather(&mut self) -> Result<(), RunError> {
-        for _ in 0..GATHER_ROUNDS {
-            let entries: usize = self
-                .store
-                .effects()
-                .log
-                .iter()
-                .map(|(_, batch)| batch.ops.len())
-                .sum();
-            if entries < GATHER_ENTRIES {
-                break;
-            }
-            self.poller.yield_core(self.times.mono_us);
-            let events = self.poller.poll(Duration::ZERO)?;
-            let came = !events.is_empty() || self.check_mailbox(false) == MailboxState::HasMessages;
-            if came {
-                self.take_events(&events)?;
-            }
-            self.poller.give_back(events);
-            if !came {
-                break;
-            }
-            self.work()?;
-        }
-        Ok(())
     }
 
     /// Writes the turn's log operations. Returns whether they are durable already.

@@ -204,6 +204,12 @@ pub fn stamp_of(source: &[u8]) -> Option<u64> {
 /// Whether an encoded [`Command`] is a split, without decoding all of it.
 #[must_use]
 pub fn is_split(source: &[u8]) -> bool {
+    // A split never has a session.
+    has_tag(source, TAG_SPLIT)
+}
+
+/// Whether an encoded [`Command`] has no session, and an operation with this tag.
+pub(crate) fn has_tag(source: &[u8], tag: u8) -> bool {
     let behind = match source.first() {
         Some(&FIRST_VERSION) => 0,
         _ => {
@@ -211,8 +217,7 @@ pub fn is_split(source: &[u8]) -> bool {
             varint.take_while(|byte| **byte >= 0x80).count() + 1
         }
     };
-    // A split never has a session.
-    source.get(1) == Some(&0) && source.get(HEADER_BYTES + behind) == Some(&TAG_SPLIT)
+    source.get(1) == Some(&0) && source.get(HEADER_BYTES + behind) == Some(&tag)
 }
 
 fn header_len(behind_ms: Option<u64>, session: Option<&SessionWrite>) -> usize {

@@ -151,7 +151,7 @@ pub use sentinel::{MasterClaim, SentinelHello, SentinelReport};
 pub use session::{AnswerId, AnswerRow, HeldAnswer, Kept, Session, SessionRow, SessionTotals, SessionWrite};
 pub use set::{Expiry, SetCondition, SetExpiry};
 pub use sets::{BlindWrite, Sets};
-pub use shared_entry::{Commands, EntryWriter};
+pub use shared_entry::{Commands, EntryWriter, has_several_writes};
 pub use stored::{
     META_VERSION, decode_admission, decode_archive_answer, decode_archive_record, decode_archive_report,
     decode_archive_state, decode_conf_change, decode_conf_state, decode_config, decode_copies, decode_delta,

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::codec::{DecodeError, Reader, Wire, put_bytes, put_varint, varint_len};
 use crate::command::{
     COMMAND_VERSION, FLAG_SESSION, FLAG_SHARED, HEADER_BYTES, WITH_LARGE_KEYS, WITH_SHARED_ENTRIES,
-    WITH_WALL_CLOCK, flags_of, put_header, version_of,
+    WITH_WALL_CLOCK, flags_of, has_tag, put_header, version_of,
 };
 use crate::op::TAG_SETS;
 use crate::{BlindWrite, Command, Op, SessionWrite};
@@ -96,6 +96,15 @@ impl Header {
             behind_ms: reader.varint("wall clock")?,
         })
     }
+}
+
+/// Whether an entry's payload is shared, or is a batch of more than one SET. It decodes no other kind of command.
+#[must_use]
+pub fn has_several_writes(source: &Bytes) -> bool {
+    let has_second_set =
+        |command: Command| matches!(command.op, Op::Sets { sets, .. } if sets.iter().nth(1).is_some());
+    source.get(1) == Some(&FLAG_SHARED)
+        || has_tag(source, TAG_SETS) && Command::decode(source).is_ok_and(has_second_set)
 }
 
 /// Collects writes into one log entry. It keeps its buffer from entry to entry.
@@ -239,6 +248,7 @@ mod tests {
         assert_eq!(encode(&mut EntryWriter::default(), &commands()), ENTRY);
         assert_eq!(decode(ENTRY).unwrap(), commands());
         assert_eq!(feature_of(ENTRY), Some(Feature::SharedEntries));
+        assert!(has_several_writes(&ENTRY.into()));
         assert!(!is_split(ENTRY) && Command::decode(&ENTRY.into()).is_err());
     }
 
@@ -262,6 +272,7 @@ mod tests {
             let entry = encode(&mut writer, &alone);
             assert_eq!(entry, alone[0].encode_to_bytes());
             assert_eq!(decode(&entry).unwrap(), alone);
+            assert!(!has_several_writes(&entry));
         }
     }
 

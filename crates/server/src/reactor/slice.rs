@@ -11,6 +11,9 @@ const SLICE_US: u64 = 2_000;
 /// may wait for two turns.
 const SHORT_US: u64 = 400;
 
+/// The slice for gathering writes before a sync. Other clients' long reads must not add up to a long delay.
+const GATHER_US: u64 = 500;
+
 /// A time slice. It starts when it is first checked, so the first step always runs.
 #[derive(Default)]
 pub(super) struct TimeSlice {
@@ -24,6 +27,10 @@ impl TimeSlice {
 
     pub(super) fn is_over_for_encoding(&mut self) -> bool {
         self.has_lasted(SHORT_US)
+    }
+
+    pub(super) fn is_over_for_gathering(&mut self) -> bool {
+        self.has_lasted(GATHER_US)
     }
 
     fn has_lasted(&mut self, us: u64) -> bool {
