@@ -18,19 +18,20 @@ fn block(bytes: usize) -> Vec<u8> {
 /// Only a cache can hand out such a block, because its page belongs to that thread.
 fn reused(bytes: usize, count: usize, between: impl FnOnce()) -> Option<usize> {
     let (sender, receiver) = sync_channel(0);
+    let receive = || receiver.recv().expect("the other thread sends twice");
     thread::scope(|scope| {
         scope.spawn(move || {
-            sender
-                .send(Vec::from_iter((0..count).map(|_| block(bytes))))
-                .unwrap();
-            sender.send(Vec::new()).unwrap();
+            // The second message keeps this thread alive, so that its pages stay its own.
+            for blocks in [Vec::from_iter((0..count).map(|_| block(bytes))), Vec::new()] {
+                sender.send(blocks).expect("the test waits for both messages");
+            }
         });
-        let blocks = receiver.recv().unwrap();
+        let blocks = receive();
         let addresses = Vec::from_iter(blocks.iter().map(Vec::as_ptr));
         drop(blocks);
         between();
         let next = block(bytes);
-        receiver.recv().unwrap();
+        receive();
         addresses.iter().position(|address| *address == next.as_ptr())
     })
 }
