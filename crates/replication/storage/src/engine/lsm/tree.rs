@@ -8,6 +8,7 @@
 //! [`Tables`] holds one version of the tables as sorted `run`s of `reader`s, whose `blocks` come from the `cache` or
 //! the `file`.
 
+mod backoff;
 mod blocks;
 mod cache;
 mod file;
@@ -40,6 +41,7 @@ use lsm_tree::{
     SequenceNumberCounter, Table, Tree as LsmTree,
 };
 
+use self::backoff::Backoff;
 use self::cache::Cache;
 pub(super) use self::file::Disk;
 use self::file::TableFile;
@@ -99,6 +101,7 @@ pub(super) struct Tree {
     cache: Arc<Cache>,
     open_files: Arc<DescriptorTable>,
     cached_reads: disk::CachedReads,
+    backoff: Arc<Backoff>,
     /// See [`Tables::note_skipped`].
     skipped: Arc<AtomicU64>,
     path: PathBuf,
@@ -163,6 +166,7 @@ impl Tree {
             cache: Arc::new(Cache::new(options.cache_bytes)),
             open_files,
             cached_reads: disk::CachedReads::probe(path).map_err(|error| failed("open", path, error))?,
+            backoff: Arc::default(),
             skipped: Arc::default(),
             path: path.to_path_buf(),
             space: Arc::clone(space),
@@ -211,6 +215,7 @@ impl Tree {
                 id: (self.tree().id(), table.id()).into(),
                 open: Arc::clone(&self.open_files),
                 cached_reads: self.cached_reads,
+                backoff: Arc::clone(&self.backoff),
             };
             let reader = Reader::open(file, &self.cache)?;
             if before.is_some() {

@@ -9,6 +9,7 @@ use lsm_tree::table::block::{BlockType, Header};
 use lsm_tree::table::{Block, BlockHandle};
 use lsm_tree::{CompressionType, DescriptorTable, GlobalTableId, Table};
 
+use super::backoff::Backoff;
 use super::failed;
 use crate::disk::{CachedReads, begin_to_read};
 use crate::engine::EngineError;
@@ -33,6 +34,8 @@ pub(super) struct TableFile {
     /// The tree's cache of open files. The tree closes a file there when it deletes it.
     pub(super) open: Arc<DescriptorTable>,
     pub(super) cached_reads: CachedReads,
+    /// Shared by all tables of the tree.
+    pub(super) backoff: Arc<Backoff>,
 }
 
 impl TableFile {
@@ -97,7 +100,11 @@ impl TableFile {
             .open
             .access_for_table(&self.id)
             .filter(|_| at.size() <= QUICK_BYTES_MAX)?;
-        let bytes = self.cached_reads.read(&file, *at.offset(), at.size() as usize)?;
+        let read = || self.cached_reads.read(&file, *at.offset(), at.size() as usize);
+        let bytes = match of_type {
+            BlockType::Data => self.backoff.attempt(read),
+            _ => read(),
+        }?;
         let header = Header::decode_from(&mut &bytes[..]).ok()?;
         if header.block_type != of_type || header.uncompressed_length > QUICK_BYTES_MAX {
             return None;
