@@ -205,11 +205,11 @@ pub fn stamp_of(source: &[u8]) -> Option<u64> {
 #[must_use]
 pub fn is_split(source: &[u8]) -> bool {
     // A split never has a session.
-    has_tag(source, TAG_SPLIT)
+    fields_at(source, TAG_SPLIT).is_some()
 }
 
-/// Whether an encoded [`Command`] has no session, and an operation with this tag.
-pub(crate) fn has_tag(source: &[u8], tag: u8) -> bool {
+/// Where the fields of an encoded [`Command`]'s operation begin, if it has this tag and no session.
+pub(crate) fn fields_at(source: &[u8], tag: u8) -> Option<usize> {
     let behind = match source.first() {
         Some(&FIRST_VERSION) => 0,
         _ => {
@@ -217,7 +217,8 @@ pub(crate) fn has_tag(source: &[u8], tag: u8) -> bool {
             varint.take_while(|byte| **byte >= 0x80).count() + 1
         }
     };
-    source.get(1) == Some(&0) && source.get(HEADER_BYTES + behind) == Some(&tag)
+    let tag_at = HEADER_BYTES + behind;
+    (source.get(1) == Some(&0) && source.get(tag_at) == Some(&tag)).then_some(tag_at + 1)
 }
 
 fn header_len(behind_ms: Option<u64>, session: Option<&SessionWrite>) -> usize {

@@ -138,6 +138,14 @@ pub(crate) fn take(reader: &mut Reader<'_>) -> Result<(u16, Sets), DecodeError> 
     Ok((last_slot, Sets(bytes)))
 }
 
+/// Whether the batch that is encoded at `at` goes on after its first SET.
+pub(crate) fn are_several(source: &Bytes, at: usize) -> Result<bool, DecodeError> {
+    let mut reader = Reader::starting_at(source, at);
+    reader.varint::<u16>("Op::Sets.last_slot")?;
+    let mut rest = &source[reader.range("Op::Sets.sets")?];
+    Ok(BlindWrite::take(&mut rest).is_some() && !rest.is_empty())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

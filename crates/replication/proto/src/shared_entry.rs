@@ -8,10 +8,10 @@ use bytes::Bytes;
 use crate::codec::{DecodeError, Reader, Wire, put_bytes, put_varint, varint_len};
 use crate::command::{
     COMMAND_VERSION, FLAG_SESSION, FLAG_SHARED, HEADER_BYTES, WITH_LARGE_KEYS, WITH_SHARED_ENTRIES,
-    WITH_WALL_CLOCK, flags_of, has_tag, put_header, version_of,
+    WITH_WALL_CLOCK, fields_at, flags_of, put_header, version_of,
 };
 use crate::op::TAG_SETS;
-use crate::{BlindWrite, Command, Op, SessionWrite};
+use crate::{BlindWrite, Command, Op, SessionWrite, sets};
 
 /// The commands of a log entry, shared or not, in the order in which they take effect. Each is decoded when it is
 /// reached, and an error ends the iteration.
@@ -98,13 +98,11 @@ impl Header {
     }
 }
 
-/// Whether an entry's payload is shared, or is a batch of more than one SET. It decodes no other kind of command.
+/// Whether an entry's payload is shared, or is a batch of more than one SET. It decodes no command.
 #[must_use]
 pub fn has_several_writes(source: &Bytes) -> bool {
-    let has_second_set =
-        |command: Command| matches!(command.op, Op::Sets { sets, .. } if sets.iter().nth(1).is_some());
     source.get(1) == Some(&FLAG_SHARED)
-        || has_tag(source, TAG_SETS) && Command::decode(source).is_ok_and(has_second_set)
+        || fields_at(source, TAG_SETS).is_some_and(|at| sets::are_several(source, at) == Ok(true))
 }
 
 /// Collects writes into one log entry. It keeps its buffer from entry to entry.
