@@ -98,6 +98,11 @@ impl<'a> Reader<'a> {
 
     fn varint_long(&mut self, what: &'static str) -> Result<u64, DecodeError> {
         let rest = &self.source[self.at..];
+        // Most of the longer ones are slots and lengths, which take two bytes.
+        if let [low @ 0x80..=0xff, high @ 1..0x80, ..] = *rest {
+            self.at += 2;
+            return Ok(u64::from(low & 0x7f) | u64::from(high) << 7);
+        }
         let mut value = 0u64;
         for (position, &byte) in rest.iter().take(10).enumerate() {
             // The tenth byte may hold only the 64th bit, and a trailing zero byte is not minimal.
