@@ -63,13 +63,11 @@ impl Store {
                 .start_round(self.host.turn.rounds());
             started.map_err(StoreError::raft(shard))?;
             while !self.shards[replica_index].is_installing() && self.shards[replica_index].raft.has_ready() {
-                let ready = self.shards[replica_index].raft.ready(&mut self.buffers);
-                self.take_ready(
-                    times,
-                    replica_index,
-                    ready.map_err(StoreError::raft(shard))?,
-                    &mut writes,
-                )?;
+                // A `Ready` is large, and `map_err` and `?` would each copy it.
+                match self.shards[replica_index].raft.ready(&mut self.buffers) {
+                    Ok(ready) => self.take_ready(times, replica_index, ready, &mut writes)?,
+                    Err(error) => return Err(StoreError::raft(shard)(error)),
+                }
             }
             if awaits_log {
                 self.report_logged(times, replica_index)?;
