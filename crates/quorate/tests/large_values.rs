@@ -24,6 +24,19 @@ fn elections(nodes: &[Node]) -> u64 {
     nodes.iter().map(of).sum()
 }
 
+/// The count once the nodes have spread their first leaders. They begin two seconds after they have connected, and each
+/// transfer counts as an election.
+fn elections_at_rest(nodes: &[Node]) -> u64 {
+    let mut count = elections(nodes);
+    for _ in 0..20 {
+        std::thread::sleep(Duration::from_secs(3));
+        if std::mem::replace(&mut count, elections(nodes)) == count {
+            return count;
+        }
+    }
+    panic!("the leaders of an idle cluster keep changing");
+}
+
 /// The links between the nodes carry about 30 MB a second, so a large value takes longer than an election timeout.
 #[test]
 #[ignore = "long"]
@@ -62,7 +75,7 @@ fn large_values_cause_no_elections() {
             ok()
         );
     }
-    let before = elections(&cluster.nodes);
+    let before = elections_at_rest(&cluster.nodes);
     proxy.set_faults(LinkFaults {
         delay_ms_max: 3,
         loss: 0,
