@@ -265,7 +265,7 @@ impl Exposition {
             ),
             (
                 "quorate_engine_cold_reads_total",
-                "Reads that a worker gave up because it would have waited for a block.",
+                "Reads that a worker gave up because it might have waited for a block.",
                 engine.cold_reads,
             ),
             (

@@ -160,7 +160,7 @@ pub struct EngineFigures {
     pub cache_hits: u64,
     /// Blocks of any kind that were read from files.
     pub cache_misses: u64,
-    /// Reads that were postponed because a block was not in memory.
+    /// Reads that were postponed because a block was not known to be in memory.
     pub cold_reads: u64,
     /// Tombstones skipped by scans that met more tombstones than values.
     pub skipped_deletes: u64,

@@ -39,7 +39,7 @@ pub(super) struct TableFile {
 }
 
 impl TableFile {
-    /// Reads a block. Returns `None` if that would block and `disk` is `Avoid`.
+    /// Reads a block. Returns `None` if that might block and `disk` is `Avoid`.
     pub(super) fn read(
         &self,
         at: BlockHandle,
@@ -94,7 +94,8 @@ impl TableFile {
         }
     }
 
-    /// Reads a block from the page cache. Opening the file and reporting corruption are left to the blocking read.
+    /// Reads a block from the page cache, unless the [`Backoff`] skips it. Opening the file and reporting corruption are left
+    /// to the blocking read.
     fn read_at_once(&self, at: BlockHandle, of_type: BlockType) -> Option<Block> {
         let file = self
             .open
