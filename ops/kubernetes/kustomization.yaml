@@ -11,4 +11,4 @@ images:
   # Name a release's image here, or one that you have pushed.
   - name: quorate
     newName: registry.example/quorate
-    newTag: 0.1.5
+    newTag: 0.1.6

@@ -47,7 +47,7 @@ spec:
               app.kubernetes.io/name: quorate
       containers:
         - name: quorate
-          image: quorate:0.1.5
+          image: quorate:0.1.6
           command:
             - sh
             - -ec

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Programs written against a release keep working with this checkout.
 
-    programs.py BINARY [COMMIT]        from the project's root; COMMIT is 69b3bda (the default), a50b9c5, 9b53e9f or ea5057e3
+    programs.py BINARY [COMMIT]        from the project's root; COMMIT is 69b3bda (the default), a50b9c5, 9b53e9f, ea5057e3 or 9d7b44b8
 
 1. The release's own examples and integration tests of the public libraries compile, unchanged, against today's libraries.
 2. Every flag that the release's manual names is still in BINARY's help, and every metric is still in the manual.

@@ -48,7 +48,7 @@ spec:
         - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 10}
       containers:
         - name: archive
-          image: quorate:0.1.5
+          image: quorate:0.1.6
           command: [quorate, archive, $(DESTINATION), --retention, "7d"]
           # DESTINATION, and the AWS_ variables.
           envFrom:

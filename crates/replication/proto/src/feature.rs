@@ -11,7 +11,7 @@ pub const CLUSTER_VERSION_MIN: u16 = 1;
 
 /// The newest cluster version that this build supports. It is also its newest peer protocol version, which is how other
 /// nodes learn what it supports.
-pub const CLUSTER_VERSION_MAX: u16 = 19;
+pub const CLUSTER_VERSION_MAX: u16 = 20;
 
 /// A feature that requires a minimum cluster version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -160,6 +160,8 @@ pub enum Feature {
     OpaqueCalls,
     /// etcd's key space.
     Etcd,
+    /// Each write runs under a budget of memory and work, which its log entry carries.
+    Budgets,
 }
 
 impl Feature {
@@ -234,6 +236,7 @@ impl Feature {
                 18
             }
             Feature::Redis88Results | Feature::OpaqueCalls | Feature::Etcd => 19,
+            Feature::Budgets => 20,
         }
     }
 }

@@ -6,7 +6,7 @@ use super::{Plan, Profile, UpgradePlan};
 use crate::rng::Rng;
 
 /// The cluster version of the last release, from which most upgrades start.
-const LAST_RELEASED: u16 = Feature::ModuleTypes.since();
+const LAST_RELEASED: u16 = Feature::Etcd.since();
 
 impl UpgradePlan {
     /// A quarter of the seeds of profile everything have an upgrade.
