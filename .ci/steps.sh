@@ -12,6 +12,9 @@ results=$target/ci/${0##*/}
 # A script may change these before it calls `main`. Without a limit a step may take any time.
 goes_on_after_failure=false
 declare -A minutes_max=()
+# Debian's Go and Node are too old for the libraries under test. Every machine takes these, so that a step which passes on a
+# developer's does not rely on what happens to be installed there.
+go_version=1.26.3 node_version=20.20.2
 
 fail() { echo "$*" >&2; exit 1; }
 
@@ -169,11 +172,12 @@ python_libraries() {
 }
 
 node_libraries() {
-  debian node:nodejs npm
+  conda_forge NODE nodejs "$node_version" node
+  first_on_path "$NODE" "${NODE%/*}/npm"
   if ! cmp -s .ci/package-lock.json "$tools/node/installed.json"; then
     mkdir -p "$tools/node"
     cp .ci/package.json .ci/package-lock.json "$tools/node/"
-    npm ci --prefix "$tools/node" --no-audit --no-fund --loglevel=error
+    npm ci --engine-strict --prefix "$tools/node" --no-audit --no-fund --loglevel=error
     cp .ci/package-lock.json "$tools/node/installed.json"
   fi
   export NODE_PATH=$tools/node/node_modules
@@ -191,3 +195,16 @@ conda_forge() {
 }
 
 helm_program() { conda_forge HELM kubernetes-helm 4.2.0 helm; }
+
+# Without cgo, because conda-forge's other build calls a C compiler that it does not install.
+go_program() {
+  conda_forge GO go-nocgo "$go_version" go
+  first_on_path "$GO"
+}
+
+# first_on_path FILE...: only these, since their folder may also have programs that would hide Debian's.
+first_on_path() {
+  mkdir -p "$tools/path"
+  ln -sf "$@" "$tools/path/"
+  export PATH=$tools/path:$PATH
+}
