@@ -1,12 +1,13 @@
-//! A node notices that files of its directory are gone or cut short, and does not vote as if it had never written them.
+//! A node notices that files of its directory are gone, cut short or corrupt, and does not vote as if it had never written them.
 
 use std::fs;
 use std::net::TcpStream;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use quorate_random::Rng;
 use quorate_storage::ShardId;
-use quorate_storage::log::vouched;
+use quorate_storage::log::{vouched, vouched_frames};
 use quorate_store::worker_of;
 use rustix::process::Signal;
 use serde_json::Value;
@@ -42,6 +43,17 @@ fn marked(node: &Node) -> Vec<u64> {
     rows.map(|row| row["shard"].as_u64().unwrap()).collect()
 }
 
+/// The id of the shard that a split makes at this slot.
+fn await_shard_at(cluster: &Cluster, slot: u16) -> u64 {
+    let child = || {
+        shards(cluster, 0)
+            .into_iter()
+            .find(|shard| *shard.slots.start() == slot)
+    };
+    until("the shard is split", || child().is_some());
+    child().unwrap().id
+}
+
 /// A replica that a split has just made may have no log records yet, so only the missing files show the loss. Once the
 /// node has replaced them, the new log must show it.
 #[test]
@@ -49,13 +61,7 @@ fn the_loss_of_one_workers_log_is_recorded_and_loses_no_write() {
     let mut cluster = Cluster::start(3, &["--workers", &WORKERS.to_string(), "--schedule=off"]);
     // The slot of `k` is 7629.
     done(&cluster, 0, "split 4 --slot 7000");
-    let child = || {
-        shards(&cluster, 0)
-            .into_iter()
-            .find(|shard| *shard.slots.start() == 7000)
-    };
-    until("the shard is split", || child().is_some());
-    let child = child().unwrap().id;
+    let child = await_shard_at(&cluster, 7000);
     let worker = worker_of(ShardId(child), WORKERS);
     cluster.nodes[2].kill();
     until("two nodes have the write", || {
@@ -118,10 +124,36 @@ fn copy_folder(from: &Path, to: &Path) {
     }
 }
 
-/// Removes or cuts some files of a stopped node, mostly of its logs. Returns what it did.
-fn damage(node: &Node, rng: &mut Rng) -> Vec<String> {
+fn flip_bit(content: &mut [u8], bytes: Range<u64>, rng: &mut Rng) {
+    content[rng.range(bytes.start, bytes.end - 1) as usize] ^= 1 << rng.below(8);
+}
+
+/// Flips a bit in the header of each synced frame that has records of a shard, which erases the shard from the log.
+fn flip_frames(node: &Node, shard: u64, rng: &mut Rng) {
+    for path in log_files(node, "raft-") {
+        let mut content = fs::read(&path).unwrap();
+        for frame in vouched_frames(&content) {
+            if frame.shards.contains(&ShardId(shard)) {
+                flip_bit(&mut content, frame.header, rng);
+            }
+        }
+        fs::write(&path, content).unwrap();
+    }
+}
+
+/// Removes or cuts some files of a stopped node, or flips bits in them, mostly in its logs. `young` is a shard that the
+/// cluster did not begin with. Returns what it did.
+fn damage(node: &Node, young: u64, rng: &mut Rng) -> Vec<String> {
     let mut done = Vec::new();
-    for _ in 0..rng.range(1, 3) {
+    if rng.one_in(4) {
+        flip_frames(node, young, rng);
+        done.push(format!("flipped a bit in each frame of shard {young}"));
+    }
+    if rng.one_in(4) {
+        fs::remove_dir_all(node.data.join("engine")).unwrap();
+        done.push("removed the engine".to_owned());
+    }
+    for _ in 0..rng.range(u64::from(done.is_empty()), 2) {
         let folder = node.data.join(rng.pick(&["log", "log", "log", "engine", ""]));
         let files = if folder.exists() {
             files_under(&folder)
@@ -132,8 +164,10 @@ fn damage(node: &Node, rng: &mut Rng) -> Vec<String> {
             continue;
         }
         let path = rng.pick(&files);
-        let content = fs::read(path).unwrap();
-        match rng.below(6) {
+        let mut content = fs::read(path).unwrap();
+        // Most of a segment is unused, so it is hit among its records.
+        let records = vouched(&content);
+        match rng.below(9) {
             0 if folder != node.data => {
                 fs::remove_dir_all(&folder).unwrap();
                 done.push(format!("removed {}", folder.display()));
@@ -142,9 +176,19 @@ fn damage(node: &Node, rng: &mut Rng) -> Vec<String> {
                 fs::remove_file(path).unwrap();
                 done.push(format!("removed {}", path.display()));
             }
+            3..=5 if !content.is_empty() => {
+                // A flip in a segment's last frames looks like a torn write, so one without others is hit in its header.
+                let is_segment = path.extension().is_some_and(|extension| extension == "log");
+                let bytes = match records.is_empty() {
+                    true if is_segment => 0..content.len().min(1024) as u64,
+                    true => 0..content.len() as u64,
+                    false => records,
+                };
+                flip_bit(&mut content, bytes, rng);
+                fs::write(path, content).unwrap();
+                done.push(format!("flipped a bit of {}", path.display()));
+            }
             _ => {
-                // Most of a segment is unused, so it is cut among its records.
-                let records = vouched(&content);
                 let len = match records.is_empty() {
                     true => rng.range(0, content.len() as u64),
                     false => rng.range(records.start, records.end),
@@ -177,6 +221,7 @@ fn a_node_with_randomly_damaged_files_loses_nothing_or_quarantines_or_refuses_to
     let mut cluster = Cluster::start(3, &flags);
     // A replica that comes from a split is one that the node's flags do not bring back.
     done(&cluster, 0, "split 4 --slot 7000");
+    let young = await_shard_at(&cluster, 7000);
     cluster.nodes[2].kill();
     let value = "v".repeat(50_000);
     for key in 0..60 {
@@ -201,7 +246,7 @@ fn a_node_with_randomly_damaged_files_loses_nothing_or_quarantines_or_refuses_to
     let (mut refusals, mut quarantines, mut unharmed) = (0, 0, 0);
     for seed in 0..quorate_testing::effort(40, 500) {
         copy_folder(&whole, &node.data);
-        let done = damage(node, &mut Rng::new(seed));
+        let done = damage(node, young, &mut Rng::new(seed));
         node.start();
         let mut exit = None;
         until("the node serves or exits", || {
@@ -247,7 +292,7 @@ fn a_node_that_has_lost_its_engine_and_a_log_does_not_start() {
     for _ in 0..2 {
         let (code, said) = run_to_end(node.command(), PATIENCE);
         assert!(
-            code == Some(1) && said.contains("are both lost"),
+            code == Some(1) && said.contains("cannot tell which replicas it had"),
             "{code:?}: {said}"
         );
     }

@@ -68,15 +68,6 @@ pub enum RunError {
         /// The directory.
         dir: PathBuf,
     },
-    /// The state engine and a Raft log are both lost.
-    #[error(
-        "{dir}: the state engine and a Raft log are both lost, so the store cannot tell which replicas it had; put them \
-         back, or join anew with an empty directory"
-    )]
-    EngineAndLogLost {
-        /// The directory.
-        dir: PathBuf,
-    },
     /// An address cannot be bound.
     #[error("cannot listen on {addr} ({what}): {source}")]
     Bind {
@@ -194,14 +185,14 @@ pub fn run_and_notify(
     let opened = match found {
         Some(identity) => {
             let mut opened = open(&dir, identity, &config, config.workers)?;
+            for note in opened.logs.iter().flat_map(|(_, recovered)| &recovered.notes) {
+                tracing::warn!(note = note.as_str(), "raft log recovered");
+            }
             restore_engine(&mut opened, &dir, &config)?;
             opened
         }
         None => new_store::format(&dir, &config)?,
     };
-    for note in opened.logs.iter().flat_map(|(_, recovered)| &recovered.notes) {
-        tracing::warn!(note = note.as_str(), "raft log recovered");
-    }
     if let Some(warning) = crate::file_system::warning(&dir.engine()) {
         tracing::warn!("{warning}");
     }
@@ -327,13 +318,9 @@ pub(crate) fn open(
     let set = LogSet::find(disk, identity, options).map_err(log_failed)?;
     let open_logs = || set.open_for(workers, |shard| worker_of(shard, workers), open_each);
     let lost = set.lost().map_err(log_failed)?;
-    let (engine, logs) = if lost.contains(&true) {
+    // A directory that is being formatted has no identity yet, and nothing to lose.
+    let (engine, logs) = if lost.contains(&true) && dir.identity()?.is_some() {
         let engine = open_engine(dir, config)?;
-        // Such a store would take a replica that it has forgotten for a new one, and vote without its entries (P10).
-        if Store::is_unformatted(&engine)? && dir.identity()?.is_some() {
-            let dir = config.data.clone();
-            return Err(RunError::EngineAndLogLost { dir });
-        }
         let records = Store::records_for_lost_logs(&engine)?;
         set.replace_lost(records, |shard| worker_of(shard, set.count()))
             .map_err(log_failed)?;
@@ -403,14 +390,8 @@ fn restore_engine(opened: &mut Opened, dir: &DataDir, config: &ServerConfig) -> 
     };
     let first = new_store::first_state(opened.identity.cluster, bootstrap);
     let logs: Vec<_> = opened.logs.iter().map(|(_, recovered)| recovered).collect();
-    first
-        .restore(
-            &mut opened.engine,
-            opened.identity.store,
-            &mut Controller::default(),
-            &logs,
-        )
-        .map_err(engine_failed)?;
+    let store = opened.identity.store;
+    first.restore(&mut opened.engine, store, &mut Controller::default(), &logs)?;
     opened.engine.durability().make_durable().map_err(engine_failed)?;
     tracing::warn!(dir = %dir.engine().display(), "state engine lost: rebuilt from the log and from the peers");
     Ok(())

@@ -60,6 +60,12 @@ pub enum StoreError {
         /// The controller's reason.
         reason: CommandError,
     },
+    /// The engine is lost, and so is a log or a part of its list of replicas (P10).
+    #[error(
+        "the state engine is lost, and a Raft log is lost or was damaged, so the store cannot tell which replicas it had; \
+         put the files back, or join anew with an empty directory"
+    )]
+    ReplicasForgotten,
     /// The engine belongs to another store.
     #[error(
         "shard {shard}: the state engine holds replica {replica}, which is not on store {store}; the data directory mixes files of different stores"

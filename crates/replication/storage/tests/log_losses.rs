@@ -1,13 +1,15 @@
-//! P10: the loss of records with a file, or with its end, is noticed, and a crash is never taken for one.
+//! P10: the loss of records with a file, or with its end, is noticed, also beside flipped bits, and a crash is never taken for one.
 
 use std::collections::BTreeMap;
 
+use quorate_random::Rng;
 use quorate_storage::ShardId;
 use quorate_storage::disk::{Disk, SimDisk};
-use quorate_storage::log::{LogError, MANIFEST, OpenError, RaftLog, exists, vouched};
+use quorate_storage::log::{LogError, MANIFEST, OpenError, RaftLog, exists, vouched, vouched_frames};
 
 use crate::log_common::{
-    append, batch, commit, compact, hard_state, identity, newest_segment, open, options,
+    Model, append, batch, commit, compact, hard_state, identity, model_after, model_of, newest_segment, open,
+    options, reset, tombstone,
 };
 
 const SEGMENT: u64 = 4096;
@@ -141,6 +143,96 @@ pub(crate) fn lose_files_at_each_step() {
         refused > 100 && gone > 10 && harmless > 100,
         "{refused}, {gone}, {harmless}"
     );
+}
+
+/// A log in which replicas of four shards come, vote, append and go, and what it holds.
+fn log_of_changing_replicas(rng: &mut Rng) -> (SimDisk, Model) {
+    let disk = SimDisk::new(1);
+    let (mut log, _) = open(&disk, SEGMENT);
+    let mut batches = Vec::new();
+    for term in 1..rng.range(5, 60) {
+        let shard = rng.below(4);
+        let held = model_after(&batches).remove(&ShardId(shard)).unwrap_or_default();
+        let ops = match (held.replica, rng.below(5)) {
+            (None, _) => vec![reset(shard, 5, 1), hard_state(shard, term, term, 5)],
+            (Some(replica), 0) => vec![tombstone(shard, replica.0)],
+            (Some(replica), 1) => vec![hard_state(shard, replica.0, term, 5)],
+            (Some(_), _) => vec![append(shard, held.last() + 1, 2, term)],
+        };
+        commit(&mut log, ops.clone());
+        batches.push(batch(ops));
+    }
+    (disk, model_after(&batches))
+}
+
+/// Flips bits in synced frames, cuts files and removes them, in any combination.
+fn damage_at_random(disk: &SimDisk, rng: &mut Rng) {
+    for _ in 0..rng.range(1, 3) {
+        let files = Vec::from_iter(disk.visible());
+        if files.is_empty() {
+            return;
+        }
+        let (name, content) = rng.pick(&files);
+        let synced = vouched(content);
+        match rng.below(8) {
+            0 => disk.remove(name).unwrap(),
+            1 => disk.cut(name, rng.range(0, content.len() as u64)),
+            2 | 3 if !synced.is_empty() => {
+                disk.flip_bit(name, rng.range(8 * synced.start, 8 * synced.end - 1))
+            }
+            // It takes a flip in every frame of a shard to erase it.
+            kind => {
+                let shard = ShardId(rng.below(4));
+                for (name, content) in &files {
+                    for frame in vouched_frames(content) {
+                        let bytes = if kind % 2 == 0 { frame.header } else { frame.body };
+                        if frame.shards.contains(&shard) {
+                            disk.flip_bit(name, rng.range(8 * bytes.start, 8 * bytes.end - 1));
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn p10_a_randomly_damaged_log_is_refused_or_says_what_it_may_have_lost() {
+    let (mut refused, mut in_doubt) = (0, 0);
+    for seed in 0..400 {
+        let mut rng = Rng::new(seed);
+        let (disk, written) = log_of_changing_replicas(&mut rng);
+        damage_at_random(&disk, &mut rng);
+        if !matches!(exists(&disk, &identity()), Ok(true)) {
+            refused += 1;
+            continue;
+        }
+        // The first open replaces the evidence by its own records.
+        for _ in 0..2 {
+            let recovered = open(&disk, SEGMENT).1;
+            let found = model_of(&recovered);
+            for (shard, written) in &written {
+                let found = found.get(shard);
+                let is_noticed = found.map_or(recovered.unlisted_quarantined, |found| found.quarantined);
+                // Nothing matters of a removed replica but that it is gone.
+                let is_whole = found.is_some_and(|found| {
+                    (found.replica, found.hard_state, &found.entries)
+                        == (written.replica, written.hard_state, &written.entries)
+                });
+                assert!(
+                    is_whole || is_noticed,
+                    "seed {seed}: {written:?} is now {found:?}"
+                );
+                let is_listed = found.is_some_and(|found| found.replica == written.replica);
+                assert!(
+                    is_listed || !recovered.lists_all_replicas(),
+                    "seed {seed}: {written:?} is forgotten: {found:?}"
+                );
+                in_doubt += u32::from(!is_listed && !recovered.unlisted_quarantined);
+            }
+        }
+    }
+    assert!(refused > 20 && in_doubt > 20, "{refused}, {in_doubt}");
 }
 
 #[test]

@@ -174,6 +174,8 @@ counts! {
         cut_files: u64,
         /// Engines that were lost.
         lost_engines: u64,
+        /// Starts that were refused, because the engine was lost and the log was lost or damaged.
+        refused_starts: u64,
         /// Replicas on a damaged node whose shard was made by a split.
         after_splits: u64,
         /// Replicas on a damaged node whose shard had changed its members.

@@ -149,6 +149,7 @@ fn seeds_reach_damage_after_splits_and_moves() {
             seen.lost_segments,
             seen.cut_files,
             seen.lost_engines,
+            seen.refused_starts,
             seen.after_splits,
             seen.after_moves,
             seen.after_returns,

@@ -1,7 +1,7 @@
 //! A copy of the log's list of replicas, which a recreated engine begins with (P10).
 //!
 //! Such an engine has only the replicas of the cluster's first start, and learns of the others from their leaders. Without
-//! this copy, a store that lost its log before then would take them for new ones, and let them vote.
+//! this copy, a store whose log was lost or damaged before then would take them for new ones, and let them vote.
 //!
 //! Codes such as P10 name rules in `docs/internals/rules.md`.
 

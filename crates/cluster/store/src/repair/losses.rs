@@ -10,7 +10,8 @@
 //! by reporting damage or missing files (P10).
 //!
 //! Whichever of the two is lost, its replacement begins with the other's list of replicas. So the store still knows them
-//! all if it loses the other one before they are rebuilt.
+//! all if the other one is lost or damaged before they are rebuilt. If the engine is lost while the logs' list is in
+//! doubt, no complete list is left, and the store does not open.
 //!
 //! Codes such as P3 name rules in `docs/internals/rules.md`.
 
@@ -35,7 +36,15 @@ pub(crate) fn fill_registry(
     for (shard, tombstone) in Tombstone::load_all(view)? {
         registry.remove(shard, tombstone.replica);
     }
-    let records = || logs.iter().flat_map(|log| &log.shards);
+    // Damage may have erased an orphan from the log since the engine was recreated. The logs come last, because only
+    // they have terms.
+    let copied = listing::load_all(view)?;
+    let records = || {
+        [&copied]
+            .into_iter()
+            .chain(logs.iter().copied())
+            .flat_map(|log| &log.shards)
+    };
     for (shard, log) in records() {
         // A recreated engine has no tombstones, and contains the bootstrap replicas again. But the log shows which were
         // removed: a store gets a new replica only after the shard's earlier one has left it, and ids only increase

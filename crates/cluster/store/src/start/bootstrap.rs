@@ -14,6 +14,7 @@ use quorate_storage::engine::{Engine, EngineError};
 use quorate_storage::log::{LogBatch, LogOp, Recovered};
 use quorate_storage::{ClusterId, ShardId, StoreId};
 
+use crate::error::StoreError;
 use crate::model::rsm::{CONTROLLER, StateMachine, apply};
 use crate::records::descriptor::{Applied, Descriptor, FIRST, formatted_record};
 use crate::records::marks::mark_record;
@@ -104,12 +105,28 @@ impl Bootstrap {
         store: StoreId,
         machine: &mut dyn StateMachine,
     ) -> Result<(), EngineError> {
-        self.restore(engine, store, machine, &[])
+        self.write_beside(engine, store, machine, &[])
     }
 
     /// Like [`Bootstrap::write`], for a store that has lost its engine but still has `logs`. Replicas that cannot be
     /// restored from the logs are quarantined (P3). The caller makes the engine durable, and leaves the logs unchanged.
+    ///
+    /// Writes nothing, and fails with [`StoreError::ReplicasForgotten`], if damage may have erased a replica from the logs.
+    /// The store would take that replica for a new one, and vote without its entries (P10).
     pub fn restore(
+        &self,
+        engine: &mut dyn Engine,
+        store: StoreId,
+        machine: &mut dyn StateMachine,
+        logs: &[&Recovered],
+    ) -> Result<(), StoreError> {
+        if !logs.iter().all(|log| log.lists_all_replicas()) {
+            return Err(StoreError::ReplicasForgotten);
+        }
+        Ok(self.write_beside(engine, store, machine, logs)?)
+    }
+
+    fn write_beside(
         &self,
         engine: &mut dyn Engine,
         store: StoreId,

@@ -69,7 +69,12 @@ impl Store {
     /// The records with which [`LogSet::replace_lost`](quorate_storage::log::LogSet::replace_lost) must replace lost
     /// logs (P10). They quarantine the replicas. In an empty log, a new replica that has lost its vote would look like
     /// one that has not written its first records yet.
+    ///
+    /// Fails with [`StoreError::ReplicasForgotten`] if the engine is lost too, so it is not for a store's first start.
     pub fn records_for_lost_logs(engine: &dyn Engine) -> Result<Recovered, StoreError> {
+        if Self::is_unformatted(engine)? {
+            return Err(StoreError::ReplicasForgotten);
+        }
         let records = losses::records_after_loss(engine)?;
         if !records.shards.is_empty() {
             // A replica must be durable in the engine before it gets log records (P4).

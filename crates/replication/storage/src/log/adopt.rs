@@ -22,7 +22,7 @@ impl<D: Disk> RaftLog<D> {
                 base: records.base,
                 tombstone: records.tombstone,
                 suspect_entries: records.quarantined,
-                suspect_hard_state: records.quarantined,
+                suspect_hard_state: records.is_replica_in_doubt,
             };
             (*shard, state)
         });

@@ -45,7 +45,7 @@ mod set;
 pub use bounds::MANIFEST;
 pub use chain::exists;
 pub use raft_log::RaftLog;
-pub use scan::vouched;
+pub use scan::{VouchedFrame, vouched, vouched_frames};
 pub use set::{LogSet, OpenLog};
 
 /// One atomic write: everything that a worker's shards have to log in one iteration of its event loop. They share one
@@ -135,6 +135,10 @@ pub struct RecoveredShard {
     /// are written. Votes may have been lost, so that hard state must have a term above any in which the replica may
     /// have voted (docs/adr/0004).
     pub quarantined: bool,
+    /// The corruption may have hit the newest hard state, which is the only record that names the replica. So `replica`
+    /// may be missing, or name an earlier one. Implies `quarantined`, and persists until a hard state or a tombstone is
+    /// written.
+    pub is_replica_in_doubt: bool,
     /// The replica that was removed, if one was.
     pub tombstone: Option<ReplicaId>,
 }
@@ -152,6 +156,12 @@ pub struct Recovered {
 }
 
 impl Recovered {
+    /// Whether the log certainly names every replica that has ever written to it, as present or as removed (P10).
+    #[must_use]
+    pub fn lists_all_replicas(&self) -> bool {
+        !self.unlisted_quarantined && self.shards.values().all(|shard| !shard.is_replica_in_doubt)
+    }
+
     /// Combines the contents of several logs, which must have disjoint shards.
     #[must_use]
     pub fn joined(parts: impl IntoIterator<Item = Self>) -> Self {

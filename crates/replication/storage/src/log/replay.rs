@@ -198,6 +198,7 @@ impl Replay {
                 base: state.base,
                 entries,
                 quarantined: state.suspect_entries || state.suspect_hard_state,
+                is_replica_in_doubt: state.suspect_hard_state,
                 tombstone: state.tombstone,
             };
             recovered.shards.insert(shard, shard_state);

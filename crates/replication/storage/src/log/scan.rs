@@ -89,6 +89,34 @@ pub fn vouched(file: &[u8]) -> Range<u64> {
     FRAMES_AT..synced(&pieces).max(begin.synced).max(FRAMES_AT)
 }
 
+/// Where a frame lies in its segment file.
+#[derive(Clone, Debug)]
+pub struct VouchedFrame {
+    /// The bytes of its header and its table of shards.
+    pub header: Range<u64>,
+    /// The bytes of its operations.
+    pub body: Range<u64>,
+    /// The shards that it has records of.
+    pub shards: Vec<ShardId>,
+}
+
+/// The valid frames in the [`vouched`] range of a segment file, for tests that aim corruption at certain records.
+#[must_use]
+pub fn vouched_frames(file: &[u8]) -> Vec<VouchedFrame> {
+    let sequence = frame::u64_at(file, segment::SEQUENCE_AT).unwrap_or_default();
+    let place = |piece| {
+        let Piece::Frame(frame) = piece else { return None };
+        let body = frame.offset + frame.header.body_start();
+        Some(VouchedFrame {
+            header: frame.offset..body,
+            body: body..body + frame.body.len() as u64,
+            shards: frame::shards(frame.table).collect(),
+        })
+    };
+    let pieces = scan(file, sequence, vouched(file).end);
+    pieces.into_iter().filter_map(place).collect()
+}
+
 /// The highest synced offset that any frame records; zero if none does.
 pub(super) fn synced(pieces: &[Piece<'_>]) -> u64 {
     let known = pieces.iter().map(|piece| match piece {

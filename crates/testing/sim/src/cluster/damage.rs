@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_raft::ReplicaId;
 use quorate_storage::ShardId;
+use quorate_storage::engine::ModelDisk;
 use quorate_store::{FIRST, RebuildStatus, ReplicaStatus};
 
 use crate::counts::DamageCounts;
@@ -16,12 +17,23 @@ use crate::counts::DamageCounts;
 pub(crate) enum Loss {
     /// Bits of synced log records flip.
     Bits,
+    /// A bit flips in each synced frame that has records of this shard.
+    Frames(ShardId, FramePart),
     /// All files of the log are gone.
     Log,
     /// The state engine is gone.
     Engine,
     /// All log files of the worker that has this shard are gone. With `None`, some of a random worker's are gone or cut short.
     LogFiles(Option<ShardId>),
+}
+
+/// The part of a log's frame in which a bit flips.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum FramePart {
+    /// The header, without which nothing says whose records the frame had.
+    Header,
+    /// The records.
+    Body,
 }
 
 type Id = (ShardId, ReplicaId);
@@ -39,10 +51,16 @@ pub(crate) struct Damage {
     /// Replicas that have lost their term and vote with their log. A start removes those that it quarantines or no
     /// longer has, so none must be left then (P10).
     pub(crate) erased: Vec<Id>,
-    /// The latest damage.
-    pub(crate) latest: Option<Loss>,
+    /// Whether the machine has ever been damaged.
+    pub(crate) was_struck: bool,
     /// No process has started since the latest damage.
     pub(crate) is_pending: bool,
+    /// Whether bits of its log have ever flipped.
+    has_flipped_bits: bool,
+    /// Whether it has lost files of its log since a process last started.
+    has_lost_log: bool,
+    /// The engine that it has lost since a process last started.
+    pub(crate) lost_engine: Option<ModelDisk>,
     /// Whether the log reports damage that may affect any shard. A start then quarantines the replicas that have no records.
     pub(crate) is_unlisted: bool,
 }
@@ -52,7 +70,15 @@ impl Damage {
     pub(crate) fn strike(&mut self, loss: Loss) {
         self.hit.extend(&self.held);
         self.unsound.extend(self.held.iter().map(|id| (*id, None)));
-        (self.latest, self.is_pending) = (Some(loss), true);
+        (self.was_struck, self.is_pending) = (true, true);
+        self.has_flipped_bits |= matches!(loss, Loss::Bits | Loss::Frames(..));
+        self.has_lost_log |= matches!(loss, Loss::Log | Loss::LogFiles(_));
+    }
+
+    /// The lost engine, if the log has been hit too. Only then may a process refuse to start without it.
+    pub(crate) fn engine_to_put_back(&mut self) -> Option<ModelDisk> {
+        self.lost_engine
+            .take_if(|_| self.has_flipped_bits || self.has_lost_log)
     }
 
     /// Whether the machine had an earlier replica of this one's shard.
@@ -71,6 +97,7 @@ impl Damage {
     ) -> Result<(), String> {
         let is_first_start = std::mem::take(&mut self.is_pending);
         self.is_unlisted = is_unlisted;
+        (self.has_lost_log, self.lost_engine) = (false, None);
         let may_vote = |id: &Id| {
             replicas
                 .iter()

@@ -56,6 +56,7 @@ use crate::violation::Violation;
 pub use batch_step::BatchStep;
 pub(crate) use clock::{Clock, WALL_START_MS};
 use connections::Connections;
+pub use damage::FramePart;
 pub(crate) use damage::Loss;
 pub(crate) use disks::Death;
 pub use event::Ticket;
@@ -176,6 +177,17 @@ impl Cluster {
             }
             // Any other store may be turned away only if an operator removed it.
             Stop::Gone => return self.told_gone(node),
+            // The operator puts the engine back, as the error says.
+            Stop::ReplicasForgotten => match state.damage.engine_to_put_back() {
+                Some(engine) => {
+                    state.disks.engine = engine;
+                    self.sim.counts.damage.refused_starts += 1;
+                    self.die(node, Death::Kill, "cannot tell which replicas it had");
+                }
+                None => {
+                    return broken("it has lost only one list of its replicas, but does not start".into());
+                }
+            },
             Stop::Log(text) | Stop::Engine(text) | Stop::Broken(text) => return broken(text),
             Stop::Violation(found) => return violation(found.property, found.detail),
             // The log kept asking for more housekeeping: a livelock.

@@ -105,7 +105,7 @@ impl Process {
             let failed = |error| open_failed(startup.disk, &error);
             let options = startup.log_options.clone();
             let set = LogSet::find(startup.disk.clone(), startup.identity, options).map_err(failed)?;
-            if set.lost().map_err(failed)?.contains(&true) {
+            if set.lost().map_err(failed)?.contains(&true) && startup.is_formatted {
                 let records = Store::records_for_lost_logs(&ModelEngine::open(startup.engine)?)?;
                 set.replace_lost(records, |shard| worker_of(shard, set.count()))
                     .map_err(failed)?;

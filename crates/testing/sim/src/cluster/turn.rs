@@ -49,6 +49,8 @@ pub(crate) enum Stop {
     Engine(String),
     /// The process learned that its store was removed.
     Gone,
+    /// The process refused to start, because neither its engine nor its log has a complete list of its replicas (P10).
+    ReplicasForgotten,
     /// The process reached an invalid state.
     Broken(String),
     /// Log housekeeping does not terminate.
@@ -81,6 +83,7 @@ impl From<StoreError> for Stop {
                 reason: CommandError::StoreRemoved,
                 ..
             } => Stop::Gone,
+            StoreError::ReplicasForgotten => Stop::ReplicasForgotten,
             other => Stop::Broken(other.to_string()),
         }
     }

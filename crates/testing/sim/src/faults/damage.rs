@@ -1,5 +1,5 @@
 //! Injects damage at rest: while a machine is down, bits of synced log records flip, its engine or its log is
-//! lost, or files of that log are removed or cut short (P3, P10, X-10).
+//! lost, or files of that log are removed or cut short (P3, P10, X-10). These come alone, together, and one after the other.
 //!
 //! Codes such as P3 name rules in `docs/internals/rules.md`.
 
@@ -11,7 +11,7 @@ use quorate_storage::log::{self, LogSet};
 use quorate_store::{FIRST, ReplicaStatus, worker_of};
 
 use super::Faults;
-use crate::cluster::{Cluster, Death, Event, Loss, Step};
+use crate::cluster::{Cluster, Death, Event, FramePart, Loss, Step};
 use crate::plan::Fault;
 
 /// Bits flipped at most, in one log.
@@ -26,19 +26,44 @@ const SEARCHES_MAX: u64 = 500;
 const AT_REST: &str = "the disk of a stopped node has no faults";
 
 impl Faults {
-    /// Injects a random kind of damage, and then restarts the node a few times during its repair.
+    /// Injects one or several kinds of damage, and then restarts or damages the node again during its repair.
     pub(super) fn damage_and_restart(&mut self, cluster: &mut Cluster, node: usize) {
-        let loss = *self.rng.pick(&[
-            Loss::Bits,
-            Loss::Log,
-            Loss::LogFiles(None),
-            Loss::LogFiles(None),
-            Loss::Engine,
-            Loss::Engine,
-        ]);
-        if self.damage(cluster, node, loss) {
-            let left = self.rng.range(0, RESTARTS_MAX);
-            self.start_and_restart(cluster, node, left);
+        let files = *self
+            .rng
+            .pick(&[Loss::Log, Loss::LogFiles(None), Loss::LogFiles(None)]);
+        let losses = [files, self.any_flips(cluster, node), Loss::Engine];
+        let certain = self.rng.below(3) as usize;
+        let mut is_damaged = false;
+        for (nth, loss) in losses.into_iter().enumerate() {
+            if nth == certain || self.rng.one_in(4) {
+                is_damaged |= self.damage(cluster, node, loss);
+            }
+        }
+        if !is_damaged {
+            return;
+        }
+        let left = self.rng.range(0, RESTARTS_MAX);
+        let back_us = self.start_and_restart(cluster, node, left);
+        if self.rng.one_in(3) {
+            // Mostly before the node has heard from the leaders of the replicas that it has lost.
+            let up_us = self
+                .rng
+                .range_log(1, cluster.sim.plan.store.election_timeout_us());
+            super::steps::plan(cluster, back_us + up_us, Step::Damage { node }, self.rng.fork());
+        }
+    }
+
+    /// A few flips anywhere, or one in every frame of a shard. It takes the latter to erase a replica from the log.
+    fn any_flips(&mut self, cluster: &Cluster, node: usize) -> Loss {
+        let replicas = cluster.nodes[node].latest_status();
+        let Some(youngest) = replicas.iter().max_by_key(|of| (of.shard, of.replica)) else {
+            return Loss::Bits;
+        };
+        let part = *self.rng.pick(&[FramePart::Header, FramePart::Body]);
+        match self.rng.below(3) {
+            0 => Loss::Bits,
+            1 => Loss::Frames(youngest.shard, part),
+            _ => Loss::Frames(self.rng.pick(replicas).shard, part),
         }
     }
 
@@ -66,8 +91,8 @@ impl Faults {
         }
     }
 
-    /// Starts a node soon. It will be stopped and started `left` more times.
-    pub(super) fn start_and_restart(&mut self, cluster: &mut Cluster, node: usize, left: u64) {
+    /// Starts a node after the time that it returns. It will be stopped and started `left` more times.
+    pub(super) fn start_and_restart(&mut self, cluster: &mut Cluster, node: usize, left: u64) -> u64 {
         let timeout_us = cluster.sim.plan.store.election_timeout_us();
         let back_us = self.rng.range_log(1_000, 2 * timeout_us);
         cluster.sim.after(back_us, Event::Start { node });
@@ -76,11 +101,12 @@ impl Faults {
             let step = Step::Restart { node, left };
             super::steps::plan(cluster, back_us + up_us, step, self.rng.fork());
         }
+        back_us
     }
 
     /// Stops a node and damages its data. Returns false without damage if the cluster is not guaranteed to survive it.
     pub(crate) fn damage(&mut self, cluster: &mut Cluster, node: usize, loss: Loss) -> bool {
-        if !is_survivable(cluster, node, loss) {
+        if !is_survivable(cluster, node) {
             return false;
         }
         if cluster.nodes[node].is_up() {
@@ -98,13 +124,22 @@ impl Faults {
                     return false;
                 }
             }
+            Loss::Frames(shard, part) => {
+                if !self.flip_frames(cluster, node, shard, part) {
+                    return false;
+                }
+            }
             Loss::Log => cluster.nodes[node].disks.log = SimDisk::new(self.rng.next_u64()),
             Loss::LogFiles(shard) => {
                 if !self.lose_log_files(cluster, node, shard) {
                     return false;
                 }
             }
-            Loss::Engine => cluster.nodes[node].disks.engine = ModelDisk::new(),
+            Loss::Engine => {
+                let state = &mut cluster.nodes[node];
+                let engine = std::mem::replace(&mut state.disks.engine, ModelDisk::new());
+                state.damage.lost_engine.get_or_insert(engine);
+            }
         }
         count(cluster, node, loss);
         cluster.nodes[node].damage.strike(loss);
@@ -211,6 +246,25 @@ impl Faults {
         disks.log.flip_bit(name, bit);
         true
     }
+
+    /// Flips a bit in each synced frame that has records of a shard. Returns whether there is one.
+    fn flip_frames(&mut self, cluster: &mut Cluster, node: usize, shard: ShardId, part: FramePart) -> bool {
+        let disk = &cluster.nodes[node].disks.log;
+        let mut has_flipped = false;
+        for (name, content) in disk.visible().iter().filter(|(name, _)| name.contains("raft-")) {
+            for frame in log::vouched_frames(content) {
+                let bytes = match part {
+                    FramePart::Header => frame.header,
+                    FramePart::Body => frame.body,
+                };
+                if frame.shards.contains(&shard) && !bytes.is_empty() {
+                    disk.flip_bit(name, self.rng.range(8 * bytes.start, 8 * bytes.end - 1));
+                    has_flipped = true;
+                }
+            }
+        }
+        has_flipped
+    }
 }
 
 /// Whether a replica has gone beyond the term of its creation, and so may have voted.
@@ -223,16 +277,11 @@ fn remove(disk: &SimDisk, names: &[String]) {
     disk.sync_dir().expect(AT_REST);
 }
 
-/// Whether this damage leaves every shard a healthy majority, and the node a list of its replicas. A start copies that
-/// list from the log to a new engine, or from the engine to a new log. Flipped bits may erase a part of it.
-fn is_survivable(cluster: &Cluster, node: usize, loss: Loss) -> bool {
+/// Whether damage to this node leaves every shard a healthy majority.
+fn is_survivable(cluster: &Cluster, node: usize) -> bool {
     let is_damaged = |node: usize| cluster.damaged_replica(node).is_some();
     let state = &cluster.nodes[node];
-    let is_in_other_place = |earlier| (earlier == Loss::Engine) != (loss == Loss::Engine);
-    let has_copied_list = !state.damage.is_pending && !state.damage.is_unlisted && loss != Loss::Bits;
-    if state.latest_status().is_empty()
-        || is_damaged(node) && state.damage.latest.is_some_and(is_in_other_place) && !has_copied_list
-    {
+    if state.latest_status().is_empty() {
         return false;
     }
     if !cluster.sim.plan.faults.iter().any(|(fault, _)| fault.moves()) {
@@ -272,10 +321,11 @@ fn is_survivable(cluster: &Cluster, node: usize, loss: Loss) -> bool {
 fn count(cluster: &mut Cluster, node: usize, loss: Loss) {
     let (state, first_shards) = (&cluster.nodes[node], u64::from(cluster.sim.plan.shards));
     let counts = &mut cluster.sim.counts.damage;
-    counts.flipped_logs += u64::from(loss == Loss::Bits);
+    let has_flips = matches!(loss, Loss::Bits | Loss::Frames(..));
+    counts.flipped_logs += u64::from(has_flips);
     counts.lost_logs += u64::from(loss == Loss::Log);
     counts.lost_engines += u64::from(loss == Loss::Engine);
-    counts.flipped_with_workers += u64::from(loss == Loss::Bits && state.workers > 1);
+    counts.flipped_with_workers += u64::from(has_flips && state.workers > 1);
     for replica in state.latest_status() {
         counts.after_splits += u64::from(replica.shard.0 > first_shards && replica.version > 1);
         counts.after_moves += u64::from(replica.conf_ver > 1);

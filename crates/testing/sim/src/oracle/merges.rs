@@ -42,7 +42,7 @@ impl Merges {
             let has_ended = ranges.ended().contains_key(&shard);
             let was_member = known.is_some_and(|(_, members)| members.contains(&replica.replica));
             // A store that has lost its engine applies its logs again.
-            if has_ended && was_member && !replica.frozen && node.damage.latest.is_none() {
+            if has_ended && was_member && !replica.frozen && !node.damage.was_struck {
                 let detail = format!(
                     "shard {shard} has ended, and store {} has {replica:?}",
                     node.identity.store

@@ -7,7 +7,7 @@ use quorate_proto::PeerMessage;
 use quorate_storage::ShardId;
 use quorate_store::Input;
 
-use crate::cluster::{Death, Event, FilterId, LinkFailure, Loss, Passing, Verdict};
+use crate::cluster::{Death, Event, FilterId, FramePart, LinkFailure, Loss, Passing, Verdict};
 use crate::violation::Violation;
 use crate::world::World;
 
@@ -149,6 +149,12 @@ impl World {
     /// replicas of some shard would not be a minority.
     pub fn rot(&mut self, node: usize) -> bool {
         self.faults.damage(&mut self.cluster, node, Loss::Bits)
+    }
+
+    /// Stops a node and flips a bit in each synced frame of a shard. Returns whether it did, like [`World::rot`].
+    pub fn rot_frames(&mut self, node: usize, shard: u64, part: FramePart) -> bool {
+        let loss = Loss::Frames(ShardId(shard), part);
+        self.faults.damage(&mut self.cluster, node, loss)
     }
 
     /// Stops a node and erases its engine. Returns whether it did, like [`World::rot`].

@@ -46,7 +46,7 @@ mod setup;
 mod transactions;
 
 pub use crate::cluster::{
-    BatchStep, Connection, FilterId, LinkFailure, MessageKind, Passing, Ticket, Verdict,
+    BatchStep, Connection, FilterId, FramePart, LinkFailure, MessageKind, Passing, Ticket, Verdict,
 };
 pub use crate::queues::Commands;
 pub use call::{Call, CallId, ClientId, Ended, Next, Operation, Program, Retry};

@@ -2,12 +2,13 @@
 //! however often it restarts, and it must be rebuilt even though no scheduler runs.
 
 use quorate_proto::{Manage, PeerMessage};
-use quorate_sim::script::{MILLISECOND, MessageKind, Verdict};
+use quorate_sim::script::{FramePart, MILLISECOND, MessageKind, Verdict};
 use quorate_sim::{Call, SECOND, Setup, Violation, World};
 use quorate_storage::StoreId;
 use quorate_store::RebuildStatus;
 
 use super::lost_majority::node_of;
+use super::merges::merge;
 use super::support::{change, close};
 
 const PATIENCE_US: u64 = 60 * SECOND;
@@ -27,6 +28,15 @@ rows! { with_one_worker_and_with_three:
     a_child_that_came_back_loses_its_log(split_leave_and_return, World::lose_log);
     a_shard_that_came_back_loses_its_log_and_then_its_engine(leave_and_return, lose_log_then_engine);
     a_shard_that_came_back_loses_its_engine_and_then_its_log(leave_and_return, lose_engine_then_log);
+    the_child_of_a_split_loses_its_engine_and_its_headers(split, lose_engine_and_headers);
+    the_child_of_a_split_loses_its_engine_and_its_records(split, lose_engine_and_records);
+    the_child_of_a_split_loses_its_engine_and_then_its_headers(split, lose_engine_then_headers);
+    a_shard_that_came_back_loses_its_engine_and_its_headers(leave_and_return, lose_engine_and_headers);
+    a_shard_that_came_back_loses_its_engine_and_its_records(leave_and_return, lose_engine_and_records);
+    a_shard_that_came_back_loses_its_engine_and_then_its_headers(leave_and_return, lose_engine_then_headers);
+    a_merged_shard_loses_its_engine_and_its_headers(split_and_merge, lose_engine_and_headers);
+    a_merged_shard_loses_its_engine_and_its_records(split_and_merge, lose_engine_and_records);
+    a_merged_shard_loses_its_engine_and_then_its_headers(split_and_merge, lose_engine_then_headers);
 }
 
 rows! { all_other_members_are_new:
@@ -50,6 +60,29 @@ fn lose_engine_then_log(world: &mut World, node: usize) -> bool {
     lose_in_turn(world, node, [World::lose_engine, World::lose_log])
 }
 
+/// Damages each frame of the newest shard in the node's log.
+fn rot_newest(world: &mut World, node: usize, part: FramePart) -> bool {
+    let newest = *world.shards().last().expect("there are shards");
+    world.rot_frames(node, newest, part)
+}
+
+fn lose_headers(world: &mut World, node: usize) -> bool {
+    rot_newest(world, node, FramePart::Header)
+}
+
+fn lose_engine_and_headers(world: &mut World, node: usize) -> bool {
+    world.lose_engine(node) && lose_headers(world, node)
+}
+
+/// The log still says which shard was hit, but not which replica of it the node had.
+fn lose_engine_and_records(world: &mut World, node: usize) -> bool {
+    world.lose_engine(node) && rot_newest(world, node, FramePart::Body)
+}
+
+fn lose_engine_then_headers(world: &mut World, node: usize) -> bool {
+    lose_in_turn(world, node, [World::lose_engine, lose_headers])
+}
+
 /// The node starts between two losses, but hears from nobody, so nothing is rebuilt before the second one.
 fn lose_in_turn(world: &mut World, node: usize, [first, second]: [Loss; 2]) -> bool {
     let filter = world.filter(move |passing| {
@@ -67,10 +100,18 @@ fn lose_in_turn(world: &mut World, node: usize, [first, second]: [Loss; 2]) -> b
     second(world, node)
 }
 
-/// A replica from a split must not be forgotten, whichever of log and engine is lost first.
+/// A replica from a split must not be forgotten, whichever of log and engine is lost or damaged first.
 pub(crate) fn both_are_lost_in_turn(seed: u64) -> Result<(), Violation> {
     with_one_worker_and_with_three(seed + 1, split, lose_log_then_engine)?;
-    with_one_worker_and_with_three(seed + 1, split, lose_engine_then_log)
+    with_one_worker_and_with_three(seed + 1, split, lose_engine_then_log)?;
+    for loss in [
+        lose_engine_then_headers,
+        lose_engine_and_headers,
+        lose_engine_and_records,
+    ] {
+        with_one_worker_and_with_three(seed + 1, split, loss)?;
+    }
+    Ok(())
 }
 
 fn with_one_worker_and_with_three(seed: u64, history: History, loss: Loss) -> Result<(), Violation> {
@@ -309,6 +350,13 @@ fn split(world: &mut World, _holder: usize) -> Result<u64, Violation> {
     let child = world.shards()[2];
     world.await_leader(child)?;
     Ok(child)
+}
+
+fn split_and_merge(world: &mut World, holder: usize) -> Result<u64, Violation> {
+    let child = split(world, holder)?;
+    let merged = merge(world, FIRST, child)?;
+    world.await_leader(merged)?;
+    Ok(merged)
 }
 
 fn leave_and_return(world: &mut World, holder: usize) -> Result<u64, Violation> {

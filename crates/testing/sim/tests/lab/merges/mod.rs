@@ -78,7 +78,7 @@ fn is_any_frozen(world: &World) -> bool {
 }
 
 /// Merges two shards, if need be in several attempts. Returns the new one.
-fn merge(world: &mut World, left: u64, right: u64) -> Result<u64, Violation> {
+pub(crate) fn merge(world: &mut World, left: u64, right: u64) -> Result<u64, Violation> {
     for _ in 0..100 {
         world.wait_until("no shard is frozen", PATIENCE_US, |world| !is_any_frozen(world))?;
         // A store has neither replica while it builds the new one.
