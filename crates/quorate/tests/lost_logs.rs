@@ -264,7 +264,9 @@ fn a_node_with_randomly_damaged_files_loses_nothing_or_quarantines_or_refuses_to
         let (after, held) = (voters(node), replicas(node));
         for voter in &before {
             let row = held.iter().find(|row| row["shard"] == voter.0);
-            let is_quarantined = row.is_some() && after.iter().all(|other| other.0 != voter.0);
+            // Without the engine, only a hard state says which replica the node had.
+            let is_known = row.is_some_and(|row| !row["state"].is_null() || row["log"]["term"] != 0);
+            let is_quarantined = is_known && after.iter().all(|other| other.0 != voter.0);
             assert!(
                 after.contains(voter) || is_quarantined,
                 "seed {seed}: {done:?}: {voter:?} is now {row:?}"

@@ -8,7 +8,7 @@ use quorate_storage::StoreId;
 use quorate_store::RebuildStatus;
 
 use super::lost_majority::node_of;
-use super::merges::merge;
+use super::merges;
 use super::support::{change, close};
 
 const PATIENCE_US: u64 = 60 * SECOND;
@@ -352,9 +352,9 @@ fn split(world: &mut World, _holder: usize) -> Result<u64, Violation> {
     Ok(child)
 }
 
-fn split_and_merge(world: &mut World, holder: usize) -> Result<u64, Violation> {
-    let child = split(world, holder)?;
-    let merged = merge(world, FIRST, child)?;
+fn split_and_merge(world: &mut World, _holder: usize) -> Result<u64, Violation> {
+    let child = merges::split(world, FIRST, 1000)?;
+    let merged = merges::merge(world, FIRST, child)?;
     world.await_leader(merged)?;
     Ok(merged)
 }

@@ -17,6 +17,7 @@ use self::copies::{
 };
 use self::races::{
     a_backup_gets_one_view_of_a_merged_shard, a_frozen_leader_serves_no_read_under_its_lease,
+   
     a_merge_is_rolled_back_if_one_freeze_is_not_durable, a_merge_is_rolled_back_if_one_replica_is_not_frozen,
     a_merged_shard_has_the_counts_and_generations_of_both,
     a_request_for_a_frozen_shard_is_refused_when_the_shard_ends,
@@ -93,7 +94,7 @@ pub(crate) fn merge(world: &mut World, left: u64, right: u64) -> Result<u64, Vio
 }
 
 /// Splits a shard at a slot. Returns the new one.
-fn split(world: &mut World, shard: u64, slot: u16) -> Result<u64, Violation> {
+pub(crate) fn split(world: &mut World, shard: u64, slot: u16) -> Result<u64, Violation> {
     let (leader, count) = (world.await_leader(shard)?, world.shards().len());
     let (slot, ids) = (Some(slot), None);
     world.wish(leader, shard, Manage::Split { slot, ids });
