@@ -144,7 +144,10 @@ impl Overview {
     }
 
     /// Whether the span that `last` reports may have been split since. The split of a shard that the map lacks could be
-    /// anywhere. One that has not shown after [`SETTLE_US`] was abandoned.
+    /// anywhere. One that has not shown after [`SETTLE_US`] is taken to be abandoned.
+    ///
+    /// This misses slow splits, and those that an earlier leader has named. It is all that a cluster has until it knows
+    /// [`ConfirmedMerges`](quorate_proto::Feature::ConfirmedMerges), with which the shard itself has the last word.
     pub(crate) fn may_have_split(&self, now_us: u64, last: &ShardHeartbeat) -> bool {
         self.announced_splits.iter().any(|(shard, version, asked_us)| {
             let is_here = *shard == last.shard || self.map.get(*shard).is_none();

@@ -124,6 +124,7 @@ pub fn query_counting(
         | Query::Leave { .. }
         | Query::Replicas { .. }
         | Query::KillScript
+        | Query::ConfirmMerge(_)
         | Query::ReadIndex => Ok(Read::Answer(Answer::Nil)),
         Query::Barrier => Ok(Read::Answer(Answer::Ok)),
     }

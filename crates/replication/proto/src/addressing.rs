@@ -29,7 +29,7 @@ pub fn address_of_query(query: &Query) -> Option<Address> {
         .or_else(|| match query {
             Query::LockSlots(lock) => Some(lock.at.clone()),
             Query::Release(release) => Some(release.at.clone()),
-            Query::RawBackup { start, .. } => Some(start.clone()),
+            Query::RawBackup { start, .. } | Query::ConfirmMerge(start) => Some(start.clone()),
             query => query.call().map(Call::address),
         })
 }
@@ -189,6 +189,7 @@ pub fn keys_of_query(query: &Query) -> &[Bytes] {
         | Query::Replicas { .. }
         | Query::KillScript
         | Query::ReadIndex
+        | Query::ConfirmMerge(_)
         | Query::Barrier => &[],
     }
 }

@@ -162,6 +162,8 @@ pub enum Feature {
     Etcd,
     /// Each write runs under a budget of memory and work, which its log entry carries.
     Budgets,
+    /// A shard confirms that a border is gone, before a request to merge is answered as done.
+    ConfirmedMerges,
 }
 
 impl Feature {
@@ -236,7 +238,7 @@ impl Feature {
                 18
             }
             Feature::Redis88Results | Feature::OpaqueCalls | Feature::Etcd => 19,
-            Feature::Budgets => 20,
+            Feature::Budgets | Feature::ConfirmedMerges => 20,
         }
     }
 }

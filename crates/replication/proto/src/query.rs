@@ -146,6 +146,9 @@ wire! {
         /// A follower asks the leader how far it must apply before it serves its waiting reads. Answers with a
         /// [`ReadIndex`](crate::ReadIndex).
         ReadIndex = 60,
+        /// Asks the shard that has this address whether it also has the one before. Answers the shard's id if so, and
+        /// [`NotHeardYet`](crate::CommandError::NotHeardYet) if the shard begins there.
+        ConfirmMerge(Address) = 62,
     }
 
     /// A blocked client, as its shard's leader sees it.
@@ -231,6 +234,7 @@ impl Query {
             Query::Control(ControlQuery::Holds) => Some(Feature::HealthReports),
             Query::Listing { .. } => Some(Feature::Corrections),
             Query::ReadIndex => Some(Feature::FollowerReads),
+            Query::ConfirmMerge(_) => Some(Feature::ConfirmedMerges),
             Query::Archive(ArchiveQuery::KeptLog { .. }) => Some(Feature::ArchiveTracking),
             Query::Archive(ArchiveQuery::EndedLog { .. }) => Some(Feature::Merges),
             Query::Archive(_) | Query::Control(ControlQuery::ForArchiver) => Some(Feature::Archives),

@@ -540,6 +540,19 @@ fn opaque_calls() {
 }
 
 #[test]
+fn confirmed_merges() {
+    use quorate_request::{Address, KeySpace};
+    let borders = [
+        Address::from_slot(8_000),
+        Address::from_key(KeySpace::Raw, b"key"),
+    ];
+    let bodies = borders.map(|border| ForwardBody::Read(Query::ConfirmMerge(border)));
+    let mut g = Gen::new(62);
+    let cases = peer_cases(bodies.into_iter().map(|body| ("query".into(), g.request(body))));
+    check("confirmed_merges.hex", &cases, decode_peer);
+}
+
+#[test]
 fn coordinator() {
     let mut g = Gen::new(22);
     let cases = peer_cases(

@@ -9,10 +9,11 @@
 use quorate_proto::{Answer, CoordinatorReason, Outcome, SessionRefusal, UnknownReason, addressing};
 use quorate_storage::StoreId;
 
-use super::gateway::Requests;
+use super::gateway::{Requests, border_of};
 use crate::api::{ClientOutcome, Refusal, Target};
 use crate::host::Host;
 use crate::host::pending_actions::RequestEvent;
+use crate::model::rsm::CONTROLLER;
 use crate::pending::routed::{OrderingQueueKey, Routed};
 use crate::pending::waiters::Waiter;
 use crate::shards::Shards;
@@ -73,7 +74,10 @@ impl Requests {
     ) {
         match outcome {
             Outcome::Done(answer) if routed.in_question.is_none() && !self.is_premature(&routed) => {
-                self.conclude(host, &routed, ClientOutcome::Done(answer));
+                match border_of(&routed.request.body).cloned() {
+                    None => self.conclude(host, &routed, ClientOutcome::Done(answer)),
+                    Some(border) => self.merge_answered(host, *routed, border, answer),
+                }
             }
             outcome => self.retry_or_conclude(host, *routed, from, outcome),
         }
@@ -240,7 +244,7 @@ impl Requests {
     fn take_back_moved(&mut self, host: &mut Host, routed: Routed) {
         host.counters.rerouted += 1;
         let names_key = addressing::address_of_body(&routed.request.body).is_some();
-        if matches!(routed.request.target, Target::Shard(_)) && names_key {
+        if matches!(routed.request.target, Target::Shard(shard) if shard != CONTROLLER) && names_key {
             // The client named the shard, and it no longer has the key.
             let outcome = match routed.unsure {
                 Some(reason) => ClientOutcome::Unknown(reason),

@@ -12,8 +12,10 @@
 use std::collections::BTreeMap;
 
 use quorate_proto::{
-    CoordinatorReason, Epoch, Feature, ForwardBody, Response, UnknownReason, addressing, properties,
+    ControlQuery, CoordinatorReason, Epoch, Feature, ForwardBody, Query, Response, UnknownReason, addressing,
+    properties,
 };
+use quorate_request::Address;
 use quorate_storage::{ShardId, StoreId};
 
 use super::follower_choice::follower_for;
@@ -36,6 +38,15 @@ use crate::shards::router::Place;
 use crate::time::Times;
 use crate::workers::division::Worker;
 
+/// The border that a request asks the controller to remove, if it is such a request.
+#[inline]
+pub(super) fn border_of(body: &ForwardBody) -> Option<&Address> {
+    match body {
+        ForwardBody::Read(Query::Control(ControlQuery::Merge(border))) => Some(border),
+        _ => None,
+    }
+}
+
 impl ForLeader {
     #[inline(always)]
     fn new(replica_index: usize, own: StoreId, in_order: bool, routed: Box<Routed>) -> Self {
@@ -43,12 +54,17 @@ impl ForLeader {
         let (deadline, client, session) = (routed.deadline, routed.client(own), routed.request.session);
         let body = routed.request.body.clone();
         let bytes_max = routed.room.bytes_max();
-        let (waiter, request) =
-            if ticket.write && session.is_some() || properties::is_changed_by_leader(&body) {
-                (Waiter::Session(routed), None)
-            } else {
-                (Waiter::Client(ticket), Some(routed))
-            };
+        // Whether the request may go on after this attempt has its answer, so that its waiter must keep it.
+        let may_go_on = if ticket.write {
+            session.is_some() || properties::is_changed_by_leader(&body)
+        } else {
+            border_of(&body).is_some()
+        };
+        let (waiter, request) = if may_go_on {
+            (Waiter::Session(routed), None)
+        } else {
+            (Waiter::Client(ticket), Some(routed))
+        };
         Self {
             replica_index,
             waiter,

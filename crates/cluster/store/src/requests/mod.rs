@@ -8,6 +8,7 @@
 //! | `ordering_queues` | keeps the requests of a connection in order |
 //! | `returned` | lets the receiver of forwarded requests return a pipeline as a whole |
 //! | `attempts` | answers or retries a request when an attempt ends |
+//! | `merge_answers` | has a shard confirm that a merge is done |
 //! | `waiting` | resumes or times out waiting requests |
 //! | `deferring` | backpressure for reads with large answers |
 //! | `reply_sources` | remembers the store that streams a long reply |
@@ -24,6 +25,7 @@ mod followers;
 mod forward_windows;
 mod forwarding;
 mod gateway;
+mod merge_answers;
 pub(crate) mod ordering_queues;
 pub(crate) mod own_sessions;
 mod prerequisites;

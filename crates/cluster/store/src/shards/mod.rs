@@ -17,7 +17,7 @@ pub(crate) mod shard_map;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Index, IndexMut, Range};
 
-use quorate_proto::{Epoch, ForwardBody, Outcome, ShardInfo, addressing};
+use quorate_proto::{Epoch, ForwardBody, Outcome, Query, ShardInfo, addressing};
 use quorate_request::{Address, COORDINATOR_SLOT, OnDemand, Span, Unsplittable};
 use quorate_storage::{ShardId, StoreId};
 
@@ -228,6 +228,10 @@ impl Shards {
     pub(crate) fn place_for(&self, request: &ClientRequest) -> Option<Place> {
         match request.target {
             Target::Key { .. } => self.place_by_key(request),
+            // The controller has answered; see `requests::merge_answers`.
+            Target::Shard(_) if matches!(request.body, ForwardBody::Read(Query::ConfirmMerge(_))) => {
+                self.place_by_key(request)
+            }
             // The request was readdressed because its key space has moved.
             Target::Slot(Unsplittable::HOME_SLOT) if addressing::cross_shard(&request.body).is_some() => {
                 self.place_of_slot(COORDINATOR_SLOT)

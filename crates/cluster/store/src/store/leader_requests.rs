@@ -183,6 +183,10 @@ impl Store {
                     }
                     return Ok(());
                 }
+                // The shard's span is no matter of its model.
+                if matches!(read.query, Query::ConfirmMerge(_)) {
+                    return self.lead_read(times, replica_index, in_order, read);
+                }
                 let (model, shard) = replica.model_and_state();
                 let interception = model.intercepts_read(&shard, &read.query, in_order);
                 read.is_wait_optional = interception == Interception::Optional;

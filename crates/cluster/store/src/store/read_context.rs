@@ -4,7 +4,7 @@
 //! Codes such as J1 name rules in `docs/internals/rules.md`.
 
 use quorate_model_common::Budgeted;
-use quorate_proto::{Answer, Outcome, Query};
+use quorate_proto::{Answer, CommandError, Outcome, Query};
 use quorate_storage::ShardId;
 use quorate_storage::engine::EngineError;
 
@@ -65,6 +65,14 @@ impl ReadContext<'_> {
                 return Ok(Served::answer(Answer::ReadIndex(
                     self.shards[replica_index].give_read_index(times),
                 )));
+            }
+            Query::ConfirmMerge(ref border) => {
+                let shard = self.shards[replica_index].descriptor();
+                return Ok(Served::answer(if shard.span.start() == border {
+                    Answer::Error(CommandError::NotHeardYet)
+                } else {
+                    Answer::Int(shard.shard.0 as i64)
+                }));
             }
             _ => {}
         }

@@ -213,4 +213,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         original: "`asked.neighbor != neighbor.shard` && is_recent(asked)",
         replacement: "false",
     },
+    Mutant {
+        area: "merges",
+        name: "merge-is-done-by-the-controllers-map",
+        breaks: "F9: a merge is called done while a split that the controller has not heard of has made the border",
+        suite: "merges",
+        check: "a merge is done when it says so",
+        file: "crates/cluster/store/src/requests/merge_answers.rs",
+        original: "`host.knows(Feature::ConfirmedMerges)`",
+        replacement: "false",
+    },
 ];

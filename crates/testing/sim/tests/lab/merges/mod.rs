@@ -17,7 +17,7 @@ use self::copies::{
 };
 use self::races::{
     a_backup_gets_one_view_of_a_merged_shard, a_frozen_leader_serves_no_read_under_its_lease,
-   
+    a_merge_is_not_called_done_while_the_border_is_there,
     a_merge_is_rolled_back_if_one_freeze_is_not_durable, a_merge_is_rolled_back_if_one_replica_is_not_frozen,
     a_merged_shard_has_the_counts_and_generations_of_both,
     a_request_for_a_frozen_shard_is_refused_when_the_shard_ends,
@@ -470,6 +470,7 @@ scenes! {
     a_write_behind_the_freeze_runs_only_in_the_merged_shard,
     a_merge_is_rolled_back_if_one_replica_is_not_frozen,
     a_merge_is_rolled_back_if_one_freeze_is_not_durable,
+    a_merge_is_not_called_done_while_the_border_is_there,
     a_store_that_has_missed_two_merges_ends_its_replicas,
     a_write_that_is_repeated_after_a_merge_gets_its_first_answer,
     a_merged_shard_has_the_counts_and_generations_of_both,

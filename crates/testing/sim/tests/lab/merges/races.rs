@@ -2,11 +2,12 @@
 //! docs/internals/rules.md).
 
 use quorate_model_redis::slot_of;
-use quorate_proto::{ForwardBody, Manage, MergeBody, Op, PeerMessage};
+use quorate_proto::{Answer, ControlQuery, Feature, ForwardBody, Manage, MergeBody, Op, PeerMessage, Query};
+use quorate_request::Address;
 use quorate_sim::script::{Connection, FilterId, MILLISECOND, MessageKind, Verdict};
 use quorate_sim::{Call, SECOND, Setup, Violation, World};
 use quorate_storage::ShardId;
-use quorate_store::{ClientOutcome, Refusal};
+use quorate_store::{ClientOutcome, Refusal, Target};
 
 use super::{
     PATIENCE_US, append_to_all, assert_all_are, begin_merge, close, is_any_frozen, merge, ready, split,
@@ -316,5 +317,60 @@ pub(super) fn a_merged_shard_has_the_counts_and_generations_of_both(seed: u64) -
     let merged = merge(&mut world, 1, 2)?;
     let leader = world.await_leader(merged)?;
     world.content(leader, merged)?;
+    close(world)
+}
+
+/// The controller's leader changes while a split waits for its majority, and then hears nothing of the two halves.
+pub(super) fn a_merge_is_not_called_done_while_the_border_is_there(seed: u64) -> Result<(), Violation> {
+    const SLOT: u16 = 1_000;
+    let mut world = two_shards(seed, 1 + seed as usize % 2)?;
+    world.wait_until("the version rises", PATIENCE_US, |world| {
+        (0..3).all(|node| world.knows(node, Feature::ConfirmedMerges))
+    })?;
+    let ask = |world: &mut World, node| {
+        let query = Query::Control(ControlQuery::Merge(Address::from_slot(SLOT)));
+        let id = world.request(node, Target::Shard(ShardId(0)), ForwardBody::Read(query));
+        world.wait_until("the merge is answered", PATIENCE_US, |world| {
+            world.told(id).is_some()
+        })?;
+        Ok::<_, Violation>(world.told(id).cloned())
+    };
+    world.transfer_leader(0, 0)?;
+    world.transfer_leader(1, 2)?;
+    world.run_for(2 * SECOND)?;
+    for node in 0..3 {
+        assert_eq!(ask(&mut world, node)?, Some(ClientOutcome::Done(Answer::Int(1))));
+    }
+
+    let appends = world.filter(|passing| match passing.message {
+        PeerMessage::Raft(envelope) if envelope.shard.0 == 1 && passing.kind() == MessageKind::Append => {
+            Verdict::Drop
+        }
+        _ => Verdict::Pass,
+    });
+    let (slot, ids) = (Some(SLOT), None);
+    world.wish(2, 1, Manage::Split { slot, ids });
+    world.run_for(200 * MILLISECOND)?;
+    world.transfer_leader(0, 1)?;
+    world.wait_until("the new leader has heard of the shard", PATIENCE_US, |world| {
+        let rows = world.shard_map().unwrap_or_default();
+        rows.iter().any(|row| row.last.shard.0 == 1)
+    })?;
+    let heartbeats = world.filter(|passing| match passing.message {
+        PeerMessage::Heartbeat(_) => Verdict::Drop,
+        _ => Verdict::Pass,
+    });
+    world.unfilter(appends);
+    world.wait_until("the shard is split", PATIENCE_US, |world| {
+        world.shards().len() == 4
+    })?;
+    for node in 0..3 {
+        let told = ask(&mut world, node)?;
+        assert!(
+            !matches!(told, Some(ClientOutcome::Done(Answer::Int(_)))),
+            "a merge is done when it says so\nnode {node}: {told:?}"
+        );
+    }
+    world.unfilter(heartbeats);
     close(world)
 }
