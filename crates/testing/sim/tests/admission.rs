@@ -33,6 +33,7 @@ seeded_scenes! {
     the_child_of_a_split_may_wait_long_for_flushes
     a_backlog_survives_the_death_of_its_leader
     a_backlog_without_a_majority_fails_at_once
+    a_long_job_is_no_progress_while_a_read_hangs
 }
 
 const SHARD: u64 = 1;
@@ -559,6 +560,36 @@ fn a_backlog_without_a_majority_fails_at_once(seed: u64) -> Played {
             answered == 800,
             (survivor, answered),
         )?;
+        scene.end()?;
+    }
+    Ok(())
+}
+
+/// The job takes several timeouts. Its client waits for it, unless the disk is the reason.
+fn a_long_job_is_no_progress_while_a_read_hangs(seed: u64) -> Played {
+    for command in [COPY, "sort_ro {s}set alpha limit 0 1"] {
+        let mut scene = Scene::start(setup(seed))?;
+        (0..3).for_each(|node| scene.world.slow_jobs(node, 300));
+        scene.ask(0, command)?;
+        (0..3).for_each(|node| scene.world.hang_read(node, true));
+        let sent = scene.send(0, vec![command.into()]);
+        scene.world.run_for(2 * u64::from(TIMEOUT_MS) * MILLISECOND)?;
+        let replies = scene.world.replies(sent.0);
+        let has_failed = |reply: &String| {
+            ["UNKNOWN", "NOTAPPLIED", "CLUSTERDOWN"]
+                .iter()
+                .any(|code| reply.contains(code))
+        };
+        expect(
+            "a command fails when its job hangs",
+            replies.iter().any(has_failed),
+            (command, &replies),
+        )?;
+        for node in 0..3 {
+            scene.world.hang_read(node, false);
+            scene.world.slow_jobs(node, 1);
+        }
+        scene.world.run_for(30 * SECOND)?;
         scene.end()?;
     }
     Ok(())

@@ -43,6 +43,9 @@ pub(crate) struct Health {
     /// The engine's progress with its flushes at the last tick, and whether it had risen since the one before.
     pub(super) flushed: u64,
     pub(crate) is_flushing: bool,
+    /// The engine's progress with its reads at the last tick, and since when that has stood still.
+    pub(super) read: Option<u64>,
+    pub(super) read_hangs_since_us: Option<u64>,
 }
 
 /// The health of a store, for operators.
@@ -65,6 +68,14 @@ impl Health {
 
     pub(crate) fn is_hung(&self) -> bool {
         self.disk.hung_ms().is_some()
+    }
+
+    /// When work that runs on another thread last made progress. Any of it may be what waits for a read that hangs.
+    pub(super) fn running_us(&self, now_us: u64) -> u64 {
+        if self.is_hung() {
+            return 0;
+        }
+        self.read_hangs_since_us.unwrap_or(now_us)
     }
 
     pub(crate) fn is_full(&self) -> bool {

@@ -55,6 +55,13 @@ impl Host {
         let (ticks, tick_us) = (self.ticks(), self.options.tick_us);
         let flushed = self.engine.flush_progress();
         self.health.is_flushing = std::mem::replace(&mut self.health.flushed, flushed) != flushed;
+        let read = self.engine.read_progress();
+        let hangs = std::mem::replace(&mut self.health.read, read) == read && read.is_some();
+        let since_us = self
+            .health
+            .read_hangs_since_us
+            .unwrap_or(self.process.ticked_us());
+        self.health.read_hangs_since_us = hangs.then_some(since_us);
         if !self.durability.is_requested() {
             self.health.durable_tick = ticks;
         }

@@ -306,7 +306,7 @@ impl Host {
     pub(crate) fn timeouts(&self, times: Times) -> Timeouts {
         Timeouts {
             now_us: times.mono_us,
-            running_us: if self.health.is_hung() { 0 } else { times.mono_us },
+            running_us: self.health.running_us(times.mono_us),
             tick_us: self.options.tick_us,
         }
     }

@@ -86,7 +86,7 @@ pub enum Progress {
 pub struct Timeouts {
     /// The monotonic clock.
     pub now_us: u64,
-    /// When work that runs on another thread last made progress: now, unless the disk hangs.
+    /// When work that runs on another thread last made progress: now, unless the disk or a read from it hangs.
     pub running_us: u64,
     /// The length of a tick.
     pub tick_us: u64,

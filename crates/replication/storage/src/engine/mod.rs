@@ -272,6 +272,11 @@ pub trait Engine: View + Send {
     fn flush_progress(&self) -> u64 {
         0
     }
+    /// A number that rises from call to call, unless a read has been waiting for the disk since before the last call. It
+    /// tells a long job from one that hangs. `None` if no read can be waiting.
+    fn read_progress(&self) -> Option<u64> {
+        None
+    }
     /// Returns a handle with which another thread can make writes durable.
     fn durability(&self) -> Box<dyn Durability>;
     /// Bytes on disk, or in memory for a model; an estimate.

@@ -57,6 +57,8 @@ struct DiskState {
     /// Whether the flush that has begun makes progress, and how often any was seen to.
     is_flush_moving: bool,
     flush_progress: u64,
+    /// The value at which [`Engine::read_progress`] stands still, while a read hangs.
+    hanging_read: Option<u64>,
     /// Reads of keys with this suffix panic.
     poison: Option<&'static [u8]>,
     /// Fails the write at which the countdown reaches zero.
@@ -150,6 +152,11 @@ impl ModelDisk {
     pub fn begin_make_durable(&self) {
         let mut state = self.lock();
         state.begun = Some(state.pending.len());
+    }
+
+    /// Sets whether [`Engine::read_progress`] stands still. The caller holds up the job that is supposed to hang.
+    pub fn set_read_hanging(&self, is_hanging: bool) {
+        self.lock().hanging_read = is_hanging.then_some(0);
     }
 
     /// Sets whether [`Engine::flush_progress`] rises from [`Self::begin_make_durable`] until the writes are durable.
@@ -499,6 +506,10 @@ impl Engine for ModelEngine {
         let mut state = self.disk.lock();
         state.flush_progress += u64::from(state.is_flush_moving && state.begun.is_some());
         state.flush_progress
+    }
+
+    fn read_progress(&self) -> Option<u64> {
+        self.disk.lock().hanging_read
     }
 
     fn durability(&self) -> Box<dyn Durability> {

@@ -253,4 +253,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         original: "`self.leftovers.since_us(client)`.unwrap_or(",
         replacement: "None",
     },
+    Mutant {
+        area: "overload",
+        name: "hanging-job-is-progress",
+        breaks: "O5: a job that waits for a read that hangs keeps its clients waiting",
+        suite: "admission",
+        check: "a command fails when its job hangs",
+        file: "crates/cluster/store/src/host/health.rs",
+        original: "`self.read_hangs_since_us.unwrap_or(now_us)`",
+        replacement: "now_us",
+    },
 ];

@@ -257,6 +257,11 @@ impl World {
         self.cluster.nodes[node].job_factor = factor;
     }
 
+    /// Sets whether a node's engine reports that a read hangs. [`World::slow_jobs`] holds up the job that waits for it.
+    pub fn hang_read(&mut self, node: usize, is_hanging: bool) {
+        self.cluster.nodes[node].disks.engine.set_read_hanging(is_hanging);
+    }
+
     /// Adds `by_us` to each flush that a node's engine begins from now on. Unlike a slow disk, it makes progress all the time.
     pub fn lengthen_flushes(&mut self, node: usize, by_us: u64) {
         self.cluster.nodes[node].disks.flush_us = by_us;

@@ -450,6 +450,10 @@ impl Engine for LsmEngine {
         self.shared.tree.flushes.stretches()
     }
 
+    fn read_progress(&self) -> Option<u64> {
+        Some(self.shared.tree.read_progress())
+    }
+
     fn durability(&self) -> Box<dyn Durability> {
         Box::new(LsmDurability(Arc::clone(&self.shared)))
     }

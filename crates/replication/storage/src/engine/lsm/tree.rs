@@ -22,6 +22,7 @@ mod run;
 mod sample;
 mod tables;
 mod threads;
+mod waits;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -52,6 +53,7 @@ pub(super) use self::run::RunCursor;
 pub(super) use self::sample::Sample;
 pub(super) use self::tables::{Level, Tables};
 use self::threads::Choices;
+use self::waits::Waits;
 use super::locks::{locked, read};
 use super::pace::Pace;
 use super::space::DiskSpace;
@@ -102,6 +104,7 @@ pub(super) struct Tree {
     open_files: Arc<DescriptorTable>,
     cached_reads: disk::CachedReads,
     backoff: Arc<Backoff>,
+    waits: Arc<Waits>,
     /// See [`Tables::note_skipped`].
     skipped: Arc<AtomicU64>,
     path: PathBuf,
@@ -167,6 +170,7 @@ impl Tree {
             open_files,
             cached_reads: disk::CachedReads::probe(path).map_err(|error| failed("open", path, error))?,
             backoff: Arc::default(),
+            waits: Arc::default(),
             skipped: Arc::default(),
             path: path.to_path_buf(),
             space: Arc::clone(space),
@@ -216,6 +220,7 @@ impl Tree {
                 open: Arc::clone(&self.open_files),
                 cached_reads: self.cached_reads,
                 backoff: Arc::clone(&self.backoff),
+                waits: Arc::clone(&self.waits),
             };
             let reader = Reader::open(file, &self.cache)?;
             if before.is_some() {
@@ -236,6 +241,11 @@ impl Tree {
         };
         self.cache.table_bytes.store(tables.bytes(), Ordering::Relaxed);
         Ok(tables)
+    }
+
+    /// See [`Engine::read_progress`](crate::engine::Engine::read_progress).
+    pub(super) fn read_progress(&self) -> u64 {
+        self.waits.progress()
     }
 
     /// Writes changes, in ascending key order, as a new run in level 0. Atomic, and durable on return.

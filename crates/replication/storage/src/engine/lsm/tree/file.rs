@@ -11,6 +11,7 @@ use lsm_tree::{CompressionType, DescriptorTable, GlobalTableId, Table};
 
 use super::backoff::Backoff;
 use super::failed;
+use super::waits::Waits;
 use crate::disk::{CachedReads, begin_to_read};
 use crate::engine::EngineError;
 
@@ -36,6 +37,8 @@ pub(super) struct TableFile {
     pub(super) cached_reads: CachedReads,
     /// Shared by all tables of the tree.
     pub(super) backoff: Arc<Backoff>,
+    /// Shared likewise.
+    pub(super) waits: Arc<Waits>,
 }
 
 impl TableFile {
@@ -63,6 +66,7 @@ impl TableFile {
 
     /// The size of a block's content. Reads only its header.
     pub(super) fn uncompressed_bytes(&self, at: BlockHandle) -> Result<u64, EngineError> {
+        let _wait = self.waits.begin();
         let mut bytes = [0; Header::serialized_len()];
         let read = self.opened()?.read_exact_at(&mut bytes, *at.offset());
         read.map_err(|error| self.failed(error))?;
@@ -71,6 +75,7 @@ impl TableFile {
     }
 
     pub(super) fn read_waiting(&self, at: BlockHandle, of_type: BlockType) -> Result<Block, EngineError> {
+        let _wait = self.waits.begin();
         let file = self.opened()?;
         let block =
             Block::from_file(&file, at, self.compression(of_type)).map_err(|error| self.failed(error))?;
@@ -82,6 +87,7 @@ impl TableFile {
 
     /// Starts to load a block into the page cache. It waits only if the file must be opened.
     pub(super) fn begin_read(&self, at: BlockHandle) {
+        let _wait = self.waits.begin();
         if let Ok(file) = self.opened() {
             begin_to_read(&file, *at.offset(), at.size().into());
         }
