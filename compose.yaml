@@ -13,7 +13,7 @@ x-node: &node
   # A node sizes its caches by this limit. Without one, each of the nine would take a quarter of the machine.
   mem_limit: ${QUORATE_MEMORY:-768m}
   restart: unless-stopped
-  stop_grace_period: 10s
+  stop_grace_period: 2m
 
 x-controller: &controller
   QUORATE_ROLES: controller

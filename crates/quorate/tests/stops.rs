@@ -72,6 +72,26 @@ fn a_node_that_stops_sends_nothing_to_idle_clients() {
     assert_eq!(cluster.nodes[0].wait_exit(PATIENCE).code(), Some(0));
 }
 
+/// A script holds up the shard for longer than all steps of a stop may take.
+#[test]
+fn a_node_that_stops_finishes_a_slow_write() {
+    let mut cluster = Cluster::alone_with(&["--script-timeout-ms", "9000"]);
+    let mut stream = TcpStream::connect(cluster.nodes[0].addr()).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream
+        .write_all(b"PING\r\nEVAL \"while true do end\" 1 k\r\nSET k v\r\n")
+        .unwrap();
+    stream.read_exact(&mut [0; 7]).unwrap();
+    cluster.nodes[0].signal(Signal::TERM);
+    let mut said = String::new();
+    stream.read_to_string(&mut said).unwrap();
+    assert!(
+        said.ends_with("\r\n+OK\r\n") && !said.contains("shutting down"),
+        "{said}"
+    );
+    assert_eq!(cluster.nodes[0].wait_exit(PATIENCE).code(), Some(0));
+}
+
 /// Sends many writes to one key at once, and returns their replies.
 const WRITES: usize = 1000;
 

@@ -6,8 +6,9 @@
 //! 3. It stops reading from connections that never become idle, answers what it has read, and closes them.
 //!
 //! Each worker takes these steps, but none closes connections while another leads, and none ends while another has
-//! clients. Each step has a time limit, so neither a client that does not read nor a shard without a majority can delay
-//! the exit.
+//! clients. Each step has a time limit, so a client that does not read cannot delay the exit. But the node does not give up
+//! a client's write, whose outcome would be unknown. The write ends like any other: it is answered, or it times out because
+//! its shard makes no progress.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,9 +25,9 @@ use crate::run::RunError;
 const TRANSFER_US: u64 = 1_000_000;
 /// How long connections get to become idle.
 const DRAIN_US: u64 = 1_000_000;
-/// After draining, how long the commands that were already read may take to be answered.
+/// After draining and the clients' last write, how long the commands that were already read may take to be answered.
 const LAST_ANSWERS_US: u64 = 4_000_000;
-/// After draining, how long clients may take to read their last replies.
+/// From the same moment, how long clients may take to read their last replies.
 const LAST_READS_US: u64 = 500_000;
 
 /// A worker's progress in shutting down.
@@ -36,6 +37,8 @@ pub(super) struct Stop {
     since_us: Option<u64>,
     has_transferred: bool,
     port_closed_us: Option<u64>,
+    /// When a client was last seen to wait for a write.
+    writing_us: u64,
     /// The worker waits only for the other workers, whose clients may need its shards.
     is_done: bool,
     has_ended: bool,
@@ -108,7 +111,11 @@ impl Reactor {
         let grpc = &self.publisher.shared().grpc.connections_open;
         let open = self.connections.open() + grpc.load(Ordering::Relaxed) as usize;
         let drained = self.store.is_drained();
-        let last_us = port_closed_us + DRAIN_US;
+        if open > 0 && self.store.has_writes_under_way() {
+            self.stop.writing_us = now_us;
+        }
+        let drained_us = port_closed_us + DRAIN_US;
+        let last_us = drained_us.max(self.stop.writing_us);
         let is_done =
             under_way == 0 && (open == 0 || now_us >= last_us + LAST_READS_US) && (drained || is_late);
         self.stop.is_done = is_done || now_us >= last_us + LAST_ANSWERS_US;
@@ -124,7 +131,7 @@ impl Reactor {
             }
             return true;
         }
-        if now_us >= last_us {
+        if now_us >= drained_us {
             self.connections.stop_reading();
         }
         false

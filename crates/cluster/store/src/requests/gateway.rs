@@ -141,6 +141,11 @@ impl Requests {
         self.under_way
     }
 
+    /// See [`OrderingQueues::has_writes`].
+    pub(crate) fn has_writes(&self) -> bool {
+        self.queues.has_writes()
+    }
+
     /// Whether a request that waited may be sent now.
     pub(crate) fn has_ready(&self) -> bool {
         self.queues.has_ready() || self.windows.has_ready()

@@ -183,7 +183,7 @@ impl OrderingQueue {
 /// All ordering queues that have requests in flight or waiting.
 pub(crate) struct OrderingQueues {
     pub(super) question_about: QuestionAbout,
-    /// Never iterated, so the hash order cannot break determinism.
+    /// Nothing depends on the order of an iteration, so the hash order cannot break determinism.
     queues: FxHashMap<OrderingQueueKey, OrderingQueue>,
     /// The ordering queues with waiting requests.
     with_waiting: BTreeSet<OrderingQueueKey>,
@@ -249,6 +249,15 @@ impl OrderingQueues {
     #[inline]
     pub(crate) fn has(&self, key: OrderingQueueKey) -> bool {
         self.queues.contains_key(&key)
+    }
+
+    /// Whether a write is in flight or waiting, except behind a read that waits for its client. Visits all queues.
+    pub(crate) fn has_writes(&self) -> bool {
+        self.queues.values().any(|queue| {
+            let mut waiting =
+                (queue.waiting.iter()).take_while(|routed| routed.room != AnswerLimit::Deferred);
+            queue.writes > 0 || waiting.any(|routed| routed.ticket().write)
+        })
     }
 
     pub(crate) fn free_buffers(&mut self) {

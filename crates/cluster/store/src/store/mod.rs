@@ -537,6 +537,13 @@ impl Store {
         self.requests.under_way() + self.model_services.kept()
     }
 
+    /// Whether a write that was begun at this worker waits for the cluster. Each ends by itself: with its answer, or when
+    /// what it waits for has made no progress for its timeout (O5).
+    #[must_use]
+    pub fn has_writes_under_way(&self) -> bool {
+        self.requests.has_writes()
+    }
+
     /// Whether a stopping node may exit: no other store could take over a shard that it leads, and no request waits for
     /// an answer.
     #[must_use]
