@@ -263,6 +263,33 @@ fn nothing_is_popped_for_a_client_that_is_gone_and_under_once_a_lost_reply_comes
 }
 
 #[test]
+fn in_cluster_mode_a_sharded_subscriber_is_sent_after_its_slot() {
+    let cluster = Cluster::start(3, &["--redis-mode", "cluster", "--schedule", "off"]);
+    let holder = shards(&cluster, 0)
+        .into_iter()
+        .find(|shard| shard.slots.contains(&15495));
+    let shard = holder.unwrap().id;
+    let lead = |node: usize| {
+        until("the node leads", || {
+            let transfer = format!("QUORATE TRANSFER {shard} {}", node + 1);
+            Line::open(&cluster, node, 0).send(&transfer).read();
+            Line::open(&cluster, node, 0).send("EXISTS a").read() == ":0"
+        });
+    };
+    lead(0);
+    for node in 0..3 {
+        let mut listener = Line::open(&cluster, node, 0);
+        assert_eq!(listener.send("SSUBSCRIBE a").read(), "ssubscribe a :1");
+        let next = (node + 1) % 3;
+        lead(next);
+        assert_eq!(listener.read(), "sunsubscribe a :0");
+        until("no subscriber is left", || {
+            Line::open(&cluster, next, 0).send("SPUBLISH a m").read() == ":0"
+        });
+    }
+}
+
+#[test]
 fn blocked_clients_keep_their_order_and_subscribers_their_messages_through_a_split_and_a_move() {
     let mut cluster = Cluster::alone_with(&["--schedule", "off"]);
     let mut lines: Vec<Line> = (0..3).map(|_| Line::open(&cluster, 0, 0)).collect();

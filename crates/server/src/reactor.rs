@@ -24,6 +24,7 @@ mod poller;
 mod ports;
 mod sentinel;
 mod settings;
+mod shard_channels;
 mod slice;
 mod stop;
 mod trackers;
@@ -308,6 +309,7 @@ impl Reactor {
             }
         }
         self.update_view();
+        self.end_moved_subscriptions()?;
         self.begin_jobs()
     }
 

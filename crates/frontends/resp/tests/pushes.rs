@@ -2,6 +2,7 @@
 
 use quorate_proto::{Answer, CLUSTER_VERSION_MAX, Reply, Topic, TopicKind};
 use quorate_resp::{ClientSession, Message, PendingAction};
+use quorate_storage::StoreId;
 use quorate_store::ClientOutcome;
 
 use crate::client_support::{FakeStore, Harness, view};
@@ -114,4 +115,41 @@ fn a_subscription_that_shares_a_confirmation_has_its_own_permissions() {
         replies.contains(":2\r\n-NOPERM") && replies.ends_with("f\r\n:3\r\n"),
         "{replies}"
     );
+}
+
+/// The shard of `a` is led by this node, and that of `b` by store 2.
+#[test]
+fn in_cluster_mode_a_sharded_subscription_ends_when_its_slot_gets_another_leader() {
+    a_sharded_subscription_follows_its_slot();
+}
+
+pub(crate) fn a_sharded_subscription_follows_its_slot() {
+    let mut view = view(&[0, 1_000, 8_000, 12_000]);
+    view.cluster_version = CLUSTER_VERSION_MAX;
+    let (mut store, mut client) = (FakeStore::new(view.routes.clone()), Harness::new(view, 1));
+    let lead = |client: &mut Harness, shard: usize, leader: Option<u64>| {
+        client.view.routes[shard].leader = leader.map(StoreId);
+        assert!(client.session.leave_moved_slots(&client.view));
+        client.output()
+    };
+    let ended = |name: &str| format!("*3\r\n$12\r\nsunsubscribe\r\n$1\r\n{name}\r\n:0\r\n");
+    client.ask(&mut store, "QUORATE MODE cluster");
+    assert!(client.ask(&mut store, "SSUBSCRIBE b").starts_with("-MOVED 3300 "));
+    assert!(client.ask(&mut store, "SSUBSCRIBE a b").starts_with("-CROSSSLOT"));
+    assert!(client.ask(&mut store, "SSUBSCRIBE a").ends_with(":1\r\n"));
+    for (shard, leader) in [(0, Some(2)), (3, None), (3, Some(1))] {
+        assert_eq!(lead(&mut client, shard, leader), "");
+    }
+    let told = lead(&mut client, 3, Some(2));
+    assert!(told == ended("a"), "a subscription ends with its slot\n{told:?}");
+    assert_eq!(client.ask(&mut store, "PING"), "+PONG\r\n");
+
+    // A node that leads nothing is listed as a replica.
+    assert!(client.ask(&mut store, "SSUBSCRIBE b").ends_with(":1\r\n"));
+    assert_eq!(lead(&mut client, 2, Some(2)), "");
+    assert_eq!(lead(&mut client, 1, Some(3)), ended("b"));
+
+    client.ask(&mut store, "QUORATE MODE proxy");
+    assert!(client.ask(&mut store, "SSUBSCRIBE a b").ends_with(":2\r\n"));
+    assert_eq!(lead(&mut client, 1, Some(2)), "");
 }

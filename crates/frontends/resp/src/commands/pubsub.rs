@@ -14,8 +14,10 @@ use quorate_model_redis::commands::CHANNEL_BYTES_MAX;
 use quorate_model_redis::glob_match;
 use quorate_proto::{ForwardBody, KeyEvents, Query, Topic, TopicKind};
 use quorate_redis_shard::Audience;
+use quorate_storage::StoreId;
 use quorate_store::{RouteMode, ShardRoute};
 
+use super::cluster::shard_channels;
 use super::multi_step::fan_out::AllOk;
 use super::multi_step::outcomes::Outcomes;
 use super::table::CommandSpec;
@@ -114,6 +116,8 @@ const PATTERN_BYTES_MAX: usize = 1024;
 pub(crate) struct Subscriptions {
     /// Each topic with the wall clock at which its subscription began.
     topics: BTreeMap<Topic, u64>,
+    /// In cluster mode: for each sharded channel, the store that owned its slot when the subscription began.
+    owners: BTreeMap<Bytes, StoreId>,
     patterns: usize,
     sharded: usize,
     bytes: usize,
@@ -167,6 +171,11 @@ impl Subscriptions {
         self.topics.get(topic).copied()
     }
 
+    /// The sharded channels that are tied to the owners of their slots, with these owners.
+    pub(crate) fn owners(&self) -> impl Iterator<Item = (&Bytes, StoreId)> {
+        self.owners.iter().map(|(name, owner)| (name, *owner))
+    }
+
     /// Whether a user has permission for all topics.
     pub(crate) fn are_allowed(&self, user: &User) -> bool {
         self.topics().all(|topic| permissions::may_subscribe(user, topic))
@@ -183,7 +192,10 @@ impl Subscriptions {
     }
 
     /// Removes a topic. Returns whether it was there.
-    fn remove(&mut self, topic: &Topic) -> bool {
+    pub(crate) fn remove(&mut self, topic: &Topic) -> bool {
+        if topic.kind == TopicKind::Sharded {
+            self.owners.remove(&topic.name);
+        }
         let was_there = self.topics.remove(topic).is_some();
         if was_there {
             self.change(topic, -1);
@@ -347,6 +359,12 @@ fn subscribe(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     if args.iter().any(|name| name.len() > bytes_max) {
         return Err(Failure::Fixed(too_long));
     }
+    let owner =
+        (kind == TopicKind::Sharded).then(|| shard_channels::owner_for(ctx.routing(), ctx.node, args));
+    let owner = match owner.transpose() {
+        Ok(owner) => owner.flatten(),
+        Err(text) => return ctx.reply_error(&text),
+    };
     let (memory, wall_ms) = (args.len() * UNCONFIRMED_BYTES, ctx.wall_ms);
     if ctx.lacks_memory(
         0,
@@ -364,6 +382,9 @@ fn subscribe(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     }
     for topic in topics(args, kind) {
         let name = topic.name.clone();
+        if let Some(owner) = owner {
+            ctx.client_mut().subscriptions.owners.insert(name.clone(), owner);
+        }
         if ctx.client_mut().subscriptions.add(&topic, wall_ms) {
             let connection = ctx.client().identity.id;
             ctx.notify(PendingAction::Subscription {

@@ -19,8 +19,9 @@ use quorate_store::RequestId;
 
 use super::pipeline::Payload;
 use super::reply_queue::Entry;
-use super::{ClientContext, ClientSession, CommandContext, PendingAction};
+use super::{ClientContext, ClientSession, CommandContext, NodeView, PendingAction};
 use crate::commands::cluster::sentinel::topology::Event;
+use crate::commands::cluster::shard_channels;
 use crate::commands::pubsub::Message;
 use crate::commands::table::CommandSpec;
 use crate::commands::tracking::own_writes::{self, changed_by, changed_by_body};
@@ -105,6 +106,39 @@ impl ClientSession {
             return true;
         }
         !self.may_be_too_old(message) && self.push(|writer| message.write(writer))
+    }
+
+    /// Whether the connection has subscriptions that end when their slot moves.
+    #[must_use]
+    pub fn follows_slots(&self) -> bool {
+        self.client.subscriptions.owners().next().is_some()
+    }
+
+    /// Ends the sharded subscriptions whose slots have another owner now (E14). Returns false if the client has fallen too
+    /// far behind.
+    #[must_use]
+    pub fn leave_moved_slots(&mut self, node: &NodeView) -> bool {
+        let (kind, connection) = (TopicKind::Sharded, self.client.identity.id);
+        let moved = shard_channels::moved(&self.client.subscriptions, node);
+        moved.into_iter().all(|name| {
+            let topic = Topic {
+                kind,
+                name: name.clone(),
+            };
+            self.client.subscriptions.remove(&topic);
+            self.notify(PendingAction::Subscription {
+                connection,
+                topic,
+                is_on: false,
+            });
+            let left = self.client.subscriptions.count(kind);
+            self.push(|writer| {
+                writer.push(3);
+                writer.bulk(b"sunsubscribe");
+                writer.bulk(&name);
+                writer.int(left as i64);
+            })
+        })
     }
 
     /// Whether a message seems to predate its subscription (E3). This compares the clocks of two nodes, so the message

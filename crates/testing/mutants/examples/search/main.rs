@@ -109,6 +109,9 @@ mod own_answers;
 #[path = "../../../../raft/tests/safety/properties.rs"]
 #[allow(dead_code, reason = "its tests are not compiled here")]
 mod properties;
+#[path = "../../../../frontends/resp/tests/pushes.rs"]
+#[allow(dead_code, unused_imports, reason = "its tests are not compiled here")]
+mod pushes;
 #[path = "../../../../models/redis/tests/redis/mod.rs"]
 #[allow(dead_code, unused_imports, reason = "its tests are not compiled here")]
 mod redis_commands;
@@ -254,6 +257,7 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
             cross_shard::run(seed);
             if seed.is_multiple_of(16) {
                 unblocking::unblock_in_each_phase();
+                pushes::a_sharded_subscription_follows_its_slot();
             }
             if seed % 256 == 1 {
                 client_memory::answers_are_reserved_before_they_are_built_and_all_arrive_once_clients_read();

@@ -353,4 +353,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         original: "`context.io().note_feature(Round::FEATURE)?`;",
         replacement: "()",
     },
+    Mutant {
+        area: "scripts",
+        name: "sharded-subscription-outlives-its-slot",
+        breaks: "E14: a cluster client that subscribes again at the new leader gets each message twice",
+        suite: "sessions",
+        check: "a subscription ends with its slot",
+        file: "crates/frontends/resp/src/commands/cluster/shard_channels.rs",
+        original: "|leader| `leader != *owner`",
+        replacement: "leader != *owner && leader == node.store",
+    },
 ];

@@ -1,10 +1,12 @@
 //! CLUSTER, ASKING, READONLY and READWRITE: the commands by which Redis Cluster clients discover the topology.
 //!
 //! `slot_map` decides which node is shown as the owner of which slots. `sentinel` is discovery for Sentinel clients,
-//! and `leader_changes` protects commands that a cluster client sends to every node.
+//! and `leader_changes` protects commands that a cluster client sends to every node. `shard_channels` ends the sharded
+//! subscriptions of slots that move.
 
 pub(crate) mod leader_changes;
 pub(crate) mod sentinel;
+pub(crate) mod shard_channels;
 mod slot_map;
 
 use std::fmt::Write as _;
