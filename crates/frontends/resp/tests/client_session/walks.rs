@@ -94,7 +94,8 @@ fn in_cluster_mode_walks_cover_the_shards_led_here() {
     node.line("FLUSHALL");
     let targets: Vec<Target> = node.requests.iter().map(|request| request.target).collect();
     let Range { start, end } = node.view.routes[2].span.slots();
-    assert_eq!(targets, [Target::Slots { start, end }]);
+    let probes = [3, 4].map(|shard| Target::Slot(SHARDS[shard]));
+    assert_eq!(targets, [Target::Slots { start, end }, probes[0], probes[1]]);
 }
 
 fn in_cluster_mode(keys: usize) -> (Harness, FakeStore) {
@@ -167,6 +168,73 @@ fn no_key_falls_between_two_nodes_when_a_leader_moves() {
         assert_eq!(met, 30, "{command}, seed {seed}");
     }
     assert!((100..250).contains(&refused), "{refused}");
+}
+
+/// Like redis-py, the client keeps the answers that it has, and retries the other nodes after `CLUSTERDOWN` or a timeout.
+/// A store hangs from some step on, and later loses its shards; or a shard moves.
+#[test]
+fn a_client_that_keeps_its_answers_gets_an_error_or_all_keys() {
+    for command in ["SCAN 0 COUNT 1000", "KEYS *", "DBSIZE", "FLUSHALL"] {
+        // If the last store hangs only after the others have answered, no node gets another command.
+        let hangs = [(1, 1), (2, 1), (3, 1), (2, 2), (3, 2)].map(|(store, from)| (Some(store), from));
+        for (hanging, from) in hangs.into_iter().chain([(None, 2), (None, 3)]) {
+            let (mut node, mut store) = in_cluster_mode(30);
+            let led_by = |node: &Harness, id| {
+                let is_led = |shard: &usize| node.view.routes[*shard].leader == Some(StoreId(id));
+                Vec::from_iter((0..SHARDS.len()).filter(is_led))
+            };
+            let fail_over = |node: &mut Harness, id| {
+                node.wall_ms += 1_000;
+                for shard in led_by(node, id) {
+                    lead(node, shard, Some(if id == 1 { 2 } else { 1 }));
+                }
+            };
+            let mut replies = Vec::new();
+            for id in 1..=3 {
+                let hung = hanging.filter(|_| id >= from);
+                if hanging.is_none() && id == from {
+                    lead(&mut node, 2, Some(1));
+                    lead(&mut node, 4, Some(3));
+                }
+                if hung == Some(id) {
+                    fail_over(&mut node, id);
+                    node.wall_ms += 5_000;
+                    continue;
+                }
+                node.view.store = StoreId(id);
+                let reply = loop {
+                    node.line(command);
+                    while let Some(request) = node.requests.pop() {
+                        let is_asked = |shard: &usize| request.target == Target::Slot(SHARDS[*shard]);
+                        if let Some(hung) = hung.filter(|hung| led_by(&node, *hung).iter().any(is_asked)) {
+                            fail_over(&mut node, hung);
+                        }
+                        let answer = store.answer(&request, node.wall_ms);
+                        node.complete(&request, ClientOutcome::Done(answer));
+                    }
+                    let reply = node.output();
+                    if !reply.starts_with("-CLUSTERDOWN") {
+                        break reply;
+                    }
+                    node.wall_ms += 250;
+                    node.ask(&mut store, "CLUSTER SLOTS");
+                };
+                replies.push(reply);
+            }
+            if replies.iter().any(|reply| reply.starts_with('-')) {
+                continue;
+            }
+            let count = |reply: &str| reply.trim_end()[1..].parse::<usize>().unwrap();
+            let keys = replies.iter().flat_map(|reply| reply.lines());
+            node.ask(&mut store, "QUORATE MODE proxy");
+            let met = match command {
+                "DBSIZE" => replies.iter().map(|reply| count(reply)).sum(),
+                "FLUSHALL" => 30 - count(&node.ask(&mut store, "DBSIZE")),
+                _ => BTreeSet::from_iter(keys.filter(|line| line.starts_with("key:"))).len(),
+            };
+            assert_eq!(met, 30, "{command}: {hanging:?} from store {from} on");
+        }
+    }
 }
 
 #[test]

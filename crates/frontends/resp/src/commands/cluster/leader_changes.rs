@@ -6,16 +6,23 @@
 //! So each node watches the leaders of all shards, and refuses the command if any has changed during it or shortly
 //! before. The node that is asked at the time of a move, or the next one, notices it. In case the client pauses for
 //! longer, a node that has lost or gained a shard also tells each older connection once.
+//!
+//! Some clients, such as redis-py, retry by themselves after `CLUSTERDOWN` or a broken connection. They keep the answers
+//! that they have, and ask only the other nodes of the new slot map. In a Redis Cluster a promoted replica is one of those,
+//! but here the shards go to nodes that have answered. So the refusal has a code that no client retries, and a node
+//! answers only when the other leaders have just shown that they are alive. One case remains that no node can see, because
+//! no further command comes: the last node fails after the others have answered.
 
 use std::collections::BTreeMap;
 
+use quorate_proto::{ForwardBody, Query};
 use quorate_random::mix;
 use quorate_storage::StoreId;
 use quorate_store::{RouteMode, SLOTS, ShardRoute};
 
 use crate::commands::multi_step::outcomes::Outcomes;
 use crate::connection::routing::Routing;
-use crate::connection::{CommandContext, NodeView};
+use crate::connection::{CommandContext, NodeView, Part};
 use crate::failure::Failure;
 
 /// The time that a client may take between one node's answer and its request to the next.
@@ -24,8 +31,15 @@ const BETWEEN_NODES_MS: u64 = 2_000;
 /// gets no error but restarts over all shards.
 pub(crate) const BETWEEN_SCANS_MS: u64 = 10_000;
 
-/// The code is `CLUSTERDOWN` because that makes cluster clients reload the slot map.
+/// The time that a client may wait for a node that hangs, before it reads the slot map and goes on without that node.
+const HANGING_NODE_MS: u64 = 10_000;
+
+/// For a client that may have answers from before the change. Only its caller can ask all nodes again.
 pub(crate) const LEADERS_CHANGED: Failure = Failure::Fixed(
+    "ERR the leaders of shards have changed, so keys may be missed; wait a moment, and ask all nodes again",
+);
+/// For a client that has not heard of an older change. `CLUSTERDOWN` makes cluster clients reload the slot map.
+const MAP_IS_STALE: Failure = Failure::Fixed(
     "CLUSTERDOWN the leaders of shards have changed, so keys may be missed; read CLUSTER SLOTS and ask all nodes again",
 );
 
@@ -105,6 +119,28 @@ impl NodeView {
             && self.routes.iter().all(is_led)
             && (self.stores.len() == 1 || wall_ms.abs_diff(self.leaders.changed_ms) >= for_ms)
     }
+
+    /// Whether a store has lately ceased to lead anything, and so is no longer asked.
+    fn has_lost_a_leader(&self, wall_ms: u64) -> bool {
+        let has_left =
+            |led: &LedShards| led.digest == 0 && wall_ms.abs_diff(led.changed_ms) < HANGING_NODE_MS;
+        self.leaders.by_store.values().any(has_left)
+    }
+
+    /// A request to each other store that leads slots. All must succeed before a command answers for this node's slots.
+    pub(crate) fn probes_of_other_leaders(&self) -> Vec<Part> {
+        let led = self
+            .routes
+            .iter()
+            .filter_map(|route| Some((route.leader?, route.span.first_slot())));
+        let slots = BTreeMap::from_iter(led.filter(|(store, _)| *store != self.store));
+        let probe = |slot| {
+            Part::to_slot(slot, ForwardBody::Read(Query::Barrier))
+                .forwarded()
+                .at_leader()
+        };
+        slots.into_values().map(probe).collect()
+    }
 }
 
 impl Routing {
@@ -114,7 +150,7 @@ impl Routing {
         let joined_ms = node.leaders.joined_ms;
         if self.mode == RouteMode::Redirect && !self.knows_leaders_of(joined_ms) {
             self.knows_leaders_ms = joined_ms.max(node.leaders.changed_ms);
-            return Err(LEADERS_CHANGED);
+            return Err(MAP_IS_STALE);
         }
         Ok(())
     }
@@ -148,9 +184,14 @@ impl LeaderGuard {
         if routing.mode == RouteMode::Proxy {
             return Ok(Self::default());
         }
-        routing.check_known_leaders(node)?;
-        if routing.take_leadership_change(node) || !node.leaders_are_stable(wall_ms, BETWEEN_NODES_MS) {
+        let knew_leaders = routing.check_known_leaders(node);
+        let has_other_slots = routing.take_leadership_change(node);
+        if !node.leaders_are_stable(wall_ms, BETWEEN_NODES_MS) || node.has_lost_a_leader(wall_ms) {
             return Err(LEADERS_CHANGED);
+        }
+        knew_leaders?;
+        if has_other_slots {
+            return Err(MAP_IS_STALE);
         }
         Ok(Self {
             changed_ms: Some(node.leaders.changed_ms),

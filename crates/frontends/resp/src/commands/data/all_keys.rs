@@ -123,6 +123,9 @@ pub(crate) fn flush(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
             dedicated_shards::flushes(ctx.node, ctx.stream(), false).unwrap_or_else(|| vec![together]),
         );
     }
+    if ctx.routing().mode == RouteMode::Redirect {
+        parts.extend(ctx.node.probes_of_other_leaders());
+    }
 
     if ctx.node.routes.is_empty() {
         ctx.reply(|writer| writer.error(&failure::not_applied(Refusal::NoShard)));

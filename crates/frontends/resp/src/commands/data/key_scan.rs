@@ -76,8 +76,18 @@ pub(crate) struct KeyScan {
     /// Whether a whole shard has had too few keys for a SCAN.
     is_sparse: bool,
     leaders: LeaderGuard,
-    /// Has an error once `leaders` has noticed a change. The pages keep their own outcomes.
+    probes: Probes,
+    /// Has an error once `leaders` has noticed a change, or a probe has failed. The pages keep their own outcomes.
     outcomes: Outcomes,
+}
+
+/// In cluster mode, the requests by which a scan that has reached its end makes sure that the other leaders are alive.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Probes {
+    /// The client does not combine the answer with those of other nodes.
+    Needless,
+    Due,
+    Sent,
 }
 
 /// A request for keys of one shard.
@@ -110,6 +120,11 @@ impl KeyScan {
             pages_max: 1,
             is_sparse: false,
             leaders: LeaderGuard::default(),
+            probes: if routing.mode == RouteMode::Redirect {
+                Probes::Due
+            } else {
+                Probes::Needless
+            },
             outcomes: Outcomes::of_reads(0),
         }
     }
@@ -144,6 +159,7 @@ impl KeyScan {
             database: 0,
             from: start_of(slot),
             end_slot: slot + 1,
+            probes: Probes::Needless,
             ..Self::count(routing)
         }
     }
@@ -208,7 +224,7 @@ impl KeyScan {
             cursor >> POSITION_BITS
         });
         if self.stamp == Some(ALL_SHARDS) {
-            self.mode = RouteMode::Proxy;
+            (self.mode, self.probes) = (RouteMode::Proxy, Probes::Needless);
         }
         self.widen(node, wall_ms);
     }
@@ -229,6 +245,7 @@ impl KeyScan {
         if self.mode == RouteMode::Redirect {
             (self.mode, self.stamp, self.from) =
                 (RouteMode::Proxy, Some(ALL_SHARDS), ScanPosition::default());
+            self.probes = Probes::Needless;
         }
     }
 
@@ -263,7 +280,7 @@ impl KeyScan {
             return Next::error(failure::unavailable(Refusal::NoShard));
         }
         self.from = start_of(self.end_slot);
-        self.reply()
+        self.reply(node)
     }
 
     /// Adds a page for each further shard that is to be asked now.
@@ -335,8 +352,15 @@ impl KeyScan {
         }
     }
 
-    /// Ends the scan with what it has collected.
-    fn reply(&mut self) -> Next {
+    /// Ends the scan with what it has collected, after the probes if they are due.
+    fn reply(&mut self, node: &NodeView) -> Next {
+        if self.probes == Probes::Due && self.from.slot >= self.end_slot {
+            self.probes = Probes::Sent;
+            let probes = node.probes_of_other_leaders();
+            if !probes.is_empty() {
+                return Next::Round(probes);
+            }
+        }
         Next::Reply(match &mut self.goal {
             Goal::Count(total) => Answer::Int(i64::try_from(*total).unwrap_or(i64::MAX)).into(),
             Goal::Keys(total, pages) => {
@@ -361,6 +385,10 @@ impl KeyScan {
 impl MultiStep for KeyScan {
     fn take(&mut self, index: usize, outcome: ClientOutcome, node: &NodeView) -> Option<(usize, Part)> {
         self.leaders.check(node, &mut self.outcomes);
+        if self.probes == Probes::Sent {
+            self.outcomes.record(outcome, node);
+            return None;
+        }
         let page = &mut self.pages[index];
         match (&mut self.goal, &outcome) {
             (Goal::Keys(total, pages), ClientOutcome::Done(Answer::Page { next, keys, .. }))
@@ -393,6 +421,9 @@ impl MultiStep for KeyScan {
         if self.widen(node, wall_ms) {
             return self.next(node);
         }
+        if self.probes == Probes::Sent {
+            return self.reply(node);
+        }
         for (nth, mut page) in pages.into_iter().enumerate() {
             let (next, keys) = match page.outcome.take() {
                 None => {
@@ -406,7 +437,7 @@ impl MultiStep for KeyScan {
             };
             // The page was asked for before the earlier ones had used a part of the limit.
             if nth > 0 && keys.len() > self.limit as usize && matches!(self.goal, Goal::Page(_)) {
-                return self.reply();
+                return self.reply(node);
             }
             self.from = next;
             let is_at_end = next == page.end();
@@ -417,7 +448,7 @@ impl MultiStep for KeyScan {
                 {
                     self.from = start_of(self.end_slot);
                 }
-                return self.reply();
+                return self.reply(node);
             }
             if !is_at_end {
                 break;
