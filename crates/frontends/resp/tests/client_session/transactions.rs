@@ -65,12 +65,38 @@ fn watched_keys_count_towards_the_limit() {
 }
 
 #[test]
+fn a_key_that_is_watched_again_counts_once_and_keeps_its_first_mark() {
+    let ((mut client, mut store), (mut other, _)) = (connect(), connect());
+    // Two of these keys would exceed the limit.
+    let key = format!("{{k}}{}", "k".repeat(40_000));
+    client.line(&format!("WATCH {key}"));
+    let request = client.take().remove(0);
+    client.complete(&request, ClientOutcome::NotApplied(Refusal::Busy));
+    client.output();
+    for is_changed in [false, true] {
+        assert_eq!(client.ask(&mut store, &format!("WATCH {key}")), "+OK\r\n");
+        if is_changed {
+            other.ask(&mut store, &format!("SET {key} v"));
+        }
+        for more in ["", " {k}2 {k}2", " {k}2"] {
+            assert_eq!(client.ask(&mut store, &format!("WATCH {key}{more}")), "+OK\r\n");
+        }
+        assert!(client.ask(&mut store, "CLIENT INFO").contains(" watch=2 "));
+        client.ask(&mut store, "MULTI\r\nSET {k}3 v");
+        let expected = if is_changed { "*-1\r\n" } else { "*1\r\n+OK\r\n" };
+        assert_eq!(client.ask(&mut store, "EXEC"), expected);
+    }
+}
+
+#[test]
 fn no_more_keys_are_watched_than_a_leader_keeps() {
     let (mut client, _) = connect();
     client.view.cluster_version = quorate_proto::CLUSTER_VERSION_MAX;
     client.view.config = Default::default();
+    let keys = Vec::from_iter((0..1 << 16).map(|number| format!("k{number}")));
     for name in [&b"WATCHMARK"[..], b"WATCH"] {
-        client.send(&encode(&[vec![name], vec![&b"k"[..]; 1 << 16]].concat()));
+        let words = [name].into_iter().chain(keys.iter().map(String::as_bytes));
+        client.send(&encode(&Vec::from_iter(words)));
         assert!(
             client
                 .output()

@@ -4,12 +4,15 @@
 //! uses them to tell whether a key has changed (rules V in `docs/internals/rules.md`). With WATCHMARK and IFUNCHANGED
 //! the client keeps the marks itself, and can use them on any connection.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use quorate_model_redis::watches;
 use quorate_proto::{Answer, Feature};
 use quorate_store::ReadFrom;
 
 use super::{Size, TransactionState, marks};
+use crate::commands::data::multi_key;
 use crate::commands::{Handler, commands, data};
 use crate::connection::reply::Shape;
 use crate::connection::{CommandContext, NodeView};
@@ -57,8 +60,12 @@ const WATCHED_BYTES_MAX: usize = watches::BYTES_MAX / 2;
 pub(super) struct Watched {
     /// Each key with its mark.
     pub(super) keys: Vec<(Bytes, u128)>,
-    /// The keys of the last WATCH, until their marks arrive.
+    /// The keys among them that a WATCH has named.
+    names: BTreeSet<Bytes>,
+    /// The new keys of the last WATCH, until their marks arrive.
     pub(super) asked: Vec<Bytes>,
+    /// The size without `asked`.
+    marked_size: Size,
     /// A WATCH has failed, and the next one was not a retry of it.
     pub(super) has_missed: bool,
     pub(super) size: Size,
@@ -77,12 +84,30 @@ impl TransactionState {
         self.watched.has_missed = true;
     }
 
-    /// Notes the keys of a WATCH in this database, whose marks are requested next.
+    /// A WATCH without the keys that are watched already, or that it repeats. As in Redis, a key's first watch counts.
+    fn without_watched(&self, args: &Args, database: u8) -> Args {
+        let (watched, mut seen) = (&self.watched, BTreeSet::new());
+        let is_new = |at: &usize| {
+            let key = args.get(*at);
+            !(watched.database == database && watched.names.contains(key)) && seen.insert(key)
+        };
+        let kept = Vec::from_iter([0].into_iter().chain((1..args.len()).filter(is_new)));
+        if kept.len() == args.len() {
+            return args.clone();
+        }
+        Args::of(&Vec::from_iter(kept.into_iter().map(|at| args.bytes(at))))
+    }
+
+    /// Notes the new keys of a WATCH in this database, whose marks are requested next.
     fn begin_watch(&mut self, args: &Args, database: u8, node: &NodeView) -> Result<(), Text> {
         let watched = &mut self.watched;
         let keys = args.iter().skip(1).map(Bytes::copy_from_slice).collect();
         let failed = std::mem::replace(&mut watched.asked, keys);
         watched.has_missed |= !failed.is_empty() && failed != watched.asked;
+        watched.size = watched.marked_size;
+        if watched.asked.is_empty() {
+            return Ok(());
+        }
         watched.size.add_watch(args, 1, node)?;
         if watched.database != database && !watched.keys.is_empty() {
             return Err(OTHER_DATABASE.into());
@@ -93,9 +118,11 @@ impl TransactionState {
 
     /// Takes the marks of the keys of the last WATCH.
     pub(crate) fn take_marks(&mut self, answer: &Answer) {
-        let (marks, Watched { keys, asked, .. }) = (watches::numbers(answer), &mut self.watched);
-        if marks.len() == asked.len() {
-            keys.extend(asked.drain(..).zip(marks));
+        let (marks, watched) = (watches::numbers(answer), &mut self.watched);
+        if marks.len() == watched.asked.len() {
+            watched.names.extend(watched.asked.iter().cloned());
+            watched.keys.extend(watched.asked.drain(..).zip(marks));
+            watched.marked_size = watched.size;
         }
     }
 
@@ -157,10 +184,19 @@ fn watch(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
         return data::unknown(ctx, args);
     }
     let (node, database) = (ctx.node, ctx.routing().database);
-    if let Err(text) = ctx.client_mut().transaction.begin_watch(args, database, node) {
+    // Keys of several slots get their CROSSSLOT even if they are watched.
+    let new = if database == 0 && !ctx.allows_cross_shard() && multi_key::one_slot(ctx, args, 1).is_err() {
+        args.clone()
+    } else {
+        ctx.client().transaction.without_watched(args, database)
+    };
+    if let Err(text) = ctx.client_mut().transaction.begin_watch(&new, database, node) {
         return ctx.reply_error(&text);
     }
-    marks::ask(ctx, args, Shape::Watched)
+    if new.len() == 1 {
+        return ctx.reply_ok();
+    }
+    marks::ask(ctx, &new, Shape::Watched)
 }
 
 /// `WATCHMARK key [key ...]`
