@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
+use std::ops::Bound;
 
 use bytes::Bytes;
 
@@ -19,10 +20,10 @@ pub(super) struct Trackers {
     /// The keys that each connection has read. Every tracking connection has an entry.
     reads: BTreeMap<u32, BTreeSet<u64>>,
     readers: BTreeSet<(u64, u32)>,
-    /// The connections in BCAST mode, with their prefixes. They are offered all changed keys that the worker hears of.
+    /// The connections in BCAST mode, with their prefixes.
     broadcast: BTreeMap<u32, Vec<Bytes>>,
-    /// How many of these connections have each prefix.
-    prefixes: BTreeMap<Bytes, usize>,
+    /// Those of these connections that have each prefix. No set is empty.
+    prefixes: BTreeMap<Bytes, BTreeSet<u32>>,
     hasher: RandomState,
 }
 
@@ -35,8 +36,45 @@ impl Trackers {
         self.reads.keys().copied().collect()
     }
 
-    pub(super) fn broadcast(&self) -> Vec<u32> {
-        self.broadcast.keys().copied().collect()
+    /// The connections in BCAST mode that have a prefix of one of these keys, each with those keys.
+    pub(super) fn broadcast(&self, keys: &[Bytes]) -> BTreeMap<u32, Vec<Bytes>> {
+        let mut found = BTreeMap::<u32, Vec<Bytes>>::new();
+        for key in keys {
+            for connection in self.with_prefix_of(key).flatten() {
+                let own = found.entry(*connection).or_default();
+                // A connection may have the empty prefix and another one.
+                if own.last() != Some(key) {
+                    own.push(key.clone());
+                }
+            }
+        }
+        found
+    }
+
+    /// The connections of each prefix that a key has, from the longest to the shortest.
+    ///
+    /// A prefix of the key that sorts before another string is no longer than what that string and the key have in common. So
+    /// each lookup shortens the key, and there are at most as many as it has bytes.
+    fn with_prefix_of<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a BTreeSet<u32>> {
+        let mut end = Bound::Included(key);
+        std::iter::from_fn(move || {
+            loop {
+                let (prefix, connections) = self
+                    .prefixes
+                    .range::<[u8], _>((Bound::Unbounded, end))
+                    .next_back()?;
+                let common = prefix
+                    .iter()
+                    .zip(key)
+                    .take_while(|(one, other)| one == other)
+                    .count();
+                if common == prefix.len() {
+                    end = Bound::Excluded(&key[..common]);
+                    return Some(connections);
+                }
+                end = Bound::Included(&key[..common]);
+            }
+        })
     }
 
     /// Prefixes that cover the keys of all connections. One that is not in BCAST mode may read any key.
@@ -55,7 +93,10 @@ impl Trackers {
         self.reads.entry(connection).or_default();
         self.end_broadcast(connection);
         for prefix in &prefixes {
-            *self.prefixes.entry(prefix.clone()).or_default() += 1;
+            self.prefixes
+                .entry(prefix.clone())
+                .or_default()
+                .insert(connection);
         }
         if !prefixes.is_empty() {
             self.broadcast.insert(connection, prefixes);
@@ -65,7 +106,7 @@ impl Trackers {
     fn end_broadcast(&mut self, connection: u32) {
         for prefix in self.broadcast.remove(&connection).unwrap_or_default() {
             match self.prefixes.get_mut(&prefix) {
-                Some(count @ 2..) => *count -= 1,
+                Some(connections) if connections.len() > 1 => _ = connections.remove(&connection),
                 _ => _ = self.prefixes.remove(&prefix),
             }
         }
@@ -129,6 +170,29 @@ impl Trackers {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_changed_key_goes_only_to_the_connections_with_one_of_its_prefixes() {
+        let mut words = vec![Bytes::new()];
+        for at in 0..40 {
+            words.extend([b"a", b"b", b"c"].map(|letter| [&words[at][..], letter].concat().into()));
+        }
+        for step in 1..8 {
+            let mut trackers = Trackers::default();
+            let prefixes = Vec::from_iter((0..).zip(words.iter().skip(step - 1).step_by(step)));
+            for (connection, prefix) in &prefixes {
+                trackers.add(*connection, vec![(*prefix).clone()]);
+            }
+            for key in &words {
+                let expected = prefixes.iter().filter(|(_, prefix)| key.starts_with(prefix));
+                let expected = expected.map(|(connection, _)| (*connection, vec![key.clone()]));
+                assert_eq!(trackers.broadcast(std::slice::from_ref(key)), expected.collect());
+            }
+        }
+        let mut trackers = Trackers::default();
+        trackers.add(1, vec!["".into(), "a".into()]);
+        assert_eq!(trackers.broadcast(&["ab".into(), "b".into()])[&1], ["ab", "b"]);
+    }
 
     #[test]
     fn the_prefixes_cover_what_any_connection_may_need() {

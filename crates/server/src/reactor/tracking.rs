@@ -67,9 +67,9 @@ impl Reactor {
                 self.invalidate(reader, Some(std::slice::from_ref(key)));
             }
         }
-        for connection in self.trackers.broadcast() {
+        for (connection, keys) in self.trackers.broadcast(keys) {
             if Some(connection) != skipped {
-                self.invalidate(connection, Some(keys));
+                self.invalidate(connection, Some(&keys));
             }
         }
     }
