@@ -30,6 +30,7 @@
 //! | `blocked` | a blocked client, at its own node |
 //! | `watching`, `watch_handover` | WATCH (rules V) |
 //! | `pubsub`, `audience` | publish/subscribe and key tracking (rules E) |
+//! | `patterns`, `receivers` | matching the patterns of subscriptions; counting the receivers of a PUBLISH |
 //! | `participant` | slot locks and two-phase commit for cross-shard transactions (rules C) |
 //! | `coordinator`, `two_phase` | the coordinator of those transactions, and its answers |
 //! | `offline` | reading a shard that no replica serves |
@@ -70,11 +71,13 @@ pub mod offline;
 mod overlay;
 mod pace;
 mod participant;
+mod patterns;
 mod pubsub;
 mod queue;
 mod readiness;
 mod reads;
 mod ready_keys;
+mod receivers;
 mod replica;
 mod requester;
 mod reservations;
@@ -103,7 +106,7 @@ pub use audience::Audience;
 pub use blocked::{Blocked, BlockedStep, hold_timeout_ms, is_worth_repeating};
 pub use code_cache::CodeCache;
 pub use driver::RedisStore;
-pub use messages::{ForClients, Notice, RedisInput};
+pub use messages::{Delivery, ForClients, Notice, RedisInput};
 pub use model::HashSlots;
 pub use tasks::{Round, RoundResult};
 pub use worker::start_worker;

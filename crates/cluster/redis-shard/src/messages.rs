@@ -2,6 +2,8 @@
 //!
 //! Codes such as E4 name rules in `docs/internals/rules.md`.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use quorate_proto::{KeyEvents, Published, Topic};
 use quorate_store::slot_model::Opaque;
@@ -67,13 +69,33 @@ pub enum Notice {
     MessagesLost,
 }
 
+/// The patterns that match each channel, in the order of their names. A channel that none matches is left out.
+pub(crate) type Matches = BTreeMap<Bytes, Vec<Bytes>>;
+
+/// What an entry has published, for the subscribers of its channels and of the patterns that match them. An entry whose matching
+/// takes long comes in several parts.
+#[derive(Debug)]
+pub struct Delivery {
+    /// The messages and events.
+    pub published: Published,
+    pub(crate) matches: Matches,
+}
+
+impl Delivery {
+    /// The subscribed patterns that get the messages on one of the entry's channels, unless that is sharded.
+    #[must_use]
+    pub fn patterns_of(&self, channel: &[u8]) -> &[Bytes] {
+        self.matches.get(channel).map_or(&[], Vec::as_slice)
+    }
+}
+
 /// What the driver is to deliver, beside the store's [`Effects`](quorate_store::Effects).
 #[derive(Debug, Default)]
 pub struct ForClients {
     /// Notices for this worker's subscribers and key-tracking clients. Deliver them before the store's replies.
     pub notices: Vec<Notice>,
     /// Messages for this node's subscribers, in order.
-    pub published: Vec<Published>,
+    pub published: Vec<Delivery>,
 }
 
 impl ForClients {

@@ -19,7 +19,7 @@
 //! | `ignored` | keeps the counts of subscribers of a store that is not listened to yet (U3) |
 //! | `gaps` | detects lost messages (E5) |
 //! | `receipts` | withholds answers until subscribers' stores have the messages (E9, E10) |
-//! | `inbox` | checks that no message was overtaken by a later one (E11) |
+//! | `inbox` | checks that no message was overtaken by a later one (E11), and finds its patterns (E15) |
 //! | `key_feed` | reports changed keys (E6) |
 //! | `key_sources` | detects lost reports (E7) |
 //! | `sending` | sends to other stores and workers |
@@ -96,6 +96,8 @@ pub(crate) struct PubSub {
     ignored: IgnoredCounts,
     pub(crate) listening: Listening,
     pub(crate) receipts: Receipts,
+    /// The receipts that this worker owes, oldest first. Each waits until the inbox has matched the entry with this number.
+    postponed: VecDeque<(u64, StoreId, Receipt)>,
 }
 
 impl PubSub {
@@ -212,13 +214,9 @@ impl PubSub {
             } => {
                 self.take_link(io, now_us, after, published, Some(Sending { term, is_awaited }));
             }
-            PubSubMessage::ReceiptRequest(request) => {
-                if let Some(receipt) = self.receipt_for(io, &request) {
-                    io.send_back(
-                        from,
-                        PeerMessage::PubSub(Box::new(PubSubMessage::Receipt(receipt))),
-                    );
-                }
+            PubSubMessage::ReceiptRequest(request) => self.answer_request(io, now_us, from, &request),
+            PubSubMessage::ReceiptPostponed(receipt) => {
+                self.receipts.postponed(from, &receipt, now_us, timeout_us)
             }
             PubSubMessage::Receipt(receipt) => self.receipts.received(from, &receipt, now_us, timeout_us),
             PubSubMessage::SubscribersListed => _ = self.directions.listed.insert(from),
@@ -306,6 +304,7 @@ impl PubSub {
         self.listening.peer_down(io, store);
         self.directions.forget(store);
         self.ignored.take(store);
+        self.postponed.retain(|(_, to, _)| *to != store);
         let mut absent = Audience::default();
         for (topic, count) in self.audience.of(store) {
             Arc::make_mut(&mut self.audience).set(store, &topic, 0);
@@ -382,7 +381,7 @@ impl PubSub {
 
     fn spread(&mut self, io: &mut impl WorkerIo, now_us: u64, link: &mut Link, role: SenderRole) {
         link.awaited.clear();
-        let stores = self.subscriber_stores(&link.published.publications);
+        let stores = self.subscriber_stores(io, &link.published.publications);
         if self.keeps_order(io) {
             let published = &link.published;
             link.awaited
@@ -437,6 +436,10 @@ impl PubSub {
     }
 }
 
+fn is_for_this_worker(io: &impl WorkerIo, to: StoreId, receipt: &Receipt) -> bool {
+    to == io.id() && receipt.asker == receipt.worker
+}
+
 /// Receipts (E9).
 impl PubSub {
     /// Whether answers wait for receipts. Without subscribers they do not.
@@ -447,15 +450,20 @@ impl PubSub {
     /// Whether the store must probe, propose or answer for publish/subscribe.
     #[inline]
     pub(crate) fn has_work(&self) -> bool {
-        self.receipts.has_output() || self.listening.wants_probe()
+        self.receipts.has_output() || self.listening.wants_probe() || self.owes_receipt()
+    }
+
+    #[inline]
+    fn owes_receipt(&self) -> bool {
+        (self.postponed.front()).is_some_and(|(number, ..)| self.listening.has_matched(*number))
     }
 
     /// The stores that may have subscribers for one of these publications.
-    fn subscriber_stores(&self, publications: &[Publication]) -> BTreeSet<StoreId> {
+    fn subscriber_stores(&self, io: &mut impl WorkerIo, publications: &[Publication]) -> BTreeSet<StoreId> {
         let mut found = BTreeSet::new();
         let absent = self.absent.iter().map(|(_, audience)| audience);
         for audience in absent.chain([&*self.audience]) {
-            audience.each_match(publications, |_, _, stores| found.extend(stores.keys()));
+            audience.add_places(io.searcher(), publications, &mut found);
         }
         found
     }
@@ -467,11 +475,55 @@ impl PubSub {
                 send(io, store, PubSubMessage::ReceiptRequest(request));
                 continue;
             }
-            if let Some(receipt) = self.receipt_for(io, &request) {
-                self.receipts
-                    .received(store, &receipt, now_us, io.election_timeout_us());
-            }
+            self.answer_request(io, now_us, store, &request);
             self.share(io, &PubSubMessage::ReceiptRequest(request));
+        }
+    }
+
+    /// Gives a receipt. While patterns are being matched it is postponed, so that writers cannot outpace that work (E15).
+    fn answer_request(
+        &mut self,
+        io: &mut impl WorkerIo,
+        now_us: u64,
+        from: StoreId,
+        request: &ReceiptRequest,
+    ) {
+        let Some(receipt) = self.receipt_for(io, request) else {
+            return;
+        };
+        let can_wait = || from == io.id() || io.peer_knows(from, Feature::PostponedReceipts);
+        let Some(number) = self.listening.last_unmatched().filter(|_| can_wait()) else {
+            return self.give_receipt(io, now_us, from, receipt);
+        };
+        // The asker repeats its request at each tick, and a receipt covers the earlier requests.
+        (self.postponed).retain(|(at, to, old)| (*at, *to, old.asker) != (number, from, receipt.asker));
+        self.postponed.push_back((number, from, receipt));
+        if is_for_this_worker(io, from, &receipt) {
+            self.receipts
+                .postponed(from, &receipt, now_us, io.election_timeout_us());
+        } else {
+            io.send_back(
+                from,
+                PeerMessage::PubSub(Box::new(PubSubMessage::ReceiptPostponed(receipt))),
+            );
+        }
+    }
+
+    /// Gives the postponed receipts whose entries are matched by now.
+    pub(crate) fn give_postponed_receipts(&mut self, io: &mut impl WorkerIo, now_us: u64) {
+        while self.owes_receipt()
+            && let Some((_, to, receipt)) = self.postponed.pop_front()
+        {
+            self.give_receipt(io, now_us, to, receipt);
+        }
+    }
+
+    fn give_receipt(&mut self, io: &mut impl WorkerIo, now_us: u64, to: StoreId, receipt: Receipt) {
+        if is_for_this_worker(io, to, &receipt) {
+            self.receipts
+                .received(to, &receipt, now_us, io.election_timeout_us());
+        } else {
+            io.send_back(to, PeerMessage::PubSub(Box::new(PubSubMessage::Receipt(receipt))));
         }
     }
 

@@ -12,9 +12,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use quorate_proto::Query;
 use quorate_raft::{Index, Term};
+use quorate_storage::ShardId;
 use quorate_store::Times;
-use quorate_store::slot_model::{PendingRead, QueuedWrite, Timeouts, Waiting};
+use quorate_store::slot_model::{PendingRead, QueuedWrite, Searcher, Timeouts, Waiting};
 
+use crate::audience::Audience;
+use crate::receivers::Receivers;
 use crate::written_keys::WrittenKeys;
 
 /// The round of scripts that the driver (the server or the simulator) is running.
@@ -43,6 +46,7 @@ pub(crate) struct Queue {
     pub(crate) came: u64,
     /// The index of an unapplied split that gives a database away. All writes wait for it (I8).
     pub(crate) awaited_split: Option<Index>,
+    pub(crate) receivers: Receivers,
     /// The keys of the queued writes. A write's position is the value of `came` after it has entered.
     written: WrittenKeys,
 }
@@ -52,6 +56,22 @@ impl Queue {
     #[inline]
     pub(crate) fn is_busy(&self) -> bool {
         !self.writes.is_empty() || self.running.is_some() || self.awaited_split.is_some()
+    }
+
+    /// Whether the queue waits for work on another thread, which takes a bounded time.
+    pub(crate) fn awaits_thread(&self) -> bool {
+        self.running.is_some() || self.writes.front().is_some_and(|first| first.is_incomplete)
+    }
+
+    /// Completes the first writes, or begins the next job for them.
+    pub(crate) fn count_receivers(
+        &mut self,
+        searcher: &mut dyn Searcher,
+        shard: ShardId,
+        audience: &Audience,
+    ) {
+        let start = self.came - self.writes.len() as u64;
+        (self.receivers).count(searcher, (shard, audience), (start, &mut self.writes));
     }
 
     /// Whether no request waits and no round runs.

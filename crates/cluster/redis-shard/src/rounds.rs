@@ -118,6 +118,9 @@ impl Sequencer {
             .writes
             .front()
             .filter(|_| self.queue.running.is_none() && self.queue.awaited_split.is_none())?;
+        if first.is_incomplete {
+            return (!self.queue.receivers.awaits_job()).then_some(Released::OnceComplete);
+        }
         if matches!(first.op, Op::Merge(_) | Op::Split(_)) && !may_split {
             return None;
         }
@@ -183,6 +186,7 @@ impl Sequencer {
         );
         let fits = |queued: &&QueuedWrite| {
             fits_round(&queued.op)
+                && !queued.is_incomplete
                 && belongs_to(shard, queued)
                 && self.can_check_watches(shard, &queued.op)
                 && !self.write_yields(queued)

@@ -242,9 +242,9 @@ impl Sequencer {
 
     /// When the main queue last made progress, if the log did at `log_us`. A script that runs has a time limit of its own.
     pub(crate) fn queue_progress_us(&self, log_us: u64, timeouts: Timeouts) -> u64 {
-        match self.queue.running {
-            Some(_) => log_us.max(timeouts.running_us),
-            None => log_us,
+        match self.queue.awaits_thread() {
+            true => log_us.max(timeouts.running_us),
+            false => log_us,
         }
     }
 

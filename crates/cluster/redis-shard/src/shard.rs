@@ -277,7 +277,7 @@ impl ShardModel for Redis {
         );
         Condition {
             is_busy: !sequencer.is_idle(),
-            runs_task: sequencer.queue.running.is_some(),
+            runs_task: sequencer.queue.awaits_thread(),
             // Any read may be a WATCH.
             hands_over: sequencer.has_watches() || !shard.raft.reads().is_empty(),
             copied: copied.map(|current| Unsplittable::Database(current.database)),

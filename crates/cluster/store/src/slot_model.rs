@@ -38,7 +38,7 @@ pub use crate::pending::cost::{Cost, Costs, Demand};
 pub use crate::pending::deadline::Deadline;
 pub use crate::pending::fair_queue::{Backlog, Client};
 pub use crate::pending::held::Held;
-pub use crate::pending::jobs::{JobKind, Wake};
+pub use crate::pending::jobs::{Awaited, JobKind, Wake};
 pub use crate::pending::read_budget::ReadBudget;
 pub use crate::pending::routed::{OrderingQueueKey, Routed, Ticket};
 pub use crate::pending::search::{Rows, Search, Searcher};

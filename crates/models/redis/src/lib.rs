@@ -136,5 +136,5 @@ pub use routing::{
     longest_key, slot_of_op, slot_of_query, slots_of_op, slots_of_query, slots_of_run,
 };
 pub use snapshot::{digest, export, import_key, is_own_row};
-pub use text::glob::glob_match;
+pub use text::glob::{glob_literals, glob_match, glob_match_within};
 pub use txn::{Order, Savepoint, Txn};

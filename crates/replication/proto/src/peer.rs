@@ -529,7 +529,9 @@ impl PeerMessage {
                 PubSubMessage::Echo(echo) | PubSubMessage::EchoWithLease(echo) => {
                     ModelAddressee::Worker(echo.probe.worker)
                 }
-                PubSubMessage::Receipt(receipt) => ModelAddressee::Worker(receipt.asker),
+                PubSubMessage::Receipt(receipt) | PubSubMessage::ReceiptPostponed(receipt) => {
+                    ModelAddressee::Worker(receipt.asker)
+                }
                 _ => ModelAddressee::Any,
             }),
             _ => None,

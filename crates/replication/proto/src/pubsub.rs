@@ -218,6 +218,9 @@ wire! {
             /// The prefixes.
             prefixes: Vec<Bytes>,
         } = 244,
+        /// The worker has the entries, and is still matching patterns against them. This `Receipt` follows when it has
+        /// delivered them (E15).
+        ReceiptPostponed(Receipt) = 230,
     }
 }
 

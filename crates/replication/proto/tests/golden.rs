@@ -222,6 +222,22 @@ fn order_of_messages() {
 }
 
 #[test]
+fn postponed_receipts() {
+    let postponed = PubSubMessage::ReceiptPostponed(Receipt {
+        asker: 1,
+        sent_us: 5_000_000,
+        worker: 2,
+        workers: 3,
+    });
+    let message = ("postponed".to_owned(), PeerMessage::PubSub(Box::new(postponed)));
+    check(
+        "postponed_receipts.hex",
+        &peer_cases([message].into_iter()),
+        decode_peer,
+    );
+}
+
+#[test]
 fn directed_messages_and_one_phase_commits() {
     use quorate_proto::ordered::{Change, LockOptions, Mutation, OnePhase, OrderedWrite, Prewrite};
     use quorate_proto::{ForwardBody, OracleQuery, Probe, PubSubMessage, Query, Request, SkippedEntries};

@@ -8,7 +8,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quorate_model_redis::glob_match;
 use quorate_proto::{Answer, Publication, Topic, TopicKind};
 use quorate_redis_shard::{Notice, RedisInput, RedisStore as _};
 use quorate_resp::{ClientSession, Message, NodeView, Numbering, SUBSCRIBER_BYTES_MAX, is_sentinel_channel};
@@ -37,17 +36,13 @@ impl Subscribers {
         count
     }
 
-    /// The subscribers of a channel, and of each pattern that matches it.
-    fn of(&self, channel: &Topic) -> impl Iterator<Item = (&Topic, &BTreeSet<u32>)> {
-        let first = |kind| Topic {
-            kind,
-            name: Bytes::new(),
+    /// The subscribers of a channel, and of each of these patterns.
+    fn of(&self, channel: &Topic, patterns: &[Bytes]) -> impl Iterator<Item = (&Topic, &BTreeSet<u32>)> {
+        let of_pattern = |name: &Bytes| {
+            let (kind, name) = (TopicKind::Pattern, name.clone());
+            self.0.get_key_value(&Topic { kind, name })
         };
-        let patterns = self.0.range(first(TopicKind::Pattern)..first(TopicKind::Sharded));
-        let patterns = patterns
-            .take_while(|_| channel.kind == TopicKind::Channel)
-            .filter(|(pattern, _)| glob_match(&pattern.name, &channel.name));
-        self.0.get_key_value(channel).into_iter().chain(patterns)
+        (self.0.get_key_value(channel).into_iter()).chain(patterns.iter().filter_map(of_pattern))
     }
 }
 
@@ -58,9 +53,6 @@ enum Recipients {
     /// Only sessions with this numbering of databases (see `redis_mode`). The channel of a keyspace notification
     /// contains the database's number.
     Counting(Numbering),
-    /// Only subscribers of the channel itself, not of patterns: an application that listens to `*` expects only its own
-    /// messages.
-    ByName,
 }
 
 impl Reactor {
@@ -147,28 +139,35 @@ impl Reactor {
             return;
         }
         let events = self.store.key_events();
-        for published in all {
+        for delivery in all {
+            let published = &delivery.published;
             // A late message goes only to subscriptions that are older than it (E3).
             let until_ms = if published.is_late {
                 published.wall_ms
             } else {
                 u64::MAX
             };
-            for publication in published.publications {
+            for publication in &published.publications {
                 match publication {
                     // Sessions refuse to publish these, but a node of an older release does not.
-                    Publication::Message { channel, .. } if is_sentinel_channel(&channel) => {}
+                    Publication::Message { channel, .. } if is_sentinel_channel(channel) => {}
                     Publication::Message {
                         channel,
                         is_sharded,
                         payload,
                     } => {
-                        let kind = if is_sharded {
-                            TopicKind::Sharded
+                        let (kind, patterns) = if *is_sharded {
+                            (TopicKind::Sharded, &[][..])
                         } else {
-                            TopicKind::Channel
+                            (TopicKind::Channel, delivery.patterns_of(channel))
                         };
-                        self.deliver_on(Topic { kind, name: channel }, &payload, until_ms, Recipients::All);
+                        let name = channel.clone();
+                        self.deliver_on(
+                            (Topic { kind, name }, patterns),
+                            payload,
+                            until_ms,
+                            Recipients::All,
+                        );
                     }
                     // The store has dealt with these.
                     Publication::Read { .. } | Publication::Overdue(_) => {}
@@ -182,7 +181,11 @@ impl Reactor {
                                         .channel(numbering.shown(notification.database))
                                         .into(),
                                 };
-                                self.deliver_on(channel, &payload, until_ms, Recipients::Counting(numbering));
+                                let (patterns, to) = (
+                                    delivery.patterns_of(&channel.name),
+                                    Recipients::Counting(numbering),
+                                );
+                                self.deliver_on((channel, patterns), &payload, until_ms, to);
                             }
                         }
                     }
@@ -204,18 +207,22 @@ impl Reactor {
         if self.subscribers.0.contains_key(&channel)
             && let Some(message) = message(self.view.view())
         {
-            self.deliver_on(channel, message.as_bytes(), u64::MAX, Recipients::ByName);
+            // No pattern gets it: an application that listens to `*` expects only its own messages.
+            self.deliver_on((channel, &[]), message.as_bytes(), u64::MAX, Recipients::All);
         }
     }
 
-    /// Delivers a message to the subscribers of a channel. Closes those that cannot take it, or for which it may be too
-    /// old.
-    fn deliver_on(&mut self, channel: Topic, payload: &[u8], until_ms: u64, to: Recipients) {
+    /// Delivers a message to the subscribers of a channel and of the patterns that match it. Closes those that cannot take it,
+    /// or for which it may be too old.
+    fn deliver_on(
+        &mut self,
+        (channel, patterns): (Topic, &[Bytes]),
+        payload: &[u8],
+        until_ms: u64,
+        to: Recipients,
+    ) {
         let (mut clogged, mut in_doubt) = (Vec::new(), Vec::new());
-        for (topic, subscribers) in self.subscribers.of(&channel) {
-            if matches!(to, Recipients::ByName) && topic.kind == TopicKind::Pattern {
-                continue;
-            }
+        for (topic, subscribers) in self.subscribers.of(&channel, patterns) {
             let message = Message {
                 topic,
                 channel: &channel.name,

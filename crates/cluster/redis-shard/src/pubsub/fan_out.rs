@@ -46,8 +46,7 @@ impl PubSub {
         match message {
             PubSubMessage::Ordered { after, published, .. } if io.is_in_force(Feature::DirectedMessages) => {
                 let mut subscribed = BTreeSet::<u8>::new();
-                (directions.workers)
-                    .each_match(&published.publications, |_, _, of| subscribed.extend(of.keys()));
+                (directions.workers).add_places(io.searcher(), &published.publications, &mut subscribed);
                 workers.retain(|worker| {
                     let is_wanted = subscribed.contains(worker);
                     directions.admits(io, Receiver::Worker(*worker), (*after, published), is_wanted)

@@ -11,22 +11,30 @@
 //! 3. The leader grants a lease afterwards, without having logged first that this store is overdue. Until then the
 //!    message is held back, along with all later ones.
 //!
+//! A message is also held back, with all later ones, if matching it against the subscribed patterns exceeds the budget of the turn.
+//! Jobs then do that (E15). Its order must be checked on arrival, so the check assumes that it has subscribers.
+//!
 //! Codes such as E11 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use quorate_proto::{Echo, Publication, Published, Topic};
+use bytes::Bytes;
+use quorate_proto::{Echo, Publication, Published, Topic, TopicKind};
 use quorate_raft::{Index, Term};
 use quorate_storage::{ShardId, StoreId};
+use quorate_store::slot_model::Wake;
 
 use super::key_sources::Source;
-use crate::audience::Audience;
-use crate::messages::Notice;
+use crate::audience::{Audience, each_channel};
+use crate::messages::{Delivery, Matches, Notice};
+use crate::patterns::Matcher;
 use crate::pubsub::worker_io::WorkerIo;
 
 /// The limits on holding messages back: the time in election timeouts, and the bytes that may accumulate.
 const HELD_TIMEOUTS: u64 = 4;
 const HELD_BYTES_MAX: usize = 32 << 20;
+/// The matcher gets no further entry once it has this many channels.
+const MATCHED_CHANNELS: usize = 1024;
 /// Election timeouts for which a deposed leader may go on answering probes as the leader.
 const DEPOSED_TIMEOUTS: u64 = 4;
 /// Election timeouts after a lease for which its leader certainly remembers the subscribers here.
@@ -45,18 +53,34 @@ pub(super) struct Sending {
 pub(super) struct Inbox {
     /// The subscribers among this worker's clients.
     own: Audience,
-    /// For each subscribed topic, the last probe that was sent before it had a subscriber.
-    subscribed_us: BTreeMap<Topic, u64>,
+    since: BTreeMap<Topic, Since>,
+    /// The highest `probed_us` among them so far.
+    newest_us: u64,
+    /// How many entries have arrived. Each has that count as its number.
+    arrived: u64,
     leaders: BTreeMap<ShardId, Leader>,
     /// The last two shards whose messages had subscribers here, each with its latest arrival time. The newer one is
     /// first.
     arrivals: [Option<(ShardId, u64)>; 2],
-    /// The entries that are held back, in arrival order. The first one lacks its proof.
+    /// The entries that are held back, in arrival order. The first one lacks its proof or its matches.
     held: VecDeque<Held>,
     held_bytes: usize,
+    /// The numbers of those that lack their matches, in order.
+    pub(super) unmatched: VecDeque<u64>,
+    /// Has the channels of the first few of these.
+    matcher: Matcher,
     /// Whether the leaders are to be probed now, and when that was last wanted.
     pub(super) wants_probe: bool,
     probed_us: u64,
+}
+
+/// When a topic got its first subscriber.
+#[derive(Clone, Copy, Debug)]
+struct Since {
+    /// The last probe that was sent before.
+    probed_us: u64,
+    /// The number of the last entry that had arrived.
+    number: u64,
 }
 
 /// What a shard's leader has reported in its answers to probes.
@@ -83,9 +107,18 @@ struct Lease {
 
 #[derive(Debug)]
 struct Held {
-    published: Published,
+    delivery: Delivery,
     has_subscribers: bool,
     doubt: Option<Doubt>,
+    unmatched: Option<Unmatched>,
+}
+
+/// What is kept for an entry until it is known who subscribes to it.
+#[derive(Clone, Copy, Debug)]
+struct Unmatched {
+    number: u64,
+    /// Set if the entry may have been overtaken: the last probe that had confirmed subscriptions at its arrival.
+    overtaken: Option<u64>,
 }
 
 /// The lease that a held entry waits for.
@@ -111,13 +144,24 @@ impl Lease {
     }
 }
 
-fn bytes_of(published: &Published) -> usize {
+fn bytes_of(delivery: &Delivery) -> usize {
+    let of_match = |(channel, patterns): (&Bytes, &Vec<Bytes>)| channel.len() + size_of_val(&patterns[..]);
     size_of::<Held>()
-        + published
-            .publications
-            .iter()
-            .map(Publication::bytes)
-            .sum::<usize>()
+        + bytes_of_all(&delivery.published.publications)
+        + delivery.matches.iter().map(of_match).sum::<usize>()
+}
+
+fn bytes_of_all(publications: &[Publication]) -> usize {
+    publications.iter().map(Publication::bytes).sum()
+}
+
+/// Visits the channels of a publication that patterns apply to.
+fn each_plain_channel(publication: &Publication, mut visit: impl FnMut(&[u8])) {
+    each_channel(publication, |kind, channel| {
+        if kind == TopicKind::Channel {
+            visit(channel);
+        }
+    });
 }
 
 impl Inbox {
@@ -136,13 +180,15 @@ impl Inbox {
         let before = self.own.count(io.id(), topic);
         self.own.set(io.id(), topic, now);
         if now == 0 {
-            self.subscribed_us.remove(topic);
+            self.since.remove(topic);
         } else if before == 0 {
-            self.subscribed_us.insert(topic.clone(), probed_us);
+            let number = self.arrived;
+            self.since.insert(topic.clone(), Since { probed_us, number });
+            self.newest_us = probed_us;
             // Drop held entries that had no subscribers: their order was never checked, and they predate the
             // subscription.
             for entry in self.held.iter().filter(|entry| !entry.has_subscribers) {
-                self.held_bytes -= bytes_of(&entry.published);
+                self.held_bytes -= bytes_of(&entry.delivery);
             }
             self.held.retain(|entry| entry.has_subscribers);
         }
@@ -161,28 +207,35 @@ impl Inbox {
         published: Published,
         sending: Option<Sending>,
     ) {
-        // When the oldest and the newest of the matching topics were subscribed to.
-        let mut subscribed: Option<(u64, u64)> = None;
-        self.own.each_match(&published.publications, |kind, name, _| {
-            let name = name.clone();
-            let at_us = self
-                .subscribed_us
-                .get(&Topic { kind, name })
-                .copied()
-                .unwrap_or(0);
-            let (oldest_us, newest_us) = subscribed.unwrap_or((at_us, at_us));
-            subscribed = Some((oldest_us.min(at_us), newest_us.max(at_us)));
+        self.arrived += 1;
+        let (number, matches) = (self.arrived, self.try_matching(io, &published.publications));
+        let mut unmatched = matches.is_none().then_some(Unmatched {
+            number,
+            overtaken: None,
         });
-        let mut doubt = None;
+        let delivery = Delivery {
+            published,
+            matches: matches.unwrap_or_default(),
+        };
+        let mut subscribed = match unmatched {
+            Some(_) => Some((0, self.newest_us)),
+            None => self.subscribed_between(&delivery, number),
+        };
+        let (published, has_subscribers, mut doubt) = (&delivery.published, subscribed.is_some(), None);
         if let (Some((oldest_us, newest_us)), Some(sending)) = (subscribed, sending) {
-            match self.check_order(now_us, io.election_timeout_us(), &published, sending, newest_us) {
+            match self.check_order(now_us, io.election_timeout_us(), published, sending, newest_us) {
                 Verdict::InOrder => {}
                 Verdict::InDoubt(found) => doubt = Some(found),
+                // The entry will not be delivered. Whether anybody misses it remains to be seen.
+                Verdict::MayBeOvertaken if unmatched.is_some() => {
+                    let overtaken = Some(confirmed_us);
+                    (unmatched, subscribed) = (Some(Unmatched { number, overtaken }), None);
+                }
                 // The entry was published before SUBSCRIBE was confirmed, so it can be dropped.
                 Verdict::MayBeOvertaken if confirmed_us <= oldest_us => return,
                 Verdict::MayBeOvertaken => {
                     self.close(io);
-                    return io.deliver(published);
+                    return io.deliver(delivery);
                 }
             }
         }
@@ -192,19 +245,75 @@ impl Inbox {
             }
             self.arrivals[0] = Some((published.shard, now_us));
         }
-        if doubt.is_none() && self.held.is_empty() {
-            return io.deliver(published);
+        if doubt.is_none() && self.held.is_empty() && unmatched.is_none() {
+            return io.deliver(delivery);
         }
         let is_full = self.held_bytes > HELD_BYTES_MAX;
-        self.held_bytes += bytes_of(&published);
+        self.held_bytes += bytes_of(&delivery);
+        self.unmatched.extend(unmatched.map(|_| number));
         self.held.push_back(Held {
-            published,
-            has_subscribers: subscribed.is_some(),
+            delivery,
+            has_subscribers,
             doubt,
+            unmatched,
         });
         if is_full {
             self.close(io);
+        } else if self.held.len() == 1 {
+            self.deliver_held(io);
         }
+    }
+
+    /// The patterns that match the channels of these publications. `None` if finding them exceeds the budget of the turn.
+    fn try_matching(&self, io: &mut impl WorkerIo, publications: &[Publication]) -> Option<Matches> {
+        let (patterns, mut matches, mut is_spent) = (self.own.patterns(), Matches::new(), false);
+        if patterns.is_empty() {
+            return Some(matches);
+        }
+        for publication in publications {
+            each_plain_channel(publication, |channel| {
+                if is_spent || matches.contains_key(channel) {
+                    return;
+                }
+                match patterns.try_matching(io.searcher(), channel) {
+                    Some(found) if found.is_empty() => {}
+                    Some(found) => {
+                        _ = matches.insert(
+                            Bytes::copy_from_slice(channel),
+                            found.into_iter().cloned().collect(),
+                        )
+                    }
+                    None => is_spent = true,
+                }
+            });
+            if is_spent {
+                return None;
+            }
+        }
+        Some(matches)
+    }
+
+    /// When a topic was subscribed to, if that was before the entry with this number arrived.
+    fn subscribed_us(&self, kind: TopicKind, name: &[u8], number: u64) -> Option<u64> {
+        let since = self.since.get(&self.own.topic(kind, name)?)?;
+        (since.number < number).then_some(since.probed_us)
+    }
+
+    /// When the oldest and the newest of the topics that get the entry with this number were subscribed to.
+    fn subscribed_between(&self, delivery: &Delivery, number: u64) -> Option<(u64, u64)> {
+        let mut subscribed: Option<(u64, u64)> = None;
+        let mut note = |kind, name: &[u8]| {
+            if let Some(at_us) = self.subscribed_us(kind, name, number) {
+                let (oldest_us, newest_us) = subscribed.unwrap_or((at_us, at_us));
+                subscribed = Some((oldest_us.min(at_us), newest_us.max(at_us)));
+            }
+        };
+        (delivery.matches.values().flatten()).for_each(|pattern| note(TopicKind::Pattern, pattern));
+        if self.own.has_channels() {
+            (delivery.published.publications.iter())
+                .for_each(|publication| each_channel(publication, &mut note));
+        }
+        subscribed
     }
 
     /// Looks for a proof that no later message has overtaken an entry. `subscribed_us` is when the newest matching
@@ -272,7 +381,7 @@ impl Inbox {
             leader.lease = None;
         }
         let mut held = self.held.iter();
-        if held.any(|entry| entry.published.shard == shard && entry.doubt.is_some()) {
+        if held.any(|entry| entry.delivery.published.shard == shard && entry.doubt.is_some()) {
             self.close(io);
         }
     }
@@ -311,7 +420,7 @@ impl Inbox {
         let timeout_us = io.election_timeout_us();
         let mut is_hopeless = false;
         for entry in &mut self.held {
-            let leader = self.leaders.get(&entry.published.shard);
+            let leader = self.leaders.get(&entry.delivery.published.shard);
             if let Some(lease) = leader.and_then(|leader| leader.lease.as_ref()) {
                 entry
                     .doubt
@@ -322,11 +431,85 @@ impl Inbox {
         if is_hopeless {
             return self.close(io);
         }
-        let proven = self.held.iter().take_while(|entry| entry.doubt.is_none()).count();
-        for entry in self.held.drain(..proven) {
-            self.held_bytes -= bytes_of(&entry.published);
-            io.deliver(entry.published);
+        self.deliver_held(io);
+    }
+
+    /// Delivers the first held entries, as far as they have their proofs and their matches.
+    pub(super) fn deliver_held(&mut self, io: &mut impl WorkerIo) {
+        self.matcher.collect();
+        while let Some(first) = self.held.front().filter(|first| first.doubt.is_none()) {
+            let Some(Unmatched { number, overtaken }) = first.unmatched else {
+                self.held_bytes -= bytes_of(&first.delivery);
+                (self.held.pop_front().into_iter()).for_each(|entry| io.deliver(entry.delivery));
+                continue;
+            };
+            let Some(part) = self.take_matched(number) else {
+                return self.match_further(io);
+            };
+            match (self.subscribed_between(&part, number), overtaken) {
+                (Some(_), None) => io.deliver(part),
+                (Some((oldest_us, _)), Some(confirmed_us)) if oldest_us < confirmed_us => {
+                    return self.close(io);
+                }
+                // Nobody who had subscribed by its arrival is owed the entry, and it may be older than a later subscription.
+                _ => {}
+            }
         }
+    }
+
+    /// Takes those publications out of the first held entry whose channels the matcher has done. The matches of a whole entry
+    /// could be as many as its channels times the patterns.
+    fn take_matched(&mut self, number: u64) -> Option<Delivery> {
+        let published = &mut self.held.front_mut()?.delivery.published;
+        let (mut count, mut channels) = (0, 0);
+        for publication in &published.publications {
+            let mut own = 0;
+            each_plain_channel(publication, |_| own += 1);
+            if channels + own > self.matcher.done.len() {
+                break;
+            }
+            (count, channels) = (count + 1, channels + own);
+        }
+        if count == 0 {
+            return None;
+        }
+        let publications = Vec::from_iter(published.publications.drain(..count));
+        let is_last = published.publications.is_empty();
+        let published = Published {
+            publications,
+            ..*published
+        };
+        self.held_bytes -= bytes_of_all(&published.publications);
+        if is_last {
+            self.held_bytes -= self.held.pop_front().map_or(0, |entry| bytes_of(&entry.delivery));
+            self.unmatched.pop_front();
+        }
+        let mut matches = Matches::from_iter(self.matcher.done.drain(..channels));
+        matches.retain(|_, patterns| {
+            // A newer subscription must not get this entry and then miss a later one, which may be matched already.
+            patterns.retain(|pattern| self.subscribed_us(TopicKind::Pattern, pattern, number).is_some());
+            !patterns.is_empty()
+        });
+        Some(Delivery { published, matches })
+    }
+
+    /// Begins the next job for the entries that lack their matches.
+    fn match_further(&mut self, io: &mut impl WorkerIo) {
+        if self.matcher.is_idle() {
+            let mut channels = 0;
+            for entry in self.held.iter().filter(|entry| entry.unmatched.is_some()) {
+                for publication in &entry.delivery.published.publications {
+                    each_plain_channel(publication, |channel| {
+                        self.matcher.push(Bytes::copy_from_slice(channel));
+                        channels += 1;
+                    });
+                }
+                if channels >= MATCHED_CHANNELS {
+                    break;
+                }
+            }
+        }
+        (self.matcher).go_on(io.searcher(), Wake::WorkerModel, self.own.patterns());
     }
 
     pub(super) fn peer_down(&mut self, store: StoreId) {
@@ -360,7 +543,8 @@ impl Inbox {
 
     /// Resets the ordering state, once no subscriber remains that has received a message.
     fn start_over(&mut self, io: &mut impl WorkerIo) {
-        self.held.drain(..).for_each(|entry| io.deliver(entry.published));
+        self.held.drain(..).for_each(|entry| io.deliver(entry.delivery));
         (self.held_bytes, self.arrivals) = (0, [None; 2]);
+        (self.unmatched, self.matcher) = Default::default();
     }
 }

@@ -139,6 +139,21 @@ impl Listening {
         self.inbox.has_subscribers()
     }
 
+    /// The number of the last entry whose patterns are still being matched, if there is any.
+    pub(super) fn last_unmatched(&self) -> Option<u64> {
+        self.inbox.unmatched.back().copied()
+    }
+
+    /// Whether the entries up to this number are matched.
+    #[inline]
+    pub(super) fn has_matched(&self, number: u64) -> bool {
+        self.inbox.unmatched.front().is_none_or(|first| number < *first)
+    }
+
+    pub(crate) fn job_ended(&mut self, io: &mut impl WorkerIo) {
+        self.inbox.deliver_held(io);
+    }
+
     /// Takes an entry that this worker has not had yet.
     pub(super) fn take_entry(
         &mut self,

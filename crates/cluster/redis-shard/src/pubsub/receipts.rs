@@ -8,6 +8,9 @@
 //! waited for. Each shard records that in its log before it answers without the store, so that the store learns of it
 //! from whichever replica leads next.
 //!
+//! A store that needs long to match patterns against the messages is not slow in that sense. It answers each request at once to say that
+//! the receipt is *postponed*, and the writers wait for it (E15).
+//!
 //! Codes such as E9 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -39,6 +42,8 @@ pub(crate) struct Receipts {
     answers: Vec<(Waiter, Outcome)>,
     /// Shards whose last wait has just ended.
     settled: Vec<ShardId>,
+    /// Shards that wait for a store which has just said that it is at work.
+    progressed: BTreeSet<ShardId>,
 }
 
 /// A store that has had subscribers.
@@ -46,6 +51,8 @@ pub(crate) struct Receipts {
 struct SubscriberStore {
     /// The last request that each of the store's workers has answered.
     workers: Vec<u64>,
+    /// The last request for which each has given its receipt, and not only postponed it.
+    receipts: Vec<u64>,
     /// The requests that some worker has not answered, oldest first. Empty while the store is overdue.
     open: VecDeque<u64>,
     late_ticks: u32,
@@ -72,6 +79,31 @@ struct Wait {
     stores: BTreeSet<StoreId>,
     /// The answers to these entries and to later ones, each with its deadline.
     answers: Vec<(Waiter, Outcome, Deadline)>,
+}
+
+impl SubscriberStore {
+    /// Notes that one of its workers has answered a request in either way.
+    fn answered(&mut self, receipt: &Receipt, now_us: u64, timeout_us: u64) {
+        let Some(answered_us) = raise(&mut self.workers, receipt) else {
+            return;
+        };
+        let answered = self.open.partition_point(|sent_us| *sent_us <= answered_us);
+        self.open.drain(..answered);
+        // Only a prompt answer ends the overdue state: a store that still lags would soon stall the writers again.
+        if answered_us + timeout_us > now_us {
+            self.overdue = None;
+        }
+    }
+}
+
+/// Records one worker's answer in a list with the last request that each has answered. Returns the last that all have answered,
+/// unless some worker has yet to answer this one.
+fn raise(workers: &mut Vec<u64>, receipt: &Receipt) -> Option<u64> {
+    workers.resize(receipt.workers.into(), 0);
+    let last_us = workers.get_mut(usize::from(receipt.worker))?;
+    *last_us = receipt.sent_us.max(*last_us);
+    let answered_us = workers.iter().min().copied().unwrap_or(0);
+    (answered_us >= receipt.sent_us).then_some(answered_us)
 }
 
 /// The outcome for a request whose withheld answer cannot be released.
@@ -196,10 +228,13 @@ impl Receipts {
             .extend(waits.flat_map(|wait| wait.answers).map(unknown));
     }
 
-    /// Whether `take_answers`, `take_settled` or `take_overdue` may return something.
+    /// Whether `take_answers`, `take_settled`, `take_progressed` or `take_overdue` may return something.
     #[inline]
     pub(super) fn has_output(&self) -> bool {
-        self.may_need_entry || !self.answers.is_empty() || !self.settled.is_empty()
+        self.may_need_entry
+            || !self.answers.is_empty()
+            || !self.settled.is_empty()
+            || !self.progressed.is_empty()
     }
 
     pub(crate) fn take_answers(&mut self) -> Vec<(Waiter, Outcome)> {
@@ -208,6 +243,10 @@ impl Receipts {
 
     pub(crate) fn take_settled(&mut self) -> Vec<ShardId> {
         std::mem::take(&mut self.settled)
+    }
+
+    pub(crate) fn take_progressed(&mut self) -> BTreeSet<ShardId> {
+        std::mem::take(&mut self.progressed)
     }
 
     /// The shards that must propose an `Op::Overdue` now. A proposal may be refused, so it is repeated after an election timeout.
@@ -283,27 +322,27 @@ impl Receipts {
         let Some(subscriber) = self.stores.get_mut(&from) else {
             return;
         };
-        subscriber.workers.resize(receipt.workers.into(), 0);
-        let Some(last_us) = subscriber.workers.get_mut(usize::from(receipt.worker)) else {
+        subscriber.answered(receipt, now_us, timeout_us);
+        let Some(answered_us) = raise(&mut subscriber.receipts, receipt) else {
             return;
         };
-        *last_us = receipt.sent_us.max(*last_us);
-        let answered_us = subscriber.workers.iter().min().copied().unwrap_or(0);
-        if answered_us < receipt.sent_us {
-            return;
-        }
-        let answered = subscriber.open.partition_point(|sent_us| *sent_us <= answered_us);
-        subscriber.open.drain(..answered);
-        // Only a prompt receipt ends the overdue state: a store that still lags would soon stall the writers again.
-        if answered_us + timeout_us > now_us {
-            subscriber.overdue = None;
-        }
         for wait in self.waits.values_mut().flatten() {
             if wait.after_us < answered_us {
                 wait.stores.remove(&from);
             }
         }
         self.release();
+    }
+
+    /// Takes a store's word that it has the entries, and that its receipt follows.
+    pub(super) fn postponed(&mut self, from: StoreId, receipt: &Receipt, now_us: u64, timeout_us: u64) {
+        if let Some(subscriber) = self.stores.get_mut(&from) {
+            subscriber.answered(receipt, now_us, timeout_us);
+        }
+        let is_held_up =
+            |waits: &VecDeque<Wait>| waits.front().is_some_and(|wait| wait.stores.contains(&from));
+        let held_up = self.waits.iter().filter(|(_, waits)| is_held_up(waits));
+        self.progressed.extend(held_up.map(|(shard, _)| *shard));
     }
 
     /// Whether this worker can guarantee to wait for a store throughout the next election timeout (E10).
@@ -316,7 +355,7 @@ impl Receipts {
 
     pub(super) fn peer_up(&mut self, store: StoreId) {
         if let Some(subscriber) = self.stores.get_mut(&store) {
-            (subscriber.down_us, subscriber.workers) = (None, Vec::new());
+            (subscriber.down_us, subscriber.workers, subscriber.receipts) = (None, Vec::new(), Vec::new());
             self.to_ask.insert(store);
         }
     }

@@ -1,13 +1,13 @@
 //! The interface through which publish/subscribe reaches beyond its own worker.
 
 use bytes::Bytes;
-use quorate_proto::{Answer, Feature, PeerMessage, Published, Topic};
+use quorate_proto::{Answer, Feature, PeerMessage, Topic};
 use quorate_storage::StoreId;
 use quorate_storage::engine::EngineError;
-use quorate_store::slot_model::{Io, Opaque};
+use quorate_store::slot_model::{Io, Opaque, Searcher};
 use quorate_store::{ClientOutcome, RequestId};
 
-use crate::messages::{ForClients, Notice};
+use crate::messages::{Delivery, ForClients, Notice};
 
 /// Sends messages to other stores, to this store's other workers, and to this worker's clients.
 pub(crate) trait WorkerIo {
@@ -34,7 +34,9 @@ pub(crate) trait WorkerIo {
     /// Tells the other workers that a topic has gone from `before` to `now` subscribers at this one.
     fn tell_subscribers(&mut self, topic: Topic, before: u32, now: u32);
     /// Gives the driver (the server or the simulator) messages for its clients.
-    fn deliver(&mut self, published: Published);
+    fn deliver(&mut self, delivery: Delivery);
+    /// The budget of this turn, and the way to jobs.
+    fn searcher(&mut self) -> &mut dyn Searcher;
     fn notify(&mut self, notice: Notice);
     /// Answers a `RedisInput::Confirm`.
     fn confirm(&mut self, id: RequestId);
@@ -108,8 +110,12 @@ impl WorkerIo for Wires<'_> {
             .tell_workers(Opaque::new(CountChanged { topic, before, now }));
     }
 
-    fn deliver(&mut self, published: Published) {
-        self.clients.published.push(published);
+    fn deliver(&mut self, delivery: Delivery) {
+        self.clients.published.push(delivery);
+    }
+
+    fn searcher(&mut self) -> &mut dyn Searcher {
+        self.store
     }
 
     fn notify(&mut self, notice: Notice) {

@@ -2,7 +2,6 @@
 //!
 //! Codes such as V5 name rules in `docs/internals/rules.md`.
 
-use quorate_model_redis::commands::count_receivers;
 use quorate_proto::{Feature, ForwardBody, Op, Outcome, PeerMessage, Query, UnknownReason, WatchTable};
 use quorate_storage::ShardId;
 use quorate_storage::engine::EngineError;
@@ -19,6 +18,7 @@ use crate::listings::Listings;
 use crate::long_replies::LongReplies;
 use crate::pubsub::PubSub;
 use crate::pubsub::worker_io::CountChanged;
+use crate::receivers;
 use crate::replica::Redis;
 use crate::requester::Requester;
 use crate::watching::bound_watches;
@@ -94,6 +94,14 @@ impl WorkerModel for Worker {
             } => {
                 scripts::begin_round(context, &self.pubsub, shard, look_ahead, is_out_of_space)?;
             }
+            WorkerEvent::Incomplete(shard) => {
+                scripts::with_sequencer(context, shard, |sequencer, io, _| {
+                    sequencer.queue.count_receivers(io, shard, self.pubsub.audience())
+                });
+            }
+            WorkerEvent::JobEnded => {
+                self.with_pubsub(context, |pubsub, io, _| pubsub.listening.job_ended(io))
+            }
             WorkerEvent::Coordinate(request) => self.ask_coordinator(context, request),
             WorkerEvent::CoordinatorRole(shard) => {
                 _ = self.update_coordinator_role(context.replicas(), shard)
@@ -146,17 +154,11 @@ impl WorkerModel for Worker {
     }
 
     // PUBLISH answers with the number of clients that receive its message.
-    fn complete(&self, op: &mut Op) {
-        let commands = match op {
-            Op::Run(run) => &mut run.commands[..],
-            Op::RunIn(run_in) => &mut run_in.run.commands[..],
-            _ => &mut [],
-        };
-        for args in commands {
-            count_receivers(args, &|channel, is_sharded| {
-                self.pubsub.audience().receivers(channel, is_sharded)
-            });
-        }
+    fn complete(&self, io: &mut dyn Io, op: &mut Op) -> bool {
+        let audience = self.pubsub.audience();
+        receivers::complete(op, |channel, is_sharded| {
+            audience.try_receivers(io, channel, is_sharded)
+        })
     }
 
     fn continue_read(&self, body: &ForwardBody, now_us: u64) -> Option<Served> {

@@ -162,6 +162,12 @@ impl Worker {
                 pubsub.listening.probe_replicas(io, here)
             });
         }
+        let now_us = context.times.mono_us;
+        let (pubsub, mut io) = self.pubsub_and(context.io());
+        pubsub.give_postponed_receipts(&mut io, now_us);
+        for shard in self.pubsub.receipts.take_progressed() {
+            context.note_progress(shard);
+        }
         let (receipts, timeout_us) = (
             &mut self.pubsub.receipts,
             context.io().options().election_timeout_us(),

@@ -11,7 +11,7 @@ use crate::sequencer::Sequencer;
 use crate::tasks::{Round, RoundOf};
 
 /// Calls the sequencer of a shard, if its replica is here.
-fn with_sequencer<T>(
+pub(super) fn with_sequencer<T>(
     context: &mut WorkerContext<'_>,
     shard: ShardId,
     call: impl FnOnce(&mut Sequencer, &mut dyn Io, &ShardState<'_>) -> T,

@@ -69,6 +69,8 @@ pub enum Released {
     /// Nothing more until Raft has the writes so far. The worker's model then gets
     /// [`WorkerEvent::Logged`](crate::slot_model::WorkerEvent::Logged).
     OnceLogged,
+    /// The next write [is incomplete](QueuedWrite::is_incomplete). The store tells the worker's model, and then asks again.
+    OnceComplete,
 }
 
 /// An entry's data that was encoded on another thread.

@@ -56,6 +56,8 @@ pub enum Wake {
     Replica(ShardId),
     /// The shard's model is told at once.
     Model(ShardId),
+    /// The worker's model is told at once.
+    WorkerModel,
     /// The first state of a merged shard can be written.
     Merges,
 }
@@ -77,7 +79,7 @@ pub struct JobDone {
 }
 
 /// A handle to a job's result. Dropping it before the job starts cancels the job.
-pub(crate) struct Awaited<T>(Arc<Mutex<Option<T>>>);
+pub struct Awaited<T>(Arc<Mutex<Option<T>>>);
 
 impl Job {
     pub(crate) fn new<T: Send + 'static>(
@@ -127,12 +129,14 @@ impl JobDone {
 
 impl<T> Awaited<T> {
     /// Takes the result out, if it is there.
-    pub(crate) fn take(&self) -> Option<T> {
+    #[must_use]
+    pub fn take(&self) -> Option<T> {
         self.0.lock().take()
     }
 
     /// Whether the result is there.
-    pub(crate) fn has_ended(&self) -> bool {
+    #[must_use]
+    pub fn has_ended(&self) -> bool {
         self.0.lock().is_some()
     }
 }

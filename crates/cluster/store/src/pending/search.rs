@@ -39,6 +39,29 @@ impl dyn Searcher + '_ {
         }
     }
 
+    /// Runs `work`, which reads no rows, on this thread. It counts down the steps that this event-loop iteration's budget
+    /// allows, of which `steps_per_row` take as long as reading a row.
+    pub fn compute_here<T>(&mut self, steps_per_row: usize, work: impl FnOnce(&mut usize) -> T) -> T {
+        let budget = self.engine_and_budget().1;
+        let allowed = (budget.rows() as usize).saturating_mul(steps_per_row);
+        let mut steps = allowed;
+        let result = work(&mut steps);
+        budget.spend(((allowed - steps) / steps_per_row) as u64);
+        result
+    }
+
+    /// Runs `work`, which reads no rows, in a job.
+    pub fn begin_computing<T: Send + 'static>(
+        &mut self,
+        kind: JobKind,
+        wake: Wake,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Awaited<T> {
+        let (job, awaited) = Job::new(kind, wake, work);
+        self.begin(job);
+        awaited
+    }
+
     /// Runs `work` in a job, on a snapshot of the engine.
     pub fn begin_search<T: Send + 'static>(
         &mut self,

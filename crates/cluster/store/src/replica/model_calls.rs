@@ -136,6 +136,7 @@ impl Replica {
             yields_since_us: None,
             in_order: false,
             version: self.descriptor.epoch.version,
+            is_incomplete: false,
         };
         self.enqueue(host, Waiting::Write(queued));
     }

@@ -12,8 +12,9 @@ use super::Store;
 use crate::api::{FastPath, RequestId, Target};
 use crate::model::{Admission, dispatch};
 use crate::pending::deadline::Deadline;
-use crate::pending::routed::OrderingQueueKey;
-use crate::pending::waiters::{NewWrite, Waiter};
+use crate::pending::routed::{OrderingQueueKey, Routed, Ticket};
+use crate::pending::waiters::{NewWrite, QueuedWrite, Waiter};
+use crate::pending::waiting::Waiting;
 use crate::replica::reads::ReadPolicy;
 use crate::shards::router::Place;
 use crate::time::Times;
@@ -129,12 +130,20 @@ impl Store {
                 self.shards[replica_index].descriptor(),
             )
         {
-            self.worker_model.complete(op);
             let write = NewWrite {
                 waiter: Waiter::Client(ticket),
                 deadline,
                 ..NewWrite::own()
             };
+            if !self.worker_model.complete(&mut self.host, op) {
+                self.queue_incomplete(
+                    times,
+                    replica_index,
+                    (ticket, std::mem::replace(op, Op::Noop)),
+                    write,
+                );
+                return true;
+            }
             self.shards[replica_index].take_write(
                 &mut self.host,
                 times,
@@ -145,6 +154,31 @@ impl Store {
             return true;
         }
         false
+    }
+
+    /// Leaves a write to the shard's model after all. It may have to be tried elsewhere then, so it needs its request.
+    #[cold]
+    fn queue_incomplete(
+        &mut self,
+        times: Times,
+        replica_index: usize,
+        (ticket, op): (Ticket, Op),
+        mut write: NewWrite,
+    ) {
+        let body = ForwardBody::Write(op.clone());
+        write.request = Some(Box::new(Routed::again(ticket, body, write.deadline)));
+        let replica = &mut self.shards[replica_index];
+        let queued = QueuedWrite {
+            op,
+            session: None,
+            write,
+            since_us: times.mono_us,
+            yields_since_us: None,
+            in_order: true,
+            version: replica.descriptor().epoch.version,
+            is_incomplete: true,
+        };
+        replica.enqueue(&mut self.host, Waiting::Write(queued));
     }
 
     /// Answers commands that travel as their words.

@@ -3,6 +3,7 @@
 use quorate_storage::engine::EngineError;
 
 use super::Store;
+use super::worker_model::WorkerEvent;
 use crate::error::StoreError;
 use crate::model::{Found, Occasion};
 use crate::pending::jobs::{JobDone, Wake};
@@ -49,6 +50,7 @@ impl Store {
                     self.shards[replica_index].let_model_work(&mut self.host, times, Occasion::JobEnded)?;
                 }
             }
+            Wake::WorkerModel => self.tell_worker_model(times, WorkerEvent::JobEnded)?,
             Wake::Replica(shard) => {
                 if let Some(replica_index) = self.shards.find(shard) {
                     self.shards[replica_index].mark_dirty(&mut self.host);

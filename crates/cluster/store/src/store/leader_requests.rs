@@ -276,12 +276,13 @@ impl Store {
             yields_since_us: None,
             in_order,
             version: replica.descriptor().epoch.version,
+            is_incomplete: false,
         };
         if replica.has_leaders() {
             return self.lead_by_model(times, replica_index, Waiting::Write(queued));
         }
-        self.worker_model.complete(&mut queued.op);
-        if replica.intercepts_write(&queued.op) {
+        queued.is_incomplete = !self.worker_model.complete(host, &mut queued.op);
+        if queued.is_incomplete || replica.intercepts_write(&queued.op) {
             replica.enqueue(host, Waiting::Write(queued));
         } else {
             replica.take_write(host, times, queued.op, session, queued.write);

@@ -49,6 +49,10 @@ impl Store {
                     self.host.answer(write.waiter.retrying(write.request), outcome);
                 }
                 Some(Released::OnceLogged) => return Ok(true),
+                Some(Released::OnceComplete) => {
+                    let shard = self.shards[replica_index].descriptor().shard;
+                    self.tell_worker_model(times, WorkerEvent::Incomplete(shard))?;
+                }
             }
         }
     }

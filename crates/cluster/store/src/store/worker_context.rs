@@ -1,4 +1,6 @@
 //! [`WorkerContext`]: all that a [`WorkerModel`](crate::slot_model::WorkerModel) may see of its store, and do to it.
+//!
+//! Codes such as O5 name rules in `docs/internals/rules.md`.
 
 use quorate_model_common::counts::KeyCounts;
 use quorate_proto::{Op, PeerMessage, Unsplittable};
@@ -123,6 +125,13 @@ impl WorkerContext<'_> {
             if !replica.admission.is_empty() || replica.pending().may_release {
                 replica.mark_dirty(self.host);
             }
+        }
+    }
+
+    /// Notes that work has got on for which a shard withholds its answers. So has all that waits for the shard (O5).
+    pub fn note_progress(&mut self, shard: ShardId) {
+        if let Some(replica_index) = self.shards.find(shard) {
+            self.shards[replica_index].note_progress(self.times.mono_us);
         }
     }
 

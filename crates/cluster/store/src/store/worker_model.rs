@@ -50,8 +50,9 @@ pub trait WorkerModel: Any + Send {
     /// A replica here is about to give up its leadership, in a transfer or a merge.
     fn resigns(&mut self, io: &mut dyn Io, replica: (&mut dyn ShardModel, ShardState<'_>));
 
-    /// Adds to a write what only its leader's node knows.
-    fn complete(&self, op: &mut Op);
+    /// Adds to a write what only its leader's node knows. Returns false if that would take too long now. The shard's model
+    /// then [keeps](crate::slot_model::QueuedWrite::is_incomplete) the write.
+    fn complete(&self, io: &mut dyn Io, op: &mut Op) -> bool;
 
     /// Serves a request that [continues a read](quorate_proto::continuation), if the snapshot for it is here.
     fn continue_read(&self, body: &ForwardBody, now_us: u64) -> Option<Served>;
@@ -141,6 +142,10 @@ pub enum WorkerEvent<'a> {
         /// Whether the shard refuses writes that need space (H1).
         is_out_of_space: bool,
     },
+    /// A shard's model has said [`Released::OnceComplete`](crate::slot_model::Released::OnceComplete).
+    Incomplete(ShardId),
+    /// A job has ended that the model has begun with [`Wake::WorkerModel`](crate::slot_model::Wake::WorkerModel).
+    JobEnded,
     /// The leader of a coordinator's shard has admitted a request.
     Coordinate(Coordinated),
     /// The replica of a coordinator's shard may have gained or lost its leadership.

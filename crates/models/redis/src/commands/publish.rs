@@ -26,7 +26,7 @@ commands! {
     }
 }
 
-/// The longest channel name. Every node matches each subscribed pattern against it.
+/// The longest channel name. Nodes match the subscribed patterns against it.
 pub const CHANNEL_BYTES_MAX: usize = 64 << 10;
 
 /// Counts the clients that would get a message on a channel. The flag says whether the channel is sharded.

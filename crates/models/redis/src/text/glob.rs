@@ -21,7 +21,7 @@ pub(crate) fn match_rows(pattern: &[u8], text: &[u8]) -> u64 {
 }
 
 /// Like [`glob_match`], but counts `steps` down. `None` if they run out.
-pub(crate) fn glob_match_within(pattern: &[u8], text: &[u8], steps: &mut usize) -> Option<bool> {
+pub fn glob_match_within(pattern: &[u8], text: &[u8], steps: &mut usize) -> Option<bool> {
     let (mut pattern_at, mut text_at) = (0, 0);
     // The pattern position after the latest star, and the text position at which its last try began.
     let mut retry: Option<(usize, usize)> = None;
@@ -54,6 +54,29 @@ pub(crate) fn glob_match_within(pattern: &[u8], text: &[u8], steps: &mut usize) 
             return Some(false);
         }
     }
+}
+
+/// The runs of literal bytes in a pattern. A text that matches it contains each of them.
+#[must_use]
+pub fn glob_literals(mut pattern: &[u8]) -> Vec<Vec<u8>> {
+    let (mut runs, mut run) = (Vec::new(), Vec::new());
+    loop {
+        let (literal, width) = match pattern {
+            [] => break,
+            [b'*' | b'?', ..] => (None, 1),
+            [b'[', class @ ..] => (None, 1 + match_class(class, 0).1),
+            [b'\\', literal, ..] => (Some(*literal), 2),
+            [literal, ..] => (Some(*literal), 1),
+        };
+        match literal {
+            Some(byte) => run.push(byte),
+            None => runs.push(std::mem::take(&mut run)),
+        }
+        pattern = &pattern[width..];
+    }
+    runs.push(run);
+    runs.retain(|run| !run.is_empty());
+    runs
 }
 
 /// How many bytes of the pattern matched this one byte; `None` if it does not match. The pattern does not begin

@@ -20,8 +20,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "batches",
         check: "an answer waits for the receipts of all workers",
         file: "crates/cluster/redis-shard/src/pubsub/receipts.rs",
-        original: "`subscriber.workers.iter().min()`",
-        replacement: "subscriber.workers.iter().max()",
+        original: "`workers.iter().min()`",
+        replacement: "workers.iter().max()",
     },
     Mutant {
         area: "messages",

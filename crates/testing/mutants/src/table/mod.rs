@@ -32,6 +32,7 @@ mod one_phase;
 mod one_shard;
 mod ordered;
 mod panics;
+mod patterns;
 mod persistence;
 mod pipelines;
 mod placement;
@@ -177,6 +178,7 @@ pub fn mutants() -> Vec<Mutant> {
         listeners::MUTANTS,
         merges::MUTANTS,
         message_order::MUTANTS,
+        patterns::MUTANTS,
         watches::MUTANTS,
         counts::MUTANTS,
         fields::MUTANTS,

@@ -73,6 +73,7 @@ impl Passing<'_> {
                 | PubSubMessage::EchoWithLease(_)
                 | PubSubMessage::ReceiptRequest(_)
                 | PubSubMessage::Receipt(_)
+                | PubSubMessage::ReceiptPostponed(_)
                 | PubSubMessage::Changed { .. }
                 | PubSubMessage::KeyEvents(_) => None,
             },

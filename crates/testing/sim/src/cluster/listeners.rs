@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quorate_model_redis::{KeyEvents, glob_match};
-use quorate_proto::{Publication, Published, Topic, TopicKind};
-use quorate_redis_shard::{Notice, RedisInput};
+use quorate_model_redis::KeyEvents;
+use quorate_proto::{Publication, Topic, TopicKind};
+use quorate_redis_shard::{Delivery, Notice, RedisInput};
 use quorate_resp::{PendingAction, TrackingPendingAction};
 use quorate_store::Input;
 
@@ -103,10 +103,11 @@ impl Listeners {
     /// Adds the pushes for the messages and keyspace events of a log entry.
     pub(super) fn publish(
         &self,
-        published: &Published,
+        delivery: &Delivery,
         events: KeyEvents,
         pushes: &mut Vec<(Connection, Push)>,
     ) {
+        let published = &delivery.published;
         let until_ms = if published.is_late {
             published.wall_ms
         } else {
@@ -115,7 +116,7 @@ impl Listeners {
         let mut deliver = |channel: Bytes, is_sharded: bool, payload: Bytes| {
             let matching = self.subscribers.iter().filter(|(topic, _)| match topic.kind {
                 TopicKind::Channel => !is_sharded && topic.name == channel,
-                TopicKind::Pattern => !is_sharded && glob_match(&topic.name, &channel),
+                TopicKind::Pattern => !is_sharded && delivery.patterns_of(&channel).contains(&topic.name),
                 TopicKind::Sharded => is_sharded && topic.name == channel,
             });
             for (topic, subscribers) in matching {

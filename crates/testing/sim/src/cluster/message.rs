@@ -89,7 +89,9 @@ pub(crate) fn kind(message: &PeerMessage) -> u64 {
             }
             PubSubMessage::Echo(echo) | PubSubMessage::EchoWithLease(echo) => 21 << 59 ^ echo.probe.sent_us,
             PubSubMessage::ReceiptRequest(request) => 15 << 59 ^ request.sent_us,
-            PubSubMessage::Receipt(receipt) => 13 << 59 ^ receipt.sent_us,
+            PubSubMessage::Receipt(receipt) | PubSubMessage::ReceiptPostponed(receipt) => {
+                13 << 59 ^ receipt.sent_us
+            }
             PubSubMessage::Handover(progress) => 19 << 59 ^ progress.applied.0,
             PubSubMessage::Changed { number, .. } => 17 << 59 ^ number,
         },

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use quorate_client_core::resp::decode;
-use quorate_proto::{ClientsQuery, ForwardBody, KeySpace, Op, Published, Query, Traffic};
-use quorate_redis_shard::{Notice, RedisInput, RedisStore as _};
+use quorate_proto::{ClientsQuery, ForwardBody, KeySpace, Op, Query, Traffic};
+use quorate_redis_shard::{Delivery, Notice, RedisInput, RedisStore as _};
 use quorate_resp::system::{CpuTimes, System};
 use quorate_resp::{
     ClientContext, ClientLimits, ClientSession, Message, NodeView, Numbering, Sentinel, StoreInfo,
@@ -195,7 +195,7 @@ impl Sessions {
         driver: &mut impl Driver,
         times: Times,
         turn: &mut Turn,
-        (notices, published): (&[Notice], &[Published]),
+        (notices, published): (&[Notice], &[Delivery]),
     ) -> Result<(), Stop> {
         if self.listeners.is_empty() {
             return Ok(());

@@ -327,7 +327,8 @@ impl Worker {
             turn.notices.extend(notices);
             // Other workers may get the messages too. The subscribers without a connection are clients of the last.
             if worker.number + 1 == worker.count {
-                turn.published.extend(published);
+                turn.published
+                    .extend(published.into_iter().map(|delivery| delivery.published));
             }
         }
     }

@@ -242,6 +242,8 @@ fn version_of_pubsub(message: &PubSubMessage) -> u16 {
         M::SubscribersListed | M::Skipped { .. } | M::ProbeWithPrefixes { .. }
     ) {
         Feature::DirectedMessages.since()
+    } else if matches!(message, M::ReceiptPostponed(_)) {
+        Feature::PostponedReceipts.since()
     } else {
         CLUSTER_VERSION_MAX
     }

@@ -39,6 +39,7 @@ mod messages;
 mod one_shard;
 mod panics;
 mod passes;
+mod patterns;
 mod placement;
 mod progress;
 mod quiet;
@@ -72,6 +73,7 @@ pub(crate) fn all() -> Vec<fn(u64) -> Played> {
         databases::SCENES,
         blocked::SCENES,
         handovers::SCENES,
+        patterns::SCENES,
     ]
     .concat()
 }

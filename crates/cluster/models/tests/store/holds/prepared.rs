@@ -324,6 +324,6 @@ fn subscribers_caches_and_blocked_clients_hear_of_it_at_the_finish(scene: &mut S
 
     assert_eq!(scene.ask([commit(1)]), [OK, OK]);
     let effects = scene.store().for_clients();
-    assert_eq!(effects.published[0].publications, publications);
+    assert_eq!(effects.published[0].published.publications, publications);
     assert!(matches!(&effects.notices[..], [Notice::KeysChanged { keys, .. }] if keys[..] == ["{a}q"]));
 }

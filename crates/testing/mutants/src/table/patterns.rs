@@ -1,0 +1,56 @@
+//! Patterns of subscriptions that exceed the budget of a turn (E15).
+
+use super::Mutant;
+
+pub(super) const MUTANTS: &[Mutant] = &[
+    Mutant {
+        area: "messages",
+        name: "costly-pattern-matches-nowhere",
+        breaks: "E15: a sender that runs out of its budget leaves out the stores with patterns",
+        suite: "batches",
+        check: "a command has the reply that the scene expects",
+        file: "crates/cluster/redis-shard/src/audience.rs",
+        original: "None => `found.extend(self.pattern_counts.keys())`",
+        replacement: "()",
+    },
+    Mutant {
+        area: "messages",
+        name: "publish-goes-uncounted",
+        breaks: "E15: a PUBLISH is proposed before its receivers are counted",
+        suite: "batches",
+        check: "a command has the reply that the scene expects",
+        file: "crates/cluster/redis-shard/src/rounds.rs",
+        original: "if `first.is_incomplete` {",
+        replacement: "false",
+    },
+    Mutant {
+        area: "messages",
+        name: "receipt-before-matching",
+        breaks: "E15: writers are answered while their messages wait to be matched, and can outpace that",
+        suite: "batches",
+        check: "a command has the reply that the scene expects",
+        file: "crates/cluster/redis-shard/src/pubsub.rs",
+        original: "filter(|_| `can_wait()`)",
+        replacement: "false",
+    },
+    Mutant {
+        area: "messages",
+        name: "postponing-store-is-overdue",
+        breaks: "E15: a store that is at work on its patterns counts as silent",
+        suite: "batches",
+        check: "a command has the reply that the scene expects",
+        file: "crates/cluster/redis-shard/src/pubsub/receipts.rs",
+        original: "`subscriber.answered(receipt, now_us, timeout_us)`; }",
+        replacement: "()",
+    },
+    Mutant {
+        area: "messages",
+        name: "new-pattern-gets-old-entry",
+        breaks: "E15: a new pattern gets an entry that waited to be matched, and misses a later one",
+        suite: "batches",
+        check: "a command has the reply that the scene expects",
+        file: "crates/cluster/redis-shard/src/pubsub/inbox.rs",
+        original: "(`since.number < number`)",
+        replacement: "true",
+    },
+];
