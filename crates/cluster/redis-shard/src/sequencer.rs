@@ -305,6 +305,7 @@ impl Sequencer {
         }
         for (_, read) in &mut self.queue.reads {
             renew(&read.waiter, &mut read.deadline, queue_us);
+            self.locks.follow_deadline(read);
         }
         for request in self.locks.parked_mut().chain(&mut self.yielding.requests) {
             let (waiter, deadline) = request.wait_mut();

@@ -173,6 +173,10 @@ impl ShardModel for Redis {
         )
     }
 
+    fn read_renewed(&mut self, read: &PendingRead) {
+        self.sequencer.locks.follow_deadline(read);
+    }
+
     fn on(&mut self, io: &mut dyn Io, shard: &ShardState<'_>, event: ShardEvent) -> ShardOutput {
         let (sequencer, mut output) = (&mut self.sequencer, ShardOutput::default());
         match event {

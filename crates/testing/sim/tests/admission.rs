@@ -18,6 +18,8 @@ seeded_scenes! {
     the_window_follows_the_speed_of_its_shard
     a_cheap_write_is_answered_before_the_long_one_after_it
     long_reads_take_turns
+    commands_across_shards_get_their_turn_among_long_scripts
+    commands_across_shards_get_their_turn_among_large_values
     a_backlog_of_bytes_stays_at_its_node
     a_backlog_of_bytes_at_the_leader_holds_up_nobody
     a_small_write_follows_the_large_one_that_waits_for_its_window
@@ -310,6 +312,78 @@ fn long_reads_take_turns(seed: u64) -> Played {
         scene.most_waiting > 100,
         scene.most_waiting,
     )?;
+    scene.end()
+}
+
+/// Each uses a key of the busy shard, `{s}…` or `b`, and `a` of the other one. The last command of each is the one that counts.
+const ACROSS_SHARDS: [&[&str]; 6] = [
+    &["mset a 1 {s}1 1"],
+    &["mset a 1 b 1"],
+    &["multi", "incr a", "incr {s}1", "exec"],
+    &["mget a {s}1 b"],
+    &["watch a {s}1", "multi", "incr a", "incr b", "exec"],
+    &["eval return\tredis.call('incr',KEYS[1])+redis.call('incr',KEYS[2]) 2 a {s}1"],
+];
+
+impl Scene {
+    /// Runs commands on a new connection, while each of `load` repeats its command. Returns how long they have taken.
+    fn time_beside(&mut self, load: &mut [Sent], commands: &[&str]) -> Result<u64, Violation> {
+        let (began_us, sent) = (self.world.now_us(), self.send(1, repeated(commands, 1)));
+        while !self.is_answered(&sent) && self.world.now_us() < began_us + 60 * SECOND {
+            for client in load.iter_mut() {
+                if self.is_answered(client) {
+                    self.finish(client)?;
+                    self.world
+                        .say(client.0, &[Vec::from_iter(client.1[0].split(' '))]);
+                    client.1.push(client.1[0].clone());
+                }
+            }
+            self.world.run_for(10 * MILLISECOND)?;
+        }
+        let took_ms = (self.world.now_us() - began_us) / MILLISECOND;
+        expect(ITS_TURN, self.is_answered(&sent), commands)?;
+        self.finish(&sent).map(|_| took_ms)
+    }
+
+    /// Checks that commands across shards wait for the load's queue once, like a SET. Besides, their first attempt gives way, and
+    /// each of their two further steps waits for the command that is running, which takes `step_ms`.
+    fn check_turns_across_shards(&mut self, load: &str, clients: usize, step_ms: u64) -> Played {
+        self.ask(1, "mset a 1 b 1")?;
+        // The first use of a script stores it, which is a write of its own.
+        self.ask(1, ACROSS_SHARDS[5][0])?;
+        let mut load = Vec::from_iter((0..clients).map(|_| self.send(0, vec![load.into()])));
+        let mut single_ms = 0;
+        for _ in 0..4 {
+            single_ms = single_ms.max(self.time_beside(&mut load, &["set {s}1 1"])?);
+        }
+        for commands in ACROSS_SHARDS {
+            let took_ms = self.time_beside(&mut load, commands)?;
+            expect(
+                ITS_TURN,
+                took_ms <= single_ms + 500 + 2 * step_ms,
+                (commands, took_ms, single_ms),
+            )?;
+        }
+        load.iter().try_for_each(|client| self.finish(client).map(drop))
+    }
+}
+
+const ITS_TURN: &str = "a command across shards gets its turn about as soon as one on a single key";
+
+/// Regression test: the mark of a lock timed out while its request was still waiting, so every attempt failed. A script takes 2.5 s.
+fn commands_across_shards_get_their_turn_among_long_scripts(seed: u64) -> Played {
+    let mut setup = patient(seed).shards(2);
+    (setup.plan.row_us, setup.plan.store.admitted_rows_max) = (Some(5_000), u64::MAX);
+    let mut scene = Scene::start(setup)?;
+    let script = "eval for\ti=1,50000\tdo\tend\treturn\tredis.call('incr',KEYS[1]) 1 {s}scripts";
+    scene.check_turns_across_shards(script, 5, 2_600)?;
+    scene.end()
+}
+
+/// The same while the request waits for the log. A value takes 3 s on its link.
+fn commands_across_shards_get_their_turn_among_large_values(seed: u64) -> Played {
+    let mut scene = Scene::start(patient(seed).shards(2).slow_links(100))?;
+    scene.check_turns_across_shards(&format!("set {{s}}large {}", "v".repeat(300_000)), 5, 3_100)?;
     scene.end()
 }
 

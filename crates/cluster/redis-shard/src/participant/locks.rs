@@ -13,7 +13,7 @@ use quorate_proto::{BatchId, Feature, Lock, LockToken, Op, Prepare, Query, Sessi
 use quorate_raft::{Index, Term};
 use quorate_storage::ShardId;
 use quorate_store::Descriptor;
-use quorate_store::slot_model::{Search, ShardState, Timeouts, Waiting};
+use quorate_store::slot_model::{PendingRead, Search, ShardState, Timeouts, Waiting};
 
 use super::footprint;
 use super::lock_queue::LockQueue;
@@ -214,6 +214,16 @@ impl SlotLocks {
             _ => timeouts.now_us,
         };
         self.batches.iter().map(of_batch).min().unwrap_or(queue_us)
+    }
+
+    /// C22: keeps a batch's locks for as long as this read, if it is a `LockSlots` of the batch, may wait.
+    pub(crate) fn follow_deadline(&mut self, read: &PendingRead) {
+        if let Query::LockSlots(lock) = &read.query
+            && let Some(position) = self.position(lock.batch)
+            && let Phase::Locked { until_us } = &mut self.batches[position].phase
+        {
+            *until_us = read.deadline.at_us().max(*until_us);
+        }
     }
 
     /// Records that the coordinator is at work on a prepared batch.

@@ -87,7 +87,7 @@ impl Sequencer {
             return Verdict::Answer(LockResult::Busy.into());
         }
 
-        // The lock must not time out while the coordinator waits for this answer.
+        // The lock must not time out while the coordinator waits for this answer. It follows each renewal of the deadline.
         let phase = Phase::Locked {
             until_us: deadline_us,
         };

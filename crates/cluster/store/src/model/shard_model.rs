@@ -163,6 +163,9 @@ pub trait ShardModel: Any + Send {
         Served::ELSEWHERE
     }
 
+    /// The store has renewed the deadline of a read that waits outside the model: for the log, or for a job (O5).
+    fn read_renewed(&mut self, _read: &PendingRead) {}
+
     /// Takes an event.
     fn on(&mut self, _io: &mut dyn Io, _shard: &ShardState<'_>, _event: ShardEvent) -> ShardOutput {
         ShardOutput::default()

@@ -214,6 +214,7 @@ impl Replica {
         }
         let late = self.raft.reads_mut().take_late(|read| {
             host.renew(&read.waiter, &mut read.deadline, log_us, times.mono_us);
+            self.model.read_renewed(read);
             read.has_expired(timeouts)
         });
         for read in late {

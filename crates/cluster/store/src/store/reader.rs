@@ -109,7 +109,12 @@ impl Reader {
     pub(super) fn renew(&mut self, context: &mut ReadContext<'_>, progress_us: u64, now_us: u64) {
         let host = &mut *context.host;
         match self {
-            Self::Leader(read, _) => host.renew(&read.waiter, &mut read.deadline, progress_us, now_us),
+            Self::Leader(read, leadership) => {
+                host.renew(&read.waiter, &mut read.deadline, progress_us, now_us);
+                if let Some(replica_index) = context.shards.find(leadership.shard) {
+                    context.shards[replica_index].model.read_renewed(read);
+                }
+            }
             Self::Unrouted {
                 sender: Sender::Peer(waiter),
                 deadline,
