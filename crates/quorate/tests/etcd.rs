@@ -67,7 +67,7 @@ impl Responses {
 
 impl Etcd {
     /// HTTP/1.0 has no chunks, so each response of a stream is just a line.
-    fn open(&self, path: &str, body: &Value) -> Responses {
+    fn open_unread(&self, path: &str, body: &Value) -> TcpStream {
         let (mut stream, body) = (
             TcpStream::connect(("127.0.0.1", self.0)).unwrap(),
             body.to_string(),
@@ -83,7 +83,11 @@ impl Etcd {
             body.len()
         );
         stream.write_all(request.as_bytes()).unwrap();
-        let mut reader = BufReader::new(stream);
+        stream
+    }
+
+    fn open(&self, path: &str, body: &Value) -> Responses {
+        let mut reader = BufReader::new(self.open_unread(path, body));
         reader
             .by_ref()
             .lines()

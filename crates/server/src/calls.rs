@@ -6,8 +6,8 @@
 //! - **Backpressure.** A dispatcher has a fixed number of permits. A call keeps its permit until both the worker and
 //!   the caller are done with it. The next request of a call starts only after the caller has taken the previous
 //!   outcome.
-//! - **Cancellation.** Once a call is dropped, none of its requests starts. A request that the store already has runs
-//!   to completion.
+//! - **Cancellation.** Once a call is dropped, none of its requests starts. A long read that the store already has is
+//!   stopped at the next tick, and any other request runs to completion.
 
 #[cfg(test)]
 mod tests;

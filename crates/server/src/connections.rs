@@ -78,6 +78,8 @@ pub(crate) struct Connection {
     ending: bool,
     /// The client will send no more.
     ended: bool,
+    /// Since when such a client is known to have waited for a read, without being sent anything.
+    unheard_since_us: Option<u64>,
     /// The socket has failed in both directions.
     broken: bool,
     /// The last write filled the socket.
@@ -200,6 +202,7 @@ impl Connections {
             has_backlog: false,
             ending: false,
             ended: false,
+            unheard_since_us: None,
             broken: false,
             blocked: false,
             dirty: false,
@@ -285,6 +288,19 @@ impl Connections {
     /// The session of the connection with this id.
     pub(crate) fn session(&self, id: u32) -> Option<&ClientSession> {
         Some(&self.places[self.place_of(id)?].as_ref()?.session)
+    }
+
+    /// Whether the client of a read has gone.
+    ///
+    /// A client that has closed its connection looks like one that has closed only its sending side, as `nc` does, until it is
+    /// sent something. So it counts as gone once it has been sent nothing for `timeout_us`.
+    pub(crate) fn has_gone(&mut self, id: u32, now_us: u64, timeout_us: u64) -> bool {
+        let Some(connection) = self.place_of(id).and_then(|at| self.get(at)) else {
+            return true;
+        };
+        connection.broken
+            || (connection.ending || connection.ended)
+                && *connection.unheard_since_us.get_or_insert(now_us) + timeout_us <= now_us
     }
 
     /// All places that may have a connection.
@@ -587,6 +603,7 @@ impl Connection {
         }
         if sent > 0 || self.broken {
             self.stall.clear();
+            self.unheard_since_us = None;
         }
         sent as u64
     }

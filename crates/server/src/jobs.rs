@@ -22,8 +22,8 @@ const SHORT_THREADS: usize = 64;
 const APPLY_THREADS: usize = 16;
 /// A machine with more cores gets one thread per core.
 const MEDIUM_THREADS_MIN: usize = 4;
-/// Few, because each may hold a large answer in memory.
-const LONG_THREADS: usize = 4;
+/// Besides those for clients' reads, so that a digest or a coordinator's fetch need not wait for these.
+const SPARE_LONG_THREADS: usize = 1;
 const BACKGROUND_THREADS: usize = 4;
 
 /// Added to the nice value of low-priority threads. On a shared core a reactor then gets three times their processor time.
@@ -52,13 +52,14 @@ pub(crate) struct JobPools {
 }
 
 impl JobPools {
-    pub(crate) fn new() -> Arc<Self> {
+    pub(crate) fn new(workers: usize) -> Arc<Self> {
         // Only Linux has a priority per thread.
         let own = getpriority_process(None)
             .ok()
             .filter(|_| cfg!(target_os = "linux"));
         let lower = own.map(|nice| nice + LOWER_PRIORITY);
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let long_threads = workers * JobKind::long_jobs_of_worker(workers) + SPARE_LONG_THREADS;
         let pool = |name, threads_max, nice| {
             Pool::new(Options {
                 nice,
@@ -69,7 +70,7 @@ impl JobPools {
         Arc::new(Self {
             short: pool("jobs-short", SHORT_THREADS, None),
             medium: pool("jobs-medium", MEDIUM_THREADS_MIN.max(cores), lower),
-            long: pool("jobs-long", LONG_THREADS, lower),
+            long: pool("jobs-long", long_threads, lower),
             apply: pool("jobs-apply", APPLY_THREADS, lower),
             background: pool("jobs-background", BACKGROUND_THREADS, lower),
         })

@@ -456,6 +456,7 @@ impl Reactor {
         self.begin_shutdown()?;
         self.disk.check_space(&mut self.store, &self.config, self.times)?;
         self.keep_deferred();
+        self.cancel_reads()?;
         self.forget_closed_trackers()?;
         let sync_us = self.disk.log().take_longest_sync_us();
         if sync_us > 0 {

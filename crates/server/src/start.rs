@@ -111,7 +111,7 @@ impl Node {
         let mut changes = Changes::new(config, identity.cluster.0);
         let mailboxes = Arc::new(Mailboxes::new(wakers.clone()));
         let script_pool = ScriptPool::new(config);
-        let job_pools = JobPools::new();
+        let job_pools = JobPools::new(config.workers);
         let client_memory =
             quorate_resp::ClientMemory::new(usize::try_from(config.clients_bytes_max).unwrap_or(usize::MAX));
         let mut workers = Vec::new();

@@ -8,6 +8,7 @@
 //! A row costs about a microsecond.
 
 use std::cell::Cell;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use quorate_storage::engine::{EngineError, Pairs, Seen, SizeSample, View, Visitor};
@@ -25,6 +26,7 @@ pub struct Budgeted<'a> {
     left: Cell<u64>,
     is_spent: Cell<bool>,
     is_cold: Cell<bool>,
+    stop: Option<&'a AtomicBool>,
 }
 
 impl<'a> Budgeted<'a> {
@@ -37,6 +39,7 @@ impl<'a> Budgeted<'a> {
             left: Cell::new(rows),
             is_spent: Cell::new(false),
             is_cold: Cell::new(false),
+            stop: None,
         }
     }
 
@@ -47,6 +50,13 @@ impl<'a> Budgeted<'a> {
             waits: true,
             ..Self::new(view, rows)
         }
+    }
+
+    /// Lets another thread end the work: once `stop` is set, the budget counts as spent.
+    #[must_use]
+    pub fn until(self, stop: &'a AtomicBool) -> Self {
+        let stop = Some(stop);
+        Self { stop, ..self }
     }
 
     /// The rows that may still be read.
@@ -164,7 +174,8 @@ impl View for Budgeted<'_> {
 
     #[inline]
     fn charge(&self, rows: u64) -> Result<(), EngineError> {
-        let Some(left) = self.left.get().checked_sub(rows) else {
+        let goes_on = |_: &u64| self.stop.is_none_or(|stop| !stop.load(Ordering::Relaxed));
+        let Some(left) = self.left.get().checked_sub(rows).filter(goes_on) else {
             self.is_spent.set(true);
             return Err(EngineError::would_block());
         };

@@ -99,6 +99,8 @@ counters! {
             short_jobs: "Jobs for reads that needed the disk.",
             medium_jobs: "Jobs for reads that passed the reactor's budget.",
             long_jobs: "Jobs for reads that were too long for a medium job.",
+            reads_preempted: "Long jobs that were stopped and begun anew, so that another tenant or connection got a thread.",
+            reads_cancelled: "Reads that waited for a job or a script thread, and were ended because their callers had gone.",
             apply_jobs: "Jobs that apply entries.",
             background_jobs: "Jobs for which no client waits, such as searches for expired keys.",
             batches_committed: "Batches of transactions over slots that the coordinator here has committed.",

@@ -6,12 +6,44 @@ use serde_json::{Value, json};
 use super::{Etcd, base64, bound, expect, revision, start};
 use crate::archiver::{Archiver, verified};
 use crate::support::http::http;
-use crate::support::{ask, ok, until};
+use crate::support::{ask, metric, ok, until};
 
 fn is_missing(client: &Etcd) -> bool {
     client.all()["message"]
         .as_str()
         .is_some_and(|text| text.contains("does not exist"))
+}
+
+/// A transaction that counts all keys `times` squared times.
+fn counts(times: usize) -> Value {
+    let count = json!({ "request_range": { "key": "AA==", "range_end": "AA==", "count_only": true } });
+    json!({ "success": vec![json!({ "request_txn": { "success": vec![count; times] } }); times] })
+}
+
+#[test]
+fn a_tenant_with_endless_reads_leaves_threads_to_others_and_its_reads_end_with_its_calls() {
+    let (cluster, [port]) = start::<1>();
+    let [greedy, modest] = ["greedy", "modest"].map(|name| {
+        let client = bound(&cluster, &port, name);
+        expect(&cluster, &format!("ctl etcd create {name}"), 0, "created");
+        for hundred in 0..50 {
+            let put = |nth| json!({ "request_put": { "key": base64(format!("{hundred}.{nth}")) } });
+            client.call("kv/txn", json!({ "success": Vec::from_iter((0..100).map(put)) }));
+        }
+        client
+    });
+    let count = |name| metric(&cluster.nodes[0], name);
+    let calls = [(); 5].map(|()| greedy.open_unread("kv/txn", &counts(64)));
+    until("all threads are taken", || count("store_long_jobs_total") >= 5.0);
+    assert_eq!(modest.call("kv/txn", counts(5))["succeeded"], true);
+    until("a read was preempted", || {
+        count("store_reads_preempted_total") >= 1.0
+    });
+    drop(calls);
+    until("the reads are cancelled", || {
+        count("store_reads_cancelled_total") >= 1.0
+    });
+    until("their jobs end", || count("store_jobs") == 0.0);
 }
 
 #[test]

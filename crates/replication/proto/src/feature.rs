@@ -164,6 +164,8 @@ pub enum Feature {
     Budgets,
     /// A shard confirms that a border is gone, before a request to merge is answered as done.
     ConfirmedMerges,
+    /// A store says which of its forwarded reads nobody waits for any more. Used between any two stores that support it.
+    CancelledReads,
     /// A store that is still matching patterns against messages postpones its receipt. Used between any two stores that support it.
     PostponedReceipts,
 }
@@ -240,7 +242,7 @@ impl Feature {
                 18
             }
             Feature::Redis88Results | Feature::OpaqueCalls | Feature::Etcd => 19,
-            Feature::Budgets | Feature::ConfirmedMerges | Feature::PostponedReceipts => 20,
+            Feature::Budgets | Feature::ConfirmedMerges | Feature::PostponedReceipts | Feature::CancelledReads => 20,
         }
     }
 }

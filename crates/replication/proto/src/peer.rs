@@ -144,6 +144,8 @@ dedicated: u16,
         Watches(Box<crate::WatchTable>) = 213,
         /// A follower that has not stored or applied all that it has got tells its leader at each tick how it gets on.
         CatchingUp(CatchingUp) = 214,
+        /// Nobody waits for the forwarded requests with these ids any more. Those that are reads in a job are to end (J6).
+        CancelReads(Vec<u64>) = 230,
     }
 
     /// A Raft message of one shard.

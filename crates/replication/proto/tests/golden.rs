@@ -1121,6 +1121,16 @@ fn dropped_answers() {
 }
 
 #[test]
+fn cancelled_reads() {
+    let message = ("cancel".to_owned(), PeerMessage::CancelReads(vec![1, 1 << 40]));
+    check(
+        "cancelled_reads.hex",
+        &peer_cases([message].into_iter()),
+        decode_peer,
+    );
+}
+
+#[test]
 fn turns_and_progress() {
     let request = |client, spare_ms| {
         PeerMessage::Request(Request {

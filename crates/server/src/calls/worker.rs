@@ -299,6 +299,11 @@ impl Calls {
         self.in_store.contains_key(&id)
     }
 
+    /// Whether the store has this request of a call whose caller has gone.
+    pub(crate) fn is_cancelled(&self, id: RequestId) -> bool {
+        (self.in_store.get(&id)).is_some_and(|(active, _)| active.call.outcomes.is_closed())
+    }
+
     /// Takes the store's outcome.
     pub(crate) fn complete(&mut self, id: RequestId, outcome: ClientOutcome) {
         if let Some((active, expected)) = self.in_store.remove(&id) {

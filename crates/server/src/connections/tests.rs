@@ -210,6 +210,28 @@ fn a_client_that_ends_its_input_still_gets_what_is_under_way() {
 }
 
 #[test]
+fn a_client_that_has_ended_its_input_has_gone_once_it_was_sent_nothing_for_a_timeout() {
+    let mut node = Node::new(ClientLimits::default());
+    let mut client = node.connect();
+    client.write_all(b"GET a\r\nGET b\r\n").unwrap();
+    node.turns_until(|node| node.requests.len() == 2);
+    let second = node.requests.pop().unwrap();
+    let id = ClientSession::connection_of(second.id);
+    let has_gone =
+        |node: &mut Node, at_us: [u64; 3]| at_us.map(|now_us| node.connections.has_gone(id, now_us, 10));
+    assert_eq!(has_gone(&mut node, [0, 10, 20]), [false; 3]);
+    client.shutdown(std::net::Shutdown::Write).unwrap();
+    node.settle();
+    assert_eq!(has_gone(&mut node, [30, 39, 40]), [false, false, true]);
+    node.answer_all();
+    node.settle();
+    assert_eq!(has_gone(&mut node, [50, 59, 60]), [false, false, true]);
+    let at = node.connections.place_of(id).unwrap();
+    node.connections.close(at, node.poll.registry());
+    assert_eq!(has_gone(&mut node, [0; 3]), [true; 3]);
+}
+
+#[test]
 fn a_full_session_leaves_the_rest_in_the_socket_and_goes_on_without_a_new_event() {
     let mut node = Node::new(ClientLimits {
         pipeline_depth_max: 2,

@@ -161,6 +161,19 @@ impl Reactor {
         self.store.keep_deferred(self.times, is_wanted);
     }
 
+    /// Ends the long reads of closed connections and of cancelled calls.
+    pub(super) fn cancel_reads(&mut self) -> Result<(), RunError> {
+        let (now_us, timeout_us) = (
+            self.times.mono_us,
+            1000 * u64::from(self.config.request_timeout_ms),
+        );
+        let has_gone = |id| match id >= calls::FIRST_ID {
+            true => self.calls.is_cancelled(id),
+            false => (self.connections).has_gone(ClientSession::connection_of(id), now_us, timeout_us),
+        };
+        Ok(self.store.cancel_reads(self.times, has_gone)?)
+    }
+
     fn run_node_command(&mut self, command: &NodeCommand) -> Result<(), RunError> {
         let id = command.id;
         match node_command::parse(command) {

@@ -4,7 +4,8 @@ use bytes::Bytes;
 use quorate_model_redis as kv;
 use quorate_model_redis::scripts::{Runner, ScriptCall, ScriptMode, Shard};
 use quorate_proto::{
-    Answer, ForwardBody, Library, OptimisticAnswer, OptimisticRead, Query, Reply, Run, ValidateRead, Wait,
+    Answer, Delay, ForwardBody, Library, OptimisticAnswer, OptimisticRead, Query, Reply, Run, ValidateRead,
+    Wait,
 };
 use quorate_redis_shard::{RedisStore as _, Round};
 use quorate_store::{ClientOutcome, Job, JobKind, ReadFrom, Refusal};
@@ -21,6 +22,10 @@ scenes! {
     a_large_read_at_its_leader_outlasts_its_deadline
     a_deadline_that_is_written_during_a_search_is_found
     work_that_touches_no_rows_climbs_to_a_long_job
+    a_read_ends_wherever_it_is_served_when_its_caller_has_gone
+    a_read_ends_when_its_node_has_given_up_the_attempt
+    a_long_read_preempts_a_connection_that_has_more_threads
+    long_reads_of_many_connections_get_time_slices
     a_watch_begins_with_the_view_of_its_job
     nobody_overtakes_a_wait_that_a_job_tries_out
     a_collection_that_is_deleted_during_a_search_is_swept
@@ -169,6 +174,113 @@ fn work_that_touches_no_rows_climbs_to_a_long_job(scene: &mut Scene) {
         jobs = std::mem::take(&mut scene.store().effects().jobs);
     }
     assert!(matches!(&scene.ask([])[..], [Answer::Reply(reply)] if reply.tokens().count() == 140_001));
+}
+
+impl Scene {
+    /// Sends a read that needs a long job on each of these connections of `client`. Returns the long jobs that `server` begins.
+    fn long_reads(&mut self, (client, server): (usize, usize), from: ReadFrom, streams: &[u64]) -> Vec<Job> {
+        self.cluster.nodes[server].holds_jobs = true;
+        for stream in streams {
+            let read = command(&["srandmember", "s", "-140000"]).into_body(0, false);
+            self.cluster.ask_from(from, client, *stream, read);
+        }
+        self.long_jobs(server)
+    }
+
+    /// Runs a node's other jobs, and returns the long ones that it has begun.
+    fn long_jobs(&mut self, node: usize) -> Vec<Job> {
+        loop {
+            self.cluster.run();
+            let jobs = &mut self.cluster.nodes[node].store.effects().jobs;
+            let others = Vec::from_iter(jobs.extract_if(.., |job| job.kind() != JobKind::Long));
+            if others.is_empty() {
+                return std::mem::take(jobs);
+            }
+            self.end_jobs(node, others);
+        }
+    }
+
+    fn add_set(&mut self) {
+        self.ask([command(&["sadd", "s", "m"]).into_body(0, true)]);
+        self.cluster.tick(3);
+    }
+}
+
+fn a_read_ends_wherever_it_is_served_when_its_caller_has_gone(scene: &mut Scene) {
+    let (leader, follower) = (scene.leader, scene.followers()[0]);
+    scene.add_set();
+    for (client, server, from) in [
+        (leader, leader, ReadFrom::Leader),
+        (follower, leader, ReadFrom::Leader),
+        (follower, follower, ReadFrom::Stale),
+    ] {
+        // Two of them wait for a thread.
+        let jobs = scene.long_reads((client, server), from, &[1; 6]);
+        for has_gone in [false, true] {
+            let times = scene.cluster.times;
+            (scene.cluster.nodes[client].store)
+                .cancel_reads(times, |_| has_gone)
+                .unwrap();
+            let ended = ClientOutcome::NotApplied(Refusal::Delayed(Delay::Read));
+            assert_eq!(scene.outcomes_at(client), vec![ended; 6 * usize::from(has_gone)]);
+        }
+        scene.end_jobs(server, jobs);
+        assert_eq!(scene.long_jobs(server).len(), 0);
+        assert_eq!(scene.cluster.nodes[server].store.counters().jobs, 0);
+    }
+}
+
+fn a_read_ends_when_its_node_has_given_up_the_attempt(scene: &mut Scene) {
+    let (leader, [client, next]) = (scene.leader, scene.followers());
+    scene.add_set();
+    let _endless = scene.long_reads((client, leader), ReadFrom::Leader, &[1]);
+    scene.transfer(next);
+    scene.cluster.tick(50);
+    assert_eq!(scene.answers_at(client).len(), 1, "the new leader has answered");
+    assert_eq!(scene.cluster.nodes[leader].store.counters().reads_cancelled, 1);
+
+    let _endless = scene.long_reads((client, next), ReadFrom::Leader, &[1]);
+    scene.cluster.cut(client);
+    assert_eq!(scene.cluster.nodes[next].store.counters().reads_cancelled, 1);
+}
+
+fn a_long_read_preempts_a_connection_that_has_more_threads(scene: &mut Scene) {
+    let at = (scene.leader, scene.leader);
+    scene.add_set();
+    let mut endless = scene.long_reads(at, ReadFrom::Leader, &[1; 6]);
+    assert_eq!(endless.len(), 4);
+    assert_eq!(scene.long_reads(at, ReadFrom::Leader, &[2]).len(), 0);
+    // The youngest job finds its flag, and the other connection gets its thread.
+    scene.end_jobs(at.1, endless.split_off(3));
+    assert_eq!(scene.store().counters().reads_preempted, 1);
+    let other = scene.long_jobs(at.1);
+    scene.end_jobs(at.1, other);
+    assert_eq!(scene.answers_at(at.0).len(), 1);
+    scene.cluster.nodes[at.1].holds_jobs = false;
+    scene.end_jobs(at.1, endless);
+    assert_eq!(
+        scene.answers_at(at.0).len(),
+        6,
+        "the preempted read is made again"
+    );
+}
+
+fn long_reads_of_many_connections_get_time_slices(scene: &mut Scene) {
+    let at = (scene.leader, scene.leader);
+    scene.add_set();
+    let mut jobs = scene.long_reads(at, ReadFrom::Leader, &[1, 2, 3, 4]);
+    scene.long_reads(at, ReadFrom::Leader, &[5]);
+    scene.cluster.tick(20);
+    scene.end_jobs(at.1, jobs.split_off(3));
+    assert_eq!(scene.store().counters().reads_preempted, 1);
+    let fifth = scene.long_jobs(at.1);
+    // The preempted read does not at once preempt another.
+    scene.cluster.tick(5);
+    jobs.extend(fifth);
+    scene.end_jobs(at.1, jobs);
+    assert_eq!(scene.answers_at(at.0).len(), 4);
+    scene.cluster.nodes[at.1].holds_jobs = false;
+    assert_eq!(scene.answers_at(at.0).len(), 1);
 }
 
 fn a_watch_begins_with_the_view_of_its_job(scene: &mut Scene) {

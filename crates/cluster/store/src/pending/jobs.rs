@@ -32,6 +32,13 @@ pub enum JobKind {
 }
 
 impl JobKind {
+    /// How many long jobs for clients each of a store's `workers` has at the threads. They are few, because each may hold a large
+    /// answer in memory. The driver must run all of them at once, since the store decides whose turn it is (J7).
+    #[must_use]
+    pub fn long_jobs_of_worker(workers: usize) -> usize {
+        (4 / workers).max(2)
+    }
+
     /// The kind of job for a read that could not finish on the reactor: it either exceeded the view's budget or needs
     /// the disk.
     pub fn after(view: &Budgeted<'_>) -> Self {

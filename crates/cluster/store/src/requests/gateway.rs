@@ -517,6 +517,12 @@ impl Requests {
         self.forwards.get(&id).map(|forward| forward.routed.ticket().id)
     }
 
+    /// The reads that are in flight to a store, each with that store, its forward id and its client's request.
+    pub(crate) fn forwarded_reads(&self) -> impl Iterator<Item = (StoreId, u64, RequestId)> {
+        let reads = (self.forwards.iter()).filter(|(_, forward)| !forward.routed.ticket().write);
+        reads.map(|(id, forward)| (forward.to, *id, forward.routed.request.id))
+    }
+
     /// Fails all requests, because the node is stopping before it has drained.
     pub(crate) fn abandon(&mut self, host: &mut Host) {
         for ordering_queue in self.queues.waiting_keys() {

@@ -18,7 +18,8 @@
 //! | `leader_requests` | takes requests as a leader |
 //! | `fast_path` | serves requests that have nothing to wait for, without routing them |
 //! | `follower_reads` | serves reads as a follower |
-//! | `read_queue`, `read_turns` | serve confirmed reads, long and cold ones by jobs for which clients take turns |
+//! | `read_queue`, `read_turns` | serve confirmed reads, long and cold ones by jobs for which tenants and clients take turns |
+//! | `cancellation` | ends the long reads whose callers have gone |
 //! | `long_polls` | delays the answers of reads that wait for a change |
 //! | `models`, `model_services`, `model_requests` | drive the models of the ordered key spaces |
 //! | `oracle` | offers transaction timestamps |
@@ -46,6 +47,7 @@ mod apply;
 mod apply_queue;
 mod archive_hold;
 mod archived_logs;
+mod cancellation;
 mod ended_logs;
 mod fast_path;
 mod follower_reads;

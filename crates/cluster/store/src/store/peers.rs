@@ -78,6 +78,7 @@ impl Store {
     }
 
     pub(super) fn peer_down(&mut self, times: Times, store: StoreId) -> Result<(), StoreError> {
+        self.cancel_reads_of(times, store);
         // Drop the queued messages. On the next connection they could overtake those lost with this one (K3).
         self.host.out.sends.retain(|(to, _)| *to != store);
         self.host.peers.down(store);
@@ -214,9 +215,14 @@ impl Store {
                 return self.forwarded(times, from, request, Some(bytes_max));
             }
             PeerMessage::Response(response) => match response.outcome {
+                // J6: the attempt was given up here, for example because the shard has a new leader.
+                Outcome::Working(_) if self.requests.forwarded_as(response.id).is_none() => {
+                    self.cancel_forwards(times, from, &[response.id])
+                }
                 Outcome::Working(ms) => self.requests.prolong(host, response.id, times.mono_us, ms),
                 _ => self.requests.take_response(host, times, from, response),
             },
+            PeerMessage::CancelReads(ids) => self.take_cancellation(times, from, &ids),
             PeerMessage::SnapshotChunk(chunk) => self.snapshots.chunk(host, shards, times, from, chunk)?,
             PeerMessage::SnapshotAck(ack) => self.snapshots.ack(host, shards, times, from, ack)?,
             PeerMessage::SnapshotRequest(request) => self.snapshots.request(host, shards, from, request)?,

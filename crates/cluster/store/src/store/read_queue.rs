@@ -5,12 +5,15 @@
 //! together. Only the *answers* of a connection are kept in order: an earlier read may still turn out too long for its
 //! client, and would have to be refused if a later one had passed it (rule 2 of `ordering_queues`).
 //!
+//! A read that ends here stops its job, whether it has timed out, its caller has gone, or the node stops (J6).
+//!
 //! Leaders and followers both bring their reads here. [`ReadQueue::proceed`] is the one place that acts on what the
 //! model has said about a read.
 //!
 //! Codes such as J1 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use quorate_model_common::Budgeted;
 use quorate_proto::Delay;
@@ -20,8 +23,8 @@ use quorate_storage::engine::EngineError;
 
 use super::long_polls::LongPolls;
 use super::read_context::ReadContext;
-use super::read_turns::{Pool, Turns, Work};
-use super::reader::{Leadership, Reader, answer_at_leader};
+use super::read_turns::{Attempt, Owner, Pool, Turns, Work};
+use super::reader::{Caller, Leadership, Reader, answer_at_leader};
 use crate::host::Host;
 use crate::model::{Found, Reading, Served, ShardEvent};
 use crate::pending::fair_queue::Backlog;
@@ -48,13 +51,25 @@ pub(super) struct ReadQueue {
 
 enum State {
     /// A job reads the rows.
-    Job(Awaited<(Box<Reading>, Result<Found, EngineError>)>, JobKind),
+    Job(AwaitedJob, JobKind),
     /// The driver runs the model's task.
     Task(AwaitedTask),
     /// The read is served again once `index` is applied, or at `tick` if that comes first.
     AwaitsWrite { index: Index, tick: u64 },
     /// The read waits only for the reads before it.
     Ready(Served),
+}
+
+/// The claim to the result of a read's job. Dropping it stops the job.
+struct AwaitedJob {
+    result: Awaited<(Box<Reading>, Result<Found, EngineError>)>,
+    attempt: Attempt,
+}
+
+impl Drop for AwaitedJob {
+    fn drop(&mut self) {
+        self.attempt.stop();
+    }
 }
 
 impl ReadQueue {
@@ -123,20 +138,15 @@ impl ReadQueue {
         served: Served,
     ) {
         let leader = reader.leader(context).map(|(replica_index, _)| replica_index);
-        let host = &mut *context.host;
+        let owner = matches!(served, Served::Job(..) | Served::Task(..)).then(|| reader.owner(context));
+        let (host, owner) = (&mut *context.host, owner.flatten());
         let (place, reader, state) = match (served, place, reader, leader) {
             (Served::Job(reading, kind), Some(place), reader, _) => {
-                let state = self.begin_job(host, times, (place, &reader), reading, kind);
-                (place, reader, state)
+                return self.begin_job(host, times, (place, reader, owner), (reading, kind), 0);
             }
             (Served::Task(work, is_cancelled), Some(place), reader, _) => {
                 let (task, awaited) = Task::for_read(work, is_cancelled, place);
-                (self.turns(host, Pool::Tasks)).add(
-                    host,
-                    reader.client(),
-                    (place, Work::Task(task)),
-                    times.mono_us,
-                );
+                (self.turns(host, Pool::Tasks)).add(host, owner, (place, Work::Task(task)), times.mono_us);
                 (place, reader, State::Task(awaited))
             }
             (served @ (Served::Done(_) | Served::Kept | Served::Held(..)), Some(place), reader, _) => {
@@ -214,27 +224,32 @@ impl ReadQueue {
         &mut self,
         host: &mut Host,
         times: Times,
-        (place, reader): (ReadPlace, &Reader),
-        reading: Box<Reading>,
-        kind: JobKind,
-    ) -> State {
-        let bytes_max = reader.bytes_max();
+        (place, reader, owner): (ReadPlace, Reader, Option<Owner>),
+        (reading, kind): (Box<Reading>, JobKind),
+        preemptions: u32,
+    ) {
+        let (bytes_max, stop) = (reader.bytes_max(), Arc::default());
+        let attempt = Attempt {
+            stop: Arc::clone(&stop),
+            preemptions,
+        };
         let rows = match kind {
             JobKind::Short => host.options.work_rows_max,
             JobKind::Medium => host.options.work_rows_max.saturating_mul(MEDIUM_FACTOR),
             JobKind::Long | JobKind::Apply | JobKind::Background => u64::MAX,
         };
-        let (job, awaited) = host.make_job(kind, Wake::Read(place, kind), move || {
-            let found = reading.run(&Budgeted::waiting(reading.view(), rows));
+        let (job, result) = host.make_job(kind, Wake::Read(place, kind), move || {
+            let found = reading.run(&Budgeted::waiting(reading.view(), rows).until(&stop));
             (reading, found.map(|found| found.within(bytes_max)))
         });
         (self.turns(host, Pool::Jobs(kind))).add(
             host,
-            reader.client(),
-            (place, Work::Job(job)),
+            owner,
+            (place, Work::Job(job, attempt.clone())),
             times.mono_us,
         );
-        State::Job(awaited, kind)
+        let state = State::Job(AwaitedJob { result, attempt }, kind);
+        self.reads.insert(place, (reader, state));
     }
 
     /// Takes the result of a read's task.
@@ -262,7 +277,8 @@ impl ReadQueue {
         Ok(())
     }
 
-    /// Takes the result of a read's job. A job that has run out of its budget is followed by one of the next larger kind.
+    /// Takes the result of a read's job. A job that has run out of its budget is followed by one of the next larger kind,
+    /// and one that was preempted by another attempt.
     pub(super) fn job_ended(
         &mut self,
         context: &mut ReadContext<'_>,
@@ -273,7 +289,7 @@ impl ReadQueue {
         (self.turns(context.host, Pool::Jobs(kind))).ended(context.host, place, times.mono_us);
         // Otherwise the read has ended, or was served again.
         if let Some((_, State::Job(job, _))) = self.reads.get(&place)
-            && let Some((reading, found)) = job.take()
+            && let (Some((reading, found)), preemptions) = (job.result.take(), job.attempt.preemptions)
             && let Some((reader, _)) = self.reads.remove(&place)
         {
             let served = match (found, kind) {
@@ -282,6 +298,18 @@ impl ReadQueue {
                 }
                 (Err(error), JobKind::Medium) if error.is_would_block() => {
                     Served::Job(reading, JobKind::Long)
+                }
+                (Err(error), JobKind::Long) if error.is_would_block() => {
+                    let owner = reader.owner(context);
+                    context.host.counters.reads_preempted += 1;
+                    self.begin_job(
+                        context.host,
+                        times,
+                        (place, reader, owner),
+                        (reading, kind),
+                        preemptions + 1,
+                    );
+                    return Ok(());
                 }
                 (Err(error), _) => context.host.fail_read(error)?,
                 (Ok(found), _) => context.conclude(times, reader.leader(context), reader.bytes_max(), found),
@@ -397,19 +425,49 @@ impl ReadQueue {
                 expired.push(*place);
             }
         }
-        for place in expired {
+        self.end(context, times, expired, Interruption::Delayed(Delay::Read));
+        self.long_polls.tick(context, timeouts);
+        (self.turns.values_mut()).for_each(|turns| turns.tick(times.mono_us));
+        self.serve_again(context, times)
+    }
+
+    /// J6: ends the reads that wait for a job or a task, if their callers have gone.
+    pub(super) fn cancel(
+        &mut self,
+        context: &mut ReadContext<'_>,
+        times: Times,
+        cause: Interruption,
+        mut has_gone: impl FnMut(Caller) -> bool,
+    ) {
+        let own = context.host.id();
+        let cancelled = self.reads.iter().filter(|(_, (reader, state))| {
+            matches!(state, State::Job(..) | State::Task(_)) && reader.caller(own).is_some_and(&mut has_gone)
+        });
+        let cancelled = Vec::from_iter(cancelled.map(|(place, _)| *place));
+        if !cancelled.is_empty() {
+            context.host.counters.reads_cancelled += cancelled.len() as u64;
+            self.end(context, times, cancelled, cause);
+        }
+    }
+
+    fn end(
+        &mut self,
+        context: &mut ReadContext<'_>,
+        times: Times,
+        places: Vec<ReadPlace>,
+        cause: Interruption,
+    ) {
+        for place in places {
             if let Some((reader, _)) = self.reads.remove(&place) {
-                reader.interrupt(context, Interruption::Delayed(Delay::Read));
+                reader.interrupt(context, cause);
             }
             if let Some(first) = self.first_of(place.0) {
                 self.answer_in_order(context, times, first);
             }
         }
-        self.long_polls.tick(context, timeouts);
         for turns in self.turns.values_mut() {
-            turns.drop_ended(|place| !self.reads.contains_key(place));
+            turns.drop_ended(context.host, |place| !self.reads.contains_key(place));
         }
-        self.serve_again(context, times)
     }
 
     /// The reads that wait for their turn at a thread, for each client with the shard of its first.

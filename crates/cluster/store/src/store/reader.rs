@@ -2,13 +2,13 @@
 
 use quorate_proto::{Outcome, addressing};
 use quorate_raft::Term;
-use quorate_storage::ShardId;
+use quorate_storage::{ShardId, StoreId};
 
 use super::read_context::ReadContext;
+use super::read_turns::{Owner, Tenant};
 use crate::api::{ClientOutcome, Refusal, RequestId};
 use crate::model::rsm::CONTROLLER;
 use crate::pending::deadline::Deadline;
-use crate::pending::fair_queue::Client;
 use crate::pending::waiters::{FollowerRead, PendingRead, ReadGroup, Waiter};
 use crate::pending::waiting::{Interruption, Progress, Timeouts, Waiting};
 use crate::replica::Replica;
@@ -33,6 +33,15 @@ pub(super) enum Reader {
 pub(super) enum Sender {
     Client(RequestId),
     Peer(Waiter),
+}
+
+/// How a read is known to the worker that has its client.
+#[derive(Clone, Copy)]
+pub(super) enum Caller {
+    /// That is this worker, and the driver has given the read this id.
+    Client(RequestId),
+    /// It has forwarded the read under this id. The store may be this one.
+    Forward(StoreId, u64),
 }
 
 /// The leadership under which a read was confirmed. An election or a split ends it.
@@ -98,11 +107,34 @@ impl Reader {
         }
     }
 
-    pub(super) fn client(&self) -> Option<Client> {
-        match self {
+    /// Who takes turns for the read; `None` for the store's own.
+    pub(super) fn owner(&self, context: &ReadContext<'_>) -> Option<Owner> {
+        let client = match self {
             Self::Leader(read, _) => read.client,
             Self::Follower { read, .. } => read.client,
             Self::Unrouted { .. } => None,
+        }?;
+        let shard = self.shard()?;
+        let replica = context.shards.get(shard);
+        let tenant = replica.map_or(Tenant::Shard(shard), |replica| Tenant::of(replica.descriptor()));
+        Some((tenant, client))
+    }
+
+    /// `own` is this store.
+    pub(super) fn caller(&self, own: StoreId) -> Option<Caller> {
+        let waiter = match self {
+            Self::Leader(read, _) => &read.waiter,
+            Self::Follower { read, .. } => return Some(Caller::Forward(own, read.id)),
+            Self::Unrouted { sender, .. } => match sender {
+                Sender::Client(id) => return Some(Caller::Client(*id)),
+                Sender::Peer(waiter) => waiter,
+            },
+        };
+        match waiter {
+            Waiter::Client(ticket) => Some(Caller::Client(ticket.id)),
+            Waiter::Session(routed) => Some(Caller::Client(routed.request.id)),
+            Waiter::Peer { store, id } => Some(Caller::Forward(*store, *id)),
+            Waiter::None | Waiter::BlindWrites(_) => None,
         }
     }
 

@@ -126,6 +126,7 @@ impl Worker {
             | PeerMessage::Users(_) => return Some(FIRST_WORKER),
 
             PeerMessage::ShardInfo(_)
+            | PeerMessage::CancelReads(_)
             | PeerMessage::StoreHealth(_)
             | PeerMessage::DiskReport(_)
             | PeerMessage::CoalescedHeartbeat(_) => return None,

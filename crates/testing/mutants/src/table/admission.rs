@@ -140,7 +140,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "admission",
         check: "a client that asks little does not wait",
         file: "crates/cluster/store/src/store/read_turns.rs",
-        original: "Some(client) if `self.running.len() >= self.running_max` =>",
+        original: "filter(|_| `self.running.len() >= self.running_max`)",
         replacement: "false",
     },
     Mutant {

@@ -40,6 +40,7 @@ impl Passing<'_> {
             PeerMessage::ShardQuery { shard } => Some(*shard),
             PeerMessage::CatchingUp(report) => Some(report.shard),
             PeerMessage::Response(_)
+            | PeerMessage::CancelReads(_)
             | PeerMessage::StoreHealth(_)
             | PeerMessage::DiskReport(_)
             | PeerMessage::Heartbeat(_)
@@ -178,6 +179,7 @@ impl MessageKind {
                 | MessageBody::Propose { .. } => MessageKind::OtherRaft,
             },
             PeerMessage::Request(_)
+            | PeerMessage::CancelReads(_)
             | PeerMessage::Clients(_)
             | PeerMessage::Sentinel(_)
             | PeerMessage::SentinelReport(_)

@@ -59,6 +59,7 @@ pub(crate) fn kind(message: &PeerMessage) -> u64 {
         }
         PeerMessage::Request(request) | PeerMessage::LimitedRead { request, .. } => 1 << 60 ^ request.id,
         PeerMessage::Response(response) => 2 << 60 ^ response.id,
+        PeerMessage::CancelReads(ids) => 2 << 60 ^ 1 << 58 ^ ids.len() as u64,
         PeerMessage::SnapshotChunk(chunk) => 3 << 60 ^ u64::from(chunk.seq),
         PeerMessage::SnapshotAck(ack) => 4 << 60 ^ ack.id,
         PeerMessage::TermQuery(query) => 5 << 60 ^ query.shard.0,
@@ -166,6 +167,7 @@ pub(crate) fn text(message: &PeerMessage) -> String {
         PeerMessage::StoreHealth(health) => format!("{health:?}"),
         PeerMessage::DiskReport(report) => format!("{report:?}"),
         PeerMessage::CatchingUp(report) => format!("{report:?}"),
+        PeerMessage::CancelReads(ids) => format!("cancel reads {ids:?}"),
         PeerMessage::Heartbeat(beat) => {
             let shard = |told: &ShardHeartbeat| {
                 let ShardHeartbeat {

@@ -197,6 +197,7 @@ fn version_of(message: &PeerMessage) -> u16 {
         PeerMessage::Circuit(_) => Some(Feature::Relays),
         PeerMessage::DiskReport(_) => Some(Feature::DiskHealth),
         PeerMessage::CatchingUp(_) => Some(Feature::Admission),
+        PeerMessage::CancelReads(_) => Some(Feature::CancelledReads),
         other if is_of_first_release(other) => None,
         _ => return CLUSTER_VERSION_MAX,
     };
