@@ -11,7 +11,7 @@ use data_encoding::BASE64;
 use serde_json::{Value, json};
 
 use crate::archiver::{Archiver, verified};
-use crate::support::{Cluster, ask, free_ports, ok, page, quorate, until};
+use crate::support::{Cluster, ask, free_ports, metric, ok, page, quorate, until};
 
 fn base64(text: impl AsRef<[u8]>) -> String {
     BASE64.encode(text.as_ref())
@@ -235,6 +235,17 @@ fn a_watcher_that_does_not_read_misses_nothing_and_large_ranges_are_whole() {
         );
         assert_eq!(kvs[0]["key"], base64(first));
     }
+    let all = etcd.all();
+    let is_whole = |pair: &Value| pair["value"] == base64(&value);
+    assert_eq!(
+        all["kvs"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter(|pair| is_whole(pair))
+            .count(),
+        60
+    );
     let next = json!({ "key": base64("/08\0"), "range_end": "AA==", "limit": 1, "revision": 61 });
     assert_eq!(etcd.call("kv/range", next)["count"], "51");
     etcd.call("kv/deleterange", json!({ "key": "AA==", "range_end": "AA==" }));
@@ -249,6 +260,31 @@ fn a_watcher_that_does_not_read_misses_nothing_and_large_ranges_are_whole() {
         etcd.put("/long", &"v".repeat(1_600_000), 0)["message"],
         "etcdserver: request is too large"
     );
+}
+
+#[test]
+fn the_keys_of_watches_are_charged_while_they_are_open() {
+    let (cluster, [etcd]) = start::<1>();
+    let create = json!({ "create_request": { "key": base64("k".repeat(2_000_000)) } });
+    let mut open = Vec::new();
+    let refusal = loop {
+        let mut watch = etcd.open("watch", &create);
+        let created = watch.next();
+        if created["canceled"] == true {
+            break created["cancel_reason"].to_string();
+        }
+        open.push(watch);
+        assert!(open.len() < 50, "a tenant keeps at most 64 MiB");
+    };
+    assert!(
+        refusal.contains("ResourceExhausted") && refusal.contains("open watches"),
+        "{refusal}"
+    );
+    assert!(revision(&etcd.put("/large", &"v".repeat(1_000_000), 0)) > 0);
+    let used = || metric(&cluster.nodes[0], "grpc_message_bytes");
+    until("the keys are charged", || used() >= 2e6 * open.len() as f64);
+    drop(open);
+    until("their memory is free", || used() == 0.0);
 }
 
 #[test]

@@ -1,19 +1,17 @@
 //! The requests and responses of a streaming call, whether it came by gRPC or as JSON.
 
-use std::collections::VecDeque;
-
-use bytes::Bytes;
 use prost::Message;
 use quorate_grpc::transport::{Inbox, Outbox, Reply, decode};
 use tokio::sync::mpsc;
 use tonic::Status;
 
+use crate::json;
 use crate::session::Session;
 
 pub(crate) enum Requests {
     Grpc(Box<Inbox>),
     /// HTTP/1.1 sends all requests before the first response.
-    Json(VecDeque<Bytes>),
+    Json(json::Encoded),
 }
 
 impl Requests {
@@ -21,7 +19,7 @@ impl Requests {
     pub(crate) async fn next<M: Message + Default>(&mut self) -> Result<Option<M>, Status> {
         let message = match self {
             Self::Grpc(inbox) => inbox.next().await?,
-            Self::Json(left) => left.pop_front(),
+            Self::Json(left) => left.next(),
         };
         message.map(decode).transpose()
     }

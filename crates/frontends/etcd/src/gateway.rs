@@ -3,10 +3,8 @@
 //! Requests are translated to protocol buffers and responses back, so the handlers know nothing of JSON. A stream sends a
 //! line for each response.
 
-use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::pin::{Pin, pin};
-use std::sync::LazyLock;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -16,31 +14,21 @@ use http_body::Frame;
 use http_body_util::{BodyExt, Either, Full};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use prost::Message;
-use prost_reflect::{
-    DescriptorPool, DeserializeOptions, DynamicMessage, MessageDescriptor, SerializeOptions,
-};
 use quorate_grpc::Socket;
-use quorate_grpc::transport::Reply;
-use quorate_grpc::transport::Service as _;
-use quorate_model_etcd::messages::DESCRIPTOR;
+use quorate_grpc::transport::{Charge, Reply, Service as _};
 use serde_json::json;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
-use crate::cluster;
 use crate::exchange::{Requests, Responses};
 use crate::methods::{self, Handler, Method};
 use crate::session::Session;
+use crate::{cluster, json};
 
 /// How long a connection may be idle, or take for a request's head or body.
 const WAIT_MAX: Duration = Duration::from_secs(120);
 const HEAD_BYTES_MAX: usize = 64 << 10;
-/// A response is translated in memory, so a longer one is refused.
-const RESPONSE_BYTES_MAX: usize = 32 << 20;
-/// The most `{` of a request, each of which takes far more memory than its text.
-const OBJECTS_MAX: usize = 1 << 15;
 
 type Body = Either<Full<Bytes>, Lines>;
 
@@ -89,15 +77,15 @@ async fn answer(connection: &Session, request: Request<Incoming>) -> Result<Resp
         read_body(&session, request.into_body(), bytes_max / 2 * 3),
     )
     .await;
-    let mut requests = from_json(
-        method,
-        &text.map_err(|_| Status::deadline_exceeded("the request is incomplete"))??,
-    )?;
+    let (text, charge) = text.map_err(|_| Status::deadline_exceeded("the request is incomplete"))??;
+    let mut requests = json::requests(&session.budget, &json::descriptor(method.messages[0]), &text)?;
+    drop((text, charge));
     let body = match method.handler {
         Handler::Unary(handler) => {
-            let request = session.budget.hold(requests.pop_front().unwrap_or_default())?;
-            let reply = method.timed(&session, handler, request).await?;
-            Either::Left(to_json(&session, method, reply, ["", ""]).await?.into())
+            let reply = method
+                .timed(&session, handler, requests.next().unwrap_or_default())
+                .await?;
+            return whole_response(to_json(&session, method, reply, ["", ""]).await?).await;
         }
         Handler::Stream(handler) => {
             let ((replies, mut replied), (lines, receiver)) = (mpsc::channel(1), mpsc::channel(1));
@@ -105,6 +93,8 @@ async fn answer(connection: &Session, request: Request<Incoming>) -> Result<Resp
                 let translate = async {
                     while let Some(reply) = replied.recv().await {
                         let line = to_json(&session, method, reply, ["{\"result\":", "}\n"]).await?;
+                        // Some clients take each chunk of HTTP for one response.
+                        let line = line.into_bytes(&session.budget).await?;
                         let _ = timeout(WAIT_MAX, lines.send(line))
                             .await
                             .map_err(|_| Status::unavailable("the client does not read"))?;
@@ -133,8 +123,12 @@ async fn answer(connection: &Session, request: Request<Incoming>) -> Result<Resp
 }
 
 /// Reads a request's body, and charges it to the connection's memory while it arrives.
-async fn read_body(session: &Session, mut body: Incoming, bytes_max: usize) -> Result<Vec<u8>, Status> {
-    let (mut text, mut _charge) = (Vec::new(), None);
+async fn read_body(
+    session: &Session,
+    mut body: Incoming,
+    bytes_max: usize,
+) -> Result<(Vec<u8>, Option<Charge>), Status> {
+    let (mut text, mut charge) = (Vec::new(), None);
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| Status::invalid_argument(error.to_string()))?;
         text.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
@@ -143,36 +137,10 @@ async fn read_body(session: &Session, mut body: Incoming, bytes_max: usize) -> R
                 "grpc: received message larger than max",
             ));
         }
-        _charge = session.budget.charge(text.len())?;
+        drop(charge);
+        charge = session.budget.charge(text.capacity())?;
     }
-    Ok(text)
-}
-
-fn descriptor(name: &str) -> MessageDescriptor {
-    static POOL: LazyLock<DescriptorPool> =
-        LazyLock::new(|| DescriptorPool::decode(DESCRIPTOR).expect("a generated descriptor"));
-    POOL.get_message_by_name(&format!("etcd.{name}"))
-        .expect("the table of methods names messages that exist")
-}
-
-/// Encodes each of the JSON values in a text.
-fn from_json(method: &Method, text: &[u8]) -> Result<VecDeque<Bytes>, Status> {
-    if text.iter().filter(|byte| matches!(byte, b'{' | b',')).count() > OBJECTS_MAX {
-        return Err(Status::invalid_argument("the request has too many fields"));
-    }
-    let (descriptor, options) = (
-        descriptor(method.messages[0]),
-        DeserializeOptions::new().deny_unknown_fields(false),
-    );
-    let encode = |value: serde_json::Result<serde_json::Value>| {
-        let message = DynamicMessage::deserialize_with_options(descriptor.clone(), value?, &options)?;
-        Ok(message.encode_to_vec().into())
-    };
-    let requests: serde_json::Result<_> = serde_json::Deserializer::from_slice(text)
-        .into_iter()
-        .map(encode)
-        .collect();
-    requests.map_err(|error| Status::invalid_argument(error.to_string()))
+    Ok((text, charge))
 }
 
 /// Translates a response, and puts it between two texts.
@@ -180,25 +148,32 @@ async fn to_json(
     session: &Session,
     method: &Method,
     reply: Reply,
-    [before, after]: [&str; 2],
-) -> Result<Bytes, Status> {
-    let internal = |error: &dyn std::fmt::Display| Status::internal(error.to_string());
-    if reply.bytes() > RESPONSE_BYTES_MAX {
-        return Err(Status::resource_exhausted(
-            "quorate: a response in JSON may have at most 32 MiB; set a limit, or use gRPC",
-        ));
+    around: [&str; 2],
+) -> Result<Reply, Status> {
+    let resources = (&session.budget, &session.tenant.translations);
+    json::response(resources, json::descriptor(method.messages[1]), reply, around).await
+}
+
+/// Sends a text no faster than the client reads it.
+async fn whole_response(mut text: Reply) -> Result<Response<Body>, Status> {
+    let (length, mut piece) = (text.bytes(), text.next_piece().await?.unwrap_or_default());
+    if piece.len() == length {
+        return Ok(response(StatusCode::OK, Either::Left(piece.into())));
     }
-    let encoded = reply.into_bytes().await.map_err(|error| internal(&error))?;
-    let message =
-        DynamicMessage::decode(descriptor(method.messages[1]), encoded).map_err(|error| internal(&error))?;
-    let (mut text, options) = (
-        Vec::from(before),
-        SerializeOptions::new().use_proto_field_name(true),
-    );
-    let written = message.serialize_with_options(&mut serde_json::Serializer::new(&mut text), &options);
-    written.map_err(|error| internal(&error))?;
-    text.extend_from_slice(after.as_bytes());
-    session.budget.hold(text.into())
+    let (pieces, receiver) = mpsc::channel(1);
+    // If this ends early, the body is shorter than its header says, and the connection is closed.
+    tokio::spawn(async move {
+        while let Ok(Ok(())) = timeout(WAIT_MAX, pieces.send(piece)).await
+            && let Ok(Some(next)) = text.next_piece().await
+        {
+            piece = next;
+        }
+    });
+    let mut response = response(StatusCode::OK, Either::Right(Lines(receiver)));
+    response
+        .headers_mut()
+        .insert(header::CONTENT_LENGTH, length.into());
+    Ok(response)
 }
 
 fn response(status: StatusCode, body: Body) -> Response<Body> {
@@ -230,7 +205,7 @@ fn failure(status: &Status) -> Response<Body> {
     response(http_status, Either::Left(text.to_string().into()))
 }
 
-/// The body of a stream.
+/// A body that a task sends piece by piece.
 struct Lines(mpsc::Receiver<Bytes>);
 
 impl http_body::Body for Lines {

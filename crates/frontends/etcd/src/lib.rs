@@ -6,6 +6,7 @@
 //! | module | subject |
 //! | --- | --- |
 //! | `connection`, `gateway` | tell gRPC from HTTP/1.1, and serve each |
+//! | `json` | translates between JSON and protocol buffers, in bounded memory |
 //! | `exchange` | the messages of a streaming call, on either |
 //! | `methods` | the table of calls |
 //! | `node`, `server`, `session` | what the front end needs of its node; what all connections share; a call's client |
@@ -25,6 +26,7 @@ mod exchange;
 mod feed;
 mod gateway;
 mod index;
+mod json;
 mod kv;
 mod leases;
 mod methods;

@@ -97,6 +97,8 @@ async fn contend(
     lease: i64,
     value: Bytes,
 ) -> Result<([Option<ResponseHeader>; 2], LeaderKey), Status> {
+    // The holder and the range before it each have the name twice.
+    let _kept = session.budget.keep(4 * name.len())?;
     let lease = match lease {
         0 => {
             leases::grant(

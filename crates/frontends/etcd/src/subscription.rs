@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_api::ordered::ReadFrom;
+use quorate_grpc::transport::Kept;
 use quorate_model_etcd::messages::etcd::Event;
 use quorate_model_etcd::messages::inner::{EventsPage, EventsQuery, State};
 use quorate_model_etcd::{Error, Read};
@@ -23,7 +24,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Some watches. Dropping this removes them.
 pub(crate) struct Subscription<'a> {
     session: &'a Session,
-    ids: BTreeMap<u64, Slot>,
+    /// Each with its place among the node's watches, and the memory of its keys.
+    ids: BTreeMap<u64, (Slot, Kept)>,
     waker: Waker,
     behind: mpsc::UnboundedReceiver<u64>,
     /// Changes with each poll that fails.
@@ -70,6 +72,10 @@ impl<'a> Subscription<'a> {
 
     /// Adds a watch, and returns its id. `revision` is what a read of its keys has just shown.
     pub(crate) fn add(&mut self, query: EventsQuery, revision: i64) -> Result<u64, Status> {
+        let kept = self
+            .session
+            .budget
+            .keep(query.key.len() + query.range_end.len())?;
         let slot = self
             .session
             .tenant
@@ -88,7 +94,7 @@ impl<'a> Subscription<'a> {
                 ..self.session.as_node()
             }));
         }
-        self.ids.insert(id, slot);
+        self.ids.insert(id, (slot, kept));
         Ok(id)
     }
 

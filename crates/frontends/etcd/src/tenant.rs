@@ -31,6 +31,9 @@ const RANGE_WEIGHT: usize = 4;
 /// Writes and ranges count so many times while other tenants are connected.
 const SHARING_WEIGHT: usize = 8;
 
+/// So many long responses of a tenant are translated to JSON at a time. Each has buffers of its own.
+const TRANSLATIONS: usize = 4;
+
 /// Names a range at a revision: the revision, its key and its range end.
 pub(crate) type RangeAt = (i64, Vec<u8>, Vec<u8>);
 
@@ -68,6 +71,7 @@ pub(crate) struct Tenant {
     /// How many keys are left for the clients that are reading a range in pages.
     counts: Mutex<HashMap<RangeAt, i64>>,
     pub(crate) memory: Arc<Usage>,
+    pub(crate) translations: Semaphore,
     pub(crate) watches: Arc<Share>,
     pub(crate) connections: Arc<Share>,
     /// The calls that have a place or compete for one. They are at most half of the shared places.
@@ -92,6 +96,7 @@ impl Tenant {
             feed: Mutex::default(),
             counts: Mutex::default(),
             memory: Arc::default(),
+            translations: Semaphore::new(TRANSLATIONS),
             watches: share(&shared.watches),
             connections: share(&shared.connections),
             admitted_calls: Arc::new(Semaphore::new(shared.calls_max / 2)),

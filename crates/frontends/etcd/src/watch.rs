@@ -169,6 +169,11 @@ impl Stream<'_> {
         if request.key.is_empty() {
             request.key = vec![0].into();
         }
+        // The list may repeat them any number of times.
+        let filters = [FilterType::NOPUT, FilterType::NODELETE].into_iter();
+        request.filters = filters
+            .filter(|filter| request.filters.contains(filter))
+            .collect();
         let state = match self.subscription.prepare(&request.key, &request.range_end).await {
             Ok(state) => state,
             Err(status) => return Ok(Err(reason(status)?)),
@@ -188,6 +193,8 @@ impl Stream<'_> {
         } else if self.by_watch_id.contains_key(&request.watch_id) {
             return Ok(Err("mvcc: duplicate watch ID provided on the WatchStream".into()));
         }
+        // A slice would keep the whole request, and in JSON all requests of the stream.
+        (request.key, request.range_end) = (request.key.to_vec().into(), request.range_end.to_vec().into());
         let query = EventsQuery {
             key: request.key.clone(),
             range_end: request.range_end.clone(),

@@ -9,6 +9,7 @@ use prost::encoding::{self, DecodeContext};
 use tokio::task::JoinSet;
 use tonic::{Code, Status};
 
+use crate::budget::Charge;
 use crate::errors::final_refusal;
 use crate::fields::decode;
 use crate::inbox::Inbox;
@@ -32,6 +33,9 @@ pub(crate) struct Requests {
     ids: Vec<u64>,
 }
 
+/// A call's id, and its request.
+type Call = (u64, Bytes);
+
 struct Ended {
     id: u64,
     /// The method's number and its response. A call in a batch has no gRPC status; clients treat a missing response as
@@ -47,9 +51,13 @@ pub(crate) async fn serve(
     outbox.open()?;
     // Dropping the set cancels its calls.
     let (mut waiting, mut running, mut is_open) = (VecDeque::new(), JoinSet::new(), true);
+    let mut _charge = None;
     loop {
         for (id, call) in waiting.drain(..waiting.len().min(RUNNING_MAX - running.len())) {
             running.spawn(run(Arc::clone(session), id, call));
+        }
+        if waiting.is_empty() {
+            (waiting, _charge) = Default::default();
         }
         if !is_open && running.is_empty() {
             return Ok(());
@@ -57,7 +65,7 @@ pub(crate) async fn serve(
         tokio::select! {
             status = outbox.cancelled() => return Err(status),
             message = inbox.next(), if is_open && waiting.is_empty() => match message? {
-                Some(message) => waiting = calls(session, message)?,
+                Some(message) => (waiting, _charge) = calls(session, message)?,
                 None => is_open = false,
             },
             Some(first) = running.join_next() => {
@@ -73,12 +81,14 @@ pub(crate) async fn serve(
     }
 }
 
-fn calls(session: &Session, message: Bytes) -> Result<VecDeque<(u64, Bytes)>, Status> {
+/// The calls of a request, and the charge for their list, which may be many times as large as the request.
+fn calls(session: &Session, message: Bytes) -> Result<(VecDeque<Call>, Option<Charge>), Status> {
     let Requests { calls, ids } = decode(session, message)?;
     if calls.len() != ids.len() {
         return Err(Status::invalid_argument("a batch needs one id for each request"));
     }
-    Ok(ids.into_iter().zip(calls).collect())
+    let charge = session.budget.charge(calls.len() * size_of::<Call>())?;
+    Ok((ids.into_iter().zip(calls).collect(), charge))
 }
 
 /// Runs one call. Returning an error ends the whole stream, which is the only way to tell the client the cause.

@@ -27,6 +27,8 @@ const WIDE_WINDOW_BYTES: usize = 2 << 20;
 const NARROW_WINDOWS: usize = 1024;
 /// Messages up to this size are not charged. The limit on concurrent calls bounds their memory.
 const FREE_BYTES_MAX: usize = 1024;
+/// What streams keep of their requests gets this fraction of the limit, so that the rest stays free for messages.
+const KEPT_DIVISOR: usize = 3;
 /// The most concurrent calls whose answers may have any size.
 const LONG_ANSWERS_MAX: usize = 2;
 
@@ -38,6 +40,8 @@ pub struct Memory {
     pd_clients: PdClients,
     bytes_max: usize,
     used: AtomicUsize,
+    /// The part of `used` that is [`Kept`].
+    kept: AtomicUsize,
     /// A permit for each connection that may have wide windows.
     wide_windows: Semaphore,
     long_answers: Semaphore,
@@ -55,6 +59,7 @@ impl Memory {
             pd_clients: PdClients::default(),
             bytes_max,
             used: AtomicUsize::new(0),
+            kept: AtomicUsize::new(0),
             wide_windows: Semaphore::new(bytes_max / (2 * WIDE_WINDOW_BYTES)),
             long_answers: Semaphore::new(LONG_ANSWERS_MAX),
             disk: OnceLock::new(),
@@ -121,6 +126,7 @@ pub fn is_fair_share(own: usize, all: usize, most: usize) -> bool {
 #[derive(Default)]
 pub struct Usage {
     bytes: AtomicUsize,
+    kept: AtomicUsize,
     disk: DiskUsage,
 }
 
@@ -168,13 +174,7 @@ impl Budget {
         if bytes <= FREE_BYTES_MAX {
             return Ok(None);
         }
-        let [own, tenant, all] = self
-            .counters()
-            .map(|used| used.map_or(0, |used| used.fetch_add(bytes, Relaxed) + bytes));
-        let charge = Charge {
-            budget: Arc::clone(self),
-            bytes,
-        };
+        let (charge, [own, tenant, all]) = self.add(bytes);
         if own > self.node.connection_bytes_max() || !is_fair_share(tenant, all, self.node.bytes_max) {
             return Err(Status::resource_exhausted(
                 "too many large messages are under way; try again",
@@ -183,15 +183,36 @@ impl Budget {
         Ok(Some(charge))
     }
 
+    /// Counts memory whatever the limits are. Returns the new values of [`Self::counters`] too.
+    fn add(self: &Arc<Self>, bytes: usize) -> (Charge, [usize; 3]) {
+        let used =
+            (self.counters()).map(|used| used.map_or(0, |used| used.fetch_add(bytes, Relaxed) + bytes));
+        let budget = Arc::clone(self);
+        (Charge { budget, bytes }, used)
+    }
+
+    /// Reserves memory that a call keeps for any time, such as the keys of a watch. Small amounts count too, since one stream
+    /// may keep a great many. They are not refused because of messages, which soon pass.
+    pub fn keep(self: &Arc<Self>, bytes: usize) -> Result<Kept, Status> {
+        let charge = self.charge(bytes)?.unwrap_or_else(|| self.add(bytes).0);
+        let [own, all] = (self.kept_counters()).map(|kept| kept.fetch_add(bytes, Relaxed) + bytes);
+        let kept = Kept(charge);
+        if !is_fair_share(own, all, self.node.bytes_max / KEPT_DIVISOR) {
+            return Err(Status::resource_exhausted(
+                "quorate: the keys of open watches and locks take too much memory; close some, or use shorter keys",
+            ));
+        }
+        Ok(kept)
+    }
+
+    /// The kept bytes of the tenant, or of the connection if it has none, and those of the node.
+    fn kept_counters(&self) -> [&AtomicUsize; 2] {
+        [&self.tenant.as_ref().unwrap_or(&self.own).kept, &self.node.kept]
+    }
+
     /// Charges for a buffer as long as any part of it lives.
     pub fn hold(self: &Arc<Self>, buffer: Bytes) -> Result<Bytes, Status> {
-        Ok(match self.charge(buffer.len())? {
-            Some(charge) => Bytes::from_owner(Held {
-                buffer,
-                _charge: charge,
-            }),
-            None => buffer,
-        })
+        Ok(attach(self.charge(buffer.len())?, buffer))
     }
 
     /// Whether the connection and the node each use less than this percentage of their limit.
@@ -227,6 +248,28 @@ impl Budget {
 pub struct Charge {
     budget: Arc<Budget>,
     bytes: usize,
+}
+
+/// Memory that counts as used, and as kept for long, until this is dropped.
+pub struct Kept(Charge);
+
+impl Drop for Kept {
+    fn drop(&mut self) {
+        for kept in self.0.budget.kept_counters() {
+            kept.fetch_sub(self.0.bytes, Relaxed);
+        }
+    }
+}
+
+/// Keeps a charge as long as any part of a buffer lives.
+pub(crate) fn attach(charge: Option<Charge>, buffer: Bytes) -> Bytes {
+    match charge {
+        Some(charge) => Bytes::from_owner(Held {
+            buffer,
+            _charge: charge,
+        }),
+        None => buffer,
+    }
 }
 
 struct Held {
@@ -288,6 +331,24 @@ mod tests {
             Vec::from_iter(std::iter::from_fn(charge))
         });
         assert_eq!(tenants.each_ref().map(Vec::len), [192, 48, 12]);
+    }
+
+    #[test]
+    fn what_is_kept_counts_however_small_it_is_and_leaves_room_for_messages() {
+        let node = Arc::new(Memory::new(0));
+        let budget = Budget::new(Arc::clone(&node)).for_tenant(&Arc::default());
+        let kept = Vec::from_iter(std::iter::from_fn(|| budget.keep(512).ok()));
+        assert_eq!(
+            (512 * kept.len(), node.used_bytes() >> 10),
+            (node.used_bytes(), 16 << 10)
+        );
+        let messages = fill(&node);
+        assert_eq!(messages.len(), 48);
+        drop(kept);
+        let more = fill(&node);
+        assert!(budget.keep(512).is_ok() && budget.keep(1 << 20).is_err());
+        drop((messages, more));
+        assert_eq!((node.used_bytes(), node.kept.load(Relaxed)), (0, 0));
     }
 
     #[test]

@@ -19,7 +19,7 @@ pub(crate) async fn check(
     session: &Session,
     request: HealthCheckRequest,
 ) -> Result<HealthCheckResponse, Status> {
-    match status(session, &request.service) {
+    match status(session, is_known(&request.service)) {
         ServingStatus::SERVICE_UNKNOWN => Err(Status::not_found("there is no such service")),
         status => Ok(HealthCheckResponse { status }),
     }
@@ -30,9 +30,11 @@ pub(crate) async fn watch(session: &Session, mut inbox: Inbox, outbox: &mut Outb
         .next()
         .await?
         .ok_or_else(|| Status::invalid_argument("this call takes a request"))?;
-    let (HealthCheckRequest { service }, mut told) = (decode(session, request)?, None);
+    // The name may be of any length, so the stream does not keep it.
+    let is_known = is_known(&decode::<HealthCheckRequest>(session, request)?.service);
+    let mut told = None;
     while !*session.is_closing.borrow() {
-        let status = status(session, &service);
+        let status = status(session, is_known);
         if told.replace(status) != Some(status) {
             outbox.send(encode(&HealthCheckResponse { status })).await?;
         }
@@ -43,11 +45,15 @@ pub(crate) async fn watch(session: &Session, mut inbox: Inbox, outbox: &mut Outb
     Ok(())
 }
 
-fn status(session: &Session, service: &str) -> i32 {
-    if !matches!(
+fn is_known(service: &str) -> bool {
+    matches!(
         service,
         "" | "tikvpb.Tikv" | "pdpb.PD" | "tinykvpb.TinyKv" | "schedulerpb.Scheduler"
-    ) {
+    )
+}
+
+fn status(session: &Session, is_known: bool) -> i32 {
+    if !is_known {
         ServingStatus::SERVICE_UNKNOWN
     } else if session.node.is_serving() {
         ServingStatus::SERVING

@@ -68,7 +68,7 @@ pub use timer::Ending;
 
 /// gRPC without any methods: connections, messages and their memory. The front end for etcd's clients uses it too.
 pub mod transport {
-    pub use crate::budget::{Budget, Charge, Usage, is_fair_share};
+    pub use crate::budget::{Budget, Charge, Kept, Usage, is_fair_share};
     pub use crate::codec::{decode, only_request};
     pub use crate::http2::{Service, serve_connection};
     pub use crate::inbox::{Inbox, Metered};

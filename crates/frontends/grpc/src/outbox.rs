@@ -16,13 +16,11 @@ use tonic::Status;
 use tonic::metadata::GRPC_CONTENT_TYPE;
 
 use crate::budget::Budget;
-use crate::reply::{Chunk, Reply};
+use crate::reply::Reply;
 use crate::status::broken;
 
 /// Short chunks are joined up to this size, which is that of an HTTP/2 frame.
 const FRAME_BYTES: usize = 16 << 10;
-/// How much of a temporary file is read at a time.
-const READ_BYTES: usize = 128 << 10;
 /// A call fails if its client takes nothing for this long, which frees the memory and the file of its response.
 const STALL_MAX: Duration = Duration::from_secs(60);
 
@@ -62,32 +60,19 @@ impl Outbox {
 
     /// Sends a response that is charged to the budget already. After an error only a part of it may have been sent, so
     /// the call must end with that status.
-    pub async fn reply(&mut self, reply: Reply) -> Result<(), Status> {
+    pub async fn reply(&mut self, mut reply: Reply) -> Result<(), Status> {
         // A gRPC message starts with a compression flag and its length.
         let mut joined = Vec::with_capacity(FRAME_BYTES.min(5 + reply.bytes()));
         joined.put_u8(0);
         joined.put_u32(u32::try_from(reply.bytes()).expect("a response has at most 2 GiB"));
-        for chunk in reply.into_chunks() {
-            match chunk {
-                Chunk::Memory(bytes) if bytes.len() < FRAME_BYTES => {
-                    if joined.len() + bytes.len() > FRAME_BYTES {
-                        self.flush(&mut joined).await?;
-                    }
-                    joined.extend_from_slice(&bytes);
-                }
-                Chunk::Memory(bytes) => {
-                    self.flush(&mut joined).await?;
-                    self.write(bytes).await?;
-                }
-                Chunk::File(file, range) => {
-                    self.flush(&mut joined).await?;
-                    for start in range.clone().step_by(READ_BYTES) {
-                        let read = file.read(start..range.end.min(start + READ_BYTES)).await;
-                        let unreadable =
-                            |error| Status::internal(format!("cannot read a temporary file: {error}"));
-                        self.write(read.map_err(unreadable)?).await?;
-                    }
-                }
+        while let Some(piece) = reply.next_piece().await? {
+            if joined.len() + piece.len() > FRAME_BYTES {
+                self.flush(&mut joined).await?;
+            }
+            if piece.len() < FRAME_BYTES {
+                joined.extend_from_slice(&piece);
+            } else {
+                self.write(piece).await?;
             }
         }
         self.flush(&mut joined).await

@@ -15,7 +15,7 @@ use prost::encoding::{self, WireType, encode_key, encode_varint};
 use quorate_proto::ordered::ANSWER_BYTES_MAX;
 use tonic::Status;
 
-use crate::budget::Budget;
+use crate::budget::{Budget, attach};
 use crate::codec::encode;
 use crate::errors::Error;
 use crate::temp_file::TempFile;
@@ -29,7 +29,7 @@ const FILE_FROM_PERCENT: usize = 25;
 /// Above this share, a spool without a file fails. The rest is for other messages, so that clients that read slowly
 /// cannot cause their refusal.
 const REFUSE_FROM_PERCENT: usize = 50;
-/// A spool stores its bytes whenever it has collected this many.
+/// A spool stores its bytes whenever it has collected this many, and its file is read in such pieces.
 const CHUNK_BYTES: usize = 128 << 10;
 
 /// An encoded message: the concatenation of its chunks.
@@ -41,7 +41,7 @@ pub struct Reply {
     is_held: bool,
 }
 
-pub(crate) enum Chunk {
+enum Chunk {
     Memory(Bytes),
     File(Arc<TempFile>, Range<usize>),
 }
@@ -97,20 +97,42 @@ impl Reply {
         Ok(self)
     }
 
-    /// Reads the whole message into memory.
-    pub async fn into_bytes(self) -> io::Result<Bytes> {
-        let mut whole = Vec::with_capacity(self.bytes);
-        for chunk in self.chunks {
-            match chunk {
-                Chunk::Memory(bytes) => whole.extend_from_slice(&bytes),
-                Chunk::File(file, range) => whole.extend_from_slice(&file.read(range).await?),
+    /// Takes out the next bytes of the message. `None` at its end.
+    pub async fn next_piece(&mut self) -> Result<Option<Bytes>, Status> {
+        let piece = match self.chunks.pop_front() {
+            None => return Ok(None),
+            Some(Chunk::Memory(bytes)) => bytes,
+            Some(Chunk::File(file, range)) => {
+                let end = range.end.min(range.start + CHUNK_BYTES);
+                let read = file.read(range.start..end).await;
+                if end < range.end {
+                    self.chunks.push_front(Chunk::File(file, end..range.end));
+                }
+                read.map_err(|error| Status::internal(format!("cannot read a temporary file: {error}")))?
             }
-        }
-        Ok(whole.into())
+        };
+        self.bytes -= piece.len();
+        Ok(Some(piece))
     }
 
-    pub(crate) fn into_chunks(self) -> impl Iterator<Item = Chunk> {
-        self.chunks.into_iter()
+    /// Returns the end of the piece that was taken out last.
+    pub fn put_back(&mut self, bytes: Bytes) {
+        self.bytes += bytes.len();
+        self.chunks.push_front(Chunk::Memory(bytes));
+    }
+
+    /// Reads the whole message into one buffer, which is charged to `budget`.
+    pub async fn into_bytes(mut self, budget: &Arc<Budget>) -> Result<Bytes, Status> {
+        if let (1, Some(Chunk::Memory(whole)), true) = (self.chunks.len(), self.chunks.front(), self.is_held)
+        {
+            return Ok(whole.clone());
+        }
+        let charge = budget.charge(self.bytes)?;
+        let mut whole = Vec::with_capacity(self.bytes);
+        while let Some(piece) = self.next_piece().await? {
+            whole.extend_from_slice(&piece);
+        }
+        Ok(attach(charge, whole.into()))
     }
 }
 
