@@ -53,6 +53,8 @@ struct Search<'a> {
     events: Vec<Event<'a>>,
     is_placed: Vec<bool>,
     seen: HashSet<u64>,
+    /// How many more commands with an unknown outcome may be placed.
+    unknown_left: usize,
     /// The latest event that no order got past, and a state in which it was due. For the failure message.
     farthest: (usize, Redis),
 }
@@ -84,15 +86,34 @@ pub(super) fn check(records: &[Record], set: KeySet) -> Result<bool, Violation> 
         is_placed: vec![false; events.len()],
         events,
         seen: HashSet::new(),
+        unknown_left: 0,
         farthest: (0, Redis::default()),
     };
-    match search.search_from(&Redis::default()) {
+    // Commands with an unknown outcome have very many orders, and usually few of them are needed. So few are tried first.
+    let unknown = (search.events.iter())
+        .filter(|event| event.time.end == u64::MAX)
+        .count();
+    if (0..unknown)
+        .map_while(|most| search.run(most))
+        .any(|is_found| is_found)
+    {
+        return Ok(true);
+    }
+    match search.run(unknown) {
         Some(false) => Violation::err(SERIALIZABLE, search.explain()),
         found => Ok(found.is_some()),
     }
 }
 
 impl Search<'_> {
+    /// Searches for an order in which at most `unknown` commands with an unknown outcome take effect.
+    fn run(&mut self, unknown: usize) -> Option<bool> {
+        self.is_placed.fill(false);
+        self.seen.clear();
+        self.unknown_left = unknown;
+        self.search_from(&Redis::default())
+    }
+
     /// Whether the remaining events can be ordered. `None` if the search gives up.
     fn search_from(&mut self, redis: &Redis) -> Option<bool> {
         let first = self.is_placed.iter().position(|is_placed| !is_placed);
@@ -119,8 +140,11 @@ impl Search<'_> {
                     && reads == (watches.is_none() && !record.command.writes())
                     && let Some(next) = self.events[at].after(redis)
                 {
+                    let unknown = usize::from(self.events[at].time.end == u64::MAX);
                     self.is_placed[at] = true;
+                    self.unknown_left -= unknown;
                     let is_found = self.search_from(&next)?;
+                    self.unknown_left += unknown;
                     self.is_placed[at] = false;
                     if is_found || reads {
                         return Some(is_found);
@@ -141,7 +165,10 @@ impl Search<'_> {
         };
         !self.is_placed[at]
             && time.start <= self.events[due].time.end
-            && (time.end == u64::MAX || !(due..at).any(precedes))
+            && match time.end {
+                u64::MAX => self.unknown_left > 0,
+                _ => !(due..at).any(precedes),
+            }
     }
 
     fn explain(&self) -> String {
