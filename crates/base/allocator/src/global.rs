@@ -9,7 +9,7 @@ use std::alloc::{GlobalAlloc, Layout};
 
 use mimalloc::MiMalloc;
 
-use crate::cache;
+use crate::{cache, purge};
 
 /// For `#[global_allocator]`.
 #[derive(Debug)]
@@ -44,6 +44,9 @@ unsafe impl GlobalAlloc for Allocator {
         // SAFETY: the caller's contract.
         unsafe {
             if !cache::keep(block, layout) {
+                if purge::is_huge(layout.size()) {
+                    purge::discard(block, layout.size());
+                }
                 libmimalloc_sys::mi_free(block.cast());
             }
         }
@@ -51,14 +54,18 @@ unsafe impl GlobalAlloc for Allocator {
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         let resized = Layout::from_size_align(size, layout.align()).ok();
-        // SAFETY: the caller's contract. The cached block is another one, and has room for `size` bytes.
+        // SAFETY: the caller's contract. The new block is another one, and has room for `size` bytes.
         unsafe {
-            let Some(cached) = resized.and_then(cache::take) else {
+            let new = match resized.filter(|_| size > layout.size() && purge::is_huge(layout.size())) {
+                Some(resized) => Some(self.alloc(resized)).filter(|new| !new.is_null()),
+                None => resized.and_then(cache::take),
+            };
+            let Some(new) = new else {
                 return MiMalloc.realloc(block, layout, size);
             };
-            cached.copy_from_nonoverlapping(block, layout.size().min(size));
+            new.copy_from_nonoverlapping(block, layout.size().min(size));
             self.dealloc(block, layout);
-            cached
+            new
         }
     }
 }

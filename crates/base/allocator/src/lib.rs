@@ -12,4 +12,4 @@ mod purge;
 
 pub use cache::BlockCache;
 pub use global::Allocator;
-pub use purge::{Purger, tidy, tidy_if_due};
+pub use purge::{Purger, set_huge_bytes, tidy, tidy_if_due};
