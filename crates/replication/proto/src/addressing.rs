@@ -14,6 +14,7 @@ use crate::{ArchiveQuery, Call, CrossShard, ForwardBody, Manage, Op, OracleQuery
 #[inline]
 pub fn address_of_op(op: &Op) -> Option<Address> {
     slot_of_op(op).map(Address::from_slot).or_else(|| match op {
+        Op::Stage(stage) => Some(stage.at.clone()),
         Op::Prepare(prepare) => Some(prepare.at.clone()),
         Op::Finish(finish) => Some(finish.at.clone()),
         Op::SettleAt(address) | Op::ForgetSessionsAt(address) => Some(address.clone()),

@@ -251,6 +251,18 @@ wire! {
         /// The result would be longer than a value may be.
         #[error("ERR string exceeds maximum allowed size (proto-max-bulk-len)")]
         TooLong = 5,
+        /// The request would hold more in memory than its budget allows.
+        #[error(
+            "ERR the request exceeds its memory budget (an eighth of the smallest node's memory, and at least 96 MiB), and has \
+             changed nothing; do less at a time"
+        )]
+        OverMemoryBudget = 10,
+        /// The commands of a transaction would read and write more rows than its budget allows.
+        #[error(
+            "ERR the transaction exceeds its work budget (67,108,864 rows, or 4,194,304 of ordered keys), and has changed \
+             nothing; divide it into smaller ones"
+        )]
+        OverWorkBudget = 11,
         /// The store already keeps the maximum number of engine snapshots for backups.
         #[error("BUSY the node serves too many backups; one that was cut off counts for a minute")]
         TooManyViews = 8,

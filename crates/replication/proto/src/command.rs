@@ -21,6 +21,9 @@ pub struct Command {
     /// How far the leader's wall clock was behind `stamp_ms`. Deadlines are set and checked by the wall clock. None
     /// in entries of version 1, which use the shard's time.
     pub behind_ms: Option<u64>,
+    /// The memory that the write may hold while it is applied (A13). None before version 20, and for writes that
+    /// [have no budget](crate::properties::has_budget).
+    pub budget_bytes: Option<u64>,
     /// The write's identity for exactly-once execution, if it is sent under a session (rules S).
     pub session: Option<SessionWrite>,
     /// The write. Relative deadlines were made absolute (T1).
@@ -34,6 +37,7 @@ impl Command {
         Self {
             stamp_ms,
             behind_ms: None,
+            budget_bytes: None,
             session,
             op,
         }
@@ -47,7 +51,7 @@ impl Command {
 }
 
 /// The newest version of a command's bytes that this build reads.
-pub const COMMAND_VERSION: u8 = WITH_OPAQUE_CALLS;
+pub const COMMAND_VERSION: u8 = WITH_BUDGETS;
 
 /// The versions of an entry's encoding. An entry has the cluster version that introduced its operation, and that also
 /// decides how it is applied. Version 1 lacks the wall clock.
@@ -70,11 +74,14 @@ const WITH_MERGES: u8 = 16;
 const WITH_ARCHIVE_TRACKING: u8 = 17;
 const WITH_DROPPED_ANSWERS: u8 = 18;
 const WITH_OPAQUE_CALLS: u8 = 19;
+pub(crate) const WITH_BUDGETS: u8 = 20;
 
 /// Set in the flags byte when a session follows the time.
 pub(crate) const FLAG_SESSION: u8 = 1;
 /// The flags byte of an entry with several writes: see [`Commands`](crate::Commands).
 pub(crate) const FLAG_SHARED: u8 = 2;
+/// Set in the flags byte of an entry when a budget follows the time.
+pub(crate) const FLAG_BUDGET: u8 = 4;
 
 /// The size of version, flags and stamp. From version 2 on, `behind_ms` follows.
 pub(crate) const HEADER_BYTES: usize = 10;
@@ -101,12 +108,13 @@ impl Command {
             (None, Some(_)) => WITH_WALL_CLOCK,
             (None, None) => FIRST_VERSION,
         };
-        let behind_ms = self.behind_ms.or((version > FIRST_VERSION).then_some(0));
+        let behind_ms =
+            (self.behind_ms).or((version > FIRST_VERSION || self.budget_bytes.is_some()).then_some(0));
         put_header(
             out,
             [version, flags_of(self.session.as_ref())],
-            self.stamp_ms,
-            behind_ms,
+            (self.stamp_ms, behind_ms),
+            self.budget_bytes,
         );
         if let Some(session) = &self.session {
             session.put(out);
@@ -117,8 +125,9 @@ impl Command {
     /// The command's bytes in a buffer of their own.
     #[must_use]
     pub fn encode_to_bytes(&self) -> Bytes {
-        let mut out =
-            Vec::with_capacity(header_len(self.behind_ms, self.session.as_ref()) + op_len_hint(&self.op));
+        let header =
+            header_len(self.behind_ms, self.session.as_ref()) + self.budget_bytes.map_or(0, varint_len);
+        let mut out = Vec::with_capacity(header + op_len_hint(&self.op));
         self.encode(&mut out);
         Bytes::from(out)
     }
@@ -132,7 +141,7 @@ impl Command {
         let mut reader = Reader::new(source);
         let version = reader.version("command version", COMMAND_VERSION)?;
         let flags = reader.byte("command flags")?;
-        if flags & !FLAG_SESSION != 0 {
+        if flags & !(FLAG_SESSION | FLAG_BUDGET) != 0 {
             return Err(reader.unknown_tag("command flags", flags));
         }
         let stamp_ms = u64::from_le_bytes(reader.array("command stamp")?);
@@ -140,12 +149,13 @@ impl Command {
             FIRST_VERSION => None,
             _ => Some(reader.varint("wall clock")?),
         };
+        let budget_bytes = take_budget(&mut reader, flags)?;
         let session = match flags & FLAG_SESSION {
             0 => None,
             _ => Some(SessionWrite::take(&mut reader, "session")?),
         };
         let mut op: Op = only(reader, "command")?;
-        let needed = version_of(&op);
+        let needed = version_of(&op).max(budget_bytes.and(Some(WITH_BUDGETS)));
         if needed != Some(version).filter(|version| *version > WITH_WALL_CLOCK) {
             match &mut op {
                 // An older release logs the page of a newer backup, and its replicas refuse that as malformed. With the
@@ -157,10 +167,19 @@ impl Command {
         Ok(Command {
             stamp_ms,
             behind_ms,
+            budget_bytes,
             session,
             op,
         })
     }
+}
+
+/// Reads the budget of an entry with these flags, if it has one.
+#[inline]
+pub(crate) fn take_budget(reader: &mut Reader<'_>, flags: u8) -> Result<Option<u64>, DecodeError> {
+    (flags & FLAG_BUDGET != 0)
+        .then(|| reader.varint("budget"))
+        .transpose()
 }
 
 /// The entry version that this operation requires, if any: the cluster version that introduced it.
@@ -191,6 +210,7 @@ pub fn feature_of(source: &[u8]) -> Option<Feature> {
         Some(&WITH_ARCHIVE_TRACKING) => Some(Feature::ArchiveTracking),
         Some(&WITH_DROPPED_ANSWERS) => Some(Feature::DroppedAnswers),
         Some(&WITH_OPAQUE_CALLS) => Some(Feature::OpaqueCalls),
+        Some(&WITH_BUDGETS) => Some(Feature::Budgets),
         _ => None,
     }
 }
@@ -237,14 +257,17 @@ pub(crate) fn flags_of(session: Option<&SessionWrite>) -> u8 {
 
 pub(crate) fn put_header(
     out: &mut Vec<u8>,
-    version_and_flags: [u8; 2],
-    stamp_ms: u64,
-    behind_ms: Option<u64>,
+    [version, flags]: [u8; 2],
+    (stamp_ms, behind_ms): (u64, Option<u64>),
+    budget_bytes: Option<u64>,
 ) {
-    out.extend_from_slice(&version_and_flags);
+    out.extend_from_slice(&match budget_bytes {
+        Some(_) => [version.max(WITH_BUDGETS), flags | FLAG_BUDGET],
+        None => [version, flags],
+    });
     out.extend_from_slice(&stamp_ms.to_le_bytes());
-    if let Some(behind_ms) = behind_ms {
-        put_varint(out, behind_ms);
+    for number in behind_ms.into_iter().chain(budget_bytes) {
+        put_varint(out, number);
     }
 }
 
@@ -263,6 +286,7 @@ fn op_len_hint(op: &Op) -> usize {
         Op::SetAllIfAbsent { pairs } => pairs.iter().map(|(_, value)| value.len() + 4).sum(),
         Op::Sets { sets, .. } => sets.bytes().len(),
         Op::Each(pairs) => values_len(pairs),
+        Op::Stage(stage) => changes_len(&stage.changes, &[]),
         Op::Prepare(prepare) => changes_len(&prepare.changes, &prepare.publications),
         Op::CrossShard(request) => request.work.bytes(),
         Op::Load { records, .. } => records.len(),
@@ -332,10 +356,8 @@ mod tests {
                 };
                 let reserved = header_len(behind_ms, session.as_ref()) + op_len_hint(&op);
                 let command = Command {
-                    stamp_ms: 5,
                     behind_ms,
-                    session,
-                    op,
+                    ..Command::new(5, session, op)
                 };
                 assert_eq!(command.encode_to_bytes().len(), reserved, "{length}");
             }

@@ -242,7 +242,10 @@ impl Feature {
                 18
             }
             Feature::Redis88Results | Feature::OpaqueCalls | Feature::Etcd => 19,
-            Feature::Budgets | Feature::ConfirmedMerges | Feature::PostponedReceipts | Feature::CancelledReads => 20,
+            Feature::Budgets
+            | Feature::ConfirmedMerges
+            | Feature::PostponedReceipts
+            | Feature::CancelledReads => 20,
         }
     }
 }

@@ -109,7 +109,7 @@ pub use key_events::{KeyEvents, Notification};
 pub use library::{Library, LibraryFunction};
 pub use locks::{
     AwaitedKey, BatchId, BlockedClients, FetchedRange, Finish, Lock, LockSlots, LockToken, LockedSlots,
-    OptimisticAnswer, OptimisticRead, Prepare, PreparedAnswer, ReadVersion, Release, RowRange,
+    OptimisticAnswer, OptimisticRead, Prepare, PreparedAnswer, ReadVersion, Release, RowRange, Stage,
     TimedLockedSlots, ValidateRead, WatchedKey,
 };
 pub use membership::{Epoch, Manage, MemberRole, Membership, ShardInfo, ShardMember, SplitIds};
@@ -120,7 +120,7 @@ pub use messages::{
     NodeMessages, Pairs, PeerMessages, decode_elements, decode_pairs, encode_element, encode_pair, pair_at,
 };
 pub use node::{NodeMessage, NodeSnapshotAck, NodeSnapshotChunk};
-pub use op::{ExpireCondition, Op, Ran, Run, RunIn, Split};
+pub use op::{CalledCommand, ExpireCondition, Op, Ran, Run, RunIn, ScriptCalls, Split};
 pub use operations::{OperationRow, OperationState, Reason, Task};
 pub use oracle::{OracleAnswer, OracleQuery};
 pub use peer::{
@@ -153,15 +153,16 @@ pub use set::{Expiry, SetCondition, SetExpiry};
 pub use sets::{BlindWrite, Sets};
 pub use shared_entry::{Commands, EntryWriter, has_several_writes};
 pub use stored::{
-    META_VERSION, decode_admission, decode_archive_answer, decode_archive_record, decode_archive_report,
-    decode_archive_state, decode_conf_change, decode_conf_state, decode_config, decode_copies, decode_delta,
-    decode_entry, decode_epoch, decode_first_region, decode_first_state, decode_membership,
-    decode_merge_state, decode_moment, decode_payload, decode_recovery, decode_safe_point, decode_service,
-    decode_shard_info, decode_snapshot_meta, decode_span, decode_store_record, decode_tracked_archives,
-    decode_users, encode_admission, encode_archive_answer, encode_archive_record, encode_archive_report,
-    encode_archive_state, encode_conf_change, encode_conf_state, encode_config, encode_copies, encode_delta,
-    encode_entry, encode_epoch, encode_first_region, encode_first_state, encode_membership,
-    encode_merge_state, encode_moment, encode_payload, encode_recovery, encode_safe_point, encode_service,
+    META_VERSION, decode_admission, decode_answer, decode_archive_answer, decode_archive_record,
+    decode_archive_report, decode_archive_state, decode_conf_change, decode_conf_state, decode_config,
+    decode_copies, decode_delta, decode_entry, decode_epoch, decode_first_region, decode_first_state,
+    decode_membership, decode_merge_state, decode_moment, decode_payload, decode_recovery, decode_safe_point,
+    decode_script_calls, decode_service, decode_shard_info, decode_snapshot_meta, decode_span,
+    decode_store_record, decode_tracked_archives, decode_users, encode_admission, encode_answer,
+    encode_archive_answer, encode_archive_record, encode_archive_report, encode_archive_state,
+    encode_conf_change, encode_conf_state, encode_config, encode_copies, encode_delta, encode_entry,
+    encode_epoch, encode_first_region, encode_first_state, encode_membership, encode_merge_state,
+    encode_moment, encode_payload, encode_recovery, encode_safe_point, encode_script_calls, encode_service,
     encode_shard_info, encode_snapshot_meta, encode_span, encode_store_record, encode_tracked_archives,
     encode_users,
 };

@@ -58,6 +58,18 @@ pub struct SizeLimits {
     /// The effects of a cross-shard batch that has more than one transaction.
     pub batch: usize,
 
+    /// The least memory budget of a write, however small the nodes are. It has room for the longest value.
+    pub budget_min: usize,
+    /// The work budget of a write on Redis's keys, in rows.
+    pub work_rows: u64,
+    /// The same for ordered keys and etcd's. It is lower because their transactions are short, and their clients wait for seconds.
+    pub ordered_work_rows: u64,
+    /// About the most rows for which a leader executes entries ahead of their commit. They stay in memory, and with more it costs
+    /// less to wait for the commit than to execute them twice.
+    pub rows_ahead: u64,
+    /// The rows that one step of a sweep removes, or that a shard sends to a coordinator at once, unless it is only one.
+    pub row_step: usize,
+
     /// A key of the ordered key spaces.
     pub ordered_key: usize,
     /// A value there.
@@ -89,12 +101,16 @@ pub static SHRUNK: [SizeLimits; 2] = [
 ];
 
 impl SizeLimits {
-    const fn derive(key: usize, value: usize, framing: usize) -> Self {
+    /// The limits that follow from the longest key, the longest value and the room for framing.
+    #[must_use]
+    pub const fn derive(key: usize, value: usize, framing: usize) -> Self {
         /// Room for a command's name, its options, the words of ONCE, and the headers of RESP. The names of
         /// the fields of XINFO fit too.
         const WORDS: usize = 536;
         let (command_excess, effects, effects_overhead) = (key + WORDS, 4 * value, value / 8 * 7);
         let entry = effects + effects_overhead;
+        // Pages, chunks and small collections have fixed sizes, for which a shrunk budget must still have room.
+        let longest = if value > 256 << 10 { value } else { 256 << 10 };
         Self {
             key,
             value,
@@ -114,6 +130,11 @@ impl SizeLimits {
             effects_in_memory: 16 * value,
             batch_target: value / 64,
             batch: value / 2,
+            budget_min: longest / 2 * 3,
+            work_rows: longest as u64,
+            ordered_work_rows: longest as u64 / 16,
+            rows_ahead: longest as u64 / 1024,
+            row_step: longest / 16,
             ordered_key: if key > 16 << 10 { 8 << 10 } else { key / 2 },
             ordered_value: value / 32 * 5,
             ordered_call: value / 8 * 3,
@@ -144,6 +165,7 @@ impl SizeLimits {
         assert!(self.key + self.field_and_value + self.framing <= self.element_reply);
         assert!(self.key + self.longest_stored() + self.framing <= self.message);
         assert!(self.stream_info_reply + self.framing <= self.message);
+        assert!(self.field_and_value + self.key + self.framing <= self.budget_min);
         // It can be backed up. That includes a field and a value that RESTORE has unpacked, before it checked their sum.
         assert!(self.field_and_value <= self.longest_stored() && 2 * self.value <= self.longest_stored());
         assert!(self.key + self.longest_stored() + self.framing <= self.backup_page);
@@ -196,6 +218,10 @@ mod tests {
         assert_eq!(
             (of.key, of.command_excess, of.reply, of.ordered_key),
             (65_000, 64 << 10, (64 << 20) + (32 << 10), 8 << 10)
+        );
+        assert_eq!(
+            (of.row_step, of.budget_min, of.work_rows),
+            (4 << 20, 96 << 20, 1 << 26)
         );
         assert_eq!(
             [

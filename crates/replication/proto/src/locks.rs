@@ -127,7 +127,7 @@ wire! {
         pub omits_strings: bool,
     }
 
-    /// The answer to a [`LockSlots`]. Once it reaches [`LockedSlots::BYTES_MAX`], further sessions, rows and ranges are
+    /// The answer to a [`LockSlots`]. Once it reaches [its limit](crate::limits::SizeLimits::row_step), further sessions, rows and ranges are
     /// left out.
     #[derive(Clone, PartialEq, Debug)]
     pub struct LockedSlots {
@@ -239,6 +239,22 @@ wire! {
         pub frees_space: bool,
     }
 
+    /// Elements of a large value that a batch stores ahead of its [`Prepare`], under its lock on their slot. No key refers to them
+    /// yet, and a garbage marker has them removed unless the batch commits (C23).
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct Stage {
+        /// The address by which the request is routed. Its slot is that of the elements.
+        pub at: Address,
+        /// The batch.
+        pub batch: BatchId,
+        /// The batch's token for this shard.
+        pub lock_token: LockToken,
+        /// The elements and their marker.
+        pub changes: Vec<(Bytes, Option<Bytes>)>,
+        /// The highest generation that the batch has given out.
+        pub generation: u64,
+    }
+
     /// The answer to a session's write in a batch.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct PreparedAnswer {
@@ -278,7 +294,7 @@ wire! {
         /// The version that was read, for [`ValidateRead`].
         pub mark: ReadVersion,
         /// For each key its answer; `None` if it belongs to another shard, or does not fit into
-        /// [`LockedSlots::BYTES_MAX`].
+        /// [its limit](crate::limits::SizeLimits::row_step).
         pub answers: Vec<Option<Answer>>,
     }
 
@@ -340,11 +356,6 @@ impl LockSlots {
             listing: None,
         }
     }
-}
-
-impl LockedSlots {
-    /// The limit on the bytes of rows in an answer, unless it has only one row.
-    pub const BYTES_MAX: usize = 4 << 20;
 }
 
 /// Implements transport inside an [`Answer::Bulk`]. These types contain answers, so as variants of [`Answer`] they

@@ -12,7 +12,7 @@ use quorate_request::{Address, Unsplittable};
 use quorate_storage::{ShardId, StoreId};
 
 use crate::codec::{Added, Fixed, wire};
-use crate::locks::{Finish, Prepare};
+use crate::locks::{Finish, Prepare, Stage};
 use crate::ordered::OrderedWrite;
 use crate::set::{self, compare_and_set};
 use crate::sets::{self, Sets};
@@ -230,6 +230,8 @@ wire! {
         /// Two-phase commit, second phase: applies or discards the prepared changes, if they are still there. Answers
         /// Ok.
         Finish(Box<Finish>) = 65,
+        /// Stores a part of a large value for a cross-shard batch. Answers like a Prepare.
+        Stage(Box<Stage>) = 66,
         /// A writing transaction, on its way to the coordinator. It is never logged.
         CrossShard(Box<CrossShard>) = 72,
         /// [`Work::Each`](crate::Work::Each) on keys of one shard: an MSET or a DEL whose keys have consecutive positions in
@@ -311,6 +313,35 @@ wire! {
         pub publications: Vec<Publication>,
         /// The reply for the client.
         pub reply: Reply,
+    }
+
+    /// The commands that scripts have called, for effects whose rows would be too many. They are the value of the first of
+    /// [`Ran::changes`].
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct ScriptCalls {
+        /// The shard's time when the scripts ran.
+        pub shard_ms: u64,
+        /// The leader's wall clock then.
+        pub wall_ms: u64,
+        /// The memory budget under which they ran.
+        pub budget_bytes: u64,
+        /// The commands that have changed something, in their order.
+        pub commands: Vec<CalledCommand>,
+    }
+
+    /// One of the [`ScriptCalls`].
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct CalledCommand {
+        /// The selected database.
+        pub database: u8,
+        /// Seeds the command's random choices.
+        pub seed: u64 as Fixed,
+        /// False for a command of the transaction around the scripts.
+        pub is_in_script: bool,
+        /// How long a reply it could give beyond the usual limit. It changes nothing if its reply is longer.
+        pub reply_allowance: u64,
+        /// Its name and arguments.
+        pub args: Vec<Bytes>,
     }
 
     /// A split of a shard: the shard keeps what is below `border`, and a new shard gets the rest.
@@ -417,6 +448,7 @@ impl Op {
             Op::Ran(_) => Some(Feature::Queues),
             Op::Each(_) => Some(Feature::OneShardCommands),
             Op::ConversionProgress { .. } | Op::Convert { .. } => Some(Feature::LargeKeys),
+            Op::Stage(_) => Some(Feature::Budgets),
             Op::Prepare(_) | Op::Finish(_) | Op::CrossShard(_) | Op::Decide(_) => Some(Feature::CrossShard),
             Op::Overdue(_) | Op::DecideAndPublish { .. } => Some(Feature::MessageOrder),
             Op::Control(command) => command.feature(),
@@ -476,6 +508,7 @@ impl Op {
             | Op::Load { .. }
             | Op::ForgetSessions { .. }
             | Op::ForgetSessionsAt(_)
+            | Op::Stage(_)
             | Op::Prepare(_)
             | Op::Finish(_)
             | Op::CrossShard(_)

@@ -84,6 +84,8 @@ wire! {
         StoreHealth(StoreHealth) = 8,
         /// How fast the sender's disk is, for stores to compare theirs with (H2).
         DiskReport(DiskReport) = 190,
+        /// The memory budgets of writes that stores can afford (A13): the sender's own, and those that it has heard of.
+        Budgets(Vec<(StoreId, u64)>) = 191,
         /// The members of a shard, as the sender knows them. Leaders send it to stores without a replica, and any
         /// store sends it when asked. A replica that it does not name was removed (M4).
         ShardInfo(ShardInfo) = 9,

@@ -31,10 +31,23 @@ pub fn is_never_recorded(op: &Op) -> bool {
     matches!(op, Op::ForgetSessions { .. } | Op::ForgetSessionsAt(_)) || is_step_of_batch(op)
 }
 
+/// Whether a write is refused if it exceeds the budget in its entry (A13). The others are bounded where they are made, or by the
+/// size of one value.
+#[inline]
+pub fn has_budget(op: &Op) -> bool {
+    match op {
+        Op::Run(_) | Op::RunIn(_) | Op::Opaque(_) => true,
+        Op::Ordered(_) => op
+            .call()
+            .is_some_and(|call| !call.frees_space() && !call.is_urgent()),
+        _ => false,
+    }
+}
+
 /// Whether a write is a step of the two-phase commit, which the coordinator retries itself.
 #[inline]
 pub fn is_step_of_batch(op: &Op) -> bool {
-    matches!(op, Op::Prepare(_) | Op::Finish(_))
+    matches!(op, Op::Stage(_) | Op::Prepare(_) | Op::Finish(_))
 }
 
 /// Whether a request is a read that can be deferred if its answer is too long.
@@ -93,6 +106,7 @@ pub fn frees_space(op: &Op, of_commands: impl Fn(&Run) -> bool) -> bool {
         // These are small, and something that frees space may wait for them.
         | Op::Control(_) => true,
         Op::Ordered(_) | Op::Opaque(_) => op.call().is_some_and(Call::frees_space),
+        Op::Stage(_) => false,
         Op::Prepare(prepare) => prepare.frees_space,
         // Refusing these would leave slots locked, even against deletes.
         Op::Finish(_) | Op::Decide(_) => true,
@@ -179,7 +193,7 @@ pub fn follows_its_keys(op: &Op) -> bool {
 pub fn is_urgent(op: &Op) -> bool {
     matches!(
         op,
-        Op::Prepare(_) | Op::Finish(_) | Op::Control(_) | Op::Settle { .. } | Op::SettleAt(_)
+        Op::Stage(_) | Op::Prepare(_) | Op::Finish(_) | Op::Control(_) | Op::Settle { .. } | Op::SettleAt(_)
     ) || op.call().is_some_and(Call::is_urgent)
 }
 
@@ -189,6 +203,7 @@ pub fn is_urgent(op: &Op) -> bool {
 pub fn item_count(op: &Op) -> usize {
     match op {
         Op::Ran(ran) => ran.changes.len(),
+        Op::Stage(stage) => stage.changes.len(),
         Op::Prepare(prepare) => prepare.changes.len(),
         Op::Each(pairs) => pairs.len(),
         Op::Sweep { due } => due.len(),

@@ -7,8 +7,8 @@ use bytes::Bytes;
 
 use crate::codec::{DecodeError, Reader, Wire, put_bytes, put_varint, varint_len};
 use crate::command::{
-    COMMAND_VERSION, FLAG_SESSION, FLAG_SHARED, HEADER_BYTES, WITH_LARGE_KEYS, WITH_SHARED_ENTRIES,
-    WITH_WALL_CLOCK, fields_at, flags_of, put_header, version_of,
+    COMMAND_VERSION, FLAG_BUDGET, FLAG_SESSION, FLAG_SHARED, HEADER_BYTES, WITH_BUDGETS, WITH_LARGE_KEYS,
+    WITH_SHARED_ENTRIES, WITH_WALL_CLOCK, fields_at, flags_of, put_header, take_budget, version_of,
 };
 use crate::op::TAG_SETS;
 use crate::{BlindWrite, Command, Op, SessionWrite, sets};
@@ -29,6 +29,7 @@ struct Header {
     version: u8,
     stamp_ms: u64,
     behind_ms: u64,
+    budget_bytes: Option<u64>,
 }
 
 impl<'a> Commands<'a> {
@@ -65,6 +66,7 @@ impl<'a> Commands<'a> {
         Ok(Command {
             stamp_ms: self.header.stamp_ms,
             behind_ms: Some(self.header.behind_ms),
+            budget_bytes: (self.header.budget_bytes).filter(|_| crate::properties::has_budget(&op)),
             session,
             op,
         })
@@ -77,7 +79,7 @@ impl Iterator for Commands<'_> {
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         Some(match self.at.take()? {
-            0 if self.source.get(1) != Some(&FLAG_SHARED) => Command::decode(self.source),
+            0 if !is_shared(self.source) => Command::decode(self.source),
             at => self.take_shared(at),
         })
     }
@@ -87,21 +89,29 @@ impl Header {
     fn take(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let version = reader.version("command version", COMMAND_VERSION)?;
         let flags = reader.byte("command flags")?;
-        if version < WITH_SHARED_ENTRIES {
+        if version < WITH_SHARED_ENTRIES || flags & FLAG_BUDGET != 0 && version < WITH_BUDGETS {
             return Err(reader.unknown_tag("command flags", flags));
         }
         Ok(Self {
             version,
             stamp_ms: u64::from_le_bytes(reader.array("command stamp")?),
             behind_ms: reader.varint("wall clock")?,
+            budget_bytes: take_budget(reader, flags)?,
         })
     }
+}
+
+#[inline]
+fn is_shared(source: &[u8]) -> bool {
+    source
+        .get(1)
+        .is_some_and(|flags| flags & !FLAG_BUDGET == FLAG_SHARED)
 }
 
 /// Whether an entry's payload is shared, or is a batch of more than one SET. It decodes no command.
 #[must_use]
 pub fn has_several_writes(source: &Bytes) -> bool {
-    source.get(1) == Some(&FLAG_SHARED)
+    is_shared(source)
         || fields_at(source, TAG_SETS).is_some_and(|at| sets::are_several(source, at) == Ok(true))
 }
 
@@ -113,15 +123,19 @@ pub struct EntryWriter {
     count: usize,
     /// The highest entry version that one of the operations requires.
     version: Option<u8>,
+    /// The budget of the last write that has one. It holds for all.
+    budget_bytes: Option<u64>,
     /// The SET batch that follows `writes`, unless it is empty, and its highest slot.
     sets: Vec<u8>,
     last_slot: u16,
 }
 
 impl EntryWriter {
-    /// Adds a write, whose deadlines must be absolute.
+    /// Adds a write, whose deadlines must be absolute. Its times are ignored.
     #[inline]
-    pub fn add(&mut self, session: Option<&SessionWrite>, op: &Op) {
+    pub fn add(&mut self, command: &Command) {
+        let (session, op) = (command.session.as_ref(), &command.op);
+        self.budget_bytes = command.budget_bytes.or(self.budget_bytes);
         self.end_sets();
         self.writes.push(flags_of(session));
         if let Some(session) = session {
@@ -186,8 +200,15 @@ impl EntryWriter {
             1 => ([version, self.writes[0]], &self.writes[1..]),
             _ => ([version.max(WITH_SHARED_ENTRIES), FLAG_SHARED], &self.writes[..]),
         };
-        let mut out = Vec::with_capacity(HEADER_BYTES + varint_len(behind_ms) + body.len());
-        put_header(&mut out, version_and_flags, stamp_ms, Some(behind_ms));
+        let budget_bytes = self.budget_bytes.take();
+        let header = HEADER_BYTES + varint_len(behind_ms) + budget_bytes.map_or(0, varint_len);
+        let mut out = Vec::with_capacity(header + body.len());
+        put_header(
+            &mut out,
+            version_and_flags,
+            (stamp_ms, Some(behind_ms)),
+            budget_bytes,
+        );
         out.extend_from_slice(body);
         self.writes.clear();
         out.into()
@@ -232,7 +253,7 @@ mod tests {
 
     fn encode(writer: &mut EntryWriter, commands: &[Command]) -> Bytes {
         for command in commands {
-            writer.add(command.session.as_ref(), &command.op);
+            writer.add(command);
         }
         writer.finish(9, 2)
     }
@@ -275,6 +296,31 @@ mod tests {
     }
 
     #[test]
+    fn an_entry_has_one_budget_for_the_writes_that_need_one() {
+        let [plain, _] = commands();
+        let run = Command {
+            budget_bytes: Some(300),
+            op: Op::Run(Box::default()),
+            ..plain.clone()
+        };
+        const ALONE: &[u8] = b"\x14\x04\x09\0\0\0\0\0\0\0\x02\xac\x02\x13\0\0\0\0\0\0\0\0\0\0\0\0";
+        let mut writer = EntryWriter::default();
+        assert_eq!(run.encode_to_bytes(), ALONE);
+        assert_eq!(encode(&mut writer, std::slice::from_ref(&run)), ALONE);
+        assert_eq!(decode(ALONE).unwrap(), std::slice::from_ref(&run));
+        let both = [run, plain];
+        let entry = encode(&mut writer, &both);
+        assert_eq!(entry[..2], [20, 6]);
+        assert_eq!(decode(&entry).unwrap(), both);
+        assert!(has_several_writes(&entry));
+        for entry in [ALONE, &entry] {
+            assert_eq!(feature_of(entry), Some(Feature::Budgets));
+            assert!(decode(&[&[19], &entry[1..]].concat()).is_err());
+        }
+        assert_eq!(encode(&mut writer, &commands()), ENTRY);
+    }
+
+    #[test]
     fn consecutive_sets_become_one_operation_and_keep_their_place() {
         let set = |key, expiry| BlindWrite {
             key,
@@ -285,7 +331,7 @@ mod tests {
         let mut writer = EntryWriter::default();
         writer.add_blind_write(5, sets[0]);
         writer.add_blind_write(4, sets[1]);
-        writer.add(None, &Op::Noop);
+        writer.add(&Command::new(9, None, Op::Noop));
         writer.add_blind_write(3, sets[2]);
         let ops = Vec::from_iter(
             decode(&writer.finish(9, 2))

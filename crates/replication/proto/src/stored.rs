@@ -6,9 +6,9 @@ use quorate_request::Span;
 
 use crate::codec::{DecodeError, Reader, Wire, only};
 use crate::{
-    Admission, ArchiveAnswer, ArchiveRecord, ArchiveReport, ArchiveState, Config, Copies, Delta, Epoch,
-    FirstRegion, FirstState, Membership, MergeState, Moment, Recovery, SafePoint, Service, ShardInfo,
-    StoreRecord, TrackedArchives, Users,
+    Admission, Answer, ArchiveAnswer, ArchiveRecord, ArchiveReport, ArchiveState, Config, Copies, Delta,
+    Epoch, FirstRegion, FirstState, Membership, MergeState, Moment, Recovery, SafePoint, ScriptCalls,
+    Service, ShardInfo, StoreRecord, TrackedArchives, Users,
 };
 
 /// The version of these encodings that this build writes, and the newest that it reads.
@@ -35,6 +35,8 @@ macro_rules! stored {
 }
 
 stored! {
+    Answer: "answer", encode_answer, decode_answer;
+    ScriptCalls: "calls of scripts", encode_script_calls, decode_script_calls;
     ConfState: "configuration", encode_conf_state, decode_conf_state;
     ConfChange: "membership change", encode_conf_change, decode_conf_change;
     SnapshotMeta: "snapshot position", encode_snapshot_meta, decode_snapshot_meta;

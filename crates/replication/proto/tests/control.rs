@@ -137,6 +137,7 @@ fn cases() -> Vec<(ControlCommand, &'static str)> {
 fn commands_have_the_bytes_that_are_documented() {
     for (command, drawn) in cases() {
         let whole = Command {
+            budget_bytes: None,
             stamp_ms: 5,
             behind_ms: None,
             session: None,
@@ -185,6 +186,7 @@ fn what_a_store_is_told_depends_on_the_version_in_force() {
 #[test]
 fn unknown_commands_are_refused() {
     let mut bytes = Command {
+        budget_bytes: None,
         stamp_ms: 5,
         behind_ms: None,
         session: None,
@@ -201,6 +203,7 @@ fn unknown_commands_are_refused() {
 fn a_set_has_one_form() {
     let leave = ControlCommand::Place(PlacementCommand::Leave([GroupId(2), GroupId(5)].into()));
     let whole = Command {
+        budget_bytes: None,
         stamp_ms: 5,
         behind_ms: None,
         session: None,

@@ -34,7 +34,8 @@ fn check(file: &str, cases: &[Case], decode: impl Fn(Bytes) -> Result<String, De
             "# {}\n{}: {hex}",
             shown_with_slots(&case.shown)
                 .replace("border: slot ", "slot: ")
-                .replace(" sender: None,", ""),
+                .replace(" sender: None,", "")
+                .replace(" budget_bytes: None,", ""),
             case.name
         )
         .expect("a string takes everything");
@@ -1117,6 +1118,56 @@ fn dropped_answers() {
             shown: format!("{row:?}"),
         }],
         |bytes| SessionRow::decode(&bytes).map(|row| format!("{row:?}")),
+    );
+}
+
+#[test]
+fn budgets() {
+    let mut g = Gen::new(520);
+    let Prepare {
+        at,
+        batch,
+        lock_token,
+        changes,
+        generation,
+        ..
+    } = g.prepare();
+    let stage = Stage {
+        at,
+        batch,
+        lock_token,
+        changes,
+        generation,
+    };
+    let counted = Command {
+        behind_ms: Some(0),
+        budget_bytes: Some(96 << 20),
+        ..Command::new(1, None, Op::FlushDatabases)
+    };
+    let commands = [
+        ("budget", counted),
+        (
+            "stage",
+            Command {
+                behind_ms: Some(0),
+                ..Command::new(1, None, Op::Stage(Box::new(stage)))
+            },
+        ),
+    ];
+    let cases = commands.map(|(name, command)| Case {
+        name: name.to_owned(),
+        bytes: command.encode_to_bytes().to_vec(),
+        shown: format!("{command:?}"),
+    });
+    check("command-20.hex", &cases, |bytes| {
+        Command::decode(&bytes).map(|c| format!("{c:?}"))
+    });
+
+    let budgets = PeerMessage::Budgets(vec![(StoreId(1), 96 << 20), (StoreId(2), 1 << 40)]);
+    check(
+        "budgets.hex",
+        &peer_cases([("budgets".to_owned(), budgets)].into_iter()),
+        decode_peer,
     );
 }
 

@@ -36,6 +36,7 @@ fn entries_and_append_messages() {
         fingerprint: 5 << 60,
     };
     let set = Command {
+        budget_bytes: None,
         stamp_ms: 1_700_000_000_000,
         behind_ms: Some(0),
         session: Some(session),

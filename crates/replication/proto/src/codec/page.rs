@@ -76,7 +76,7 @@ macro_rules! draw {
 /// The types in logs, rows, backups and archives.
 fn stored() -> Page {
     let mut page = Page::default();
-    draw!(page: Op, SessionWrite, ShardInfo, MergeState, Users);
+    draw!(page: Op, ScriptCalls, SessionWrite, ShardInfo, MergeState, Users);
     draw!(page: Admission, Config, Delta, FirstState, SafePoint, Copies);
     draw!(page: Moment, Record, ArchiveAnswer, ArchiveState, TrackedArchives);
     <crate::ordered::OrderedPiece as Wire>::draw(&mut page);

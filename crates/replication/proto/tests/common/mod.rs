@@ -130,6 +130,7 @@ impl Gen {
     }
     pub(crate) fn command(&mut self, op: u64) -> Command {
         Command {
+            budget_bytes: None,
             stamp_ms: self.u64(),
             behind_ms: None,
             session: self.option(Gen::session_write),
