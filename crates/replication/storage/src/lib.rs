@@ -5,6 +5,7 @@
 //! The log has one implementation, on top of a small file system trait ([`disk::Disk`]), so that the simulator can run
 //! it on a disk that loses and tears writes. The engine is a trait with a real implementation and an in-memory model.
 
+pub mod claims;
 pub mod disk;
 pub mod engine;
 pub mod log;

@@ -18,7 +18,9 @@
 mod lsm;
 mod model;
 mod size_sample;
+mod spill;
 pub mod suite;
+mod terminated;
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -28,6 +30,8 @@ use bytes::Bytes;
 pub use self::lsm::{EngineFigures, LsmEngine, LsmOptions, LsmSnapshot, PreparedBatch};
 pub use self::model::{FailedWrite, ModelDisk, ModelDurability, ModelEngine};
 pub use self::size_sample::SizeSample;
+pub use self::spill::{Change, Spill, Spilled, Temporaries};
+pub use self::terminated::{put_terminated, split_terminated};
 
 /// The longest key.
 pub const KEY_BYTES_MAX: usize = u16::MAX as usize;
@@ -235,7 +239,11 @@ pub trait Engine: View + Send {
     /// Applies `prepared` and then `rest` as one atomic batch. In [`LsmEngine`] this takes constant time in the size of
     /// `prepared`.
     fn write_prepared(&mut self, prepared: PreparedBatch, rest: WriteBatch) -> Result<BatchSeq, EngineError> {
-        self.write(prepared.followed_by(rest))
+        self.write(prepared.followed_by(rest)?)
+    }
+    /// A source of temporary engines on the same disk, for batches that [spill](Spill). Without one, they stay in memory.
+    fn temporaries(&self) -> Option<Temporaries> {
+        None
     }
     /// The last batch written.
     fn last_batch(&self) -> BatchSeq;
@@ -294,6 +302,9 @@ pub trait Engine: View + Send {
     /// Lets compactions compress the lower levels with LZ4, until the engine is closed. Releases from before cluster
     /// version 11 cannot open the directory afterwards.
     fn allow_compression(&self) {}
+    /// Lets flushes store very long values in parts, until the engine is closed. Releases from before cluster version 20 cannot
+    /// read those.
+    fn allow_parts(&self) {}
     /// Reserves free disk space for other users. Compactions do not use it.
     fn reserve(&self, _bytes: u64) {}
     /// Free bytes of the engine's disk, if they are known.

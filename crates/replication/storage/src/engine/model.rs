@@ -470,6 +470,10 @@ impl Engine for ModelEngine {
         })
     }
 
+    fn temporaries(&self) -> Option<super::Temporaries> {
+        Some(Arc::new(|| Ok(Box::new(Self::open(&ModelDisk::new())?))))
+    }
+
     fn waiting_reads(&self) -> u64 {
         self.disk.lock().waiting_reads
     }

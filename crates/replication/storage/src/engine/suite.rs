@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_random::SplitMix64;
 
-use super::{BatchSeq, Engine, EngineError, KEY_BYTES_MAX, Pair, View, WriteBatch};
+use super::{BatchSeq, Engine, EngineError, KEY_BYTES_MAX, Pair, PreparedBatch, Spill, View, WriteBatch};
 
 /// Opens engines on one storage, and ends their processes.
 pub trait Factory {
@@ -41,7 +41,7 @@ type Check<F> = fn(&mut F);
 
 /// Runs every check, each on an empty storage.
 pub fn run<F: Factory>(factory: &mut F) {
-    let checks: [(&str, Check<F>); 15] = [
+    let checks: [(&str, Check<F>); 16] = [
         ("empty_engine", empty_engine),
         ("batch_numbers_count_from_one", batch_numbers_count_from_one),
         ("last_change_of_a_batch_wins", last_change_of_a_batch_wins),
@@ -50,6 +50,7 @@ pub fn run<F: Factory>(factory: &mut F) {
         ("scan_bounds", scan_bounds),
         ("scans_follow_random_writes", scans_follow_random_writes),
         ("snapshot_ignores_later_writes", snapshot_ignores_later_writes),
+        ("a_spill_is_part_of_its_batch", a_spill_is_part_of_its_batch),
         ("drop_range_in_slices", drop_range_in_slices),
         (
             "bulk_load_overwrites_and_is_overwritten",
@@ -245,6 +246,75 @@ fn last_change_of_a_batch_wins<F: Factory>(factory: &mut F) {
         "a=6 d=4 e=",
         "also when read back from storage"
     );
+    factory.kill(engine);
+}
+
+fn a_spill_is_part_of_its_batch<F: Factory>(factory: &mut F) {
+    let mut engine = factory.open();
+    let (mut expected, mut random) = (Contents::new(), SplitMix64::new(3));
+    let key = |number: u64| Bytes::from(format!("key{number:04}"));
+    let mut changes = |count| {
+        let change = |_| {
+            let byte = [0, 7, 0xff][random.below(3) as usize];
+            let len = [0, 1, 9, 70_000][random.below(100) as usize / 33];
+            (
+                key(random.below(600)),
+                (random.below(2) > 0).then(|| vec![byte; len].into()),
+            )
+        };
+        WriteBatch {
+            changes: (0..count).map(change).collect(),
+        }
+    };
+    let check = |view: &dyn View, expected: &Contents| {
+        let wanted = Vec::from_iter(expected.clone());
+        assert!(view.scan(b"", b"").map(Result::unwrap).eq(wanted.clone()));
+        assert!(
+            view.scan_reverse(b"", b"")
+                .map(Result::unwrap)
+                .eq(wanted.clone().into_iter().rev())
+        );
+        assert_eq!(visited(view, b"", b"", usize::MAX), wanted);
+        (0..600).for_each(|at| assert_eq!(view.get(&key(at)).unwrap().as_ref(), expected.get(&key(at))));
+    };
+    for round in 0..6 {
+        let [before, spilled, undone, own, after] = [300, 900, 200, 20, 50].map(&mut changes);
+        engine.write(before.clone()).unwrap();
+        apply(&mut expected, &before);
+        if round % 2 == 0 {
+            factory.make_durable(&engine);
+        }
+        let (snapshot, then) = (engine.snapshot(), expected.clone());
+        let mut spill = Spill::new(&engine.temporaries().unwrap()).unwrap();
+        let write = |spill: &mut Spill, batch: &WriteBatch| {
+            let mut changes = batch.changes.iter().cloned();
+            changes
+                .try_for_each(|(key, value)| spill.change(key, value))
+                .unwrap();
+        };
+        write(&mut spill, &spilled);
+        let savepoint = spill.savepoint();
+        write(&mut spill, &undone);
+        spill.roll_back(savepoint).unwrap();
+        let prepared = PreparedBatch::with_spill(own.clone(), Some(spill)).unwrap();
+        engine.write_prepared(prepared, after.clone()).unwrap();
+        [spilled, own, after]
+            .iter()
+            .for_each(|batch| apply(&mut expected, batch));
+        let right_after = engine.snapshot();
+        check(&engine, &expected);
+        check(&*snapshot, &then);
+        if round % 3 == 0 {
+            while engine.drop_range(&key(100), &key(200), 50).unwrap() {}
+        }
+        factory.make_durable(&engine);
+        check(&*right_after, &expected);
+        expected.retain(|name, _| round % 3 != 0 || !(key(100)..key(200)).contains(name));
+        check(&engine, &expected);
+    }
+    factory.crash(engine, 1);
+    let engine = factory.open();
+    check(&engine, &expected);
     factory.kill(engine);
 }
 

@@ -364,7 +364,8 @@ impl<'a> Compactor<'a> {
             );
             drop(layers);
             let sample = tables.sample(|row| {
-                let (key, hash) = (owner_of(row), Hash::of(owner_of(row)));
+                let key = &*owner_of(row);
+                let hash = Hash::of(key);
                 memtables
                     .iter()
                     .any(|memtable| memtable.get(hash, key, NEWEST).is_some())

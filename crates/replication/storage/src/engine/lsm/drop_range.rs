@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use super::keys::head;
 use super::large_values::{around_own, own_ranges};
-use super::layers::{Layers, Shared};
+use super::layers::{Layers, Shared, spills};
 use super::memtable::Memtable;
 use super::merge::changes;
 use super::tree::{Item, Step};
@@ -54,6 +54,10 @@ impl RangeDrop {
         key >= &self.start[..] && (self.end.is_empty() || key < &self.end[..])
     }
 
+    fn overlaps_spill<'m>(&self, memtables: impl IntoIterator<Item = &'m Arc<Memtable>>) -> bool {
+        spills(memtables).any(|spilled| spilled.overlaps(&self.start, &self.end))
+    }
+
     /// Restarts the drop, because a value was written into the range meanwhile.
     fn start_over(&mut self) {
         self.next = self.start.clone();
@@ -75,10 +79,8 @@ impl Layers {
     /// Restarts the drop of every range in which this memtable has a key.
     pub(super) fn note_memtable(&mut self, memtable: &Arc<Memtable>) {
         for range in &mut self.dropping {
-            if changes(slice::from_ref(memtable), &range.start, &range.end, |_, _| ())
-                .next()
-                .is_some()
-            {
+            let mut keys = changes(slice::from_ref(memtable), &range.start, &range.end, |_, _| ());
+            if keys.next().is_some() || range.overlaps_spill([memtable]) {
                 range.start_over();
             }
         }
@@ -129,7 +131,8 @@ impl Shared {
             state: DropState::Unknown,
         });
         let mut deleted = 0;
-        if dropping.state == DropState::Unknown {
+        // The keys of a spill are left to its flush, which is under way.
+        if dropping.state == DropState::Unknown && !dropping.overlaps_spill(layers.memtables()) {
             deleted = layers.delete_next(&mut dropping, limit);
             self.request_compaction(&mut layers);
         }

@@ -4,6 +4,7 @@
 //! tree together, so the engine still holds a prefix of its batches after a crash.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -50,7 +51,7 @@ fn write(shared: &Shared, flush: &Flush) -> Result<bool, EngineError> {
         if runs < RUNS_MAX && shared.space.has(bytes) {
             let memtables: Vec<_> = flush.memtables.iter().rev().cloned().collect();
             let tables = Arc::clone(&shared.layers().tables);
-            let run = tables.run_of(&memtables)?;
+            let run = tables.run_of(&memtables, shared.tree.may_divide.load(Relaxed))?;
             drop(tables);
             // Each range has a full memtable's worth. Compactions are triggered by the number of tables in level 0, so
             // smaller ones would cause more of them.

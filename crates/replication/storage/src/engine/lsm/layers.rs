@@ -21,6 +21,7 @@ use super::tombstone_ranges::TombstoneRanges;
 use super::tree::{Tables, Tree};
 use super::view::{Current, Stack};
 use crate::disk::Shrinker;
+use crate::engine::spill::Spilled;
 use crate::engine::{BatchSeq, EngineError};
 
 /// Writes are slowed beyond this many unflushed memtables, or this many runs in level 0, each of which reads have to
@@ -91,11 +92,18 @@ pub(super) struct Flush {
 
 impl Flush {
     pub(super) fn bytes(&self) -> u64 {
-        self.memtables
-            .iter()
-            .map(|memtable| memtable.bytes() as u64)
-            .sum()
+        let in_memory: usize = self.memtables.iter().map(|memtable| memtable.bytes()).sum();
+        in_memory as u64 + spills(&self.memtables).map(Spilled::bytes).sum::<u64>()
     }
+}
+
+/// The spills of these memtables.
+pub(super) fn spills<'m>(
+    memtables: impl IntoIterator<Item = &'m Arc<Memtable>>,
+) -> impl Iterator<Item = &'m Spilled> {
+    memtables
+        .into_iter()
+        .filter_map(|memtable| memtable.spilled.as_deref())
 }
 
 impl Layers {
@@ -134,12 +142,17 @@ impl Layers {
     /// Seals the active memtable and makes `memtable` the active one.
     pub(super) fn activate(&mut self, memtable: Arc<Memtable>) {
         let before = std::mem::replace(&mut self.active, memtable);
-        let is_of_use = before.len() > 0 || !read(&before.tombstone_ranges).is_empty();
+        let is_of_use =
+            before.len() > 0 || before.spilled.is_some() || !read(&before.tombstone_ranges).is_empty();
         self.sealed.extend(is_of_use.then_some(before));
     }
 
     fn is_flush_due(&self, memtable_bytes: usize) -> bool {
-        self.unflushed_bytes() >= memtable_bytes || self.sealed.len() >= SEALED_MAX
+        self.unflushed_bytes() >= memtable_bytes || self.sealed.len() >= SEALED_MAX || self.has_spill()
+    }
+
+    fn has_spill(&self) -> bool {
+        spills(self.memtables()).next().is_some()
     }
 
     fn current(&self) -> Arc<Current> {
@@ -147,6 +160,7 @@ impl Layers {
             memtables: self.memtables().cloned().collect(),
             tables: Arc::clone(&self.tables),
             tombstone_ranges: Arc::clone(&self.tombstone_ranges),
+            has_spill: self.has_spill(),
         };
         Arc::new(Current {
             stack: Arc::new(stack),
@@ -169,6 +183,10 @@ impl Layers {
         self.flushed = flush.up_to;
         self.prepared.retain(|(before, _)| *before >= flush.up_to.changes);
         let flushed = self.sealed.drain(..flush.memtables.len());
+        if spills(&flush.memtables).next().is_some() {
+            // The cached memtables may have older values of the spilled keys.
+            return self.recent.clear();
+        }
         if !self.dropping.is_empty() {
             // Do not cache them: they could serve keys that are being dropped from the tables.
             return;

@@ -19,7 +19,7 @@ use std::cmp::Ordering;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::sync::atomic::{AtomicU64, AtomicUsize};
-use std::sync::{LazyLock, Mutex, RwLock, RwLockReadGuard};
+use std::sync::{Arc, LazyLock, Mutex, RwLock, RwLockReadGuard};
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -31,6 +31,7 @@ use self::stripe::Stripe;
 use super::group::Subset;
 use super::locks::{Padded, locked, read};
 use super::tombstone_ranges::{TombstoneRanges, successor};
+use crate::engine::spill::Spilled;
 
 const STRIPES: usize = 16;
 /// Reading at this batch number sees all complete batches.
@@ -85,6 +86,8 @@ pub(super) struct Memtable {
     value_bytes_max: AtomicUsize,
     /// The tombstone ranges that scans found while this was the active memtable.
     pub(super) tombstone_ranges: RwLock<TombstoneRanges>,
+    /// Changes on disk that precede those in memory. The methods of this type leave them out.
+    pub(super) spilled: Option<Arc<Spilled>>,
 }
 
 impl Memtable {
@@ -101,6 +104,7 @@ impl Memtable {
             bytes: 0.into(),
             value_bytes_max: 0.into(),
             tombstone_ranges: RwLock::default(),
+            spilled: None,
         }
     }
 

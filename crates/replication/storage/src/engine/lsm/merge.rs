@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::memtable::{Memtable, MemtableCursor, NEWEST};
+use super::memtable::{Hash, Memtable, MemtableCursor, NEWEST};
+use super::spilled::SpillCursor;
 use super::tree::{Disk, RunCursor};
 use crate::engine::EngineError;
 
@@ -89,13 +90,21 @@ pub(super) enum Change {
 
 pub(super) enum Cursor {
     Memtable(MemtableCursor),
+    Spill(SpillCursor),
     Run(RunCursor),
 }
 
 impl Cursor {
+    /// The cursors of a memtable that is read at this batch: its own, and that of its spill if it has one.
+    pub(super) fn of_memtable(memtable: &Arc<Memtable>, batch: u64) -> impl Iterator<Item = Self> + use<> {
+        let spill = memtable.spilled.clone().map(SpillCursor::new).map(Self::Spill);
+        std::iter::once(Self::Memtable(MemtableCursor::new(Arc::clone(memtable), batch))).chain(spill)
+    }
+
     fn step(&mut self, plan: &ScanPlan) -> Result<Option<Change>, EngineError> {
         let change = match self {
             Cursor::Memtable(cursor) => cursor.step(plan),
+            Cursor::Spill(cursor) => cursor.step(plan)?,
             Cursor::Run(cursor) => cursor.step(plan)?,
         };
         Ok(change.filter(|_| !plan.ends_before(self.key())))
@@ -104,6 +113,7 @@ impl Cursor {
     pub(super) fn key(&self) -> &[u8] {
         match self {
             Cursor::Memtable(cursor) => cursor.key(),
+            Cursor::Spill(cursor) => &cursor.row().0,
             Cursor::Run(cursor) => cursor.key(),
         }
     }
@@ -112,6 +122,7 @@ impl Cursor {
     pub(super) fn value(&self) -> Option<Bytes> {
         match self {
             Cursor::Memtable(cursor) => cursor.value(),
+            Cursor::Spill(cursor) => cursor.row().1.clone(),
             Cursor::Run(cursor) => cursor.value().map(Bytes::copy_from_slice),
         }
     }
@@ -120,6 +131,7 @@ impl Cursor {
     pub(super) fn with_row<T>(&self, take: impl FnOnce(&[u8], Option<&[u8]>) -> T) -> T {
         match self {
             Cursor::Memtable(cursor) => cursor.with_value(|value| take(cursor.key(), value)),
+            Cursor::Spill(cursor) => take(&cursor.row().0, cursor.row().1.as_deref()),
             Cursor::Run(cursor) => take(cursor.key(), cursor.value()),
         }
     }
@@ -136,16 +148,28 @@ pub(super) struct Merge {
 }
 
 impl Merge {
-    /// The layers come newest first.
+    /// The layers come newest first. A spill belongs to the layer of the memtable before it.
     pub(super) fn new(cursors: impl Iterator<Item = Cursor>, plan: ScanPlan) -> Self {
+        let mut layers = 0;
+        let numbered = cursors.map(|cursor| {
+            layers += usize::from(!matches!(cursor, Cursor::Spill(_)));
+            (cursor, None, layers - 1)
+        });
         Self {
-            cursors: cursors
-                .enumerate()
-                .map(|(layer, cursor)| (cursor, None, layer))
-                .collect(),
+            cursors: numbered.collect(),
             plan,
             dead: 0,
         }
+    }
+
+    fn map<T>(
+        mut self,
+        mut take: impl FnMut(&[u8], Option<&[u8]>) -> T,
+    ) -> impl Iterator<Item = Result<T, EngineError>> {
+        std::iter::from_fn(move || {
+            let next = self.next_change().inspect_err(|_| self.end()).transpose()?;
+            Some(next.map(|(at, _)| self.cursors[at].0.with_row(&mut take)))
+        })
     }
 
     /// The next key that has a value.
@@ -180,6 +204,7 @@ impl Merge {
             if layers.contains(layer) && self.plan.is_short_of(cursor.key(), border) {
                 match cursor {
                     Cursor::Memtable(cursor) => cursor.reset(),
+                    Cursor::Spill(cursor) => cursor.reset(),
                     Cursor::Run(cursor) => cursor.reset(),
                 }
                 *change = rest.as_ref().map_or(Ok(None), |rest| cursor.step(rest))?;
@@ -225,23 +250,47 @@ impl Merge {
     }
 }
 
-/// Maps `take` over the newest change of each key in `[start, end)`; a value of `None` is a tombstone. The memtables
+/// Maps `take` over the newest change in memory of each key in `[start, end)`; a value of `None` is a tombstone. The memtables
 /// come newest first, and must not be written meanwhile.
 pub(super) fn changes<T, F: FnMut(&[u8], Option<&[u8]>) -> T>(
     memtables: &[Arc<Memtable>],
     start: &[u8],
     end: &[u8],
-    mut take: F,
+    take: F,
 ) -> impl Iterator<Item = T> + use<T, F> {
+    let cursor = |memtable| Cursor::Memtable(MemtableCursor::new(Arc::clone(memtable), NEWEST));
+    let merge = Merge::new(memtables.iter().map(cursor), ScanPlan::up(start, end, Disk::Wait));
+    merge.map(take).map(|change| change.expect("only the disk fails"))
+}
+
+/// Like [`changes`], with those of the memtables' spills.
+pub(super) fn all_changes<T, F: FnMut(&[u8], Option<&[u8]>) -> T>(
+    memtables: &[Arc<Memtable>],
+    start: &[u8],
+    end: &[u8],
+    take: F,
+) -> impl Iterator<Item = Result<T, EngineError>> + use<T, F> {
     let cursors = memtables
         .iter()
-        .map(|memtable| MemtableCursor::new(Arc::clone(memtable), NEWEST));
-    let mut merge = Merge::new(
-        cursors.map(Cursor::Memtable),
-        ScanPlan::up(start, end, Disk::Wait),
-    );
-    std::iter::from_fn(move || {
-        let (at, _) = merge.next_change().expect("only tables fail")?;
-        Some(merge.cursors[at].0.with_row(&mut take))
-    })
+        .flat_map(|memtable| Cursor::of_memtable(memtable, NEWEST));
+    Merge::new(cursors, ScanPlan::up(start, end, Disk::Wait)).map(take)
+}
+
+/// The key's newest change in these memtables and their spills, each read at its batch. `Some(None)` is a tombstone.
+pub(super) fn newest_change<'m>(
+    memtables: impl Iterator<Item = (&'m Arc<Memtable>, u64)>,
+    key: &[u8],
+    disk: Disk,
+) -> Result<Option<Option<Bytes>>, EngineError> {
+    let hash = Hash::of(key);
+    for (memtable, batch) in memtables {
+        let change = match (memtable.get(hash, key, batch), &memtable.spilled) {
+            (None, Some(spilled)) => spilled.get(key, disk == Disk::Wait)?,
+            (change, _) => change,
+        };
+        if change.is_some() {
+            return Ok(change);
+        }
+    }
+    Ok(None)
 }

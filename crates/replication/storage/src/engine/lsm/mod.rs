@@ -16,6 +16,7 @@
 //! | modules | subject |
 //! | --- | --- |
 //! | `memtable`, `prepared` | changes in memory |
+//! | `spilled` | the part of a huge batch that waits for its flush on disk |
 //! | `view`, `scan`, `merge`, `keys` | reads across all layers |
 //! | `group` | overlapping the CPU cache misses of many keys |
 //! | `tombstone_ranges` | skipping long runs of tombstones in scans |
@@ -41,6 +42,7 @@ mod pace;
 mod prepared;
 mod scan;
 mod space;
+mod spilled;
 #[cfg(test)]
 mod tests;
 mod throttle;
@@ -63,11 +65,12 @@ use self::merge::ScanPlan;
 use self::prepared::Prepared;
 pub use self::prepared::PreparedBatch;
 use self::space::DiskSpace;
-use self::tree::Disk;
+use self::spilled::TemporaryFolder;
+use self::tree::{Disk, Tree};
 pub use self::view::LsmSnapshot;
 use super::{
-    BatchSeq, Durability, Engine, EngineError, Pair, Pairs, Seen, View, Visitor, WriteBatch, check_ascending,
-    check_key,
+    BatchSeq, Durability, Engine, EngineError, Pair, Pairs, Seen, Temporaries, View, Visitor, WriteBatch,
+    check_ascending, check_key,
 };
 use crate::disk::Shrinker;
 
@@ -197,6 +200,8 @@ struct Threads {
     shared: Arc<Shared>,
     running: Vec<JoinHandle<()>>,
     handles: AtomicUsize,
+    /// Dropped last.
+    folder: Option<TemporaryFolder>,
 }
 
 impl Drop for Threads {
@@ -229,12 +234,7 @@ impl LsmEngine {
     ///
     /// As [`LsmEngine::open`].
     pub fn open_with(path: impl AsRef<Path>, options: LsmOptions) -> Result<Self, EngineError> {
-        let mut threads = Threads::none(path.as_ref(), options)?;
-        threads.begin("engine-flush", FLUSH_NICE, flush::run)?;
-        threads.begin("engine-compact", COMPACT_NICE, |shared| {
-            Compactor::new(shared).run()
-        })?;
-        Ok(threads.into())
+        Ok(Threads::none(path.as_ref(), options, None)?.started()?.into())
     }
 
     /// [`Engine::snapshot`] with its concrete type.
@@ -255,16 +255,25 @@ impl From<Threads> for LsmEngine {
 }
 
 impl Threads {
-    /// Opens the directory, without starting the flush and compaction threads.
-    fn none(path: &Path, options: LsmOptions) -> Result<Self, EngineError> {
+    /// Opens the directory, without starting the flush and compaction threads. `main` is given for a temporary engine.
+    fn none(path: &Path, options: LsmOptions, main: Option<&Tree>) -> Result<Self, EngineError> {
         let space = Arc::new(DiskSpace::new(path.to_path_buf()));
-        let tree = open::open(path, &options, &space)?;
+        let tree = open::open(path, &options, &space, main)?;
         let shrinker = Shrinker::begin().map_err(|error| EngineError::new("open", error))?;
         Ok(Self {
             shared: Arc::new(Shared::new(tree, space, options, shrinker)?),
             handles: 1.into(),
             running: Vec::new(),
+            folder: None,
         })
+    }
+
+    fn started(mut self) -> Result<Self, EngineError> {
+        self.begin("engine-flush", FLUSH_NICE, flush::run)?;
+        self.begin("engine-compact", COMPACT_NICE, |shared| {
+            Compactor::new(shared).run()
+        })?;
+        Ok(self)
     }
 
     /// Starts a background thread. If it ends before the engine is closed, the engine fails.
@@ -303,6 +312,10 @@ impl Threads {
 impl View for LsmEngine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         let current = self.shared.current(self.handle);
+        if current.stack.has_spill {
+            drop(current);
+            return self.snapshot().value(key, Disk::Wait);
+        }
         if let Some(value) = current.get(key) {
             return Ok(value);
         }
@@ -321,6 +334,9 @@ impl View for LsmEngine {
 
     fn try_get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         let current = self.shared.current(self.handle);
+        if current.stack.has_spill {
+            return current.snapshot().value(key, Disk::Avoid);
+        }
         match current.get(key) {
             Some(value) => Ok(value),
             None => current.stack.tables.get(key, Disk::Avoid),
@@ -357,7 +373,7 @@ impl Engine for LsmEngine {
 
     fn write_prepared(&mut self, prepared: PreparedBatch, rest: WriteBatch) -> Result<BatchSeq, EngineError> {
         let Prepared::Large(memtable) = prepared.0 else {
-            return self.write(prepared.followed_by(rest));
+            return self.write(prepared.followed_by(rest)?);
         };
         rest.checked_bytes()?;
         memtable.write(rest.rows());
@@ -368,6 +384,10 @@ impl Engine for LsmEngine {
         layers.activate(memtable);
         self.shared.refresh_readers(&mut layers);
         Ok(self.shared.end_batch(layers))
+    }
+
+    fn temporaries(&self) -> Option<Temporaries> {
+        Some(spilled::temporaries(&self.shared))
     }
 
     fn last_batch(&self) -> BatchSeq {
@@ -398,6 +418,10 @@ impl Engine for LsmEngine {
         let mut layers = self.shared.layers();
         layers.is_full_compaction_requested = true;
         self.shared.request_compaction(&mut layers);
+    }
+
+    fn allow_parts(&self) {
+        self.shared.tree.may_divide.store(true, Ordering::Relaxed);
     }
 
     fn allow_compression(&self) {
@@ -469,7 +493,10 @@ impl Engine for LsmEngine {
         // A compaction writes its output before it deletes its input, which includes all of level 0.
         let below_max = compact::compaction_bytes_max(&layers.tables.levels, self.shared.options.table_bytes);
         let merge = layers.tables.levels[0].bytes + below.min(below_max);
-        layers.unflushed_bytes() as u64 + merge + self.shared.space.reserved()
+        let spilled: u64 = layers::spills(&layers.memtables)
+            .map(|spilled| spilled.bytes())
+            .sum();
+        layers.unflushed_bytes() as u64 + spilled + merge + self.shared.space.reserved()
     }
 
     fn is_short_of_space(&self, is_short: bool) {

@@ -6,6 +6,7 @@
 //! tree/v<number>        a manifest: the list of tables of one version
 //! tree/tables/<number>  a table
 //! tree.new/             a tree that is being created
+//! spills/<number>/      a temporary engine, which does not outlast the process
 //! ```
 //!
 //! Data that can be read back is not necessarily on the device. The last process may have died before it synced a new
@@ -21,26 +22,32 @@ use std::io::{self, Write as _};
 use std::path::Path;
 use std::sync::Arc;
 
-use super::LsmOptions;
-use super::fjall_upgrade;
 use super::space::DiskSpace;
 use super::tree::{Tree, failed};
+use super::{LsmOptions, fjall_upgrade};
 use crate::disk::whole_file::create_folder;
 use crate::engine::EngineError;
 
 const LOCK: &str = "lock";
 const TREE: &str = "tree";
 const NEW_TREE: &str = "tree.new";
+pub(super) const SPILLS: &str = "spills";
 const CURRENT: &str = "current";
 /// The size of `current`: number, checksum and a zero byte.
 const CURRENT_BYTES: usize = 8 + 16 + 1;
 
-pub(super) fn open(path: &Path, options: &LsmOptions, space: &Arc<DiskSpace>) -> Result<Tree, EngineError> {
+pub(super) fn open(
+    path: &Path,
+    options: &LsmOptions,
+    space: &Arc<DiskSpace>,
+    main: Option<&Tree>,
+) -> Result<Tree, EngineError> {
     let io = |error| failed("open", path, error);
     check_is_ours(path).map_err(io)?;
     create_folder(path).map_err(io)?;
     let lock = Arc::new(lock(path).map_err(io)?);
-    let open_tree = |tree: &Path| Tree::open(tree, options, space, Arc::clone(&lock));
+    let open_tree = |tree: &Path| Tree::open(tree, options, space, Arc::clone(&lock), main);
+    remove_folder(&path.join(SPILLS)).map_err(io)?;
     let tree = path.join(TREE);
     if !tree.try_exists().map_err(io)? {
         let new = if let Some(old) = fjall_upgrade::old_tree(path) {

@@ -1,5 +1,6 @@
 //! Prepared batches. Inserting a huge batch into the active memtable would block the writer for long, so a background
-//! thread builds a separate memtable from it, which the engine then links in as a whole.
+//! thread builds a separate memtable from it, which the engine then links in as a whole. If the batch has a [`Spill`], that
+//! stays on disk, as a part of this memtable.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use bytes::Bytes;
 use super::LsmOptions;
 use super::memtable::Memtable;
 use super::merge::changes;
-use crate::engine::{EngineError, WriteBatch};
+use crate::engine::{EngineError, Spill, WriteBatch};
 
 /// Batches up to this size are written normally, which takes a few milliseconds at most. A few memtables trigger a flush
 /// whatever their size, so a stream of smaller ones would fill level 0 with tiny runs faster than they are compacted.
@@ -32,20 +33,37 @@ impl PreparedBatch {
     ///
     /// If a key is empty, too long or reserved.
     pub fn new(batch: WriteBatch) -> Result<Self, EngineError> {
-        if batch.checked_bytes()? <= SMALL_BYTES_MAX && batch.changes.len() <= SMALL_CHANGES_MAX {
-            return Ok(Self(Prepared::Small(batch)));
-        }
-        Ok(Self::large(&batch))
+        Self::with_spill(batch, None)
     }
 
-    pub(super) fn large(batch: &WriteBatch) -> Self {
+    /// Like [`Self::new`], for the changes of `spill` followed by those of `batch`.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::new`].
+    pub fn with_spill(batch: WriteBatch, spill: Option<Spill>) -> Result<Self, EngineError> {
+        let is_small = batch.checked_bytes()? <= SMALL_BYTES_MAX && batch.changes.len() <= SMALL_CHANGES_MAX;
+        if is_small && spill.is_none() {
+            return Ok(Self(Prepared::Small(batch)));
+        }
+        Ok(Self::large(&batch, spill))
+    }
+
+    pub(super) fn large(batch: &WriteBatch, spill: Option<Spill>) -> Self {
         // This becomes the active memtable, so size it for later batches too.
-        let memtable = Memtable::for_keys(batch.changes.len().max(LsmOptions::MEMTABLE_KEYS));
+        let mut memtable = Memtable::for_keys(batch.changes.len().max(LsmOptions::MEMTABLE_KEYS));
+        memtable.spilled = spill.map(|spill| Arc::new(spill.finish()));
         memtable.write(batch.rows());
         Self(Prepared::Large(Arc::new(memtable)))
     }
 
-    /// The keys that the batch changes.
+    /// Whether some of the changes are on disk.
+    #[must_use]
+    pub fn has_spill(&self) -> bool {
+        matches!(&self.0, Prepared::Large(memtable) if memtable.spilled.is_some())
+    }
+
+    /// The keys that the batch changes, except those of its spill.
     #[must_use]
     pub fn keys(&self) -> Vec<Bytes> {
         match &self.0 {
@@ -58,16 +76,23 @@ impl PreparedBatch {
     }
 
     /// An ordinary batch with these changes, followed by the changes of `rest`.
-    pub(crate) fn followed_by(self, rest: WriteBatch) -> WriteBatch {
+    pub(crate) fn followed_by(self, rest: WriteBatch) -> Result<WriteBatch, EngineError> {
         let copy = Bytes::copy_from_slice;
         let mut changes = match self.0 {
             Prepared::Small(batch) => batch.changes,
             Prepared::Large(memtable) => {
-                changes(&[memtable], b"", b"", |key, value| (copy(key), value.map(copy))).collect()
+                let spilled = memtable
+                    .spilled
+                    .iter()
+                    .flat_map(|spilled| spilled.changes((b"", b""), false));
+                let own = changes(&[Arc::clone(&memtable)], b"", b"", |key, value| {
+                    Ok((copy(key), value.map(copy)))
+                });
+                spilled.chain(own).collect::<Result<_, _>>()?
             }
         };
         changes.extend(rest.changes);
-        WriteBatch { changes }
+        Ok(WriteBatch { changes })
     }
 }
 

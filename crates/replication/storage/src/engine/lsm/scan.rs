@@ -1,13 +1,10 @@
 //! A range scan of a snapshot. It records long runs of tombstones as [tombstone ranges](super::tombstone_ranges), and
 //! skips the ranges that are already known.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 
 use super::large_values::MARKER;
 use super::locks::{read, write};
-use super::memtable::MemtableCursor;
 use super::merge::{Change, Cursor, Merge, ScanPlan};
 use super::tombstone_ranges::{DELETES_MIN, TombstoneRange, successor};
 use super::view::LsmSnapshot;
@@ -30,10 +27,9 @@ pub(super) struct Scan {
 
 impl Scan {
     pub(super) fn new(snapshot: LsmSnapshot, plan: ScanPlan) -> Self {
-        let cursor = |(memtable, batch)| Cursor::Memtable(MemtableCursor::new(Arc::clone(memtable), batch));
         let cursors = snapshot
             .memtables()
-            .map(cursor)
+            .flat_map(|(memtable, batch)| Cursor::of_memtable(memtable, batch))
             .chain(snapshot.tables().cursors());
         Self {
             merge: Merge::new(cursors, plan),
@@ -52,6 +48,7 @@ impl Scan {
                     let shared = cursor.share_or_copy(&mut buffer);
                     visitor(cursor.key(), shared.as_deref().unwrap_or(&buffer))?
                 }
+                cursor @ Cursor::Spill(_) => visitor(cursor.key(), &self.value_at(cursor)?)?,
                 cursor @ Cursor::Run(run) => match run.value() {
                     Some(value) if value != MARKER => visitor(run.key(), value)?,
                     _ => visitor(run.key(), &self.value_at(cursor)?)?,

@@ -83,6 +83,10 @@ impl DiskSpace {
             .is_none_or(|free| free >= bytes.saturating_add(others))
     }
 
+    pub(super) fn path(&self) -> &std::path::Path {
+        &self.path
+    }
+
     pub(super) fn reserve(&self, bytes: u64) {
         self.reserved.store(bytes, Ordering::Relaxed);
     }

@@ -30,7 +30,7 @@ impl Scratch {
     }
 
     fn open_without_merges(&self, options: LsmOptions) -> LsmEngine {
-        let mut threads = Threads::none(&self.0, options).unwrap();
+        let mut threads = Threads::none(&self.0, options, None).unwrap();
         threads.begin("engine-flush", 0, flush::run).unwrap();
         threads.into()
     }
@@ -616,14 +616,24 @@ fn the_cache_keeps_nothing_of_tables_that_are_gone() {
 #[test]
 fn large_values_come_and_go_like_others_and_leave_nothing() {
     // Keys on both sides of the internal range, and keys too long for value separation.
-    let mut keys: Vec<Bytes> = [&b"\0\0"[..], b"\0\xfd", b"\0\xff", b"\xff"]
-        .map(Bytes::from_static)
-        .into();
+    let mut keys: Vec<Bytes> = [
+        &b"\0\0"[..],
+        b"\0\0\0",
+        b"\0\xfd",
+        b"\0\xff",
+        b"\xff",
+        b"\xff\0\x01",
+    ]
+    .map(Bytes::from_static)
+    .into();
     keys.extend((0..8).map(key));
     keys.extend((2..6).map(|less| Bytes::from(vec![b'l'; crate::engine::KEY_BYTES_MAX - less])));
     for seed in 0..4 {
         let scratch = Scratch::new("apart");
-        let mut engine = scratch.open();
+        let (mut engine, may_divide) = (scratch.open(), seed > 0);
+        if may_divide {
+            engine.allow_parts();
+        }
         let (mut dice, mut model) = (quorate_random::SplitMix64::new(seed), BTreeMap::new());
         let mut before = (engine.snapshot(), model.clone());
         for turn in 0..150 {
@@ -631,7 +641,7 @@ fn large_values_come_and_go_like_others_and_leave_nothing() {
             let marker = Bytes::from_static(super::large_values::MARKER);
             let values = [
                 Some(large(turn)),
-                Some(large(turn)),
+                Some(large(turn).repeat(1 + turn as usize % 6).into()),
                 Some(value(turn)),
                 Some(marker),
                 None,
@@ -671,15 +681,13 @@ fn large_values_come_and_go_like_others_and_leave_nothing() {
                     "{story}"
                 );
             }
-            let apart = |(key, value): &(&Bytes, &Bytes)| {
-                value.len() == large(0).len() && key.len() + 3 < crate::engine::KEY_BYTES_MAX
+            let rows_of = |(key, value): (&Bytes, &Bytes)| match crate::engine::KEY_BYTES_MAX - key.len() {
+                room if room <= 3 || value.len() < large(0).len() => 1,
+                8.. if may_divide => 2 + value.len().div_ceil(super::large_values::PART_BYTES),
+                _ => 3,
             };
             let rows = now.0.tables().keys(b"", b"").count();
-            assert_eq!(
-                rows,
-                model.len() + 2 * model.iter().filter(apart).count(),
-                "{seed}, {turn}"
-            );
+            assert_eq!(rows, model.iter().map(rows_of).sum(), "{seed}, {turn}");
             before = now;
         }
     }

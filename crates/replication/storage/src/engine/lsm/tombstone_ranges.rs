@@ -101,6 +101,10 @@ impl TombstoneRanges {
 
     /// The tables' ranges after `memtable` has been flushed into them.
     pub(super) fn after_flush(mut self, memtable: &Arc<Memtable>) -> Self {
+        // Finding a spill's values in each range would need the disk.
+        if memtable.spilled.is_some() {
+            return Self::default();
+        }
         let found = read(&memtable.tombstone_ranges).clone();
         found.by_start.into_values().for_each(|range| self.insert(range));
         let mut left = Self::default();

@@ -100,7 +100,10 @@ pub(super) struct Tree {
     /// Write-locked only to switch compression on, and only when it is not in use.
     tree: RwLock<LsmTree>,
     may_compress: AtomicBool,
+    /// See [`Engine::allow_parts`](crate::engine::Engine::allow_parts).
+    pub(super) may_divide: AtomicBool,
     cache: Arc<Cache>,
+    is_temporary: bool,
     open_files: Arc<DescriptorTable>,
     cached_reads: disk::CachedReads,
     backoff: Arc<Backoff>,
@@ -123,12 +126,13 @@ pub(super) struct Tree {
 }
 
 impl Tree {
-    /// Opens a tree, or creates it.
+    /// Opens a tree, or creates it. A temporary one uses the block cache of the `main` tree.
     pub(super) fn open(
         path: &Path,
         options: &LsmOptions,
         space: &Arc<DiskSpace>,
         lock: Arc<File>,
+        main: Option<&Self>,
     ) -> Result<Self, EngineError> {
         let counters = [(); 2].map(|()| SequenceNumberCounter::default());
         let [seqno, visible] = counters.clone();
@@ -166,7 +170,12 @@ impl Tree {
         Ok(Self {
             tree: RwLock::new(tree),
             may_compress: AtomicBool::new(false),
-            cache: Arc::new(Cache::new(options.cache_bytes)),
+            may_divide: AtomicBool::new(main.is_some()),
+            cache: main.map_or_else(
+                || Arc::new(Cache::new(options.cache_bytes)),
+                |main| Arc::clone(&main.cache),
+            ),
+            is_temporary: main.is_some(),
             open_files,
             cached_reads: disk::CachedReads::probe(path).map_err(|error| failed("open", path, error))?,
             backoff: Arc::default(),
@@ -239,7 +248,9 @@ impl Tree {
             skipped: Arc::clone(&self.skipped),
             _lock: Arc::clone(&self.lock),
         };
-        self.cache.table_bytes.store(tables.bytes(), Ordering::Relaxed);
+        if !self.is_temporary {
+            self.cache.table_bytes.store(tables.bytes(), Ordering::Relaxed);
+        }
         Ok(tables)
     }
 
@@ -254,11 +265,11 @@ impl Tree {
         if changes.peek().is_none() {
             return Ok(Step::Nothing);
         }
-        self.add_run(|seqno| vec![self.write_tables(seqno, changes)])
+        self.add_run(|seqno| vec![self.write_tables(seqno, changes.map(Ok))])
     }
 
     /// Like [`Tree::write`], with a thread for each part. The keys must ascend from each part to the next.
-    pub(super) fn write_in_parts<'p, Part: Sync, Changes: Iterator<Item = Item>>(
+    pub(super) fn write_in_parts<'p, Part: Sync, Changes: Iterator<Item = Result<Item, EngineError>>>(
         &self,
         parts: &'p [Part],
         changes: impl Fn(&'p Part) -> Changes + Sync,
@@ -297,9 +308,14 @@ impl Tree {
     }
 
     /// Writes and syncs tables, which are not part of the tree yet.
-    fn write_tables(&self, seqno: u64, changes: impl Iterator<Item = Item>) -> Result<Vec<Table>, Error> {
+    fn write_tables(
+        &self,
+        seqno: u64,
+        changes: impl Iterator<Item = Result<Item, EngineError>>,
+    ) -> Result<Vec<Table>, Error> {
         let mut bytes = 0;
-        let items = changes.map(|Item(mut item)| {
+        let items = changes.map(|item| {
+            let Item(mut item) = item.map_err(io::Error::other)?;
             let before = bytes;
             bytes += item.key.user_key.len() + item.value.len();
             self.flushes.pause_if_due(before..bytes, &self.space);

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::group::{GROUP_KEYS, Subset};
 use super::large_values::around_own;
 use super::memtable::{Hash, Memtable, MemtableCursor, NEWEST};
-use super::merge::{Cursor, Merge, ScanPlan};
+use super::merge::{Cursor, Merge, ScanPlan, newest_change};
 use super::scan::Scan;
 use super::tombstone_ranges::TombstoneRanges;
 use super::tree::{Disk, Tables};
@@ -22,6 +22,8 @@ pub(super) struct Stack {
     pub(super) tables: Arc<Tables>,
     /// The tombstone ranges of the tables.
     pub(super) tombstone_ranges: Arc<TombstoneRanges>,
+    /// Whether a memtable has a spill. Point reads then take a slower path.
+    pub(super) has_spill: bool,
 }
 
 impl Stack {
@@ -38,7 +40,7 @@ pub(super) struct Current {
 }
 
 impl Current {
-    /// The key's newest change in the memtables. `Some(None)` is a tombstone.
+    /// The key's newest change in the memtables, which must have no spill. `Some(None)` is a tombstone.
     #[inline(always)]
     pub(super) fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
         let hash = Hash::of(key);
@@ -52,7 +54,7 @@ impl Current {
 
     pub(super) fn peek(&self, keys: &[&[u8]], seen: &mut Seen<'_>) {
         let memtables = self.memtables.iter().map(|memtable| (memtable, NEWEST));
-        peek(memtables, &self.stack.tables, keys, seen);
+        peek(memtables, &self.stack, keys, seen);
     }
 
     /// The recently flushed memtables, newest first. They are not in the stack, so that snapshots do not keep them in memory.
@@ -72,10 +74,13 @@ impl Current {
 /// [`View::peek`] over memtables, newest first and each with the batch number at which to read it, and the tables.
 fn peek<'a>(
     memtables: impl Iterator<Item = (&'a Arc<Memtable>, u64)> + Clone,
-    tables: &Tables,
+    stack: &Stack,
     keys: &[&[u8]],
     seen: &mut Seen<'_>,
 ) {
+    if stack.has_spill {
+        return;
+    }
     let mut hashes = [Hash::default(); GROUP_KEYS];
     for (nth, keys) in keys.chunks(GROUP_KEYS).enumerate() {
         let mut seen = |at, value: Option<&[u8]>| seen(nth * GROUP_KEYS + at, value);
@@ -87,7 +92,7 @@ fn peek<'a>(
             wanted = memtable.peek(keys, &hashes, wanted, batch, &mut seen);
         }
         if !wanted.is_empty() {
-            tables.peek(keys, wanted, seen);
+            stack.tables.peek(keys, wanted, seen);
         }
     }
 }
@@ -140,9 +145,12 @@ impl LsmSnapshot {
         })
     }
 
-    fn value(&self, key: &[u8], disk: Disk) -> Result<Option<Bytes>, EngineError> {
-        self.in_memtables(key)
-            .map_or_else(|| self.tables().get(key, disk), Ok)
+    pub(super) fn value(&self, key: &[u8], disk: Disk) -> Result<Option<Bytes>, EngineError> {
+        let change = match self.0.stack.has_spill {
+            true => newest_change(self.memtables(), key, disk)?,
+            false => self.in_memtables(key),
+        };
+        change.map_or_else(|| self.tables().get(key, disk), Ok)
     }
 
     fn lend(
@@ -197,7 +205,7 @@ impl View for LsmSnapshot {
         let memtables = self
             .memtables()
             .chain(recent.iter().map(|memtable| (memtable, NEWEST)));
-        peek(memtables, self.tables(), keys, seen);
+        peek(memtables, &self.0.stack, keys, seen);
     }
 
     fn prefetch(&self, keys: &[&[u8]]) {

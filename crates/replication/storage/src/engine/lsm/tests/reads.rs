@@ -219,7 +219,7 @@ fn all_layers_read_as_an_ordered_map_with_any_cache() {
                 .map(|n| (key(dice.below(20_000)), text(n).filter(|_| n % 4 > 0)))
                 .collect();
             model.extend(changes.clone());
-            let prepared = PreparedBatch::large(&WriteBatch { changes });
+            let prepared = PreparedBatch::large(&WriteBatch { changes }, None);
             engine.write_prepared(prepared, WriteBatch::default()).unwrap();
             if round < 3 {
                 engine.durability().make_durable().unwrap();
@@ -427,7 +427,7 @@ fn a_writer_that_must_not_wait_is_told_of_congestion() {
         memtable_bytes: 16 << 10,
         ..options()
     };
-    let mut engine = LsmEngine::from(Threads::none(&scratch.0, options).unwrap());
+    let mut engine = LsmEngine::from(Threads::none(&scratch.0, options, None).unwrap());
     assert!(!engine.is_congested());
     for n in 0..100 {
         put(&mut engine, n, Some(value(n))).unwrap();
@@ -446,7 +446,7 @@ fn a_writer_that_must_not_wait_is_told_of_congestion() {
 #[test]
 fn prepared_batches_of_a_few_thousand_rows_share_a_memtable() {
     let scratch = Scratch::new("bulk");
-    let mut engine = LsmEngine::from(Threads::none(&scratch.0, LsmOptions::default()).unwrap());
+    let mut engine = LsmEngine::from(Threads::none(&scratch.0, LsmOptions::default(), None).unwrap());
     for nth in 0..10 {
         let prepared = PreparedBatch::new(batch(nth * 4_000..(nth + 1) * 4_000, |n| Some(key(n))));
         engine
@@ -465,7 +465,7 @@ fn one_huge_batch_is_no_congestion_and_two_are() {
         memtable_bytes: 16 << 10,
         ..options()
     };
-    let mut engine = LsmEngine::from(Threads::none(&scratch.0, options).unwrap());
+    let mut engine = LsmEngine::from(Threads::none(&scratch.0, options, None).unwrap());
     for is_congested in [false, true] {
         let changes = vec![(key(0), Some(vec![0; 8 << 20].into()))];
         let huge = PreparedBatch::new(WriteBatch { changes }).unwrap();

@@ -88,7 +88,13 @@ fn a_flush_of_which_one_part_finds_no_space_adds_nothing() {
             .fuse(),
         )
     };
-    assert_eq!(shared.tree.write_in_parts(&[0, 1], rows).unwrap(), Step::NoSpace);
+    assert_eq!(
+        shared
+            .tree
+            .write_in_parts(&[0, 1], |part| rows(part).map(Ok))
+            .unwrap(),
+        Step::NoSpace
+    );
     shared.publish(None).unwrap();
     shared.delete_files().unwrap();
     assert_eq!(levels(&engine)[0].tables, 0);

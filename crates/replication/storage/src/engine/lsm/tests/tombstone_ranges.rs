@@ -64,7 +64,7 @@ fn snapshots_of_any_age_read_as_their_maps_among_tombstone_ranges() {
         let batch = WriteBatch { changes };
         match dice.below(4) {
             0 if batch.changes.len() > 1000 => {
-                engine.write_prepared(PreparedBatch::large(&batch), WriteBatch::default())
+                engine.write_prepared(PreparedBatch::large(&batch, None), WriteBatch::default())
             }
             _ => engine.write(batch),
         }

@@ -12,6 +12,7 @@ use lsm_tree::{CompressionType, DescriptorTable, GlobalTableId, Table};
 use super::backoff::Backoff;
 use super::failed;
 use super::waits::Waits;
+use crate::claims;
 use crate::disk::{CachedReads, begin_to_read};
 use crate::engine::EngineError;
 
@@ -77,6 +78,9 @@ impl TableFile {
     pub(super) fn read_waiting(&self, at: BlockHandle, of_type: BlockType) -> Result<Block, EngineError> {
         let _wait = self.waits.begin();
         let file = self.opened()?;
+        if at.size() > QUICK_BYTES_MAX {
+            claims::block(at.size().into());
+        }
         let block =
             Block::from_file(&file, at, self.compression(of_type)).map_err(|error| self.failed(error))?;
         if block.header.block_type != of_type {

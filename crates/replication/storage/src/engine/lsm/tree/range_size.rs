@@ -78,9 +78,10 @@ pub(super) fn sample(
     (start, end): (&[u8], &[u8]),
     is_replaced: impl Fn(&[u8]) -> bool,
 ) -> Result<SizeSample, EngineError> {
-    let [values, _notes] = own_ranges(start, end);
+    let [values, _notes, parts] = own_ranges(start, end);
     let ordinary = around_own(start, end).into_iter().flatten();
-    let sections = (ordinary.map(|range| (range, false))).chain([((&values.0[..], &values.1[..]), true)]);
+    let separated = [&values, &parts].map(|(start, end)| ((&start[..], &end[..]), true));
+    let sections = (ordinary.map(|range| (range, false))).chain(separated);
     let mut candidates = Candidates::default();
     for ((start, end), is_separated) in sections {
         let section = Section {
@@ -170,11 +171,12 @@ impl<'a> Candidates<'a> {
             candidate.for_each_row(|row, row_bytes, is_value| {
                 bytes += row_bytes;
                 sample.rows_read += 1;
-                if is_value && !is_replaced(owner_of(row)) && !is_shadowed(row, hash(row), candidate.newer)? {
+                if is_value && !is_replaced(&owner_of(row)) && !is_shadowed(row, hash(row), candidate.newer)?
+                {
                     live_bytes += row_bytes;
                     match sample.points[first..].first_mut() {
                         Some((_, sum)) if !is_detailed => *sum += row_bytes,
-                        _ => (sample.points).push((Bytes::copy_from_slice(owner_of(row)), row_bytes)),
+                        _ => (sample.points).push((Bytes::copy_from_slice(&owner_of(row)), row_bytes)),
                     }
                 }
                 Ok(())
