@@ -3,11 +3,16 @@
 //!
 //! Unlike the transactions that clients see, a [`Txn`] has no locks and no conflicts. It only buffers changes, so that
 //! later commands see them, they can be rolled back to a savepoint, and they reach the engine atomically.
+//!
+//! Two optional parts bound the memory of a command, whatever data it meets: `usage` counts what it holds against a
+//! [`Budget`], and `overflow` moves the rows of a large batch to disk.
 
 mod index;
 mod ordered;
+mod overflow;
 mod preloaded;
 mod surplus;
+mod usage;
 
 use std::{
     cell::{Cell, RefCell},
@@ -23,8 +28,12 @@ use quorate_storage::engine::{
 
 use self::index::{Index, hash_of};
 use self::ordered::Ordered;
+use self::overflow::Overflow;
+pub use self::overflow::Spilling;
 use self::preloaded::Preloaded;
 use self::surplus::Surplus;
+use self::usage::Usage;
+pub use self::usage::{Budget, Mark, ROW_BYTES};
 use crate::budget::rows_of;
 use crate::meter::Meter;
 
@@ -62,11 +71,20 @@ pub struct Txn<'a> {
     surpluses: RefCell<Vec<Surplus>>,
     /// Boxed, because most transactions have none and are moved several times.
     preloaded: Option<Box<Preloaded>>,
+    overflow: Option<Box<Overflow<'a>>>,
+    /// The budget of the current write or read. Entries of cluster versions before 20 have none.
+    budget: Option<Budget>,
+    /// Absent while the work is too small to reach any budget.
+    usage: Option<Box<Usage>>,
 }
 
 /// A point in a transaction to which it can be rolled back.
 #[derive(Clone, Copy, Debug)]
-pub struct Savepoint(usize);
+pub struct Savepoint {
+    changes: usize,
+    /// The savepoint of the spill, if there was one.
+    spill: Option<u64>,
+}
 
 /// The direction of an ordered read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -107,6 +125,9 @@ impl<'a> Txn<'a> {
             ordered: RefCell::default(),
             surpluses: RefCell::default(),
             preloaded: None,
+            overflow: None,
+            budget: None,
+            usage: None,
         }
     }
 
@@ -120,16 +141,60 @@ impl<'a> Txn<'a> {
         if self.is_spent() {
             return Err(EngineError::would_block());
         }
-        match self.change_of(key) {
+        let found = match self.change_of(key) {
             Some(value) => {
                 self.count(length(value.as_ref()));
                 Ok(value.clone())
             }
             None => match self.preloaded(key) {
                 Some(value) => self.view.charge(1).map(|()| value.clone()),
-                None => self.view.get(key),
+                None => self.base().get(key),
             },
+        };
+        match &self.usage {
+            None => found,
+            Some(usage) => usage.count_found(found),
         }
+    }
+
+    /// Like [`Txn::get`], for a key that cannot be in the underlying view.
+    ///
+    /// # Errors
+    ///
+    /// As [`Txn::get`].
+    #[inline]
+    pub fn get_new(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        if self.is_spent() || self.change_of(key).is_some() {
+            return self.get(key);
+        }
+        let found = self.spilled_value(key);
+        match &self.usage {
+            None => found,
+            Some(usage) => usage.count_found(found),
+        }
+    }
+
+    /// A copy from which a command can read while it writes to this transaction. It holds none of its reads, and must be dropped
+    /// before the next rollback.
+    #[must_use]
+    pub fn frozen(&self) -> Self {
+        let mut frozen = Self {
+            changes: self.changes.clone(),
+            overflow: self.overflow.as_ref().map(|overflow| Box::new(overflow.frozen())),
+            ..Self::new(self.view)
+        };
+        if self.usage.is_some() {
+            frozen.begin_counting(|_| false);
+            frozen.set_holds_reads(false);
+        }
+        frozen.budget = self.budget;
+        frozen
+    }
+
+    /// The view beneath the changes that are in memory.
+    #[inline]
+    fn base(&self) -> &dyn View {
+        self.overflow.as_deref().map_or(self.view, |overflow| overflow)
     }
 
     /// Like [`Txn::get`] for each key, but faster, because the waits for the processor's cache overlap. The budget is
@@ -139,15 +204,22 @@ impl<'a> Txn<'a> {
     ///
     /// If the underlying view fails, or postpones a read.
     pub fn get_all(&self, keys: &[Vec<u8>]) -> Result<Vec<Option<Bytes>>, EngineError> {
+        if self.has_spilled() {
+            return keys.iter().map(|key| self.get(key)).collect();
+        }
         let places = Vec::from_iter((0..keys.len()).filter(|at| self.change_of(&keys[*at]).is_none()));
         let (unchanged, mut found) = (places.iter().map(|at| &keys[*at][..]), vec![None; keys.len()]);
         self.view.peek(&Vec::from_iter(unchanged), &mut |at, value| {
             found[places[at]] = Some(value.map(Bytes::copy_from_slice));
         });
         let value = |(key, found): (&Vec<u8>, _)| match found {
-            Some(value) if !self.is_spent() => self
-                .charge(rows_of(length(Option::as_ref(&value))))
-                .map(|()| value),
+            Some(value) if !self.is_spent() => {
+                let found = (self.view.charge(rows_of(length(Option::as_ref(&value))))).map(|()| value);
+                match &self.usage {
+                    None => found,
+                    Some(usage) => usage.count_found(found),
+                }
+            }
             _ => self.get(key),
         };
         keys.iter().zip(found).map(value).collect()
@@ -156,7 +228,7 @@ impl<'a> Txn<'a> {
     /// Reads rows that will be needed soon, all together, which is faster than one by one. It leaves out those that are
     /// long or not in memory, so it costs no budget and cannot fail.
     pub fn preload(&mut self, mut keys: Vec<Vec<u8>>) {
-        keys.retain(|key| self.change_of(key).is_none());
+        keys.retain(|key| self.change_of(key).is_none() && !self.has_spilled());
         self.preloaded.get_or_insert_default().add(self.view, keys);
     }
 
@@ -183,10 +255,13 @@ impl<'a> Txn<'a> {
     /// If the underlying view fails, or postpones the read.
     #[inline]
     pub fn charge(&self, rows: u64) -> Result<(), EngineError> {
+        if let Some(usage) = &self.usage {
+            usage.add_work(rows);
+        }
         self.view.charge(rows)
     }
 
-    /// The latest change of an engine key, if it has one.
+    /// The latest change of an engine key, if it has one that is not [spilled](Self::spill_to).
     #[inline]
     pub fn change_of(&self, key: &[u8]) -> Option<&Option<Bytes>> {
         if self.changes.is_empty() {
@@ -201,10 +276,18 @@ impl<'a> Txn<'a> {
     /// The pairs of `[start, end)`, with the changes made so far.
     pub fn range(&self, start: &[u8], end: &[u8], order: Order) -> Pairs<'_> {
         let stored = match order {
-            Order::Ascending => self.view.scan(start, end),
-            Order::Descending => self.view.scan_reverse(start, end),
+            Order::Ascending => self.base().scan(start, end),
+            Order::Descending => self.base().scan_reverse(start, end),
         };
-        self.merge(stored, start..end, order, order == Order::Ascending)
+        self.counted(self.merge(stored, start..end, order, order == Order::Ascending))
+    }
+
+    #[inline]
+    fn counted<'p>(&'p self, pairs: Pairs<'p>) -> Pairs<'p> {
+        match &self.usage {
+            None => pairs,
+            Some(usage) => usage.count_pairs(pairs),
+        }
     }
 
     /// Merges the changes in a range into its `stored` pairs. Ranges of deleted rows may be skipped only if `stored` is
@@ -268,7 +351,7 @@ impl<'a> Txn<'a> {
                     let reach = self.ordered.borrow_mut().note_deleted_range(first, key.clone());
                     if reach > key {
                         let rest: Pairs<'_> = if reach < *end {
-                            self.view.scan(&reach, end)
+                            self.base().scan(&reach, end)
                         } else {
                             Box::new(iter::empty())
                         };
@@ -340,7 +423,15 @@ impl<'a> Txn<'a> {
     pub fn savepoint(&mut self) -> Savepoint {
         self.kept = self.changes.len();
         self.replaced.clear();
-        Savepoint(self.kept)
+        self.position()
+    }
+
+    #[inline]
+    fn position(&mut self) -> Savepoint {
+        Savepoint {
+            changes: self.changes.len(),
+            spill: self.overflow.as_mut().and_then(|overflow| overflow.savepoint()),
+        }
     }
 
     /// Releases the savepoint, so that no old values are kept for it.
@@ -352,19 +443,31 @@ impl<'a> Txn<'a> {
 
     /// Undoes all changes since the savepoint, which must be the latest one.
     pub fn roll_back(&mut self, to: Savepoint) {
-        assert_eq!(to.0, self.kept, "only the latest savepoint can be rolled back to");
+        assert_eq!(
+            to.changes, self.kept,
+            "only the latest savepoint can be rolled back to"
+        );
         while let Some((at, value)) = self.replaced.pop() {
             self.replace(at, value);
         }
-        if to.0 == self.changes.len() {
+        self.truncate(to);
+    }
+
+    /// Removes the changes that were added since a savepoint.
+    fn truncate(&mut self, to: Savepoint) {
+        let has_spilled = self.has_spilled();
+        if let Some(overflow) = &mut self.overflow {
+            overflow.roll_back(to.spill);
+        }
+        if to.changes == self.changes.len() && !has_spilled {
             return;
         }
         let index = self.index.get_mut();
-        index.forget_from(to.0, &self.changes);
+        index.forget_from(to.changes, &self.changes);
         for surplus in self.surpluses.get_mut() {
-            surplus.forget_from(to.0, &self.changes);
+            surplus.forget_from(to.changes, &self.changes);
         }
-        let undone = self.changes.drain(to.0..);
+        let undone = self.changes.drain(to.changes..);
         self.bytes -= undone
             .map(|(key, value)| key.len() + length(value.as_ref()))
             .sum::<usize>();
@@ -378,8 +481,8 @@ impl<'a> Txn<'a> {
         self.changes.len()
     }
 
-    /// The engine keys that were written since the journal began. May contain duplicates, and writes that were rolled
-    /// back.
+    /// The engine keys that were written since the journal began, unless they were spilled. May contain duplicates, and
+    /// writes that were rolled back.
     #[must_use]
     pub fn journal(&self, begun: usize) -> Vec<Bytes> {
         let replaced = self.journal.iter().flatten().copied().filter(|at| *at < begun);
@@ -416,6 +519,14 @@ impl<'a> Txn<'a> {
         self.work() > self.work_max
     }
 
+    /// Whether the changes will be discarded: the work is [spent](Self::is_spent), or has exceeded its budget. A long loop that
+    /// only writes asks this, because no read would stop it.
+    #[must_use]
+    #[inline]
+    pub fn is_abandoned(&self) -> bool {
+        self.is_spent() || self.excess().is_some()
+    }
+
     #[inline]
     fn count(&self, bytes: usize) {
         self.work.set(self.work() + rows_of(bytes));
@@ -427,7 +538,7 @@ impl<'a> Txn<'a> {
         self.changes.is_empty()
     }
 
-    /// The underlying view and the changes.
+    /// The underlying view and the changes, except those that are [spilled](Self::spill_to).
     #[must_use]
     #[inline]
     pub fn as_layer(&self) -> Layer<'_> {
@@ -446,10 +557,22 @@ impl<'a> Txn<'a> {
         self.bytes
     }
 
+    /// About the memory that the changes take.
+    #[must_use]
+    #[inline]
+    pub fn memory_bytes(&self) -> usize {
+        self.bytes + self.changes.len() * ROW_BYTES
+    }
+
     /// The changes, to be written at once.
+    ///
+    /// # Panics
+    ///
+    /// If it [may spill](Self::spill_to), and [`Self::take_spill`] was not called.
     #[must_use]
     #[inline]
     pub fn into_batch(self) -> WriteBatch {
+        assert!(self.overflow.is_none(), "the spill must be taken first");
         WriteBatch {
             changes: self.changes,
         }
@@ -476,6 +599,30 @@ impl<'a> Txn<'a> {
         if let Some(meter) = &mut self.meter {
             meter.add(&key, length(value.as_ref()));
         }
+        if self.usage.is_some() || self.overflow.is_some() {
+            return self.change_counted(key, value);
+        }
+        self.change_in_memory(key, value);
+    }
+
+    #[inline(never)]
+    fn change_counted(&mut self, key: Bytes, value: Option<Bytes>) {
+        // Beyond the budget all changes are undone anyway, and a loop that only writes would not learn of it.
+        if (self.usage.as_mut()).is_some_and(|usage| !usage.count_change(&key, length(value.as_ref()))) {
+            return;
+        }
+        if self.spills(&key) {
+            self.spill(key, value);
+        } else {
+            self.change_in_memory(key, value);
+        }
+        if let Some(usage) = &self.usage {
+            usage.note_batch(self.memory_bytes());
+        }
+    }
+
+    #[inline(always)]
+    fn change_in_memory(&mut self, key: Bytes, value: Option<Bytes>) {
         let index = self.index.get_mut();
         // A change may only be replaced if the index has the whole list. Otherwise a later change of the same key could
         // win.
@@ -485,6 +632,9 @@ impl<'a> Txn<'a> {
                 let old = self.replace(at, value);
                 if let Some(journal) = &mut self.journal {
                     journal.push(at);
+                }
+                if let Some(usage) = &mut self.usage {
+                    usage.note_replaced(at, &old);
                 }
                 if at < self.kept {
                     self.replaced.push((at, old));
@@ -524,15 +674,19 @@ impl View for Txn<'_> {
     }
 
     fn visit(&self, start: &[u8], end: &[u8], visitor: &mut Visitor<'_>) -> Result<(), EngineError> {
-        if self.changes.is_empty() {
-            return self.view.visit(start, end, visitor);
+        match &self.usage {
+            _ if !self.changes.is_empty() => visit_pairs(self.scan(start, end), visitor),
+            None => self.base().visit(start, end, visitor),
+            Some(usage) => self.base().visit(start, end, &mut |key, value| {
+                usage.count_pair(key.len() + value.len())?;
+                visitor(key, value)
+            }),
         }
-        visit_pairs(self.scan(start, end), visitor)
     }
 
     fn scan_hinted(&self, start: &[u8], end: &[u8], hint: ScanHint<'_>) -> Pairs<'_> {
-        let stored = self.view.scan_hinted(start, end, hint);
-        self.merge(stored, start..end, Order::Ascending, hint.filter.is_none())
+        let stored = self.base().scan_hinted(start, end, hint);
+        self.counted(self.merge(stored, start..end, Order::Ascending, hint.filter.is_none()))
     }
 
     fn charge(&self, rows: u64) -> Result<(), EngineError> {

@@ -26,6 +26,12 @@ impl MemoryPool {
         self.bytes
     }
 
+    /// The bytes that are taken.
+    #[must_use]
+    pub fn used(&self) -> usize {
+        self.bytes - self.free.load(Ordering::Relaxed)
+    }
+
     /// Takes `bytes` from the pool. Returns false, and takes nothing, if that much is not free.
     pub(crate) fn take(&self, bytes: usize) -> bool {
         let mut free = self.free.load(Ordering::Relaxed);
