@@ -113,6 +113,7 @@ pub fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, EngineError
         | Op::ForgetSessionsAt(_)
         | Op::Ordered(_)
         | Op::Opaque(_)
+        | Op::Stage(_)
         | Op::Prepare(_)
         | Op::Finish(_)
         | Op::CrossShard(_)

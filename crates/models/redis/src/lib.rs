@@ -117,6 +117,7 @@ pub use keys::Keys;
 pub use keys::strings::whole_value;
 pub use layout::databases::DATABASES;
 pub use layout::generations::Generations;
+pub use layout::spillable::is_spillable;
 pub use layout::times::{Clock, EntryTime, ReadTime};
 pub use layout::unsharded::ranges as database_ranges;
 pub use layout::value::{Kind, Stored};
@@ -137,4 +138,4 @@ pub use routing::{
 };
 pub use snapshot::{digest, export, import_key, is_own_row};
 pub use text::glob::{glob_literals, glob_match, glob_match_within};
-pub use txn::{Order, Savepoint, Txn};
+pub use txn::{Budget, Order, Savepoint, Txn};

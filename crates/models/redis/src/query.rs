@@ -138,21 +138,23 @@ fn run_all(
     run: &Run,
     counts: &mut KeyCounts,
 ) -> Result<Read, EngineError> {
-    let mut txn = Txn::new(view);
     let mut generations = Generations::new(spaces.sessions);
-    let mut keys = Keys::for_read(&mut txn, spaces.data, time, &mut generations, run.seed);
-    if database > 0 {
-        keys.enter(database)?;
-    }
-    match commands::run_all(&mut keys, run) {
-        Ok(answer) => {
-            *counts += keys.counts;
-            Ok(Read::Answer(answer))
+    let read = Txn::new(view).read_within_limit(|txn| {
+        let mut keys = Keys::for_read(txn, spaces.data, time, &mut generations, run.seed);
+        if database > 0 {
+            keys.enter(database)?;
         }
-        Err(Stop::Expired(key)) => Ok(Read::ExpiredByWall { database, key }),
-        Err(Stop::Engine(error)) => Err(error),
-        Err(Stop::Refused(failure)) => unreachable!("{failure:?} is a reply"),
-    }
+        match commands::run_all(&mut keys, run) {
+            Ok(answer) => {
+                *counts += keys.counts;
+                Ok(Read::Answer(answer))
+            }
+            Err(Stop::Expired(key)) => Ok(Read::ExpiredByWall { database, key }),
+            Err(Stop::Engine(error)) => Err(error),
+            Err(Stop::Refused(failure)) => unreachable!("{failure:?} is a reply"),
+        }
+    })?;
+    Ok(read.unwrap_or_else(|excess| Read::Answer(Answer::Error(excess))))
 }
 
 fn string(

@@ -186,6 +186,7 @@ impl Model {
             | Op::ForgetSessionsAt(_)
             | Op::Ordered(_)
             | Op::Opaque(_)
+            | Op::Stage(_)
             | Op::Prepare(_)
             | Op::Finish(_)
             | Op::CrossShard(_)

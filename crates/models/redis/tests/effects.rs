@@ -94,6 +94,8 @@ impl Subject {
     fn script(&self, lines: &str, ballast: usize) -> Ran {
         let call = call_with(&[]);
         let setting = Setting {
+            budget: quorate_model_redis::Budget::UNLIMITED,
+            temporaries: None,
             counts: &Default::default(),
             adds_data: &Default::default(),
             awaited: None,

@@ -61,6 +61,8 @@ fn error_of(command: &str, cluster_version: u16) -> Option<Bytes> {
         seed: 0,
     };
     let setting = Setting {
+        budget: quorate_model_redis::Budget::UNLIMITED,
+        temporaries: None,
         counts: &Default::default(),
         adds_data: &Default::default(),
         awaited: None,

@@ -36,7 +36,7 @@ impl Shard {
                     let begun = txn.begin_journal();
                     apply(&mut txn, space, *now_ms, &mut Generations::new(space), op).unwrap();
                     let written = txn.end_journal(begun);
-                    mirror.inspect(|mirror| mirror.repeat(&mut txn, written).unwrap());
+                    mirror.inspect(|mirror| mirror.repeat(&mut txn, written, false).unwrap());
                 }
             }
         }

@@ -11,9 +11,9 @@ use bytes::Bytes;
 use quorate_proto::{decode_elements, encode_element};
 use quorate_storage::engine::EngineError;
 
-use super::common::{SMALL_BYTES_MAX, SMALL_ELEMENTS_MAX, begin_small, to_copy};
+use super::common::{COPIED_BYTES_MAX, SMALL_BYTES_MAX, SMALL_ELEMENTS_MAX, begin_small};
 use super::{Collection, ROWS_SWEPT, Rows, split_encoding};
-use crate::keys::Keys;
+use crate::keys::{Keys, Steps};
 use crate::layout::{Kind, malformed};
 use crate::txn::Order;
 
@@ -178,11 +178,14 @@ impl List {
             End::Right => (self.len().saturating_sub(1), Order::Descending),
         };
         // The coordinator reads ahead in a range, so one fetch serves all pops of a batch.
+        let start = keys.txn.mark();
         let ahead = keys
             .spans_shards
             .then(|| self.range(keys, 0..self.len(), inwards).next());
         let element = ahead.flatten().unwrap_or_else(|| self.get(keys, index))?;
-        self.remove(keys, &[index])?;
+        keys.txn.waive(start);
+        let kept = if index == 0 { 1..self.len() } else { 0..index };
+        self.remove_around(keys, kept);
         Ok(element)
     }
 
@@ -214,10 +217,10 @@ impl List {
             Self::Small(elements) => elements.insert(index as usize, element),
             Self::Large { rows, at } => {
                 if index < length / 2 {
-                    move_rows(rows, keys, at.start..at.start + index, &[], at.start - 1)?;
+                    move_rows(rows, keys, at.start..at.start + index, None, at.start - 1)?;
                     at.start -= 1;
                 } else {
-                    move_rows(rows, keys, at.start + index..at.end, &[], at.start + index + 1)?;
+                    move_rows(rows, keys, at.start + index..at.end, None, at.start + index + 1)?;
                     at.end += 1;
                 }
                 rows.put(keys, &name_of(at.start + index), element);
@@ -226,59 +229,138 @@ impl List {
         self.promote_if_large(keys, slot)
     }
 
-    /// Removes the elements at these indices, which must ascend and be in range. No other element moves more
-    /// than once.
-    pub(crate) fn remove(&mut self, keys: &mut Keys<'_, '_>, indices: &[u64]) -> Result<(), EngineError> {
-        let length = self.len();
+    /// Removes the first `most` elements in this order that equal `wanted`, and returns how many there were. No other element moves
+    /// more than once.
+    pub(crate) fn remove_equal(
+        &mut self,
+        keys: &mut Keys<'_, '_>,
+        wanted: &[u8],
+        (order, most): (Order, u64),
+    ) -> Result<u64, EngineError> {
+        let (length, found) = (self.len(), self.find_equal(keys, wanted, order, most)?);
+        let is_removed = |index: u64, element: &[u8]| found.among.contains(&index) && element == wanted;
         let (rows, at) = match self {
             Self::Small(elements) => {
-                for index in indices.iter().rev() {
-                    elements.remove(*index as usize);
-                }
-                return Ok(());
+                let mut indices = 0..;
+                elements.retain(|element| indices.next().is_some_and(|index| !is_removed(index, element)));
+                return Ok(found.count);
             }
-            Self::Large { rows, at } => (rows, at),
+            Self::Large { rows, at } => (rows, at.clone()),
         };
-        // A run is the positions between two removed elements. The longest run stays in place, and the others
-        // move towards it.
-        let run = |number: usize| {
-            let start = number.checked_sub(1).map_or(0, |before| indices[before] + 1);
-            at.start + start..at.start + indices.get(number).unwrap_or(&length)
-        };
-        let longest = (0..=indices.len())
-            .max_by_key(|number| run(*number).end - run(*number).start)
-            .unwrap_or(0);
-        let stays = run(longest);
-        let removed: Vec<u64> = indices.iter().map(|index| at.start + index).collect();
-        let (before, after) = removed.split_at(longest);
-        move_rows(
-            rows,
-            keys,
-            at.start..stays.start,
-            before,
-            at.start + before.len() as u64,
-        )?;
-        move_rows(rows, keys, stays.end..at.end, after, stays.end)?;
-        let kept = before.len() as u64..length - after.len() as u64;
-        self.remove_around(keys, kept);
-        Ok(())
+        let (stays, before) = (
+            at.start + found.stays.start..at.start + found.stays.end,
+            found.before,
+        );
+        let after = found.count - before;
+        let is_skipped = |position: u64, element: &[u8]| is_removed(position - at.start, element);
+        if found.stays.start > before {
+            move_rows(
+                rows,
+                keys,
+                at.start..stays.start,
+                Some(&is_skipped),
+                at.start + before,
+            )?;
+        }
+        if at.end - stays.end > after {
+            move_rows(rows, keys, stays.end..at.end, Some(&is_skipped), stays.end)?;
+        }
+        self.remove_around(keys, before..length - after);
+        Ok(found.count)
     }
 
-    /// Keeps only a range of indices (LTRIM). If that is the smaller part of a long list, it is copied to a
+    fn find_equal(
+        &self,
+        keys: &Keys<'_, '_>,
+        wanted: &[u8],
+        order: Order,
+        most: u64,
+    ) -> Result<Equal, EngineError> {
+        let (length, held) = (self.len(), keys.txn.set_holds_reads(false));
+        // Until the end, indices count in the order of the search.
+        let (mut count, mut run_start, mut longest) = (0, 0, (0..0, 0));
+        let mut end_run = |run: Range<u64>, before: u64| {
+            // Of two equally long runs, the one on the right stays.
+            let (own, other) = (run.end - run.start, longest.0.end - longest.0.start);
+            if before == 0 || own > other || own == other && order == Order::Ascending {
+                longest = (run, before);
+            }
+        };
+        for (passed, element) in (0..).zip(self.range(keys, 0..length, order)) {
+            if count == most {
+                break;
+            }
+            if element? == wanted {
+                end_run(run_start..passed, count);
+                (count, run_start) = (count + 1, passed + 1);
+            }
+        }
+        end_run(run_start..length, count);
+        keys.txn.set_holds_reads(held);
+        let (stays, before) = longest;
+        let (among, stays, before) = match order {
+            Order::Ascending => (0..run_start, stays, before),
+            Order::Descending => (
+                length - run_start..length,
+                length - stays.end..length - stays.start,
+                count - before,
+            ),
+        };
+        Ok(Equal {
+            count,
+            among,
+            stays,
+            before,
+        })
+    }
+
+    /// Keeps only a range of indices (LTRIM). If that is the smaller part of a long list, and not large, it is copied to a
     /// new generation (the number in the keys of its rows) and the old one becomes garbage.
     pub(crate) fn keep(&mut self, keys: &mut Keys<'_, '_>, range: Range<u64>) -> Result<(), EngineError> {
         let count = range.end - range.start;
         if let Self::Large { rows, .. } = &*self
             && self.len() - count > count.max(ROWS_SWEPT as u64)
-            && let Some(kept) = to_copy(self.range(keys, range.clone(), Order::Ascending), Bytes::len)?
         {
-            let slot = rows.slot();
-            keys.mark_garbage(slot, rows.generation());
-            *self = Self::Small(kept.into());
-            return self.promote_if_large(keys, slot);
+            let (start, held, mut bytes) = (keys.txn.mark(), keys.txn.set_holds_reads(false), 0);
+            self.visit(keys, range.clone(), |element| {
+                bytes += element.len();
+                bytes <= COPIED_BYTES_MAX
+            })?;
+            keys.txn.set_holds_reads(held);
+            if bytes <= COPIED_BYTES_MAX {
+                keys.mark_garbage(rows.slot(), rows.generation());
+                *self = self.copy(keys, range, rows.slot())?;
+                keys.txn.waive(start);
+                return Ok(());
+            }
         }
         self.remove_around(keys, range);
         Ok(())
+    }
+
+    /// A new list in `slot` with the elements at these indices.
+    pub(crate) fn copy(
+        &self,
+        keys: &mut Keys<'_, '_>,
+        range: Range<u64>,
+        slot: u16,
+    ) -> Result<Self, EngineError> {
+        let mut copy = Self::default();
+        keys.in_steps(
+            Steps::Copy,
+            &mut (),
+            |(), keys, sink| {
+                sink.extend(
+                    keys,
+                    self.range(keys, range.clone(), Order::Ascending),
+                    Bytes::len,
+                )
+            },
+            |(), keys, elements| {
+                (elements.into_iter()).try_for_each(|element| copy.push(keys, slot, End::Right, element))
+            },
+        )?;
+        Ok(copy)
     }
 
     fn remove_around(&mut self, keys: &mut Keys<'_, '_>, range: Range<u64>) {
@@ -289,9 +371,15 @@ impl List {
             }
             Self::Large { rows, at } => {
                 let kept = at.start + range.start..at.start + range.end;
+                let start = keys.txn.mark();
                 for position in (at.start..kept.start).chain(kept.end..at.end) {
+                    // Such an attempt is discarded, and repeated where the rows can go to disk.
+                    if keys.txn.is_abandoned() {
+                        break;
+                    }
                     rows.delete(keys, &name_of(position));
                 }
+                keys.txn.waive(start);
                 *at = kept;
             }
         }
@@ -321,31 +409,53 @@ fn name_of(position: u64) -> [u8; 8] {
     position.to_be_bytes()
 }
 
-/// Moves the elements at the positions `from` to consecutive positions starting at `to`, skipping the
-/// positions in `except`, which ascend.
+/// The elements that [`List::remove_equal`] is to remove.
+struct Equal {
+    count: u64,
+    /// They are all that equal the wanted one among these indices.
+    among: Range<u64>,
+    /// The longest run of indices without one. It stays in place, and the other elements move towards it.
+    stays: Range<u64>,
+    /// How many of them come before that run.
+    before: u64,
+}
+
+/// Selects elements by their position and their bytes.
+type Selector<'s> = &'s dyn Fn(u64, &[u8]) -> bool;
+
+/// Moves the elements at the positions `from` to consecutive positions starting at `to`, except for those that are skipped.
 fn move_rows(
     rows: &mut Rows,
     keys: &mut Keys<'_, '_>,
     from: Range<u64>,
-    except: &[u64],
+    is_skipped: Option<Selector<'_>>,
     to: u64,
 ) -> Result<(), EngineError> {
-    let count = (from.end - from.start) as usize;
-    if count == except.len() {
+    if from.is_empty() {
         return Ok(());
     }
-    let found = rows.range(keys, &name_of(from.start), &name_of(from.end), Order::Ascending);
-    let elements: Vec<Bytes> = found
-        .map(|pair| pair.map(|(_, element)| element))
-        .collect::<Result<_, _>>()?;
-    if elements.len() != count {
-        return Err(malformed("list with a gap"));
-    }
-    let moved = from
-        .zip(elements)
-        .filter(|(position, _)| except.binary_search(position).is_err());
-    for (position, (_, element)) in (to..).zip(moved) {
-        rows.put(keys, &name_of(position), element);
-    }
-    Ok(())
+    let mut positions = to..;
+    keys.in_steps(
+        Steps::Copy,
+        rows,
+        |rows, keys, sink| {
+            let mut found = rows.range(keys, &name_of(from.start), &name_of(from.end), Order::Ascending);
+            for position in from.clone() {
+                let (_, element) = found.next().ok_or_else(|| malformed("list with a gap"))??;
+                let bytes = element.len();
+                if !is_skipped.is_some_and(|is_skipped| is_skipped(position, &element))
+                    && !sink.add(keys, element, bytes)?
+                {
+                    return Ok(false);
+                }
+            }
+            Ok(true)
+        },
+        |rows, keys, elements| {
+            for (element, position) in elements.into_iter().zip(&mut positions) {
+                rows.put(keys, &name_of(position), element);
+            }
+            Ok(())
+        },
+    )
 }

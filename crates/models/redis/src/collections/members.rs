@@ -238,6 +238,7 @@ impl Members {
     ) -> Result<Option<Bytes>, EngineError> {
         let before = self.rehash().unwrap_or_default();
         let value = self.take(keys, member)?;
+        let (start, held) = (keys.txn.mark(), keys.txn.set_holds_reads(false));
         if value.is_some()
             && let Some(slot) = self.take_rebuild_due().or_else(|| self.has_shrunk(&before))
             && let Some(all) = to_copy(self.iter(keys), |(member, value)| member.len() + value.len())?
@@ -247,6 +248,8 @@ impl Members {
             }
             *self = Self::of(keys, slot, all)?;
         }
+        keys.txn.set_holds_reads(held);
+        keys.txn.waive(start);
         Ok(value)
     }
 
@@ -296,10 +299,13 @@ impl Members {
         keys: &mut Keys<'_, '_>,
         member: &[u8],
     ) -> Result<Option<Bytes>, EngineError> {
+        let (start, held) = (keys.txn.mark(), keys.txn.set_holds_reads(false));
         let value = self.take_row(keys, member)?;
         if let (Some(value), Self::Large { rows, count, rehash }) = (&value, self) {
             rehash.after_removal(rows, *count, keys, member.len() + value.len())?;
         }
+        keys.txn.set_holds_reads(held);
+        keys.txn.waive(start);
         Ok(value)
     }
 

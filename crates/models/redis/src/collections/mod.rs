@@ -11,6 +11,7 @@
 mod access;
 mod common;
 mod distinct;
+mod excluded;
 mod field_expiry;
 mod hash;
 mod list;
@@ -28,6 +29,7 @@ mod tree;
 pub(crate) use access::{Collection, Opened};
 pub(crate) use common::{ROWS_SWEPT, split_encoding};
 pub(crate) use distinct::Distinct;
+pub(crate) use excluded::Excluded;
 pub(crate) use field_expiry::FIELDS_SWEPT;
 pub(crate) use hash::{FIELD_DEADLINE_MS_MAX, Hash};
 pub(crate) use list::{End, List};

@@ -111,8 +111,8 @@ impl Rows {
 
     pub(crate) fn get(&self, keys: &Keys<'_, '_>, name: &[u8]) -> Result<Option<Bytes>, EngineError> {
         let key = self.key(keys, name);
-        if self.is_new && !keys.txn.is_spent() && keys.txn.change_of(&key).is_none() {
-            return Ok(None);
+        if self.is_new {
+            return keys.txn.get_new(&key);
         }
         keys.txn.get(&key)
     }

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
 use super::{Args, Done, Failure, Function, Stop, Words, commands, limits};
-use crate::keys::strings::value;
 use crate::keys::{Class, Edit, Keys};
 use crate::layout::{Stored, fits_value};
 use crate::text::integer;
@@ -190,6 +189,9 @@ fn merge(result: &mut [u8], sources: &[impl AsRef<[u8]>], combine: impl Fn(u8, u
     }
 }
 
+/// BITOP combines so many bytes of its sources at a time.
+const PIECE_BYTES: usize = 64 << 10;
+
 /// BITOP: replaces the target by a combination of strings. An empty result deletes it.
 fn combine(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let operation =
@@ -209,12 +211,34 @@ fn combine(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) ->
     }
     let (mut sources, mut bytes) = (Vec::new(), 0);
     for key in args.from(3) {
-        let source = value(keys, key)?.unwrap_or_default();
-        bytes += source.len();
+        let source = keys.string(key)?;
+        bytes += source.as_ref().map_or(0, Stored::string_len);
         limits::check_sources(bytes)?;
-        sources.push(source);
+        sources.push((key, source));
     }
-    let result = Bytes::from(operation.apply(&sources));
+    let lengths = sources
+        .iter()
+        .flat_map(|(_, source)| source)
+        .map(Stored::string_len);
+    let length = lengths.max().unwrap_or(0);
+    keys.txn.hold(length)?;
+    // The sources are read piece by piece. A coordinator reads them whole, to fetch all their chunks at once.
+    let piece_bytes = if keys.spans_shards {
+        length.max(1)
+    } else {
+        PIECE_BYTES
+    };
+    let (mut result, start) = (Vec::with_capacity(length), keys.txn.mark());
+    for from in (0..length).step_by(piece_bytes) {
+        let piece = |(key, source): &(&Bytes, Option<Stored>)| match source {
+            Some(source) => keys.part(key, source, from..from + piece_bytes),
+            None => Ok(Bytes::new()),
+        };
+        let pieces: Vec<_> = sources.iter().map(piece).collect::<Result<_, _>>()?;
+        result.extend(operation.apply(&pieces));
+        keys.txn.release_reads(start);
+    }
+    let result = Bytes::from(result);
     let target = args.get(2)?;
     if keys.needs_chunks(result.len())? {
         let at = keys.at(target);

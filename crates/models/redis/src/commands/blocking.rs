@@ -7,7 +7,6 @@
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
-use super::limits::reply_popped;
 use super::{Args, Done, Failure, Function, commands, list, sorted_set, unmark, unmarked};
 use crate::collections::{End, List};
 use crate::keys::{Class, Keys};
@@ -190,11 +189,11 @@ fn pop_member(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter)
         Order::Descending
     };
     for key in named_keys(args) {
-        if let Some((member, score)) = sorted_set::pop_from(keys, key, order, 1)?.pop() {
+        let begin = |reply: &mut ReplyWriter, _| {
             reply.array(3);
             reply.bulk(key);
-            reply_popped(keys, reply, &member);
-            reply.double(score);
+        };
+        if sorted_set::pop_from(keys, (key, order, 1), (reply, false), begin)? {
             return Ok(());
         }
     }

@@ -17,6 +17,10 @@ use crate::layout::DATABASES;
 use crate::meter::Meter;
 use crate::text::integer;
 
+/// The work that a command counts as if it lists or counts keys. What it really reads depends on whether a replica has applied the
+/// entries before it in the same batch.
+const LISTING_ROWS: u64 = 1 << 12;
+
 /// Runs commands atomically. A refused command does not stop the others.
 ///
 /// # Errors
@@ -33,7 +37,8 @@ pub fn run_all(keys: &mut Keys<'_, '_>, run: &Run) -> Result<Answer, Stop> {
     if run.is_transaction {
         reply.array(run.commands.len());
     }
-    keys.txn.meter = (run.commands.len() > 1).then(Meter::default);
+    // A budget replaces the limit on what a transaction writes.
+    keys.txn.meter = (run.commands.len() > 1 && keys.txn.budget().is_none()).then(Meter::default);
     for args in &run.commands {
         self::run(keys, args, &mut reply)?;
     }
@@ -88,6 +93,12 @@ pub fn run(keys: &mut Keys<'_, '_>, args: &[Bytes], reply: &mut ReplyWriter) -> 
         keys.use_clock_of(key);
     }
     keys.counts_lookups = !spec.may_change(&Args(&args)) && !spec.is_inner;
+    if !spec.writes
+        && spec.keys.is_empty()
+        && spec.reach.is_some_and(|reach| reach(&args) == Reach::OwnDatabase)
+    {
+        keys.txn.count_as(LISTING_ROWS);
+    }
     let allowance = reply.allowance();
     limits::allow_key_and_field(keys, reply);
     let done = spec.call(keys, &Args(&args), reply).and_then(|()| {
@@ -98,6 +109,8 @@ pub fn run(keys: &mut Keys<'_, '_>, args: &[Bytes], reply: &mut ReplyWriter) -> 
         Ok(())
     });
     reply.set_allowance(allowance);
+    keys.txn.note_buffer(reply.len());
+    keys.txn.next_command()?;
     let refusal = match done {
         Err(Stop::Refused(failure)) => Ok(limits::for_allowance(failure, allowance)),
         Err(Stop::Engine(error)) if is_missed_element(&error) => Err(error),

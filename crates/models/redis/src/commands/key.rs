@@ -2,15 +2,14 @@
 
 use std::ops::Range;
 
-use bytes::Bytes;
 use quorate_proto::{ExpireCondition, Op, Query, ReplyWriter};
 
 use super::database::copy_target;
 use super::time::Unit;
-use super::{Args, Compact, Done, Failure, Function, Parsed, Stop, Words, commands};
+use super::{Args, Compact, Done, Failure, Function, Parsed, Words, commands};
 use crate::collections::stream::Stream;
 use crate::collections::{Collection, Hash, List, Members, Set, SortedSet};
-use crate::keys::{Class, Keys};
+use crate::keys::{Class, Keys, Steps};
 use crate::layout::{Kind, Stored, slot_of};
 use crate::txn::Order;
 
@@ -363,56 +362,73 @@ fn put_copy(keys: &mut Keys<'_, '_>, to: &[u8], slot: u16, stored: &Stored) -> D
     match stored.kind {
         Kind::String | Kind::Json | Kind::Bloom => unreachable!("their rows are copied as they are"),
         Kind::List => {
-            let (list, mut copy) = (List::decode(&stored.payload, slot)?, List::default());
-            let elements: Vec<_> = list
-                .range(keys, 0..list.len(), Order::Ascending)
-                .collect::<Result<_, _>>()?;
-            for element in elements {
-                copy.push(keys, to_slot, crate::collections::End::Right, element)?;
-            }
+            let list = List::decode(&stored.payload, slot)?;
+            let copy = list.copy(keys, 0..list.len(), to_slot)?;
             put_collection(keys, to, copy, stored)
         }
         Kind::Set => {
-            let members = Set::decode(&stored.payload, slot)?.0;
-            let copy = Set(copy_members(keys, to, &members)?);
-            put_collection(keys, to, copy, stored)
+            let (members, mut copy) = (Set::decode(&stored.payload, slot)?.0, Members::default());
+            keys.in_steps(
+                Steps::Copy,
+                &mut (),
+                |(), keys, sink| sink.extend(keys, members.iter(keys), |(member, _)| member.len()),
+                |(), keys, all| {
+                    (all.into_iter())
+                        .try_for_each(|(member, value)| copy.insert_new(keys, to_slot, &member, value))
+                },
+            )?;
+            put_collection(keys, to, Set(copy), stored)
         }
         Kind::Hash => {
             let (hash, mut copy) = (Hash::decode(&stored.payload, slot)?, Hash::default());
-            hash.live().prefetch(keys);
-            let fields: Vec<_> = hash.iter(keys).collect::<Result<_, _>>()?;
-            for field in fields {
-                copy.restore(keys, to_slot, field)?;
-            }
+            keys.in_steps(
+                Steps::Copy,
+                &mut (),
+                |(), keys, sink| {
+                    sink.extend(keys, hash.iter(keys), |field| {
+                        field.name.len() + field.value.len()
+                    })
+                },
+                |(), keys, fields| {
+                    (fields.into_iter()).try_for_each(|field| copy.restore(keys, to_slot, field).map(drop))
+                },
+            )?;
             put_collection(keys, to, copy, stored)
         }
         Kind::SortedSet => {
             let set = SortedSet::decode(&stored.payload, slot)?;
-            let members = set.ordered(keys, Order::Ascending)?.collect::<Result<_, _>>()?;
-            let copy = SortedSet::of(keys, to_slot, members)?;
+            let copy = SortedSet::collect(
+                keys,
+                to_slot,
+                |_| {},
+                |keys, sink| {
+                    sink.extend(keys, set.ordered(keys, Order::Ascending)?, |(member, _)| {
+                        member.len()
+                    })
+                },
+            )?;
             put_collection(keys, to, copy, stored)
         }
         Kind::Stream => {
             let (stream, mut copy) = (Stream::decode(&stored.payload, slot)?, Stream::default());
-            let pieces: Vec<_> = stream.pieces(keys, b"").collect::<Result<_, _>>()?;
-            for (_, piece) in pieces {
-                copy.add(keys, piece)?;
-            }
-            copy.promote_if_large(keys, to)?;
+            keys.in_steps(
+                Steps::CopyToTree,
+                &mut (),
+                |(), keys, sink| {
+                    sink.extend(keys, stream.pieces(keys, b""), |(name, piece)| {
+                        name.len() + piece.bytes()
+                    })
+                },
+                |(), keys, pieces| {
+                    for (_, piece) in pieces {
+                        copy.add(keys, piece)?;
+                    }
+                    copy.promote_if_large(keys, to)
+                },
+            )?;
             put_collection(keys, to, copy, stored)
         }
     }
-}
-
-fn copy_members(keys: &mut Keys<'_, '_>, to: &[u8], members: &Members) -> Result<Members, Stop> {
-    members.prefetch(keys);
-    let all: Vec<(Bytes, Bytes)> = members.iter(keys).collect::<Result<_, _>>()?;
-    let mut copy = Members::default();
-    let to_slot = slot_of(to);
-    for (member, value) in all {
-        copy.insert_new(keys, to_slot, &member, value)?;
-    }
-    Ok(copy)
 }
 
 fn put_collection<T: Collection>(keys: &mut Keys<'_, '_>, to: &[u8], copy: T, of: &Stored) -> Done {

@@ -4,6 +4,7 @@ mod table;
 
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;
+use quorate_storage::claims;
 
 use self::table::Match;
 use super::{Args, Done, Failure, Function, Stop, commands};
@@ -108,6 +109,8 @@ fn longest_common(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWri
     }
     keys.txn
         .charge((a.len() as u64 + 64) * (b.len() as u64 + 64) / CELLS_PER_ROW)?;
+    // The table has a bit for each cell, and a few words for each byte.
+    claims::block((a.len() * (b.len() / 8 + 1) + 16 * (a.len() + b.len())) as u64);
     if options.length {
         reply.length(table::length(&a, &b));
         return Ok(());

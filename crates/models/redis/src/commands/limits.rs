@@ -97,6 +97,7 @@ pub(super) fn reply_popped(keys: &Keys<'_, '_>, reply: &mut ReplyWriter, element
     if element.len() > limits.value && keys.revision >= Revision::LongElements {
         reply.set_allowance(reply.allowance().max(limits.key + element.len()));
     }
+    keys.txn.note_buffer(reply.len() + element.len());
     reply.bulk(element);
 }
 

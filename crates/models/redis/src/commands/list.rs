@@ -348,6 +348,7 @@ fn insert(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
         return Ok(());
     }
     let length = list.value.len();
+    keys.txn.set_holds_reads(false);
     let Some(pivot) = find(keys, &list.value, args.get(3)?, 0..length)? else {
         reply.int(-1);
         return Ok(());
@@ -384,20 +385,9 @@ fn remove(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
     } else {
         count.unsigned_abs()
     };
-    let length = list.value.len();
-    let mut found = Vec::new();
-    for (passed, element) in (0..).zip(list.value.range(keys, 0..length, order)) {
-        if found.len() as u64 == most {
-            break;
-        }
-        if element? == *wanted {
-            found.push(if count < 0 { length - 1 - passed } else { passed });
-        }
-    }
-    found.sort_unstable();
-    list.value.remove(keys, &found)?;
-    reply.length(found.len() as u64);
-    if !found.is_empty() {
+    let removed = list.value.remove_equal(keys, wanted, (order, most))?;
+    reply.length(removed);
+    if removed > 0 {
         keys.close_with(key, list, Class::List, "lrem");
     }
     Ok(())
@@ -475,11 +465,13 @@ fn position(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -
         Some(count) => count,
     };
     let (mut passed, mut found) = (1, Vec::new());
+    keys.txn.set_holds_reads(false);
     for (index, element) in (0..looked_at).zip(list.range(keys, 0..length, order)) {
         if element? != *args.get(2)? {
             continue;
         }
         if passed >= rank.unsigned_abs() {
+            keys.txn.hold(2 * size_of::<u64>())?;
             found.push(if rank < 0 { length - 1 - index } else { index });
             if found.len() as u64 == most {
                 break;

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use quorate_model_common::txn::ROW_BYTES;
 use quorate_proto::ReplyWriter;
 use quorate_random::Rng;
 use quorate_storage::engine::EngineError;
@@ -125,27 +126,32 @@ pub(super) fn pick(
     if count < 0 {
         return pick_any(keys, members, length, wanted, is_few);
     }
-    let mut picked = Vec::new();
+    let (mut picked, start) = (Vec::new(), keys.txn.mark());
+    keys.txn.set_holds_reads(false);
+    let hold = |keys: &Keys<'_, '_>, (member, value): &(Bytes, Bytes)| {
+        keys.txn.hold(member.len() + value.len() + ROW_BYTES / 2)
+    };
     if is_few {
         let mut seen = BTreeSet::new();
         // Bounded, since members whose hashes are close together are rarely hit.
         for _ in 0..4 * wanted {
-            picked.extend(
-                members
-                    .random(keys)?
-                    .filter(|(member, _)| seen.insert(member.clone())),
-            );
+            if let Some(member) = (members.random(keys)?).filter(|(member, _)| seen.insert(member.clone())) {
+                hold(keys, &member)?;
+                picked.push(member);
+            }
             if picked.len() as u64 == wanted {
                 return Ok(picked);
             }
         }
         picked.clear();
+        keys.txn.release_reads(start);
     }
     // Selection sampling: one pass, which takes each member with probability (still wanted) / (still left).
     let mut random = Rng::new(keys.random.next_u64());
     for (left, member) in (1..=length).rev().zip(members.iter(keys)) {
         let member = member?;
         if random.below(left) < wanted - picked.len() as u64 {
+            hold(keys, &member)?;
             picked.push(member);
         }
     }

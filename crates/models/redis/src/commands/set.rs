@@ -1,17 +1,17 @@
 //! Set commands.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
+use quorate_model_common::txn::ROW_BYTES;
 use quorate_proto::ReplyWriter;
+use quorate_storage::engine::EngineError;
 
-use super::limits::reply_popped;
+use super::limits::{check_reply, reply_popped};
 use super::read_all::whole;
 use super::{Args, Done, Failure, Function, Stop, commands, scan};
-use crate::collections::{Distinct, Lookups, Set};
+use crate::collections::{Distinct, Excluded, Lookups, Set};
 use crate::keys::misses::{is_in_all, try_each};
-use crate::keys::{Class, Keys, absent_if_missed};
-use crate::layout::slot_of;
+use crate::keys::{Class, Keys, Sink, Steps, absent_if_missed};
+use crate::layout::{malformed, slot_of};
 
 commands! {
     for Function { group: "set", acl: "set" }
@@ -226,17 +226,28 @@ fn pop(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
         }
         return Ok(());
     };
-    let picked = scan::pick(
-        keys,
-        set.value.0.live(),
-        i64::try_from(wanted).unwrap_or(i64::MAX),
-    )?;
-    reply.set(picked.len());
-    for (member, _) in &picked {
-        reply_popped(keys, reply, member);
-        set.value.0.remove(keys, member)?;
+    let count = wanted.min(set.value.0.len());
+    reply.set(count as usize);
+    // Old entries pick all members at once.
+    let step = keys
+        .txn
+        .budget()
+        .map_or(u64::MAX, |_| keys.one_step_bytes() / (2 * ROW_BYTES as u64));
+    let (start, mut left) = (keys.txn.mark(), count);
+    while left > 0 {
+        let picked = scan::pick(keys, set.value.0.live(), left.min(step).cast_signed())?;
+        if picked.is_empty() {
+            return Err(malformed("count of members").into());
+        }
+        keys.txn.waive(start);
+        for (member, _) in &picked {
+            reply_popped(keys, reply, member);
+            check_reply(reply)?;
+            set.value.0.remove(keys, member)?;
+        }
+        left -= picked.len() as u64;
     }
-    if !picked.is_empty() {
+    if count > 0 {
         keys.close_with(key, set, Class::Set, "spop");
     }
     Ok(())
@@ -299,20 +310,27 @@ fn scan_members(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWrite
 // ---- several sets ----
 
 /// Combines several sets into one list of members.
-type Combine = fn(&Keys<'_, '_>, &[Set]) -> Result<Vec<Bytes>, Stop>;
+/// Finds the members of a result, and keeps none of its reads. Only those of a union may repeat.
+type Combine = fn(&Keys<'_, '_>, &[Set], Found<'_>) -> Result<(), EngineError>;
 
-fn intersect(keys: &Keys<'_, '_>, sets: &[Set]) -> Result<Vec<Bytes>, Stop> {
-    intersect_up_to(keys, sets, u64::MAX)
+/// Takes a member, and returns whether it wants more.
+type Found<'f> = &'f mut dyn FnMut(Bytes) -> Result<bool, EngineError>;
+
+fn intersect(keys: &Keys<'_, '_>, sets: &[Set], found: Found<'_>) -> Result<(), EngineError> {
+    intersect_up_to(keys, sets, u64::MAX, found)
 }
 
-/// At most `limit` members that are in all sets.
-fn intersect_up_to(keys: &Keys<'_, '_>, sets: &[Set], limit: u64) -> Result<Vec<Bytes>, Stop> {
-    let mut found = Vec::new();
+fn intersect_up_to(
+    keys: &Keys<'_, '_>,
+    sets: &[Set],
+    limit: u64,
+    found: Found<'_>,
+) -> Result<(), EngineError> {
     // Smaller sets are asked first, since they are more likely to lack a member.
     let mut sets = Vec::from_iter(sets);
     sets.sort_by_key(|set| set.0.len());
     let Some((smallest, others)) = sets.split_first() else {
-        return Ok(found);
+        return Ok(());
     };
     let mut others = Lookups::in_each(
         keys,
@@ -321,66 +339,72 @@ fn intersect_up_to(keys: &Keys<'_, '_>, sets: &[Set], limit: u64) -> Result<Vec<
         limit >= smallest.0.len(),
     );
     smallest.0.visit(keys, 0, |position, member, _| {
-        if is_in_all(&mut others, |set| set.contains(position, member))? {
-            found.push(Bytes::copy_from_slice(member));
-        }
-        Ok((found.len() as u64) < limit)
-    })?;
-    Ok(found)
+        let is_common = is_in_all(&mut others, |set| set.contains(position, member))?;
+        Ok(!is_common || found(Bytes::copy_from_slice(member))?)
+    })
 }
 
-fn unite(keys: &Keys<'_, '_>, sets: &[Set]) -> Result<Vec<Bytes>, Stop> {
-    if !keys.follows_redis_8() {
-        return members_of(keys, sets);
-    }
-    let mut found = Distinct::default();
+fn unite(keys: &Keys<'_, '_>, sets: &[Set], found: Found<'_>) -> Result<(), EngineError> {
+    let mut wants_more = true;
     try_each(sets, |set| {
         set.0.prefetch(keys);
-        for member in set.0.iter(keys) {
-            found.add(member?.0);
+        let mut members = set.0.iter(keys);
+        while wants_more && let Some(member) = members.next() {
+            wants_more = found(member?.0)?;
         }
         Ok(())
-    })?;
-    Ok(found.members)
+    })
 }
 
-/// The members of any of the sets, in ascending order.
-fn members_of<'s>(keys: &Keys<'_, '_>, sets: impl IntoIterator<Item = &'s Set>) -> Result<Vec<Bytes>, Stop> {
-    let mut all = BTreeSet::new();
-    try_each(sets, |set| {
-        set.0.prefetch(keys);
-        for member in set.0.iter(keys) {
-            all.insert(member?.0);
-        }
-        Ok(())
-    })?;
-    Ok(all.into_iter().collect())
-}
-
-/// The members that are only in the first set.
-fn subtract(keys: &Keys<'_, '_>, sets: &[Set]) -> Result<Vec<Bytes>, Stop> {
-    let mut found = Vec::new();
+fn subtract(keys: &Keys<'_, '_>, sets: &[Set], found: Found<'_>) -> Result<(), EngineError> {
     let Some((first, others)) = sets.split_first() else {
-        return Ok(found);
+        return Ok(());
     };
-    // Each of the others costs its own size or that of the first, whichever is less.
-    let (smaller, larger): (Vec<&Set>, Vec<&Set>) =
-        others.iter().partition(|set| set.0.len() < first.0.len());
-    let mut larger = Lookups::in_each(keys, &first.0, larger.iter().map(|set| &set.0), true);
-    let excluded = members_of(keys, smaller)?;
+    // Each of the others costs its own size or that of the first, whichever is less, as long as its members fit into memory.
+    let (mut excluded, mut probed) = (Excluded::new(keys), Vec::new());
+    try_each(others, |set| {
+        if set.0.len() < first.0.len() {
+            set.0.prefetch(keys);
+            if excluded.add(keys, set.0.iter(keys))? {
+                return Ok(());
+            }
+        }
+        probed.push(&set.0);
+        Ok(())
+    })?;
+    let mut probed = Lookups::in_each(keys, &first.0, probed, true);
     first.0.visit(keys, 0, |position, member, _| {
-        if excluded.binary_search_by(|other| other[..].cmp(member)).is_ok() {
+        if excluded.contains(member) {
             return Ok(true);
         }
-        for set in &mut larger {
+        for set in &mut probed {
             if absent_if_missed(set.contains(position, member).map(Some))? == Some(true) {
                 return Ok(true);
             }
         }
-        found.push(Bytes::copy_from_slice(member));
+        found(Bytes::copy_from_slice(member))
+    })
+}
+
+/// The result in memory, in the order of a reply.
+fn collect(keys: &Keys<'_, '_>, sets: &[Set], how: Combine, is_union: bool) -> Result<Vec<Bytes>, Stop> {
+    let mut all = Distinct::default();
+    keys.txn.set_holds_reads(false);
+    how(keys, sets, &mut |member| {
+        let (bytes, count) = (member.len(), all.members.len());
+        if is_union {
+            all.add(member);
+        } else {
+            all.members.push(member);
+        }
+        keys.txn
+            .hold((all.members.len() - count) * (bytes + ROW_BYTES / 2))?;
         Ok(true)
     })?;
-    Ok(found)
+    if is_union && !keys.follows_redis_8() {
+        all.members.sort_unstable();
+    }
+    Ok(all.members)
 }
 
 fn read_all(keys: &mut Keys<'_, '_>, names: &[Bytes]) -> Result<Vec<Set>, Stop> {
@@ -390,7 +414,7 @@ fn read_all(keys: &mut Keys<'_, '_>, names: &[Bytes]) -> Result<Vec<Set>, Stop> 
 
 fn combine(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter, how: Combine) -> Done {
     let sets = read_all(keys, args.from(1))?;
-    let mut found = how(keys, &sets)?;
+    let mut found = collect(keys, &sets, how, args.is(0, "sunion"))?;
     if keys.follows_redis_8() {
         Set::sort_if_integers(&mut found);
     }
@@ -409,8 +433,24 @@ fn store(
     let target = args.get(1)?;
     let sets = read_all(keys, args.from(2))?;
     let (mut set, slot) = (Set::default(), slot_of(target));
-    for member in how(keys, &sets)? {
-        set.0.insert_new(keys, slot, &member, Bytes::new())?;
+    let is_union = args.is(0, "sunionstore");
+    let mut add = |(): &mut (), keys: &mut Keys<'_, '_>, members: Vec<Bytes>| {
+        for member in members {
+            if !is_union || set.0.get(keys, &member)?.is_none() {
+                set.0.insert_new(keys, slot, &member, Bytes::new())?;
+            }
+        }
+        Ok(())
+    };
+    if is_union && !keys.follows_redis_8() {
+        let sorted = collect(keys, &sets, how, true)?;
+        add(&mut (), keys, sorted)?;
+    } else {
+        let scan = |(): &(), keys: &Keys<'_, '_>, sink: &mut Sink<'_, _>| {
+            let mut found = |member: Bytes| sink.add(keys, member.clone(), member.len());
+            how(keys, &sets, &mut found).map(|()| true)
+        };
+        keys.in_steps(Steps::Copy, &mut (), scan, add)?;
     }
     reply.length(set.0.len());
     keys.store(target, set, Class::Set, event)
@@ -457,6 +497,12 @@ fn count_intersection(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut Repl
     }
     let sets = read_all(keys, &args.from(2)[..end - 2])?;
     let limit = if limit == 0 { u64::MAX } else { limit };
-    reply.length(intersect_up_to(keys, &sets, limit)?.len() as u64);
+    let mut count = 0;
+    keys.txn.set_holds_reads(false);
+    intersect_up_to(keys, &sets, limit, &mut |_| {
+        count += 1;
+        Ok(count < limit)
+    })?;
+    reply.length(count);
     Ok(())
 }

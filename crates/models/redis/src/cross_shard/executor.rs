@@ -31,6 +31,7 @@ use super::view::{PartialView, Region};
 use crate::counts::KeyCounts;
 use crate::keys::clocks::LocalTime;
 use crate::keys::coordinator::flushed_to;
+use crate::keys::deferred_copies::DeferredCopy;
 use crate::layout::{self, EntryTime, FETCHED, FLUSHED, unsharded, without_space};
 use crate::scripts::awaited::Awaited;
 use crate::scripts::effects::{SizeLimit, pack};
@@ -89,6 +90,8 @@ struct Written {
     changes: BTreeMap<(u16, Bytes), Option<Bytes>>,
     /// Whether database 0 is flushed before `changes` are applied.
     flushes: bool,
+    /// Those of the first transaction, which is then also the last.
+    copies: Vec<DeferredCopy>,
     /// The last generation (the number under which a large value's rows are stored) that was given out, or 0.
     generation: u64,
     bytes: usize,
@@ -109,6 +112,7 @@ struct Ran {
 struct Attempt {
     ran: Ran,
     changes: Vec<(Bytes, Option<Bytes>)>,
+    copies: Vec<DeferredCopy>,
     /// The size of its writes, with whole pages, and of its messages and reply.
     bytes: usize,
     counts: KeyCounts,
@@ -221,7 +225,9 @@ impl BatchExecutor {
                 }
                 bytes += attempt.bytes;
                 // The watches of later transactions could not be checked after a flush or a swap.
+                let has_copies = !attempt.copies.is_empty();
                 is_last = bytes > limits::current().batch_target
+                    || has_copies
                     || attempt.writes(FLUSHED)
                     || attempt.writes(unsharded::TABLE);
                 self.is_full = is_last && counts;
@@ -229,7 +235,9 @@ impl BatchExecutor {
                     txn.change(row.clone(), value.clone());
                 }
                 // A large transaction waits for the next batch, because together they might not fit into a log entry.
-                if counts && (bytes <= limits::current().batch || self.written.ran.is_empty()) {
+                // And a copy is made from the rows as they were before the batch (C23).
+                if counts && (bytes <= limits::current().batch && !has_copies || self.written.ran.is_empty())
+                {
                     self.written.add(attempt);
                     self.awaits_new_time = false;
                     (self.written.bytes, self.stalls, self.refusal) = (bytes, 0, None);
@@ -260,6 +268,17 @@ impl BatchExecutor {
     #[must_use]
     pub fn has_listed_keys(&self) -> bool {
         self.has_listed_keys
+    }
+
+    /// Takes a copy that must be made before the batch commits.
+    pub fn take_copy(&mut self) -> Option<DeferredCopy> {
+        self.written.copies.pop()
+    }
+
+    /// The highest generation that the batch has given out, or 0.
+    #[must_use]
+    pub fn generation(&self) -> u64 {
+        self.written.generation
     }
 
     /// How many transactions have run.
@@ -366,6 +385,7 @@ impl Written {
                 self.changes.entry((slot_of(&row), row)).or_default();
             }
         }
+        self.copies = attempt.copies;
         self.counts += attempt.counts;
         self.ran.push(attempt.ran);
     }
@@ -389,6 +409,7 @@ impl Attempt {
         view.omits_strings.set(transaction.omits_strings);
         view.clock.reset();
         let result = loop {
+            view.copies.truncate(0);
             let result = match refusal {
                 Some(error) => Ok(Err(error)),
                 None => transaction.run((&mut txn, earlier, view), setting, runner),
@@ -423,7 +444,7 @@ impl Attempt {
         if is_alone && !view.has_needs() && matches!(transaction.work(), Work::Run { .. }) {
             let Ok(()) =
                 pack::<Infallible>(&mut changes, |row| Ok(view.fetched.element(&without_space(row))));
-            if !SizeLimit::new(setting.cluster_version, runner.bytes_max())
+            if !SizeLimit::new(setting.cluster_version, setting.budget, runner.bytes_max())
                 .admits_entry(&changes, effects.bytes())
             {
                 (effects, changes) = (transaction.refuse(view, TOO_MUCH).ok()?, Vec::new());
@@ -448,6 +469,11 @@ impl Attempt {
                 publishers,
                 slots,
                 frees_space,
+            },
+            copies: if changes.is_empty() {
+                Vec::new()
+            } else {
+                view.copies.take()
             },
             changes,
             bytes,

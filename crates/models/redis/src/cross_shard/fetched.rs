@@ -11,7 +11,6 @@ use quorate_proto::{Answer, LockedSlots, Outcome, RowRange, Session, SessionWrit
 use super::matching::real_name;
 use super::need::{Need, ROW_BYTES};
 use super::rows;
-use crate::collections::Tree;
 use crate::key_stats::CountRequest;
 use crate::keys::clocks::{ClockReading, Clocks};
 use crate::layout::{DATA, FETCHED, Stored, element_key, generations_of, tags, without_space};
@@ -38,7 +37,6 @@ pub struct Fetched {
     /// The answers of the shards that were asked to open a view for a backup.
     pub(super) views: Vec<Answer>,
     bytes: usize,
-    page_bytes: usize,
 }
 
 impl Fetched {
@@ -114,11 +112,7 @@ impl Fetched {
     }
 
     fn note(&mut self, row: &[u8], value: Option<&Bytes>) {
-        let bytes = ROW_BYTES + row.len() + value.map_or(0, Bytes::len);
-        self.bytes += bytes;
-        if rows::collection_of(row).is_some_and(|(prefix, _)| Tree::has_row(&row[prefix.len()..])) {
-            self.page_bytes += bytes;
-        }
+        self.bytes += ROW_BYTES + row.len() + value.map_or(0, Bytes::len);
     }
 
     fn cover(&mut self, start: Bytes, end: Bytes) {
@@ -217,12 +211,6 @@ impl Fetched {
             .get(row)
             .map_or_else(|| self.listed.get(row), Option::as_ref)
             .cloned()
-    }
-
-    /// The part of [`Self::bytes`] that tree pages take.
-    #[must_use]
-    pub fn page_bytes(&self) -> usize {
-        self.page_bytes
     }
 
     /// The memory that the rows take.

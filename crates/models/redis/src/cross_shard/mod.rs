@@ -19,8 +19,8 @@
 //! | `locks` | which lock protects which rows |
 //! | `participant` | the shard's side of a fetch |
 //!
-//! Two parts are in `keys/`, because commands call them: `clocks` chooses the batch's time in each shard, and
-//! `misses` handles elements that are not fetched.
+//! Three parts are in `keys/`, because commands call them: `clocks` chooses the batch's time in each shard,
+//! `misses` handles elements that are not fetched, and `deferred_copies` those that are too many to fetch.
 //!
 //! The rules are listed in `docs/internals/rules.md`.
 
@@ -40,11 +40,12 @@ mod unrecorded;
 mod view;
 
 pub use crate::keys::clocks::{ClockReading, LocalTime};
+pub use crate::keys::deferred_copies::DeferredCopy;
 pub use chain::Chain;
 pub use executor::{BatchExecutor, Signals};
 pub use fetched::Fetched;
 pub use need::Need;
 pub use precedence::Precedence;
 pub use recent::RecentKeys;
-pub use transaction::{Transaction, answer_slot, only_write, question_about, selected_by};
+pub use transaction::{OVER_BUDGET, Transaction, answer_slot, only_write, question_about, selected_by};
 pub use unrecorded::UnrecordedWrites;

@@ -30,6 +30,9 @@ pub use quorate_proto::addressing::answer_slot;
 
 pub(super) const TOO_MUCH: &str = "ERR what the transaction over slots writes, publishes and replies is too large; do less in each; it has changed nothing";
 
+/// The error of a transaction that fetches or holds too much.
+pub const OVER_BUDGET: &str = "ERR the transaction over shards exceeds its budget (an eighth of the smallest node's memory, and at least 96 MiB), and has changed nothing; do less in each, or give its keys one hash tag";
+
 /// The client never sees this error: its node then sends the steps one by one.
 const STEP_IS_SETTLED: &str = "ERR a step of the pipeline has an outcome already; it has changed nothing";
 
@@ -248,11 +251,12 @@ impl Transaction {
                     earlier_steps.add(step);
                 }
                 let verdicts = watch_verdicts(earlier, view, setting, *watched_in, run)?;
-                let size_limit = SizeLimit::new(setting.cluster_version, runner.bytes_max());
+                let size_limit = SizeLimit::new(setting.cluster_version, setting.budget, runner.bytes_max());
                 let mut place = Place::cross_shard(*database, &view.clock, size_limit);
+                place.copies = (setting.cluster_version >= Feature::Budgets.since()).then_some(&view.copies);
                 match scripts::run_on(txn, setting, &mut place, (*watched_in, &verdicts), run, runner)? {
                     Some((reply, publications)) => (Answer::Reply(reply), publications),
-                    None => return Ok(Err(TOO_MUCH)),
+                    None => return Ok(Err(place.excess.map_or(TOO_MUCH, |_| OVER_BUDGET))),
                 }
             }
         };

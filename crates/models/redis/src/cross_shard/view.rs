@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use quorate_proto::RowRange;
 use quorate_request::SLOTS;
-use quorate_storage::engine::{EngineError, Pairs, ScanHint, View};
+use quorate_storage::engine::{EngineError, Pair, Pairs, ScanHint, View};
 
 use super::chain::{self, Trail};
 use super::fetched::Fetched;
@@ -26,6 +26,7 @@ use super::speculation::{Guess, Speculation};
 use crate::collections::Tree;
 use crate::key_stats::CountRequest;
 use crate::keys::clocks::TransactionClock;
+use crate::keys::deferred_copies::DeferredCopies;
 use crate::keys::misses::{missed, missed_element};
 use crate::layout::{
     self, EntryTime, FETCHED, FLUSHED, Stored, generations_of, tags, unsharded, without_space,
@@ -54,6 +55,7 @@ type Reads = (RowRange, Rc<Cell<u32>>);
 pub(super) struct PartialView<'a> {
     pub(super) fetched: &'a Fetched,
     pub(super) clock: TransactionClock<'a>,
+    pub(super) copies: DeferredCopies,
     /// The last generation (the number under which a large value's rows are stored) that the batch has given out.
     given: u64,
     /// Counts the needs of the whole pass.
@@ -89,6 +91,7 @@ impl<'a> PartialView<'a> {
         Self {
             fetched,
             clock: TransactionClock::new(&fetched.clocks),
+            copies: DeferredCopies::default(),
             given,
             misses,
             omits_strings: Cell::default(),
@@ -351,8 +354,19 @@ impl<'a> PartialView<'a> {
             _ => [&start[..1], &SLOTS.to_be_bytes()].concat().into(),
         };
         let start = without_space(start);
-        if is_flushed || start >= end || self.is_new(&start) {
+        if is_flushed || start >= end {
             return Box::new(iter::empty());
+        }
+        if self.is_new(&start) {
+            let Some(copy) = self.copies.of(&start) else {
+                return Box::new(iter::empty());
+            };
+            let [start, end] = [start, end].map(|bound| with_space(&copy.old_name(&bound)));
+            let renamed = move |(row, value): Pair| (with_space(&copy.new_name(&without_space(&row))), value);
+            return Box::new(
+                self.range(&start, &end, is_descending, hint)
+                    .map(move |pair| pair.map(&renamed)),
+            );
         }
         let filter = hint
             .filter
@@ -420,7 +434,9 @@ impl View for PartialView<'_> {
         row.push(key[0]);
         row.extend_from_slice(&key[layout::HEADER_BYTES..]);
         if self.is_new(&row) {
-            return Ok(None);
+            let old = self.copies.of(&row).map(|copy| copy.old_name(&row));
+            drop(row);
+            return old.map_or(Ok(None), |old| self.get(&with_space(&old)));
         }
         match CountRequest::of(&row).map(|request| request.slots) {
             Some(slots) if slots == (0..SLOTS) => return self.count(&row),

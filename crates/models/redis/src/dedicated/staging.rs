@@ -133,12 +133,22 @@ impl Mirror {
         })
     }
 
-    /// Brings the copy up to date with the rows that the command has written. Further rows do no harm.
+    /// Brings the copy up to date with the rows that the command has written, and with the transaction's spill if the command
+    /// `has_spilled`. Further rows do no harm.
     ///
     /// # Errors
     ///
     /// Fails if the storage engine fails or holds corrupt data.
-    pub fn repeat(self, txn: &mut Txn<'_>, mut rows: Vec<Bytes>) -> Result<(), EngineError> {
+    pub fn repeat(self, txn: &mut Txn<'_>, rows: Vec<Bytes>, has_spilled: bool) -> Result<(), EngineError> {
+        self.repeat_rows(txn, rows)?;
+        if has_spilled {
+            let [start, end] = [self.space.0, self.space.0 + 1].map(|space| prefix_of(ELEMENT, Space(space)));
+            txn.for_spilled_keys((start.to_vec(), &end), |txn, rows| self.repeat_rows(txn, rows))?;
+        }
+        Ok(())
+    }
+
+    fn repeat_rows(&self, txn: &mut Txn<'_>, mut rows: Vec<Bytes>) -> Result<(), EngineError> {
         rows.retain(|row| row.get(1..HEADER_BYTES) == Some(&self.space.0.to_be_bytes()[..]));
         // The table sorts before keys, and keys before elements: each may adopt the generation of the next.
         rows.sort_unstable();

@@ -13,8 +13,8 @@ use crate::collections::stream::{is_redis_8_payload, is_redis_8_row};
 use crate::collections::{Rows, split_encoding};
 use crate::layout::value::{BY_WALL_CLOCK, HAS_TYPE, type_and_payload};
 use crate::layout::{
-    COLLECTION_BYTES, DATA, ELEMENT, GENERATIONS, HEADER_BYTES, Kind, PREPARED, Stored, WITH_DEADLINES,
-    staging, unsharded,
+    CALLS, COLLECTION_BYTES, DATA, ELEMENT, GENERATIONS, HEADER_BYTES, Kind, PREPARED, Stored,
+    WITH_DEADLINES, staging, unsharded,
 };
 
 /// The feature that a cluster must have enabled if it holds this row.
@@ -72,6 +72,9 @@ pub fn feature_of_pair(key: &[u8], value: &Bytes) -> Option<Feature> {
 /// The newest feature that changed rows need beyond that of their log entry. Their keys have no space (key prefix).
 #[must_use]
 pub fn feature_of_changes(changes: &[(Bytes, Option<Bytes>)]) -> Option<Feature> {
+    if changes.first().is_some_and(|(row, _)| row == CALLS) {
+        return Some(Feature::Budgets);
+    }
     let features = changes.iter().filter_map(|(row, value)| {
         let ((kind, body), value) = row.split_first().zip(value.as_ref())?;
         feature_of_module_type(*kind, value)

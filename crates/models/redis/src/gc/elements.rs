@@ -5,7 +5,7 @@
 //! the next sweep starts, so that it need not scan the tombstones of earlier sweeps.
 
 use bytes::Bytes;
-use quorate_proto::Op;
+use quorate_proto::{Op, limits};
 use quorate_storage::engine::{EngineError, Pair, View};
 
 use super::cursor::SweepCursor;
@@ -15,9 +15,6 @@ use crate::layout::{
     GARBAGE, Space, Spaces, element_key, garbage_key, malformed, own_range, split_garbage_key,
 };
 use crate::txn::{Order, Txn};
-
-/// A sweep reads the rows that it removes, so it also stops after this many bytes.
-const BYTES_SWEPT: usize = 4 << 20;
 
 /// The log entries that remove the next elements of a shard's deleted collections.
 ///
@@ -87,7 +84,7 @@ pub(crate) fn remove_marked(
     for (prefix, end) in ranges {
         for pair in txn.range(&[prefix, &from[..]].concat(), end, Order::Ascending) {
             let (key, value) = pair?;
-            if found.len() == limit || bytes >= BYTES_SWEPT {
+            if found.len() == limit || bytes >= limits::current().row_step {
                 next = Some(Bytes::copy_from_slice(&key[prefix.len()..]));
                 break;
             }

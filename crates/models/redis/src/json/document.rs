@@ -7,6 +7,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use quorate_storage::claims;
 use quorate_storage::engine::EngineError;
 
 use super::brackets::Context;
@@ -171,6 +172,7 @@ impl Document {
             return Ok(text.slice(range));
         }
         keys.look_ahead(chunks.clone(), |nth| self.row(keys, nth))?;
+        claims::block(2 * range.len() as u64);
         let mut text = Vec::with_capacity(range.len());
         for nth in chunks {
             text.extend_from_slice(&self.read_chunk(keys, nth)?);

@@ -4,6 +4,8 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use quorate_storage::claims;
+
 use super::child_index::ChildIndex;
 use super::node::{Node, Type};
 use super::path::{Condition, Operand, Path, Segment, Selector};
@@ -14,6 +16,8 @@ use crate::keys::Revision;
 
 /// The most values in a list of matches, together with the lists of the paths in whose filters it is.
 const MATCHES_MAX: usize = 1 << 20;
+/// The memory of a match, and of what a command makes of it.
+const MATCH_BYTES: u64 = 64;
 
 /// Evaluates several paths on one document. They share an index of its large values.
 pub(crate) struct Selection<'a> {
@@ -108,6 +112,9 @@ impl<'a> Search<'a, '_, '_> {
         self.held += 1;
         if self.held + self.held_from_root > MATCHES_MAX {
             return Err(Failure::new("ERR the path matches more than 1048576 values").into());
+        }
+        if self.held.is_multiple_of(1024) {
+            claims::block((self.held + self.held_from_root) as u64 * MATCH_BYTES);
         }
         found.push(node);
         Ok(())

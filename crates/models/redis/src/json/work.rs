@@ -3,6 +3,7 @@
 //! Work is counted in *steps* of about a nanosecond: the cost of skipping one byte. The counts decide which commands
 //! are refused, so changing one needs a new cluster version.
 
+use quorate_storage::claims;
 use quorate_storage::engine::View;
 
 use crate::error::{Done, Failure};
@@ -45,6 +46,8 @@ impl Work<'_> {
     /// Accounts for reading a document or a value of this size.
     pub(crate) fn take_input(&mut self, bytes: usize) -> Done {
         self.allowance.earn(bytes);
+        // The command may edit a copy of it, and print that. The length of a document has its own limit.
+        claims::block(2 * bytes as u64);
         self.spend(bytes)
     }
 

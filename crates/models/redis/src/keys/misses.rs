@@ -15,7 +15,7 @@
 use quorate_storage::engine::EngineError;
 
 use super::Keys;
-use crate::error::{Done, Stop};
+use crate::error::Stop;
 
 const READ_OF_AN_ELEMENT: &str = "read of an element";
 
@@ -50,14 +50,34 @@ pub(crate) fn absent_if_missed<T>(found: Result<Option<T>, EngineError>) -> Resu
     }
 }
 
+/// The errors that [`try_each`] takes.
+pub(crate) trait MayBeMiss {
+    fn is_missed_element(&self) -> bool;
+}
+
+impl MayBeMiss for EngineError {
+    fn is_missed_element(&self) -> bool {
+        is_missed_element(self)
+    }
+}
+
+impl MayBeMiss for Stop {
+    fn is_missed_element(&self) -> bool {
+        matches!(self, Self::Engine(error) if is_missed_element(error))
+    }
+}
+
 /// Like [`Iterator::try_for_each`], but a missed element fails it only after the remaining items have had their turn. What
 /// `work` does for those must not rely on the item that has failed.
 #[inline]
-pub(crate) fn try_each<T>(items: impl IntoIterator<Item = T>, mut work: impl FnMut(T) -> Done) -> Done {
+pub(crate) fn try_each<T, E: MayBeMiss>(
+    items: impl IntoIterator<Item = T>,
+    mut work: impl FnMut(T) -> Result<(), E>,
+) -> Result<(), E> {
     let mut outcome = Ok(());
     for item in items {
         match work(item) {
-            Err(Stop::Engine(error)) if is_missed_element(&error) => outcome = Err(error.into()),
+            Err(error) if error.is_missed_element() => outcome = Err(error),
             done => done?,
         }
     }

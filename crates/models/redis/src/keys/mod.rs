@@ -9,13 +9,16 @@
 
 pub(crate) mod clocks;
 pub(crate) mod coordinator;
+pub(crate) mod deferred_copies;
 mod events;
 pub(crate) mod misses;
+mod steps;
 mod string_edit;
 pub(crate) mod strings;
 
 pub(crate) use events::Class;
 pub(crate) use misses::absent_if_missed;
+pub(crate) use steps::{Sink, Steps};
 pub(crate) use string_edit::Edit;
 
 use bytes::Bytes;
@@ -25,6 +28,7 @@ use quorate_storage::engine::EngineError;
 use siphasher::sip128::SipHasher13;
 
 use self::clocks::TransactionClock;
+use self::deferred_copies::DeferredCopies;
 use crate::counts::KeyCounts;
 use crate::error::{Failure, Stop};
 use crate::layout::{
@@ -84,6 +88,8 @@ pub struct Keys<'t, 'v> {
     pub(crate) reaches_dedicated: bool,
     /// At the coordinator, the time of each shard.
     pub(crate) clock: Option<&'t TransactionClock<'t>>,
+    /// At the coordinator, from `Feature::Budgets` on.
+    pub(crate) copies: Option<&'t DeferredCopies>,
     /// Chunked strings with this generation or a later one were created by the current log entry or script.
     pub(crate) own_strings_from: u64,
     /// The remaining byte budget of [`Keys::affords_upkeep`].
@@ -117,6 +123,7 @@ impl<'t, 'v> Keys<'t, 'v> {
             spans_shards: false,
             reaches_dedicated: false,
             clock: None,
+            copies: None,
             own_strings_from: u64::MAX,
             upkeep_left: usize::MAX,
         }

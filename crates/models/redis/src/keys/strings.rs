@@ -9,6 +9,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use quorate_model_common::budget::BYTES_PER_ROW;
+use quorate_storage::claims;
 use quorate_storage::engine::{EngineError, View};
 
 use super::{Keys, absent_if_missed};
@@ -57,6 +58,9 @@ pub(crate) fn read(
         return Ok(stored.payload.slice(range));
     };
     assert!(range.end <= head.length, "{range:?} is outside {head:?}");
+    if range.len() > CLAIMED_FROM {
+        claims::block(range.len() as u64);
+    }
     let (slot, mut bytes) = (slot_of(key), Vec::with_capacity(range.len()));
     for (index, within) in pieces(range) {
         // Any bytes are a valid string, so the coordinator may assume zeros for a chunk that it has yet to
@@ -103,13 +107,16 @@ impl Keys<'_, '_> {
         range: Range<usize>,
     ) -> Result<Bytes, EngineError> {
         let length = stored.string_len();
-        read(
-            &*self.txn,
-            self.location,
-            key,
-            stored,
-            range.start.min(length)..range.end.min(length),
-        )
+        let range = range.start.min(length)..range.end.min(length);
+        if !stored.is_chunked {
+            return Ok(stored.payload.slice(range));
+        }
+        // Chunks of zeros have no rows, so the rows would count for too little.
+        self.txn.hold(range.len())?;
+        let held = self.txn.set_holds_reads(false);
+        let bytes = read(&*self.txn, self.location, key, stored, range);
+        self.txn.set_holds_reads(held);
+        bytes
     }
 
     /// Whether a string of this length is written in chunks.
@@ -228,7 +235,7 @@ impl Keys<'_, '_> {
         let rows = (0..head.chunks())
             .rev()
             .map(|index| head.chunk_key(self.location, slot, index));
-        let written = rows.filter(|row| matches!(self.txn.change_of(row), Some(Some(_))));
+        let written = rows.filter(|row| self.txn.has_put(row));
         for row in Vec::from_iter(written.take(head.writes as usize)) {
             self.remove_chunk(row);
         }
@@ -241,6 +248,9 @@ impl Keys<'_, '_> {
         self.txn.delete(row);
     }
 }
+
+/// A job claims the memory for a longer read of a string.
+const CLAIMED_FROM: usize = 256 << 10;
 
 /// The byte range that GETRANGE selects. Both ends are inclusive, and negative ones count from the end. An
 /// end before the first byte means the first byte, except when both are negative and in the wrong order.

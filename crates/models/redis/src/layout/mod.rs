@@ -8,6 +8,7 @@ pub(crate) mod databases;
 pub(crate) mod field_times;
 pub(crate) mod generations;
 pub(crate) mod location;
+pub(crate) mod spillable;
 pub(crate) mod staging;
 pub(crate) mod string_head;
 pub(crate) mod tags;
@@ -17,8 +18,12 @@ pub(crate) mod value;
 pub(crate) mod walk;
 
 use bytes::Bytes;
-pub(crate) use quorate_model_common::layout::CONTROL;
-pub use quorate_model_common::layout::{control_key, control_range};
+pub(crate) use quorate_model_common::layout::{
+    ANSWER, CONTROL, HEADER_BYTES, SESSION, malformed, prefix_of, range_of,
+};
+pub use quorate_model_common::layout::{
+    KEY_BYTES_MAX, Space, Spaces, answer_range, control_key, control_range, session_range,
+};
 use quorate_proto::ScanPosition;
 use quorate_request::SLOTS;
 use siphasher::sip::SipHasher13;
@@ -27,10 +32,6 @@ pub(crate) use databases::{DATABASES, Databases};
 pub(crate) use field_times::{ALWAYS_DUE, FieldTimes};
 pub(crate) use generations::Generations;
 pub(crate) use location::Location;
-pub(crate) use quorate_model_common::layout::{
-    ANSWER, HEADER_BYTES, SESSION, malformed, prefix_of, range_of,
-};
-pub use quorate_model_common::layout::{KEY_BYTES_MAX, Space, Spaces, answer_range, session_range};
 pub use quorate_request::{DATABASES_SLOT, slot_of};
 pub(crate) use string_head::{CHUNK_BYTES, Head, WHOLE_BYTES_MAX};
 pub(crate) use times::{Clock, EntryTime, ReadTime};
@@ -120,6 +121,9 @@ pub fn scan_position(key: &[u8]) -> ScanPosition {
         hash,
     }
 }
+
+/// The name under which the effects of scripts carry their calls. No such row is ever stored.
+pub(crate) const CALLS: &[u8] = b"C";
 
 /// The engine key of a user key. Within a slot, keys are sorted by hash, so that SCAN's 64-bit cursor needs
 /// no server-side state even in one huge slot.

@@ -5,14 +5,26 @@
 //!
 //! Codes such as T7 name rules in `docs/internals/rules.md`.
 
+use std::iter;
+
 use bytes::Bytes;
+use quorate_model_common::txn::ROW_BYTES;
+use quorate_proto::limits;
 use quorate_storage::engine::{EngineError, Pair};
 
 use crate::collections::{Collection as _, FIELD_DEADLINE_MS_MAX, Hash};
 use crate::error::Stop;
-use crate::keys::Keys;
-use crate::layout::{Clock, Location, Stored, generation_offsets, slot_of};
+use crate::keys::{Keys, Sink, Steps};
+use crate::layout::{Clock, FETCHED, Location, Stored, generation_offsets, slot_of};
 use crate::txn::Order;
+
+/// A cross-shard transaction [defers](crate::keys::deferred_copies) a copy that takes more than this part (1/n) of the least budget.
+const HELD_COPY_PART: usize = 32;
+
+/// Whether a row at the coordinator stands for one that a shard has, or could have.
+fn is_fetched(row: &[u8]) -> bool {
+    row[1..].starts_with(&FETCHED.0.to_be_bytes())
+}
 
 impl Keys<'_, '_> {
     /// Copies the elements of a key in any database, and returns the value that the key `to` in the selected
@@ -51,21 +63,77 @@ impl Keys<'_, '_> {
         for (at, old) in generation_offsets(stored) {
             let [start, end] =
                 [old, old + 1].map(|generation| location.element_key(slot_of(from), generation, &[]));
-            let rows: Vec<Pair> = self
-                .txn
-                .range(&start, &end, Order::Ascending)
-                .collect::<Result<_, _>>()?;
             let new = self.generations.next(self.txn)?;
             // If the copy is a chunked string, it counts as created by the current log entry.
             self.own_strings_from = self.own_strings_from.min(new);
-            for (row, value) in rows {
-                self.txn
-                    .put(self.location.element_key(slot, new, &row[start.len()..]), value);
-            }
+            self.copy_rows([&start, &end], (slot, new))?;
             let rest = &copy.payload[at + size_of::<u64>()..];
             copy.payload = [&copy.payload[..at], &new.to_le_bytes(), rest].concat().into();
         }
         Ok(copy)
+    }
+
+    /// Copies the rows of one generation to another.
+    fn copy_rows(
+        &mut self,
+        [start, end]: [&[u8]; 2],
+        (slot, generation): (u16, u64),
+    ) -> Result<(), EngineError> {
+        let new_name = |keys: &Keys<'_, '_>, row: &[u8]| {
+            keys.location.element_key(slot, generation, &row[start.len()..])
+        };
+        let write = |_: &mut (), keys: &mut Keys<'_, '_>, rows: Vec<Pair>| {
+            rows.into_iter()
+                .for_each(|(row, value)| keys.txn.put(new_name(keys, &row), value));
+            Ok(())
+        };
+        // After a flush, all rows of database 0 are the transaction's own.
+        let to = new_name(self, start);
+        let Some(copies) = self
+            .copies
+            .filter(|_| [start, &to].iter().all(|row| is_fetched(row)))
+        else {
+            let scan = |_: &(), keys: &Keys<'_, '_>, sink: &mut Sink<'_, Pair>| {
+                let rows = keys.txn.range(start, end, Order::Ascending);
+                sink.extend(keys, rows, |(row, value)| row.len() + value.len())
+            };
+            return self.in_steps(Steps::Copy, &mut (), scan, write);
+        };
+        if let Some(rows) = self.rows_if_few(start, end)? {
+            return write(&mut (), self, rows);
+        }
+        let marker = self.location.garbage_key(slot, generation);
+        copies.add([start, end], &to, &marker);
+        self.txn.delete(marker);
+        // The coordinator will copy what the shard has, which lacks this transaction's changes.
+        let mut changes = Vec::new();
+        for (_, layer) in iter::successors(Some(self.txn.as_layer()), |(base, _)| base.layer()) {
+            changes.extend(
+                layer
+                    .iter()
+                    .rev()
+                    .filter(|(row, _)| row.starts_with(start))
+                    .cloned(),
+            );
+        }
+        for (row, value) in changes.into_iter().rev() {
+            self.txn.change(new_name(self, &row).into(), value);
+        }
+        Ok(())
+    }
+
+    /// The rows of a range, unless they are too many for the coordinator to hold.
+    fn rows_if_few(&self, start: &[u8], end: &[u8]) -> Result<Option<Vec<Pair>>, EngineError> {
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        for pair in self.txn.range(start, end, Order::Ascending) {
+            let (row, value) = pair?;
+            bytes += ROW_BYTES + row.len() + value.len();
+            if bytes > limits::current().budget_min / HELD_COPY_PART {
+                return Ok(None);
+            }
+            rows.push((row, value));
+        }
+        Ok(Some(rows))
     }
 
     /// Rebuilds a hash for the key `to`, shifting the deadlines of its fields by `ahead_ms`. Returns its

@@ -74,6 +74,7 @@ pub fn resolve(mut op: Op, now_ms: u64) -> Op {
         | Op::ForgetSessionsAt(_)
         | Op::Ordered(_)
         | Op::Opaque(_)
+        | Op::Stage(_)
         | Op::Prepare(_)
         | Op::Finish(_)
         | Op::CrossShard(_)

@@ -11,9 +11,10 @@ use bytes::Bytes;
 use quorate_proto::{Answer, Feature, Ran, limits};
 use quorate_storage::engine::EngineError;
 
+use super::calls::{self, calls_among};
 use crate::collections::{Tree, patch};
 use crate::layout::{self, HEADER_BYTES, Spaces, malformed, unsharded};
-use crate::txn::Txn;
+use crate::txn::{Budget, Txn};
 
 /// This much of each row is not counted: the whole key of a chunk. That also makes up for longer headers and
 /// member names.
@@ -42,8 +43,9 @@ pub(crate) struct SizeLimit {
 }
 
 impl SizeLimit {
-    /// `bytes_max` is what the node's memory allows.
-    pub(crate) fn new(cluster_version: u16, bytes_max: usize) -> Self {
+    /// `bytes_max` is what this node's memory allows. The budget stands for the smallest node, which must hold the entry too.
+    pub(crate) fn new(cluster_version: u16, budget: Budget, bytes_max: usize) -> Self {
+        let bytes_max = bytes_max.min(usize::try_from(budget.bytes / 4).unwrap_or(usize::MAX));
         // Older nodes may not accept a longer entry.
         let knows = |feature: Feature| cluster_version >= feature.since();
         let limits = limits::current();
@@ -156,6 +158,9 @@ pub(crate) fn pack<E>(
 ///
 /// Fails if the storage engine fails, a row has no kind, or a patch does not match the stored pages.
 pub fn apply(txn: &mut Txn<'_>, spaces: Spaces, ran: &Ran) -> Result<Answer, EngineError> {
+    if let Some(calls) = calls_among(&ran.changes) {
+        return calls::apply(txn, spaces, calls).map(|()| Answer::Reply(ran.reply.clone()));
+    }
     for (row, value) in &ran.changes {
         let (kind, body) = row.split_first().ok_or_else(|| malformed("row of a script"))?;
         let space = if SHARDED_KINDS.contains(kind) {

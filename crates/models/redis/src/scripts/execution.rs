@@ -2,20 +2,26 @@
 //!
 //! Codes such as W5 name rules in `docs/internals/rules.md`.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
+use quorate_model_common::txn::{Budget, Spilling};
 use quorate_proto::{Answer, Feature, Publication, Ran, Reply, ReplyWriter, Run};
 use quorate_random::{mix, scatter};
-use quorate_storage::engine::{EngineError, View};
+use quorate_storage::claims;
+use quorate_storage::engine::{Change, EngineError, View};
 
 use super::awaited::{self, BURST_PUSHES};
+use super::calls::{Recording, engine_error};
 use super::effects::{self, SizeLimit};
 use super::gathered;
 use super::misses::MissedCommands;
 use super::scope::{FreeSlots, Scope};
-use super::shard::{Place, Reading, Runner, Setting, Shard, engine_error, published_bytes};
+use super::shard::{Place, Reading, Runner, Setting, Shard, published_bytes};
 use crate::commands::{self, functions};
 use crate::error::Stop;
 use crate::keys::{Keys, Time};
+use crate::layout::spillable::is_spillable;
 use crate::layout::{Databases, Generations, without_space};
 use crate::query::Read;
 use crate::request::{Internal, ScriptCall, ScriptMode, StepView};
@@ -38,34 +44,72 @@ pub fn run(
     run: &Run,
     runner: &mut dyn Runner,
 ) -> Result<Option<Ran>, EngineError> {
-    let mut txn = Txn::new(state);
     let scope = Scope::new(slot, run, free);
-    let size_limit = SizeLimit::new(setting.cluster_version, runner.bytes_max());
-    let mut place = Place::new(database, Some(&scope), None, size_limit);
-    let ran = run_on(
-        &mut txn,
-        setting,
-        &mut place,
-        (database, &run.watched),
-        run,
-        runner,
-    )?;
-    let Some((reply, publications)) = ran else {
-        return Ok((!place.is_left).then(|| nothing(slot, TOO_MUCH)));
-    };
-    let mut changes = txn.into_batch().changes;
-    effects::pack(&mut changes, |row| state.get(row))?;
-    if !size_limit.admits_entry(&changes, published_bytes(&publications) + reply.as_bytes().len()) {
-        return Ok(Some(nothing(slot, TOO_MUCH)));
+    let size_limit = SizeLimit::new(setting.cluster_version, setting.budget, runner.bytes_max());
+    let begin = Place::new(database, Some(&scope), None, size_limit);
+    let (mut txn, mut place) = (Txn::new(state), begin);
+    let (watched, counts) = ((database, &run.watched[..]), *setting.counts.borrow());
+    let mut effects = None;
+    if let Some((reply, publications)) = run_on(&mut txn, setting, &mut place, watched, run, runner)? {
+        let mut changes = txn.into_batch().changes;
+        effects::pack(&mut changes, |row| state.get(row))?;
+        let fits = size_limit.admits_entry(&changes, published_bytes(&publications) + reply.as_bytes().len());
+        effects = fits.then(|| portable(slot, changes, publications, reply));
+    } else {
+        drop(txn);
     }
+    if let Some(temporaries) = setting.temporaries
+        && (effects.is_none() && !place.is_left || place.is_too_much)
+    {
+        let (recording, mut txn) = (Recording::default(), Txn::new(state));
+        let mut again = Place {
+            recording: Some(&recording),
+            ..begin
+        };
+        let spilling = Spilling {
+            temporaries: Arc::clone(temporaries),
+            from_bytes: 0,
+        };
+        txn.spill_to(spilling, is_spillable);
+        txn.set_budget(Some(setting.budget));
+        txn.begin_counting(is_spillable);
+        let first_counts = setting.counts.replace(counts);
+        runner.start_again();
+        let ran = run_on(&mut txn, setting, &mut again, watched, run, runner);
+        let ran = txn.end_counting(ran)?;
+        (place.is_left, place.excess) = (again.is_left, ran.as_ref().err().copied());
+        txn.take_spill()?;
+        if let Ok(Some((reply, publications))) = ran {
+            let mut ran = portable(slot, txn.into_batch().changes, publications, reply);
+            ran.changes
+                .insert(0, recording.into_row(setting.time, setting.budget));
+            let sent = published_bytes(&ran.publications) + ran.reply.as_bytes().len();
+            if size_limit.admits_entry(&ran.changes, sent) {
+                return Ok(Some(ran));
+            }
+        }
+        setting.counts.replace(first_counts);
+    }
+    Ok((!place.is_left).then(|| effects.unwrap_or_else(|| refusal(slot, &place))))
+}
+
+fn portable(slot: u16, changes: Vec<Change>, publications: Vec<Publication>, reply: Reply) -> Ran {
     // Spaces differ between stores.
-    let portable = |(row, value): (Bytes, _)| (without_space(&row), value);
-    Ok(Some(Ran {
+    let portable = |(row, value): Change| (without_space(&row), value);
+    Ran {
         slot,
         changes: changes.into_iter().map(portable).collect(),
         publications,
         reply,
-    }))
+    }
+}
+
+/// The effects of a request that was too large.
+fn refusal(slot: u16, place: &Place<'_>) -> Ran {
+    match place.excess {
+        Some(excess) => nothing(slot, excess.to_string().as_bytes()),
+        None => nothing(slot, TOO_MUCH),
+    }
 }
 
 /// Like [`run`], for commands that only read. They cannot remove an expired key, so they end if they meet one.
@@ -87,7 +131,7 @@ pub fn read(
             database,
             Some(&scope),
             None,
-            SizeLimit::new(setting.cluster_version, runner.bytes_max()),
+            SizeLimit::new(setting.cluster_version, setting.budget, runner.bytes_max()),
         )
     };
     let watched = (database, &run.watched[..]);
@@ -96,7 +140,7 @@ pub fn read(
         (Some((database, key)), _) => return Ok(Some(Read::ExpiredByWall { database, key })),
         (None, Some((reply, _))) => reply,
         (None, None) if place.is_left => return Ok(None),
-        (None, None) => nothing(slot, TOO_MUCH).reply,
+        (None, None) => refusal(slot, &place).reply,
     };
     Ok(Some(Read::Answer(Answer::Reply(reply))))
 }
@@ -130,6 +174,10 @@ pub(crate) fn run_on(
     };
     let may_run = verdicts.is_empty()
         || step(txn, &mut publications, setting, &mut watched, 0, is_unchanged)? == Ok(true);
+    // No call has removed the watched key that had expired, so replicas would not.
+    if place.recording.is_some() && txn.change_count() > 0 {
+        return Ok(None);
+    }
     if !may_run {
         reply.nil_array();
     } else if run.is_transaction {
@@ -159,12 +207,17 @@ pub(crate) fn run_on(
                     let selected = shard.keys.database;
                     script(shard, &call, has_texts, runner).inspect(|_| shard.keys.database = selected)
                 }
+                StepView::Internal(Internal::AddLibraries, _) if shard.recording.is_some() => {
+                    Ok(Err(TOO_MUCH.to_vec()))
+                }
                 StepView::Internal(Internal::AddLibraries, _) => add_libraries(shard, command, runner),
                 _ => Ok(shard.run(command.clone()).ok_or_else(|| TOO_MUCH.to_vec())),
             },
         )?;
         match done {
             Ok(own) => reply.reply(&own),
+            // The calls of a script that was aborted cannot be taken back.
+            Err(_) if place.excess.is_some() || place.recording.is_some() => return Ok(None),
             Err(text) if text == TOO_MUCH && place.scope.is_none() => return Ok(None),
             Err(text) => reply.error(&text),
         }
@@ -208,7 +261,16 @@ fn run_steps(
             watched: Vec::new(),
             seed: mix(pipeline.seed, at as u64),
         };
+        if place.recording.is_some() {
+            let Some((reply, sent)) = run_on(txn, setting, place, (place.database, &[]), &alone, runner)?
+            else {
+                return Ok(None);
+            };
+            (replies, publications) = (vec![reply], sent);
+            break;
+        }
         let (mut scratch, before) = (Txn::new(txn), *place);
+        let undo_copies = place.undo_of_copies();
         let ran = run_on(
             &mut scratch,
             setting,
@@ -221,13 +283,15 @@ fn run_steps(
             scratch.bytes() + published_bytes(sent) + reply.as_bytes().len()
         };
         let fits = |ran: &(Reply, _)| {
-            at == 0 || size(ran) <= gathered::bytes_max() && !commands::is_too_long(&ran.0)
+            at == 0
+                || size(ran) <= gathered::bytes_max() && !commands::is_too_long(&ran.0) && !place.is_too_much
         };
         let Some(ran) = ran.filter(fits) else {
             if at == 0 {
                 return Ok(None);
             }
             *place = before;
+            undo_copies();
             break;
         };
         bytes += size(&ran);
@@ -268,19 +332,48 @@ fn step<T>(
     seed: u64,
     work: impl FnOnce(&mut Shard<'_, '_>) -> Result<Result<T, Vec<u8>>, Stop>,
 ) -> Result<Result<T, Vec<u8>>, EngineError> {
-    let (mut scratch, mut generations) = (Txn::new(txn), Generations::new(setting.spaces.sessions));
+    if place.recording.is_some() {
+        return step_on(txn, publications, setting, place, seed, work);
+    }
+    let (mut scratch, undo_copies) = (Txn::new(txn), place.undo_of_copies());
+    let room = setting.budget.bytes.saturating_sub(txn.memory_bytes() as u64);
+    scratch.set_budget(Some(Budget {
+        bytes: room,
+        ..setting.budget
+    }));
+    scratch.begin_counting(|_| false);
+    let done = step_on(&mut scratch, publications, setting, place, seed, work);
+    let done = scratch.end_counting(done)?.unwrap_or_else(|excess| {
+        place.excess = Some(excess);
+        Err(TOO_MUCH.to_vec())
+    });
+    if done.is_ok() {
+        let before = txn.memory_bytes();
+        for (row, value) in scratch.into_batch().changes {
+            txn.change(row, value);
+        }
+        claims::retain(txn.memory_bytes().saturating_sub(before) as u64);
+    } else {
+        undo_copies();
+    }
+    Ok(done)
+}
+
+fn step_on<T>(
+    txn: &mut Txn<'_>,
+    publications: &mut Vec<Publication>,
+    setting: Setting<'_>,
+    place: &mut Place<'_>,
+    seed: u64,
+    work: impl FnOnce(&mut Shard<'_, '_>) -> Result<Result<T, Vec<u8>>, Stop>,
+) -> Result<Result<T, Vec<u8>>, EngineError> {
+    let mut generations = Generations::new(setting.spaces.sessions);
     if place.scope.is_none() {
         // Replicas store the coordinator's rows as they are, so it need not follow the shards' own stage of
         // conversion.
         generations = generations.with_new_encodings(setting.cluster_version >= Feature::LargeKeys.since());
     }
-    let mut keys = Keys::for_write(
-        &mut scratch,
-        setting.spaces.data,
-        setting.time,
-        &mut generations,
-        seed,
-    );
+    let mut keys = Keys::for_write(txn, setting.spaces.data, setting.time, &mut generations, seed);
     if place.reading.is_some() {
         keys.time = Time::Read(setting.time.read());
     }
@@ -290,7 +383,7 @@ fn step<T>(
     keys.spans_shards = place.scope.is_none();
     keys.reaches_dedicated =
         keys.spans_shards && setting.cluster_version >= Feature::MovableKeySpaces.since();
-    keys.clock = place.clock;
+    (keys.clock, keys.copies) = (place.clock, place.copies);
     if place.database > 0 || keys.spans_shards {
         keys.enter(place.database)?;
     }
@@ -307,6 +400,7 @@ fn step<T>(
         adds_data: false,
         missed: MissedCommands::default(),
         reading: place.reading,
+        recording: place.recording,
     };
     let done = work(&mut shard).map_err(engine_error)?;
     shard.failure.take().map_or(Ok(()), Err)?;
@@ -318,15 +412,13 @@ fn step<T>(
             .size_limit
             .fits(shard.keys.txn, shard.published_bytes, place.upkeep_left)
     {
+        place.is_too_much = true;
         return Ok(Err(TOO_MUCH.to_vec()));
     }
     if done.is_ok() {
         *setting.counts.borrow_mut() += shard.keys.counts;
         setting.adds_data.set(setting.adds_data.get() || shard.adds_data);
         publications.append(&mut shard.keys.publications);
-        for (row, value) in scratch.into_batch().changes {
-            txn.change(row, value);
-        }
     }
     Ok(done)
 }
@@ -349,7 +441,8 @@ fn script(
     runner: &mut dyn Runner,
 ) -> Result<Result<Reply, Vec<u8>>, Stop> {
     // A read stores no text, and runs the code by which its node has found it to be read-only.
-    let is_read = shard.reading.is_some();
+    // Nor does a request that is replicated by its calls, since that would be none.
+    let is_read = shard.reading.is_some() || shard.recording.is_some();
     let has_texts = has_texts && !(is_read && call.source.is_some());
     if let Some(function) = call.function {
         let code = match call.source {

@@ -14,6 +14,7 @@
 //! | `effects` | the rows that go into the log |
 
 pub mod awaited;
+pub(crate) mod calls;
 pub(crate) mod effects;
 mod execution;
 pub mod gathered;
@@ -23,6 +24,7 @@ mod shard;
 
 pub use crate::request::wire::{scripted, scripted_read};
 pub use crate::request::{ScriptCall, ScriptMode};
+pub use calls::calls_among;
 pub use effects::apply;
 pub(crate) use execution::run_on;
 pub use execution::{nothing, read, run};

@@ -1,12 +1,16 @@
 //! What a running script sees of its shard, and what the shard needs of an interpreter.
+//!
+//! Codes such as A13 name rules in `docs/internals/rules.md`.
 
 use std::cell::{Cell, OnceCell, RefCell};
 
 use bytes::Bytes;
-use quorate_proto::{Feature, KeyEvents, Library, Publication, Reply, ReplyWriter, limits};
-use quorate_storage::engine::EngineError;
+use quorate_model_common::txn::Budget;
+use quorate_proto::{CommandError, Feature, KeyEvents, Library, Publication, Reply, ReplyWriter, limits};
+use quorate_storage::engine::{EngineError, Temporaries};
 
 use super::awaited::Awaited;
+use super::calls::{Recording, engine_error};
 use super::effects::{self, SizeLimit};
 use super::misses::MissedCommands;
 use super::scope::Scope;
@@ -15,6 +19,7 @@ use crate::counts::KeyCounts;
 use crate::error::Stop;
 use crate::keys::Keys;
 use crate::keys::clocks::TransactionClock;
+use crate::keys::deferred_copies::DeferredCopies;
 use crate::layout::{EntryTime, Spaces};
 use crate::request::ScriptCall;
 
@@ -53,6 +58,9 @@ pub trait Runner {
     /// Says that the work before a round's first script is done, and does not count towards the limit on its time.
     fn start_clock(&mut self) {}
 
+    /// Says that the current request is about to run a second time, and that its first run counts against no limit.
+    fn start_again(&mut self) {}
+
     /// Microseconds of work since [`Runner::start_clock`]. The leader learns from them what scripts cost.
     fn elapsed_us(&self) -> u64 {
         0
@@ -79,6 +87,10 @@ pub struct Setting<'a> {
     pub key_events: KeyEvents,
     /// The version of the cluster that is in force.
     pub cluster_version: u16,
+    /// What each request may use (A13).
+    pub budget: Budget,
+    /// Set if a request that writes too many rows may be replicated by its [calls](super::calls) instead.
+    pub temporaries: Option<&'a Temporaries>,
     /// Counts the receivers of a message.
     pub receivers: Receivers<'a>,
     /// Collects the hits, misses and expired keys of the commands.
@@ -105,6 +117,7 @@ pub struct Shard<'t, 'v> {
     pub(super) adds_data: bool,
     pub(super) missed: MissedCommands,
     pub(super) reading: Option<&'t Reading>,
+    pub(super) recording: Option<&'t Recording>,
 }
 
 /// The state of commands that are served as a read.
@@ -123,10 +136,18 @@ pub(crate) struct Place<'c> {
     pub(super) scope: Option<&'c Scope<'c>>,
     /// At the coordinator, the times of the shards.
     pub(super) clock: Option<&'c TransactionClock<'c>>,
+    /// See [`Keys::copies`].
+    pub(crate) copies: Option<&'c DeferredCopies>,
     /// Set if the commands are served as a read.
     pub(super) reading: Option<&'c Reading>,
     /// Whether a script has found that it needs the coordinator, or a read has met an expired key.
     pub(super) is_left: bool,
+    /// Set if the request is replicated by its calls.
+    pub(super) recording: Option<&'c Recording>,
+    /// Set once the request has exceeded its budget.
+    pub(crate) excess: Option<CommandError>,
+    /// Set once a script or command has exceeded the size limit by itself.
+    pub(super) is_too_much: bool,
     /// This field and the next are copied to and from [`Keys`] for each command.
     pub(super) own_strings_from: u64,
     pub(super) upkeep_left: usize,
@@ -139,6 +160,12 @@ impl<'c> Place<'c> {
         Self::new(database, None, Some(clock), size_limit)
     }
 
+    /// Returns a function that forgets the copies which are deferred from now on.
+    pub(super) fn undo_of_copies(&self) -> impl Fn() + use<'c> {
+        let before = self.copies.map(|copies| (copies, copies.len()));
+        move || before.into_iter().for_each(|(copies, len)| copies.truncate(len))
+    }
+
     pub(super) fn new(
         database: u8,
         scope: Option<&'c Scope<'c>>,
@@ -149,8 +176,12 @@ impl<'c> Place<'c> {
             database,
             scope,
             clock,
+            copies: None,
             reading: None,
             is_left: false,
+            recording: None,
+            excess: None,
+            is_too_much: false,
             own_strings_from: u64::MAX,
             upkeep_left: limits::current().effects_upkeep,
             size_limit,
@@ -176,6 +207,12 @@ impl Shard<'_, '_> {
         }
     }
 
+    /// A number that grows while a command writes rows to disk. The time of such a command does not count as the script's.
+    #[must_use]
+    pub fn spilled_bytes(&self) -> u64 {
+        self.keys.txn.spilled_bytes()
+    }
+
     pub(super) fn run(&mut self, mut args: Vec<Bytes>) -> Option<Reply> {
         if self.reading.is_some() && commands::is_refused_in_read(&args, self.keys.is_in_script) {
             return Some(Reply::of(|reply| reply.error(READ_ONLY.as_bytes())));
@@ -194,7 +231,12 @@ impl Shard<'_, '_> {
             ReplyWriter::with_allowance(allowance),
             self.keys.publications.len(),
         );
-        let done = self.missed.run(&mut self.keys, &args, &mut reply);
+        let done = match self.recording {
+            Some(recording) => {
+                (recording.run(&mut self.keys, (&args, self.seed), &mut reply)).map_err(Stop::Engine)
+            }
+            None => self.missed.run(&mut self.keys, &args, &mut reply),
+        };
         if let (Err(Stop::Expired(key)), Some(reading)) = (&done, self.reading) {
             reading.expired.get_or_init(|| (self.keys.database, key.clone()));
             self.has_left = true;
@@ -202,10 +244,11 @@ impl Shard<'_, '_> {
         }
         self.failure = done.err().map(engine_error);
         self.published_bytes += published_bytes(&self.keys.publications[before..]);
-        self.is_too_much |=
-            !self
-                .size_limit
-                .may_go_on(self.keys.txn, self.published_bytes, self.keys.upkeep_left);
+        self.is_too_much |= !self.size_limit.may_go_on(
+            self.keys.txn,
+            self.published_bytes + self.recording.map_or(0, Recording::bytes),
+            self.keys.upkeep_left,
+        );
         (self.failure.is_none() && !self.is_too_much).then(|| reply.finish())
     }
 
@@ -281,13 +324,4 @@ impl std::fmt::Debug for Setting<'_> {
 
 pub(super) fn published_bytes(publications: &[Publication]) -> usize {
     publications.iter().map(Publication::bytes).sum()
-}
-
-/// Converts the error of a write, which can only be an engine error. Anything else is a bug, and no sign of damaged data,
-/// so it fails the request and not the node.
-pub(super) fn engine_error(stop: Stop) -> EngineError {
-    match stop {
-        Stop::Engine(error) => error,
-        Stop::Refused(_) | Stop::Expired(_) => unreachable!("a command of a script ends with {stop:?}"),
-    }
 }

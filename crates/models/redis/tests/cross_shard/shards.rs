@@ -98,6 +98,8 @@ impl Runner for Scripts {
 
 fn with_setting<T>(spaces: Spaces, now_ms: u64, work: impl FnOnce(Setting<'_>) -> T) -> T {
     work(Setting {
+        budget: quorate_model_redis::Budget::UNLIMITED,
+        temporaries: None,
         counts: &Default::default(),
         adds_data: &Default::default(),
         awaited: None,

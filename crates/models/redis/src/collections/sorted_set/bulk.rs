@@ -8,9 +8,10 @@ use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 use rustc_hash::FxBuildHasher;
 
-use super::scores::{key_of, score_of, value_of};
-use super::{Draft, SortedSet, rows_of};
-use crate::keys::Keys;
+use super::scores::{Scored, key_of, score_of, value_of};
+use super::{Draft, SortedSet, by_position, rows_of};
+use crate::collections::Collection as _;
+use crate::keys::{Keys, Sink, Steps};
 
 /// For fewer members than this, single lookups are faster than a group.
 const GROUP_MIN: usize = 8;
@@ -107,6 +108,32 @@ impl<'s> Bulk<'s> {
         self.draft.add_all((&mut self.set.tree, rows), keys, &new)?;
         self.draft.write(rows, keys);
         Ok(())
+    }
+}
+
+impl SortedSet {
+    /// Builds a set from the distinct members that `scan` finds, however many they are. A small set stores them in the order that
+    /// `arrange` gives them.
+    pub(crate) fn collect(
+        keys: &mut Keys<'_, '_>,
+        slot: u16,
+        arrange: fn(&mut [Scored]),
+        scan: impl Fn(&Keys<'_, '_>, &mut Sink<'_, Scored>) -> Result<bool, EngineError>,
+    ) -> Result<Self, EngineError> {
+        let mut set = Self::default();
+        let add = |_: &mut (), keys: &mut Keys<'_, '_>, mut members: Vec<Scored>| {
+            if set.is_empty() {
+                arrange(&mut members);
+                return Self::of(keys, slot, members).map(|first| set = first);
+            }
+            let mut bulk = Bulk::new(&mut set, slot, members.len());
+            for (member, score) in by_position(&members) {
+                bulk.replace(keys, member, None, *score)?;
+            }
+            bulk.finish(keys)
+        };
+        keys.in_steps(Steps::CopyToTree, &mut (), |(), keys, sink| scan(keys, sink), add)?;
+        Ok(set)
     }
 }
 

@@ -24,10 +24,10 @@ const GAPS_MAX: usize = 6;
 
 /// Gaps in ascending order. Each reaches from a row, or from the start of the index, to the next row or the
 /// end.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Gaps(Vec<Gap>);
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Gap {
     names: Names,
     /// A guess at how many rows were removed in it. The gap with the fewest is forgotten first.

@@ -26,7 +26,7 @@ const ORDER: u8 = 255;
 const NEW_GAP_EVERY: u64 = 64;
 
 /// A score index in which ranks must be counted row by row.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct LegacyIndex {
     gaps: Gaps,
 }

@@ -23,7 +23,7 @@ use self::scores::{key_of, place_of, value_of};
 use super::common::{SMALL_ELEMENTS_MAX, to_copy};
 use super::members::position_of;
 use super::{Collection, Draft, Members, Rows, Tree};
-use crate::keys::Keys;
+use crate::keys::{Keys, Sink, Steps};
 use crate::layout::{Kind, malformed};
 use crate::txn::Order;
 
@@ -38,8 +38,11 @@ const HAS_TREE: u8 = 254;
 const CONVERTED_MAX: usize = 1024;
 const CONVERTED_BYTES_MAX: usize = 1 << 20;
 
+/// A removal writes the pages that it has changed after so many members, which bounds its memory.
+const DRAFTED_MAX: u64 = 1024;
+
 /// A sorted set. A small one has only its members.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct SortedSet {
     members: Members,
     tree: Tree,
@@ -196,21 +199,41 @@ impl SortedSet {
     ) -> Result<u64, EngineError> {
         keys.look_ahead(members.clone(), |member| self.read_for_removal(keys, member))?;
         let (mut count, mut edges, mut draft) = (0, Vec::new(), Draft::default());
+        let (start, held) = (keys.txn.mark(), keys.txn.set_holds_reads(false));
         for member in members {
             if let Some(score) = self.members.take(keys, member)? {
                 edges.extend(self.take_from_order(&mut draft, keys, member, score_of(&score)?)?);
                 count += 1;
+                if count % DRAFTED_MAX == 0 {
+                    self.write(std::mem::take(&mut draft), keys);
+                }
             }
         }
         self.write(draft, keys);
+        keys.txn.set_holds_reads(held);
+        keys.txn.waive(start);
         if count > 0 && !self.is_empty() {
             self.after_removal(keys, &edges, count)?;
         }
         Ok(count)
     }
 
+    /// Removes the members that `scan` finds, and shows each to `removed`. They must be consecutive by rank, in ascending or
+    /// descending order.
+    pub(crate) fn remove_found(
+        &mut self,
+        keys: &mut Keys<'_, '_>,
+        scan: impl Fn(&Self, &Keys<'_, '_>, &mut Sink<'_, Scored>) -> Result<bool, EngineError>,
+        mut removed: impl FnMut(&Keys<'_, '_>, &[Scored]),
+    ) -> Result<(), EngineError> {
+        keys.in_steps(Steps::RemoveFromTree, self, scan, |set, keys, run| {
+            removed(keys, &run);
+            set.remove_run(keys, &run)
+        })
+    }
+
     /// Removes members that are consecutive by rank, in ascending or descending order.
-    pub(crate) fn remove_run(&mut self, keys: &mut Keys<'_, '_>, run: &[Scored]) -> Result<(), EngineError> {
+    pub(super) fn remove_run(&mut self, keys: &mut Keys<'_, '_>, run: &[Scored]) -> Result<(), EngineError> {
         let (Some(ranks), [first, .., last]) = (self.ranks(keys)?, run) else {
             return self.remove(keys, run.iter().map(|(member, _)| member)).map(drop);
         };

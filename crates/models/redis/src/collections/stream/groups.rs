@@ -8,7 +8,7 @@ use quorate_storage::engine::EngineError;
 use super::codec::{CONSUMER, Decoder, GROUP, OWNED, PENDING, counted};
 use super::queue::Queue;
 use super::{History, Id, NAME_BYTES_MAX, Stream};
-use crate::keys::Keys;
+use crate::keys::{Keys, Steps};
 
 /// A consumer group.
 #[derive(Debug)]
@@ -206,17 +206,25 @@ impl Stream {
     }
 
     pub(crate) fn remove_group(&mut self, keys: &mut Keys<'_, '_>, group: Group) -> Result<(), EngineError> {
-        let (pending, mut consumers) = (group.pending.ids(&self.table, keys)?, Vec::new());
-        for consumer in self.consumers(keys, &group) {
-            let consumer = consumer?;
-            consumers.push((consumer.pending.ids(&self.table, keys)?, consumer));
+        let mut is_indexed = true;
+        keys.in_steps(
+            Steps::Remove,
+            self,
+            |stream, keys, sink| sink.extend(keys, stream.consumers(keys, &group), |_| size_of::<Consumer>()),
+            |stream, keys, consumers| {
+                if std::mem::take(&mut is_indexed) {
+                    stream.drop_time_index(keys, &group)?;
+                }
+                consumers.into_iter().try_for_each(|consumer| {
+                    consumer.pending.discard(&mut stream.table, keys)?;
+                    stream.table.delete(keys, &group.row_of(&consumer.name))
+                })
+            },
+        )?;
+        if is_indexed {
+            self.drop_time_index(keys, &group)?;
         }
-        self.drop_time_index(keys, &group)?;
-        for (ids, consumer) in consumers {
-            consumer.pending.discard(&mut self.table, keys, &ids)?;
-            self.table.delete(keys, &group.row_of(&consumer.name))?;
-        }
-        group.pending.discard(&mut self.table, keys, &pending)?;
+        group.pending.discard(&mut self.table, keys)?;
         self.table.delete(keys, &row_of(&group.name))?;
         self.group_count -= 1;
         Ok(())
@@ -273,11 +281,17 @@ impl Stream {
         group: &mut Group,
         consumer: Consumer,
     ) -> Result<(), EngineError> {
-        let ids = consumer.pending.ids(&self.table, keys)?;
-        for (id, row) in group.pending.remove_all(&mut self.table, keys, &ids)? {
-            self.end_delivery(keys, group, id, row)?;
-        }
-        consumer.pending.discard(&mut self.table, keys, &ids)?;
+        keys.in_steps(
+            Steps::RemoveFromTree,
+            self,
+            |stream, keys, sink| consumer.pending.scan_ids(&stream.table, keys, sink),
+            |stream, keys, ids| {
+                let removed = group.pending.remove_all(&mut stream.table, keys, &ids)?;
+                (removed.into_iter())
+                    .try_for_each(|(id, row)| stream.end_delivery(keys, group, id, row).map(drop))
+            },
+        )?;
+        consumer.pending.discard(&mut self.table, keys)?;
         self.table.delete(keys, &group.row_of(&consumer.name))?;
         group.consumer_count -= 1;
         Ok(())

@@ -16,7 +16,7 @@ use crate::collections::{ROWS_SWEPT, Rows, Tree};
 use crate::keys::Keys;
 use crate::txn::Order;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Index {
     /// Each gap is stored under the name of the row that follows it.
     pub(super) gaps: Tree,

@@ -77,7 +77,7 @@ impl History {
 }
 
 /// A stream.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Stream {
     table: Table,
     pub(crate) history: History,

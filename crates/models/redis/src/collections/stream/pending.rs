@@ -14,7 +14,7 @@ use super::codec::{BY_TIME, Decoder, NO_NAME, counted, damaged};
 use super::gap::Mark;
 use super::groups::prefix;
 use super::{Consumer, Group, Id, Stream};
-use crate::keys::Keys;
+use crate::keys::{Keys, Steps};
 use crate::txn::Order;
 
 /// The delivery state of a pending entry.
@@ -272,12 +272,13 @@ impl Stream {
             return Ok(());
         }
         let start = prefix(BY_TIME, &group.name);
-        let rows: Vec<_> = self
-            .table
-            .list(keys, &start, &[&start[..], &[2]].concat())
-            .collect::<Result<_, _>>()?;
-        rows.iter()
-            .try_for_each(|(name, _)| self.table.delete(keys, name))
+        let end = [&start[..], &[2]].concat();
+        keys.in_steps(
+            Steps::Remove,
+            &mut self.table,
+            |table, keys, sink| sink.extend(keys, table.list(keys, &start, &end), |(name, _)| name.len()),
+            |table, keys, rows| rows.iter().try_for_each(|(name, _)| table.delete(keys, name)),
+        )
     }
 
     /// The ids of the pending entries that were released or last delivered by `until_ms`, those that have waited

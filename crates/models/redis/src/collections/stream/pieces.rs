@@ -47,6 +47,14 @@ pub enum Piece {
 }
 
 impl Piece {
+    /// About how many bytes it has on the heap.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Self::Entry(_, fields) => fields.len(),
+            _ => size_of::<Self>(),
+        }
+    }
+
     pub(crate) fn encode(&self) -> Bytes {
         let bytes = match self {
             Self::History(history) => [&[HISTORY], &history.encode()[..]].concat(),

@@ -4,6 +4,7 @@
 //! remembers its first and last row, and a few gaps between rows, such as the gap after an entry that is
 //! never acknowledged. Further gaps are in the stream's [index](super::index). Scans skip all of them.
 
+use std::cell::Cell;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
@@ -14,7 +15,7 @@ use super::codec::{Decoder, damaged};
 use super::gap::{Gap, Mark, around};
 use super::table::Table;
 use crate::collections::common::flattened;
-use crate::keys::Keys;
+use crate::keys::{Keys, Sink, Steps};
 use crate::txn::Order;
 
 const GAPS_MAX: usize = 4;
@@ -27,7 +28,7 @@ const NEAR_ROWS: usize = 16;
 type Neighbours = (Option<Mark>, Option<Mark>);
 
 /// The header of a queue: what is known about its rows without reading them.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Queue {
     /// The prefix before the id in the names of its rows.
     prefix: Vec<u8>,
@@ -225,38 +226,53 @@ impl Queue {
         keys: &mut Keys<'_, '_>,
         count: u64,
     ) -> Result<(), EngineError> {
-        let (mut removed, mut first) = (Vec::new(), self.first);
-        for row in self.rows(table, keys, Id::ZERO..=Id::MAX, Order::Ascending) {
-            let (mark, value) = row?;
-            first = mark;
-            if removed.len() as u64 == count {
-                break;
+        let (before, first) = (self.clone(), Cell::new(self.first));
+        let scan = |table: &Table, keys: &Keys<'_, '_>, sink: &mut Sink<'_, _>| {
+            for (passed, row) in (0..).zip(before.rows(table, keys, Id::ZERO..=Id::MAX, Order::Ascending)) {
+                let (mark, value) = row?;
+                first.set(mark);
+                if passed == count || !sink.add(keys, (mark.id, value.len()), 0)? {
+                    return Ok(false);
+                }
             }
-            removed.push((mark.id, value.len()));
-        }
-        for (id, bytes) in removed {
-            self.forget(table, keys, id, bytes)?;
-        }
+            Ok(true)
+        };
+        keys.in_steps(Steps::Remove, table, scan, |table, keys, removed| {
+            (removed.into_iter()).try_for_each(|(id, bytes)| self.forget(table, keys, id, bytes))
+        })?;
+        let first = first.get();
         self.first = first;
         self.forget_gaps_before(table, keys, first.id)
     }
 
-    /// The ids of all rows.
-    pub(super) fn ids(&self, table: &Table, keys: &Keys<'_, '_>) -> Result<Vec<Id>, EngineError> {
+    /// Finds the ids of all rows.
+    pub(super) fn scan_ids(
+        &self,
+        table: &Table,
+        keys: &Keys<'_, '_>,
+        sink: &mut Sink<'_, Id>,
+    ) -> Result<bool, EngineError> {
         let rows = self.rows(table, keys, Id::ZERO..=Id::MAX, Order::Ascending);
-        rows.map(|row| row.map(|(mark, _)| mark.id)).collect()
+        sink.extend(keys, rows.map(|row| row.map(|(mark, _)| mark.id)), |_| 0)
     }
 
-    /// Removes all rows. The caller reads their [ids](Self::ids) beforehand, because a scan after many
-    /// changes makes the transaction sort them.
-    pub(super) fn discard(
-        mut self,
-        table: &mut Table,
-        keys: &mut Keys<'_, '_>,
-        ids: &[Id],
-    ) -> Result<(), EngineError> {
-        self.forget_gaps_before(table, keys, Id::MAX)?;
-        ids.iter().try_for_each(|id| table.delete(keys, &self.name(*id)))
+    /// Removes all rows.
+    pub(super) fn discard(self, table: &mut Table, keys: &mut Keys<'_, '_>) -> Result<(), EngineError> {
+        // The scan needs the gaps, so they go with the first step.
+        let mut with_gaps = Some(self.clone());
+        let mut forget_gaps = |table: &mut Table, keys: &mut Keys<'_, '_>| {
+            (with_gaps.take()).map_or(Ok(()), |mut queue| queue.forget_gaps_before(table, keys, Id::MAX))
+        };
+        keys.in_steps(
+            Steps::Remove,
+            table,
+            |table, keys, sink| self.scan_ids(table, keys, sink),
+            |table, keys, ids| {
+                forget_gaps(table, keys)?;
+                ids.iter().try_for_each(|id| table.delete(keys, &self.name(*id)))
+            },
+        )?;
+        forget_gaps(table, keys)
     }
 
     fn forget_gaps_before(

@@ -18,7 +18,7 @@ use crate::keys::Keys;
 use crate::txn::Order;
 
 /// Rows by their names.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) enum Table {
     Small(BTreeMap<Bytes, Bytes>),
     /// `count` excludes the rows of the index. A stream in the old encoding has no index.

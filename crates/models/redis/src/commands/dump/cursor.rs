@@ -30,6 +30,7 @@ pub trait Input {
 }
 
 /// An [`Input`] in memory.
+#[derive(Clone)]
 pub(super) struct Cursor(pub(super) Bytes);
 
 impl Cursor {

@@ -14,6 +14,7 @@ mod packed;
 mod payload;
 mod reader;
 pub mod replay;
+mod restored_collection;
 mod restored_stream;
 mod stream;
 mod stream_reader;
@@ -25,14 +26,12 @@ use quorate_proto::{Expiry, ReplyWriter, limits};
 
 use self::cursor::Cursor;
 use self::payload::{BAD_FORMAT, VERSION, checked, is_newer};
-use super::limits::check_field;
-use super::{Args, Done, Failure, Function, Internal, Stop, commands};
+use self::restored_collection::{Checked, Encodings};
+use self::restored_stream::Parsed;
+use super::{Args, Done, Failure, Function, Internal, commands};
 use crate::bloom::Filter;
-use crate::collections::stream::Stream;
-use crate::collections::{Bulk, End, Hash, List, Members, Set, SortedSet};
 use crate::json::{Allowance, Canonical, Document};
 use crate::keys::{Class, Keys, Revision};
-use crate::layout::{Clock, Kind, Stored, slot_of};
 
 pub use checksum::extend as checksum;
 pub use cursor::Input;
@@ -101,22 +100,9 @@ pub fn name_restore(args: &mut [Bytes]) {
 
 /// What a payload holds.
 enum Restored {
-    Value(Value),
-    Stream(Box<Stream>),
-}
-
-impl Restored {
-    fn check_fields(&self) -> Result<(), Failure> {
-        match self {
-            Self::Value(Value::Hash(fields)) => fields
-                .iter()
-                .try_for_each(|(name, value)| check_field(name, value)),
-            Self::Value(Value::TimedHash(fields)) => fields
-                .iter()
-                .try_for_each(|field| check_field(&field.name, &field.value)),
-            _ => Ok(()),
-        }
-    }
+    Collection(Checked),
+    Stream(Parsed),
+    OfModule(Value),
 }
 
 fn dump(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
@@ -191,43 +177,50 @@ fn restore(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) ->
     let is_stream = encoding.is_some_and(|encoding| StreamReader::ENCODINGS.contains(encoding));
     let version_max = if is_timed || is_newer { u16::MAX } else { VERSION };
     let payload = Cursor(checked(args.get(3)?, version_max)?);
+    keys.txn.note_buffer(payload.0.len());
     let restored = if args.is(0, Internal::RestoreStream.name()) || is_stream && keys.follows_redis_8() {
-        Restored::Stream(Box::new(restored_stream::read(keys, payload)?))
+        Restored::Stream(Parsed::read(keys, payload)?)
     } else if keys.is_extended() && module::is_one(&payload.0) {
         let value = module::read_in_revision(
             &mut Reader::new(Cursor(payload.0.slice(1..))),
             limits::current().value as u64,
             keys.revision,
         );
-        Restored::Value(value.and_then(Result::ok).ok_or(BAD_FORMAT)?)
-    } else if is_timed {
-        Restored::Value(timed_hash::read_timed(payload)?.ok_or(BAD_FORMAT)?)
+        Restored::OfModule(value.and_then(Result::ok).ok_or(BAD_FORMAT)?)
     } else {
-        Restored::Value(reader::read(payload, is_newer)?.ok_or(BAD_FORMAT)?)
+        let encodings = match (is_timed, is_newer) {
+            (true, _) => Encodings::Timed,
+            (false, true) => Encodings::Newer,
+            (false, false) => Encodings::Old,
+        };
+        let checked = Checked::read(keys, payload, encodings)?;
+        // Compression, or a script, can put more into a payload than a client's command carries.
+        if keys.revision >= Revision::LongElements || keys.is_in_script {
+            checked.fields.clone()?;
+        }
+        Restored::Collection(checked)
     };
-    // Compression, or a script, can put more into a payload than a client's command carries.
-    if keys.revision >= Revision::LongElements || keys.is_in_script {
-        restored.check_fields()?;
-    }
     let expiry = match time_ms {
         0 => None,
         at_ms if options.is_absolute => Some(Expiry::At(at_ms)),
         _ => Some(Expiry::At(time_ms.saturating_add_unsigned(keys.now_ms()))),
     };
     let deadline_ms = expiry.map(|expiry| keys.future_ms(expiry));
-    let has_no_field_left = matches!(&restored, Restored::Value(Value::TimedHash(fields))
-        if fields.iter().all(|field| field.has_expired(keys.now_ms())));
+    let has_no_field_left = matches!(&restored, Restored::Collection(checked) if checked.has_expired);
     if deadline_ms == Some(None) || has_no_field_left {
         if keys.delete(key)? {
             keys.notify(Class::Generic, "del", key);
         }
     } else {
         match restored {
-            Restored::Value(value) => put(keys, key, value)?,
-            Restored::Stream(mut stream) => {
-                stream.promote_if_large(keys, key)?;
-                keys.put(key, *stream)?;
+            Restored::Collection(checked) => checked.put(keys, key)?,
+            Restored::Stream(parsed) => parsed.put(keys, key)?,
+            Restored::OfModule(Value::Bloom(chunks)) => {
+                keys.delete(key)?;
+                Filter::load(keys, key, &chunks)?;
             }
+            Restored::OfModule(Value::Json(text)) => put_document(keys, key, &text)?,
+            Restored::OfModule(_) => unreachable!("modules have no other types"),
         }
         set_deadline(keys, key, deadline_ms.flatten())?;
         keys.notify(Class::Generic, "restore", key);
@@ -236,86 +229,11 @@ fn restore(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) ->
     Ok(())
 }
 
-/// Replaces a key's value.
-fn put(keys: &mut Keys<'_, '_>, key: &Bytes, value: Value) -> Done {
-    match value {
-        Value::String(payload) => keys.put_stored(
-            key,
-            &Stored {
-                deadline_ms: None,
-                clock: Clock::default(),
-                kind: Kind::String,
-                is_chunked: false,
-                payload,
-            },
-        ),
-        Value::Json(text) => put_document(keys, key, &text),
-        Value::Bloom(chunks) => {
-            keys.delete(key)?;
-            Filter::load(keys, key, &chunks)
-        }
-        Value::List(elements) => {
-            let mut list = List::default();
-            let slot = slot_of(key);
-            for element in elements {
-                list.push(keys, slot, End::Right, element)?;
-            }
-            keys.put(key, list)
-        }
-        Value::Set(members) => {
-            let members = members.into_iter().map(|member| (member, Bytes::new()));
-            let members = members_of(keys, key, members)?;
-            keys.put(key, Set(members))
-        }
-        Value::Hash(fields) => {
-            let members = members_of(keys, key, fields)?;
-            keys.put(key, Hash::from(members))
-        }
-        Value::TimedHash(fields) => {
-            let mut hash = Hash::default();
-            let slot = slot_of(key);
-            for field in fields {
-                if !hash.restore(keys, slot, field)? {
-                    return Err(BAD_FORMAT.into());
-                }
-            }
-            keys.put(key, hash)
-        }
-        Value::SortedSet(members) => {
-            let mut set = SortedSet::default();
-            let mut bulk = Bulk::new(&mut set, slot_of(key), members.len());
-            for (member, score) in members {
-                refuse_twice(bulk.insert(keys, &member, score)?)?;
-            }
-            bulk.finish(keys)?;
-            keys.put(key, set)
-        }
-    }
-}
-
 /// Replaces a key's value by a document whose text is not validated yet.
 pub(crate) fn put_document(keys: &mut Keys<'_, '_>, key: &[u8], text: &[u8]) -> Done {
     let document = Canonical::parse(text, &mut Allowance::default().on(keys.txn))?;
     keys.delete(key)?;
     Ok(Document::default().replace(keys, key, document.text)?)
-}
-
-fn members_of(
-    keys: &mut Keys<'_, '_>,
-    key: &[u8],
-    all: impl IntoIterator<Item = (Bytes, Bytes)>,
-) -> Result<Members, Stop> {
-    let mut members = Members::default();
-    let slot = slot_of(key);
-    for (member, value) in all {
-        refuse_twice(members.insert(keys, slot, &member, value)?)?;
-    }
-    Ok(members)
-}
-
-/// Fails if a member already had a value, which means that the payload has it twice.
-fn refuse_twice<T>(before: Option<T>) -> Result<(), Failure> {
-    before.map_or(Ok(()), |_| Err(BAD_FORMAT))
 }
 
 fn set_deadline(keys: &mut Keys<'_, '_>, key: &[u8], deadline_ms: Option<u64>) -> Done {

@@ -2,6 +2,7 @@
 //! the elements, or `None` if the input is corrupt.
 
 use bytes::Bytes;
+use quorate_model_common::txn::ROW_BYTES;
 
 use super::cursor::{Cursor, Input as _, signed, text};
 use crate::commands::limits::RESTORED_MAX;
@@ -15,13 +16,26 @@ const END: u8 = 255;
 pub(super) struct Count {
     pub(super) strings: usize,
     pub(super) bytes: usize,
+    /// About the memory of all that was read so far.
+    pub(super) memory_bytes: usize,
+    /// Reading fails once that exceeds this.
+    pub(super) room_bytes: Option<u64>,
 }
 
 impl Count {
     pub(super) fn add(&mut self, string: Bytes) -> Option<Bytes> {
         self.strings += 1;
         self.bytes += string.len();
+        self.hold(ROW_BYTES / 2 + string.len())?;
         (!self.is_exceeded()).then_some(string)
+    }
+
+    pub(super) fn hold(&mut self, bytes: usize) -> Option<()> {
+        self.memory_bytes += bytes;
+        let has_room = self
+            .room_bytes
+            .is_none_or(|room| self.memory_bytes as u64 <= room);
+        has_room.then_some(())
     }
 
     pub(super) fn is_exceeded(&self) -> bool {

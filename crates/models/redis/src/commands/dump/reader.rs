@@ -2,17 +2,15 @@
 
 use bytes::Bytes;
 use quorate_proto::Field;
+use quorate_storage::engine::EngineError;
 
-use super::cursor::{Cursor, Input};
+use super::cursor::Input;
 use super::lzf;
 use super::packed::{self, Count};
 use crate::bloom::Chunk;
-use crate::commands::{Failure, limits};
+use crate::keys::Keys;
 use crate::layout::{Kind, fits_value};
 use crate::text::decimal;
-
-/// The last of these encodings that Redis 7.0 has.
-const OLD_ENCODING_MAX: u8 = 18;
 
 /// A decoded value, or a part of a collection. Duplicate members are not detected here.
 #[derive(Clone, PartialEq, Debug)]
@@ -92,35 +90,6 @@ pub fn kind_of(encoding: u8) -> Option<Kind> {
     })
 }
 
-/// Reads a type byte and a value for RESTORE. `None` if they are corrupt, or the value is an empty
-/// collection. Only a payload of a [newer](super::payload::is_newer) version may have an encoding that Redis 7.0 lacks.
-pub(super) fn read(from: Cursor, is_newer: bool) -> Result<Option<Value>, Failure> {
-    read_with(from, |reader| {
-        let encoding = reader
-            .from
-            .byte()
-            .filter(|byte| is_newer || *byte <= OLD_ENCODING_MAX)?;
-        // The number of pieces is untrusted, so nothing is allocated in advance.
-        let mut value = Value::new(kind_of(encoding)?);
-        for _ in 0..reader.pieces(encoding)? {
-            reader.piece(encoding, &mut value)?;
-        }
-        Some(value)
-    })
-}
-
-pub(super) fn read_with(
-    from: Cursor,
-    whole: impl FnOnce(&mut Reader<Cursor>) -> Option<Value>,
-) -> Result<Option<Value>, Failure> {
-    let mut reader = Reader::new(from);
-    let value = whole(&mut reader);
-    if reader.count.is_exceeded() {
-        return Err(limits::RESTORED_TOO_MANY);
-    }
-    Ok(value.filter(|value| value.elements() > 0))
-}
-
 /// An RDB length field.
 enum Length {
     Count(u64),
@@ -163,6 +132,36 @@ impl<I: Input> Reader<I> {
     /// [skipped](Input::pass).
     pub fn held(&self) -> Option<(usize, usize)> {
         (!self.has_passed).then_some((self.count.strings, self.count.bytes))
+    }
+
+    /// Calls `step` until it returns false, or has read as much as a command handles at once. Counts that against the budget.
+    /// `None` if `step` has failed.
+    pub(super) fn read_part(
+        &mut self,
+        keys: &Keys<'_, '_>,
+        mut step: impl FnMut(&mut Self) -> Option<bool>,
+    ) -> Result<Option<()>, EngineError> {
+        let (before, budget) = (self.count.memory_bytes as u64, keys.txn.budget());
+        self.count.room_bytes = budget.map(|budget| budget.bytes.saturating_add(before));
+        // The pages of a tree depend on the parts, so an entry without a budget has only one.
+        let end = budget.map_or(u64::MAX, |_| before + keys.one_step_bytes());
+        let read = loop {
+            match step(self) {
+                Some(true) if self.count.memory_bytes as u64 <= end => {}
+                read => break read.map(drop),
+            }
+        };
+        keys.txn.hold(self.count.memory_bytes - before as usize)?;
+        Ok(read)
+    }
+
+    /// Counts memory that the caller has made of what it has read. `None` if that is too much.
+    pub(super) fn hold(&mut self, bytes: usize) -> Option<()> {
+        self.count.hold(bytes)
+    }
+
+    pub(super) fn has_too_many_strings(&self) -> bool {
+        self.count.is_exceeded()
     }
 
     /// Starts reading a value, and returns how many pieces it has.
@@ -324,38 +323,4 @@ fn scored(all: Vec<Bytes>) -> Option<Vec<(Bytes, f64)>> {
     pairs
         .map(|(member, score)| Some((member, decimal::argument(&score)?)))
         .collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_newer_payload_may_have_a_newer_encoding() {
-        let set = Bytes::from_static(b"\x14\x09\x09\0\0\0\x01\0\x07\x01\xff");
-        assert_eq!(
-            read(Cursor(set.clone()), true),
-            Ok(Some(Value::Set(vec!["7".into()])))
-        );
-        assert_eq!(read(Cursor(set), false), Ok(None));
-    }
-
-    #[test]
-    fn a_value_of_too_many_strings_is_refused() {
-        let count = limits::RESTORED_MAX + 1;
-        // Empty strings, as a list and in a listpack.
-        let list = [&[1, 0x80][..], &(count as u32).to_be_bytes(), &vec![0; count]].concat();
-        let length = 7 + 2 * count as u32;
-        let head = [
-            &[18, 1, 2, 0x80][..],
-            &length.to_be_bytes(),
-            &length.to_le_bytes(),
-            &[255, 255],
-        ]
-        .concat();
-        for payload in [list, [head, [0x80, 1].repeat(count), vec![255]].concat()] {
-            let failure = read(Cursor(payload.into()), false).err().unwrap();
-            assert_eq!(failure.text(), limits::RESTORED_TOO_MANY.text());
-        }
-    }
 }

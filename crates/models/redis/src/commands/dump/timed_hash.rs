@@ -5,11 +5,9 @@ use bytes::Bytes;
 use quorate_proto::Field;
 
 use super::Input;
-use super::cursor::Cursor;
 use super::payload::{VALKEY_VERSION, encoding_and_version, put_length, put_string};
-use super::reader::{Reader, Value, read_with};
+use super::reader::Reader;
 use crate::collections::FIELD_DEADLINE_MS_MAX;
-use crate::commands::Failure;
 use crate::text::integer;
 
 /// Valkey's encoding. A Redis preview used the same number for another one.
@@ -118,17 +116,4 @@ impl TimedHash {
             }
         }
     }
-}
-
-/// Like `reader::read`, for a [`TimedHash`].
-pub(super) fn read_timed(from: Cursor) -> Result<Option<Value>, Failure> {
-    read_with(from, |reader| {
-        let encoding = reader.from.byte()?;
-        let (hash, pieces) = TimedHash::begin(reader, encoding)?;
-        let mut fields = Vec::new();
-        for _ in 0..pieces {
-            fields.extend(hash.piece(reader)?);
-        }
-        Some(Value::TimedHash(fields))
-    })
 }

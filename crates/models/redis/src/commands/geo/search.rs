@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;
+use quorate_storage::engine::EngineError;
 
 use super::area::Area;
 use super::cell::{Cell, Place};
@@ -9,8 +10,8 @@ use super::distance::metres;
 use super::params::{Params, Syntax, place_of};
 use super::{place, polygon, put_distance, put_place};
 use crate::collections::{Bulk, Collection as _, SortedSet};
-use crate::commands::{Args, Done, Function, Stop, Words, commands};
-use crate::keys::{Class, Keys};
+use crate::commands::{Args, Done, Function, Words, commands};
+use crate::keys::{Class, Keys, Sink};
 use crate::layout::slot_of;
 use crate::txn::Order;
 
@@ -97,6 +98,11 @@ fn lacks_store(args: &dyn Words, from: usize) -> bool {
     !(from..args.count()).any(|at| args.is(at, "store") || args.is(at, "storedist"))
 }
 
+/// The memory of a place that was found, with its share of a list that grows and is sorted.
+const FOUND_BYTES: usize = 2 * size_of::<Found>();
+/// A search with COUNT drops the places that cannot be among the first once it has found twice as many as that, and as this.
+const PRUNED_FROM: usize = 256;
+
 /// A place that was found.
 struct Found {
     member: Bytes,
@@ -150,26 +156,31 @@ fn run(
         at += 1 + params.take_option(keys, args, set, at)?;
     }
     params.check(args)?;
-    let found = params.find(keys, set)?;
     match &params.target {
-        Some(target) => params.store(keys, reply, target, found),
+        Some(target) => params.store(keys, reply, set, target),
         None => {
-            params.put(keys, reply, &found);
+            params.put(keys, reply, &params.find(keys, set)?);
             Ok(())
         }
     }
 }
 
 impl Params {
-    fn find(&self, keys: &Keys<'_, '_>, set: &SortedSet) -> Result<Vec<Found>, Stop> {
-        let limit = if self.any { self.count } else { usize::MAX };
-        let mut found = match (&self.polygon, self.center.zip(self.shape), set.is_empty()) {
+    /// Passes the members inside the area to `visit`, until that returns false. Returns whether it has passed all.
+    fn visit_area(
+        &self,
+        keys: &Keys<'_, '_>,
+        set: &SortedSet,
+        visit: impl FnMut(Found) -> Result<bool, EngineError>,
+    ) -> Result<bool, EngineError> {
+        match (&self.polygon, self.center.zip(self.shape), set.is_empty()) {
             (Some(polygon), _, false) => {
                 let center = polygon.center();
-                collect(keys, set, polygon.cells(), limit, |place| {
+                let distance_inside = |place| {
                     keys.txn.charge(polygon.0.len() as u64 / 256)?;
                     Ok(polygon.contains(place).then(|| metres(center, place)))
-                })?
+                };
+                visit_cells(keys, set, polygon.cells(), distance_inside, visit)
             }
             (None, Some((center, shape)), false) => {
                 let area = Area {
@@ -177,12 +188,39 @@ impl Params {
                     shape,
                     unit: self.unit,
                 };
-                collect(keys, set, area.cells(), limit, |place| {
-                    Ok(area.distance_inside(place))
-                })?
+                visit_cells(
+                    keys,
+                    set,
+                    area.cells(),
+                    |place| Ok(area.distance_inside(place)),
+                    visit,
+                )
             }
-            _ => Vec::new(),
-        };
+            _ => Ok(true),
+        }
+    }
+
+    fn find(&self, keys: &Keys<'_, '_>, set: &SortedSet) -> Result<Vec<Found>, EngineError> {
+        let (mut found, start) = (Vec::new(), keys.txn.mark());
+        self.visit_area(keys, set, |one| {
+            keys.txn.hold(FOUND_BYTES)?;
+            found.push(one);
+            if self.count > 0 && found.len() / 2 >= self.count.max(PRUNED_FROM) {
+                self.keep_first(&mut found);
+                keys.txn.release_reads(start);
+                for one in &mut found {
+                    one.member = Bytes::copy_from_slice(&one.member);
+                    keys.txn.hold(FOUND_BYTES + one.member.len())?;
+                }
+            }
+            Ok(!self.any || found.len() < self.count)
+        })?;
+        self.keep_first(&mut found);
+        Ok(found)
+    }
+
+    /// Sorts the places, and keeps COUNT of them.
+    fn keep_first(&self, found: &mut Vec<Found>) {
         // COUNT without ANY means the nearest places.
         let by_default = (self.count > 0 && !self.any).then_some(Order::Ascending);
         match self.order.or(by_default) {
@@ -193,7 +231,6 @@ impl Params {
         if self.count > 0 {
             found.truncate(self.count);
         }
-        Ok(found)
     }
 
     fn put(&self, keys: &Keys<'_, '_>, reply: &mut ReplyWriter, found: &[Found]) {
@@ -221,20 +258,32 @@ impl Params {
         &self,
         keys: &mut Keys<'_, '_>,
         reply: &mut ReplyWriter,
+        set: &SortedSet,
         target: &Bytes,
-        found: Vec<Found>,
     ) -> Done {
-        let mut stored = SortedSet::default();
-        let mut bulk = Bulk::new(&mut stored, slot_of(target), found.len());
-        for one in found {
-            let score = if self.store_distances {
-                one.metres / self.unit
-            } else {
-                one.score
+        let score_of = |one: &Found| match self.store_distances {
+            true => one.metres / self.unit,
+            false => one.score,
+        };
+        // Without COUNT, the order changes only which rows hold the result. An entry without a budget must write the old ones.
+        let stored = if self.count == 0 && keys.txn.budget().is_some() && set.members().rows().is_some() {
+            let scan = |keys: &Keys<'_, '_>, sink: &mut Sink<'_, _>| {
+                self.visit_area(keys, set, |one| {
+                    let (score, bytes) = (score_of(&one), one.member.len());
+                    sink.add(keys, (one.member, score), bytes)
+                })
             };
-            bulk.insert(keys, &one.member, score)?;
-        }
-        bulk.finish(keys)?;
+            SortedSet::collect(keys, slot_of(target), |_| {}, scan)?
+        } else {
+            let (found, mut stored) = (self.find(keys, set)?, SortedSet::default());
+            let mut bulk = Bulk::new(&mut stored, slot_of(target), found.len());
+            for one in found {
+                keys.txn.hold(FOUND_BYTES + 2 * one.member.len())?;
+                bulk.insert(keys, &one.member, score_of(&one))?;
+            }
+            bulk.finish(keys)?;
+            stored
+        };
         reply.length(stored.len());
         let event = match self.syntax {
             Syntax::Radius { .. } => "georadiusstore",
@@ -244,15 +293,14 @@ impl Params {
     }
 }
 
-/// The members of these cells that are inside an area, at most `limit`.
-fn collect(
+/// See [`Params::visit_area`].
+fn visit_cells(
     keys: &Keys<'_, '_>,
     set: &SortedSet,
     cells: Vec<Cell>,
-    limit: usize,
-    distance_inside: impl Fn(Place) -> Result<Option<f64>, Stop>,
-) -> Result<Vec<Found>, Stop> {
-    let mut found = Vec::new();
+    distance_inside: impl Fn(Place) -> Result<Option<f64>, EngineError>,
+    mut visit: impl FnMut(Found) -> Result<bool, EngineError>,
+) -> Result<bool, EngineError> {
     for cell in cells {
         let (first, end) = cell.scores();
         for member in set.by_score(keys, Order::Ascending, first as f64, f64::INFINITY)? {
@@ -260,19 +308,18 @@ fn collect(
             if score >= end as f64 {
                 break;
             }
-            if found.len() >= limit {
-                return Ok(found);
-            }
             let place = Place::of_score(score);
-            if let Some(metres) = distance_inside(place)? {
-                found.push(Found {
+            if let Some(metres) = distance_inside(place)?
+                && !visit(Found {
                     member,
                     score,
                     place,
                     metres,
-                });
+                })?
+            {
+                return Ok(false);
             }
         }
     }
-    Ok(found)
+    Ok(true)
 }

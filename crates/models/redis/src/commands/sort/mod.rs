@@ -57,6 +57,9 @@ commands! {
     }
 }
 
+/// The memory for sorting an element, besides its text.
+const ELEMENT_BYTES: usize = 112;
+
 /// The parsed options of SORT.
 struct Params {
     /// The BY pattern. Without one, the elements themselves are compared.
@@ -198,19 +201,23 @@ impl Params {
     /// Reads all elements. If they will not be sorted, they come in their own order, reversed for DESC.
     fn elements(&self, keys: &mut Keys<'_, '_>, key: &[u8], kind: Option<Kind>) -> Result<Vec<Bytes>, Stop> {
         let order = if self.sorts { Order::Ascending } else { self.order };
+        let hold = |keys: &Keys<'_, '_>, count: u64| keys.txn.hold(count as usize * ELEMENT_BYTES);
         let elements: Result<Vec<Bytes>, _> = match kind {
             Some(Kind::SortedSet) => {
                 let set = keys.read::<SortedSet>(key)?;
+                hold(keys, set.len())?;
                 let members = set.ordered(keys, order)?;
                 members.map(|member| member.map(|(member, _)| member)).collect()
             }
             Some(Kind::Set) => {
                 let set = keys.read::<Set>(key)?.for_listing(keys)?;
+                hold(keys, set.0.len())?;
                 let members = set.0.iter(keys);
                 members.map(|member| member.map(|(member, _)| member)).collect()
             }
             _ => {
                 let list = keys.read::<List>(key)?;
+                hold(keys, list.len())?;
                 list.range(keys, 0..list.len(), order).collect()
             }
         };
@@ -263,6 +270,7 @@ impl Params {
                 // Patterns multiply the elements, and even a nil result takes memory.
                 bytes += size_of_val(&value) + value.as_ref().map_or(0, Bytes::len);
                 ReplyLimit::of_client().check(bytes)?;
+                keys.txn.hold(size_of_val(&value))?;
                 results.push(value);
             }
         }

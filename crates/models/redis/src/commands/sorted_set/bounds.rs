@@ -1,8 +1,9 @@
 //! The bounds of a range of a sorted set, and the members between them.
 
 use bytes::Bytes;
+use quorate_storage::engine::EngineError;
 
-use super::{Failure, Stop};
+use super::Failure;
 use crate::collections::{Ordered, Ranks, SortedSet};
 use crate::commands::args::span;
 use crate::keys::Keys;
@@ -73,7 +74,7 @@ impl Range {
         order: Order,
         offset: u64,
         count: u64,
-    ) -> Result<Ordered<'k>, Stop> {
+    ) -> Result<Ordered<'k>, EngineError> {
         let Some((ranks, Span { start, end })) = self.ranks(keys, set, order)? else {
             return Ok(page(self.walk(keys, set, order)?, offset, count));
         };
@@ -86,7 +87,7 @@ impl Range {
     }
 
     /// The number of members in the range.
-    pub(super) fn count(&self, keys: &Keys<'_, '_>, set: &SortedSet) -> Result<u64, Stop> {
+    pub(super) fn count(&self, keys: &Keys<'_, '_>, set: &SortedSet) -> Result<u64, EngineError> {
         if self.has_all(set.len()) {
             return Ok(set.len());
         }
@@ -94,7 +95,7 @@ impl Range {
             return Ok(span.end - span.start);
         }
         let mut members = self.walk(keys, set, Order::Ascending)?;
-        Ok(members.try_fold(0, |count, member| member.map(|_| count + 1))?)
+        members.try_fold(0, |count, member| member.map(|_| count + 1))
     }
 
     /// The ranks of the range's members, if the set's tree can find them. Bounds that are ranks themselves
@@ -104,7 +105,7 @@ impl Range {
         keys: &'k Keys<'t, 'v>,
         set: &'k SortedSet,
         order: Order,
-    ) -> Result<Option<(Ranks<'k, 't, 'v>, Span)>, Stop> {
+    ) -> Result<Option<(Ranks<'k, 't, 'v>, Span)>, EngineError> {
         let Some(ranks) = set.ranks(keys)? else {
             return Ok(None);
         };
@@ -154,7 +155,7 @@ impl Range {
         keys: &'k Keys<'_, '_>,
         set: &'k SortedSet,
         order: Order,
-    ) -> Result<Ordered<'k>, Stop> {
+    ) -> Result<Ordered<'k>, EngineError> {
         match self {
             Self::Ranks(start, end) => {
                 let range = span(*start, *end, set.len());
@@ -186,7 +187,7 @@ fn between<'k>(
     order: Order,
     min: &'k Edge,
     max: &'k Edge,
-) -> Result<Ordered<'k>, Stop> {
+) -> Result<Ordered<'k>, EngineError> {
     let first = set.ordered(keys, Order::Ascending)?.next().transpose()?;
     let last = set.ordered(keys, Order::Descending)?.next().transpose()?;
     let ends = first

@@ -1,14 +1,15 @@
 //! Unions, intersections and differences of sorted sets. A plain set counts as one whose scores are all 1.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
-use bytes::Bytes;
+use quorate_model_common::txn::ROW_BYTES;
 use quorate_proto::ReplyWriter;
 use quorate_storage::engine::EngineError;
 
 use super::range::put;
 use super::{Args, Done, Failure, Function, Scored, SortedSet, Stop, commands, number};
-use crate::collections::{Members, Ordered, Set};
+use crate::collections::{Excluded, Members, Ordered, Set};
 use crate::commands::Words;
 use crate::keys::misses::{is_in_all, try_each};
 use crate::keys::{Class, Keys, absent_if_missed};
@@ -161,7 +162,7 @@ impl Source {
     }
 
     /// The members with their weighted scores.
-    fn iter<'k>(&'k self, keys: &'k Keys<'_, '_>) -> Result<Ordered<'k>, Stop> {
+    fn iter<'k>(&'k self, keys: &'k Keys<'_, '_>) -> Result<Ordered<'k>, EngineError> {
         let all: Ordered<'k> = match &self.set {
             Input::Plain(members) => Box::new(members.iter(keys).map(|found| Ok((found?.0, 1.0)))),
             Input::Sorted(set) => set.ordered(keys, Order::Ascending)?,
@@ -273,39 +274,75 @@ fn parse(
     Ok(params)
 }
 
-/// The resulting members, sorted by score.
-fn combine(keys: &Keys<'_, '_>, params: &Params, how: How) -> Result<Vec<Scored>, Stop> {
-    let mut found = match how {
-        How::Union => unite(keys, params)?,
-        How::Intersection => intersect(keys, params)?,
-        How::Difference => subtract(keys, params)?,
-    };
-    // 0.0 and -0.0 are the same score.
-    found.sort_unstable_by(|a, b| (a.1 + 0.0).total_cmp(&(b.1 + 0.0)).then_with(|| a.0.cmp(&b.0)));
-    Ok(found)
+/// Takes a member of the result, and returns whether it wants more.
+type Found<'f> = &'f mut dyn FnMut(Scored) -> Result<bool, EngineError>;
+
+/// Finds each member of the result once, in any order. It keeps none of its reads.
+fn combine(keys: &Keys<'_, '_>, params: &Params, how: How, found: Found<'_>) -> Result<(), EngineError> {
+    match how {
+        How::Union => unite(keys, params, found),
+        How::Intersection => intersect(keys, params, found),
+        How::Difference => subtract(keys, params, found),
+    }
 }
 
-fn unite(keys: &Keys<'_, '_>, params: &Params) -> Result<Vec<Scored>, Stop> {
-    let mut found: BTreeMap<Bytes, f64> = BTreeMap::new();
+/// Adds the scores up in memory if the members fit there. Otherwise each member is looked up in the other sets.
+fn unite(keys: &Keys<'_, '_>, params: &Params, found: Found<'_>) -> Result<(), EngineError> {
+    let (mut sums, mut bytes, bytes_max) = (BTreeMap::new(), 0, keys.one_step_bytes());
     try_each(&params.sources, |source| {
-        for member in source.iter(keys)? {
-            let (member, score) = member?;
-            found
-                .entry(member)
-                .and_modify(|sum| *sum = params.aggregate.of(*sum, score))
-                .or_insert(score);
+        let mut members = source.iter(keys)?;
+        while bytes <= bytes_max
+            && let Some((member, score)) = members.next().transpose()?
+        {
+            match sums.entry(member) {
+                Entry::Occupied(mut sum) => *sum.get_mut() = params.aggregate.of(*sum.get(), score),
+                Entry::Vacant(place) => {
+                    bytes += (place.key().len() + ROW_BYTES) as u64;
+                    keys.txn.note_buffer(bytes as usize);
+                    place.insert(score);
+                }
+            }
         }
         Ok(())
     })?;
-    Ok(Vec::from_iter(found))
+    if bytes <= bytes_max {
+        for member in sums {
+            if !found(member)? {
+                break;
+            }
+        }
+        return Ok(());
+    }
+    drop(sums);
+    for (at, source) in params.sources.iter().enumerate() {
+        'members: for member in source.iter(keys)? {
+            let (member, mut sum) = member?;
+            for (other, score) in params
+                .sources
+                .iter()
+                .enumerate()
+                .filter(|(other, _)| *other != at)
+            {
+                match absent_if_missed(score.get(keys, &member))? {
+                    Some(_) if other < at => continue 'members,
+                    Some(score) => sum = params.aggregate.of(sum, score),
+                    None => {}
+                }
+            }
+            if !found((member, sum))? {
+                return Ok(());
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Scans only the smallest set. Scores are still added in the order of the sources, because rounding depends on
 /// it.
-fn intersect(keys: &Keys<'_, '_>, params: &Params) -> Result<Vec<Scored>, Stop> {
-    let (mut found, sources) = (Vec::new(), params.sources.iter().enumerate());
+fn intersect(keys: &Keys<'_, '_>, params: &Params, found: Found<'_>) -> Result<(), EngineError> {
+    let sources = params.sources.iter().enumerate();
     let Some((smallest, driver)) = sources.clone().min_by_key(|(_, source)| source.len()) else {
-        return Ok(found);
+        return Ok(());
     };
     for member in driver.iter(keys)? {
         let ((member, known), mut sum) = (member?, None);
@@ -318,51 +355,73 @@ fn intersect(keys: &Keys<'_, '_>, params: &Params) -> Result<Vec<Scored>, Stop> 
             sum = score.map(|score| sum.map_or(score, |sum| params.aggregate.of(sum, score)));
             Ok(sum.is_some())
         })?;
-        if !is_common {
-            continue;
-        }
-        found.extend(sum.map(|sum| (member, sum)));
-        if found.len() as u64 == params.limit {
+        if let Some(sum) = sum.filter(|_| is_common)
+            && !found((member, sum))?
+        {
             break;
         }
     }
-    Ok(found)
+    Ok(())
 }
 
-/// Each further set is either scanned or probed per member, whichever is less work.
-fn subtract(keys: &Keys<'_, '_>, params: &Params) -> Result<Vec<Scored>, Stop> {
+/// Each further set is either scanned or probed per member, whichever is less work, as long as its members fit into memory.
+fn subtract(keys: &Keys<'_, '_>, params: &Params, found: Found<'_>) -> Result<(), EngineError> {
     let Some((first, others)) = params.sources.split_first() else {
-        return Ok(Vec::new());
+        return Ok(());
     };
-    let mut left: BTreeMap<Bytes, f64> = first.iter(keys)?.collect::<Result<_, _>>()?;
+    let (mut excluded, mut probed) = (Excluded::new(keys), Vec::new());
     try_each(others, |source| {
-        if source.len() <= left.len() as u64 {
-            for member in source.iter(keys)? {
-                left.remove(&member?.0);
-            }
-        } else {
-            for (member, score) in std::mem::take(&mut left) {
-                if absent_if_missed(source.get(keys, &member))?.is_none() {
-                    left.insert(member, score);
-                }
-            }
+        if source.len() > first.len() || !excluded.add(keys, source.iter(keys)?)? {
+            probed.push(source);
         }
         Ok(())
     })?;
-    Ok(Vec::from_iter(left))
+    'members: for member in first.iter(keys)? {
+        let member = member?;
+        if excluded.contains(&member.0) {
+            continue;
+        }
+        for source in &probed {
+            if absent_if_missed(source.get(keys, &member.0))?.is_some() {
+                continue 'members;
+            }
+        }
+        if !found(member)? {
+            break;
+        }
+    }
+    Ok(())
+}
+
+fn sort(members: &mut [Scored]) {
+    // 0.0 and -0.0 are the same score.
+    members.sort_unstable_by(|a, b| (a.1 + 0.0).total_cmp(&(b.1 + 0.0)).then_with(|| a.0.cmp(&b.0)));
 }
 
 fn reply_with(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter, how: How) -> Done {
     let params = parse(keys, args, 1, how, true)?;
-    put(reply, combine(keys, &params, how)?, params.with_scores);
+    let mut all = Vec::new();
+    keys.txn.set_holds_reads(false);
+    combine(keys, &params, how, &mut |member| {
+        keys.txn.hold(member.0.len() + ROW_BYTES / 2)?;
+        all.push(member);
+        Ok(true)
+    })?;
+    sort(&mut all);
+    put(reply, all, params.with_scores);
     Ok(())
 }
 
 fn store(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter, how: How) -> Done {
     let target = args.get(1)?;
     let params = parse(keys, args, 2, how, false)?;
-    let found = combine(keys, &params, how)?;
-    let stored = SortedSet::of(keys, slot_of(target), found)?;
+    let stored = SortedSet::collect(keys, slot_of(target), sort, |keys, sink| {
+        let mut found = |member: Scored| {
+            let bytes = member.0.len();
+            sink.add(keys, member, bytes)
+        };
+        combine(keys, &params, how, &mut found).map(|()| true)
+    })?;
     reply.length(stored.len());
     let event = match how {
         How::Union => "zunionstore",
@@ -398,6 +457,12 @@ fn store_difference(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyW
 
 fn count_intersection(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let params = parse(keys, args, 1, How::Intersection, true)?;
-    reply.length(intersect(keys, &params)?.len() as u64);
+    let mut count = 0;
+    keys.txn.set_holds_reads(false);
+    intersect(keys, &params, &mut |_| {
+        count += 1;
+        Ok(count != params.limit)
+    })?;
+    reply.length(count);
     Ok(())
 }

@@ -10,10 +10,10 @@ use bytes::Bytes;
 use quorate_proto::{ReplyWriter, double};
 use quorate_storage::engine::EngineError;
 
-use super::limits::reply_popped;
+use super::limits::{ReplyLimit, reply_popped};
 use super::{Args, Done, Failure, Function, Stop, commands, scan};
 use crate::collections::{Bulk, Scored, SortedSet, score_of};
-use crate::keys::{Class, Keys};
+use crate::keys::{Class, Keys, Sink};
 use crate::layout::slot_of;
 use crate::text::decimal;
 use crate::txn::Order;
@@ -299,40 +299,64 @@ fn pop(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter, order:
         3 => Some(args.positive(2)?),
         _ => return Err(Failure::SYNTAX.into()),
     };
-    let popped = pop_from(keys, key, order, wanted.unwrap_or(1))?;
-    match wanted {
-        Some(_) => reply.pairs(popped.len()),
-        None => reply.array(2 * popped.len()),
-    }
-    for (member, score) in popped {
-        reply_popped(keys, reply, &member);
-        reply.double(score);
+    let begin = |reply: &mut ReplyWriter, count| match wanted {
+        Some(_) => reply.pairs(count),
+        None => reply.array(2 * count),
+    };
+    if !pop_from(keys, (key, order, wanted.unwrap_or(1)), (reply, false), begin)? {
+        begin(reply, 0);
     }
     Ok(())
 }
 
-/// Pops the first `count` members in this order.
+/// Pops up to `count` members from one end, and adds each to the reply with its score, as an array of its own if `are_nested`.
+/// Before that, `begin` gets their number, unless it is 0. Returns whether there were any.
 pub(super) fn pop_from(
     keys: &mut Keys<'_, '_>,
-    key: &[u8],
-    order: Order,
-    count: u64,
-) -> Result<Vec<Scored>, Stop> {
+    (key, order, count): (&[u8], Order, u64),
+    (reply, are_nested): (&mut ReplyWriter, bool),
+    begin: impl FnOnce(&mut ReplyWriter, usize),
+) -> Result<bool, Stop> {
     let mut set = keys.open::<SortedSet>(key)?;
-    let first: Vec<_> = set
-        .value
-        .ordered(keys, order)?
-        .take(usize::try_from(count).unwrap_or(usize::MAX))
-        .collect::<Result<_, _>>()?;
-    if !first.is_empty() {
-        set.value.remove_run(keys, &first)?;
-        let event = match order {
-            Order::Ascending => "zpopmin",
-            Order::Descending => "zpopmax",
-        };
-        keys.close_with(key, set, Class::SortedSet, event);
+    let (count, limit) = (count.min(set.value.len()) as usize, ReplyLimit::of(reply));
+    if count == 0 {
+        return Ok(false);
     }
-    Ok(first)
+    begin(reply, count);
+    let fits = Cell::new(Ok(()));
+    let scan = |set: &SortedSet, keys: &Keys<'_, '_>, sink: &mut Sink<'_, _>| {
+        // The longest member may get room of its own.
+        let (mut bytes, mut longest) = (0, 0);
+        for found in set.ordered(keys, order)?.take(count) {
+            let found = found?;
+            let length = found.0.len();
+            (bytes, longest) = (bytes + length + 2, length.max(longest));
+            if let Err(failure) = limit.check(bytes - longest) {
+                fits.set(Err(failure));
+                return Ok(false);
+            }
+            if !sink.add(keys, found, length)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    };
+    set.value.remove_found(keys, scan, |keys, popped| {
+        for (member, score) in popped {
+            if are_nested {
+                reply.array(2);
+            }
+            reply_popped(keys, reply, member);
+            reply.double(*score);
+        }
+    })?;
+    fits.into_inner()?;
+    let event = match order {
+        Order::Ascending => "zpopmin",
+        Order::Descending => "zpopmax",
+    };
+    keys.close_with(key, set, Class::SortedSet, event);
+    Ok(true)
 }
 
 /// Parses the keys, the order and the count of ZMPOP.
@@ -352,16 +376,12 @@ pub(super) fn parse_multi_pop<'a>(args: &Args<'a>) -> Result<(&'a [Bytes], Order
 pub(super) fn pop_first(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let (sets, order, count) = parse_multi_pop(args)?;
     for key in sets {
-        let popped = pop_from(keys, key, order, count)?;
-        if !popped.is_empty() {
+        let begin = |reply: &mut ReplyWriter, count| {
             reply.array(2);
             reply.bulk(key);
-            reply.array(popped.len());
-            for (member, score) in popped {
-                reply.array(2);
-                reply_popped(keys, reply, &member);
-                reply.double(score);
-            }
+            reply.array(count);
+        };
+        if pop_from(keys, (key, order, count), (reply, true), begin)? {
             return Ok(());
         }
     }

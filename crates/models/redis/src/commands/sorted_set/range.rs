@@ -1,12 +1,13 @@
 //! Commands on ranges of a sorted set: by rank, by score, or lexicographical.
 
 use quorate_proto::ReplyWriter;
+use quorate_storage::engine::EngineError;
 
 use super::bounds::{By, Range};
-use super::{Args, Done, Failure, Function, Stop, commands};
+use super::{Args, Done, Failure, Function, commands};
 use crate::collections::{Ordered, Scored, SortedSet};
 use crate::commands::limits::ReplyLimit;
-use crate::keys::{Class, Keys};
+use crate::keys::{Class, Keys, Sink};
 use crate::layout::slot_of;
 use crate::txn::Order;
 
@@ -196,7 +197,7 @@ impl Params {
         })
     }
 
-    fn of<'k>(&'k self, keys: &'k Keys<'_, '_>, set: &'k SortedSet) -> Result<Ordered<'k>, Stop> {
+    fn of<'k>(&'k self, keys: &'k Keys<'_, '_>, set: &'k SortedSet) -> Result<Ordered<'k>, EngineError> {
         let (offset, count) = match self.limit {
             None => (0, u64::MAX),
             Some((..0, _)) => (0, 0),
@@ -221,6 +222,7 @@ fn reply_with(
         let member = member?;
         bytes += member.0.len();
         ReplyLimit::of(reply).check(bytes)?;
+        keys.txn.hold(size_of::<Scored>())?;
         found.push(member);
     }
     put(reply, found, asked.with_scores);
@@ -255,8 +257,12 @@ fn store(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> D
     let target = args.get(1)?;
     let asked = Params::parse(args, 3, None, None, true)?;
     let set = keys.read::<SortedSet>(args.get(2)?)?;
-    let found = asked.of(keys, &set)?.collect::<Result<_, _>>()?;
-    let stored = SortedSet::of(keys, slot_of(target), found)?;
+    let stored = SortedSet::collect(
+        keys,
+        slot_of(target),
+        |_| {},
+        |keys, sink| sink.extend(keys, asked.of(keys, &set)?, |(member, _)| member.len()),
+    )?;
     reply.length(stored.len());
     keys.store(target, stored, Class::SortedSet, "zrangestore")
 }
@@ -297,14 +303,16 @@ fn remove(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter, by:
         }
         return Ok(());
     }
-    let found: Vec<_> = range
-        .members(keys, &set.value, Order::Ascending, 0, u64::MAX)?
-        .collect::<Result<_, _>>()?;
-    reply.length(found.len() as u64);
-    if found.is_empty() {
+    let scan = |set: &SortedSet, keys: &Keys<'_, '_>, sink: &mut Sink<'_, _>| {
+        let found = range.members(keys, set, Order::Ascending, 0, u64::MAX)?;
+        sink.extend(keys, found, |(member, _)| member.len())
+    };
+    let before = set.value.len();
+    set.value.remove_found(keys, scan, |_, _| {})?;
+    reply.length(before - set.value.len());
+    if before == set.value.len() {
         return Ok(());
     }
-    set.value.remove_run(keys, &found)?;
     keys.close_with(key, set, Class::SortedSet, event);
     Ok(())
 }

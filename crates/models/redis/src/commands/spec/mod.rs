@@ -11,6 +11,7 @@ mod internal;
 mod keys;
 mod reach;
 mod short;
+pub mod syntax;
 mod words;
 
 use std::ops::{Deref, Range};

@@ -394,7 +394,7 @@ fn read(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
             let served = params.serve(keys, key, after, reply);
             count += usize::from(served.inspect_err(|_| _ = failed.insert(key))?);
         }
-        Ok(check_reply(reply)?)
+        check_reply(reply).map_err(Stop::from)
     })?;
     reply.close(streams, count);
     if count == 0 {

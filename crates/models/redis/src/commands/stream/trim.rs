@@ -120,6 +120,17 @@ impl Trim {
 
     /// Removes the oldest entries. Returns how many they were.
     pub(super) fn apply(&self, keys: &mut Keys<'_, '_>, stream: &mut Stream) -> Result<u64, EngineError> {
+        let (start, held) = (keys.txn.mark(), keys.txn.set_holds_reads(false));
+        let count = self.remove(keys, stream)?;
+        keys.txn.set_holds_reads(held);
+        // A trim that removes nothing can be repeated.
+        if count > 0 {
+            keys.txn.waive(start);
+        }
+        Ok(count)
+    }
+
+    fn remove(&self, keys: &mut Keys<'_, '_>, stream: &mut Stream) -> Result<u64, EngineError> {
         let length = stream.entries.len();
         let limit = match self.limit.unwrap_or(LIMIT) {
             limit @ 1.. if self.is_rough => limit,

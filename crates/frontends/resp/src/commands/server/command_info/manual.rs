@@ -57,7 +57,7 @@ fn of_spec(spec: &CommandSpec) -> CommandHelp {
         summary: spec.summary,
         complexity: spec.complexity,
         changes_nothing: spec.has_flag("readonly") || is_harmless || spec.name == "info",
-        arguments: arguments.iter().map(|argument| argument.help()).collect(),
+        arguments: arguments.iter().map(syntax::help).collect(),
     }
 }
 
