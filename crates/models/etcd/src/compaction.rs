@@ -9,6 +9,7 @@ use quorate_model_common::Txn;
 use crate::error::{Error, Stop};
 use crate::messages::inner::State;
 use crate::rows::{EventId, Rows};
+use crate::writer::step_of;
 
 /// A step of the sweep removes this many events, and an eighth more than were added since the step before. So it
 /// outruns the writers, and takes a fixed share of their work.
@@ -53,14 +54,9 @@ pub(crate) fn sweep(txn: &mut Txn<'_>, rows: &Rows, state: &mut State) -> Result
     let new_events = state.new_events;
     let step = (STEP_MIN + new_events + new_events / 8).min(STEP_MAX);
     let end = EventId::first_of(state.first_event());
-    let old = rows
-        .events(txn, state.sweep_cursor(), end)
-        .take(step as usize + 1);
-    let mut old = old.collect::<Result<Vec<_>, _>>()?;
-    let next = old
-        .split_off(old.len().min(step as usize))
-        .first()
-        .map_or(end, |(id, _)| *id);
+    let old = rows.events(txn, state.sweep_cursor(), end);
+    let (old, next) = step_of(txn, old, step as usize, |(_, change)| change.key.len())?;
+    let next = next.map_or(end, |(id, _)| id);
     for (id, change) in old {
         let key = &change.key;
         rows.delete_event(txn, id);

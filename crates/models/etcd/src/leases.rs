@@ -12,7 +12,7 @@ use crate::error::{Error, Stop};
 use crate::messages::inner::{Expire, LeaderTime, Lease, LeaseCall, LeaseStatus, LeasesPage, Revoke, State};
 use crate::range::{Room, page_bytes};
 use crate::rows::Rows;
-use crate::writer::Writer;
+use crate::writer::{DELETES_PER_STEP, Writer, successor};
 
 /// The shortest TTL in seconds, as in etcd. A holder needs time to find a new leader.
 pub const TTL_MIN: i64 = 2;
@@ -127,7 +127,7 @@ pub(crate) fn status(
     let mut status = lease.aged(call.now.as_ref(), call.renewed_us).status(state);
     status.has_checkpoint = has_checkpoint;
     if call.lists_keys {
-        let mut room = Room::new();
+        let mut room = Room::of_read();
         for key in rows.attached(view, call.id) {
             let key = key?;
             room.take(key.len() + size_of::<u32>())?;
@@ -181,15 +181,21 @@ pub(crate) fn revoke(
 
 /// Removes a lease, and deletes its keys in one revision.
 fn remove(txn: &mut Txn<'_>, rows: &Rows, state: &mut State, id: i64) -> Result<(), EngineError> {
-    let keys = rows.attached(txn, id).collect::<Result<Vec<_>, _>>()?;
+    let (start, mut from) = (txn.mark(), Some(Vec::new()));
     rows.delete_lease(txn, id);
     state.leases = state.leases.saturating_sub(1);
     let mut writer = Writer::new(txn, rows, state);
-    for key in keys {
-        let head = rows.head(writer.txn, &key)?.filter(|head| head.lease == id);
-        let malformed = || quorate_model_common::layout::malformed("etcd lease with a key of another");
-        writer.delete(&key, head.ok_or_else(malformed)?);
+    while let Some(first) = from {
+        let keys = rows.attached_from(writer.txn, id, &first).take(DELETES_PER_STEP);
+        let keys: Vec<_> = keys.collect::<Result<_, _>>()?;
+        from = keys.get(DELETES_PER_STEP - 1).map(|last| successor(last));
+        for key in keys {
+            let head = rows.head(writer.txn, &key)?.filter(|head| head.lease == id);
+            let malformed = || quorate_model_common::layout::malformed("etcd lease with a key of another");
+            writer.delete(&key, head.ok_or_else(malformed)?);
+        }
     }
+    txn.waive(start);
     Ok(())
 }
 

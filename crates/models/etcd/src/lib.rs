@@ -64,6 +64,8 @@ pub fn apply(
     stamp_ms: u64,
     write: &Write,
 ) -> Result<Answer, EngineError> {
+    // No call keeps more of what it reads than a page or its response, which have limits of their own.
+    txn.set_holds_reads(false);
     let savepoint = txn.savepoint();
     let answered = change(txn, rows, id, stamp_ms, write);
     if answered.is_err() {

@@ -11,6 +11,7 @@ use crate::error::{Error, Stop};
 use crate::messages::inner::{Create, State};
 use crate::name::Name;
 use crate::rows::Rows;
+use crate::writer::step_of;
 
 const CLEARED_ROWS_MAX: usize = 4_096;
 /// A value of [`State::clear_from`] that precedes all rows.
@@ -70,10 +71,9 @@ pub(crate) fn delete(txn: &mut Txn<'_>, rows: &Rows, mut state: State) -> Result
 
 /// Removes the next rows from [`State::clear_from`] on, which is empty after the last.
 pub(crate) fn clear_some_rows(txn: &mut Txn<'_>, rows: &Rows, state: &mut State) -> Result<(), EngineError> {
-    let found = rows.all(txn, &state.clear_from).take(CLEARED_ROWS_MAX + 1);
-    let mut found = found.collect::<Result<Vec<_>, _>>()?;
-    let rest = found.split_off(found.len().min(CLEARED_ROWS_MAX));
+    let rest = rows.all(txn, &state.clear_from);
+    let (found, next) = step_of(txn, rest, CLEARED_ROWS_MAX, |(_, row)| row.len())?;
     found.into_iter().for_each(|(_, row)| txn.delete(row));
-    state.clear_from = rest.first().map_or_else(Bytes::new, |(cursor, _)| cursor.clone());
+    state.clear_from = next.map_or_else(Bytes::new, |(cursor, _)| cursor);
     Ok(())
 }

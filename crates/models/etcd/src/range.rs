@@ -2,12 +2,15 @@
 //!
 //! The scan goes over the heads. Only a key that has changed since the revision needs a seek among its versions, and only
 //! the keys that are returned need their values.
+//!
+//! Codes such as A13 name rules in `docs/internals/rules.md`.
 
 use std::cmp::Ordering;
 
 use bytes::Bytes;
 use prost::Message;
 use quorate_proto::limits;
+use quorate_storage::claims;
 use quorate_storage::engine::{EngineError, View};
 
 use crate::error::{Error, Stop};
@@ -18,6 +21,8 @@ use crate::rows::{Record, Rows};
 
 /// About what a pair takes in memory besides its key and value. All replicas must count the same.
 const PAIR_BYTES: usize = 96;
+/// About what the rows take that its key and value are slices of.
+const ALLOCATION_BYTES: usize = 64;
 
 /// The header of a response. The front end adds the ids.
 pub(crate) fn header(revision: i64) -> Option<ResponseHeader> {
@@ -32,16 +37,36 @@ pub(crate) fn page_bytes() -> usize {
     limits::current().ordered_answer / 32
 }
 
-/// How many more bytes of keys and values a response may have.
-pub(crate) struct Room(usize);
+/// How much more a response may have.
+pub(crate) struct Room {
+    /// Bytes of keys and values.
+    bytes: usize,
+    /// Short keys take many times their length in memory, so the budget limits a response too (A13).
+    budget_bytes: u64,
+    held_bytes: u64,
+}
 
 impl Room {
-    pub(crate) fn new() -> Self {
-        Self(limits::current().ordered_answer)
+    pub(crate) fn of_read() -> Self {
+        Self::within(claims::read_bytes_max())
     }
 
+    pub(crate) fn within(budget_bytes: Option<u64>) -> Self {
+        Self {
+            bytes: limits::current().ordered_answer,
+            budget_bytes: budget_bytes.unwrap_or(u64::MAX),
+            held_bytes: 0,
+        }
+    }
+
+    /// Takes the room for a key or a pair.
     pub(crate) fn take(&mut self, bytes: usize) -> Result<(), Error> {
-        self.0 = self.0.checked_sub(bytes).ok_or(Error::ResponseTooLarge)?;
+        self.bytes = self.bytes.checked_sub(bytes).ok_or(Error::ResponseTooLarge)?;
+        self.held_bytes += (bytes + PAIR_BYTES + ALLOCATION_BYTES) as u64;
+        if self.held_bytes > self.budget_bytes {
+            return Err(Error::ResponseTooLarge);
+        }
+        claims::block(self.held_bytes);
         Ok(())
     }
 
@@ -128,7 +153,7 @@ pub(crate) fn page(
 ) -> Result<RangePage, Stop> {
     let request = query.request.as_ref().ok_or(Error::Malformed)?;
     state.check_revision(request.revision)?;
-    let (read, room) = (RangeRead { view, rows, request }, &mut Room::new());
+    let (read, room) = (RangeRead { view, rows, request }, &mut Room::of_read());
     let (mut response, is_cut) = match request.sort_target {
         SortTarget::KEY => read.by_key(room, page_bytes(), query.skips_count)?,
         _ => (read.sorted(room)?, false),
@@ -220,7 +245,8 @@ impl RangeRead<'_> {
                 bytes = best.iter().map(bytes_of).sum();
             }
             // The candidates may take twice the room of the response, because up to half of them are dropped.
-            Room::new().take(bytes / 2)?;
+            Room::within(None).take(bytes / 2)?;
+            claims::block(bytes as u64);
         }
         keep_best(&mut best);
         for (key, record, _) in best {

@@ -17,7 +17,7 @@ use prost::encoding::{decode_varint, encode_varint};
 use quorate_model_common::Txn;
 use quorate_model_common::layout::{HEADER_BYTES, malformed};
 use quorate_proto::limits;
-use quorate_storage::engine::{EngineError, Pairs, View};
+use quorate_storage::engine::{EngineError, Pairs, View, put_terminated, split_terminated};
 
 use crate::keys::Keys;
 use crate::messages::etcd::KeyValue;
@@ -184,31 +184,11 @@ fn take_numbers<const N: usize>(bytes: &mut Bytes) -> Result<[i64; N], EngineErr
     Ok(numbers)
 }
 
-/// Appends bytes so that they keep their order, and none is the beginning of another: 0 becomes 0 255, and 0 1 ends them.
-fn put_terminated(out: &mut Vec<u8>, bytes: &[u8]) {
-    for (nth, part) in bytes.split(|byte| *byte == 0).enumerate() {
-        if nth > 0 {
-            out.extend_from_slice(&[0, 255]);
-        }
-        out.extend_from_slice(part);
-    }
-    out.extend_from_slice(&[0, 1]);
-}
-
 /// The name of the key space that a row belongs to; `None` if it is not a row of this model.
 #[must_use]
 pub fn name_of_row(row: &[u8]) -> Option<Vec<u8>> {
-    let (mut rest, mut name) = (row.get(HEADER_BYTES..)?.strip_prefix(&[0])?, Vec::new());
-    loop {
-        rest = match rest {
-            [0, 1, family, ..] => return (*family < FAMILIES).then_some(name),
-            [byte @ 0, 255, rest @ ..] | [byte @ 1..=255, rest @ ..] => {
-                name.push(*byte);
-                rest
-            }
-            _ => return None,
-        };
-    }
+    let (name, rest) = split_terminated(row.get(HEADER_BYTES..)?.strip_prefix(&[0])?)?;
+    (*rest.first()? < FAMILIES).then_some(name)
 }
 
 /// Shortens a client's key so that the engine takes it. It compares with every stored key as before.
@@ -453,11 +433,24 @@ impl Rows {
         view: &'a dyn View,
         lease: i64,
     ) -> impl Iterator<Item = Result<Bytes, EngineError>> + use<'a> {
+        self.attached_from(view, lease, b"")
+    }
+
+    /// Like [`Self::attached`], from the key `first` on.
+    pub(crate) fn attached_from<'a>(
+        &'a self,
+        view: &'a dyn View,
+        lease: i64,
+        first: &[u8],
+    ) -> impl Iterator<Item = Result<Bytes, EngineError>> + use<'a> {
         let end = match lease.cast_unsigned().checked_add(1) {
             Some(next) => self.row(ATTACHMENT, &next.to_be_bytes()),
             None => self.row(ATTACHMENT + 1, &[]),
         };
-        let rows = view.scan(&self.row(ATTACHMENT, &lease.to_be_bytes()), &end);
+        let rows = view.scan(
+            &self.row(ATTACHMENT, &[&lease.to_be_bytes(), first].concat()),
+            &end,
+        );
         rows.map(|pair| Ok(self.rest(&pair?.0, size_of::<i64>())))
     }
 

@@ -20,10 +20,13 @@ use crate::messages::etcd::{
 use crate::messages::inner::State;
 use crate::range::{RangeRead, Room, header, live};
 use crate::rows::{Record, Rows};
-use crate::writer::Writer;
+use crate::writer::{DELETES_PER_STEP, Writer, successor};
 
 /// About what the rows of a deleted key take in memory, besides four copies of the key.
 const DELETE_BYTES: usize = 512;
+
+/// The most work, in rows, that deleting one key takes. It does not count, since freeing space is never refused.
+const ROWS_PER_DELETE: u64 = 64;
 
 /// An item of a transaction's branch.
 #[derive(Clone, Copy, Debug)]
@@ -120,13 +123,20 @@ pub(crate) fn write(
     request: &TxnRequest,
 ) -> Result<TxnResponse, Stop> {
     let mut verdicts = Vec::new();
-    decide(txn, rows, state, request, &mut verdicts)?;
+    decide(
+        (txn, &|| next_operation(txn)),
+        rows,
+        state,
+        request,
+        &mut verdicts,
+    )?;
     let mut running = Running {
+        room: Room::within(txn.budget().map(|budget| budget.bytes)),
         writer: Writer::new(txn, rows, state),
-        room: Room::new(),
         deleted_bytes: 0,
     };
     let mut response = run(request, &mut verdicts.into_iter(), &mut |operation| {
+        next_operation(running.writer.txn)?;
         running.run(operation)
     })?;
     response.header = header(state.revision);
@@ -140,8 +150,8 @@ pub(crate) fn read(
     state: &State,
     request: &TxnRequest,
 ) -> Result<TxnResponse, Stop> {
-    let (mut verdicts, mut room) = (Vec::new(), Room::new());
-    decide(view, rows, state, request, &mut verdicts)?;
+    let (mut verdicts, mut room) = (Vec::new(), Room::of_read());
+    decide((view, &|| Ok(())), rows, state, request, &mut verdicts)?;
     let mut response = run(
         request,
         &mut verdicts.into_iter(),
@@ -156,7 +166,7 @@ pub(crate) fn read(
 
 /// Adds the verdicts of a transaction and of the nested ones that it reaches, and checks the operations that will run.
 fn decide(
-    view: &dyn View,
+    (view, before_each): (&dyn View, &dyn Fn() -> Result<(), EngineError>),
     rows: &Rows,
     state: &State,
     request: &TxnRequest,
@@ -164,6 +174,7 @@ fn decide(
 ) -> Result<(), Stop> {
     let mut succeeded = true;
     for compare in &request.compare {
+        before_each()?;
         succeeded = succeeded && holds(view, rows, compare)?;
     }
     verdicts.push(succeeded);
@@ -179,9 +190,16 @@ fn decide(
                 check_put(view, rows, put)?;
             }
             Operation::Delete(_) => {}
-            Operation::Txn(nested) => decide(view, rows, state, nested, verdicts)?,
+            Operation::Txn(nested) => decide((view, before_each), rows, state, nested, verdicts)?,
         }
     }
+    Ok(())
+}
+
+/// Begins a comparison or an operation of a write, unless the earlier ones have used up its budget.
+fn next_operation(txn: &Txn<'_>) -> Result<(), EngineError> {
+    txn.next_command()?;
+    txn.set_holds_reads(false);
     Ok(())
 }
 
@@ -324,25 +342,32 @@ impl Running<'_, '_> {
     }
 
     fn delete(&mut self, delete: &DeleteRangeRequest) -> Result<DeleteRangeResponse, Stop> {
-        let (view, rows) = (&*self.writer.txn, self.writer.rows);
-        let (mut doomed, mut prev_kvs) = (Vec::new(), Vec::new());
-        for found in live(view, rows, Keys::of(&delete.key, &delete.range_end), 0, false) {
-            let (key, record) = found?;
-            self.deleted_bytes += DELETE_BYTES + 4 * key.len();
-            if self.deleted_bytes > limits::current().sources {
-                return Err(Error::WriteTooLarge.into());
+        let rows = self.writer.rows;
+        let (mut from, mut deleted, mut prev_kvs) = (Some(delete.key.to_vec()), 0_i64, Vec::new());
+        while let Some(first) = from {
+            let (view, mut doomed) = (&*self.writer.txn, Vec::new());
+            for found in
+                live(view, rows, Keys::of(&first, &delete.range_end), 0, false).take(DELETES_PER_STEP)
+            {
+                let (key, record) = found?;
+                // Entries without a budget were applied in memory, and so had this limit.
+                self.deleted_bytes += DELETE_BYTES + 4 * key.len();
+                if self.deleted_bytes > limits::current().sources && view.budget().is_none() {
+                    return Err(Error::WriteTooLarge.into());
+                }
+                if delete.prev_kv {
+                    prev_kvs.push(self.room.take_pair(rows.version(view, &key, record.id)?)?);
+                }
+                doomed.push((key, record));
             }
-            if delete.prev_kv {
-                prev_kvs.push(self.room.take_pair(rows.version(view, &key, record.id)?)?);
-            }
-            doomed.push((key, record));
+            from = doomed.get(DELETES_PER_STEP - 1).map(|(last, _)| successor(last));
+            deleted += doomed.len() as i64;
+            (doomed.iter()).for_each(|(key, record)| self.writer.delete(key, *record));
         }
-        doomed
-            .iter()
-            .for_each(|(key, record)| self.writer.delete(key, *record));
+        self.writer.txn.refund(deleted.cast_unsigned() * ROWS_PER_DELETE);
         Ok(DeleteRangeResponse {
             header: header(self.writer.state.revision),
-            deleted: doomed.len() as i64,
+            deleted,
             prev_kvs,
         })
     }

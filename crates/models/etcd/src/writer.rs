@@ -2,9 +2,19 @@
 
 use bytes::Bytes;
 use quorate_model_common::Txn;
+use quorate_model_common::txn::ROW_BYTES;
+use quorate_storage::engine::EngineError;
 
 use crate::messages::inner::State;
 use crate::rows::{Change, EventId, Record, Rows};
+
+/// A delete of many keys reads so many at a time. Its rows go to disk if they are many, so it needs bounded memory.
+pub(crate) const DELETES_PER_STEP: usize = 256;
+
+/// The first key after this one.
+pub(crate) fn successor(key: &[u8]) -> Vec<u8> {
+    [key, &[0]].concat()
+}
 
 /// The changes that share a revision. The key space's revision rises with the first of them.
 pub(crate) struct Writer<'a, 'b> {
@@ -78,4 +88,23 @@ impl<'a, 'b> Writer<'a, 'b> {
         self.state.new_events += 1;
         self.state.bytes += (key.len() + value.len()) as u64;
     }
+}
+
+/// The items that one step of a removal handles, and the next one. They are `count`, or fewer if their keys are long.
+pub(crate) fn step_of<T>(
+    txn: &Txn<'_>,
+    mut items: impl Iterator<Item = Result<T, EngineError>>,
+    count: usize,
+    key_bytes: impl Fn(&T) -> usize,
+) -> Result<(Vec<T>, Option<T>), EngineError> {
+    let bytes_max = txn.budget().map_or(u64::MAX, |budget| budget.bytes / 16);
+    let (mut step, mut bytes) = (Vec::new(), 0);
+    while let Some(item) = items.next().transpose()? {
+        if step.len() == count || bytes > bytes_max {
+            return Ok((step, Some(item)));
+        }
+        bytes += (key_bytes(&item) + ROW_BYTES) as u64;
+        step.push(item);
+    }
+    Ok((step, None))
 }
