@@ -27,10 +27,10 @@ pub struct StoreOptions {
     pub log_compaction: bool,
     /// Bytes that all shards may apply before the engine is made durable.
     pub durable_every_bytes: u64,
-    /// Bytes of long answers to writes that a worker makes in one turn. Further ones are dropped.
-    pub answers_bytes_max: u64,
-    /// Bytes of rows that a coordinator fetches for one transaction. One that needs more is refused.
-    pub fetched_bytes_max: u64,
+    /// The memory that this store can afford for one write. Entries get the least of all stores (A13).
+    pub budget_bytes: u64,
+    /// A job that applies entries keeps this many bytes of rows in memory, and as many of answers. More go to disk (A14).
+    pub spill_from_bytes: usize,
     /// Rows that one read or entry may touch on the store's own thread. If it needs more, it becomes a job.
     pub work_rows_max: u64,
     /// The most bytes of entries in one append message.
@@ -95,8 +95,8 @@ impl Default for StoreOptions {
             log_retention_entries: 1_000_000,
             log_compaction: true,
             durable_every_bytes: 32 << 20,
-            answers_bytes_max: 128 << 20,
-            fetched_bytes_max: 256 << 20,
+            budget_bytes: 1 << 30,
+            spill_from_bytes: 64 << 20,
             // Less than one full sweep of a collection's elements, so that sweeps, up to 32 in a row, run as jobs.
             work_rows_max: 768,
             append_bytes_max: 1 << 20,

@@ -132,7 +132,7 @@ impl Replay {
                 }
                 Payload::Normal(_) if data_of(next).is_some() => {
                     let batch = state.execute(self.models, &*self.engine, self.spaces.fresh(), rest)?;
-                    self.engine.write(batch)?;
+                    self.engine.write_prepared(batch, WriteBatch::default())?;
                     continue;
                 }
                 Payload::Normal(data) => data,

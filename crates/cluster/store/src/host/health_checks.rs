@@ -24,7 +24,7 @@ const FORGET_TICKS: u64 = 3 * TELL_TICKS;
 /// A full store stays full until an eighth more than the mark is free, so that it does not switch back and forth.
 const MARGIN_PART: u64 = 8;
 
-/// Microseconds after which an engine that was asked to become durable, and did not, counts as stalled.
+/// Microseconds after which an engine that was asked to become durable, and wrote nothing, counts as stalled.
 const STALLED_US: u64 = 30_000_000;
 
 /// Rounds after which a peer's report on its disk is forgotten.
@@ -62,7 +62,8 @@ impl Host {
             .read_hangs_since_us
             .unwrap_or(self.process.ticked_us());
         self.health.read_hangs_since_us = hangs.then_some(since_us);
-        if !self.durability.is_requested() {
+        // The flush of a large spill can take minutes.
+        if !self.durability.is_requested() || self.health.is_flushing {
             self.health.durable_tick = ticks;
         }
         let (timeout_us, round_ticks) = (self.options.election_timeout_us(), ROUND_US.div_ceil(tick_us));
@@ -182,7 +183,7 @@ impl Host {
         }
     }
 
-    /// Microseconds for which the state engine was asked to become durable and did not; `None` unless that is long.
+    /// Microseconds for which the state engine was asked to become durable and wrote nothing; `None` unless that is long.
     pub(crate) fn engine_stalled_us(&self) -> Option<u64> {
         let stalled_us = (self.ticks() - self.health.durable_tick).saturating_mul(self.options.tick_us);
         (stalled_us >= STALLED_US).then_some(stalled_us)

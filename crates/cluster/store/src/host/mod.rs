@@ -18,6 +18,7 @@
 //!
 //! Codes such as E9 name rules in `docs/internals/rules.md`.
 
+mod budgets;
 pub(crate) mod durability;
 pub(crate) mod health;
 mod health_checks;
@@ -44,6 +45,7 @@ use quorate_storage::engine::{BatchSeq, Engine, EngineError, WriteBatch};
 use quorate_storage::log::{LogBatch, LogOp};
 use quorate_storage::{ShardId, StoreId};
 
+use self::budgets::Budgets;
 use self::durability::{Durability, Next};
 use self::health::Health;
 use self::peers::PeerTable;
@@ -84,6 +86,9 @@ pub(crate) struct Host {
     pub(crate) models: Models,
     pub(crate) engine: Box<dyn Engine>,
     pub(crate) peers: PeerTable,
+    pub(crate) budgets: Budgets,
+    /// See [`Store::set_short_of_memory`](crate::Store::set_short_of_memory).
+    pub(crate) is_short_of_memory: bool,
     pub(crate) round_trips: RoundTrips,
     pub(crate) health: Health,
     pub(crate) costs: Costs,
@@ -118,6 +123,8 @@ impl Host {
             engine,
             actions: PendingActions::default(),
             peers: PeerTable::default(),
+            budgets: Budgets::default(),
+            is_short_of_memory: false,
             round_trips: RoundTrips::default(),
             health: Health::default(),
             costs: Costs::default(),
@@ -246,6 +253,12 @@ impl Host {
             .given(write.0, appended_bytes(&write.1), is_large);
         self.turn.log_given(write.0);
         self.out.log.push(write);
+    }
+
+    /// Whether entries must wait before they are applied (A5, A15). A flush frees both memtables and the entries that filled them.
+    #[inline]
+    pub(crate) fn awaits_flush(&self) -> bool {
+        self.engine.is_congested() || self.is_short_of_memory && self.engine.is_behind()
     }
 
     pub(crate) fn free_buffers(&mut self) {

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use quorate_model_common::metrics::Counters;
-use quorate_proto::{Feature, Outcome, PeerMessage};
+use quorate_model_common::txn::Budget;
+use quorate_proto::{Feature, Outcome, PeerMessage, limits};
 use quorate_storage::engine::EngineError;
 use quorate_storage::{ShardId, StoreId};
 
@@ -38,6 +39,17 @@ impl Io for Host {
 
     fn is_stopping(&self) -> bool {
         Host::is_stopping(self)
+    }
+
+    fn is_short_of_memory(&self) -> bool {
+        self.is_short_of_memory
+    }
+
+    fn budget(&self) -> Budget {
+        Budget {
+            bytes: self.budget_bytes([]),
+            rows: limits::current().work_rows,
+        }
     }
 
     fn cluster_version(&self) -> u16 {

@@ -46,6 +46,8 @@ pub(crate) struct Copy {
     job: Search<(RowCopy, BTreeSet<Bytes>, WriteBatch)>,
     /// How many changed rows the job has.
     in_job: usize,
+    /// Whether rows were written that `changed` lacks. The copy is then of no use.
+    has_missed_rows: bool,
     /// The last batch of the ranges. The freeze waits for a flush, which should not have much to write.
     bulk: BatchSeq,
 }
@@ -59,6 +61,7 @@ impl Copy {
             changed: BTreeSet::new(),
             job: Search::default(),
             in_job: 0,
+            has_missed_rows: false,
             bulk: BatchSeq::default(),
         }
     }
@@ -174,6 +177,7 @@ impl Copies {
         // Waiting for another copy could deadlock, since other stores may have begun the two in the other order.
         if host.spaces.undeleted.is_contested(to, of.shard)
             || copy.changed.len() + copy.in_job > CHANGED_ROWS_MAX
+            || copy.has_missed_rows
         {
             return copy.abandon(host).map(|()| MergeBody::Refused);
         }
@@ -204,6 +208,13 @@ impl Copies {
                 .filter(|row| copy.rows.covers(row))
                 .map(|row| Bytes::copy_from_slice(row));
             copy.changed.extend(own);
+        }
+    }
+
+    /// Notes that an entry of this shard has written too many rows to list.
+    pub(crate) fn note_unknown_writes(&mut self, shard: ShardId) {
+        if let Some((copy, _)) = self.0.get_mut(&shard) {
+            copy.has_missed_rows = true;
         }
     }
 
@@ -248,7 +259,9 @@ impl Copies {
     /// Ends the copy of a shard whose merge is decided. Returns its target if it is complete; that stays claimed.
     pub(crate) fn take(&mut self, host: &mut Host, of: &Descriptor) -> Result<Option<Space>, EngineError> {
         match self.0.remove(&of.shard) {
-            Some((copy, _)) if copy.rows.is_of(of) && copy.is_complete() => Ok(Some(copy.target())),
+            Some((copy, _)) if copy.rows.is_of(of) && copy.is_complete() && !copy.has_missed_rows => {
+                Ok(Some(copy.target()))
+            }
             Some((copy, _)) => copy.abandon(host).map(|()| None),
             None => Ok(None),
         }

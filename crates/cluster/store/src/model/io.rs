@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use quorate_model_common::metrics::Counters;
+use quorate_model_common::txn::Budget;
 use quorate_proto::{Feature, Outcome, PeerMessage};
 use quorate_storage::StoreId;
 use quorate_storage::engine::EngineError;
@@ -41,6 +42,12 @@ pub trait Io: Searcher {
 
     /// The version of the cluster that is in force.
     fn cluster_version(&self) -> u16;
+
+    /// The budget for requests that this store runs before their effects are proposed, in any shard (A13).
+    fn budget(&self) -> Budget;
+
+    /// Whether the node has used up its memory, so that large work must wait (A15).
+    fn is_short_of_memory(&self) -> bool;
 
     /// Whether the cluster has switched to a version with the feature.
     fn knows(&self, feature: Feature) -> bool {

@@ -6,7 +6,7 @@ use std::any::Any;
 
 use bytes::Bytes;
 use quorate_model_common::counts::KeyCounts;
-use quorate_model_common::{Budgeted, Spaces, Txn};
+use quorate_model_common::{Budgeted, Spaces, Txn, layout};
 use quorate_proto::{Answer, Command, Op, Outcome, Query};
 use quorate_raft::{Index, Term};
 use quorate_request::Span;
@@ -44,6 +44,12 @@ use crate::time::Times;
 /// An error stops the node, except for the engine's `would_block`.
 #[allow(clippy::missing_errors_doc, reason = "the trait's documentation has them")]
 pub trait ShardModel: Any + Send {
+    /// Selects the rows that a large write may [spill](Txn::spill_to) to disk. [`Self::end_run`] and [`Self::summarize`] do not
+    /// see those. The others count towards the write's budget, so the choice must never change.
+    fn spillable_rows(&self) -> fn(&[u8]) -> bool {
+        |row| matches!(row[0], layout::ORDERED | layout::ANSWER)
+    }
+
     /// Reads at once what the commands of an entry will read one by one. It must change no result.
     fn preload(&self, _txn: &mut Txn<'_>, _of: &Descriptor, _commands: &[Command]) {}
 

@@ -67,6 +67,8 @@ pub enum Wake {
     WorkerModel,
     /// The first state of a merged shard can be written.
     Merges,
+    /// The answer to a write was read back from disk.
+    SpilledAnswer,
 }
 
 /// Puts a result where its [`Awaited`] finds it.

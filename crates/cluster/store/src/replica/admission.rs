@@ -41,7 +41,13 @@ impl Replica {
     /// Whether the window has room. It then admits a request of any cost, so that none is too costly for it.
     #[inline]
     fn has_room(&self, host: &Host) -> bool {
-        self.log_rows() + self.admission.held.ahead_rows() < self.window_rows(host)
+        // A15: a node that is short of memory has one write in each shard's log.
+        let window_rows = if host.is_short_of_memory {
+            1
+        } else {
+            self.window_rows(host)
+        };
+        self.log_rows() + self.admission.held.ahead_rows() < window_rows
     }
 
     /// Whether a write of any client is admitted at once.

@@ -14,9 +14,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use quorate_member::entry_bytes;
 use quorate_model_common::{Spaces, sessions};
-use quorate_proto::{
-    Answer, CLUSTER_VERSION_MIN, CommandError, Feature, Outcome, UnknownReason, decode_membership,
-};
+use quorate_proto::{Answer, CLUSTER_VERSION_MIN, CommandError, Feature, Outcome, decode_membership};
 use quorate_raft::{ConfChange, ConfChangeKind, ConfChangeSingle, Entry, Index, Payload, ReplicaId, Term};
 use quorate_storage::engine::{EngineError, View, WriteBatch};
 
@@ -30,9 +28,6 @@ use crate::model::rsm::{CONTROLLER, StateMachine};
 use crate::model::{Execution, FreshSpaces, Note, Notifications, WorkingShard};
 use crate::records::descriptor::Descriptor;
 use crate::replica::steps;
-
-/// An answer up to this size is never dropped, because its connection has reserved that much memory.
-const SHORT_ANSWER_BYTES: usize = 64 << 10;
 
 /// The version of the cluster that introduced this kind of entry.
 pub(crate) fn version_of(entry: &Entry) -> u16 {
@@ -65,8 +60,6 @@ pub(crate) struct Batch {
     pub(crate) new_members: Vec<usize>,
     /// The indexes of the replicas that have applied a step of a merge, and whether that was a rollback.
     pub(crate) merge_steps: Vec<(usize, bool)>,
-    /// Bytes that long answers may still take in this turn (event-loop iteration).
-    room_bytes: u64,
     /// An empty vector, kept so that runs can reuse its allocation.
     results: Vec<CommandResult>,
     /// An empty batch, whose allocation `rows` takes over once the engine has the current rows.
@@ -76,9 +69,9 @@ pub(crate) struct Batch {
 impl Batch {
     /// Prepares an empty batch for a turn.
     #[inline]
-    pub(crate) fn begin(&mut self, room_bytes: u64) {
+    pub(crate) fn begin(&mut self) {
         debug_assert!(self.rows.changes.is_empty() && self.ended.is_empty());
-        (self.version, self.room_bytes) = (CLUSTER_VERSION_MIN, room_bytes);
+        self.version = CLUSTER_VERSION_MIN;
     }
 
     #[inline]
@@ -101,21 +94,6 @@ impl Batch {
 
     fn put(&mut self, (key, value): (Bytes, Bytes)) {
         self.rows.changes.push((key, Some(value)));
-    }
-
-    /// Charges the answers from `since` on to the turn's memory budget, and drops those that exceed it. Short entries
-    /// can produce any amount of answers, and the driver (the server or the simulator) can send them only after the
-    /// turn. A write with an exactly-once session asks for its answer again.
-    #[cold]
-    fn limit_last_answer(&mut self, since: usize) {
-        for write in &mut self.ended[since..] {
-            if let Outcome::Done(answer) = &write.outcome {
-                match self.room_bytes.checked_sub(answer.bytes() as u64) {
-                    Some(left) => self.room_bytes = left,
-                    None => write.outcome = Outcome::Unknown(UnknownReason::ReplyDropped),
-                }
-            }
-        }
     }
 }
 
@@ -150,6 +128,7 @@ impl Replica {
             shard: WorkingShard::new(&self.descriptor, self.applied, spaces),
             keeps_results: notifications.tracks_keys || !self.proposed.is_empty(),
             results: std::mem::take(&mut batch.results),
+            answers: None,
         };
         (run, &self.backlog.entries)
     }
@@ -240,7 +219,6 @@ impl Replica {
             host.costs.learn(write.cost, result.rows);
         }
         let outcome = std::mem::replace(&mut result.outcome, Outcome::Busy);
-        let is_long = matches!(&outcome, Outcome::Done(answer) if answer.bytes() > SHORT_ANSWER_BYTES);
         let decided = batch.ended.len();
         self.proposed.decide(
             self.index(),
@@ -249,8 +227,11 @@ impl Replica {
             result.moved.take(),
             &mut batch.ended,
         );
-        if is_long {
-            batch.limit_last_answer(decided);
+        if result.spilled.is_some() {
+            let is_done = |write: &&mut DecidedWrite| matches!(write.outcome, Outcome::Done(_));
+            if let Some(write) = batch.ended[decided..].iter_mut().find(is_done) {
+                write.spilled = result.spilled.take();
+            }
         }
         if is_tracked {
             let is_done = |place: &usize| matches!(batch.ended[*place].outcome, Outcome::Done(_));

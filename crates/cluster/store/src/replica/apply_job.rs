@@ -11,6 +11,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_model_common::txn::Spilling;
 use quorate_model_common::{Budgeted, panics};
 use quorate_proto::{Command, Commands, KeyEvents, Op, SessionTotals, properties};
 use quorate_raft::Entry;
@@ -21,6 +22,7 @@ use super::apply::can_be_undone;
 use super::backlog::{JobOutput, PreparedRun, Running};
 use super::execute::{Attempt, Limits, Run, data_of};
 use super::fetched::{Fetched, Fetching};
+use super::long_answers::LongAnswers;
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::model::{
@@ -65,6 +67,10 @@ struct ReplicaCopy {
     spaces: FreshSpaces,
     key_events: KeyEvents,
     limits: Limits,
+    /// Set if the job's work is unbounded.
+    spilling: Option<Spilling>,
+    /// Whether any client waits for the answers.
+    has_waiters: bool,
 }
 
 impl ReplicaCopy {
@@ -81,6 +87,7 @@ impl ReplicaCopy {
             shard: WorkingShard::new(&self.descriptor, self.applied, &self.spaces),
             keeps_results: true,
             results: Vec::new(),
+            answers: None,
         }
     }
 
@@ -109,14 +116,17 @@ impl ReplicaCopy {
             // A3: a client may begin to track, and read the old value, before the job ends.
             tracks_keys: true,
         };
-        let run = self.run(base, &mut *model, notifications);
+        let mut run = self.run(base, &mut *model, notifications);
+        run.spill_to(self.spilling.clone());
+        run.answers = (self.spilling.clone()).map(|spilling| LongAnswers::new(spilling, self.has_waiters));
         Ok(match run.attempt(&view, entries.iter(), self.limits, &mut 0)? {
             Attempt::Done(mut executed, batch) => {
                 model.summarize(&batch.changes, &mut executed.model_notes);
+                let spill = executed.spill.take().map(|spill| *spill);
                 JobOutput::Run(Box::new(PreparedRun {
                     executed,
                     row_count: batch.changes.len() as u64,
-                    rows: PreparedBatch::new(batch)?,
+                    rows: PreparedBatch::with_spill(batch, spill)?,
                 }))
             }
             Attempt::TooLong => JobOutput::TooLong,
@@ -209,6 +219,8 @@ impl Replica {
             spaces: host.spaces.fresh().clone(),
             key_events,
             limits,
+            spilling: host.spilling().filter(|_| cause == Cause::Long),
+            has_waiters: self.has_writes(),
         });
         let (own, view) = (Arc::clone(&origin), host.engine.snapshot());
         let wake = Wake::Replica(self.descriptor.shard);
@@ -260,7 +272,7 @@ impl Replica {
         let sizes = unapplied
             .filter(|entry| entry.index <= commit)
             .map(|entry| entry.payload.len() as u64);
-        let bytes_max = if host.engine.is_congested() {
+        let bytes_max = if host.awaits_flush() {
             (host.options.log_retention_store_bytes / CONGESTED_PART)
                 .clamp(WAITING_BYTES_MIN, WAITING_BYTES_MAX)
         } else {

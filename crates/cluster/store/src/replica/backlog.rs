@@ -125,8 +125,9 @@ impl Backlog {
         (self.job.as_ref()).is_some_and(|job| !job.is_long && !job.result.has_ended())
     }
 
-    pub(super) fn has_long_job(&self) -> bool {
-        self.job.as_ref().is_some_and(|job| job.is_long)
+    /// Whether a job runs that may take long with a good disk. Any job may wait for memory.
+    pub(super) fn has_long_job(&self, is_short_of_memory: bool) -> bool {
+        (self.job.as_ref()).is_some_and(|job| job.is_long || is_short_of_memory)
     }
 
     /// Takes the job's result, if there was a job. Call it only if [`Self::can_go_on`] is true.

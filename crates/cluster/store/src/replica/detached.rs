@@ -1,10 +1,11 @@
 //! Applies committed entries to a shard's state that belongs to no Raft group, with the code that replicas use. The
 //! replay of an archive needs that.
 
+use quorate_model_common::txn::Spilling;
 use quorate_model_common::{Budgeted, sessions};
 use quorate_proto::SessionTotals;
 use quorate_raft::{ConfChange, Entry, HardState, ReplicaId};
-use quorate_storage::engine::{View, WriteBatch};
+use quorate_storage::engine::{Engine, PreparedBatch};
 
 use super::Replica;
 use super::apply::apply_change;
@@ -18,6 +19,8 @@ use crate::records::descriptor::{Applied, Descriptor};
 
 /// A run starts no further entry after this many rows, which bounds the memory of its batch.
 const ROWS_MAX: u64 = 8192;
+/// The rows of one entry go to disk from this size on.
+const SPILL_FROM_BYTES: usize = 16 << 20;
 
 /// The part of a shard's replicated state that a replica keeps in memory.
 #[derive(Clone, Debug)]
@@ -33,23 +36,27 @@ impl Detached {
     pub(crate) fn execute(
         &mut self,
         models: Models,
-        view: &dyn View,
+        engine: &dyn Engine,
         spaces: &FreshSpaces,
         entries: &[Entry],
-    ) -> Result<WriteBatch, StoreError> {
+    ) -> Result<PreparedBatch, StoreError> {
         let (view, mut model) = (
-            Budgeted::waiting(view, 0),
+            Budgeted::waiting(engine, 0),
             models
                 .of(&self.descriptor.span)
                 .open(&self.descriptor, self.applied),
         );
         let shard = WorkingShard::new(&self.descriptor, self.applied, spaces);
-        let run = Run::without_results(
+        let mut run = Run::without_results(
             &view,
             (&self.descriptor, self.sessions),
             shard,
             (models, &mut *model),
         );
+        run.spill_to(engine.temporaries().map(|temporaries| Spilling {
+            temporaries,
+            from_bytes: SPILL_FROM_BYTES,
+        }));
         let limits = Limits {
             entry_rows: u64::MAX,
             run_rows: ROWS_MAX,
@@ -74,7 +81,10 @@ impl Detached {
         if !executed.dropped.is_empty() {
             (self.descriptor.space, self.descriptor.is_shared) = (executed.space, false);
         }
-        Ok(batch)
+        Ok(PreparedBatch::with_spill(
+            batch,
+            executed.spill.map(|spill| *spill),
+        )?)
     }
 
     /// Applies a membership change. It touches no rows, but whether a later split takes effect depends on it.

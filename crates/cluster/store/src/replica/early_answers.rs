@@ -86,6 +86,7 @@ impl Replica {
                 if will_succeed && let Some((waiter, deadline)) = self.proposed.take_waiter(position, nth) {
                     early.answered = index;
                     decided.push(DecidedWrite {
+                        spilled: None,
                         replica_index: self.replica_index,
                         waiter,
                         deadline,

@@ -11,14 +11,19 @@
 //! Codes such as A1 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
+use quorate_model_common::txn::{Budget, Spilling};
 use quorate_model_common::{Budgeted, Space, Spaces};
 use quorate_proto::{
-    Answer, Command, Commands, DecodeError, Op, Outcome, SessionTotals, addressing, properties,
+    Answer, Command, Commands, DecodeError, Op, Outcome, SessionTotals, addressing, limits, properties,
 };
 use quorate_raft::{Entry, Index, Payload, Term};
 use quorate_request::Address;
-use quorate_storage::engine::{EngineError, View, WriteBatch};
+use quorate_storage::claims;
+use quorate_storage::engine::{EngineError, Spill, View, WriteBatch};
 
+use super::apply::can_be_undone;
+use super::description::describe;
+use super::long_answers::{LongAnswers, SpilledAnswer};
 use super::operations;
 use crate::error::StoreError;
 use crate::model::{Execution, ModelNotes, Models, Note, Notifications, Outdated, ShardModel, WorkingShard};
@@ -30,6 +35,9 @@ pub const ENTRY_BYTES_PER_ROW: usize = 64;
 
 /// The commands of a shared entry may together do this many times the work that is allowed for one.
 const SHARED_ENTRY_FACTOR: u64 = 4;
+
+/// A command that may use only so many rows needs no claim on the node's memory.
+const UNCOUNTED_ROWS_MAX: u64 = 1 << 14;
 
 /// How much work a run may do, in rows.
 #[derive(Clone, Copy)]
@@ -49,6 +57,8 @@ pub(crate) struct Run<'a> {
     /// Whether anybody may wait for the commands' results. Usually nobody does at a follower.
     pub(super) keeps_results: bool,
     pub(super) results: Vec<CommandResult>,
+    /// Set in a job, whose answers may be long.
+    pub(super) answers: Option<LongAnswers>,
 }
 
 /// The results of a run, other than its rows.
@@ -61,6 +71,8 @@ pub(crate) struct Executed {
     pub(super) results: Vec<CommandResult>,
     pub(super) notes: Vec<Note>,
     pub(crate) model_notes: ModelNotes,
+    /// The rows that are on disk.
+    pub(super) spill: Option<Box<Spill>>,
 }
 
 /// The result of one command.
@@ -73,6 +85,8 @@ pub(crate) struct CommandResult {
     pub(super) moved: Option<Box<(Address, Op)>>,
     /// The keys that the command changed, if the run is tracked. `None` means all keys.
     pub(super) changed: Option<Vec<Bytes>>,
+    /// The real answer, if it is on disk.
+    pub(super) spilled: Option<Box<SpilledAnswer>>,
 }
 
 /// How a run has ended.
@@ -121,6 +135,14 @@ impl<'a> Run<'a> {
             shard,
             keeps_results: false,
             results: Vec::new(),
+            answers: None,
+        }
+    }
+
+    /// Lets the run's rows go to disk if they are many. It must be allowed to wait for the disk.
+    pub(super) fn spill_to(&mut self, spilling: Option<Spilling>) {
+        if let Some(spilling) = spilling.filter(|_| can_be_undone(&self.shard.descriptor)) {
+            self.execution.txn.spill_to(spilling, self.model.spillable_rows());
         }
     }
 
@@ -147,6 +169,7 @@ impl<'a> Run<'a> {
                     results: self.results,
                     notes: output.notes,
                     model_notes: output.model_notes,
+                    spill: output.spill?.map(Box::new),
                 };
                 Ok(Attempt::Done(executed, output.rows))
             }
@@ -210,6 +233,10 @@ impl<'a> Run<'a> {
             "shard {shard}: entries are applied in order and without gaps"
         );
         (self.execution.entry.index, self.execution.entry.term) = position;
+        if limits.entry_rows == u64::MAX {
+            let data = data.clone();
+            claims::applying(move || describe(shard, position.0, &data));
+        }
         if data.is_empty() {
             // A new leader's first entry.
             self.end_unchanged(position, Outcome::Done(Answer::Ok), None);
@@ -276,7 +303,22 @@ impl<'a> Run<'a> {
     ) -> Result<(), EngineError> {
         view.allow(allowed);
         self.execution.txn.allow(allowed);
-        let ended = self.command(position, command);
+        let budget = command.budget_bytes.map(|bytes| Budget {
+            bytes,
+            rows: match command.op.call() {
+                Some(_) => limits::current().ordered_work_rows,
+                None => limits::current().work_rows,
+            },
+        });
+        self.execution.txn.set_budget(budget);
+        // Without a budget, a job counts only to claim its memory.
+        let ended = if budget.map_or(allowed > UNCOUNTED_ROWS_MAX, |budget| {
+            budget.is_within_reach_of(allowed)
+        }) {
+            self.counted_command(position, command)
+        } else {
+            self.command(position, command)
+        };
         let work = 1 + (allowed - view.left()) + self.execution.txn.work();
         *rows += work;
         ended?;
@@ -293,6 +335,24 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
+    /// Executes a command that may be large, and counts what it uses.
+    #[inline(never)]
+    fn counted_command(&mut self, position: (Index, Term), command: Command) -> Result<(), EngineError> {
+        if !can_be_undone(&self.shard.descriptor) {
+            return self.command(position, command);
+        }
+        // A13: a cached row is not read, and so would count on some replicas only. And a refusal undoes what the cache has seen.
+        self.model.forget(&self.shard.descriptor, Outdated::CachedRows);
+        self.execution.counts = Some(self.model.spillable_rows());
+        let ended = self.command(position, command);
+        self.execution.counts = None;
+        self.model.forget(&self.shard.descriptor, Outdated::CachedRows);
+        match (&mut self.answers, self.results.last_mut()) {
+            (Some(answers), Some(result)) if ended.is_ok() && self.keeps_results => answers.take(result),
+            _ => ended,
+        }
+    }
+
     #[cold]
     fn end_unchanged(&mut self, entry: (Index, Term), outcome: Outcome, moved: Option<Box<(Address, Op)>>) {
         self.results.push(CommandResult {
@@ -301,6 +361,7 @@ impl<'a> Run<'a> {
             rows: 0,
             moved,
             changed: Some(Vec::new()),
+            spilled: None,
         });
     }
 
@@ -340,6 +401,7 @@ impl<'a> Run<'a> {
                 rows: 0,
                 moved: None,
                 changed,
+                spilled: None,
             });
         }
         Ok(())

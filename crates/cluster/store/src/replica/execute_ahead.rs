@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 use quorate_model_common::Budgeted;
-use quorate_proto::SessionTotals;
+use quorate_proto::{SessionTotals, limits};
 use quorate_raft::{Entry, Payload};
 use quorate_storage::engine::{EngineError, View};
 
@@ -16,10 +16,6 @@ use crate::error::StoreError;
 use crate::host::Host;
 use crate::model::{FreshSpaces, Models, WorkingShard};
 use crate::records::descriptor::{Applied, Descriptor};
-
-/// About the most rows that are read or written. Entries that need more take so long that waiting for their
-/// commit costs less than executing them twice.
-const ROWS_MAX: u64 = 1 << 16;
 
 /// A row and its new value; `None` removes it.
 pub type Change = (Bytes, Option<Bytes>);
@@ -60,8 +56,9 @@ impl LookAhead {
         state: LogState,
         entries: &[Entry],
     ) -> Result<Option<(LogState, Vec<Change>)>, EngineError> {
+        let rows_max = limits::current().rows_ahead;
         let bytes: usize = entries.iter().map(|entry| entry.payload.len()).sum();
-        if (bytes / ENTRY_BYTES_PER_ROW) as u64 > ROWS_MAX {
+        if (bytes / ENTRY_BYTES_PER_ROW) as u64 > rows_max {
             return Ok(None);
         }
         let mut model = self.models.of(&descriptor.span).open(descriptor, state.last);
@@ -75,8 +72,8 @@ impl LookAhead {
         let mut rows = 0;
         for entry in entries {
             let limits = Limits {
-                entry_rows: ROWS_MAX.saturating_sub(rows),
-                run_rows: ROWS_MAX,
+                entry_rows: rows_max.saturating_sub(rows),
+                run_rows: rows_max,
             };
             match (data_of(entry), &entry.payload) {
                 (Some(data), _) => match run.entry(budgeted, entry, data, limits, &mut rows) {

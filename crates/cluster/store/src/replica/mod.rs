@@ -46,6 +46,7 @@ pub(crate) mod apply;
 pub(crate) mod apply_job;
 pub(crate) mod backlog;
 pub(crate) mod consensus;
+mod description;
 pub(crate) mod detached;
 mod early_answers;
 pub(crate) mod execute;
@@ -59,6 +60,7 @@ pub(crate) mod load;
 mod load_sample;
 mod log_durability;
 mod log_progress;
+pub(crate) mod long_answers;
 pub(crate) mod members;
 pub(crate) mod merge;
 mod merge_plan;
@@ -129,6 +131,8 @@ struct Writes {
     early: Option<Box<EarlyAnswers>>,
     /// The highest timestamp of any proposal so far (T1).
     stamp_ms: u64,
+    /// The memory budget of new entries, and the tick in which it was computed.
+    budget: Option<(u64, u64)>,
 }
 
 /// What a leader knows of the entries at the front of its backlog (A12).

@@ -75,7 +75,7 @@ impl NewEntries {
         let Some(weight) = weight else {
             return self.add_alone(command.encode_to_bytes(), write);
         };
-        self.open.add(command.session.as_ref(), &command.op);
+        self.open.add(command);
         self.open_weight += weight;
         self.rows += write.cost.rows();
         self.writes.push((self.sealed.len(), write));

@@ -8,6 +8,7 @@ use quorate_proto::{Commands, Op, Outcome, UnknownReason, properties};
 use quorate_raft::{Entry, Index, Payload, Term};
 use quorate_request::Address;
 
+use super::long_answers::SpilledAnswer;
 use crate::host::Host;
 use crate::outage::Outage;
 use crate::pending::deadline::Deadline;
@@ -34,6 +35,8 @@ pub(crate) struct DecidedWrite {
     pub(crate) outcome: Outcome,
     /// The operation, if it certainly did not run and can be tried again.
     pub(crate) retry: Option<Box<Retry>>,
+    /// The real answer, if it is on disk.
+    pub(crate) spilled: Option<Box<SpilledAnswer>>,
 }
 
 /// Why a write did not run, and its operation.
@@ -233,6 +236,7 @@ impl ProposedWrites {
                 waiter,
                 deadline,
                 outcome,
+                spilled: None,
                 retry: retry.map(Box::new),
             });
         }

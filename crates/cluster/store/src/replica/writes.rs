@@ -110,8 +110,23 @@ impl Replica {
         let (model, mut shard) = self.model_and_state();
         shard.unproposed = entries_before;
         command.op = model.propose(&shard, op, now_ms);
+        if properties::has_budget(&command.op) && host.knows(Feature::Budgets) {
+            command.budget_bytes = Some(self.budget_bytes(host));
+        }
         self.writes.new.add(&command, weight, write);
         self.mark_dirty(host);
+    }
+
+    #[inline]
+    fn budget_bytes(&mut self, host: &Host) -> u64 {
+        match self.writes.budget {
+            Some((bytes, tick)) if tick == host.ticks() => bytes,
+            _ => {
+                let members = self.descriptor.membership.members.iter();
+                let bytes = host.budget_bytes(members.map(|(_, store)| *store));
+                self.writes.budget.insert((bytes, host.ticks())).0
+            }
+        }
     }
 
     /// Gives a cost to a write that has taken no turn, and to the effects of a request that the leader has run.

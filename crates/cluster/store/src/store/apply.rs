@@ -49,7 +49,7 @@ impl Store {
         if self.to_apply.has_work(&self.host.options) {
             let mut stepped = std::mem::take(&mut self.to_apply.stepped);
             let mut batch = self.to_apply.batch.take().unwrap_or_default();
-            batch.begin(self.host.options.answers_bytes_max);
+            batch.begin();
             while let Some((shard, share)) = self.to_apply.next(&self.host.options) {
                 // The replica may have been removed since it was queued.
                 if let Some(replica_index) = self.shards.find(shard)
@@ -113,7 +113,9 @@ impl Store {
             (None, Some(entry)) => match data_of(entry) {
                 // Backpressure (A5). The replica is queued again in its next turn, at the latest by a tick.
                 Some(data)
-                    if (host.engine.is_congested() || host.spaces.pauses(replica.descriptor().shard))
+                    if (host.awaits_flush()
+                        || host.spaces.pauses(replica.descriptor().shard)
+                        || self.spilled_answers.has(replica.descriptor().shard))
                         && !data.is_empty()
                         && can_be_undone(replica.descriptor()) =>
                 {
@@ -210,6 +212,9 @@ impl Store {
             row_count,
         } = *run;
         self.host.counters.rows_written += row_count;
+        if rows.has_spill() {
+            self.copies.note_unknown_writes(replica.descriptor().shard);
+        }
         let is_tracked = self.host.model_status.notifications.tracks_keys && replica.is_leader();
         let commands = executed.command_count() as u64;
         let (model, shard) = replica.model_and_state();
@@ -332,7 +337,12 @@ impl Store {
             deadline,
             outcome,
             retry,
+            spilled,
         } = ended;
+        if let Some(answer) = spilled {
+            let shard = self.shards[replica_index].descriptor().shard;
+            return (self.spilled_answers).add(&mut self.host, (shard, waiter, deadline), *answer);
+        }
         let (outcome, op) = match retry.map(|retry| *retry) {
             None => return self.answer_write(replica_index, waiter, outcome, deadline),
             Some(Retry::Moved(address, op)) => (self.shards.stale_epoch(replica_index, Some(address)), op),
@@ -356,6 +366,18 @@ impl Store {
             }
             waiter => self.host.answer(waiter, outcome),
         }
+    }
+
+    /// Sends the answer that a job has read from disk, and lets its shard go on after the last.
+    #[cold]
+    pub(super) fn send_spilled_answer(&mut self) -> Result<(), StoreError> {
+        if let Some(((shard, waiter, deadline), answer)) = self.spilled_answers.take(&mut self.host)? {
+            (self.read_context().0).answer_after_delivery(shard, waiter, Outcome::Done(answer), deadline);
+            if let Some(replica_index) = self.shards.find(shard) {
+                self.shards[replica_index].mark_dirty(&mut self.host);
+            }
+        }
+        Ok(())
     }
 
     #[inline]

@@ -36,6 +36,7 @@ impl Store {
         self.host.counters.jobs -= 1;
         match done.deliver() {
             Wake::Nobody => {}
+            Wake::SpilledAnswer => self.send_spilled_answer()?,
             Wake::Merges => {
                 self.copies.job_ended(&mut self.host)?;
                 self.assemble(times)?;

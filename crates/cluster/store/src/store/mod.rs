@@ -114,6 +114,7 @@ use crate::pending::saturation::Saturations;
 use crate::pending::waiting::Interruption;
 use crate::repair::{rebuild, recovery};
 use crate::replica::Replica;
+use crate::replica::long_answers::SpilledAnswers;
 use crate::requests::{Requests, ReturnedQueues};
 use crate::shards::Shards;
 use crate::snapshots::Snapshots;
@@ -155,6 +156,7 @@ pub struct Store {
     unknown_shards: UnknownShards,
     assemblies: Assemblies,
     copies: Copies,
+    spilled_answers: SpilledAnswers,
     steady_clock: SteadyClock,
     survey: Survey,
     worker_sync: WorkerSync,

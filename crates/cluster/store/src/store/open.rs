@@ -160,6 +160,7 @@ impl Store {
                 archived_logs: archived_logs.clone(),
                 unknown_shards: UnknownShards::default(),
                 copies: Default::default(),
+                spilled_answers: Default::default(),
                 assemblies: Assemblies::default(),
                 steady_clock: SteadyClock::default(),
                 survey: Survey::default(),

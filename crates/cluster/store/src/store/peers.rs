@@ -72,6 +72,7 @@ impl Store {
         }
         self.control.peer_connected(self.host.ticks());
         self.host.tell_health_to(store);
+        self.host.tell_budgets_to(store);
         self.shards.tell_new_peer(&mut self.host, store);
         self.snapshots.resume(&mut self.host, store)?;
         self.tell_worker_model(times, WorkerEvent::PeerUp(store))
@@ -254,6 +255,7 @@ impl Store {
             PeerMessage::ShardQuery { shard } => shards.tell(host, from, shard),
             PeerMessage::StoreHealth(health) => host.health.peer_reported(from, health, host.ticks()),
             PeerMessage::DiskReport(report) => host.disk_reported(from, report),
+            PeerMessage::Budgets(budgets) => host.budgets.heard(from, budgets),
             PeerMessage::Heartbeat(beat) => self.control.heartbeat(host, shards, times, from, &beat),
             PeerMessage::HeartbeatAnswer(answer) => {
                 self.control.heartbeat_answered(host, shards, times, from, answer);
@@ -488,7 +490,9 @@ impl Store {
 fn is_ignored(host: &Host, times: Times, replica: &Replica, body: &MessageBody) -> bool {
     match body {
         // A5: the log would grow without bound. Heartbeats go on, and the leader sends these again.
-        MessageBody::Append { .. } => replica.backlog.is_full(),
+        MessageBody::Append { .. } => {
+            replica.backlog.is_full() || host.is_short_of_memory && !replica.backlog.is_empty()
+        }
         // P3: the candidate may lack what this replica has lost.
         MessageBody::Vote { .. } | MessageBody::PreVote { .. } | MessageBody::TimeoutNow
             if replica.is_being_rebuilt() =>

@@ -390,7 +390,7 @@ impl Store {
         std::iter::once((self.id(), health.disk())).chain(health.peer_disks())
     }
 
-    /// Microseconds for which the state engine was asked to become durable and did not; `None` unless that is long.
+    /// Microseconds for which the state engine was asked to become durable and wrote nothing; `None` unless that is long.
     /// Meanwhile the logs grow, and a restart would replay them.
     #[must_use]
     pub fn engine_stalled_us(&self) -> Option<u64> {

@@ -197,6 +197,23 @@ impl Store {
         self.host.health.syncs.synced(took_us);
     }
 
+    /// The memory of this worker's model and Raft logs, beyond what those retain for followers that lag.
+    #[must_use]
+    pub fn held_bytes(&self) -> u64 {
+        let bytes: u64 = self
+            .shards
+            .awake()
+            .map(|replica| replica.raft.log().bytes())
+            .sum();
+        bytes.saturating_sub(self.host.options.log_retention_store_bytes) + self.worker_model.memory_bytes()
+    }
+
+    /// Tells whether the node has used up its memory. While it has, each replica takes new entries only once it has applied those
+    /// that it has (A15).
+    pub fn set_short_of_memory(&mut self, is_short: bool) {
+        self.host.is_short_of_memory = is_short;
+    }
+
     /// The log batch `token` went ahead of an older, larger one and is durable. For `shards`, all batches up to it are.
     /// [`Input::LogWritten`](crate::Input::LogWritten) follows when that is true for all shards.
     ///

@@ -41,6 +41,9 @@ pub trait WorkerModel: Any + Send {
     /// [`withhold`](Self::withhold), [`shut_down`](Self::shut_down) and [`Store::with_worker_model`](crate::Store::with_worker_model).
     fn status(&self) -> WorkerStatus;
 
+    /// The memory of the data that it works on, for the node's account (A15).
+    fn memory_bytes(&self) -> u64;
+
     /// The time has come that its status names.
     fn alarm(&mut self);
 

@@ -129,6 +129,7 @@ impl Worker {
             | PeerMessage::CancelReads(_)
             | PeerMessage::StoreHealth(_)
             | PeerMessage::DiskReport(_)
+            | PeerMessage::Budgets(_)
             | PeerMessage::CoalescedHeartbeat(_) => return None,
             of_model => match of_model
                 .model_addressee()

@@ -1,7 +1,8 @@
 //! [`Execution`]: the transaction in which consecutive commands of a shard run, each at most once.
 //!
 //! A command is looked up in its exactly-once session. A duplicate gets the recorded outcome, and does not run (S4). Any other
-//! is applied, and its answer is recorded. Nothing takes effect here: [`Execution::finish`] returns the rows, and notes on
+//! is applied, or refused if it exceeds its budget (A13), and its answer is recorded.
+//! Nothing takes effect here: [`Execution::finish`] returns the rows, and notes on
 //! everything else. If the entries are committed, `Replica::adopt` takes both.
 //!
 //! | who executes | what is kept |
@@ -23,7 +24,7 @@ use quorate_proto::{
     Answer, AnswerId, Command, EntryMark, Feature, KeyEvents, Op, Outcome, SessionTotals, SessionWrite,
 };
 use quorate_request::Address;
-use quorate_storage::engine::{EngineError, View, WriteBatch};
+use quorate_storage::engine::{EngineError, Spill, View, WriteBatch};
 
 use self::session_table::SessionTable;
 use super::notes::{ModelNotes, Note};
@@ -47,6 +48,8 @@ pub struct Execution<'a> {
     pub(crate) dropped: Vec<Spaces>,
     /// The controller's state machine. Only the reactor has it.
     pub(crate) machine: Option<&'a mut dyn StateMachine>,
+    /// Set if the current command is to be counted against the transaction's budget. It selects the rows that take none of it.
+    pub counts: Option<fn(&[u8]) -> bool>,
     sessions: SessionTable,
 }
 
@@ -63,6 +66,8 @@ pub struct Notifications {
 pub struct ExecutionOutput {
     /// The rows to write.
     pub rows: WriteBatch,
+    /// Those that have gone to disk, if the transaction could spill.
+    pub(crate) spill: Result<Option<Spill>, EngineError>,
     /// The totals of the session table after them.
     pub sessions: SessionTotals,
     pub(crate) notes: Vec<Note>,
@@ -89,6 +94,7 @@ impl<'a> Execution<'a> {
             notes: Vec::new(),
             dropped: Vec::new(),
             machine: None,
+            counts: None,
             sessions: SessionTable::new(descriptor.sessions, sessions),
         }
     }
@@ -128,7 +134,13 @@ impl<'a> Execution<'a> {
         {
             return Ok(recorded);
         }
-        let answer = apply(self)?;
+        if let Some(is_spillable) = self.counts {
+            self.txn.begin_counting(is_spillable);
+        }
+        let answer = match apply(self) {
+            answer if self.counts.is_none() => answer?,
+            answer => self.txn.end_counting(answer)?.unwrap_or_else(Answer::Error),
+        };
         if let Some(write) = session {
             self.record(write, address_of_op(&command.op), &answer)?;
         }
@@ -191,6 +203,7 @@ impl<'a> Execution<'a> {
     pub fn finish(mut self) -> ExecutionOutput {
         let sessions = self.sessions.finish(&mut self.txn);
         ExecutionOutput {
+            spill: self.txn.take_spill(),
             rows: self.txn.into_batch(),
             sessions,
             notes: self.notes,
