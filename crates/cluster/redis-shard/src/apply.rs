@@ -38,6 +38,11 @@ impl Redis {
         }
         let (txn, descriptor) = (&mut batch.txn, shard.descriptor());
         match op {
+            Op::Stage(stage) => {
+                return self
+                    .stage(batch, descriptor, shard.applied(), stage)
+                    .map(Answer::from);
+            }
             Op::Prepare(prepare) => {
                 if prepare.batch.lane > 0 {
                     batch.needs(Feature::Coordinators);

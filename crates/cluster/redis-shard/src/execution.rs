@@ -88,7 +88,7 @@ impl Execute for Execution<'_> {
         if let Some((_, run)) = command.op.commands() {
             self.notes().list.push(Note::Answered(run.seed));
         }
-        let flushes = self.flushes();
+        let (flushes, spilled_bytes) = (self.flushes(), self.txn.spilled_bytes());
         let journal = (self.notifications.tracks_keys || has_converted || mirror.is_some())
             .then(|| self.txn.begin_journal());
         let outcome = match &command.op {
@@ -100,7 +100,8 @@ impl Execute for Execution<'_> {
         };
         if let Some(mirror) = mirror {
             let written = self.txn.journal(journal);
-            mirror.repeat(&mut self.txn, written)?;
+            let has_spilled = self.txn.spilled_bytes() != spilled_bytes;
+            mirror.repeat(&mut self.txn, written, has_spilled)?;
         }
         let changed = changed_keys(self, &command.op, journal)?;
         Ok((outcome, changed.filter(|_| self.flushes() == flushes)))

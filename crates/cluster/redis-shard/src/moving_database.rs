@@ -54,6 +54,7 @@ fn may_write_databases(op: &Op) -> bool {
         op,
         Op::RunIn(_)
             | Op::Ran(_)
+            | Op::Stage(_)
             | Op::Finish(_)
             | Op::Load { .. }
             | Op::Convert { .. }

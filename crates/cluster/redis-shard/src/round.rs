@@ -12,14 +12,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use quorate_model_common::txn::Budget;
 use quorate_model_common::{Budgeted, panics};
 use quorate_model_redis::cross_shard::participant::is_within;
 use quorate_model_redis::scripts::{FreeSlots, Runner, Setting};
 use quorate_model_redis::{self as kv, EntryTime, Generations, KeyCounts, scripts};
-use quorate_proto::{Command, CoordinatorReason, KeyEvents, Op, Outcome, Ran, SessionTotals};
+use quorate_proto::{Command, CoordinatorReason, KeyEvents, Op, Outcome, Ran, SessionTotals, limits};
 use quorate_raft::{Entry, Index};
 use quorate_storage::ShardId;
-use quorate_storage::engine::{EngineError, Snapshot};
+use quorate_storage::engine::{EngineError, Snapshot, Temporaries};
 use quorate_store::Descriptor;
 use quorate_store::slot_model::{Change, Encoded, Execution, LookAhead, Notifications};
 
@@ -29,10 +30,15 @@ use crate::overlay::Overlay;
 use crate::waits::AwaitedKeys;
 
 /// A round ends after the write that brings its changes, messages and replies above this size.
-const CHANGED_BYTES_MAX: usize = 1 << 20;
+fn changed_bytes_max() -> usize {
+    limits::current().row_step / 4
+}
 
 /// How many exactly-once sessions a round keeps decoded. The scripts of different nodes alternate in the queue.
 const CACHED_SESSIONS: usize = 64;
+
+/// For each write that has run, its effects if it has a script.
+type Effects = Vec<Option<Box<Ran>>>;
 
 /// The input of a round: writes, and the state after all entries before them.
 pub(crate) struct Round {
@@ -49,6 +55,8 @@ pub(crate) struct Round {
     pub(crate) time: EntryTime,
     pub(crate) key_events: KeyEvents,
     pub(crate) cluster_version: u16,
+    pub(crate) budget: Budget,
+    pub(crate) temporaries: Option<Temporaries>,
     pub(crate) audience: Arc<Audience>,
     pub(crate) free_slots: FreeSlots,
     /// The keys of blocked clients, and those of clients that are being served (W5).
@@ -94,6 +102,8 @@ pub(crate) struct ShardRoundResult {
 enum WriteResult {
     /// The write has run. Holds its effects if it has a script.
     Executed(Option<Box<Ran>>),
+    /// The write is to be proposed, but is too large to be executed in advance. It ends the round.
+    TooLarge(Option<Box<Ran>>),
     /// The write has changed nothing, and ends the round.
     Refused(Outcome),
 }
@@ -111,20 +121,21 @@ impl Round {
                 return Ok(Vec::new());
             }
             let sessions = overlay.state.sessions;
-            let view = overlay.over(&*self.view, self.applied);
+            let budgeted = Budgeted::waiting(&*self.view, u64::MAX);
+            let view = overlay.over(&budgeted, self.applied);
             // Clients are notified when the entries are applied.
             let mut execution = Execution::new(&view, &self.descriptor, sessions, Notifications::default());
             execution.cache_sessions(CACHED_SESSIONS);
             runner.start_clock();
-            let effects = self.effects(
-                &mut execution,
+            let (effects, is_complete) = self.effects(
+                (&mut execution, &budgeted),
                 runner,
                 &counts,
                 &mut refusal,
                 &mut panic,
                 &mut took_us,
             )?;
-            if panic.is_none() && execution.txn.bytes() <= 2 * CHANGED_BYTES_MAX {
+            if is_complete && panic.is_none() && execution.txn.bytes() <= 2 * changed_bytes_max() {
                 let output = execution.finish();
                 written = Some((output.rows.changes, output.sessions));
             }
@@ -173,7 +184,7 @@ impl Round {
             .is_some())
     }
 
-    /// Encodes large effects here, to spare the reactor. Only the last ones can be far above [`CHANGED_BYTES_MAX`].
+    /// Encodes large effects here, to spare the reactor. Only the last ones can be far above [`changed_bytes_max`].
     fn encode_last(&self, effects: &mut [Option<Box<Ran>>]) -> Option<Encoded> {
         let (effects, write) = effects.iter_mut().zip(&self.writes).next_back()?;
         let large = effects.take_if(|ran| bytes_of(ran) >= self.large_bytes)?;
@@ -185,16 +196,17 @@ impl Round {
         })
     }
 
-    /// Each write is executed as its entry will be, so that the next one sees it.
+    /// Each write is executed as its entry will be, so that the next one sees it. Also returns whether the transaction has all their
+    /// rows. `budgeted` must be the view beneath it.
     fn effects(
         &self,
-        execution: &mut Execution<'_>,
+        (execution, budgeted): (&mut Execution<'_>, &Budgeted<'_>),
         runner: &mut dyn Runner,
         counts: &RefCell<KeyCounts>,
         refusal: &mut Option<Outcome>,
         panic: &mut Option<EngineError>,
         took_us: &mut Vec<u64>,
-    ) -> Result<Vec<Option<Box<Ran>>>, EngineError> {
+    ) -> Result<(Effects, bool), EngineError> {
         let is_awaited = |key: &[u8]| self.awaited.contains_key(key) || self.ready.contains(key);
         let awaited = scripts::awaited::Awaited {
             contains: &is_awaited,
@@ -205,6 +217,8 @@ impl Round {
             time: self.time,
             key_events: self.key_events,
             cluster_version: self.cluster_version,
+            budget: self.budget,
+            temporaries: self.temporaries.as_ref(),
             receivers: &|channel, is_sharded| self.audience.receivers(channel, is_sharded),
             counts,
             adds_data: &Default::default(),
@@ -233,8 +247,14 @@ impl Round {
                 took_us.push(0);
                 continue;
             }
-            let ran = match panics::contain(|| self.run_write(execution, setting, (write, slot), runner)) {
+            let run = || self.run_write((execution, budgeted), setting, (write, slot), runner);
+            let ran = match panics::contain(run) {
                 Ok(WriteResult::Executed(ran)) => ran,
+                Ok(WriteResult::TooLarge(ran)) => {
+                    effects.push(ran);
+                    took_us.push(runner.elapsed_us().saturating_sub(elapsed_us));
+                    return Ok((effects, false));
+                }
                 Ok(WriteResult::Refused(outcome)) => {
                     *refusal = Some(outcome);
                     break;
@@ -261,18 +281,18 @@ impl Round {
             effects.push(ran);
             let before_us = std::mem::replace(&mut elapsed_us, runner.elapsed_us());
             took_us.push(elapsed_us.saturating_sub(before_us));
-            let is_full = execution.txn.bytes() + sent_bytes > CHANGED_BYTES_MAX;
+            let is_full = execution.txn.bytes() + sent_bytes > changed_bytes_max();
             if is_full || !runner.has_time() || self.is_killed.load(Ordering::Relaxed) {
                 break;
             }
         }
-        Ok(effects)
+        Ok((effects, true))
     }
 
     /// Executes a write that is no duplicate.
     fn run_write(
         &self,
-        execution: &mut Execution<'_>,
+        (execution, budgeted): (&mut Execution<'_>, &Budgeted<'_>),
         setting: Setting<'_>,
         (write, slot): (&Command, u16),
         runner: &mut dyn Runner,
@@ -283,8 +303,18 @@ impl Round {
             return needs_coordinator(CoordinatorReason::DatabaseMoved);
         }
         let Some((database, run)) = scripts::scripted(op) else {
-            self.execute(execution, write)?;
-            return Ok(WriteResult::Executed(None));
+            // A13: the write's budget is not known yet. So it must stay too small for any budget to change what it does.
+            let rows = Budget::rows_below(limits::current().budget_min as u64);
+            budgeted.allow(rows);
+            execution.txn.allow(rows);
+            let executed = self.execute(execution, write);
+            let is_large = budgeted.is_spent() || execution.txn.is_spent();
+            budgeted.allow(u64::MAX);
+            execution.txn.allow(u64::MAX);
+            return match executed {
+                _ if is_large => Ok(WriteResult::TooLarge(None)),
+                executed => executed.map(|()| WriteResult::Executed(None)),
+            };
         };
         let ran = scripts::run(txn, setting, (database, slot, &self.free_slots), run, runner)?;
         if self.is_out_of_space && setting.adds_data.get() {
@@ -296,6 +326,9 @@ impl Round {
         // X7: a row outside the shard's slots would be acknowledged, and never be found again.
         if !is_within(&ran, &self.descriptor.span.slots()) {
             return needs_coordinator(CoordinatorReason::UndeclaredData);
+        }
+        if scripts::calls_among(&ran.changes).is_some() || bytes_of(&ran) > 2 * changed_bytes_max() {
+            return Ok(WriteResult::TooLarge(Some(Box::new(ran))));
         }
         let (ran, executed) = as_command(write, Box::new(ran), |command| self.execute(execution, command));
         executed.map(|()| WriteResult::Executed(Some(ran)))

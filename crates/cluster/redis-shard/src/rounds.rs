@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering;
 use quorate_model_redis as kv;
 use quorate_model_redis::dedicated::unsplittable_of_op;
 use quorate_model_redis::scripts::scripted;
-use quorate_proto::{Answer, Command, Op, Ran, SessionTotals, UnsplittableSet};
+use quorate_proto::{Answer, Command, Feature, Op, Ran, SessionTotals, UnsplittableSet};
 use quorate_raft::Index;
 use quorate_storage::engine::EngineError;
 use quorate_store::slot_model::{
@@ -205,6 +205,7 @@ impl Sequencer {
             Command {
                 stamp_ms: time.shard_ms,
                 behind_ms: Some(time.shard_ms - times.wall_ms),
+                budget_bytes: None,
                 session: queued.session,
                 op,
             }
@@ -221,6 +222,11 @@ impl Sequencer {
             time,
             key_events: pubsub.key_events(),
             cluster_version: io.cluster_version(),
+            budget: io.budget(),
+            temporaries: (io
+                .knows(Feature::Budgets)
+                .then(|| io.engine_and_budget().0.temporaries()))
+            .flatten(),
             audience: Arc::clone(pubsub.audience()),
             free_slots: self.locks.free_slots(shard, io.cluster_version()),
             awaited: Arc::clone(&self.waits.awaited),

@@ -10,10 +10,12 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
+use quorate_model_common::txn::Budget;
 use quorate_model_common::{Spaces, panics};
 use quorate_model_redis::scripts::{FreeSlots, Runner, Setting};
 use quorate_model_redis::{EntryTime, Read, ReadTime, scripts};
 use quorate_proto::{CoordinatorReason, KeyEvents, Outcome, Run};
+use quorate_storage::claims;
 use quorate_storage::engine::{EngineError, Snapshot};
 use quorate_store::slot_model::Found;
 
@@ -72,6 +74,11 @@ impl ScriptRead {
             },
             key_events: KeyEvents::default(),
             cluster_version: self.cluster_version,
+            budget: Budget {
+                bytes: claims::read_bytes_max().unwrap_or(u64::MAX),
+                ..Budget::UNLIMITED
+            },
+            temporaries: None,
             receivers: &|channel, is_sharded| self.audience.receivers(channel, is_sharded),
             counts: &counts,
             adds_data: &Default::default(),

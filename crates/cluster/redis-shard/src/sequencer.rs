@@ -105,7 +105,10 @@ impl Sequencer {
     #[inline(always)]
     pub(crate) fn intercepts_write(&self, term: Term, op: &Op) -> bool {
         !self.locks.is_open(term)
-            || matches!(op, Op::Prepare(_) | Op::Finish(_) | Op::Merge(_) | Op::Split(_))
+            || matches!(
+                op,
+                Op::Stage(_) | Op::Prepare(_) | Op::Finish(_) | Op::Merge(_) | Op::Split(_)
+            )
             || !self.waits.reservations.is_empty()
             || self.queue.is_busy()
             || scripted(op).is_some()

@@ -26,6 +26,10 @@ use crate::summary::Summary;
 use crate::worker::state::Worker;
 
 impl ShardModel for Redis {
+    fn spillable_rows(&self) -> fn(&[u8]) -> bool {
+        kv::is_spillable
+    }
+
     fn preload(&self, txn: &mut Txn<'_>, of: &Descriptor, commands: &[Command]) {
         if !self.is_controller {
             kv::preload(txn, of.space, &self.generations, commands);

@@ -7,17 +7,19 @@
 //!
 //! Codes such as O4 name rules in `docs/internals/rules.md`.
 
+mod copying;
 mod passes;
 
 use std::collections::VecDeque;
 
 use quorate_model_redis::cross_shard::locks::LockSet;
-use quorate_model_redis::cross_shard::{BatchExecutor, ClockReading, Need, Signals};
+use quorate_model_redis::cross_shard::{BatchExecutor, ClockReading, Need, OVER_BUDGET, Signals};
 use quorate_proto::{BatchId, Lock, Outcome, Work};
 use quorate_raft::Index;
 use quorate_store::slot_model::Cost;
 use quorate_store::{ClientOutcome, Refusal, Times};
 
+use self::copying::Copying;
 use super::admitted::Admitted;
 use super::decisions::Decisions;
 use super::io::{Environment, Outbox, Timeout};
@@ -37,9 +39,8 @@ const SHARED_US_MAX: u64 = 500_000;
 /// A transaction that has fetched or written so many bytes is long, however few passes it needs.
 const LONG_BYTES_MIN: usize = 1 << 20;
 
-/// Tree pages have a limit apart from that of other rows, because each member of a sorted set is fetched with its whole leaf.
-const FETCHED_PAGE_BYTES_MAX: usize = 1 << 30;
-const READS_TOO_MUCH: &str = "ERR the transaction over slots reads more than its coordinator may hold, which is at most clients_bytes_max; read less at a time, or give its keys one hash tag; it has changed nothing";
+/// A large transaction that has found its node short of memory pauses this long.
+const MEMORY_PAUSE_US: u64 = 200_000;
 
 /// The lock timeout doubles for each failed batch of a transaction, at most this many times.
 const DOUBLINGS_MAX: u32 = 3;
@@ -57,6 +58,8 @@ pub(super) struct Batch {
     pub(super) refused: Refused,
     /// Holds the fetched rows and the results so far. Moved into the pass while one runs.
     pub(super) executor: Box<BatchExecutor>,
+    /// The memory of the fetched rows, also while a pass has them.
+    pub(super) fetched_bytes: usize,
     pub(super) participants: Participants,
     pub(super) phase: Phase,
     pub(super) created_us: u64,
@@ -108,6 +111,8 @@ pub(super) enum Phase {
         /// The ticks since its first miss.
         missing_ticks: u32,
     },
+    /// All transactions have run, and the elements of a large value are on their way to another key.
+    Copying(Box<Copying>),
     /// Prepare and Release are sent. Holds one slot of each written shard.
     Voting(Vec<u16>),
     /// Decide is proposed, so only the log can end the batch.
@@ -144,6 +149,7 @@ impl Batch {
             admitted,
             refused: Refused::default(),
             executor: Box::default(),
+            fetched_bytes: 0,
             participants: Participants::new(id, now_us),
             phase: Phase::Locking,
             created_us: now_us,
@@ -206,6 +212,7 @@ impl Batch {
                 _ if !self.participants.have_answered() => return None,
                 _ if self.is_in_commit_wait(env.times.mono_us) => return None,
                 Phase::Locking => self.go_on(env, shared, out),
+                Phase::Copying(_) => self.copy_on(env, out),
                 Phase::Voting(written) if written.is_empty() => return Some(End::Committed),
                 // Raft would refuse the decision.
                 Phase::Voting(_) if env.is_handing_over => return None,
@@ -303,14 +310,16 @@ impl Batch {
         }
         self.admitted.members.retain(|member| !member.is_answered());
         if ran == self.admitted.members.len() {
-            let written =
-                self.participants
-                    .ask_for_votes(env, &self.executor, self.lock_timeout(env).ms, out);
-            self.phase = Phase::Voting(written);
-            return;
+            return self.copy_or_vote(env, out);
         }
-        let (all, pages) = (self.executor.fetched.bytes(), self.executor.fetched.page_bytes());
-        let is_too_large = all - pages > env.fetched_bytes_max || pages > FETCHED_PAGE_BYTES_MAX;
+        let fetched = self.executor.fetched.bytes() as u64;
+        if env.is_short_of_memory && ran == 0 && fetched > env.budget.bytes / 8 {
+            // A15: it cannot wait with its locks, which those that have the memory may need.
+            self.cut(1, queue);
+            self.admitted.members[0].paused_until_us = env.times.mono_us + MEMORY_PAUSE_US;
+            return self.fail(End::Dropped);
+        }
+        let is_too_large = fetched > env.budget.bytes;
         if self.executor.refusal.is_none() && (self.is_long(env.times.mono_us) || is_too_large) {
             let next = &mut self.admitted.members[ran];
             if ran > 0 || is_too_large && !std::mem::replace(&mut next.is_alone, true) {
@@ -318,7 +327,7 @@ impl Batch {
             }
             self.cut(1, queue);
             if is_too_large {
-                self.refuse_next(READS_TOO_MUCH);
+                self.refuse_next(OVER_BUDGET);
             } else if self.has_run_for(self.admitted.members[0].time_slice_us(), env.times.mono_us) {
                 // C14: others may be waiting for its keys.
                 self.admitted.members[0].preempt(&self.executor.fetched);
@@ -359,7 +368,7 @@ impl Batch {
         let is_large = self.executor.fetched.bytes().max(self.executor.bytes()) >= LONG_BYTES_MIN;
         self.members().len() == 1
             && match self.phase {
-                Phase::Running { .. } => true,
+                Phase::Running { .. } | Phase::Copying(_) => true,
                 Phase::Locking | Phase::Voting(_) => is_large || self.is_long(now_us),
                 Phase::Deciding { .. } => false,
             }
@@ -436,6 +445,7 @@ impl Batch {
             }
             // This node's clock stands in for the leader's.
             LockResult::GrantedWithoutClock(held) => (held, times.wall_ms, times.mono_us),
+            LockResult::Busy if matches!(self.phase, Phase::Copying(_)) => return self.fail(End::Refused),
             LockResult::Busy => {
                 self.refused.requests.push(slot);
                 return self.participants.succeeded(slot);
@@ -456,6 +466,10 @@ impl Batch {
         }
         self.participants.drop_repeated_view(&mut held);
         self.participants.succeeded(slot);
+        if let Phase::Copying(copying) = &mut self.phase {
+            copying.fetched = Some(held.ranges);
+            return;
+        }
         if !self.waits_for_locks() {
             pace.note_answer(held.lock_token.shard, times.mono_us - self.asked_us);
         }
@@ -465,6 +479,7 @@ impl Batch {
             answered_us: times.mono_us,
         };
         self.executor.fetched.add(slots.as_deref(), held, clock);
+        self.fetched_bytes = self.executor.fetched.bytes();
     }
 
     /// Handles a vote: the response to a Prepare or a Release.

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_model_common::txn::Budget;
 use quorate_model_redis::KeyCounts;
 use quorate_proto::{BatchId, Finish, ForwardBody, Op, Outcome};
 use quorate_raft::Index;
@@ -42,9 +43,9 @@ pub(crate) struct Environment<'a> {
     pub(crate) times: Times,
     pub(crate) timeouts: Timeouts,
     pub(crate) election_us: u64,
-    /// See [`StoreOptions::fetched_bytes_max`](crate::StoreOptions::fetched_bytes_max).
-    pub(crate) fetched_bytes_max: usize,
+    pub(crate) is_short_of_memory: bool,
     pub(crate) cluster_version: u16,
+    pub(crate) budget: Budget,
     pub(crate) pubsub: &'a PubSub,
     /// Whether the replica has applied its whole log, which ends with an entry of its own, and the messages in it have their
     /// receipts (E12).

@@ -174,6 +174,12 @@ impl Coordinators {
         }
     }
 
+    /// The memory of the rows that its batches have fetched.
+    pub(crate) fn fetched_bytes(&self) -> u64 {
+        let batches = self.led.values().flat_map(|coordinator| &coordinator.batches);
+        batches.map(|batch| batch.fetched_bytes as u64).sum()
+    }
+
     /// Whether transactions have ended since the output was last taken.
     pub(crate) fn has_answers(&self) -> bool {
         !self.out.output.answers.is_empty()

@@ -10,10 +10,11 @@ use std::ops::Range;
 
 use quorate_model_redis::cross_shard::{BatchExecutor, Need};
 use quorate_proto::{
-    BatchId, Feature, ForwardBody, LockSlots, LockToken, LockedSlots, Op, Publication, Query, Release,
+    BatchId, Feature, ForwardBody, LockSlots, LockToken, LockedSlots, Op, Publication, Query, Release, Stage,
 };
 use quorate_request::Address;
 use quorate_storage::ShardId;
+use quorate_storage::engine::Change;
 
 use super::io::{BACKGROUND, Environment, Outbox, Purpose, Timeout};
 
@@ -158,6 +159,34 @@ impl Participants {
             let body = ForwardBody::Read(Query::LockSlots(Box::new(lock)));
             out.ask(*slot, body, BACKGROUND, Purpose::Notice);
         }
+    }
+
+    /// Stores elements in a slot that is locked.
+    pub(super) fn stage(
+        &mut self,
+        slot: u16,
+        changes: Vec<Change>,
+        generation: u64,
+        timeout: Timeout,
+        out: &mut Outbox,
+    ) {
+        let (_, lock_token) = self
+            .of(slot)
+            .expect("C18: a slot with a new generation is locked");
+        let stage = Stage {
+            at: Address::from_slot(slot),
+            batch: self.batch,
+            lock_token: *lock_token,
+            changes,
+            generation,
+        };
+        self.awaited.insert(slot);
+        out.ask(
+            slot,
+            ForwardBody::Write(Op::Stage(Box::new(stage))),
+            timeout,
+            Purpose::Vote(self.batch),
+        );
     }
 
     /// The first phase of the commit: sends Prepare to the written shards and Release to the others. Returns one slot

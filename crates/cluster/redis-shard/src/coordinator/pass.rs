@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 use quorate_model_common::Space;
+use quorate_model_common::txn::Budget;
 use quorate_model_redis::EntryTime;
 use quorate_model_redis::cross_shard::{BatchExecutor, Need, Signals, Transaction};
 use quorate_model_redis::scripts::{Runner, Setting};
@@ -22,6 +23,7 @@ pub(crate) struct Pass {
     pub(super) key_events: KeyEvents,
     pub(super) audience: Arc<Audience>,
     pub(crate) cluster_version: u16,
+    pub(crate) budget: Budget,
     pub(crate) signals: Signals,
 }
 
@@ -47,6 +49,8 @@ impl Pass {
             },
             key_events: self.key_events,
             cluster_version: self.cluster_version,
+            budget: self.budget,
+            temporaries: None,
             receivers: &|channel, is_sharded| self.audience.receivers(channel, is_sharded),
             counts: &RefCell::default(),
             adds_data: &Default::default(),

@@ -6,7 +6,7 @@ use quorate_model_common::sessions::{Standing, standing};
 use quorate_model_redis::cross_shard::participant::Fetcher;
 use quorate_model_redis::{Generations, ReadTime};
 use quorate_proto::{
-    Answer, BlockedClients, Feature, Lock, LockSlots, LockedSlots, Op, Outcome, TimedLockedSlots,
+    Answer, BlockedClients, Feature, Lock, LockSlots, LockedSlots, Op, Outcome, TimedLockedSlots, limits,
 };
 use quorate_store::slot_model::{Context, Opener, Reading, Served};
 
@@ -96,7 +96,7 @@ impl Sequencer {
         Reading::now(context.engine, move |view| {
             let mut held = without_rows.clone();
             let slots = descriptor.span.slots();
-            let mut fetcher = Fetcher::new(view, descriptor.spaces(), slots, LockedSlots::BYTES_MAX);
+            let mut fetcher = Fetcher::new(view, descriptor.spaces(), slots, limits::current().row_step);
             for (_, write) in lock
                 .sessions
                 .iter()

@@ -7,7 +7,7 @@
 //! Codes such as C2 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{
-    Answer, Delay, Feature, Finish, Lock, LockSlots, MergeStep, Op, Prepare, Query, Release,
+    Answer, Delay, Feature, Finish, Lock, LockSlots, MergeStep, Op, Prepare, Query, Release, Stage,
 };
 use quorate_raft::{Entry, Payload};
 use quorate_storage::engine::EngineError;
@@ -104,6 +104,7 @@ impl Sequencer {
                 query => unless(self.locks.blocks_read(query, read.in_order, begun)),
             },
             Waiting::Write(queued) => match &queued.op {
+                Op::Stage(stage) => self.take_stage(shard, stage),
                 Op::Prepare(prepare) => self.take_prepare(shard, prepare),
                 Op::Finish(finish) => self.take_finish(shard, finish),
                 op => unless(self.locks.blocks_write(op, queued.session.as_ref())),
@@ -139,6 +140,15 @@ impl Sequencer {
             } else {
                 self.queue.push(Waiting::Write(pop));
             }
+        }
+    }
+
+    /// C23: without the lock, the garbage marker might already be swept, or the generation be another value's.
+    fn take_stage(&mut self, shard: &ShardState<'_>, stage: &Stage) -> Verdict {
+        let batch = self.locks.unbroken(shard, stage.batch, stage.lock_token);
+        match batch.is_some_and(|batch| batch.was_granted([Lock::Slot(stage.at.slot())].into_iter())) {
+            true => Verdict::Pass,
+            false => Verdict::Answer(Vote::No.into()),
         }
     }
 

@@ -12,9 +12,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use quorate_model_redis::cross_shard::participant::slot_of_key_row;
 use quorate_model_redis::{self as kv, KeyCounts, Read, ReadTime};
-use quorate_proto::{
-    Answer, LockedSlots, OptimisticAnswer, OptimisticRead, Query, ReadVersion, ValidateRead,
-};
+use quorate_proto::{Answer, OptimisticAnswer, OptimisticRead, Query, ReadVersion, ValidateRead, limits};
 use quorate_raft::Index;
 use quorate_storage::engine::Engine;
 use quorate_store::slot_model::{Found, Reading, ShardState};
@@ -64,7 +62,9 @@ impl OptimisticReads {
                 let Some(query) = query else { continue };
                 let mut found = KeyCounts::default();
                 match kv::query_counting(view, spaces, time, query, &mut found)? {
-                    Read::Answer(answer) if bytes > 0 && bytes + answer.bytes() > LockedSlots::BYTES_MAX => {
+                    Read::Answer(answer)
+                        if bytes > 0 && bytes + answer.bytes() > limits::current().row_step =>
+                    {
                         break;
                     }
                     Read::Answer(answer) => bytes += place.insert(answer).bytes(),

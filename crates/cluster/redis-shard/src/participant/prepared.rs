@@ -1,6 +1,6 @@
-//! Applies the Prepare and Finish entries of the two-phase commit.
+//! Applies the Stage, Prepare and Finish entries of the two-phase commit.
 //!
-//! Prepare stores a batch's writes in one row, and Finish applies or discards them. All replicas must agree, so both
+//! Prepare stores a batch's writes in one row, and Finish applies or discards them. All replicas must agree, so these
 //! depend only on replicated state, never on the leader's in-memory locks.
 //!
 //! Codes such as C7 name rules in `docs/internals/rules.md`.
@@ -11,9 +11,9 @@ use quorate_model_common::layout::malformed;
 use quorate_model_redis::cross_shard::participant::{prepared_key, prepared_range, untagged};
 use quorate_model_redis::encodings;
 use quorate_model_redis::watches::Hidden;
-use quorate_proto::{BatchId, Feature, Finish, Op, Prepare, PreparedAnswer, Ran, Reply};
+use quorate_proto::{BatchId, Feature, Finish, Op, Prepare, PreparedAnswer, Publication, Ran, Reply, Stage};
 use quorate_request::Address;
-use quorate_storage::engine::{EngineError, View};
+use quorate_storage::engine::{Change, EngineError, View};
 use quorate_store::slot_model::Execution;
 use quorate_store::{Applied, Descriptor};
 
@@ -104,21 +104,8 @@ impl Redis {
         if prepare.flushes {
             batch.notes().list.push(Note::Hidden(Hidden::Flushed));
         }
-        // The writes are applied like a script's effects, which also notifies watches, blocked clients and subscribers.
-        let effects = Ran {
-            slot: prepare.at.slot(),
-            changes: (prepare.changes.into_iter())
-                .map(|(row, value)| (untagged(row), value))
-                .collect(),
-            publications: prepare.publications,
-            reply: Reply::of(|_| {}),
-        };
-        self.apply_effects(batch, descriptor, &effects)?;
-        // The coordinator may have learned of a new cluster version before this store.
-        if encodings::note_batch(&mut batch.txn, &mut self.generations, &effects.changes)? {
-            batch.needs(Feature::LargeKeys);
-        }
-        self.generations.raise(&mut batch.txn, prepare.generation)?;
+        let writes = (prepare.changes, prepare.publications);
+        self.write_for_batch(batch, descriptor, (prepare.at.slot(), prepare.generation), writes)?;
         for committed in &prepare.answers {
             // C10: a row for a session that was forgotten meanwhile would let its other writes run again.
             if is_new(batch, stamp_ms, committed)? {
@@ -127,5 +114,48 @@ impl Redis {
             }
         }
         Ok(())
+    }
+
+    /// Applies a Stage that follows the entry `before`.
+    pub(crate) fn stage(
+        &mut self,
+        batch: &mut Execution<'_>,
+        descriptor: &Descriptor,
+        before: Applied,
+        stage: &Stage,
+    ) -> Result<Vote, EngineError> {
+        batch.needs(Feature::Budgets);
+        // C7, as for a Prepare.
+        if stage.lock_token.term != before.term {
+            return Ok(Vote::No);
+        }
+        let writes = (stage.changes.clone(), Vec::new());
+        self.write_for_batch(batch, descriptor, (stage.at.slot(), stage.generation), writes)?;
+        Ok(Vote::Yes)
+    }
+
+    fn write_for_batch(
+        &mut self,
+        batch: &mut Execution<'_>,
+        descriptor: &Descriptor,
+        (slot, generation): (u16, u64),
+        (changes, publications): (Vec<Change>, Vec<Publication>),
+    ) -> Result<(), EngineError> {
+        // The writes are applied like a script's effects, which also notifies watches, blocked clients and subscribers.
+        let effects = Ran {
+            slot,
+            changes: changes
+                .into_iter()
+                .map(|(row, value)| (untagged(row), value))
+                .collect(),
+            publications,
+            reply: Reply::of(|_| {}),
+        };
+        self.apply_effects(batch, descriptor, &effects)?;
+        // The coordinator may have learned of a new cluster version before this store.
+        if encodings::note_batch(&mut batch.txn, &mut self.generations, &effects.changes)? {
+            batch.needs(Feature::LargeKeys);
+        }
+        self.generations.raise(&mut batch.txn, generation)
     }
 }

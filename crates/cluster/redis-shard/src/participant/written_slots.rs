@@ -45,8 +45,8 @@ impl WrittenSlots {
         };
         let mut add = |slot| _ = by_slot.insert(slot, index);
         match op {
-            // A Prepare changes no key, and only the lock table knows what a Finish writes.
-            Op::Prepare(_) | Op::Finish(_) => {}
+            // The first two change no key, and only the lock table knows what a Finish writes.
+            Op::Stage(_) | Op::Prepare(_) | Op::Finish(_) => {}
             Op::Ran(ran) => {
                 add(ran.slot);
                 let rows = ran.changes.iter();

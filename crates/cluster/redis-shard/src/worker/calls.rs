@@ -189,6 +189,10 @@ impl WorkerModel for Worker {
         self.coordinators.is_deciding(shard)
     }
 
+    fn memory_bytes(&self) -> u64 {
+        self.coordinators.fetched_bytes()
+    }
+
     fn add_held(&self, shard: ShardId, held: &mut Held) {
         self.coordinators.add_held(shard, held);
     }

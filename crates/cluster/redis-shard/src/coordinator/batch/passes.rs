@@ -69,6 +69,7 @@ impl Batch {
             key_events: env.pubsub.key_events(),
             audience: Arc::clone(env.pubsub.audience()),
             cluster_version: env.cluster_version,
+            budget: env.budget,
             signals: signals.clone(),
         });
         self.phase = Phase::Running {
