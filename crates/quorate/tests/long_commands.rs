@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use quorate::client::{Client, Reply};
+use rustix::process::Signal;
 
 use crate::support::{Cluster, ask, bulk, metric, ok, until};
 
@@ -104,4 +105,49 @@ fn long_reads_are_jobs_and_keep_their_place_in_a_pipeline_on_every_node() {
     until("the jobs are counted", || {
         total(&cluster, "store_medium_jobs_total") >= 3.0
     });
+}
+
+#[test]
+fn a_node_that_was_killed_while_it_applied_an_entry_names_it() {
+    let mut cluster = Cluster::alone();
+    let mut client = Piped::to(&cluster);
+    fill(&mut client, "RPUSH numbers", 300_000, |number| number.to_string());
+    client
+        .sender
+        .write_all(&b"SORT numbers STORE sorted\r\n".repeat(20))
+        .unwrap();
+    let (node, said) = (&mut cluster.nodes[0], "the last process ended while it applied");
+    let trace = node.data.join("APPLYING");
+    until("the node stands still in an entry", || {
+        node.signal(Signal::STOP);
+        let is_applying = trace.exists();
+        node.signal(if is_applying { Signal::KILL } else { Signal::CONT });
+        is_applying
+    });
+    node.kill();
+    node.start();
+    cluster.wait_ready();
+    assert_eq!(
+        ask(&mut connect(&cluster, 0, 1), "LLEN sorted"),
+        Reply::Int(300_000)
+    );
+
+    // After a stop, the next start says nothing.
+    cluster.nodes[0].signal(Signal::TERM);
+    cluster.nodes[0].wait_exit(PATIENCE);
+    cluster.nodes[0].start();
+    cluster.wait_ready();
+    let log = std::fs::read_to_string(cluster.nodes[0].log()).unwrap();
+    let [line] = Vec::from_iter(log.lines().filter(|line| line.contains(said)))[..] else {
+        panic!("{log}")
+    };
+    for part in [
+        "SORT",
+        "numbers",
+        "sorted",
+        "(db 1)",
+        "start it with a higher limit",
+    ] {
+        assert!(line.contains(part), "{line}");
+    }
 }

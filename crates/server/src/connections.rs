@@ -132,6 +132,11 @@ pub(crate) struct Connections {
     held: usize,
     /// The places of the connections that wait for memory, by their tickets.
     tickets: BTreeMap<u64, usize>,
+    /// The connections whose large commands wait to be read, by their tickets; and since when the same one has been next.
+    commands: BTreeMap<u64, usize>,
+    next_command: (Option<u64>, u64),
+    /// The ticket that was next, and the memory in use, when a command was last woken. It tries again once either has changed.
+    woken_at: Option<(u64, usize)>,
     /// The first ticket in the node's queue for memory, and the time of the first tick that saw it there.
     first_ticket: (Option<u64>, u64),
     /// [`ClientMemory::crowded_out`] at the last tick.
@@ -165,6 +170,9 @@ impl Connections {
             held: 0,
             memory,
             tickets: BTreeMap::new(),
+            commands: BTreeMap::new(),
+            next_command: (None, 0),
+            woken_at: None,
             first_ticket: (None, 0),
             crowded_out: 0,
             bytes_in: 0,
@@ -502,6 +510,8 @@ impl Connections {
             if let Some(ticket) = session.memory_ticket() {
                 self.tickets.insert(ticket, at);
             }
+            self.commands
+                .extend(session.command_ticket().map(|ticket| (ticket, at)));
             let waits = session.is_blocked();
             self.blocked_clients = self.blocked_clients + usize::from(waits)
                 - usize::from(std::mem::replace(&mut connection.waits, waits));

@@ -15,6 +15,7 @@ use quorate_storage::engine::EngineError;
 use quorate_store::{Job, JobDone, JobKind, RequestId, StoreError};
 use rustix::process::getpriority_process;
 
+use crate::memory::{Account, Claim};
 use crate::pool::{Inbox, Options, Pool};
 
 /// Enough for 32,000 reads per second from a disk that takes 2 ms for each.
@@ -35,7 +36,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The result of a job.
 pub(crate) enum Ended {
-    Job(JobDone),
+    /// With the memory that its result takes.
+    Job(JobDone, Option<Claim>),
     /// The reply to a command about this node.
     Reply(RequestId, Result<RespValue, StoreError>),
     /// The engine flush that makes a new peer's binding durable (P7).
@@ -49,10 +51,11 @@ pub(crate) struct JobPools {
     long: Pool<Ended>,
     apply: Pool<Ended>,
     background: Pool<Ended>,
+    account: Arc<Account>,
 }
 
 impl JobPools {
-    pub(crate) fn new(workers: usize) -> Arc<Self> {
+    pub(crate) fn new(workers: usize, account: Arc<Account>) -> Arc<Self> {
         // Only Linux has a priority per thread.
         let own = getpriority_process(None)
             .ok()
@@ -73,6 +76,7 @@ impl JobPools {
             long: pool("jobs-long", long_threads, lower),
             apply: pool("jobs-apply", APPLY_THREADS, lower),
             background: pool("jobs-background", BACKGROUND_THREADS, lower),
+            account,
         })
     }
 
@@ -104,7 +108,13 @@ impl Jobs {
     pub(crate) fn begin(&self, jobs: &mut Vec<Job>) -> io::Result<()> {
         while let Some(kind) = jobs.first().map(Job::kind) {
             let of_kind = jobs.extract_if(.., |job| job.kind() == kind);
-            let tasks = of_kind.map(|job| move |_: &mut ()| Ended::Job(job.run()));
+            let tasks = of_kind.map(|job| {
+                let account = Arc::clone(&self.pools.account);
+                move |_: &mut ()| {
+                    let (done, claim) = account.run(|_| {}, || job.run());
+                    Ended::Job(done, claim)
+                }
+            });
             self.pools.of(kind).submit(&self.inbox, tasks)?;
         }
         Ok(())

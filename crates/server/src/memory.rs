@@ -1,8 +1,18 @@
-//! Finds out how much memory the node may use, and divides it among scripts, the Raft log and the engine.
+//! Finds out how much memory the node may use, and divides it.
+//!
+//! The engine and the Raft log get fixed parts. Everything else shares the working memory, of which there is one [`Account`].
+
+mod account;
+mod applying;
+
+use std::path::Path;
+use std::sync::Arc;
 
 use quorate_proto::limits;
 use quorate_storage::engine::LsmOptions;
 
+pub(crate) use self::account::{Account, Claim};
+use self::applying::Applying;
 use crate::platform;
 
 /// The memory that is assumed if the system does not report it.
@@ -20,6 +30,44 @@ pub(crate) fn shortage_check() -> impl Fn() -> bool {
     move || platform::resident_bytes() >= short_from
 }
 
+/// The size from which a block is too large to stay resident after it is freed.
+pub(crate) fn huge_bytes() -> usize {
+    usize::try_from(usable_bytes() / 128).unwrap_or(usize::MAX)
+}
+
+/// What is left for the program, its threads' stacks, and memory that is freed but not yet returned to the system.
+fn reserve(usable_bytes: u64) -> u64 {
+    (usable_bytes / 8).max(48 << 20).min(usable_bytes / 4)
+}
+
+/// The size of the [`Account`]. A small node needs a larger part, because the longest value is as long there.
+fn for_work(usable_bytes: u64) -> u64 {
+    (usable_bytes / 8 * 3).max((usable_bytes / 2).min(256 << 20))
+}
+
+/// The account of a node with this data directory.
+pub(crate) fn account(directory: &Path) -> Arc<Account> {
+    let usable = usable_bytes();
+    // A quarter stays free for what cannot wait, such as the entries that other nodes send.
+    let other_bytes = usable / 4 * 3 - for_work(usable);
+    Account::new(
+        for_work(usable),
+        for_one_write(),
+        other_bytes,
+        Applying::new(directory),
+    )
+}
+
+/// The most that the cache may have: what the reserve, the working memory, the memtables and the log leave.
+pub(crate) fn for_cache(usable_bytes: u64) -> u64 {
+    let others =
+        reserve(usable_bytes) + for_work(usable_bytes) + usable_bytes / 8 + (for_log_mib(usable_bytes) << 20);
+    usable_bytes
+        .saturating_sub(others)
+        .min(usable_bytes / 4)
+        .max(8 << 20)
+}
+
 /// The memory limit for all running scripts together.
 pub(crate) fn for_scripts() -> u64 {
     usable_bytes() / 8
@@ -29,6 +77,11 @@ pub(crate) fn for_scripts() -> u64 {
 /// their way into the log.
 pub(crate) fn for_effects() -> u64 {
     usable_bytes() / 16
+}
+
+/// The memory budget that this node can afford for one write or read.
+pub(crate) fn for_one_write() -> u64 {
+    (usable_bytes() / 8).max(limits::DEFAULT.budget_min as u64)
 }
 
 /// The most bytes that a script may get from one command, and that it may write.
@@ -45,16 +98,16 @@ pub(crate) fn for_log_mib(usable_bytes: u64) -> u64 {
 /// The default of `cache_bytes` in MiB, if `nodes` nodes share the machine.
 #[must_use]
 pub fn for_cache_mib(nodes: u64) -> u64 {
-    ((usable_bytes() / 4 / nodes.max(1)) >> 20).clamp(8, 1 << 22)
+    ((for_cache(usable_bytes()) / nodes.max(1)) >> 20).clamp(8, 1 << 22)
 }
 
-/// The engine's options. It gets at most a quarter of `usable_bytes` for its cache, and an eighth for unflushed memtables.
+/// The engine's options. It gets at most [`for_cache`] for its cache, and an eighth of `usable_bytes` for unflushed memtables.
 /// Those cost twice their size, because the Raft log keeps their entries in memory until they are flushed.
 pub(crate) fn for_engine(usable_bytes: u64, cache_bytes: u64) -> LsmOptions {
     /// With fewer, writes would stop before they are slowed.
     const MEMTABLES_MIN: u64 = 10;
     let share = usable_bytes / 8;
-    let mut options = LsmOptions::caching(cache_bytes.min(usable_bytes / 4));
+    let mut options = LsmOptions::caching(cache_bytes.min(for_cache(usable_bytes)));
     // In a larger memtable more writes overwrite each other, and so are never sorted, flushed or compacted.
     let wanted = (cache_bytes / 64).clamp(options.memtable_bytes as u64, 64 << 20);
     options.memtable_bytes = (share / MEMTABLES_MIN).clamp(1 << 20, wanted) as usize;
@@ -84,13 +137,24 @@ mod tests {
         assert_eq!(
             [64, 256, 512, 2048, 65_536].map(mib),
             [
-                (16, 1, 10),
-                (64, 3, 32),
-                (104, 6, 64),
+                (8, 1, 10),
+                (16, 3, 32),
+                (64, 6, 64),
                 (104, 16, 256),
                 (104, 16, 512)
             ]
         );
+    }
+
+    #[test]
+    fn the_parts_add_up_to_no_more_than_the_limit() {
+        for usable in [256, 300, 512, 600, 768, 1024, 2048, 24_576, 1 << 20].map(|mib| mib << 20) {
+            let engine = for_engine(usable, u64::MAX);
+            let memtables = (engine.memtable_bytes * engine.memtables_max) as u64;
+            let fixed =
+                engine.cache_bytes + engine.recent_bytes as u64 + memtables + (for_log_mib(usable) << 20);
+            assert!(fixed + for_work(usable) + reserve(usable) <= usable, "{usable}");
+        }
     }
 
     #[test]

@@ -154,6 +154,7 @@ impl Exposition {
             "CPU time, user and system.",
             usage.cpu_s,
         );
+        let account = shared.account.get();
         let started = shared.started_wall.duration_since(UNIX_EPOCH).ok();
         for (name, help, value) in [
             (
@@ -176,6 +177,16 @@ impl Exposition {
                 "process_start_time_seconds",
                 "When the node started, since the Unix epoch.",
                 started.map(|since| since.as_secs()),
+            ),
+            (
+                "quorate_node_working_memory_bytes",
+                "Memory of requests, replies, scripts and unapplied entries.",
+                account.map(|account| account.used()),
+            ),
+            (
+                "quorate_node_working_memory_max_bytes",
+                "The working memory beyond which work waits.",
+                account.map(|account| account.bytes_max()),
             ),
         ] {
             self.if_known(name, help, value);

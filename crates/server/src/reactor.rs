@@ -17,6 +17,7 @@ mod disk;
 mod exchange;
 mod failover;
 mod group_commit;
+mod memory;
 mod messages;
 mod monitors;
 mod peers;
@@ -46,6 +47,7 @@ use quorate_transport::WorkerLinks;
 
 use self::client_lists::ClientLists;
 use self::exchange::Exchange;
+use self::memory::WorkerMemory;
 use self::messages::Subscribers;
 use self::monitors::Monitors;
 use self::poller::Poller;
@@ -60,6 +62,7 @@ use crate::connections::{Connections, PLACES};
 use crate::grpc::MapKeeper;
 use crate::jobs::{Ended, Jobs};
 use crate::mailboxes::{MailboxState, Mailboxes};
+use crate::memory::Account;
 use crate::process::ProcessorMeter;
 use crate::publish::{Publisher, Sources};
 use crate::run::RunError;
@@ -93,6 +96,7 @@ pub(crate) struct Parts {
     pub(crate) poll: Poll,
     pub(crate) mailboxes: Arc<Mailboxes<Message>>,
     pub(crate) client_memory: Arc<ClientMemory>,
+    pub(crate) account: Arc<Account>,
     pub(crate) ports: Ports,
     pub(crate) calls: Calls,
     pub(crate) links: Option<Links>,
@@ -122,6 +126,7 @@ pub(crate) struct Reactor {
     disk: Disk,
     jobs: Jobs,
     scripts: Scripts,
+    memory: WorkerMemory,
     links: Option<Links>,
     worker_links: WorkerLinks,
     workers: Workers,
@@ -166,6 +171,7 @@ impl Reactor {
             workers: Workers::new(worker, parts.mailboxes),
             processors: ProcessorMeter::default(),
             ports: parts.ports,
+            memory: WorkerMemory::new(parts.account),
             connections: Connections::new(FIRST_CLIENT_TOKEN, parts.client_memory, worker),
             exchange: Exchange::default(),
             subscribers: Subscribers::default(),
@@ -298,6 +304,7 @@ impl Reactor {
     fn turn(&mut self) -> Result<(), RunError> {
         self.counters.turns += 1;
         self.store.begin_turn();
+        self.check_memory();
         if self.exchange.has_unsubmitted() {
             self.submit_requests()?;
         }
@@ -308,6 +315,7 @@ impl Reactor {
                 break;
             }
         }
+        self.memory.claims.clear();
         self.update_view();
         self.end_moved_subscriptions()?;
         self.begin_jobs()
@@ -364,7 +372,10 @@ impl Reactor {
     fn take_jobs(&mut self) -> Result<(), RunError> {
         for ended in self.jobs.take_ended() {
             match ended {
-                Ended::Job(done) => self.store.job_ended(self.times, done)?,
+                Ended::Job(done, claim) => {
+                    self.memory.claims.extend(claim);
+                    self.store.job_ended(self.times, done)?;
+                }
                 Ended::Bound(store, made) => {
                     made.map_err(StoreError::from)?;
                     if let Some(links) = &mut self.links {

@@ -160,6 +160,7 @@ pub fn run_and_notify(
     let certificates = Certificates::load(&config.security.files)
         .map_err(|error| ConfigError::Unusable(error.to_string()))?;
     platform::disable_huge_pages();
+    quorate_allocator::set_huge_bytes(memory::huge_bytes());
     let _purger =
         Purger::start(memory::shortage_check()).map_err(RunError::os("starting the purge thread"))?;
     descriptors::raise();
@@ -182,6 +183,7 @@ pub fn run_and_notify(
     if let Some(found) = &found {
         dir.upgrade(found)?;
     }
+    let account = memory::account(&config.data);
     let opened = match found {
         Some(identity) => {
             let mut opened = open(&dir, identity, &config, config.workers)?;
@@ -204,6 +206,7 @@ pub fn run_and_notify(
     let remembered = Remembered::resume(&mut config, locked_us)?;
     let node = start::Node {
         config,
+        account,
         certificates,
         shutdown,
         book,

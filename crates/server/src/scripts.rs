@@ -22,6 +22,7 @@ use quorate_store::{Store, StoreError, Times};
 
 use crate::config::ServerConfig;
 use crate::memory;
+use crate::memory::{Account, Claim};
 use crate::pool::{Inbox, Options, Pool};
 
 /// How many shards of a node can run scripts at once, and how many read-only scripts can run. The threads never time out,
@@ -42,7 +43,7 @@ const EFFECTS_TOO_LARGE: &[u8] =
     so this one was cut off; it has changed nothing";
 
 /// The result of a round, and the memory that its effects have reserved.
-type Ended = (RoundResult, Share);
+type Ended = ((RoundResult, Share), Option<Claim>);
 
 #[derive(Clone)]
 struct Limits {
@@ -61,10 +62,11 @@ pub(crate) struct ScriptPool {
     limits: Limits,
     threads: Pool<Ended, Option<ScriptRunner>>,
     read_threads: Pool<Ended, Option<ScriptRunner>>,
+    account: Arc<Account>,
 }
 
 impl ScriptPool {
-    pub(crate) fn new(config: &ServerConfig) -> Arc<Self> {
+    pub(crate) fn new(config: &ServerConfig, account: Arc<Account>) -> Arc<Self> {
         let share = usize::try_from(memory::for_scripts()).unwrap_or(usize::MAX);
         let threads = |name| {
             Pool::new(Options {
@@ -82,7 +84,14 @@ impl ScriptPool {
             },
             threads: threads("scripts"),
             read_threads: threads("scripts-read"),
+            account,
         })
+    }
+
+    /// Tells how much memory the Lua interpreters are using.
+    pub(crate) fn gauge(&self) -> impl Fn() -> usize + use<> {
+        let pool = self.limits.pool.clone();
+        move || pool.used()
     }
 }
 
@@ -112,17 +121,21 @@ impl Scripts {
         } else {
             &self.pool.threads
         };
+        let account = Arc::clone(&self.pool.account);
         let task = move |runner: &mut Option<ScriptRunner>| {
-            runner
-                .get_or_insert_with(|| ScriptRunner::new(limits))
-                .run_round(round, users, node)
+            let runner = runner.get_or_insert_with(|| ScriptRunner::new(limits));
+            let stop = Rc::clone(&runner.stop);
+            account.run(
+                move |waited| stop.postpone(waited),
+                || runner.run_round(round, users, node),
+            )
         };
         threads.submit(&self.inbox, [task])
     }
 
     /// Hands the finished rounds to the store.
     pub(crate) fn take_completed(&mut self, store: &mut Store, times: Times) -> Result<(), StoreError> {
-        for (rounded, share) in self.inbox.take() {
+        for ((rounded, share), _claim) in self.inbox.take() {
             let shard = rounded.shard();
             store.round_ended(times, rounded)?;
             if !share.is_empty()
@@ -157,6 +170,10 @@ struct Stop {
 impl Stop {
     fn is_killed(&self) -> bool {
         self.is_killed.borrow().load(Ordering::Relaxed)
+    }
+
+    fn postpone(&self, by: Duration) {
+        self.deadline.set(self.deadline.get() + by);
     }
 
     fn is_due(&self) -> bool {
@@ -200,7 +217,7 @@ impl ScriptRunner {
     }
 
     /// A panic in one request is contained by the round. Any other panic reaches the pool, which aborts the process.
-    fn run_round(&mut self, round: Round, users: Arc<Table>, node: ScriptNode) -> Ended {
+    fn run_round(&mut self, round: Round, users: Arc<Table>, node: ScriptNode) -> (RoundResult, Share) {
         (self.users, self.node) = (users, Some(node));
         self.stop.is_killed.replace(round.is_killed());
         self.start_clock();
@@ -307,11 +324,16 @@ impl Runner for ScriptRunner {
         };
         // The interpreter checks the time only every so many instructions, and each of them may be a slow command.
         let mut command = |args| {
-            if stop.is_due() {
-                None
-            } else {
-                caller.get()?.call(args, shard).filter(|_| afford(shard.bytes()))
+            let began = Instant::now();
+            if stop.is_killed() || began >= stop.deadline.get() {
+                return None;
             }
+            let spilled_bytes = shard.spilled_bytes();
+            let reply = caller.get()?.call(args, shard);
+            if shard.spilled_bytes() != spilled_bytes {
+                stop.postpone(began.elapsed());
+            }
+            reply.filter(|_| afford(shard.bytes()))
         };
         let ran = match call.function {
             Some(name) => self.interpreter.run_function(&script, name, admit, &mut command),
@@ -339,6 +361,10 @@ impl Runner for ScriptRunner {
         self.stop
             .deadline
             .set(self.round_began + ROUND + self.limits.time);
+    }
+
+    fn start_again(&mut self) {
+        self.stop.deadline.set(Instant::now() + self.limits.time);
     }
 
     fn elapsed_us(&self) -> u64 {
@@ -391,6 +417,8 @@ mod tests {
             seed: 0,
         };
         let setting = scripts::Setting {
+            budget: quorate_model_redis::Budget::UNLIMITED,
+            temporaries: None,
             counts: &RefCell::default(),
             adds_data: &Default::default(),
             awaited: None,

@@ -19,6 +19,7 @@ use crate::engine_worker::EngineWorker;
 use crate::jobs::{JobPools, Jobs};
 use crate::log_writer::LogWriter;
 use crate::mailboxes::Mailboxes;
+use crate::memory::Account;
 use crate::reactor::{self, Disk, FIRST_PEER_TOKEN, FIRST_WORKER_LINK_TOKEN, Links, Parts, Ports, WAKE};
 use crate::remembered::Remembered;
 use crate::run::{Opened, RunError, random_u128};
@@ -32,6 +33,7 @@ use crate::{clock, grpc, http};
 /// The state of a node before its workers exist.
 pub(crate) struct Node {
     pub(crate) config: ServerConfig,
+    pub(crate) account: Arc<Account>,
     pub(crate) certificates: Arc<Certificates>,
     pub(crate) shutdown: Arc<AtomicBool>,
     pub(crate) book: AddressBook,
@@ -110,10 +112,18 @@ impl Node {
 
         let mut changes = Changes::new(config, identity.cluster.0);
         let mailboxes = Arc::new(Mailboxes::new(wakers.clone()));
-        let script_pool = ScriptPool::new(config);
-        let job_pools = JobPools::new(config.workers);
+        let account = Arc::clone(&self.account);
+        shared.account.get_or_init(|| Arc::clone(&account));
+        let script_pool = ScriptPool::new(config, Arc::clone(&account));
+        let job_pools = JobPools::new(config.workers, Arc::clone(&account));
         let client_memory =
             quorate_resp::ClientMemory::new(usize::try_from(config.clients_bytes_max).unwrap_or(usize::MAX));
+        let (clients, grpc) = (Arc::clone(&client_memory), Arc::clone(&shared.grpc.memory));
+        account.count(vec![
+            Box::new(move || clients.used()),
+            Box::new(move || grpc.used_bytes() + grpc.coprocessor.memory_bytes()),
+            Box::new(script_pool.gauge()),
+        ]);
         let mut workers = Vec::new();
         let inputs = polls.into_iter().zip(wakers).zip(calls);
         for ((mut store, log), ((poll, waker), calls)) in stores.into_iter().zip(logs).zip(inputs) {
@@ -139,6 +149,7 @@ impl Node {
                 poll,
                 mailboxes: Arc::clone(&mailboxes),
                 client_memory: Arc::clone(&client_memory),
+                account: Arc::clone(&account),
                 ports: Ports::none(Arc::clone(&self.certificates)),
                 calls,
                 links: None,
@@ -174,7 +185,9 @@ impl Node {
             config,
             self.awaits_numbering,
         ));
-        reactor::run_all(workers, started)
+        let ended = reactor::run_all(workers, started);
+        account.applying.close();
+        ended
     }
 
     fn bind_peers(

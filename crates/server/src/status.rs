@@ -7,8 +7,8 @@
 //! Codes such as P3 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::{Mutex, MutexGuard};
@@ -21,6 +21,7 @@ use tokio::sync::{Notify, watch};
 
 use crate::grpc;
 use crate::health::{Copies, Saturation, Verdict};
+use crate::memory::Account;
 use crate::rates::History;
 
 pub use quorate_resp::histogram::Histogram;
@@ -297,6 +298,7 @@ pub struct Shared {
     started: Instant,
     pub(crate) started_wall: SystemTime,
     pub(crate) grpc: grpc::Metrics,
+    pub(crate) account: OnceLock<Arc<Account>>,
     /// Becomes true when the node, which is shutting down, closes its ports.
     pub(crate) is_closing: watch::Sender<bool>,
     /// Notified at each request for the metrics.
@@ -314,6 +316,7 @@ impl Default for Shared {
             started: Instant::now(),
             started_wall: SystemTime::now(),
             grpc: grpc::Metrics::default(),
+            account: OnceLock::new(),
             is_closing: watch::Sender::new(false),
             scraped: Notify::new(),
             verdict: Mutex::default(),

@@ -30,6 +30,15 @@ fn holding(memory: &Arc<ClientMemory>, bytes: usize) -> Harness {
     client
 }
 
+/// Sends bytes. If their command waits for memory, that wait ends without any.
+fn send_in_vain(client: &mut Harness, memory: &ClientMemory, bytes: &[u8]) {
+    client.send(bytes);
+    if client.session.command_ticket().is_some() {
+        memory.refuse_waiting_commands();
+        client.send(b"");
+    }
+}
+
 fn with_keys(command: &str, keys: usize) -> Vec<u8> {
     encode(&[vec![command.as_bytes()], vec![&b"k"[..]; keys]].concat())
 }
@@ -212,6 +221,7 @@ fn closed_connections_give_back_what_they_wait_for_or_were_granted() {
 
 #[test]
 fn what_is_counted_covers_what_is_allocated() {
+    let keys = Vec::from_iter((0..20_000).map(|number| format!("{{k}}{number}")));
     let transaction = |command: &[u8], count| [b"MULTI\r\n", &command.repeat(count)[..]].concat();
     let set = encode(&[b"SET", b"a", b"b"]);
     for (name, input) in [
@@ -234,7 +244,14 @@ fn what_is_counted_covers_what_is_allocated() {
             "an unfinished command",
             with_keys("RPUSH", 50_000)[..250_000].into(),
         ),
-        ("watched keys", with_keys("WATCH", 20_000)),
+        (
+            "watched keys",
+            encode(&Vec::from_iter(
+                [&b"WATCH"[..]]
+                    .into_iter()
+                    .chain(keys.iter().map(String::as_bytes)),
+            )),
+        ),
         ("a held pipeline", b"SET a b\r\nRPUSH l x\r\n".repeat(500)),
     ] {
         let memory = ClientMemory::new(1 << 30);
@@ -268,7 +285,35 @@ pub(crate) fn a_transaction_that_does_not_fit_is_aborted_and_frees_its_memory() 
 }
 
 #[test]
-fn large_commands_are_refused_while_memory_is_short_and_small_ones_run() {
+fn large_commands_wait_for_memory_in_the_order_of_their_arrival() {
+    let (memory, command) = (
+        ClientMemory::new(MAX),
+        encode(&[b"SET", b"k", &vec![b'v'; MAX / 4]]),
+    );
+    let (holder, mut clients) = (holding(&memory, MAX / 4 * 3), [(); 2].map(|()| connect(&memory)));
+    let reads = |client: &mut Harness| {
+        client.send(b"");
+        client.session.wants_input(MAX)
+    };
+    for client in &mut clients {
+        client.send(&command[..100]);
+        assert!(!reads(client));
+    }
+    drop(holder);
+    let [first, second] = &mut clients;
+    memory.set_node_room(MAX / 8);
+    assert!(!reads(first), "the node as a whole has no room");
+    assert!(memory.next_command_bytes() >= MAX / 4);
+    memory.set_node_room(MAX);
+    assert!(!reads(second) && reads(first) && reads(second));
+    for client in &mut clients {
+        client.send(&command[100..]);
+        assert_eq!((client.output(), client.take().len()), (String::new(), 1));
+    }
+}
+
+#[test]
+fn large_commands_are_refused_if_memory_stays_short_and_small_ones_run() {
     for command in [
         encode(&[b"SET", b"k", &vec![b'v'; 2 << 20]]),
         with_keys("RPUSH", 20_000),
@@ -277,7 +322,7 @@ fn large_commands_are_refused_while_memory_is_short_and_small_ones_run() {
         let memory = ClientMemory::new(MAX);
         let (_holder, mut client) = (holding(&memory, MAX / 4 * 3), connect(&memory));
         for piece in command.chunks(9999) {
-            client.send(piece);
+            send_in_vain(&mut client, &memory, piece);
             assert!(memory.used() < MAX / 8 * 7 + 20_000);
         }
         assert!(client.output().starts_with(REFUSED) && client.take().is_empty());
@@ -307,7 +352,7 @@ pub(crate) fn nothing_runs_that_depends_on_a_refused_command() {
         [&refused, later]
             .concat()
             .chunks(1 << 16)
-            .for_each(|piece| client.send(piece));
+            .for_each(|piece| send_in_vain(&mut client, &memory, piece));
         let replies = client.output();
         assert!(
             replies.starts_with(REFUSED) && replies[1..].contains(error),

@@ -373,6 +373,7 @@ fn op(of: &Op) -> String {
         }
         Op::SettleAt(address) => format!("STATUS at {address}"),
         Op::Settle { key } => format!("STATUS {}", shown(key)),
+        Op::Stage(stage) => format!("stage {} rows of {}", stage.changes.len(), stage.batch),
         Op::Prepare(prepare) => format!("prepare {} rows of {}", prepare.changes.len(), prepare.batch),
         Op::Sets { sets, .. } => {
             let sets: Vec<String> = sets.iter().map(|set| op(&set.to_op())).collect();
@@ -498,14 +499,15 @@ mod tests {
             position: 0,
         };
         let mut writer = quorate_proto::EntryWriter::default();
-        writer.add(None, &Op::Delete { key: "a".into() });
-        writer.add(
-            Some(&SessionWrite {
+        writer.add(&Command::new(0, None, Op::Delete { key: "a".into() }));
+        writer.add(&Command::new(
+            0,
+            Some(SessionWrite {
                 session,
                 fingerprint: 5,
             }),
-            &Op::Persist { key: "b".into() },
-        );
+            Op::Persist { key: "b".into() },
+        ));
         let entry = LoggedEntry::new(&quorate_raft::Entry {
             index: quorate_raft::Index(4),
             term: quorate_raft::Term(2),

@@ -57,7 +57,7 @@ impl ServerConfig {
             ),
             (
                 "cache_bytes",
-                self.cache_bytes > memory::usable_bytes() / 4,
+                self.cache_bytes > memory::for_cache(memory::usable_bytes()),
                 "it is more than a quarter of the memory, and the node takes no more than that",
             ),
         ];

@@ -248,7 +248,7 @@ settings! {
         /// The memory holds commands that have not run yet, and the replies to the others. Most clients send a whole
         /// pipeline before they read, so this is about the size of the longest possible pipeline.
         pipeline_bytes_max: Size as usize = ByteSize::mib(512), in ByteSize::mib(1)..=ByteSize::gib(64);
-        /// Memory limit for all client connections together. Near it, long replies wait and large commands are refused.
+        /// Memory limit for all client connections together. Near it, long replies and large commands wait.
         ///
         /// Set it lower if several nodes share a machine, or if other programs leave little memory.
         clients_bytes_max: Size as u64 = ByteSize(memory::usable_bytes() / 4).max(ByteSize::mib(128))
@@ -329,7 +329,7 @@ settings! {
     }
 
     "Storage" {
-        /// Size of the data cache. A node uses at most a quarter of its machine's or container's memory for it.
+        /// Size of the data cache. A node uses at most a quarter of its machine's or container's memory for it, and less on small ones.
         cache_bytes: Size as u64 = ByteSize::mib(memory::for_cache_mib(1)) => "a quarter of the memory",
             in ByteSize::mib(8)..=ByteSize::gib(1 << 12);
         /// Most threads that write one flush of the state engine, and most compactions that run at once.

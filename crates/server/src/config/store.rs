@@ -21,10 +21,8 @@ impl Settings {
             // Rarer flushes let more writes overwrite each other in memory, but leave more to replay after a crash.
             durable_every_bytes: (self.log_retention_bytes.min(1 << 30) / 8 / self.workers as u64)
                 .max(usual.durable_every_bytes),
-            answers_bytes_max: (self.clients_bytes_max / self.workers as u64).max(usual.answers_bytes_max),
-            fetched_bytes_max: (2 * memory::for_one_script() as u64)
-                .max(usual.fetched_bytes_max)
-                .min(self.clients_bytes_max),
+            budget_bytes: memory::for_one_write(),
+            spill_from_bytes: usual.spill_from_bytes.min(memory::for_one_write() as usize / 8),
             log_compaction: self.log_compaction,
             low_space_bytes: self.low_space_bytes,
             txn_retention_ms: u64::from(self.txn_retention_s) * 1000,
@@ -60,8 +58,8 @@ mod tests {
         // These follow the machine's memory.
         let options = StoreOptions {
             durable_every_bytes: usual.durable_every_bytes,
-            answers_bytes_max: usual.answers_bytes_max,
-            fetched_bytes_max: usual.fetched_bytes_max,
+            budget_bytes: usual.budget_bytes,
+            spill_from_bytes: usual.spill_from_bytes,
             log_retention_store_bytes: usual.log_retention_store_bytes,
             ..settings.store_options(0)
         };

@@ -4,24 +4,49 @@
 //! This module wakes those whose wait is over, and closes connections where nothing else helps: if clients that read
 //! nothing keep others waiting, or if memory that could not be reserved, such as that of messages, exceeds the budget.
 
+use std::collections::BTreeMap;
+
 use mio::Registry;
 
 use super::Connections;
 
 /// How long the queue for memory may stand still before the clients that have read nothing in that time are closed.
 pub(super) const STARVED_US: u64 = 2_000_000;
+/// Large commands that wait are refused if none could be read for this long.
+const COMMAND_WAIT_US: u64 = 30_000_000;
 /// When a connection must be closed, the memory of a client that reads nothing counts this many times.
 const UNREAD_WEIGHT: usize = 16;
 
 impl Connections {
     /// Whether a session waits for memory. Another worker may free it, which raises no event here.
     pub(crate) fn awaits_memory(&self) -> bool {
-        !self.tickets.is_empty()
+        !self.tickets.is_empty() || !self.commands.is_empty()
+    }
+
+    /// See [`quorate_resp::ClientMemory::set_node_room`]. Returns whether a command waits for more.
+    pub(crate) fn set_node_room(&mut self, bytes: usize) -> bool {
+        if self.memory.set_node_room(bytes) < bytes {
+            self.woken_at = None;
+        }
+        self.memory.next_command_bytes() > bytes
     }
 
     /// Lets the sessions go on whose reservations have been granted.
     #[cold]
     pub(super) fn wake_granted(&mut self) {
+        let state = self.memory.next_command().map(|next| (next, self.memory.used()));
+        let later = match state {
+            Some(_) if std::mem::replace(&mut self.woken_at, state) == state => {
+                std::mem::take(&mut self.commands)
+            }
+            Some((next, _)) => self.commands.split_off(&(next + 1)),
+            None => BTreeMap::new(),
+        };
+        for at in std::mem::replace(&mut self.commands, later).into_values() {
+            if self.get(at).is_some() {
+                self.queue(at);
+            }
+        }
         let first_waiting = self.memory.grant().unwrap_or(u64::MAX);
         let waiting = self.tickets.split_off(&first_waiting);
         for (ticket, at) in std::mem::replace(&mut self.tickets, waiting) {
@@ -48,6 +73,14 @@ impl Connections {
     /// Whether the node's queue for memory has stood still for [`STARVED_US`], or unsent replies have just caused a command
     /// to be refused. Called every tick.
     pub(super) fn is_starved(&mut self, now_us: u64) -> bool {
+        // The node's shortage may have ended, or the command have been refused.
+        self.woken_at = None;
+        let next = self.memory.next_command();
+        if next.is_none() || next != self.next_command.0 {
+            self.next_command = (next, now_us);
+        } else if now_us.saturating_sub(self.next_command.1) >= COMMAND_WAIT_US {
+            self.memory.refuse_waiting_commands();
+        }
         let first = self.memory.grant();
         if first.is_none() || first != self.first_ticket.0 {
             self.first_ticket = (first, now_us);

@@ -76,9 +76,12 @@ impl Disk {
         }
         self.engine.log_stall(store.engine_stalled_us());
         if store.worker().is_first() {
-            // From this cluster version on, no release that cannot read compressed tables can open this store.
+            // From these cluster versions on, no release that cannot read such tables can open this store.
             if store.knows(Feature::LargeKeys) {
                 store.engine().allow_compression();
+            }
+            if store.knows(Feature::Budgets) {
+                store.engine().allow_parts();
             }
             self.measure(store, config, times)?;
             self.log_speed(store.health().disk);

@@ -73,6 +73,7 @@ impl ClientSession {
             };
             self.input.restrict(must_log_in);
             if self.must_stop(ctx.requests.len() >= enough || commands >= COMMANDS_PER_CALL) {
+                self.leave_turn();
                 if self.input.has_reached(Stage::HungUp) {
                     self.drive_blocked(ctx, Blocking::hang_up);
                     self.abandon_paused(ctx.node);
@@ -92,7 +93,7 @@ impl ClientSession {
                 continue;
             }
             if self.ended() {
-                return;
+                return self.leave_turn();
             }
             let is_restore =
                 |words: &Args| backup::is_permitted_restore(words, self.client.auth.login(), ctx.node);

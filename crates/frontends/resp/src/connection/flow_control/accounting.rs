@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use quorate_store::{Deferred, RequestId};
 
-use super::budget::{Account, ClientMemory, UNIT_BYTES};
+use super::budget::{Account, ClientMemory, Turn, UNIT_BYTES};
 use crate::commands::table;
 use crate::connection::ClientSession;
 use crate::connection::output::Output;
@@ -21,6 +21,8 @@ pub(super) const REQUEST_BYTES: usize = 1 << 10;
 pub(crate) const FEW_ARGUMENTS: usize = 4;
 /// Commands and transactions up to this size are never refused for lack of memory.
 const SMALL_COMMAND_BYTES: usize = 64 << 10;
+/// A large command may wait for memory if its connection holds at most this much input and output.
+const WAITING_BYTES_MAX: usize = 1 << 20;
 /// The further memory of a key while it is routed, locked or validated, and its answer is gathered.
 const KEY_BYTES: usize = 256;
 /// The keys of a command with fewer arguments are not worth looking for.
@@ -101,8 +103,13 @@ impl ClientSession {
         } else {
             reserved + self.replies.streamed_bytes() + self.output.len() + output_overhead
         };
+        let lasting = if self.client.transaction.is_open() {
+            used - replies
+        } else {
+            0
+        };
         let account = self.flow.account.as_mut();
-        account.map_or(used, |account| account.report(used, replies))
+        account.map_or(used, |account| account.report(used, replies, lasting))
     }
 
     /// Reports the memory after commands have run, unless they and their replies are too small to matter before the
@@ -150,22 +157,51 @@ impl ClientSession {
         self.lacks_memory(args.wire_bytes(), parsed_bytes(args))
     }
 
-    /// Whether the command that has partly arrived must be refused. If not, and it has announced a large argument, its
-    /// buffer is allocated now. Growing it in steps would leave as much memory again with the allocator.
+    /// Whether the command that has partly arrived must be refused. If not, and it has announced a large argument, it waits for
+    /// its turn, and then its buffer is allocated. Growing it in steps would leave as much memory again with the allocator.
     #[cold]
     pub(crate) fn lacks_memory_for_rest(&mut self) -> bool {
         if self.flow.account.is_none() {
             return false;
         }
         let held = self.input.buffer().len();
-        match self.input.unreserved() {
-            None => self.lacks_memory(held, 0),
-            Some(0) => false,
-            Some(more) if self.lacks_memory(held, more) => true,
-            Some(_) => {
-                self.input.reserve_announced();
-                false
-            }
+        let more = match self.input.unreserved() {
+            None => return self.lacks_memory(held, 0),
+            Some(0) => return false,
+            Some(more) => more,
+        };
+        // Connections that wait while they hold much could wait for each other.
+        let may_wait = held + more > SMALL_COMMAND_BYTES
+            && (self.command_ticket().is_some()
+                || held + self.output.len() <= WAITING_BYTES_MAX && !self.client.transaction.is_open());
+        let turn = if may_wait {
+            self.report_memory();
+            let account = self.flow.account.as_mut();
+            account.map_or(Turn::Read, |account| account.admit_in_turn(more))
+        } else if self.lacks_memory(held, more) {
+            Turn::Refuse
+        } else {
+            Turn::Read
+        };
+        if turn == Turn::Read {
+            self.input.reserve_announced();
+        }
+        turn == Turn::Refuse
+    }
+
+    /// The session's ticket, if a large command waits to be read. The driver calls [`ClientSession::process`] when it is
+    /// [next](ClientMemory::next_command).
+    #[must_use]
+    #[inline]
+    pub fn command_ticket(&self) -> Option<u64> {
+        self.flow.account.as_ref()?.command_ticket()
+    }
+
+    /// Gives up the place of a large command that cannot go on for another reason. It gets a new one later.
+    #[inline]
+    pub(crate) fn leave_turn(&mut self) {
+        if let Some(account) = &mut self.flow.account {
+            account.leave_commands();
         }
     }
 

@@ -8,7 +8,7 @@
 //! | 1/4 | Empty buffers are freed, and a read reserves only what its answer is expected to take. |
 //! | 3/8 | Long answers wait in a first-in, first-out queue, which may fill the budget up to 5/8. |
 //! | 3/4 | Connections have very little in flight and unsent. Their allowance shrinks gradually up to here. |
-//! | 7/8 | Large commands and transactions are refused. |
+//! | 7/8 | Large commands wait for their turn before they are read. Those that cannot, such as the parts of a transaction, are refused. |
 //! | all | The server closes the connection that holds the most. |
 //!
 //! The gaps keep one kind of load from starving another. Small commands with short replies always run.
@@ -35,6 +35,28 @@ pub struct ClientMemory {
     replies: AtomicUsize,
     crowded_out: AtomicUsize,
     queue: Mutex<Queue>,
+    /// The part of `used` that only clients can free: their open transactions.
+    lasting: AtomicUsize,
+    node_room: AtomicUsize,
+    commands: Mutex<Commands>,
+}
+
+/// The large commands that wait until they may be read.
+#[derive(Debug, Default)]
+struct Commands {
+    /// With the bytes that each needs.
+    tickets: BTreeMap<u64, usize>,
+    last_ticket: u64,
+    /// Those up to this ticket have waited in vain.
+    refused_through: u64,
+}
+
+/// What becomes of a large command whose arguments have not been read yet.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Turn {
+    Read,
+    Wait,
+    Refuse,
 }
 
 /// The reservations that wait for memory.
@@ -55,6 +77,9 @@ impl ClientMemory {
             replies: AtomicUsize::new(0),
             crowded_out: AtomicUsize::new(0),
             queue: Mutex::default(),
+            lasting: AtomicUsize::new(0),
+            node_room: AtomicUsize::new(usize::MAX),
+            commands: Mutex::default(),
         })
     }
 
@@ -88,6 +113,31 @@ impl ClientMemory {
     #[inline]
     pub fn is_exceeded(&self) -> bool {
         self.used() > self.max
+    }
+
+    /// Tells how many bytes of large commands the node as a whole has room for. Further ones wait. Returns what was left of the last figure.
+    #[inline]
+    pub fn set_node_room(&self, bytes: usize) -> usize {
+        self.node_room.swap(bytes, Relaxed)
+    }
+
+    /// The ticket of the large command that is next, if any waits. Commands with this or a lower ticket may try again.
+    #[must_use]
+    pub fn next_command(&self) -> Option<u64> {
+        let commands = self.commands.lock();
+        (commands.tickets.keys().next()).map(|first| commands.refused_through.max(*first))
+    }
+
+    /// The bytes that the next large command waits for, or 0.
+    #[must_use]
+    pub fn next_command_bytes(&self) -> usize {
+        self.commands.lock().tickets.values().next().copied().unwrap_or(0)
+    }
+
+    /// Ends the wait of all large commands, because the memory is held by clients that do not go on.
+    pub fn refuse_waiting_commands(&self) {
+        let mut commands = self.commands.lock();
+        commands.refused_through = commands.last_ticket;
     }
 
     /// How often a command was refused while unsent replies took a considerable part of the budget.
@@ -163,6 +213,9 @@ pub(super) struct Account {
     waiting: Option<(u64, usize)>,
     /// The bytes that the queue has granted, until reads take them.
     granted: usize,
+    lasting: usize,
+    /// The ticket of a large command that waits.
+    command: Option<u64>,
 }
 
 impl Account {
@@ -173,12 +226,14 @@ impl Account {
             replies: 0,
             waiting: None,
             granted: 0,
+            lasting: 0,
+            command: None,
         }
     }
 
     /// Replaces the account's balance. Returns the bytes that now count against the budget.
     #[inline]
-    pub(super) fn report(&mut self, used: usize, replies: usize) -> usize {
+    pub(super) fn report(&mut self, used: usize, replies: usize, lasting: usize) -> usize {
         debug_assert!(replies <= used, "replies take {replies} of {used} bytes");
         let set = |counter: &AtomicUsize, own: &mut usize, bytes: usize| {
             let bytes = bytes / UNIT_BYTES * UNIT_BYTES;
@@ -190,6 +245,7 @@ impl Account {
         };
         set(&self.memory.used, &mut self.used, used + self.granted);
         set(&self.memory.replies, &mut self.replies, replies + self.granted);
+        set(&self.memory.lasting, &mut self.lasting, lasting);
         self.used
     }
 
@@ -204,6 +260,52 @@ impl Account {
             memory.crowded_out.fetch_add(1, Relaxed);
         }
         fits
+    }
+
+    /// Like [`Self::admit`], for a connection that holds so little that it can wait. It asks again when it is
+    /// [next](ClientMemory::next_command).
+    pub(super) fn admit_in_turn(&mut self, bytes: usize) -> Turn {
+        let memory = Arc::clone(&self.memory);
+        let mut commands = memory.commands.lock();
+        let is_next = commands
+            .tickets
+            .keys()
+            .next()
+            .is_none_or(|first| Some(*first) == self.command);
+        let is_overdue = self
+            .command
+            .is_some_and(|ticket| ticket <= commands.refused_through);
+        let is_futile = memory.lasting.load(Relaxed) + bytes > memory.max / 8 * 7;
+        let room = memory.node_room.load(Relaxed);
+        let turn = if (is_overdue || is_next && bytes <= room) && self.admit(bytes) {
+            memory.node_room.store(room.saturating_sub(bytes), Relaxed);
+            Turn::Read
+        } else if is_overdue || is_futile {
+            Turn::Refuse
+        } else {
+            Turn::Wait
+        };
+        if turn != Turn::Wait {
+            self.command.take().map(|ticket| commands.tickets.remove(&ticket));
+        } else if self.command.is_none() {
+            commands.last_ticket += 1;
+            let ticket = *self.command.insert(commands.last_ticket);
+            commands.tickets.insert(ticket, bytes);
+        }
+        turn
+    }
+
+    /// The ticket of the large command that waits.
+    #[inline]
+    pub(super) fn command_ticket(&self) -> Option<u64> {
+        self.command
+    }
+
+    /// Gives up the place of the large command that waits.
+    pub(super) fn leave_commands(&mut self) {
+        if let Some(ticket) = self.command.take() {
+            self.memory.commands.lock().tickets.remove(&ticket);
+        }
     }
 
     /// Reserves memory for an answer, if it was granted or needs no queueing. The caller includes it in its further reports.
@@ -274,6 +376,7 @@ impl Account {
 impl Drop for Account {
     fn drop(&mut self) {
         self.cancel();
-        self.report(0, 0);
+        self.leave_commands();
+        self.report(0, 0, 0);
     }
 }

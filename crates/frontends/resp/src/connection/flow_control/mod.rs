@@ -180,7 +180,7 @@ impl ClientSession {
     #[inline]
     pub fn wants_input(&self, held_max: usize) -> bool {
         let runs = !self.stopped() && !self.full() && !self.input.has_ahead();
-        !self.ended() && (runs || self.held() < held_max)
+        !self.ended() && self.command_ticket().is_none() && (runs || self.held() < held_max)
     }
 
     /// Whether [`ClientSession::process`] may find something to do.

@@ -1,0 +1,292 @@
+//! The node's one account of working memory: all that comes and goes with its clients' requests.
+//!
+//! Clients' buffers, gRPC messages, SQL, Lua, jobs and unapplied log entries each have a limit of their own, and those add up to
+//! more than a small node has. So they also share this account. Once it is used up the node is *short* of memory, and work waits:
+//!
+//! | what | waits for |
+//! | --- | --- |
+//! | a large command of a client | its turn, before its arguments are read |
+//! | a leader's writes | the shard's earlier ones to be applied |
+//! | a follower's appends | its committed entries to be applied |
+//! | a job or script that grows large | memory, on its own thread |
+//!
+//! Jobs claim memory as they grow, so two of them could wait for each other. Therefore they share only a quarter of the account.
+//! One at a time may take more, and that one waits only as long as others are giving memory back.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex};
+use quorate_storage::claims::{self, COPIES, Claimant};
+
+use super::applying::Applying;
+use crate::platform;
+
+/// A job may hold this much without a claim.
+const FREE_BYTES: u64 = 1 << 20;
+/// The part (1/n) of the account that jobs may take together, besides the largest.
+const SHARED_PART: u64 = 4;
+/// Only jobs signal that they have given memory back, so the other parts are looked at this often.
+const LOOK_EVERY: Duration = Duration::from_millis(5);
+/// The largest job goes on once nothing has been given back for this long. Nobody can make a client finish its transaction.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// Says how many bytes a part of the node is using.
+pub(crate) type Gauge = Box<dyn Fn() -> usize + Send + Sync>;
+
+pub(crate) struct Account {
+    bytes_max: u64,
+    read_bytes_max: u64,
+    /// The resident memory that is taken not to be working memory.
+    other_bytes: u64,
+    gauges: OnceLock<Vec<Gauge>>,
+    /// What the workers' stores [hold](quorate_store::Store::held_bytes).
+    store_bytes: AtomicU64,
+    /// The resident memory beyond `other_bytes`. It shows what nobody counts, such as copies in transit.
+    measured_bytes: AtomicU64,
+    /// A copy of the sum of all claims.
+    job_bytes: AtomicU64,
+    jobs: Mutex<Jobs>,
+    given_back: Condvar,
+    pub(crate) applying: Applying,
+}
+
+#[derive(Default)]
+struct Jobs {
+    /// The claims of all jobs but the first of `large`.
+    shared_bytes: u64,
+    /// The jobs that have outgrown the shared part, in that order. Only the first one runs.
+    large: VecDeque<u64>,
+    last_id: u64,
+}
+
+impl Account {
+    pub(crate) fn new(
+        bytes_max: u64,
+        read_bytes_max: u64,
+        other_bytes: u64,
+        applying: Applying,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            bytes_max,
+            read_bytes_max,
+            other_bytes,
+            gauges: OnceLock::new(),
+            store_bytes: AtomicU64::new(0),
+            measured_bytes: AtomicU64::new(0),
+            job_bytes: AtomicU64::new(0),
+            jobs: Mutex::default(),
+            given_back: Condvar::new(),
+            applying,
+        })
+    }
+
+    /// Names the parts that count their memory themselves. Only the first call has an effect.
+    pub(crate) fn count(&self, gauges: Vec<Gauge>) {
+        let _ = self.gauges.set(gauges);
+    }
+
+    /// Replaces a worker's figure for its store, which is in `reported`.
+    pub(crate) fn report_store(&self, reported: &mut u64, bytes: u64) {
+        let before = std::mem::replace(reported, bytes);
+        self.store_bytes.fetch_add(bytes.wrapping_sub(before), Relaxed);
+    }
+
+    /// Looks at the memory that the process really has.
+    pub(crate) fn measure(&self) {
+        let resident = platform::resident_bytes();
+        self.measured_bytes
+            .store(resident.saturating_sub(self.other_bytes), Relaxed);
+    }
+
+    pub(crate) fn bytes_max(&self) -> u64 {
+        self.bytes_max
+    }
+
+    pub(crate) fn used(&self) -> u64 {
+        let counted: usize = self.gauges.get().into_iter().flatten().map(|gauge| gauge()).sum();
+        let counted = counted as u64 + self.store_bytes.load(Relaxed) + self.job_bytes.load(Relaxed);
+        counted.max(self.measured_bytes.load(Relaxed))
+    }
+
+    /// The longest command that may be read now.
+    pub(crate) fn room_for_command(&self) -> usize {
+        usize::try_from(self.bytes_max.saturating_sub(self.used()) / COPIES).unwrap_or(usize::MAX)
+    }
+
+    /// Whether the stores must slow down their logs. A job that applies an entry cannot wait for those to shrink, so they leave room
+    /// for the largest.
+    pub(crate) fn are_stores_short(&self) -> bool {
+        self.store_bytes.load(Relaxed) > self.bytes_max / SHARED_PART || self.used() > self.bytes_max
+    }
+
+    /// Runs a job, which waits whenever it needs more memory than there is. `waited` gets the length of each wait. The job's
+    /// memory stays claimed until the [`Claim`] is dropped.
+    pub(crate) fn run<T>(
+        self: &Arc<Self>,
+        waited: impl FnMut(Duration) + 'static,
+        job: impl FnOnce() -> T,
+    ) -> (T, Option<Claim>) {
+        let claim = std::rc::Rc::default();
+        let claimant = RunningJob {
+            account: Arc::clone(self),
+            claim: std::rc::Rc::clone(&claim),
+            waited,
+        };
+        let result = claims::under(claimant, FREE_BYTES, job);
+        (result, claim.take().inspect(|claim| self.applying.end(claim.id)))
+    }
+}
+
+impl std::fmt::Debug for Account {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Account({} of {} bytes)", self.used(), self.bytes_max)
+    }
+}
+
+struct RunningJob<F> {
+    account: Arc<Account>,
+    claim: std::rc::Rc<std::cell::RefCell<Option<Claim>>>,
+    waited: F,
+}
+
+impl<F: FnMut(Duration)> Claimant for RunningJob<F> {
+    fn read_bytes_max(&self) -> u64 {
+        self.account.read_bytes_max
+    }
+
+    fn grow_to(&mut self, bytes: u64, entry: Option<&dyn Fn() -> String>) {
+        let (began, mut claim) = (Instant::now(), self.claim.borrow_mut());
+        let claim = claim.get_or_insert_with(|| Claim::new(&self.account));
+        claim.grow_to(bytes.saturating_mul(COPIES));
+        if let Some(entry) = entry {
+            self.account.applying.note(claim.id, entry, claim.bytes);
+        }
+        (self.waited)(began.elapsed());
+    }
+}
+
+/// The memory that one job has claimed. Dropping it gives that back.
+pub(crate) struct Claim {
+    account: Arc<Account>,
+    id: u64,
+    bytes: u64,
+    /// Whether it is the first of [`Jobs::large`].
+    is_large: bool,
+}
+
+impl Claim {
+    fn new(account: &Arc<Account>) -> Self {
+        let mut jobs = account.jobs.lock();
+        jobs.last_id += 1;
+        Self {
+            account: Arc::clone(account),
+            id: jobs.last_id,
+            bytes: 0,
+            is_large: false,
+        }
+    }
+
+    fn grow_to(&mut self, bytes: u64) {
+        let (account, more) = (&*self.account, bytes.saturating_sub(self.bytes));
+        if more == 0 {
+            return;
+        }
+        let mut jobs = account.jobs.lock();
+        while !self.is_large {
+            let fits_shared = jobs.shared_bytes + more <= account.bytes_max / SHARED_PART;
+            if fits_shared && account.used() + more <= account.bytes_max {
+                jobs.large.retain(|id| *id != self.id);
+                jobs.shared_bytes += more;
+                break;
+            }
+            if !jobs.large.contains(&self.id) {
+                jobs.large.push_back(self.id);
+            }
+            self.is_large = jobs.large.front() == Some(&self.id);
+            if self.is_large {
+                jobs.shared_bytes -= self.bytes;
+            } else {
+                account.given_back.wait_for(&mut jobs, LOOK_EVERY);
+            }
+        }
+        // It counts while it waits, so that no further work is let in.
+        account.job_bytes.fetch_add(more, Relaxed);
+        self.bytes = bytes;
+        let (mut least, mut since) = (u64::MAX, Instant::now());
+        while self.is_large && since.elapsed() < PATIENCE {
+            let used = account.used();
+            // Jobs that wait for this one give nothing back.
+            if used <= account.bytes_max || used - account.job_bytes.load(Relaxed).min(used) <= FREE_BYTES {
+                break;
+            }
+            if used < least {
+                (least, since) = (used, Instant::now());
+            }
+            account.given_back.wait_for(&mut jobs, LOOK_EVERY);
+        }
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        let mut jobs = self.account.jobs.lock();
+        if self.is_large {
+            jobs.large.pop_front();
+        } else {
+            jobs.shared_bytes -= self.bytes;
+        }
+        self.account.job_bytes.fetch_sub(self.bytes, Relaxed);
+        self.account.given_back.notify_all();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::AtomicUsize;
+
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    fn account() -> (Arc<Account>, tempfile::TempDir) {
+        let dir = tempfile::tempdir().unwrap();
+        (
+            Account::new(256 * MIB, 96 * MIB, 0, Applying::new(dir.path())),
+            dir,
+        )
+    }
+
+    #[test]
+    fn jobs_that_grow_at_once_all_end_within_the_account() {
+        let (account, _dir) = account();
+        let peak = AtomicU64::new(0);
+        let grow = || {
+            for mib in 1..=80 {
+                let _ = claims::held(mib * MIB);
+                peak.fetch_max(account.used(), Relaxed);
+                std::thread::yield_now();
+            }
+        };
+        std::thread::scope(|scope| {
+            for _ in 0..16 {
+                scope.spawn(|| account.run(|_| {}, grow));
+            }
+        });
+        assert!((160 * MIB..=256 * MIB).contains(&peak.into_inner()));
+        assert_eq!(account.used(), 0);
+    }
+
+    #[test]
+    fn a_large_job_waits_while_other_parts_give_memory_back() {
+        let (account, _dir) = account();
+        let clients = Arc::new(AtomicUsize::new(200 << 20));
+        let gauge = Arc::clone(&clients);
+        // Each look finds less.
+        account.count(vec![Box::new(move || gauge.fetch_sub(1 << 20, Relaxed))]);
+        let (_, claim) = account.run(|_| {}, || claims::held(64 * MIB));
+        assert!(clients.load(Relaxed) as u64 + claim.unwrap().bytes <= 256 * MIB);
+    }
+}
