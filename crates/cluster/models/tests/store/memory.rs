@@ -1,6 +1,6 @@
 //! What a store keeps in memory while it is busy, and afterwards.
 
-use quorate_proto::{ForwardBody, Op, Query, Run, UnknownReason};
+use quorate_proto::{CLUSTER_VERSION_MAX, ForwardBody, Op, Query, Run};
 use quorate_store::{ClientOutcome, StoreOptions};
 
 use crate::cluster::{Cluster, put};
@@ -36,13 +36,20 @@ fn a_burst_of_requests_leaves_no_room_behind() {
 }
 
 #[test]
-fn long_answers_beyond_the_room_of_a_turn_are_dropped_or_fetched_again() {
+fn the_long_answers_of_one_entry_all_arrive_although_they_do_not_fit_into_memory() {
     let options = StoreOptions {
-        answers_bytes_max: 350_000,
+        spill_from_bytes: 250_000,
+        work_rows_max: 64,
         ..StoreOptions::default()
     };
-    let mut cluster = Cluster::with_versions(&[3; 3], &options);
+    let mut cluster = Cluster::with_versions(&[CLUSTER_VERSION_MAX; 3], &options);
     cluster.delivers_responses = true;
+    cluster.wait("the version", |cluster| {
+        cluster
+            .nodes
+            .iter()
+            .all(|node| node.store.version() == CLUSTER_VERSION_MAX)
+    });
     let leader = cluster.wait_leader();
     cluster.ask(leader, 0, put("k", &"v".repeat(100_000)));
     let run = Run {
@@ -52,8 +59,7 @@ fn long_answers_beyond_the_room_of_a_turn_are_dropped_or_fetched_again() {
         watched: Vec::new(),
         seed: 0,
     };
-    // A forwarded write has a session, which keeps its answer.
-    for (node, expected) in [(leader, (3, 5)), ((leader + 1) % 3, (8, 0))] {
+    for node in [leader, (leader + 1) % 3] {
         cluster.nodes.iter_mut().for_each(|node| node.log_stalls = true);
         for _ in 0..8 {
             cluster.ask(node, 0, ForwardBody::Write(Op::Run(run.clone().into())));
@@ -61,11 +67,8 @@ fn long_answers_beyond_the_room_of_a_turn_are_dropped_or_fetched_again() {
         cluster.tick(1);
         cluster.nodes.iter_mut().for_each(|node| node.log_stalls = false);
         cluster.tick(40);
-        let replies = || cluster.nodes[node].replies.iter();
-        let whole = replies()
+        let whole = (cluster.nodes[node].replies.iter())
             .filter(|reply| matches!(reply, ClientOutcome::Done(answer) if answer.bytes() > 100_000));
-        let dropped =
-            replies().filter(|reply| **reply == ClientOutcome::Unknown(UnknownReason::ReplyDropped));
-        assert_eq!((whole.count(), dropped.count()), expected);
+        assert_eq!(whole.count(), 8);
     }
 }

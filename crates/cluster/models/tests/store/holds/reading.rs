@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use quorate_model_redis as kv;
 use quorate_proto::{
-    Answer, ForwardBody, LockSlots, LockedSlots, Op, OptimisticAnswer, OptimisticRead, Query, ReadVersion,
-    Reply, ReplyWriter, RowRange, Run, ValidateRead, WatchedKey,
+    Answer, ForwardBody, LockSlots, Op, OptimisticAnswer, OptimisticRead, Query, ReadVersion, Reply,
+    ReplyWriter, RowRange, Run, ValidateRead, WatchedKey,
 };
 use quorate_redis_shard::RedisStore as _;
 
@@ -88,7 +88,10 @@ fn an_answer_is_bounded_and_never_empty(scene: &mut Scene) {
     // One row, as older releases write a long string.
     let grow = Op::Ran(Box::new(quorate_proto::Ran {
         slot: kv::slot_of(b"a"),
-        changes: vec![(row("a"), Some(vec![0; LockedSlots::BYTES_MAX + 1].into()))],
+        changes: vec![(
+            row("a"),
+            Some(vec![0; quorate_proto::limits::DEFAULT.row_step + 1].into()),
+        )],
         publications: Vec::new(),
         reply: Reply::of(|reply| reply.ok()),
     }));
