@@ -368,6 +368,10 @@ fn print_limits(of: &LimitCounts) {
             "  around the size limits: {} elements refused, {} stored, {} restored, {} popped; {} long replies, {} dropped answers",
             of.refused, of.stored, of.restored, of.popped, of.long_replies, of.dropped_answers
         );
+        println!(
+            "  around the budget: {} large collections, {} transactions refused",
+            of.large, of.over_budget
+        );
     }
 }
 

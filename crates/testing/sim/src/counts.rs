@@ -90,6 +90,12 @@ counts! {
         dropped_answers: u64,
         /// Retries in another session that got their answer.
         retried: u64,
+        /// Collections beyond the budget that were copied, renamed and trimmed.
+        large: u64,
+        /// Transactions that the budget has refused.
+        over_budget: u64,
+        /// Turns in which a node was short of memory.
+        short_turns: u64,
     }
 }
 

@@ -159,3 +159,15 @@ fn a_state_engine_that_stands_still_is_told_of() {
         world.heal_and_check().unwrap();
     }
 }
+
+/// The flush of a large spill takes long with a good disk.
+#[test]
+fn a_long_flush_that_gets_on_is_no_stall() {
+    let mut world = World::new(0, plan(), None);
+    world.run_until(4 * SECOND).unwrap();
+    world.lengthen_flushes(1, 45 * SECOND);
+    for second in 5..50 {
+        world.run_until(second * SECOND).unwrap();
+        assert_eq!(world.engine_stalled_us(1), None, "at {second} s");
+    }
+}

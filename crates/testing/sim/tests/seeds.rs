@@ -183,8 +183,11 @@ fn assert_limits_are_met(summary: &Summary, runs: u64) {
         seen.long_replies,
         seen.dropped_answers,
         seen.retried,
+        seen.large,
+        seen.short_turns,
     ];
     assert!(kinds.iter().all(|count| *count >= runs), "{seen:?}");
+    assert!(seen.over_budget >= runs / 4, "{seen:?}");
 }
 
 /// Nor that all transactions over shards are refused.

@@ -10,8 +10,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "overload",
         check: "a client that asks little does not wait",
         file: "crates/cluster/store/src/replica/admission.rs",
-        original: "`self.log_rows() + self.admission.held.ahead_rows() < self.window_rows(host)` }",
-        replacement: "true",
+        original: "`self.log_rows() + self.admission.held.ahead_rows() < window_rows` }",
+        replacement: "window_rows > 0",
     },
     Mutant {
         area: "overload",

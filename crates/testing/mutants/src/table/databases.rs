@@ -12,8 +12,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "batches",
         check: "a generation has one use",
         file: "crates/cluster/redis-shard/src/execution.rs",
-        original: "`mirror.repeat(&mut self.txn, written)?;`",
-        replacement: "drop((mirror, written));",
+        original: "`mirror.repeat(&mut self.txn, written, has_spilled)?;`",
+        replacement: "drop((mirror, written, has_spilled));",
     },
     Mutant {
         area: "databases",

@@ -260,7 +260,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "the count of generations",
         file: "crates/cluster/redis-shard/src/participant/prepared.rs",
-        original: "raise(&mut batch.txn, `prepare.generation`)",
+        original: "(prepare.at.slot(), `prepare.generation`)",
         replacement: "0",
     },
     Mutant {

@@ -30,7 +30,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "limits",
         check: "what is stored can be read back",
         file: "crates/models/redis/src/commands/dump/mod.rs",
-        original: "`restored.check_fields()?;`",
+        original: "`checked.fields.clone()?;`",
         replacement: "",
     },
     Mutant {

@@ -9,6 +9,7 @@ mod backlog;
 mod bad_disks;
 mod batches;
 mod blocked;
+mod budgets;
 mod clients;
 mod consensus;
 mod coordinators;
@@ -201,6 +202,7 @@ pub fn mutants() -> Vec<Mutant> {
         zones::MUTANTS,
         etcd::MUTANTS,
         limits::MUTANTS,
+        budgets::MUTANTS,
         links::MUTANTS,
         restores::MUTANTS,
         revisions::MUTANTS,

@@ -130,7 +130,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/models/redis/src/scripts/execution.rs",
-        original: "*place = before;\n            `break`;",
+        original: "undo_copies(); `break`;",
         replacement: "continue",
     },
     Mutant {

@@ -117,6 +117,7 @@ pub(crate) fn meaning(body: &ForwardBody) -> Meaning {
         // The result of a script. Its keys are checked in `queues`.
         | Op::Ran(_)
         | Op::Noop
+        | Op::Stage(_)
         | Op::Prepare(_)
         | Op::Finish(_) | Op::CrossShard(_) | Op::Decide(_)
         | Op::DecideAndPublish { .. }

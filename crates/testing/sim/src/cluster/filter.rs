@@ -43,6 +43,7 @@ impl Passing<'_> {
             | PeerMessage::CancelReads(_)
             | PeerMessage::StoreHealth(_)
             | PeerMessage::DiskReport(_)
+            | PeerMessage::Budgets(_)
             | PeerMessage::Heartbeat(_)
             | PeerMessage::HeartbeatAnswer(_)
             | PeerMessage::Clients(_)
@@ -193,7 +194,9 @@ impl MessageKind {
             PeerMessage::ShardInfo(_) => MessageKind::ShardInfo,
             PeerMessage::ShardQuery { .. } => MessageKind::ShardQuery,
             PeerMessage::TermAnswer(_) => MessageKind::TermAnswer,
-            PeerMessage::StoreHealth(_) | PeerMessage::DiskReport(_) => MessageKind::StoreHealth,
+            PeerMessage::StoreHealth(_) | PeerMessage::DiskReport(_) | PeerMessage::Budgets(_) => {
+                MessageKind::StoreHealth
+            }
             PeerMessage::Heartbeat(_) => MessageKind::StoreHeartbeat,
             PeerMessage::HeartbeatAnswer(_) => MessageKind::StoreHeartbeatAnswer,
             PeerMessage::Survivors(_) => MessageKind::Survivors,

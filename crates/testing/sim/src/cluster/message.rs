@@ -66,6 +66,7 @@ pub(crate) fn kind(message: &PeerMessage) -> u64 {
         PeerMessage::TermAnswer(answer) => 6 << 60 ^ answer.term.0,
         PeerMessage::StoreHealth(health) => 7 << 60 ^ u64::from(health.is_full),
         PeerMessage::DiskReport(report) => 7 << 60 ^ 1 << 59 ^ report.sync_us,
+        PeerMessage::Budgets(budgets) => 7 << 60 ^ 1 << 57 ^ budgets.len() as u64,
         PeerMessage::CatchingUp(report) => 7 << 60 ^ 1 << 58 ^ report.shard.0 << 32 ^ report.applied.0,
         PeerMessage::ShardInfo(info) => 8 << 60 ^ info.shard.0 << 20 ^ info.epoch.conf_ver,
         PeerMessage::ShardQuery { shard } => 9 << 60 ^ shard.0,
@@ -166,6 +167,7 @@ pub(crate) fn text(message: &PeerMessage) -> String {
         PeerMessage::ShardQuery { shard } => format!("s{shard} who holds it?"),
         PeerMessage::StoreHealth(health) => format!("{health:?}"),
         PeerMessage::DiskReport(report) => format!("{report:?}"),
+        PeerMessage::Budgets(budgets) => format!("budgets {budgets:?}"),
         PeerMessage::CatchingUp(report) => format!("{report:?}"),
         PeerMessage::CancelReads(ids) => format!("cancel reads {ids:?}"),
         PeerMessage::Heartbeat(beat) => {

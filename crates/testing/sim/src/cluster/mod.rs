@@ -27,6 +27,7 @@ mod filter;
 mod gathered;
 mod jobs;
 mod listeners;
+mod memory;
 mod message;
 mod meter;
 mod network;

@@ -335,7 +335,11 @@ impl Node {
             }
         }
         let options_of = |store| sim.plan.store_of(node_of(store));
-        let turn = match process.run_circuits(times, &self.disks.engine, options_of) {
+        let has_limit = sim.plan.shrunk_limits.is_some();
+        let memory = (process.memory).check(&mut process.workers, &self.disks.engine, has_limit);
+        sim.counts.limits.short_turns += u64::from(memory == Ok(true));
+        let began = memory.map_err(Stop::Violation);
+        let turn = match began.and_then(|_| process.run_circuits(times, &self.disks.engine, options_of)) {
             Ok(()) => process.turn(times, sim.plan.timing_of(self.at).tick_us),
             Err(stop) => Turn {
                 mono_us: times.mono_us,
@@ -400,12 +404,8 @@ impl Node {
                 (Some(process), Some(row_us)) => {
                     // Every second command of the crowd is costly.
                     let step_rows = sim.plan.crowd.as_ref().map_or(0, |crowd| crowd.rows / 2);
-                    process.workers[worker].rounds.price(
-                        number,
-                        (&self.disks.engine, step_rows),
-                        row_us,
-                        sim.now_us,
-                    )
+                    let (rounds, engine) = (&mut process.workers[worker].rounds, &self.disks.engine);
+                    (process.memory).run(|| rounds.price(number, (engine, step_rows), row_us, sim.now_us))
                 }
                 _ => sim.plan.round_us.unwrap_or(drawn_us),
             };
@@ -420,7 +420,8 @@ impl Node {
             let takes_us = match (&mut self.process, sim.plan.row_us) {
                 (Some(process), Some(row_us)) => {
                     let row_us = row_us * self.job_factor;
-                    (process.workers[worker].jobs).price(number, &self.disks.engine, row_us, sim.now_us)
+                    let jobs = &mut process.workers[worker].jobs;
+                    (process.memory).run(|| jobs.price(number, &self.disks.engine, row_us, sim.now_us))
                 }
                 _ => sim.plan.job_us.unwrap_or(drawn_us),
             };
@@ -469,11 +470,11 @@ impl Node {
                 } else {
                     u64::MAX
                 };
-                process.workers[worker].rounds.end(number, scripts);
+                (process.memory).run(|| process.workers[worker].rounds.end(number, scripts));
                 self.wake(sim);
             }
             Due::Job { worker, number } => {
-                process.workers[worker].jobs.end(number);
+                (process.memory).run(|| process.workers[worker].jobs.end(number));
                 self.wake(sim);
             }
             Due::Maintain => {

@@ -24,6 +24,7 @@ use quorate_store::{
 };
 use quorate_transport::PeerEvent;
 
+use super::memory::Memory;
 use super::meter::Meter;
 use super::relaying::Relaying;
 use super::sessions::{Arrival, Sessions};
@@ -67,6 +68,7 @@ pub(crate) struct Process {
     /// until the first worker has handed out the links of new connections.
     unread: Vec<(usize, Input)>,
     pub(crate) relaying: Relaying,
+    pub(super) memory: Memory,
     /// The sum of all workers' counters after the last turn.
     pub(crate) counters: Counters,
     pub(crate) notes: Vec<String>,
@@ -179,6 +181,7 @@ impl Process {
             link_count: 0,
             unread: Vec::new(),
             relaying: Relaying::new(startup.identity, startup.process, startup.release),
+            memory: Memory::new(startup.options.budget_bytes),
             counters: Counters::default(),
             notes,
             has_unlisted_damage,

@@ -9,12 +9,14 @@
 //! | --- | --- |
 //! | `element` | an element, and the commands that store, read and remove it |
 //! | `programs` | what the clients do and check |
+//! | `large` | a client whose collections are larger than the budget of an entry |
 //! | `client` | their Redis client, which retries until it knows an outcome |
 //!
 //! Codes such as B4 name rules in `docs/internals/rules.md`.
 
 mod client;
 mod element;
+mod large;
 mod programs;
 
 use std::cell::RefCell;
@@ -47,6 +49,7 @@ impl Limits {
             for number in 0..WRITERS {
                 executor.begin(cluster, programs::store_elements(client(), number));
             }
+            executor.begin(cluster, large::change_large_collections(client()));
             executor.begin(cluster, programs::keep_session(client()));
             executor.begin(cluster, programs::ask_for_long_replies(client()));
         }

@@ -11,7 +11,7 @@ use super::element::{self, Element, Kind};
 use crate::violation::Violation;
 
 const ACCEPTED: &str = "what is within the limits is accepted";
-const UNCHANGED: &str = "a write that a limit refuses changes nothing";
+pub(super) const UNCHANGED: &str = "a write that a limit refuses changes nothing";
 const READ_BACK: &str = "what is stored can be read back";
 const BACKED_UP: &str = "what is stored can be backed up";
 const RESTORED: &str = "what is backed up can be restored";
@@ -19,7 +19,7 @@ const REMOVED: &str = "what is stored can be popped";
 const SESSION_LASTS: &str = "an oversized reply ends no other session";
 const RUNS_ONCE: &str = "a write whose answer was dropped does not run again";
 
-const THINK_US_MAX: u64 = 100_000;
+pub(super) const THINK_US_MAX: u64 = 100_000;
 
 /// Counts its calls in `KEYS[1]`, and replies with `ARGV[1]` times 256 bytes.
 const LONG_REPLY: &str = "
@@ -51,7 +51,7 @@ pub(super) async fn store_elements(mut client: Client, number: usize) -> Result<
 }
 
 /// Why the checks of an element have ended early.
-enum Ended {
+pub(super) enum Ended {
     /// The outcome of a write is unknown, so nothing more can be said of its key.
     Lost,
     Violation(Violation),
@@ -78,7 +78,7 @@ fn expect(holds: bool, property: &'static str, element: &Element, reply: &Reply)
 }
 
 /// Whether a write, or one in a transaction, has failed.
-fn is_refusal(reply: &Reply) -> bool {
+pub(super) fn is_refusal(reply: &Reply) -> bool {
     match reply {
         Reply::Array(replies) => replies.iter().any(is_refusal),
         reply => matches!(reply, Reply::Error(_)),

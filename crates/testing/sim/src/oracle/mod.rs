@@ -235,6 +235,7 @@ impl Oracles {
         let nothing = Mirror::default();
         let log = self.mirrors.get(at).unwrap_or(&nothing);
         let given_up = self.leader_completeness.give_up(at.1, log);
+        self.state_machine.forget_contents(at.1);
         if let Some(first) = given_up.first() {
             self.state_machine.give_up(at.1, *first);
             self.shard_time.give_up(at.1);

@@ -196,6 +196,7 @@ fn version_of(message: &PeerMessage) -> u16 {
         PeerMessage::SentinelReport(_) => Some(Feature::SentinelProbes),
         PeerMessage::Circuit(_) => Some(Feature::Relays),
         PeerMessage::DiskReport(_) => Some(Feature::DiskHealth),
+        PeerMessage::Budgets(_) => Some(Feature::Budgets),
         PeerMessage::CatchingUp(_) => Some(Feature::Admission),
         PeerMessage::CancelReads(_) => Some(Feature::CancelledReads),
         other if is_of_first_release(other) => None,

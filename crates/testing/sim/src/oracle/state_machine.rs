@@ -48,6 +48,11 @@ impl StateMachine {
         self.digests.retain(|place, _| is_kept(place));
     }
 
+    /// Forgets a shard's contents. A recovery may take databases out of it without a log entry.
+    pub(crate) fn forget_contents(&mut self, shard: ShardId) {
+        self.digests.retain(|(of, _), _| *of != shard);
+    }
+
     /// Whether some replica's content at this position is known.
     pub(crate) fn has_digest(&self, shard: ShardId, applied: Index) -> bool {
         self.digests.contains_key(&(shard, applied))

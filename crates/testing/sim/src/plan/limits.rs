@@ -44,6 +44,10 @@ impl Plan {
         let store = &mut self.store;
         (store.session_bytes_max, store.sessions_max) = (limits.effects as u64 / 4 * 3, u64::MAX);
         store.session_ttl_ms = 1 << 40;
+        store.budget_bytes = limits.budget_min.max(4 * limits.effects) as u64;
+        store.spill_from_bytes = store.spill_from_bytes.min(limits.budget_min / 12);
+        store.work_rows_max = store.work_rows_max.min(64);
+        store.log_retention_store_bytes = store.log_retention_store_bytes.min(store.budget_bytes);
         // Links, disks and snapshots were sized for the values of the other workloads.
         (self.bulk, store.snapshot_bytes_per_second) = (BulkPlan::default(), Some(0));
         store.snapshot_chunk_bytes = store.snapshot_chunk_bytes.max(4_096);

@@ -345,6 +345,9 @@ impl Plan {
             leases,
             clock_drift_max,
             hold_upgrades: self.holds_upgrades(node),
+            // Replicas must agree although their machines differ.
+            budget_bytes: self.store.budget_bytes + self.store.budget_bytes / 8 * (node as u64 % 3),
+            spill_from_bytes: self.store.spill_from_bytes >> (node % 3),
             ..self.store.clone()
         }
     }

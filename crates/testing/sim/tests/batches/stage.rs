@@ -115,7 +115,12 @@ impl Stage {
                 stage.pass(20)?;
             }
         }
-        stage.check(A, "copy a b", "0")?;
+        while stage.ask(A, "copy a b")? != "0" {
+            assert!(
+                stage.world.now_us() < 30 * SECOND,
+                "the cluster gets a coordinator"
+            );
+        }
         stage.decider = stage.world.shards()[4];
         stage.place_leaders()?;
         Ok(stage)
