@@ -8,6 +8,7 @@ mod applying;
 use std::path::Path;
 use std::sync::Arc;
 
+use quorate_allocator::HugeBlocks;
 use quorate_proto::limits;
 use quorate_storage::engine::LsmOptions;
 
@@ -30,9 +31,14 @@ pub(crate) fn shortage_check() -> impl Fn() -> bool {
     move || platform::resident_bytes() >= short_from
 }
 
-/// The size from which a block is too large to stay resident after it is freed.
-pub(crate) fn huge_bytes() -> usize {
-    usize::try_from(usable_bytes() / 128).unwrap_or(usize::MAX)
+/// Which blocks are huge for this node. Two of the longest values stay in the memory of the smallest.
+pub(crate) fn huge_blocks(free_disk_bytes: u64) -> HugeBlocks {
+    let usable = usize::try_from(usable_bytes()).unwrap_or(usize::MAX);
+    HugeBlocks {
+        from_bytes: usable / 128,
+        in_memory_bytes: usable / 4,
+        free_disk_bytes,
+    }
 }
 
 /// What is left for the program, its threads' stacks, and memory that is freed but not yet returned to the system.

@@ -160,7 +160,6 @@ pub fn run_and_notify(
     let certificates = Certificates::load(&config.security.files)
         .map_err(|error| ConfigError::Unusable(error.to_string()))?;
     platform::disable_huge_pages();
-    quorate_allocator::set_huge_bytes(memory::huge_bytes());
     let _purger =
         Purger::start(memory::shortage_check()).map_err(RunError::os("starting the purge thread"))?;
     descriptors::raise();
@@ -183,6 +182,9 @@ pub fn run_and_notify(
     if let Some(found) = &found {
         dir.upgrade(found)?;
     }
+    memory::huge_blocks(config.low_space_bytes)
+        .install(&config.data)
+        .map_err(RunError::os("opening the data directory"))?;
     let account = memory::account(&config.data);
     let opened = match found {
         Some(identity) => {

@@ -9,7 +9,8 @@ use std::alloc::{GlobalAlloc, Layout};
 
 use mimalloc::MiMalloc;
 
-use crate::{cache, purge};
+use crate::cache;
+use crate::huge::HUGE;
 
 /// For `#[global_allocator]`.
 #[derive(Debug)]
@@ -17,11 +18,12 @@ pub struct Allocator;
 
 // The frequent methods are not inlined, because they would be optimized for size with the executable's own crate.
 //
-// SAFETY: all blocks are mimalloc's, whose functions take each other's blocks. Every one is aligned to a word at least.
+// SAFETY: huge blocks that are in files never reach mimalloc. All others are its own, and its functions take each other's
+// blocks. Every one is aligned to a word at least.
 unsafe impl GlobalAlloc for Allocator {
     #[inline(never)]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        if let Some(block) = cache::take(layout) {
+        if let Some(block) = cache::take(layout).or_else(|| in_file(layout)) {
             return block;
         }
         // SAFETY: `mi_malloc` takes any size, and the other call has the caller's contract.
@@ -36,38 +38,46 @@ unsafe impl GlobalAlloc for Allocator {
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the caller's contract.
-        unsafe { MiMalloc.alloc_zeroed(layout) }
+        in_file(layout).unwrap_or_else(|| unsafe { MiMalloc.alloc_zeroed(layout) })
     }
 
     #[inline(never)]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         // SAFETY: the caller's contract.
         unsafe {
-            if !cache::keep(block, layout) {
-                if purge::is_huge(layout.size()) {
-                    purge::discard(block, layout.size());
-                }
+            if !(cache::keep(block, layout)
+                || HUGE.includes(layout.size()) && HUGE.give_back(block, layout.size()))
+            {
                 libmimalloc_sys::mi_free(block.cast());
             }
         }
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        let resized = Layout::from_size_align(size, layout.align()).ok();
-        // SAFETY: the caller's contract. The new block is another one, and has room for `size` bytes.
+        if HUGE.includes(size) && (layout.size() / 2..=layout.size()).contains(&size) {
+            HUGE.shrink(block, layout.size() - size);
+            return block;
+        }
+        // SAFETY: the caller's contract, which also makes the layout valid. The new block is another one, and has room for `size` bytes.
         unsafe {
-            let new = match resized.filter(|_| size > layout.size() && purge::is_huge(layout.size())) {
-                Some(resized) => Some(self.alloc(resized)).filter(|new| !new.is_null()),
-                None => resized.and_then(cache::take),
+            let resized = Layout::from_size_align_unchecked(size, layout.align());
+            let new = match cache::take(resized) {
+                Some(new) => new,
+                None if HUGE.includes(size.max(layout.size())) => self.alloc(resized),
+                None => return MiMalloc.realloc(block, layout, size),
             };
-            let Some(new) = new else {
-                return MiMalloc.realloc(block, layout, size);
-            };
-            new.copy_from_nonoverlapping(block, layout.size().min(size));
-            self.dealloc(block, layout);
+            if !new.is_null() {
+                new.copy_from_nonoverlapping(block, layout.size().min(size));
+                self.dealloc(block, layout);
+            }
             new
         }
     }
+}
+
+#[inline]
+fn in_file(layout: Layout) -> Option<*mut u8> {
+    HUGE.includes(layout.size()).then(|| HUGE.take(layout))?
 }
 
 #[cfg(test)]

@@ -6,10 +6,12 @@
 
 mod cache;
 mod global;
+mod huge;
 #[cfg(test)]
 mod memory_tests;
 mod purge;
 
 pub use cache::BlockCache;
 pub use global::Allocator;
-pub use purge::{Purger, set_huge_bytes, tidy, tidy_if_due};
+pub use huge::HugeBlocks;
+pub use purge::{Purger, tidy, tidy_if_due};

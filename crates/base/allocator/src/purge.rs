@@ -8,20 +8,18 @@
 //! large job that takes tens of milliseconds, too long for a reactor, so the [`Purger`] thread does it first.
 //!
 //! Under a bulk load, a second's worth of freed pages and those of all job threads can exceed 150 MiB. That gets a small
-//! node killed, so the purger works ten times as often while memory is short. A few values of 64 MiB fill such a node
-//! even faster, so blocks that are [huge](set_huge_bytes) for it are returned as they are freed.
+//! node killed, so the purger works ten times as often while memory is short.
 
 #![allow(unsafe_code, reason = "mimalloc's crate has no safe functions for it")]
 
 use std::cell::Cell;
 use std::ffi::c_long;
 use std::io;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
 use libmimalloc_sys::{mi_collect, mi_option_set, mi_option_t, mi_thread_init};
-use rustix::mm::{Advice, madvise};
 
 /// `mi_option_purge_delay`, which the crate does not name.
 const PURGE_DELAY: mi_option_t = 15;
@@ -36,42 +34,6 @@ const COLLECTIONS: usize = 16;
 
 /// How often a [`Purger`] has run.
 static PURGES: AtomicU64 = AtomicU64::new(0);
-
-static HUGE_BYTES: AtomicUsize = AtomicUsize::new(usize::MAX);
-
-/// From now on, the memory of blocks of this size or more goes back to the system when they are freed.
-pub fn set_huge_bytes(bytes: usize) {
-    HUGE_BYTES.store(bytes, Relaxed);
-}
-
-#[inline]
-pub(crate) fn is_huge(bytes: usize) -> bool {
-    bytes >= HUGE_BYTES.load(Relaxed)
-}
-
-/// Returns the whole pages of a block to the system.
-///
-/// # Safety
-///
-/// The caller must own the block, and must not read it again.
-#[cold]
-pub(crate) unsafe fn discard(block: *mut u8, bytes: usize) {
-    /// No system has larger pages.
-    const PAGE_BYTES: usize = 64 << 10;
-    #[cfg(target_os = "linux")]
-    const ADVICE: Advice = Advice::LinuxDontNeed;
-    #[cfg(not(target_os = "linux"))]
-    const ADVICE: Advice = Advice::DontNeed;
-    let skipped = block.align_offset(PAGE_BYTES).min(bytes);
-    // SAFETY: the range lies within the block. If the call fails, the purger returns the pages later.
-    let _ = unsafe {
-        madvise(
-            block.add(skipped).cast(),
-            (bytes - skipped) / PAGE_BYTES * PAGE_BYTES,
-            ADVICE,
-        )
-    };
-}
 
 /// Empties the calling thread's [`BlockCache`](crate::BlockCache), and hands its empty pages to the [`Purger`].
 pub fn tidy() {
@@ -127,28 +89,18 @@ impl Purger {
 
 #[cfg(test)]
 #[cfg(target_os = "linux")]
-mod tests {
+pub(crate) mod tests {
     use std::os::unix::fs::FileExt as _;
 
     use libmimalloc_sys::{mi_free, mi_malloc, mi_option_get};
 
     use super::*;
 
-    fn is_resident(address: usize) -> bool {
+    pub(crate) fn is_resident(address: usize) -> bool {
         let (mut entry, page) = ([0; 8], address / rustix::param::page_size());
         let pages = std::fs::File::open("/proc/self/pagemap").unwrap();
         pages.read_exact_at(&mut entry, 8 * page as u64).unwrap();
         u64::from_ne_bytes(entry) >> 63 == 1
-    }
-
-    #[test]
-    fn only_the_pages_within_a_block_are_discarded() {
-        let mut bytes = vec![1u8; 1 << 20];
-        let block = &mut bytes[1001..(1 << 20) - 1001];
-        // SAFETY: the range is borrowed, and on Linux its pages read as zeros afterwards.
-        unsafe { discard(block.as_mut_ptr(), block.len()) };
-        assert!(!is_resident(block[block.len() / 2..].as_ptr().addr()));
-        assert!(bytes[..1001] == [1; 1001] && bytes.ends_with(&[1; 1001]));
     }
 
     /// The tests of this crate have another allocator, so nothing else uses mimalloc.

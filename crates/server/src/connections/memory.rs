@@ -14,6 +14,8 @@ use super::Connections;
 pub(super) const STARVED_US: u64 = 2_000_000;
 /// Large commands that wait are refused if none could be read for this long.
 const COMMAND_WAIT_US: u64 = 30_000_000;
+/// A large command that has been next for this long no longer waits for the rest of the node, which may never become idle.
+const NODE_WAIT_US: u64 = 2_000_000;
 /// When a connection must be closed, the memory of a client that reads nothing counts this many times.
 const UNREAD_WEIGHT: usize = 16;
 
@@ -24,11 +26,16 @@ impl Connections {
     }
 
     /// See [`quorate_resp::ClientMemory::set_node_room`]. Returns whether a command waits for more.
-    pub(crate) fn set_node_room(&mut self, bytes: usize) -> bool {
-        if self.memory.set_node_room(bytes) < bytes {
+    pub(crate) fn set_node_room(&mut self, bytes: usize, now_us: u64) -> bool {
+        let (wanted, (next, since_us)) = (self.memory.next_command_bytes(), self.next_command);
+        let is_due = wanted > bytes
+            && next == self.memory.next_command()
+            && now_us.saturating_sub(since_us) >= NODE_WAIT_US;
+        let room = if is_due { wanted } else { bytes };
+        if self.memory.set_node_room(room) < room {
             self.woken_at = None;
         }
-        self.memory.next_command_bytes() > bytes
+        wanted > bytes
     }
 
     /// Lets the sessions go on whose reservations have been granted.

@@ -96,7 +96,7 @@ impl Account {
 
     /// Looks at the memory that the process really has.
     pub(crate) fn measure(&self) {
-        let resident = platform::resident_bytes();
+        let resident = platform::anonymous_bytes();
         self.measured_bytes
             .store(resident.saturating_sub(self.other_bytes), Relaxed);
     }

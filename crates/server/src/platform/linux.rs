@@ -60,13 +60,23 @@ pub(crate) fn memory_limit_bytes() -> Option<u64> {
 }
 
 pub(crate) fn resident_bytes() -> u64 {
+    resident_and_of_files().0
+}
+
+/// The resident memory that the system cannot write to a file or read again from one.
+pub(crate) fn anonymous_bytes() -> u64 {
+    let (resident, of_files) = resident_and_of_files();
+    resident.saturating_sub(of_files)
+}
+
+fn resident_and_of_files() -> (u64, u64) {
     let statm = read_to_string("/proc/self/statm").unwrap_or_default();
-    let pages = statm
+    let mut fields = statm
         .split(' ')
-        .nth(1)
-        .and_then(|pages| pages.parse::<u64>().ok())
-        .unwrap_or(0);
-    pages * rustix::param::page_size() as u64
+        .skip(1)
+        .map(|pages| pages.parse::<u64>().unwrap_or(0));
+    let mut next = || fields.next().unwrap_or(0) * rustix::param::page_size() as u64;
+    (next(), next())
 }
 
 pub(crate) fn peak_resident_bytes() -> u64 {

@@ -54,6 +54,11 @@ pub(crate) fn resident_bytes() -> u64 {
     memory_stats().map_or(0, |stats| stats.physical_mem as u64)
 }
 
+/// macOS does not tell it apart from the resident pages of files.
+pub(crate) fn anonymous_bytes() -> u64 {
+    resident_bytes()
+}
+
 pub(crate) fn peak_resident_bytes() -> u64 {
     // macOS counts `ru_maxrss` in bytes, where other systems count KiB.
     getrusage(UsageWho::RUSAGE_SELF).map_or(0, |usage| usage.max_rss().unsigned_abs())

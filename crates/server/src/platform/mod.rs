@@ -9,7 +9,7 @@
 mod system;
 
 pub(crate) use system::{
-    HAS_NOWAIT_READS, MONOTONIC_CLOCK, disable_huge_pages, fill_random, host_name, idle_time,
-    main_thread_times, memory_limit_bytes, open_files, open_files_max, peak_resident_bytes, process_times,
-    resident_bytes, total_memory_bytes, virtual_bytes,
+    HAS_NOWAIT_READS, MONOTONIC_CLOCK, anonymous_bytes, disable_huge_pages, fill_random, host_name,
+    idle_time, main_thread_times, memory_limit_bytes, open_files, open_files_max, peak_resident_bytes,
+    process_times, resident_bytes, total_memory_bytes, virtual_bytes,
 };

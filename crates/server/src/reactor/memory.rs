@@ -39,7 +39,9 @@ impl Reactor {
                 memory.account.measure();
             }
             // A steady load would otherwise never leave room for a large command.
-            let lacks_room = self.connections.set_node_room(memory.account.room_for_command());
+            let lacks_room = self
+                .connections
+                .set_node_room(memory.account.room_for_command(), self.times.mono_us);
             let is_short = lacks_room || memory.account.are_stores_short();
             if is_short {
                 // What other threads have freed of this one's blocks stays resident until then.
