@@ -313,8 +313,9 @@ impl Batch {
             return self.copy_or_vote(env, out);
         }
         let fetched = self.executor.fetched.bytes() as u64;
-        if env.is_short_of_memory && ran == 0 && fetched > env.budget.bytes / 8 {
-            // A15: it cannot wait with its locks, which those that have the memory may need.
+        if ran == 0 && fetched > env.budget.bytes / 8 && fetched < env.largest_batch_bytes {
+            // A15: it cannot wait with its locks, which those that have the memory may need. The largest batch goes on,
+            // because its own rows may be what makes memory short.
             self.cut(1, queue);
             self.admitted.members[0].paused_until_us = env.times.mono_us + MEMORY_PAUSE_US;
             return self.fail(End::Dropped);

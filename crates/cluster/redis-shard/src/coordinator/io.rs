@@ -43,7 +43,8 @@ pub(crate) struct Environment<'a> {
     pub(crate) times: Times,
     pub(crate) timeouts: Timeouts,
     pub(crate) election_us: u64,
-    pub(crate) is_short_of_memory: bool,
+    /// While the node is short of memory, the most that any batch of this worker has fetched. Otherwise 0.
+    pub(crate) largest_batch_bytes: u64,
     pub(crate) cluster_version: u16,
     pub(crate) budget: Budget,
     pub(crate) pubsub: &'a PubSub,

@@ -174,10 +174,10 @@ impl Coordinators {
         }
     }
 
-    /// The memory of the rows that its batches have fetched.
-    pub(crate) fn fetched_bytes(&self) -> u64 {
+    /// The memory of the rows that each of its batches has fetched.
+    pub(crate) fn fetched_bytes(&self) -> impl Iterator<Item = u64> {
         let batches = self.led.values().flat_map(|coordinator| &coordinator.batches);
-        batches.map(|batch| batch.fetched_bytes as u64).sum()
+        batches.map(|batch| batch.fetched_bytes as u64)
     }
 
     /// Whether transactions have ended since the output was last taken.

@@ -190,7 +190,7 @@ impl WorkerModel for Worker {
     }
 
     fn memory_bytes(&self) -> u64 {
-        self.coordinators.fetched_bytes()
+        self.coordinators.fetched_bytes().sum()
     }
 
     fn add_held(&self, shard: ShardId, held: &mut Held) {

@@ -121,10 +121,15 @@ impl Worker {
                 .load(descriptor.shard, io, descriptor.sessions)?;
         }
         let (options, is_first) = (io.options(), descriptor.span.coordinator_number() == Some(0));
+        let largest_batch_bytes = if io.is_short_of_memory() {
+            self.coordinators.fetched_bytes().max().unwrap_or(0)
+        } else {
+            0
+        };
         self.coordinators.step(&Environment {
             shard: descriptor.shard,
             is_first,
-            is_short_of_memory: io.is_short_of_memory(),
+            largest_batch_bytes,
             has_lanes: !is_first || io.knows(Feature::Coordinators),
             times,
             timeouts: io.timeouts(times),
