@@ -151,3 +151,25 @@ fn a_node_that_was_killed_while_it_applied_an_entry_names_it() {
         assert!(line.contains(part), "{line}");
     }
 }
+
+#[test]
+fn a_script_that_copies_a_large_value_for_ever_runs_out_of_time() {
+    let cluster = Cluster::alone();
+    let mut client = connect(&cluster, 0, 1);
+    let grow = "for _ = 1, 20 do redis.call('RPUSH', 'list', string.rep('x', 2^20)) end";
+    assert_eq!(
+        client
+            .command(&["EVAL", grow, "1", "list"].map(str::as_bytes))
+            .unwrap(),
+        Reply::Nil
+    );
+    let copy = "while true do redis.call('COPY', 'list', 'copy', 'REPLACE') end";
+    let reply = client
+        .command(&["EVAL", copy, "2", "list", "copy"].map(str::as_bytes))
+        .unwrap();
+    assert!(
+        matches!(&reply, Reply::Error(text) if text.contains("script_timeout_ms")),
+        "{reply:?}"
+    );
+    assert_eq!(ask(&mut client, "EXISTS copy"), Reply::Int(0));
+}

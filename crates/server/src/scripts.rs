@@ -164,12 +164,26 @@ impl Scripts {
 /// The conditions that abort the running script: its deadline, and SCRIPT KILL.
 struct Stop {
     deadline: Cell<Instant>,
+    /// The longest call so far that has written to disk.
+    longest_spill: Cell<Duration>,
     is_killed: RefCell<Arc<AtomicBool>>,
 }
 
 impl Stop {
     fn is_killed(&self) -> bool {
         self.is_killed.borrow().load(Ordering::Relaxed)
+    }
+
+    fn start(&self, deadline: Instant) {
+        self.deadline.set(deadline);
+        self.longest_spill.take();
+    }
+
+    /// Takes the longest such call off the clock, so that a script can trim a value of any size, but cannot do so for ever.
+    fn note_spill(&self, took: Duration) {
+        let longest = self.longest_spill.get();
+        self.postpone(took.saturating_sub(longest));
+        self.longest_spill.set(longest.max(took));
     }
 
     fn postpone(&self, by: Duration) {
@@ -199,6 +213,7 @@ impl ScriptRunner {
     fn new(limits: Limits) -> Self {
         let stop = Rc::new(Stop {
             deadline: Cell::new(Instant::now()),
+            longest_spill: Cell::default(),
             is_killed: RefCell::default(),
         });
         let (asked, began) = (Rc::clone(&stop), Instant::now());
@@ -331,7 +346,7 @@ impl Runner for ScriptRunner {
             let spilled_bytes = shard.spilled_bytes();
             let reply = caller.get()?.call(args, shard);
             if shard.spilled_bytes() != spilled_bytes {
-                stop.postpone(began.elapsed());
+                stop.note_spill(began.elapsed());
             }
             reply.filter(|_| afford(shard.bytes()))
         };
@@ -358,13 +373,11 @@ impl Runner for ScriptRunner {
     /// One deadline for the whole round: the scripts of a transaction cannot be separated, so they share a limit.
     fn start_clock(&mut self) {
         self.round_began = Instant::now();
-        self.stop
-            .deadline
-            .set(self.round_began + ROUND + self.limits.time);
+        self.stop.start(self.round_began + ROUND + self.limits.time);
     }
 
     fn start_again(&mut self) {
-        self.stop.deadline.set(Instant::now() + self.limits.time);
+        self.stop.start(Instant::now() + self.limits.time);
     }
 
     fn elapsed_us(&self) -> u64 {

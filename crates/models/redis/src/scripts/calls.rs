@@ -8,7 +8,7 @@
 //! The calls travel as the first of the effects' rows, under a name that no row has. The changed rows of keys follow as usual, for
 //! watches, blocked clients and locks.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 
 use bytes::Bytes;
 use quorate_model_common::txn::Budget;
@@ -32,6 +32,8 @@ pub(crate) struct Recording {
     bytes: Cell<usize>,
     /// All calls, also those that have changed nothing.
     count: Cell<u64>,
+    /// The error of a script that was aborted, which ends the whole request.
+    pub(super) abort: OnceCell<Vec<u8>>,
 }
 
 impl Recording {

@@ -79,6 +79,9 @@ pub fn run(
         let ran = txn.end_counting(ran)?;
         (place.is_left, place.excess) = (again.is_left, ran.as_ref().err().copied());
         txn.take_spill()?;
+        if let (Ok(None), Some(error), None, false) = (&ran, recording.abort.get(), &effects, place.is_left) {
+            effects = Some(nothing(slot, error));
+        }
         if let Ok(Some((reply, publications))) = ran {
             let mut ran = portable(slot, txn.into_batch().changes, publications, reply);
             ran.changes
@@ -216,8 +219,11 @@ pub(crate) fn run_on(
         )?;
         match done {
             Ok(own) => reply.reply(&own),
-            // The calls of a script that was aborted cannot be taken back.
-            Err(_) if place.excess.is_some() || place.recording.is_some() => return Ok(None),
+            Err(text) if place.excess.is_some() || place.recording.is_some() => {
+                // The calls of a script that was aborted cannot be taken back.
+                place.recording.map(|recording| recording.abort.set(text));
+                return Ok(None);
+            }
             Err(text) if text == TOO_MUCH && place.scope.is_none() => return Ok(None),
             Err(text) => reply.error(&text),
         }

@@ -207,7 +207,7 @@ impl Shard<'_, '_> {
         }
     }
 
-    /// A number that grows while a command writes rows to disk. The time of such a command does not count as the script's.
+    /// A number that grows while a command writes rows to disk. The time of the longest such command does not count as the script's.
     #[must_use]
     pub fn spilled_bytes(&self) -> u64 {
         self.keys.txn.spilled_bytes()
