@@ -1,6 +1,6 @@
 //! Every command of Redis on keys: alone, in a transaction and in a script.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_model_redis::commands::{self, Spec};
@@ -362,6 +362,36 @@ fn every_command_has_requests_that_work() {
     );
 }
 
+/// A leader executes small writes in advance for the scripts behind them, before it knows their budgets.
+#[test]
+fn a_small_write_changes_the_same_rows_with_and_without_a_budget() {
+    let budget = Budget {
+        bytes: limits::DEFAULT.budget_min as u64,
+        rows: limits::DEFAULT.work_rows,
+    };
+    for (seed, subject) in (0..).zip(SUBJECTS) {
+        let subject = &subject.cut_to(80_000);
+        let database = Database::of(subject, 0);
+        let mut requests = Requests {
+            rng: Rng::new(seed),
+            subject,
+            payloads: vec![database.dump(&database.disk, "k").unwrap_or_default()],
+        };
+        for spec in specs().filter(|spec| spec.has_flag("write")) {
+            for request in BTreeSet::from_iter((0..REQUESTS / 3).map(|_| requests.next(spec))) {
+                let op = database.op_of(&[sent(request.clone())], false);
+                let [with, without] = [Some(budget), None].map(|budget| {
+                    let mut txn = Txn::new(&database.disk);
+                    txn.set_budget(budget);
+                    let answer = kv::apply(&mut txn, SPACE, NOW_MS, &mut database.generations.clone(), &op);
+                    (answer.unwrap(), BTreeMap::from_iter(txn.into_batch().changes))
+                });
+                assert!(with == without, "{} ({})", shown(&request), subject.name);
+            }
+        }
+    }
+}
+
 #[test]
 fn a_large_pop_loses_no_member() {
     let subject = SUBJECTS
@@ -383,4 +413,42 @@ fn a_large_pop_loses_no_member() {
     let mut all = [popped, left].concat();
     all.sort();
     assert!(all == Vec::from_iter((1..=subject.elements).map(|number| subject.element(number))));
+}
+
+#[test]
+fn commands_that_keep_nothing_of_their_keys_take_any_number() {
+    let mut database = Database::of(&SUBJECTS[0].cut_to(0), 0);
+    let names = Vec::from_iter((0..200).map(|number| format!("{{k}}many{number}")));
+    let elements = Vec::from_iter((0..1200).map(|number| number.to_string())).join(" ");
+    for name in &names {
+        database.fill(&database.op_of(&commands_of(&format!("pfadd {name} {elements}")), false));
+    }
+    let (keys, pairs) = (names.join(" "), names.join(" x ") + " x");
+    let lines =
+        ["del", "unlink", "exists", "touch", "pfcount", "pfmerge"].map(|name| format!("{name} {keys}"));
+    let sets = [format!("mset {pairs}"), format!("msetex 200 {pairs} XX")];
+    for line in lines.into_iter().chain(sets) {
+        let op = database.op_of(&commands_of(&line), true);
+        let (applied, memory) = Memory::of(|| database.apply(&op, Some(BUDGET)));
+        assert_eq!(
+            (error_of(&applied.answer), memory.check()),
+            (None, Ok(())),
+            "{line:.9}"
+        );
+    }
+}
+
+#[test]
+fn a_pop_works_with_little_left_of_the_budget() {
+    let mut database = Database::of(&SUBJECTS[0].cut_to(0), 0);
+    database.fill(&database.op_of(&commands_of("sadd {k}set a"), false));
+    let pop = database.op_of(&commands_of("spop {k}set 1"), false);
+    let popped = database.apply(
+        &pop,
+        Some(Budget {
+            bytes: 2000,
+            ..BUDGET
+        }),
+    );
+    assert_eq!(popped.answer, database.apply(&pop, None).answer);
 }

@@ -70,6 +70,7 @@ fn close(keys: &mut Keys<'_, '_>, key: &[u8], old: Option<&Stored>, sketch: Sket
 
 /// The maximum of each register over several keys, and whether any of them is dense.
 fn unite(keys: &mut Keys<'_, '_>, names: &[Bytes]) -> Result<(Vec<u8>, bool), Stop> {
+    keys.txn.set_holds_reads(false);
     let mut united = vec![0; REGISTERS];
     let mut any_dense = false;
     for key in names {

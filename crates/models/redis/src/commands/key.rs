@@ -145,6 +145,7 @@ commands! {
 }
 
 fn delete(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    keys.txn.set_holds_reads(false);
     let mut removed = 0;
     for key in args.from(1) {
         if keys.delete(key)? {
@@ -157,6 +158,7 @@ fn delete(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
 }
 
 fn exists(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    keys.txn.set_holds_reads(false);
     let mut found = 0;
     for key in args.from(1) {
         found += i64::from(keys.find(key)?.is_some());

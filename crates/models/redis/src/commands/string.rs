@@ -473,6 +473,7 @@ fn increment_float(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWr
 }
 
 fn set_many(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    keys.txn.set_holds_reads(false);
     for [key, value] in args.pairs_from(1)? {
         if let Answer::Error(error) = keys.set_unread(key, (value, value), None)? {
             return Err(Failure::from(error.to_string()).into());

@@ -235,7 +235,9 @@ impl<'t, 'v> Keys<'t, 'v> {
 
     /// A hash of a key's value and deadline, for WATCH; 0 if the key does not exist.
     pub(crate) fn fingerprint(&mut self, key: &[u8]) -> Result<u128, Stop> {
+        let start = self.txn.mark();
         let found = self.find(key)?;
+        self.txn.release_reads(start);
         Ok(found.map_or(0, |stored| SipHasher13::new().hash(&stored.encode()).into()))
     }
 

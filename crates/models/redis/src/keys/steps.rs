@@ -77,7 +77,8 @@ impl Keys<'_, '_> {
     /// The bytes of elements that a command may collect without a thought.
     pub(crate) fn one_step_bytes(&self) -> u64 {
         let least = limits::current().budget_min as u64;
-        self.txn.budget().map_or(least, |budget| budget.bytes) / ONE_STEP_PART
+        // A script's last command may have next to nothing left of its budget.
+        self.txn.budget().map_or(least, |budget| budget.bytes.max(least)) / ONE_STEP_PART
     }
 
     /// Passes the elements that `scan` finds to `write`, some at a time and never none.

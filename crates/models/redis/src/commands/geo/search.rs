@@ -219,6 +219,28 @@ impl Params {
         Ok(found)
     }
 
+    /// Like [`Self::find`], but `None` if the places are many and can be stored in steps. Without COUNT, their order changes
+    /// only which rows hold the result.
+    fn find_in_one_step(
+        &self,
+        keys: &Keys<'_, '_>,
+        set: &SortedSet,
+    ) -> Result<Option<Vec<Found>>, EngineError> {
+        if self.count > 0 || keys.txn.budget().is_none() {
+            return self.find(keys, set).map(Some);
+        }
+        keys.txn.set_holds_reads(false);
+        let (mut found, mut bytes, bytes_max) = (Vec::new(), 0, keys.one_step_bytes());
+        let has_all = self.visit_area(keys, set, |one| {
+            bytes += FOUND_BYTES + one.member.len();
+            keys.txn.note_buffer(bytes);
+            found.push(one);
+            Ok(bytes as u64 <= bytes_max)
+        })?;
+        self.keep_first(&mut found);
+        Ok(has_all.then_some(found))
+    }
+
     /// Sorts the places, and keeps COUNT of them.
     fn keep_first(&self, found: &mut Vec<Found>) {
         // COUNT without ANY means the nearest places.
@@ -265,17 +287,8 @@ impl Params {
             true => one.metres / self.unit,
             false => one.score,
         };
-        // Without COUNT, the order changes only which rows hold the result. An entry without a budget must write the old ones.
-        let stored = if self.count == 0 && keys.txn.budget().is_some() && set.members().rows().is_some() {
-            let scan = |keys: &Keys<'_, '_>, sink: &mut Sink<'_, _>| {
-                self.visit_area(keys, set, |one| {
-                    let (score, bytes) = (score_of(&one), one.member.len());
-                    sink.add(keys, (one.member, score), bytes)
-                })
-            };
-            SortedSet::collect(keys, slot_of(target), |_| {}, scan)?
-        } else {
-            let (found, mut stored) = (self.find(keys, set)?, SortedSet::default());
+        let stored = if let Some(found) = self.find_in_one_step(keys, set)? {
+            let mut stored = SortedSet::default();
             let mut bulk = Bulk::new(&mut stored, slot_of(target), found.len());
             for one in found {
                 keys.txn.hold(FOUND_BYTES + 2 * one.member.len())?;
@@ -283,6 +296,14 @@ impl Params {
             }
             bulk.finish(keys)?;
             stored
+        } else {
+            let scan = |keys: &Keys<'_, '_>, sink: &mut Sink<'_, _>| {
+                self.visit_area(keys, set, |one| {
+                    let (score, bytes) = (score_of(&one), one.member.len());
+                    sink.add(keys, (one.member, score), bytes)
+                })
+            };
+            SortedSet::collect(keys, slot_of(target), |_| {}, scan)?
         };
         reply.length(stored.len());
         let event = match self.syntax {

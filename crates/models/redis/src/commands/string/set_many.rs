@@ -20,6 +20,7 @@ commands! {
 }
 
 fn set(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    keys.txn.set_holds_reads(false);
     let count = args
         .int(1)
         .ok()
