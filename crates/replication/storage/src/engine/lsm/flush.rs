@@ -51,7 +51,8 @@ fn write(shared: &Shared, flush: &Flush) -> Result<bool, EngineError> {
         if runs < RUNS_MAX && shared.space.has(bytes) {
             let memtables: Vec<_> = flush.memtables.iter().rev().cloned().collect();
             let tables = Arc::clone(&shared.layers().tables);
-            let run = tables.run_of(&memtables, shared.tree.may_divide.load(Relaxed))?;
+            let passed = shared.tree.flushes.progress_counter();
+            let run = tables.run_of(&memtables, shared.tree.may_divide.load(Relaxed), passed)?;
             drop(tables);
             // Each range has a full memtable's worth. Compactions are triggered by the number of tables in level 0, so
             // smaller ones would cause more of them.

@@ -157,18 +157,22 @@ impl Tables {
         &self,
         memtables: &'a [Arc<Memtable>],
         may_divide: bool,
+        mut passed: impl FnMut(usize),
     ) -> Result<NewRun<'a>, EngineError> {
-        let has_notes = self
-            .keys(&own(NOTE, b""), &own(NOTE + 1, b""))
-            .next()
-            .transpose()?
-            .is_some();
+        let note_from = |key: &[u8]| self.keys(&own(NOTE, key), &own(NOTE + 1, b"")).next().transpose();
+        let (mut next_note, has_spill) = (note_from(b"")?, spills(memtables).next().is_some());
         let mut keys = Vec::new();
         let in_memory = memtables.iter().map(|memtable| memtable.value_bytes_max());
         let mut longest = in_memory.chain(spills(memtables).map(Spilled::value_bytes_max));
-        if has_notes || longest.any(|bytes| bytes >= LARGE_BYTES) {
+        if next_note.is_some() || longest.any(|bytes| bytes >= LARGE_BYTES) {
             let look = |key: &[u8], value: Option<&[u8]>| {
-                let note = match has_notes && fits(key) {
+                passed(key.len() + value.map_or(0, <[u8]>::len));
+                let is_reached = |note: &Bytes| fits(key) && note[PREFIX_BYTES..] <= *key;
+                // A seek costs more than a lookup, but spares those of the millions of adjacent keys in a spill.
+                if has_spill && next_note.as_ref().is_some_and(is_reached) {
+                    next_note = note_from(key)?;
+                }
+                let note = match next_note.as_ref().is_some_and(is_reached) {
                     true => self.row(&own(NOTE, key), Disk::Wait)?,
                     false => None,
                 };

@@ -85,6 +85,18 @@ impl Pace {
         self.stretches.load(Relaxed)
     }
 
+    /// Returns a function that counts bytes as progress, and never pauses.
+    pub(super) fn progress_counter(&self) -> impl FnMut(usize) {
+        let mut passed = 0;
+        move |bytes| {
+            passed += bytes;
+            if passed >= STRETCH_BYTES {
+                passed = 0;
+                self.stretches.fetch_add(1, Relaxed);
+            }
+        }
+    }
+
     /// Pauses if this range of processed bytes crosses a multiple of `STRETCH_BYTES`.
     pub(super) fn pause_if_due(&self, bytes: Range<usize>, space: &DiskSpace) {
         if bytes.start / STRETCH_BYTES == bytes.end / STRETCH_BYTES {

@@ -473,3 +473,31 @@ fn one_huge_batch_is_no_congestion_and_two_are() {
         assert_eq!(engine.is_congested(), is_congested);
     }
 }
+
+#[test]
+fn a_read_that_waits_for_memory_does_not_look_like_a_disk_that_hangs() {
+    struct Observer(Arc<Shared>, std::rc::Rc<std::cell::Cell<bool>>);
+
+    impl crate::claims::Claimant for Observer {
+        fn read_bytes_max(&self) -> u64 {
+            u64::MAX
+        }
+
+        fn grow_to(&mut self, _: u64, _: Option<&dyn Fn() -> String>) {
+            let progress = [(); 3].map(|()| self.0.tree.read_progress());
+            self.1.set(progress.is_sorted_by(|a, b| a < b));
+        }
+    }
+
+    let scratch = Scratch::new("claim");
+    let mut engine = scratch.open_without_merges(options());
+    flush(&mut engine, batch(0..1, |n| Some(key(n).repeat(100_000).into())));
+    let (snapshot, gets_on) = (engine.snapshot(), std::rc::Rc::default());
+    let observer = Observer(Arc::clone(&engine.shared), std::rc::Rc::clone(&gets_on));
+    assert!(
+        crate::claims::under(observer, 0, || snapshot.get(&key(0)))
+            .unwrap()
+            .is_some()
+    );
+    assert!(gets_on.get());
+}

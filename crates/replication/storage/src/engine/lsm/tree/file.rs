@@ -76,11 +76,12 @@ impl TableFile {
     }
 
     pub(super) fn read_waiting(&self, at: BlockHandle, of_type: BlockType) -> Result<Block, EngineError> {
-        let _wait = self.waits.begin();
-        let file = self.opened()?;
+        // A wait for memory must not look like a disk that hangs.
         if at.size() > QUICK_BYTES_MAX {
             claims::block(at.size().into());
         }
+        let _wait = self.waits.begin();
+        let file = self.opened()?;
         let block =
             Block::from_file(&file, at, self.compression(of_type)).map_err(|error| self.failed(error))?;
         if block.header.block_type != of_type {
