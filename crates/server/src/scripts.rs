@@ -434,6 +434,7 @@ mod tests {
             temporaries: None,
             counts: &RefCell::default(),
             adds_data: &Default::default(),
+            is_out_of_space: false,
             awaited: None,
             spaces: Space(1).into(),
             time: 1u64.into(),

@@ -222,6 +222,7 @@ impl Round {
             receivers: &|channel, is_sharded| self.audience.receivers(channel, is_sharded),
             counts,
             adds_data: &Default::default(),
+            is_out_of_space: self.is_out_of_space,
             awaited: (!self.awaited.is_empty() || !self.ready.is_empty()).then_some(awaited),
         };
         let (mut effects, mut sent_bytes) = (Vec::new(), 0);

@@ -82,6 +82,7 @@ impl ScriptRead {
             receivers: &|channel, is_sharded| self.audience.receivers(channel, is_sharded),
             counts: &counts,
             adds_data: &Default::default(),
+            is_out_of_space: false,
             awaited: None,
         };
         let scope = (self.database, self.slot, &self.free_slots);

@@ -98,6 +98,7 @@ impl Subject {
             temporaries: None,
             counts: &Default::default(),
             adds_data: &Default::default(),
+            is_out_of_space: false,
             awaited: None,
             spaces: SPACES,
             time: 1u64.into(),

@@ -65,6 +65,7 @@ fn error_of(command: &str, cluster_version: u16) -> Option<Bytes> {
         temporaries: None,
         counts: &Default::default(),
         adds_data: &Default::default(),
+        is_out_of_space: false,
         awaited: None,
         spaces: Space(1).into(),
         time: 1u64.into(),

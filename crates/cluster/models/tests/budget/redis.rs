@@ -157,6 +157,7 @@ impl Database {
             temporaries: Some(&Disk::temporaries()),
             counts: &Default::default(),
             adds_data: &Default::default(),
+            is_out_of_space: false,
             awaited: None,
             spaces: SPACE.into(),
             time: NOW_MS.into(),

@@ -54,6 +54,7 @@ impl Pass {
             receivers: &|channel, is_sharded| self.audience.receivers(channel, is_sharded),
             counts: &RefCell::default(),
             adds_data: &Default::default(),
+            is_out_of_space: false,
             awaited: None,
         };
         let missed = executor.pass(&self.transactions, setting, &self.signals, runner);

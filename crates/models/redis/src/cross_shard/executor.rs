@@ -404,6 +404,7 @@ impl Attempt {
         let setting = Setting {
             counts: &counts,
             adds_data: &adds_data,
+            is_out_of_space: false,
             ..setting
         };
         view.omits_strings.set(transaction.omits_strings);

@@ -60,6 +60,7 @@ pub fn run(
     }
     if let Some(temporaries) = setting.temporaries
         && (effects.is_none() && !place.is_left || place.is_too_much)
+        && !(setting.is_out_of_space && setting.adds_data.get())
     {
         let (recording, mut txn) = (Recording::default(), Txn::new(state));
         let mut again = Place {
@@ -409,6 +410,10 @@ fn step_on<T>(
         recording: place.recording,
     };
     let done = work(&mut shard).map_err(engine_error)?;
+    if setting.is_out_of_space && (shard.is_too_much || shard.keys.txn.excess().is_some()) {
+        // It is refused for the disk, and gets no second run.
+        setting.adds_data.set(setting.adds_data.get() || shard.adds_data);
+    }
     shard.failure.take().map_or(Ok(()), Err)?;
     (place.database, place.is_left) = (shard.keys.database, shard.has_left);
     place.own_strings_from = shard.keys.own_strings_from;

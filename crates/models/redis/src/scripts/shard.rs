@@ -97,6 +97,8 @@ pub struct Setting<'a> {
     pub counts: &'a RefCell<KeyCounts>,
     /// Is set when a command runs that a full disk refuses, unless its script is aborted or has the flag `allow-oom`.
     pub adds_data: &'a Cell<bool>,
+    /// Whether such a request will be refused, so that it must not spill.
+    pub is_out_of_space: bool,
     /// The keys on which clients are blocked; `None` if there are none.
     pub awaited: Option<Awaited<'a>>,
 }

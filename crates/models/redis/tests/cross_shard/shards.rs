@@ -102,6 +102,7 @@ fn with_setting<T>(spaces: Spaces, now_ms: u64, work: impl FnOnce(Setting<'_>) -
         temporaries: None,
         counts: &Default::default(),
         adds_data: &Default::default(),
+        is_out_of_space: false,
         awaited: None,
         spaces,
         time: EntryTime {
