@@ -31,12 +31,12 @@ pub(crate) fn shortage_check() -> impl Fn() -> bool {
     move || platform::resident_bytes() >= short_from
 }
 
-/// Which blocks are huge for this node. Two of the longest values stay in the memory of the smallest.
+/// Which blocks are huge for this node. One of the longest values stays in the memory of the smallest.
 pub(crate) fn huge_blocks(free_disk_bytes: u64) -> HugeBlocks {
     let usable = usize::try_from(usable_bytes()).unwrap_or(usize::MAX);
     HugeBlocks {
         from_bytes: usable / 128,
-        in_memory_bytes: usable / 4,
+        in_memory_bytes: usable / 6,
         free_disk_bytes,
     }
 }
