@@ -434,6 +434,11 @@ impl Inbox {
         self.deliver_held(io);
     }
 
+    /// Whether the first held entry is in doubt. Nothing is matched meanwhile, and holding writers back would not end that.
+    pub(super) fn awaits_proof(&self) -> bool {
+        self.held.front().is_some_and(|first| first.doubt.is_some())
+    }
+
     /// Delivers the first held entries, as far as they have their proofs and their matches.
     pub(super) fn deliver_held(&mut self, io: &mut impl WorkerIo) {
         self.matcher.collect();

@@ -141,13 +141,14 @@ impl Listening {
 
     /// The number of the last entry whose patterns are still being matched, if there is any.
     pub(super) fn last_unmatched(&self) -> Option<u64> {
-        self.inbox.unmatched.back().copied()
+        let last = self.inbox.unmatched.back().copied();
+        last.filter(|_| !self.inbox.awaits_proof())
     }
 
-    /// Whether the entries up to this number are matched.
+    /// Whether the entries up to this number are matched, or wait for something else than that.
     #[inline]
     pub(super) fn has_matched(&self, number: u64) -> bool {
-        self.inbox.unmatched.front().is_none_or(|first| number < *first)
+        self.inbox.unmatched.front().is_none_or(|first| number < *first) || self.inbox.awaits_proof()
     }
 
     pub(crate) fn job_ended(&mut self, io: &mut impl WorkerIo) {
