@@ -174,6 +174,13 @@ impl Budget {
         if bytes <= FREE_BYTES_MAX {
             return Ok(None);
         }
+        if bytes > self.node.connection_bytes_max() {
+            return Err(Status::resource_exhausted(format!(
+                "the message needs {} MiB of memory, and a connection may have {} MiB; ask for less at once, or for a watch's events in fragments",
+                bytes.div_ceil(1 << 20),
+                self.node.connection_bytes_max() >> 20
+            )));
+        }
         let (charge, [own, tenant, all]) = self.add(bytes);
         if own > self.node.connection_bytes_max() || !is_fair_share(tenant, all, self.node.bytes_max) {
             return Err(Status::resource_exhausted(
