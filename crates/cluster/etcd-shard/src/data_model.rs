@@ -84,6 +84,25 @@ impl DataModel for Etcd {
         Some(Box::<EtcdLeader>::default())
     }
 
+    fn describe(&self, call: &OpaqueCall) -> Option<(String, Vec<Bytes>)> {
+        let (what, keys) = match Write::decode(call)? {
+            Write::Txn(txn) => ("a transaction, put or delete".to_owned(), txn.written_keys()),
+            Write::Revoke(revoke) => (format!("the revocation of lease {:016x}", revoke.id), Vec::new()),
+            Write::Expire(expire) => {
+                let ids = expire.leases.iter().map(|lease| format!("{:016x}", lease.id));
+                (
+                    format!(
+                        "the expiry of leases, such as {}",
+                        Vec::from_iter(ids.take(8)).join(", ")
+                    ),
+                    Vec::new(),
+                )
+            }
+            _ => return None,
+        };
+        Some((format!("{what} at {}", call.at), keys))
+    }
+
     fn owns_borders(&self) -> bool {
         true
     }

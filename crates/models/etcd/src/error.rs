@@ -33,7 +33,7 @@ errors! {
     TtlTooLarge = 12, "etcdserver: too large lease TTL";
     RequestTooLarge = 13, "etcdserver: request is too large";
     KeyTooLong = 14, "quorate: a key may have at most 8 KiB";
-    ResponseTooLarge = 15, "quorate: the response would exceed 32 MiB or the memory budget; read a range by itself, in the order of its keys, or with a limit";
+    ResponseTooLarge = 15, "quorate: the response would exceed 32 MiB or the memory budget; ask for fewer keys, or read them with a range by itself, in the order of its keys";
     WriteTooLarge = 16, "quorate: the request deletes too many keys for one revision; delete the range in parts";
     Restoring = 17, "quorate: the key space is being restored or imported";
     NotRestoring = 18, "quorate: no restore is under way";

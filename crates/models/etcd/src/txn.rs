@@ -99,6 +99,19 @@ impl TxnRequest {
         self.any(&|operation| matches!(operation, Operation::Put(_) | Operation::Delete(_)))
     }
 
+    /// The keys that it may put, and the first keys of the ranges that it may delete.
+    #[must_use]
+    pub fn written_keys(&self) -> Vec<Bytes> {
+        let operations = self.success.iter().chain(&self.failure);
+        let keys = |operation| match operation {
+            Operation::Range(_) => Vec::new(),
+            Operation::Put(put) => vec![put.key.clone()],
+            Operation::Delete(delete) => vec![delete.key.clone()],
+            Operation::Txn(nested) => nested.written_keys(),
+        };
+        operations.flat_map(RequestOp::operation).flat_map(keys).collect()
+    }
+
     pub(crate) fn names_ranges(&self) -> bool {
         let compares_ranges = |txn: &Self| txn.compare.iter().any(|compare| !compare.range_end.is_empty());
         compares_ranges(self)
@@ -344,11 +357,15 @@ impl Running<'_, '_> {
     fn delete(&mut self, delete: &DeleteRangeRequest) -> Result<DeleteRangeResponse, Stop> {
         let rows = self.writer.rows;
         let (mut from, mut deleted, mut prev_kvs) = (Some(delete.key.to_vec()), 0_i64, Vec::new());
+        // The room of the response bounds the keys, and a call that lacks it should fail before it has written much.
+        let step = if delete.prev_kv {
+            usize::MAX
+        } else {
+            DELETES_PER_STEP
+        };
         while let Some(first) = from {
             let (view, mut doomed) = (&*self.writer.txn, Vec::new());
-            for found in
-                live(view, rows, Keys::of(&first, &delete.range_end), 0, false).take(DELETES_PER_STEP)
-            {
+            for found in live(view, rows, Keys::of(&first, &delete.range_end), 0, false).take(step) {
                 let (key, record) = found?;
                 // Entries without a budget were applied in memory, and so had this limit.
                 self.deleted_bytes += DELETE_BYTES + 4 * key.len();
@@ -360,7 +377,7 @@ impl Running<'_, '_> {
                 }
                 doomed.push((key, record));
             }
-            from = doomed.get(DELETES_PER_STEP - 1).map(|(last, _)| successor(last));
+            from = doomed.get(step - 1).map(|(last, _)| successor(last));
             deleted += doomed.len() as i64;
             (doomed.iter()).for_each(|(key, record)| self.writer.delete(key, *record));
         }

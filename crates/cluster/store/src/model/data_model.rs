@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_model_common::layout::{ORDERED, prefix_of};
 use quorate_model_common::{Space, Txn};
-use quorate_proto::{Answer, Call, Feature};
+use quorate_proto::{Answer, Call, Feature, OpaqueCall};
 use quorate_request::Span;
 use quorate_storage::engine::{EngineError, View};
 
@@ -38,6 +38,11 @@ pub trait DataModel: Sync {
 
     /// Makes the state that a replica needs while it leads, if any.
     fn lead(&self) -> Option<Box<dyn Leader>> {
+        None
+    }
+
+    /// What a write does, and the keys that it names, for an operator. It must show no values.
+    fn describe(&self, _call: &OpaqueCall) -> Option<(String, Vec<Bytes>)> {
         None
     }
 

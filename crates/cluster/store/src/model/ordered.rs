@@ -140,6 +140,10 @@ impl<T: DataModel> Model for T {
 struct OrderedShard(&'static dyn DataModel);
 
 impl ShardModel for OrderedShard {
+    fn data_model(&self) -> Option<&'static dyn DataModel> {
+        Some(self.0)
+    }
+
     fn execute(
         &mut self,
         execution: &mut Execution<'_>,

@@ -13,6 +13,7 @@ use quorate_request::Span;
 use quorate_storage::engine::{EngineError, View};
 
 use super::context::{Context, ShardState};
+use super::data_model::DataModel;
 use super::execution::Execution;
 use super::io::Io;
 use super::notes::{Adoption, Lookups, ModelNotes};
@@ -48,6 +49,11 @@ pub trait ShardModel: Any + Send {
     /// see those. The others count towards the write's budget, so the choice must never change.
     fn spillable_rows(&self) -> fn(&[u8]) -> bool {
         |row| matches!(row[0], layout::ORDERED | layout::ANSWER)
+    }
+
+    /// The model of the shard's keys, if they are ordered.
+    fn data_model(&self) -> Option<&'static dyn DataModel> {
+        None
     }
 
     /// Reads at once what the commands of an entry will read one by one. It must change no result.

@@ -7,19 +7,22 @@ use quorate_proto::{Commands, Op};
 use quorate_raft::Index;
 use quorate_storage::ShardId;
 
+use crate::model::data_model::DataModel;
+
 /// How many writes, commands and keys are named, and how many bytes of each key.
 const NAMED_MAX: usize = 8;
 const KEY_BYTES_MAX: usize = 200;
 
 /// One line with the entry's place, its commands and their keys. It shows no values.
-pub(super) fn describe(shard: ShardId, index: Index, data: &Bytes) -> String {
+pub(super) fn describe(shard: ShardId, index: Index, data: &Bytes, model: Option<&dyn DataModel>) -> String {
     let writes = Commands::decode(data)
         .flatten()
-        .map(|command| describe_write(&command.op));
+        .map(|command| describe_write(&command.op, model));
     format!("entry {index} of shard {shard}: {}", some_of(writes, "; "))
 }
 
-fn describe_write(op: &Op) -> String {
+fn describe_write(op: &Op, model: Option<&dyn DataModel>) -> String {
+    let described;
     let name = |args: &Vec<Bytes>| {
         // A name may be followed by a space and the number of the command's revision.
         let name = args
@@ -33,8 +36,11 @@ fn describe_write(op: &Op) -> String {
             Vec::from_iter(op.keys()),
         ),
         (Op::Opaque(call), ..) => {
-            let what = format!("a call of kind {} at {}", call.kind, call.at);
-            (what, Vec::new())
+            let unknown = || (format!("a call of kind {} at {}", call.kind, call.at), Vec::new());
+            described = model
+                .and_then(|model| model.describe(call))
+                .unwrap_or_else(unknown);
+            (described.0.clone(), described.1.iter().collect())
         }
         (_, _, Some(call)) => ("a write of ordered keys".into(), call.keys().collect()),
         (Op::Ran(ran), ..) => (

@@ -234,8 +234,8 @@ impl<'a> Run<'a> {
         );
         (self.execution.entry.index, self.execution.entry.term) = position;
         if limits.entry_rows == u64::MAX {
-            let data = data.clone();
-            claims::applying(move || describe(shard, position.0, &data));
+            let (data, model) = (data.clone(), self.model.data_model());
+            claims::applying(move || describe(shard, position.0, &data, model));
         }
         if data.is_empty() {
             // A new leader's first entry.
