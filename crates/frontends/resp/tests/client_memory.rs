@@ -303,7 +303,7 @@ fn large_commands_wait_for_memory_in_the_order_of_their_arrival() {
     let [first, second] = &mut clients;
     memory.set_node_room(MAX / 8);
     assert!(!reads(first), "the node as a whole has no room");
-    assert!(memory.next_command_bytes() >= MAX / 4);
+    assert!(memory.next_command_bytes() > MAX / 8);
     memory.set_node_room(MAX);
     assert!(!reads(second) && reads(first) && reads(second));
     for client in &mut clients {

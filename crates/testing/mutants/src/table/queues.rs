@@ -110,7 +110,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "queues",
         check: "a script that is cut off leaves nothing",
         file: "crates/models/redis/src/scripts/execution.rs",
-        original: "if `done.is_ok()` {",
+        original: "if `done.is_ok()` {\n        let before",
         replacement: "true",
     },
     Mutant {

@@ -154,6 +154,7 @@ impl Disks {
     pub(crate) fn stalled_until(&mut self, now_us: u64) -> Option<u64> {
         let until_us = self.stalled_until_us.min(now_us + POSTPONED_US_MAX);
         (now_us < until_us).then(|| {
+            self.engine.set_flush_moving(false);
             // The postponed I/O completes at that time even if faults end earlier.
             self.late_until_us = self.late_until_us.max(until_us);
             until_us
@@ -189,8 +190,8 @@ impl Disks {
         self.engine.begin_make_durable();
         let slowness = self.slowness(sim.now_us);
         let takes_us = sim.rng.range(50, sim.plan.disk.durable_us_max) * slowness + self.flush_us;
-        self.engine.set_flush_moving(slowness == 1);
-        if slowness > 1 {
+        (self.engine).set_flush_moving(slowness == 1 && sim.now_us >= self.stalled_until_us);
+        if slowness > 1 || self.flush_us > 0 {
             self.late_until_us = self.late_until_us.max(sim.now_us + takes_us);
         }
         takes_us
