@@ -159,7 +159,10 @@ impl Redis {
         op: &Op,
     ) -> Result<Answer, EngineError> {
         let mut keys = Keys::for_write(&mut batch.txn, descriptor.space, time, &mut self.generations, 0);
-        keys.key_events = batch.notifications.key_events;
+        // The controller grants subscribers no lease, so its events would hold up those of other shards.
+        if !self.is_controller {
+            keys.key_events = batch.notifications.key_events;
+        }
         let answer = kv::apply_to(&mut keys, op)?;
         let (counts, publications) = (keys.counts, keys.publications);
         if !counts.is_empty() {
