@@ -35,7 +35,8 @@ use std::sync::{Arc, Mutex, OnceLock, RwLock, RwLockReadGuard};
 use lsm_tree::compaction::Leveled;
 use lsm_tree::compaction::filter::Factory;
 use lsm_tree::config::{
-    BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry, PinningPolicy,
+    BlockSizePolicy, BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry,
+    PinningPolicy,
 };
 use lsm_tree::{
     AbstractTree as _, AnyTree, CompressionType, Config, DescriptorTable, Error, InternalValue,
@@ -66,6 +67,11 @@ use crate::engine::{Bounds, EngineError};
 const TABLES: &str = "tables";
 /// Flushes and compactions check the free disk space after every this many bytes.
 const CHECK_EVERY_BYTES: usize = 256 << 10;
+/// The usual size of a data block, and that in a tree with many long keys.
+const BLOCK_BYTES: [u32; 2] = [4 << 10, 64 << 10];
+/// From what length keys are long, and how many bytes of them are many.
+const LONG_KEY_BYTES: u64 = 1 << 10;
+const MANY_LONG_KEYS_BYTES: u64 = 4 << 20;
 const SMALL_CACHE_BYTES: u64 = 1 << 30;
 /// The size of the Bloom filters in each level. Writing a new key looks it up in every run, and one false positive in a
 /// cold table sends the whole batch to a background job. Level 0 has many runs and the last level most of the keys, so
@@ -364,7 +370,7 @@ impl Tree {
 
     /// Runs an operation that replaces tables, and classifies its outcome. Only the compaction thread calls this.
     fn changing(&self, change: impl FnOnce() -> Vec<Result<(), Error>>) -> Result<Step, EngineError> {
-        self.begin_to_compress();
+        self.choose_format();
         let before = self.tree().current_version().id();
         Ok(match self.step_after_failure("compaction", change())? {
             Some(step) => step,
@@ -446,6 +452,13 @@ impl Tree {
             .for_each(|reader| self.open_files.remove_for_table(&reader.file.id));
     }
 
+    /// The size of all top-level indexes.
+    #[cfg(test)]
+    pub(super) fn top_index_bytes(&self) -> u32 {
+        let version = self.tree().current_version();
+        version.iter_tables().map(|table| table.regions.tli.size()).sum()
+    }
+
     pub(super) fn figures(&self) -> EngineFigures {
         EngineFigures {
             skipped_deletes: self.skipped.load(Ordering::Relaxed),
@@ -456,25 +469,49 @@ impl Tree {
     pub(super) fn allow_compression(&self) {
         // A compaction usually follows a flush, whose thread may still hold the tree. So the first attempt is made now.
         if !self.may_compress.swap(true, Ordering::Relaxed) {
-            self.begin_to_compress();
+            self.choose_format();
         }
     }
 
-    /// Switches compression on, if it is allowed. If the tree is in use, the next compaction tries again.
-    fn begin_to_compress(&self) {
+    /// Sets how new tables are written. If the tree is in use, nothing happens, and the next compaction tries again.
+    fn choose_format(&self) {
         use CompressionType::{Lz4, None};
-        if self.may_compress.load(Ordering::Relaxed)
-            && let Ok(mut tree) = self.tree.try_write()
-            && let Some(config) = Arc::get_mut(&mut tree.0).and_then(|tree| Arc::get_mut(&mut tree.config))
-        {
+        let has_long_keys = self.long_key_bytes() >= MANY_LONG_KEYS_BYTES;
+        let Ok(mut tree) = self.tree.try_write() else {
+            return;
+        };
+        let Some(config) = Arc::get_mut(&mut tree.0).and_then(|tree| Arc::get_mut(&mut tree.config)) else {
+            return;
+        };
+        let may_compress = self.may_compress.load(Ordering::Relaxed);
+        if may_compress {
             // The first two levels are small, and are rewritten all the time.
             config.data_block_compression_policy = CompressionPolicy::new([None, None, Lz4]);
-            // A compressed table may have a hundred times the keys, and each block of its index has to fit into the cache.
-            let is_small = self.cache.figures().cache_capacity_bytes < SMALL_CACHE_BYTES;
-            let has_parts = PinningPolicy::new([false, false, is_small, true]);
-            config.index_block_partitioning_policy = has_parts.clone();
-            config.filter_block_partitioning_policy = has_parts;
         }
+        // A compressed table may have a hundred times the keys, and each block of its index has to fit into the cache.
+        let is_small = may_compress && self.cache.figures().cache_capacity_bytes < SMALL_CACHE_BYTES;
+        let has_parts = PinningPolicy::new([false, false, is_small, true]);
+        config.filter_block_partitioning_policy = has_parts.clone();
+        // An index has the last key of each block, so with usual blocks it is as large as the long keys themselves. In one piece
+        // it would not fit into the cache. In parts its top level has all those keys again, and stays in memory.
+        config.data_block_size_policy = BlockSizePolicy::all(BLOCK_BYTES[usize::from(has_long_keys)]);
+        config.index_block_partitioning_policy = match has_long_keys {
+            true => PinningPolicy::all(true),
+            false => has_parts,
+        };
+    }
+
+    /// About how many bytes the keys of those tables have whose keys are long on average.
+    fn long_key_bytes(&self) -> u64 {
+        let of_table = |table: &Table| {
+            let (regions, counts) = (table.regions, &table.metadata);
+            let listed = regions
+                .index
+                .map_or(counts.data_block_count, |_| counts.index_block_count);
+            let key_bytes = u64::from(regions.tli.size()) / listed.max(1);
+            u64::from(key_bytes >= LONG_KEY_BYTES) * key_bytes * counts.item_count
+        };
+        self.tree().current_version().iter_tables().map(of_table).sum()
     }
 
     fn tree(&self) -> RwLockReadGuard<'_, LsmTree> {

@@ -501,3 +501,16 @@ fn a_read_that_waits_for_memory_does_not_look_like_a_disk_that_hangs() {
     );
     assert!(gets_on.get());
 }
+
+#[test]
+fn few_of_many_long_keys_are_in_top_level_indexes() {
+    let scratch = Scratch::new("long-keys");
+    let mut engine = scratch.open_without_merges(options());
+    let long = |n| Bytes::from([&key(n)[..], &[b'x'; 8000]].concat());
+    let changes = Vec::from_iter((0..3000).map(|n| (long(n), text(n))));
+    flush(&mut engine, WriteBatch { changes });
+    rewrite(&engine);
+    let bytes = engine.shared.tree.top_index_bytes();
+    assert!(bytes < 3000 * 8000 / 6, "{bytes}");
+    assert_eq!(engine.snapshot().get(&long(1234)).unwrap(), text(1234));
+}
