@@ -254,7 +254,7 @@ wire! {
         /// The request would hold more in memory than its budget allows.
         #[error(
             "ERR the request exceeds its memory budget (an eighth of the smallest node's memory, and at least 96 MiB), and has \
-             changed nothing; do less at a time"
+             changed nothing; do less at a time, or give all nodes more memory"
         )]
         OverMemoryBudget = 10,
         /// The commands of a transaction would read and write more rows than its budget allows.

@@ -22,7 +22,10 @@ fn simulate(profile: Profile, seeds: std::ops::Range<u64>, options: &Options) {
     }
     match profile {
         Profile::Transactions => assert_transactions_are_judged(&summary, summary.runs),
-        Profile::Limits => assert_limits_are_met(&summary, summary.runs),
+        Profile::Limits => {
+            assert_limits_are_met(&summary, summary.runs);
+            assert!(summary.counts.limits.short_turns >= summary.runs);
+        }
         Profile::Ordered => assert_ordered_keys_are_judged(&summary, summary.runs),
         Profile::Followers => assert_followers_serve(&summary, 100),
         Profile::Overload => assert_clients_wait_long(&summary),
@@ -184,7 +187,6 @@ fn assert_limits_are_met(summary: &Summary, runs: u64) {
         seen.dropped_answers,
         seen.retried,
         seen.large,
-        seen.short_turns,
     ];
     assert!(kinds.iter().all(|count| *count >= runs), "{seen:?}");
     assert!(seen.over_budget >= runs / 4, "{seen:?}");
