@@ -80,7 +80,9 @@ pub fn run(
         let ran = txn.end_counting(ran)?;
         (place.is_left, place.excess) = (again.is_left, ran.as_ref().err().copied());
         txn.take_spill()?;
-        if let (Ok(None), Some(error), None, false) = (&ran, recording.abort.get(), &effects, place.is_left) {
+        // The other commands of a transaction keep the effects of their first run.
+        let has_others = effects.is_some() && (run.is_transaction || run.commands.len() > 1);
+        if let (Ok(None), Some(error), false) = (&ran, recording.abort.get(), has_others || place.is_left) {
             effects = Some(nothing(slot, error));
         }
         if let Ok(Some((reply, publications))) = ran {
