@@ -13,13 +13,14 @@ mod passes;
 use std::collections::VecDeque;
 
 use quorate_model_redis::cross_shard::locks::LockSet;
-use quorate_model_redis::cross_shard::{BatchExecutor, ClockReading, Need, OVER_BUDGET, Signals};
-use quorate_proto::{BatchId, Lock, Outcome, Work};
+use quorate_model_redis::cross_shard::{
+    BatchExecutor, ClockReading, DeferredCopy, Need, OVER_BUDGET, Signals,
+};
+use quorate_proto::{BatchId, FetchedRange, Lock, Outcome, RowRange, Work};
 use quorate_raft::Index;
 use quorate_store::slot_model::Cost;
 use quorate_store::{ClientOutcome, Refusal, Times};
 
-use self::copying::Copying;
 use super::admitted::Admitted;
 use super::decisions::Decisions;
 use super::io::{Environment, Outbox, Timeout};
@@ -135,6 +136,15 @@ pub(super) enum End {
     Refused,
     /// The shard with this slot did not answer in time.
     Unresponsive(u16),
+}
+
+/// How far a batch has got with one of its deferred copies.
+pub(super) struct Copying {
+    copy: DeferredCopy,
+    /// The elements that are not staged yet.
+    rest: RowRange,
+    /// The answer to the last request for them, once it has come.
+    fetched: Option<Vec<FetchedRange>>,
 }
 
 impl Batch {

@@ -9,6 +9,7 @@
 //! | `turn` | the replicas and log records that wait for the end of the turn |
 //! | `pending_actions` | work that one part leaves for another |
 //! | `jobs` | work for other threads |
+//! | `budgets`, `limits` | how much memory a write may use |
 //! | `progress` | tells waiting clients that their requests get on |
 //! | `durability` | steps that wait until something is durable |
 //! | `spaces` | unused key prefixes, and garbage collection of abandoned ones |
@@ -23,6 +24,7 @@ pub(crate) mod durability;
 pub(crate) mod health;
 mod health_checks;
 mod jobs;
+mod limits;
 mod model_io;
 mod panics;
 mod peers;

@@ -19,14 +19,13 @@ use quorate_raft::{ConfChange, ConfChangeKind, ConfChangeSingle, Entry, Index, P
 use quorate_storage::engine::{EngineError, View, WriteBatch};
 
 use super::Replica;
-use super::execute::{CommandResult, Executed, Limits, Run};
+use super::execute::{CommandResult, Executed, Limits, Run, can_be_undone};
 use super::proposed::DecidedWrite;
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::model::notes::Adoption;
-use crate::model::rsm::{CONTROLLER, StateMachine};
+use crate::model::rsm::StateMachine;
 use crate::model::{Execution, FreshSpaces, Note, Notifications, WorkingShard};
-use crate::records::descriptor::Descriptor;
 use crate::replica::steps;
 
 /// The version of the cluster that introduced this kind of entry.
@@ -35,12 +34,6 @@ pub(crate) fn version_of(entry: &Entry) -> u16 {
         Payload::Normal(data) => quorate_proto::feature_of(data).map_or(CLUSTER_VERSION_MIN, Feature::since),
         Payload::ConfChange(_) => CLUSTER_VERSION_MIN,
     }
-}
-
-/// Whether a shard's commands change only rows. The controller's also change its state machine, after which they read nothing.
-#[inline]
-pub(crate) fn can_be_undone(shard: &Descriptor) -> bool {
-    shard.shard != CONTROLLER
 }
 
 /// The engine's next write batch, and the work to do once it is written. It is kept from turn to turn for its allocations.

@@ -18,8 +18,8 @@ use quorate_raft::Entry;
 use quorate_storage::engine::{EngineError, PreparedBatch, View};
 
 use super::Replica;
-use super::apply::can_be_undone;
 use super::backlog::{JobOutput, PreparedRun, Running};
+use super::execute::can_be_undone;
 use super::execute::{Attempt, Limits, Run, data_of};
 use super::fetched::{Fetched, Fetching};
 use super::long_answers::LongAnswers;

@@ -21,11 +21,11 @@ use quorate_request::Address;
 use quorate_storage::claims;
 use quorate_storage::engine::{EngineError, Spill, View, WriteBatch};
 
-use super::apply::can_be_undone;
 use super::description::describe;
 use super::long_answers::{LongAnswers, SpilledAnswer};
 use super::operations;
 use crate::error::StoreError;
+use crate::model::rsm::CONTROLLER;
 use crate::model::{Execution, ModelNotes, Models, Note, Notifications, Outdated, ShardModel, WorkingShard};
 use crate::records::descriptor::{Applied, Descriptor};
 
@@ -348,7 +348,10 @@ impl<'a> Run<'a> {
         self.execution.counts = None;
         self.model.forget(&self.shard.descriptor, Outdated::CachedRows);
         match (&mut self.answers, self.results.last_mut()) {
-            (Some(answers), Some(result)) if ended.is_ok() && self.keeps_results => answers.take(result),
+            (Some(answers), Some(result)) if ended.is_ok() && self.keeps_results => {
+                result.spilled = answers.take(&mut result.outcome)?;
+                Ok(())
+            }
             _ => ended,
         }
     }
@@ -419,4 +422,10 @@ impl<'a> Run<'a> {
             address.map(|address| Box::new((address, op))),
         );
     }
+}
+
+/// Whether a shard's commands change only rows. The controller's also change its state machine, after which they read nothing.
+#[inline]
+pub(crate) fn can_be_undone(shard: &Descriptor) -> bool {
+    shard.shard != CONTROLLER
 }

@@ -16,7 +16,6 @@ use quorate_proto::{Answer, Outcome, decode_answer, encode_answer};
 use quorate_storage::engine::{EngineError, Spill};
 use quorate_storage::{ShardId, claims};
 
-use super::execute::CommandResult;
 use crate::host::Host;
 use crate::pending::deadline::Deadline;
 use crate::pending::jobs::{Awaited, JobKind, Wake};
@@ -52,23 +51,23 @@ impl LongAnswers {
         }
     }
 
-    /// Takes a command's answer out of its result, if it is long and the job already holds enough.
-    pub(super) fn take(&mut self, result: &mut CommandResult) -> Result<(), EngineError> {
-        let Outcome::Done(answer) = &mut result.outcome else {
-            return Ok(());
+    /// Takes a command's answer out of its outcome, if it is long and the job already holds enough.
+    pub(super) fn take(&mut self, outcome: &mut Outcome) -> Result<Option<Box<SpilledAnswer>>, EngineError> {
+        let Outcome::Done(answer) = outcome else {
+            return Ok(None);
         };
         let (bytes, bytes_max) = (answer.bytes(), self.spilling.from_bytes);
         if bytes <= bytes_max / LONG_PART {
-            return Ok(());
+            return Ok(None);
         }
         if self.has_waiters && (self.in_memory == 0 || self.in_memory + bytes <= bytes_max) {
             self.in_memory += bytes;
             claims::retain(bytes as u64);
-            return Ok(());
+            return Ok(None);
         }
         let answer = std::mem::replace(answer, Answer::Ok);
         if !self.has_waiters {
-            return Ok(());
+            return Ok(None);
         }
         let spill = match &self.spill {
             Some(spill) => Arc::clone(spill),
@@ -79,8 +78,7 @@ impl LongAnswers {
         drop(answer);
         spill.lock().change(key.clone(), Some(value.into()))?;
         (self.on_disk, self.spill) = (self.on_disk + 1, Some(Arc::clone(&spill)));
-        result.spilled = Some(Box::new(SpilledAnswer { spill, key, bytes }));
-        Ok(())
+        Ok(Some(Box::new(SpilledAnswer { spill, key, bytes })))
     }
 }
 

@@ -29,7 +29,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "A13: a leader sets a budget that only its own store can afford",
         suite: "limits",
         check: "a node stays within its memory",
-        file: "crates/cluster/store/src/host/budgets.rs",
+        file: "crates/cluster/store/src/host/limits.rs",
         original: ".fold(self.options.budget_bytes, `u64::min`)",
         replacement: "|own: u64, other: u64| own.max(other) * 8",
     },

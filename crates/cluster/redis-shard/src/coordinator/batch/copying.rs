@@ -1,22 +1,13 @@
-//! Passes the elements of a batch's [deferred copies](DeferredCopy) from shard to shard, while it keeps its locks (C23).
+//! Passes the elements of a batch's [deferred copies](super::DeferredCopy) from shard to shard, while it keeps its locks (C23).
 //!
 //! One page is under way at a time: it is fetched from the old key's shard, and then staged in the new key's.
 //!
 //! Codes such as C23 name rules in `docs/internals/rules.md`.
 
-use quorate_model_redis::cross_shard::{DeferredCopy, Need};
-use quorate_proto::{FetchedRange, RowRange};
+use quorate_model_redis::cross_shard::Need;
 
-use super::{Batch, End, Phase};
+use super::{Batch, Copying, End, Phase};
 use crate::coordinator::io::{Environment, Outbox, Timeout};
-
-pub(in crate::coordinator) struct Copying {
-    copy: DeferredCopy,
-    /// The elements that are not staged yet.
-    rest: RowRange,
-    /// The answer to the last request for them, once it has come.
-    pub(super) fetched: Option<Vec<FetchedRange>>,
-}
 
 impl Batch {
     /// Once all transactions have run: begins the next copy, or asks for votes.
