@@ -28,7 +28,7 @@ pub(crate) fn usable_bytes() -> u64 {
 /// Returns a check of whether the node has used two thirds of its memory.
 pub(crate) fn shortage_check() -> impl Fn() -> bool {
     let short_from = usable_bytes() / 3 * 2;
-    move || platform::resident_bytes() >= short_from
+    move || platform::anonymous_bytes() >= short_from
 }
 
 /// Which blocks are huge for this node. One of the longest values stays in the memory of the smallest.

@@ -3,7 +3,7 @@
 //! Such a value is copied several times on its way, and a few copies fill the node before the [purger](crate::Purger) wakes up.
 //! So a huge block returns to the system as it is freed.
 //!
-//! Nor can every copy wait for memory: each leader may send an entry at the same moment. So once huge blocks take their share, a
+//! Nor can every copy wait for memory: each leader may send an entry at the same moment. So once huge blocks take their share, or memory is short, a
 //! further one is the mapping of an unnamed file. Near its limit the system writes those pages out, where it would otherwise kill
 //! the process.
 
@@ -14,7 +14,7 @@ use std::fs::File;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
-use std::sync::atomic::{AtomicIsize, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use rustix::mm::{Advice, MapFlags, ProtFlags, madvise, mmap, munmap};
@@ -53,6 +53,8 @@ pub(crate) struct Huge {
     installed: OnceLock<(HugeBlocks, File)>,
     /// The size of the huge blocks in memory. Those from before the installation are missing, so it may be negative.
     in_memory_bytes: AtomicIsize,
+    /// Whether the process is near its limit, so that huge blocks have no share.
+    pub(crate) is_short: AtomicBool,
     /// The address and length of each block that is in a file, or zeros.
     mappings: Mutex<[(usize, usize); MAPPINGS_MAX]>,
 }
@@ -63,6 +65,7 @@ impl Huge {
             from_bytes: AtomicUsize::new(usize::MAX),
             installed: OnceLock::new(),
             in_memory_bytes: AtomicIsize::new(0),
+            is_short: AtomicBool::new(false),
             mappings: Mutex::new([(0, 0); MAPPINGS_MAX]),
         }
     }
@@ -88,7 +91,8 @@ impl Huge {
             .fetch_add(bytes, Relaxed)
             .saturating_add(bytes);
         let (blocks, directory) = self.installed.get()?;
-        if total <= blocks.in_memory_bytes.cast_signed() || layout.align() > PAGE_BYTES_MIN {
+        let has_room = total <= blocks.in_memory_bytes.cast_signed() && !self.is_short.load(Relaxed);
+        if has_room || layout.align() > PAGE_BYTES_MIN {
             return None;
         }
         let file = unnamed_file(directory, layout.size() as u64, blocks.free_disk_bytes)?;
@@ -219,6 +223,14 @@ mod tests {
         }
         assert_eq!(huge.in_memory_bytes.load(Relaxed), 0);
         assert!(huge.take(mib(2)).is_none());
+    }
+
+    #[test]
+    fn all_blocks_are_in_files_while_memory_is_short() {
+        let huge = huge(0);
+        huge.is_short.store(true, Relaxed);
+        // SAFETY: nothing uses the block.
+        assert!(unsafe { huge.give_back(huge.take(mib(1)).unwrap(), MIB) });
     }
 
     #[test]

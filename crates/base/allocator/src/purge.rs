@@ -21,6 +21,8 @@ use std::time::Duration;
 
 use libmimalloc_sys::{mi_collect, mi_option_set, mi_option_t, mi_thread_init};
 
+use crate::huge::HUGE;
+
 /// `mi_option_purge_delay`, which the crate does not name.
 const PURGE_DELAY: mi_option_t = 15;
 /// Other threads purge only memory that has been free for this long.
@@ -77,7 +79,9 @@ impl Purger {
             let mut checks = 0;
             while dropped.recv_timeout(CHECK_EVERY) == Err(RecvTimeoutError::Timeout) {
                 checks += 1;
-                if checks % CHECKS_PER_PURGE == 0 || is_short() {
+                let is_short = is_short();
+                HUGE.is_short.store(is_short, Relaxed);
+                if checks % CHECKS_PER_PURGE == 0 || is_short {
                     collect(true);
                     PURGES.fetch_add(1, Relaxed);
                 }
