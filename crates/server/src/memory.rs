@@ -19,6 +19,10 @@ use crate::platform;
 /// The memory that is assumed if the system does not report it.
 const BYTES_ASSUMED: u64 = 2 << 30;
 
+/// A node with less memory is small. What its work takes beyond the account is as much as on a large one, so its fixed parts
+/// must leave more free.
+const SMALL_BELOW: u64 = 1 << 30;
+
 /// The memory that the node may use: the machine's, or what its container or service is allowed if that is less.
 pub(crate) fn usable_bytes() -> u64 {
     let machine = platform::total_memory_bytes().unwrap_or(BYTES_ASSUMED);
@@ -43,7 +47,15 @@ pub(crate) fn huge_blocks(free_disk_bytes: u64) -> HugeBlocks {
 
 /// What is left for the program, its threads' stacks, and memory that is freed but not yet returned to the system.
 fn reserve(usable_bytes: u64) -> u64 {
-    (usable_bytes / 8).max(48 << 20).min(usable_bytes / 4)
+    match usable_bytes {
+        ..SMALL_BELOW => (usable_bytes / 32 * 7).min(112 << 20),
+        _ => usable_bytes / 8,
+    }
+}
+
+/// The part for unflushed memtables. Each long job keeps those alive that there were when it began.
+fn for_memtables(usable_bytes: u64) -> u64 {
+    usable_bytes / if usable_bytes < SMALL_BELOW { 16 } else { 8 }
 }
 
 /// The size of the [`Account`]. A small node needs a larger part, because the longest value is as long there.
@@ -54,8 +66,8 @@ fn for_work(usable_bytes: u64) -> u64 {
 /// The account of a node with this data directory.
 pub(crate) fn account(directory: &Path) -> Arc<Account> {
     let usable = usable_bytes();
-    // A quarter stays free for what cannot wait, such as the entries that other nodes send.
-    let other_bytes = usable / 4 * 3 - for_work(usable);
+    // A third stays free for what cannot wait, such as the entries that other nodes send.
+    let other_bytes = usable / 3 * 2 - for_work(usable);
     Account::new(
         for_work(usable),
         for_one_write(),
@@ -66,8 +78,10 @@ pub(crate) fn account(directory: &Path) -> Arc<Account> {
 
 /// The most that the cache may have: what the reserve, the working memory, the memtables and the log leave.
 pub(crate) fn for_cache(usable_bytes: u64) -> u64 {
-    let others =
-        reserve(usable_bytes) + for_work(usable_bytes) + usable_bytes / 8 + (for_log_mib(usable_bytes) << 20);
+    let others = reserve(usable_bytes)
+        + for_work(usable_bytes)
+        + for_memtables(usable_bytes)
+        + (for_log_mib(usable_bytes) << 20);
     usable_bytes
         .saturating_sub(others)
         .min(usable_bytes / 4)
@@ -107,12 +121,12 @@ pub fn for_cache_mib(nodes: u64) -> u64 {
     ((for_cache(usable_bytes()) / nodes.max(1)) >> 20).clamp(8, 1 << 22)
 }
 
-/// The engine's options. It gets at most [`for_cache`] for its cache, and an eighth of `usable_bytes` for unflushed memtables.
+/// The engine's options. It gets at most [`for_cache`] for its cache, and [`for_memtables`] for unflushed memtables.
 /// Those cost twice their size, because the Raft log keeps their entries in memory until they are flushed.
 pub(crate) fn for_engine(usable_bytes: u64, cache_bytes: u64) -> LsmOptions {
     /// With fewer, writes would stop before they are slowed.
     const MEMTABLES_MIN: u64 = 10;
-    let share = usable_bytes / 8;
+    let share = for_memtables(usable_bytes);
     let mut options = LsmOptions::caching(cache_bytes.min(for_cache(usable_bytes)));
     // In a larger memtable more writes overwrite each other, and so are never sorted, flushed or compacted.
     let wanted = (cache_bytes / 64).clamp(options.memtable_bytes as u64, 64 << 20);
@@ -144,8 +158,8 @@ mod tests {
             [64, 256, 512, 2048, 65_536].map(mib),
             [
                 (8, 1, 10),
-                (16, 3, 32),
-                (64, 6, 64),
+                (24, 1, 16),
+                (48, 3, 32),
                 (104, 16, 256),
                 (104, 16, 512)
             ]
