@@ -45,7 +45,7 @@ impl WrittenSlots {
         };
         let mut add = |slot| _ = by_slot.insert(slot, index);
         match op {
-            // The first two change no key, and only the lock table knows what a Finish writes.
+            // A Stage or a Prepare changes no key, and only the lock table knows what a Finish writes.
             Op::Stage(_) | Op::Prepare(_) | Op::Finish(_) => {}
             Op::Ran(ran) => {
                 add(ran.slot);

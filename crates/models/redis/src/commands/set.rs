@@ -309,7 +309,6 @@ fn scan_members(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWrite
 
 // ---- several sets ----
 
-/// Combines several sets into one list of members.
 /// Finds the members of a result, and keeps none of its reads. Only those of a union may repeat.
 type Combine = fn(&Keys<'_, '_>, &[Set], Found<'_>) -> Result<(), EngineError>;
 

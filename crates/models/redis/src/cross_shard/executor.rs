@@ -90,7 +90,7 @@ struct Written {
     changes: BTreeMap<(u16, Bytes), Option<Bytes>>,
     /// Whether database 0 is flushed before `changes` are applied.
     flushes: bool,
-    /// Those of the first transaction, which is then also the last.
+    /// The large copies that are still to be made. A transaction with such a copy is alone in its batch.
     copies: Vec<DeferredCopy>,
     /// The last generation (the number under which a large value's rows are stored) that was given out, or 0.
     generation: u64,

@@ -24,7 +24,7 @@ pub struct DeferredCopy {
     marker: Bytes,
 }
 
-/// Those of the running transaction.
+/// The copies that the running transaction has deferred.
 #[derive(Debug, Default)]
 pub(crate) struct DeferredCopies(RefCell<Vec<DeferredCopy>>);
 

@@ -74,7 +74,7 @@ impl<T> Sink<'_, T> {
 }
 
 impl Keys<'_, '_> {
-    /// The bytes of elements that a command may collect without a thought.
+    /// The bytes of elements that a command may collect before it has to work in steps.
     pub(crate) fn one_step_bytes(&self) -> u64 {
         let least = limits::current().budget_min as u64;
         // A script's last command may have next to nothing left of its budget.

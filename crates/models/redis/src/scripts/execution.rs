@@ -454,7 +454,7 @@ fn script(
     runner: &mut dyn Runner,
 ) -> Result<Result<Reply, Vec<u8>>, Stop> {
     // A read stores no text, and runs the code by which its node has found it to be read-only.
-    // Nor does a request that is replicated by its calls, since that would be none.
+    // Nor does a request that is replicated by its calls: storing the text is no call, so replicas would not repeat it.
     let is_read = shard.reading.is_some() || shard.recording.is_some();
     let has_texts = has_texts && !(is_read && call.source.is_some());
     if let Some(function) = call.function {

@@ -66,7 +66,7 @@ pub struct Notifications {
 pub struct ExecutionOutput {
     /// The rows to write.
     pub rows: WriteBatch,
-    /// Those that have gone to disk, if the transaction could spill.
+    /// The changed rows that the transaction has spilled to disk, which `rows` lacks.
     pub(crate) spill: Result<Option<Spill>, EngineError>,
     /// The totals of the session table after them.
     pub sessions: SessionTotals,

@@ -47,7 +47,7 @@ struct Commands {
     /// With the bytes that each needs.
     tickets: BTreeMap<u64, usize>,
     last_ticket: u64,
-    /// Those up to this ticket have waited in vain.
+    /// Commands with this ticket or a lower one have waited too long. They are refused unless they fit at their next try.
     refused_through: u64,
 }
 

@@ -21,11 +21,11 @@ const OLD_ENCODING_MAX: u8 = 18;
 /// Which encodings a payload may have, by its version.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Encodings {
-    /// Those of Redis 7.0.
+    /// The RDB encodings of Redis 7.0.
     Old,
-    /// Those of [newer](super::payload::is_newer) versions too.
+    /// Also the encodings of [newer](super::payload::is_newer) versions of Redis.
     Newer,
-    /// Those of a [`TimedHash`].
+    /// The encodings of a [hash whose fields have deadlines](TimedHash).
     Timed,
 }
 
