@@ -13,6 +13,7 @@ mod blocks;
 mod cache;
 mod file;
 mod filter;
+mod format;
 mod hook;
 mod peek;
 mod range_size;
@@ -34,19 +35,18 @@ use std::sync::{Arc, Mutex, OnceLock, RwLock, RwLockReadGuard};
 
 use lsm_tree::compaction::Leveled;
 use lsm_tree::compaction::filter::Factory;
-use lsm_tree::config::{
-    BlockSizePolicy, BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry,
-    PinningPolicy,
-};
+use lsm_tree::config::PinningPolicy;
+use lsm_tree::table::Writer;
 use lsm_tree::{
-    AbstractTree as _, AnyTree, CompressionType, Config, DescriptorTable, Error, InternalValue,
-    SequenceNumberCounter, Table, Tree as LsmTree,
+    AbstractTree as _, AnyTree, Config, DescriptorTable, Error, InternalValue, SequenceNumberCounter, Table,
+    Tree as LsmTree,
 };
 
 use self::backoff::Backoff;
 use self::cache::Cache;
 pub(super) use self::file::Disk;
 use self::file::TableFile;
+use self::format::{Format, index_bytes_of_long_key};
 use self::hook::HookFactory;
 use self::reader::Reader;
 use self::run::Run;
@@ -55,7 +55,7 @@ pub(super) use self::sample::Sample;
 pub(super) use self::tables::{Level, Tables};
 use self::threads::Choices;
 use self::waits::Waits;
-use super::locks::{locked, read};
+use super::locks::{locked, read, write};
 use super::pace::Pace;
 use super::space::DiskSpace;
 use super::writeback::TableWatcher;
@@ -67,16 +67,10 @@ use crate::engine::{Bounds, EngineError};
 const TABLES: &str = "tables";
 /// Flushes and compactions check the free disk space after every this many bytes.
 const CHECK_EVERY_BYTES: usize = 256 << 10;
-/// The usual size of a data block, and that in a tree with many long keys.
-const BLOCK_BYTES: [u32; 2] = [4 << 10, 64 << 10];
-/// From what length keys are long, and how many bytes of them are many.
-const LONG_KEY_BYTES: u64 = 1 << 10;
-const MANY_LONG_KEYS_BYTES: u64 = 4 << 20;
-const SMALL_CACHE_BYTES: u64 = 1 << 30;
-/// The size of the Bloom filters in each level. Writing a new key looks it up in every run, and one false positive in a
-/// cold table sends the whole batch to a background job. Level 0 has many runs and the last level most of the keys, so
-/// the rates are one in 100,000, in 15,000 and in 2,000.
-const FILTER_BITS_PER_KEY: [f32; 7] = [24.0, 20.0, 20.0, 20.0, 20.0, 20.0, 16.0];
+/// A flush begins another table after this many bytes of keys and values.
+const FLUSHED_TABLE_BYTES: u64 = 64 << 20;
+/// A flush changes to [`Format::LongKeys`] once the long keys add about this much to the index of a table.
+const FLUSHED_INDEX_BYTES: u64 = 256 << 10;
 
 /// A value or tombstone to be written to a table.
 pub(super) struct Item(InternalValue);
@@ -103,7 +97,7 @@ pub(super) enum Step {
 }
 
 pub(super) struct Tree {
-    /// Write-locked only to switch compression on, and only when it is not in use.
+    /// Write-locked only to set the format of a compaction.
     tree: RwLock<LsmTree>,
     may_compress: AtomicBool,
     /// See [`Engine::allow_parts`](crate::engine::Engine::allow_parts).
@@ -142,7 +136,6 @@ impl Tree {
     ) -> Result<Self, EngineError> {
         let counters = [(); 2].map(|()| SequenceNumberCounter::default());
         let [seqno, visible] = counters.clone();
-        let filter = |bits| FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(bits));
         let hooks = Arc::new(HookFactory {
             space: Arc::clone(space),
             pace: Arc::new(Pace::of_compactions()),
@@ -155,8 +148,6 @@ impl Tree {
             .filter_block_pinning_policy(PinningPolicy::disabled())
             .index_block_pinning_policy(PinningPolicy::disabled())
             .use_descriptor_table(Some(Arc::clone(&open_files)))
-            .data_block_compression_policy(CompressionPolicy::disabled())
-            .filter_policy(FilterPolicy::new(FILTER_BITS_PER_KEY.map(filter)))
             .with_compaction_filter_factory(Some(Arc::clone(&hooks) as Arc<dyn Factory>));
         let tree = match config.open() {
             Ok(AnyTree::Standard(tree)) => tree,
@@ -320,7 +311,7 @@ impl Tree {
         changes: impl Iterator<Item = Result<Item, EngineError>>,
     ) -> Result<Vec<Table>, Error> {
         let mut bytes = 0;
-        let items = changes.map(|item| {
+        let items = changes.map(|item| -> Result<_, Error> {
             let Item(mut item) = item.map_err(io::Error::other)?;
             let before = bytes;
             bytes += item.key.user_key.len() + item.value.len();
@@ -338,8 +329,46 @@ impl Tree {
             item.key.seqno = seqno;
             Ok(item)
         });
-        let written = self.tree().flush_to_tables(items)?;
-        Ok(written.map(|(tables, _)| tables).unwrap_or_default())
+        let (mut items, mut tables, mut format) = (items.peekable(), Vec::new(), Format::Usual);
+        while items.peek().is_some() {
+            tables.extend(self.write_table(&mut format, &mut items)?);
+        }
+        Ok(tables)
+    }
+
+    /// Writes the first of `items` to a table, until that is full or the rest needs another `format`.
+    fn write_table(
+        &self,
+        format: &mut Format,
+        items: impl Iterator<Item = Result<InternalValue, Error>>,
+    ) -> Result<Option<Table>, Error> {
+        let id = self.watcher.ids.next();
+        let path = self.watcher.folder.join(id.to_string());
+        let mut writer = format.for_flush(Writer::new(path.clone(), id, 0)?);
+        let (mut bytes, mut index_bytes) = (0, 0);
+        for item in items {
+            let item = item?;
+            let (key_bytes, value_bytes) = (item.key.user_key.len() as u64, item.value.len() as u64);
+            writer.write(item)?;
+            bytes += key_bytes + value_bytes;
+            if *format == Format::Usual {
+                index_bytes += index_bytes_of_long_key(key_bytes, value_bytes);
+            }
+            if index_bytes >= FLUSHED_INDEX_BYTES {
+                *format = Format::LongKeys;
+                break;
+            }
+            if bytes >= FLUSHED_TABLE_BYTES {
+                break;
+            }
+        }
+        let Some((_, checksum)) = writer.finish()? else {
+            return Ok(None);
+        };
+        let tree_id = self.tree().id();
+        let cache = Arc::clone(&self.tree().config.cache);
+        let open_files = Some(Arc::clone(&self.open_files));
+        Table::recover(path, checksum, 0, tree_id, cache, open_files, false, false).map(Some)
     }
 
     /// Runs up to `count` leveled compactions at once, if level 0 has `runs` runs or a lower level exceeds its target
@@ -452,11 +481,15 @@ impl Tree {
             .for_each(|reader| self.open_files.remove_for_table(&reader.file.id));
     }
 
-    /// The size of all top-level indexes.
+    /// The size of the largest index that is read in one piece, and of all top levels of partitioned ones.
     #[cfg(test)]
-    pub(super) fn top_index_bytes(&self) -> u32 {
+    pub(super) fn index_bytes(&self) -> (u32, u32) {
         let version = self.tree().current_version();
-        version.iter_tables().map(|table| table.regions.tli.size()).sum()
+        let regions = version.iter_tables().map(|table| table.regions);
+        regions.fold((0, 0), |(largest, top_levels), regions| match regions.index {
+            Some(_) => (largest, top_levels + regions.tli.size()),
+            None => (largest.max(regions.tli.size()), top_levels),
+        })
     }
 
     pub(super) fn figures(&self) -> EngineFigures {
@@ -467,51 +500,18 @@ impl Tree {
     }
 
     pub(super) fn allow_compression(&self) {
-        // A compaction usually follows a flush, whose thread may still hold the tree. So the first attempt is made now.
-        if !self.may_compress.swap(true, Ordering::Relaxed) {
-            self.choose_format();
-        }
+        self.may_compress.store(true, Ordering::Relaxed);
     }
 
-    /// Sets how new tables are written. If the tree is in use, nothing happens, and the next compaction tries again.
+    /// Sets how the next compaction writes its tables. None may be running.
     fn choose_format(&self) {
-        use CompressionType::{Lz4, None};
-        let has_long_keys = self.long_key_bytes() >= MANY_LONG_KEYS_BYTES;
-        let Ok(mut tree) = self.tree.try_write() else {
-            return;
-        };
-        let Some(config) = Arc::get_mut(&mut tree.0).and_then(|tree| Arc::get_mut(&mut tree.config)) else {
-            return;
-        };
-        let may_compress = self.may_compress.load(Ordering::Relaxed);
-        if may_compress {
-            // The first two levels are small, and are rewritten all the time.
-            config.data_block_compression_policy = CompressionPolicy::new([None, None, Lz4]);
-        }
-        // A compressed table may have a hundred times the keys, and each block of its index has to fit into the cache.
-        let is_small = may_compress && self.cache.figures().cache_capacity_bytes < SMALL_CACHE_BYTES;
-        let has_parts = PinningPolicy::new([false, false, is_small, true]);
-        config.filter_block_partitioning_policy = has_parts.clone();
-        // An index has the last key of each block, so with usual blocks it is as large as the long keys themselves. In one piece
-        // it would not fit into the cache. In parts its top level has all those keys again, and stays in memory.
-        config.data_block_size_policy = BlockSizePolicy::all(BLOCK_BYTES[usize::from(has_long_keys)]);
-        config.index_block_partitioning_policy = match has_long_keys {
-            true => PinningPolicy::all(true),
-            false => has_parts,
-        };
-    }
-
-    /// About how many bytes the keys of those tables have whose keys are long on average.
-    fn long_key_bytes(&self) -> u64 {
-        let of_table = |table: &Table| {
-            let (regions, counts) = (table.regions, &table.metadata);
-            let listed = regions
-                .index
-                .map_or(counts.data_block_count, |_| counts.index_block_count);
-            let key_bytes = u64::from(regions.tli.size()) / listed.max(1);
-            u64::from(key_bytes >= LONG_KEY_BYTES) * key_bytes * counts.item_count
-        };
-        self.tree().current_version().iter_tables().map(of_table).sum()
+        let cache_bytes = self.cache.figures().cache_capacity_bytes;
+        let version = self.tree().current_version();
+        let format = Format::after(version.iter_tables(), cache_bytes);
+        let mut tree = write(&self.tree);
+        let config = Arc::get_mut(&mut tree.0).and_then(|tree| Arc::get_mut(&mut tree.config));
+        let config = config.expect("only a compaction shares the tree's configuration");
+        format.for_compactions(config, self.may_compress.load(Ordering::Relaxed), cache_bytes);
     }
 
     fn tree(&self) -> RwLockReadGuard<'_, LsmTree> {

@@ -503,14 +503,22 @@ fn a_read_that_waits_for_memory_does_not_look_like_a_disk_that_hangs() {
 }
 
 #[test]
-fn few_of_many_long_keys_are_in_top_level_indexes() {
+fn long_keys_have_small_indexes_that_can_be_evicted() {
     let scratch = Scratch::new("long-keys");
-    let mut engine = scratch.open_without_merges(options());
-    let long = |n| Bytes::from([&key(n)[..], &[b'x'; 8000]].concat());
+    let mut engine = scratch.open_without_merges(LsmOptions {
+        cache_bytes: 48 * MIB,
+        ..options()
+    });
+    engine.allow_compression();
+    // With a common prefix they would compress to almost nothing, and all be in one table.
+    let long = |n| Bytes::from([&[b'x'; 8000], &key(n)[..]].concat());
     let changes = Vec::from_iter((0..3000).map(|n| (long(n), text(n))));
     flush(&mut engine, WriteBatch { changes });
+    let flushed = engine.shared.tree.index_bytes();
     rewrite(&engine);
-    let bytes = engine.shared.tree.top_index_bytes();
-    assert!(bytes < 3000 * 8000 / 6, "{bytes}");
+    for (largest, top_levels) in [flushed, engine.shared.tree.index_bytes()] {
+        assert!(largest < 3000 * 8000 / 6, "{largest}");
+        assert_eq!(top_levels, 0);
+    }
     assert_eq!(engine.snapshot().get(&long(1234)).unwrap(), text(1234));
 }

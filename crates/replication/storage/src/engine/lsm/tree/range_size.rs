@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_random::mix;
 
-use super::blocks::Blocks;
+use super::blocks::{Blocks, Cached as _};
 use super::file::Disk;
 use super::reader::Reader;
 use super::rows::{Rows, hash};
@@ -25,6 +25,8 @@ use crate::engine::{EngineError, SizeSample};
 const LIVE_BLOCKS: f64 = 400.0;
 /// The most blocks that are read, if nearly all are dead.
 const BLOCKS_MAX: usize = 8192;
+/// The most memory that the blocks to be read take meanwhile. Each has two keys, so only long keys reach it.
+const CANDIDATE_BYTES_MAX: usize = 8 << 20;
 /// With fewer live blocks than this among those, the standard error exceeds 10 %.
 const ROUGH_BELOW: f64 = 100.0;
 /// A range of at most this many blocks gets a point for each row, so that even a tiny one can be divided.
@@ -65,6 +67,8 @@ struct Candidate<'a> {
 struct Candidates<'a> {
     /// By priority, and by a serial number that makes the key unique.
     by_priority: BTreeMap<(u64, u64), Candidate<'a>>,
+    /// The memory that they take.
+    bytes: usize,
     /// The highest priority among the blocks that were left out.
     threshold: u64,
     /// The number and the weight of all blocks.
@@ -146,10 +150,12 @@ impl<'a> Candidates<'a> {
     }
 
     fn insert(&mut self, priority: u64, candidate: Candidate<'a>) {
+        self.bytes += candidate.block.bytes();
         self.by_priority.insert((priority, self.count), candidate);
-        if self.by_priority.len() > BLOCKS_MAX
-            && let Some(((lowest, _), _)) = self.by_priority.pop_first()
+        while (self.by_priority.len() > BLOCKS_MAX || self.bytes > CANDIDATE_BYTES_MAX)
+            && let Some(((lowest, _), left_out)) = self.by_priority.pop_first()
         {
+            self.bytes -= left_out.block.bytes();
             self.threshold = lowest;
         }
     }
