@@ -400,3 +400,21 @@ fn a_restore_from_a_backup_or_an_archive_repeats_no_revision() {
         );
     }
 }
+
+#[test]
+fn linearizable_reads_ask_a_majority_whatever_the_clocks_say() {
+    let (cluster, etcd) = start::<3>();
+    etcd[0].put("a", "1", 0);
+    let rounds = || -> f64 {
+        cluster
+            .nodes
+            .iter()
+            .map(|node| metric(node, "store_reads_by_round_total"))
+            .sum()
+    };
+    let before = rounds();
+    for client in etcd.iter().cycle().take(90) {
+        assert_eq!(client.all()["count"], "1");
+    }
+    until("each read has taken a round", || rounds() >= before + 90.0);
+}

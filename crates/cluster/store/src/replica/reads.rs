@@ -12,7 +12,7 @@
 //!
 //! Codes such as R5 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{ArchiveQuery, Query, ReadIndex, properties};
+use quorate_proto::{ArchiveQuery, KeySpace, Query, ReadIndex, properties};
 use quorate_raft::Index;
 
 use super::Replica;
@@ -51,6 +51,8 @@ impl Replica {
             && match self.descriptor.membership.members[..] {
                 // The only member cannot be deposed. If it hibernates, a round wakes it, so that its load is reported.
                 [_] => self.applied.term == self.raft.term() && !self.is_asleep(),
+                // etcd's clients are promised linearizable reads whatever the clocks do, as in a paused virtual machine.
+                _ if self.descriptor.span.key_space() == Some(KeySpace::Etcd) => false,
                 _ => self.holds_lease(host.options.lease_us(), times.mono_us),
             }
     }
