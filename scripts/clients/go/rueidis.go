@@ -13,11 +13,10 @@ import (
 
 // checkRueidis tries automatic pipelining, commands on several keys, the client-side cache, messages and locks.
 func checkRueidis(address, otherAddress string) {
-	// rueidis takes a server that answers CLUSTER SLOTS for a cluster. There are two cures: this option for the first
-	// client, and for the other a node with --cluster-probes off.
-	forced := rueidis.ClientOption{InitAddress: []string{address}, ForceSingleClient: true}
-	defaults := rueidis.ClientOption{InitAddress: []string{otherAddress}}
-	one, other := must(rueidis.NewClient(forced)), must(rueidis.NewClient(defaults))
+	// rueidis takes a server that answers CLUSTER SLOTS for a cluster, and would split MSetNX. Nodes know it by its name.
+	defaults := rueidis.ClientOption{InitAddress: []string{address}}
+	forced := rueidis.ClientOption{InitAddress: []string{otherAddress}, ForceSingleClient: true}
+	one, other := must(rueidis.NewClient(defaults)), must(rueidis.NewClient(forced))
 
 	var workers sync.WaitGroup
 	for range 16 {
@@ -70,8 +69,8 @@ func checkRueidis(address, otherAddress string) {
 	workers.Wait()
 	expect("a lock loses no update", 420, must(one.Do(ctx, one.B().Get().Key("rueidis:count").Build()).AsInt64()))
 
-	checkFreeLocks("a node with default settings", address)
-	checkFreeLocks("a node that is not taken for a cluster", otherAddress)
+	checkFreeLocks("one node", address)
+	checkFreeLocks("another node", otherAddress)
 }
 
 // checkFreeLocks has 16 goroutines take locks that nobody else wants, with the library's defaults. The goroutines share one

@@ -224,8 +224,8 @@ settings! {
         redis_mode: Choice<RedisMode> as RedisMode = RedisMode::Proxy;
         /// Whether a node that is not in cluster mode answers `CLUSTER SLOTS` and the like.
         ///
-        /// Turn it off for libraries that take such an answer for a Redis Cluster, as rueidis does. Cluster clients
-        /// then cannot connect. See [differences.md](differences.md#cluster-topology).
+        /// Turn it off for libraries that take such an answer for a Redis Cluster, and are not recognized by name. Cluster
+        /// clients then cannot connect. See [differences.md](differences.md#cluster-topology).
         cluster_probes: Choice<Switch> as bool = Switch::On;
         /// Name of the master for clients with Sentinel settings.
         ///

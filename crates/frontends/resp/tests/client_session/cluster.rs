@@ -273,3 +273,17 @@ fn a_node_can_be_set_to_deny_that_it_is_a_cluster() {
             .starts_with("+OK\r\n*5")
     );
 }
+
+#[test]
+fn libraries_that_guess_the_mode_are_told_that_there_is_no_cluster() {
+    for library in ["SE.Redis", "rueidis", "rueidis(centrifuge)"] {
+        let (mut node, mut store) = super::harness();
+        assert_eq!(
+            node.ask(
+                &mut store,
+                &format!("CLIENT SETINFO lib-name {library}\r\nCLUSTER SLOTS")
+            ),
+            "+OK\r\n-ERR This instance has cluster support disabled\r\n"
+        );
+    }
+}

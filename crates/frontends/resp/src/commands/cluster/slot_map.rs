@@ -34,8 +34,8 @@ impl MapKind {
     /// # Errors
     ///
     /// In proxy mode, the error of a Redis without cluster mode if the node is set to give it. StackExchange.Redis
-    /// always gets it: it asks every server for CLUSTER NODES, and if one answers, it refuses commands on keys of
-    /// several slots.
+    /// and rueidis always get it: they ask every server for its slots, and if one answers, they refuse or split commands on
+    /// keys of several slots.
     pub(super) fn of(client: &Client, node: &NodeView) -> Result<Self, Failure> {
         let names = (
             client.identity.label(Label::Library),
@@ -43,10 +43,11 @@ impl MapKind {
         );
         let is_stack_exchange =
             names.0.starts_with(b"SE.Redis") || names.1.windows(11).any(|part| part == b"(SE.Redis-v");
+        let guesses_mode = is_stack_exchange || names.0.starts_with(b"rueidis");
         match client.routing.mode {
             RouteMode::Redirect => Ok(Self::AllOwned),
             RouteMode::Proxy if client.routing.has_chosen_mode => Ok(Self::KnownLeaders),
-            RouteMode::Proxy if is_stack_exchange || !node.answers_cluster_probes => {
+            RouteMode::Proxy if guesses_mode || !node.answers_cluster_probes => {
                 Err(Failure::Fixed("ERR This instance has cluster support disabled"))
             }
             RouteMode::Proxy => Ok(Self::OneOwner),
