@@ -14,8 +14,8 @@ tls:
 password:
   enabled: true
 # A secret with `password`, and with `ca.crt`, `node.crt` and `node.key`, or without TLS `cluster.secret`.
-# If empty, the chart makes one at the first install. Name one if a tool renders the chart without access to the cluster, as
-# Argo CD does; each rendering would otherwise have new keys.
+# If empty, the chart makes one at the first install. It is required if a tool renders the chart without access to the
+# cluster, as Argo CD does, because each rendering would have new keys.
 existingSecret: ""
 
 # Any settings of docs/reference/configuration.md, such as `hold_upgrades: "on"`.

@@ -1,5 +1,9 @@
 {{- if not .Values.existingSecret }}
 {{- $name := include "quorate.name" . }}
+{{- /* With access to the cluster, even a list without items is not empty. */}}
+{{- if not (lookup "v1" "Secret" .Release.Namespace "") }}
+{{- fail "without access to the cluster, as under Argo CD or `helm template`, each rendering would make new keys and lock the nodes out: create a secret, and name it in existingSecret (docs/kubernetes.md)" }}
+{{- end }}
 apiVersion: v1
 kind: Secret
 metadata:
