@@ -62,6 +62,7 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
     // configuration may wait for a name server.
     watch_signals(&shutdown, &starting)
         .map_err(|error| Failure::new(format!("cannot watch for signals: {error}")))?;
+    keep_files_private();
     let config = ServerConfig::load(args.layer, args.config.as_deref())
         .map_err(|error| Failure::usage(error.to_string()))?;
     init_logs(&config.log_level, config.log_format)?;
@@ -78,6 +79,12 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
         RunError::Config(error) => Failure::usage(error.to_string()),
         error => Failure::new(error.to_string()),
     })
+}
+
+/// Lets no other user access the files and directories that this process and its children create.
+pub(crate) fn keep_files_private() {
+    use rustix::fs::Mode;
+    rustix::process::umask(Mode::RWXG | Mode::RWXO);
 }
 
 fn log_filter(given: &str) -> Result<EnvFilter, Failure> {

@@ -21,6 +21,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
 use std::io;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use quorate_storage::disk::whole_file;
@@ -123,13 +124,17 @@ pub(crate) struct DataDir {
 }
 
 impl DataDir {
-    /// Opens and locks a directory, which is created if it is missing.
+    /// Opens and locks a directory, which is created if it is missing. Other users lose their access to it.
     pub(crate) fn open(path: &Path) -> Result<Self, DataDirError> {
         check_kind(path)?;
         whole_file::create_folder(path).map_err(|source| DataDirError::Io {
             path: path.to_owned(),
             source,
         })?;
+        // The directory itself may be a volume that belongs to another user, as in Kubernetes.
+        for folder in [path, &path.join("log"), &path.join("engine")] {
+            make_private(folder);
+        }
         let name = path.join("LOCK");
         let failed = |source| DataDirError::Io {
             path: name.clone(),
@@ -297,6 +302,16 @@ impl DataDir {
         File::open(&self.path)
             .and_then(|dir| dir.sync_all())
             .map_err(|e| self.failed("", e))
+    }
+}
+
+/// Takes all permissions on a folder away from the group and from others, if it exists and this process may change them.
+fn make_private(folder: &Path) {
+    let mode = fs::metadata(folder).map_or(0, |about| about.permissions().mode());
+    if mode & 0o077 != 0
+        && let Err(error) = fs::set_permissions(folder, fs::Permissions::from_mode(mode & !0o077))
+    {
+        tracing::debug!(folder = %folder.display(), %error, "the permissions stay as they are");
     }
 }
 

@@ -69,6 +69,7 @@ pub struct DevArgs {
 pub fn run(args: DevArgs) -> Result<(), Failure> {
     let signals = Signals::watch(&[SIGTERM, SIGINT])?;
     let restarts = Signals::watch(&[SIGUSR1])?;
+    crate::serve::keep_files_private();
     quorate_server::config::check_tilde(&args.data).map_err(|error| Failure::usage(error.to_string()))?;
     for name in node::NOT_INHERITED
         .iter()
