@@ -17,7 +17,7 @@ use quorate_storage::engine::Engine;
 use quorate_storage::{ClusterId, Identity, Incarnation, StoreId};
 use quorate_store::{Bootstrap, Store};
 use quorate_tls::PeerTls;
-use quorate_transport::{Inquiry, inquire_with};
+use quorate_transport::{Inquiry, await_dialer, inquire_with};
 
 use crate::config::{self, ServerConfig};
 use crate::data_dir::{self, DataDir, DataDirError};
@@ -270,6 +270,24 @@ fn unanswered(error: ClientError) -> String {
             format!("{error} (--join takes a node's address for clients, not that for peers)")
         }
         _ => error.to_string(),
+    }
+}
+
+/// Fails if a node is about to found a cluster by itself, while the stores of a running one are dialing its address. It is
+/// then the founder of that cluster, restarted with its first settings and without its data, and would answer their clients
+/// from an empty store.
+pub(crate) fn await_former_peers(config: &ServerConfig) -> Result<(), RunError> {
+    let is_alone = (config.bootstrap.as_ref()).is_none_or(|bootstrap| bootstrap.members.len() == 1);
+    if !is_alone || !config.join.is_empty() || config.new_cluster {
+        return Ok(());
+    }
+    match await_dialer(config.peer).map_err(RunError::bind("peers", config.peer))? {
+        None => Ok(()),
+        Some(dialer) => Err(RunError::Expected {
+            dir: config.data.clone(),
+            addr: config.peer,
+            dialer: dialer.ip(),
+        }),
     }
 }
 

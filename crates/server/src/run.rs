@@ -91,6 +91,19 @@ pub enum RunError {
         /// Its reason.
         reason: String,
     },
+    /// A running cluster expects one of its stores at the address of a node that was about to found a cluster.
+    #[error(
+        "{dir}: empty, but a node at {dialer} expects a store of its cluster at {addr}; nothing was written. Is the disk \
+         mounted? --join joins that cluster as a new store, and --new-cluster begins another one"
+    )]
+    Expected {
+        /// The directory.
+        dir: PathBuf,
+        /// This node's peer address.
+        addr: SocketAddr,
+        /// The host that has dialed it.
+        dialer: std::net::IpAddr,
+    },
     /// The first nodes of a new cluster need roles that this one does not have.
     #[error("{dir}: nothing was written: --roles is {roles}, but {reason}")]
     FirstRoles {
@@ -172,6 +185,7 @@ pub fn run_and_notify(
     }
     if expected.is_none() {
         new_store::ask_peers(&config, certificates.get().peers.as_ref())?;
+        new_store::await_former_peers(&config)?;
     }
     let dir = DataDir::open(&config.data)?;
     let locked_us = clock::mono_us();

@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate::client::Reply;
 use rustix::process::Signal;
 
-use crate::support::{Cluster, ask, bulk, ok, run_to_end};
+use crate::support::{Cluster, ask, bulk, ok, quorate, run_to_end, until};
 
 const REFUSAL: Duration = Duration::from_secs(30);
 
@@ -61,10 +62,46 @@ fn an_empty_directory_that_had_a_store_does_not_become_a_new_cluster() {
     cluster.nodes[0].args.push("--new-cluster".to_owned());
     cluster.nodes[0].start();
     cluster.wait_ready();
-    assert_eq!(
-        ask(&mut cluster.client(0), "EXISTS k"),
-        quorate::client::Reply::Int(0)
+    assert_eq!(ask(&mut cluster.client(0), "EXISTS k"), Reply::Int(0));
+}
+
+#[test]
+fn a_founder_that_has_lost_its_whole_volume_does_not_found_a_second_cluster() {
+    let secrets = tempfile::tempdir().unwrap();
+    let mut command = quorate();
+    command.args(["cert", "secret", "--dir"]).arg(secrets.path());
+    assert_eq!(run_to_end(command, REFUSAL).0, Some(0));
+    let secret = format!(
+        "--cluster-secret-file={}/cluster.secret",
+        secrets.path().display()
     );
+    for flags in [&[][..], &[secret.as_str()]] {
+        let mut cluster = Cluster::alone_with(flags);
+        let mut joining = vec![format!("--join={}", cluster.nodes[0].addr())];
+        if !flags.is_empty() {
+            until("a token", || {
+                match ask(&mut cluster.client(0), "QUORATE TOKEN 600") {
+                    Reply::Bulk(token) => {
+                        joining.extend([format!("--join-token={}", token.escape_ascii()), secret.clone()]);
+                        true
+                    }
+                    _ => false,
+                }
+            });
+        }
+        cluster.add(&Vec::from_iter(joining.iter().map(String::as_str)));
+        cluster.wait_ready();
+        cluster.nodes[0].kill();
+        let data = &cluster.nodes[0].data;
+        std::fs::remove_dir_all(data).unwrap();
+        std::fs::remove_file(memory(&cluster)).unwrap();
+        let (code, said) = run_to_end(cluster.nodes[0].command(), REFUSAL);
+        assert_eq!(code, Some(1), "{said}");
+        assert!(
+            said.contains("expects a store of its cluster") && !data.exists(),
+            "{said}"
+        );
+    }
 }
 
 #[test]

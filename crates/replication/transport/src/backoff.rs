@@ -5,7 +5,7 @@ use quorate_random::SplitMix64;
 /// The first delay.
 const DELAY_US_MIN: u64 = 20_000;
 /// The longest delay.
-const DELAY_US_MAX: u64 = 1_000_000;
+pub(crate) const DELAY_US_MAX: u64 = 1_000_000;
 /// A connection that lasted this long resets the backoff. After a shorter one the delay keeps doubling, so that a peer
 /// that connects but whose frames are rejected is not redialed constantly.
 pub(crate) const GOOD_US: u64 = 1_000_000;

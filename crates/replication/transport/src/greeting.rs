@@ -20,7 +20,7 @@ pub const PROTOCOL_VERSION_MAX: u16 = quorate_proto::CLUSTER_VERSION_MAX;
 /// The reply of a node that requires TLS to a plaintext connection: TLS's `handshake_failure` alert.
 pub(crate) const TLS_REQUIRED: &[u8] = &[0x15, 3, 3, 0, 2, 2, 40];
 
-const MAGIC: [u8; 4] = *b"QRTP";
+pub(crate) const MAGIC: [u8; 4] = *b"QRTP";
 /// Magic, kind, versions, length of the body, checksum of those and the body.
 const PREFIX_BYTES: usize = 17;
 /// The offset of the checksum in the prefix.

@@ -4,19 +4,26 @@
 //! The inquiry is a handshake with incarnation zero. The peer answers as to any hello, but does not remember the
 //! sender, and the connection ends with the answer.
 //!
+//! A store that knows no peers cannot ask. It listens instead for peers that are still dialing its address.
+//!
 //! Codes such as P7 name rules in `docs/internals/rules.md`.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
 use quorate_storage::{ClusterId, Identity, Incarnation, StoreId};
 use quorate_tls::{PeerTls, Stream};
 
-use crate::greeting::{Greeting, GreetingBody, Hello, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN};
+use crate::backoff::DELAY_US_MAX;
+use crate::greeting::{Greeting, GreetingBody, Hello, MAGIC, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN};
 
 /// The incarnation of a store that is not formatted yet. No real incarnation has this value.
 pub(crate) const UNFORMATTED: Incarnation = Incarnation(0);
+
+/// How long a running store may take to dial again: its longest backoff, and some time for its timer and the network.
+const REDIAL_MAX: Duration = Duration::from_micros(DELAY_US_MAX + 300_000);
+const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
 
 /// A peer's answer.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -84,4 +91,30 @@ pub fn inquire_with(
             None => {}
         }
     }
+}
+
+/// Listens at a peer address for as long as a store takes to dial it again. Returns the address of the first one that
+/// does, which shows that a running cluster expects one of its stores here. Connections that do not begin like a peer's,
+/// such as those of health checks, are ignored.
+///
+/// # Errors
+/// If the address cannot be bound.
+pub fn await_dialer(address: SocketAddr) -> io::Result<Option<SocketAddr>> {
+    let listener = TcpListener::bind(address)?;
+    listener.set_nonblocking(true)?;
+    let (until, mut accepted) = (Instant::now() + REDIAL_MAX, Vec::new());
+    while Instant::now() < until {
+        std::thread::sleep(ACCEPT_PAUSE);
+        if let Ok((stream, from)) = listener.accept() {
+            stream.set_nonblocking(true)?;
+            accepted.push((stream, from));
+        }
+        for (stream, from) in &accepted {
+            let mut first = [0; MAGIC.len()];
+            if stream.peek(&mut first).is_ok() && (first == MAGIC || first[0] == quorate_tls::HANDSHAKE) {
+                return Ok(Some(*from));
+            }
+        }
+    }
+    Ok(None)
 }

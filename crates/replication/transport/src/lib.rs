@@ -56,7 +56,7 @@ pub use circuits::{Circuits, DirectLinks};
 pub use frame::FrameError;
 pub use greeting::{PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN};
 pub use inbox::{Inbox, ReadEnd};
-pub use inquiry::{Inquiry, inquire_with};
+pub use inquiry::{Inquiry, await_dialer, inquire_with};
 pub use order::{Class, Handling, Order};
 pub use outbox::{Outbox, Pushed};
 pub use peers::Peers;

@@ -99,7 +99,7 @@ settings! {
         /// store is in a group already, as the first members of a cluster are.
         #[arg(hide_short_help = true)]
         group: Id = "the only group, else none", in "from 1";
-        /// Start a new, empty cluster although the data directory held a store before.
+        /// Start a new, empty cluster although the data directory or the peer address belonged to a store before.
         ///
         /// The flag needs no value. Not with `--bootstrap` or `--join`. Ignored while the directory holds a store. See
         /// [node.md](node.md#a-disk-that-is-not-mounted).
