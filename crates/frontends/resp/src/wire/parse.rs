@@ -105,6 +105,9 @@ pub enum ProtocolError {
     /// Too many arguments (`multibulk`), or an argument that is too long (`bulk`), before a login.
     #[error("ERR Protocol error: unauthenticated {0} length")]
     BeforeLogin(&'static str),
+    /// An HTTP request. Any web page can make a browser send one, with commands in its body.
+    #[error("ERR Protocol error: this port speaks RESP, not HTTP")]
+    Http,
 }
 
 impl ProtocolError {
@@ -588,11 +591,23 @@ impl Parser {
         let mut line = input.split_to(length + 1);
         line.truncate(length);
         let (words, ranges) = inline::split(&line).map_err(|_| ProtocolError::Quotes)?;
-        Ok(Some(Args {
+        let args = Args {
             frame: words.into(),
             ranges,
-        }))
+        };
+        if is_http(&args) {
+            return Err(ProtocolError::Http);
+        }
+        Ok(Some(args))
     }
+}
+
+/// Whether an inline request is the first line of an HTTP request, whose method a page may choose, or the header that
+/// browsers send next. That one is left if the first line was too long to be read.
+fn is_http(words: &Args) -> bool {
+    let is_request_line =
+        words.len() == 3 && words.get(1).starts_with(b"/") && words.get(2).starts_with(b"HTTP/1.");
+    is_request_line || words.is(0, "post") || words.is(0, "host:")
 }
 
 /// The result of reading a request's arguments.
