@@ -15,7 +15,7 @@ use http_body_util::{BodyExt, Either, Full};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use quorate_grpc::Socket;
-use quorate_grpc::transport::{Charge, Reply, Service as _};
+use quorate_grpc::transport::{Charge, Reply, Service as _, refuse_web_pages};
 use serde_json::json;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
@@ -69,6 +69,7 @@ async fn answer(connection: &Session, request: Request<Incoming>) -> Result<Resp
             .ok_or_else(|| Status::not_found("Not Found"))?;
         return Ok(response(status, Either::Left(text.into())));
     }
+    refuse_web_pages(request.headers())?;
     let method = methods::by_json_path(path)?;
     let (session, bytes_max) = method.admit(connection, request.headers()).await?;
     // Base64 takes four bytes for three.

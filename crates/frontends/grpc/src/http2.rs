@@ -139,6 +139,7 @@ async fn call_within_deadline(
     request: http::Request<RecvStream>,
     outbox: &mut Outbox,
 ) -> Result<(), Status> {
+    refuse_web_pages(request.headers())?;
     let limit = request.headers().get("grpc-timeout").map(|text| {
         parse_timeout(text.as_bytes())
             .ok_or_else(|| Status::invalid_argument("grpc-timeout must be up to eight digits and a unit"))
@@ -150,6 +151,20 @@ async fn call_within_deadline(
             .await
             .unwrap_or_else(|_| Err(Status::deadline_exceeded("the call's grpc-timeout has passed"))),
     }
+}
+
+/// Refuses a call that a browser makes for a web page. It would come from inside the network, and with the user's
+/// certificate.
+///
+/// # Errors
+/// If there is an `Origin` header, which browsers add to every POST.
+pub fn refuse_web_pages(headers: &http::HeaderMap) -> Result<(), Status> {
+    if headers.contains_key(http::header::ORIGIN) {
+        return Err(Status::permission_denied(
+            "quorate: web pages may not make calls, and this one has an Origin header",
+        ));
+    }
+    Ok(())
 }
 
 fn parse_timeout(text: &[u8]) -> Option<Duration> {

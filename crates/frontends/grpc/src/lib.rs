@@ -70,7 +70,7 @@ pub use timer::Ending;
 pub mod transport {
     pub use crate::budget::{Budget, Charge, Kept, Usage, is_fair_share};
     pub use crate::codec::{decode, only_request};
-    pub use crate::http2::{Service, serve_connection};
+    pub use crate::http2::{Service, refuse_web_pages, serve_connection};
     pub use crate::inbox::{Inbox, Metered};
     pub use crate::outbox::Outbox;
     pub use crate::reply::{Overflow, Reply, Spool};
