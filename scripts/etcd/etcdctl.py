@@ -162,7 +162,8 @@ def add_users(ctl: Etcdctl) -> str:
             ctl.run(command).check_returncode()
         return "root"
     with socket.create_connection(("127.0.0.1", ctl.nodes.port(1)), 30) as connection, connection.makefile("rb") as replies:
-        for rules in ("app on >secret ~/app/* +get +set +del", "reader on >secret ~/app/* +get", "default resetpass >sesame"):
+        for rules in ("app on >secret etcd=default ~/app/* +get +set +del", "reader on >secret keyspaces=etcd ~/app/* +get",
+                      "default resetpass >sesame"):
             connection.sendall(f"ACL SETUSER {rules}\r\n".encode())
             if (reply := replies.readline()) != b"+OK\r\n":
                 raise SystemExit(f"ACL SETUSER {rules}: {reply!r}")

@@ -24,7 +24,7 @@ fn ranges_and_transactions_span_shards() {
     };
     insist(0, "QUORATE SPLIT raw k2");
     insist(0, "QUORATE SPLIT txn k2");
-    insist(0, "ACL SETUSER reader on >secret ~k* +get");
+    insist(0, "ACL SETUSER reader on >secret keyspaces=raw,txn ~k* +get");
     (0..3).for_each(|node| insist(node, "AUTH reader secret"));
     let options = Options::default().deadline(LONG);
     let client = blocking::Client::connect(cluster.addrs(), options.clone()).unwrap();

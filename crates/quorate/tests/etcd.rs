@@ -324,7 +324,10 @@ fn users_reach_only_their_prefix_with_a_token_from_any_node() {
     one.put("secret", "1", 1);
     let mut admin = cluster.client(0);
     assert_eq!(
-        ask(&mut admin, "ACL SETUSER app on >pw ~app/* +get +set +del"),
+        ask(
+            &mut admin,
+            "ACL SETUSER app on >pw keyspaces=etcd ~app/* +get +set +del"
+        ),
         ok()
     );
     assert!(

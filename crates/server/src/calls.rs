@@ -21,6 +21,7 @@ use std::sync::mpsc::Sender;
 use std::time::Duration;
 
 use mio::Waker;
+use quorate_acl::Origin;
 use quorate_api::{Failed, Fault, Outcome, Request};
 use quorate_etcd::Permit;
 use tokio::sync::{Semaphore, mpsc};
@@ -33,7 +34,8 @@ use crate::users::logins::Credentials;
 #[derive(Clone)]
 pub(crate) struct Caller {
     pub(crate) address: SocketAddr,
-    /// `None` means the default user, provided that user needs no password.
+    pub(crate) origin: Origin,
+    /// `None` means a [login without a password](quorate_acl::Login::without_password).
     pub(crate) login: Option<Proof>,
 }
 

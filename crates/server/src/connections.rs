@@ -31,6 +31,7 @@ use quorate_resp::{ClientMemory, ClientSession, Numbering, Output};
 use quorate_store::{RouteMode, Worker};
 use quorate_tls::Stream;
 
+use crate::exposure;
 use crate::mailboxes::Tally;
 use stall::Stall;
 
@@ -428,7 +429,17 @@ impl Connections {
             if !connection.wants_read(ahead_max) {
                 break;
             }
-            match connection.socket.read(&mut self.scratch[..wanted]) {
+            let may_shake_hands = shakes_hands && connection.socket.may_shake_hands();
+            let read = connection.socket.read(&mut self.scratch[..wanted]);
+            if may_shake_hands
+                && let Some(origin) = connection
+                    .socket
+                    .established()
+                    .and_then(exposure::certified_origin)
+            {
+                connection.session.set_origin(origin);
+            }
+            match read {
                 Ok(0) => {
                     connection.ended = true;
                     connection.session.hang_up();

@@ -1,37 +1,135 @@
-//! Security warnings for the node's log and `ctl status`: ports without authentication or encryption, and expiring
-//! certificates.
+//! Keeps a node from serving other hosts by accident, and lists the security warnings for its log and `ctl status`.
+//!
+//! A port beyond loopback needs a password, a secret or a certificate, unless the operator has opened it. A node that can
+//! tell that one lacks all of them does not start. Passwords are replicated state and can be removed later, so each client
+//! also gets an [`Origin`], by which its logins are checked.
 
 use std::net::SocketAddr;
 
-use quorate_proto::KeySpace;
+use quorate_acl::{Origin, Table};
+use quorate_proto::{Feature, KeySpace};
+use quorate_store::Store;
+use tokio_rustls::rustls::ServerConnection;
 
-use crate::config::ServerConfig;
+use crate::config::{ConfigError, ServerConfig};
 
 const DAY_S: u64 = 86_400;
 /// How long before a certificate expires the warning begins.
 const NOTICE_S: u64 = 14 * DAY_S;
 
-/// Lists the warnings. `is_open` means that clients need no login, and `left_s` is how long the node's certificate
-/// remains valid.
+fn is_exposed(address: &SocketAddr) -> bool {
+    !address.ip().to_canonical().is_loopback()
+}
+
+/// The origin of a client without a certificate. `open_clients` is that setting.
+pub(crate) fn origin_at(address: SocketAddr, open_clients: bool) -> Origin {
+    Origin {
+        is_stranger: is_exposed(&address) && !open_clients,
+        certificate: None,
+    }
+}
+
+/// The origin of a client that has shown a certificate in its finished handshake; `None` for any other.
+pub(crate) fn certified_origin(tls: &ServerConnection) -> Option<Origin> {
+    tls.peer_certificates().map(|_| Origin {
+        is_stranger: false,
+        certificate: quorate_tls::node::client_name(tls).map(Into::into),
+    })
+}
+
+/// The clients' ports beyond loopback that ask for no certificate, each with whether it serves without TLS.
+fn uncertified_ports(config: &ServerConfig) -> impl Iterator<Item = (SocketAddr, bool)> {
+    let security = &config.security;
+    let tls_only = security.tls_listen.filter(|address| *address != config.listen);
+    [config.listen, config.http]
+        .into_iter()
+        .chain(config.grpc.iter().map(|port| port.listen))
+        .chain(config.sentinel.as_ref().map(|port| port.listen))
+        .map(|address| (address, security.serves_plain()))
+        .chain(tls_only.map(|address| (address, false)))
+        .filter(|(address, is_plain)| {
+            is_exposed(address) && (*is_plain || security.files.client_authority.is_none())
+        })
+}
+
+/// Fails if other hosts could reach a port without any proof. `is_open` means that the default user has no password.
+pub(crate) fn check(config: &ServerConfig, is_open: bool) -> Result<(), ConfigError> {
+    let mut faults = Vec::new();
+    if let Some((address, _)) = uncertified_ports(config).next()
+        && is_open
+        && !config.open_clients
+    {
+        faults.push(format!(
+            "other hosts can reach {address}, and the default user has no password: give --requirepass-file \
+             (QUORATE_REQUIREPASS_FILE), or --open-clients (QUORATE_OPEN_CLIENTS=on) to serve anybody"
+        ));
+    }
+    if is_exposed(&config.peer) && !config.security.authenticates_peers() && !config.open_peers {
+        faults.push(format!(
+            "other hosts can reach {}, and nodes need no secret: give all nodes --cluster-secret-file or --tls-ca, or \
+             --open-peers (QUORATE_OPEN_PEERS=on) to accept anybody as a node",
+            config.peer
+        ));
+    }
+    if faults.is_empty() {
+        return Ok(());
+    }
+    Err(ConfigError::Unusable(format!(
+        "{} (docs/security.md)",
+        faults.join("; ")
+    )))
+}
+
+/// Fails if the switch to [`Feature::Grants`] might take keys away from users before the operator could grant them.
+/// `stores` are those of all workers.
+pub(crate) fn check_grants(
+    config: &ServerConfig,
+    stores: &[Store],
+    users: &Table,
+) -> Result<(), ConfigError> {
+    // A new store has the first version until it learns the cluster's.
+    let is_upgrading = stores[0].knows(Feature::OrderedKeys) && !stores[0].knows(Feature::Grants);
+    let has_ordered_keys = |store: &Store| {
+        KeySpace::ALL
+            .iter()
+            .any(|space| !store.regions(*space).is_empty())
+    };
+    let names = users
+        .users()
+        .filter(|user| user.lacks_grants() && user.accepts_certificate())
+        .map(|user| String::from_utf8_lossy(user.name()));
+    let names = Vec::from_iter(names).join(", ");
+    if !is_upgrading || names.is_empty() || !stores.iter().any(has_ordered_keys) {
+        return Ok(());
+    }
+    let loss = format!(
+        "from cluster version {} on, these users have no access to etcd's and TiKV's keys: {names}",
+        Feature::Grants.since()
+    );
+    let cure = "grant what each needs with ACL SETUSER NAME keyspaces=redis,raw,txn,etcd, and then run `quorate ctl \
+                finish-upgrade` (docs/reference/releases.md)";
+    if config.hold_upgrades {
+        tracing::warn!("{loss}; {cure}");
+        return Ok(());
+    }
+    Err(ConfigError::Unusable(format!(
+        "{loss}; upgrade all nodes with QUORATE_HOLD_UPGRADES=on, {cure}"
+    )))
+}
+
+/// Lists the warnings. `is_open` is as for [`check`], and `left_s` is how long the node's certificate remains valid.
 pub(crate) fn warnings(config: &ServerConfig, is_open: bool, left_s: Option<u64>) -> Vec<String> {
     let security = &config.security;
-    let is_exposed = |address: &SocketAddr| !address.ip().to_canonical().is_loopback();
     let mut warnings = Vec::new();
     let needs_certificate = security.files.client_authority.is_some();
-    let tls_only = security.tls_listen.filter(|address| *address != config.listen);
-    let grpc = config.grpc.iter().map(|port| port.listen);
-    let ports = [config.listen, config.http]
-        .into_iter()
-        .chain(grpc)
-        .chain(config.sentinel.as_ref().map(|port| port.listen))
-        .map(|address| (address, security.serves_plain()));
-    for (address, is_plain) in ports.chain(tls_only.map(|address| (address, false))) {
-        if !is_exposed(&address) {
-            continue;
-        }
-        if is_open && (is_plain || !needs_certificate) {
+    for (address, is_plain) in uncertified_ports(config) {
+        if is_open && config.open_clients {
             warnings.push(format!(
                 "{address} serves anybody, without a password; set --requirepass-file"
+            ));
+        } else if is_open {
+            warnings.push(format!(
+                "{address} refuses other hosts, because the default user has no password; set --requirepass-file"
             ));
         } else if is_plain {
             warnings.push(format!(
@@ -83,14 +181,17 @@ mod tests {
     #[test]
     fn insecure_ports_beyond_loopback_are_reported() {
         assert_eq!(told("", true, Some(NOTICE_S)), "");
-        assert!(told("grpc_raw = '192.0.2.1:2'", true, None).starts_with("192.0.2.1:2 serves anybody"));
+        assert!(
+            told("grpc_raw = '192.0.2.1:2'\nopen_clients = true", true, None)
+                .starts_with("192.0.2.1:2 serves anybody")
+        );
         assert!(told("grpc_txn = '127.0.0.1:2'", false, None).contains("--tls-client-ca"));
         let wide = "listen = '192.0.2.1:1'\n";
-        assert!(told(wide, true, None).starts_with("192.0.2.1:1 serves anybody"));
+        assert!(told(wide, true, None).starts_with("192.0.2.1:1 refuses other hosts"));
         assert!(told(wide, false, None).contains("unencrypted"));
         let encrypted = format!("{wide}tls_cert = 'c'\ntls_key = 'k'\n");
         assert_eq!(told(&encrypted, false, None), "");
-        assert!(told(&encrypted, true, None).contains("serves anybody"));
+        assert!(told(&encrypted, true, None).contains("refuses other hosts"));
         assert_eq!(told(&(encrypted + "tls_client_ca = 'a'"), true, None), "");
         assert!(told("peer = '192.0.2.1:1'", false, None).contains("anybody as a node"));
         assert!(told("cluster_secret_file = 's'\nplain_peers = true", false, None).contains("--plain-peers"));

@@ -33,7 +33,7 @@ use crate::certificates::Certificates;
 use crate::config::ServerConfig;
 use crate::run::{RunError, log_segments_max};
 use crate::status::Shared;
-use crate::{clock, descriptors};
+use crate::{clock, descriptors, exposure};
 
 /// The most open connections of TiKV's clients. They also never take more than a sixteenth of the open file limit.
 const CONNECTIONS_MAX: usize = 2048;
@@ -69,6 +69,7 @@ struct Server {
     certificates: Arc<Certificates>,
     diagnosis: Arc<Diagnosis>,
     serves_plain: bool,
+    open_clients: bool,
     tikv_permits: Semaphore,
     etcd_permits: Semaphore,
 }
@@ -106,6 +107,7 @@ pub(crate) fn spawn(
         certificates: Arc::clone(certificates),
         diagnosis: Arc::clone(diagnosis),
         serves_plain: config.security.serves_plain(),
+        open_clients: config.open_clients,
         tikv_permits: Semaphore::new(connections_max),
         etcd_permits: Semaphore::new(etcd_connections_max),
     });
@@ -229,7 +231,7 @@ async fn serve_connection(
         timeout(HANDSHAKE_MAX, socket.peek(&mut first)).await??;
         tls = tls.filter(|_| first == [quorate_tls::HANDSHAKE]);
     }
-    let (is_encrypted, mut name) = (tls.is_some(), None::<Arc<str>>);
+    let (is_encrypted, mut origin) = (tls.is_some(), exposure::origin_at(address, server.open_clients));
     let socket: Box<dyn Socket> = match tls {
         None => Box::new(socket),
         Some(mut config) => {
@@ -237,16 +239,17 @@ async fn serve_connection(
             let json = matches!(protocol, Protocol::Etcd(_)).then(|| b"http/1.1".to_vec());
             Arc::make_mut(&mut config).alpn_protocols = json.into_iter().chain([b"h2".to_vec()]).collect();
             let socket = timeout(HANDSHAKE_MAX, TlsAcceptor::from(config).accept(socket)).await??;
-            name = quorate_tls::node::client_name(socket.get_ref().1).map(Into::into);
+            origin = exposure::certified_origin(socket.get_ref().1).unwrap_or(origin);
             Box::new(socket)
         }
     };
-    let metrics = &server.shared.grpc;
+    let (metrics, name) = (&server.shared.grpc, origin.certificate.clone());
     metrics.connections_open.fetch_add(1, Relaxed);
     match protocol {
         Protocol::Tikv(space) => {
             let caller = Caller {
                 address,
+                origin,
                 login: name.map(Proof::Certificate),
             };
             let client = Client {
@@ -261,7 +264,11 @@ async fn serve_connection(
             quorate_etcd::serve(
                 socket,
                 front_end,
-                quorate_etcd::Caller { address, login },
+                quorate_etcd::Caller {
+                    address,
+                    origin,
+                    login,
+                },
                 is_encrypted,
             )
             .await;

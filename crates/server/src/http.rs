@@ -71,7 +71,7 @@ pub(crate) fn spawn(addr: SocketAddr, shared: Arc<Shared>, endpoint: Endpoint) -
                 let listener = tokio::net::TcpListener::from_std(listener)?;
                 let router = routes::router(Arc::clone(&shared));
                 let most = descriptors::share(CONNECTIONS_MAX, 8);
-                let itself = Caller { address: addr, login: Some(Proof::ThisNode) };
+                let itself = Caller { address: addr, origin: Default::default(), login: Some(Proof::ThisNode) };
                 let node = node::Node::new(Arc::clone(&endpoint.dispatcher), itself);
                 tokio::spawn(health::refresh_for_metrics(Arc::clone(&shared), node));
                 tokio::spawn(listener::serve(
@@ -126,6 +126,7 @@ mod tests {
         let endpoint = || Endpoint {
             certificates: crate::certificates::Certificates::load(&Default::default()).unwrap(),
             serves_plain: true,
+            open_clients: false,
             open_metrics: false,
             dispatcher: dispatcher(vec![sender.clone()], 100),
         };

@@ -183,6 +183,7 @@ pub fn run_and_notify(
     for warning in ignored(&config, expected.is_some())? {
         tracing::warn!("{warning}");
     }
+    exposure::check(&config, begins_open(&config, expected.is_some()))?;
     if expected.is_none() {
         new_store::ask_peers(&config, certificates.get().peers.as_ref())?;
         new_store::await_former_peers(&config)?;
@@ -266,14 +267,21 @@ pub fn check(config: &ServerConfig) -> Result<Vec<String>, RunError> {
     {
         config.check_advertised()?;
     }
-    // An existing cluster keeps its users in its data, so only a new one is known to be open.
-    let is_open = found.is_none() && config.join.is_empty() && config.security.password.is_none();
+    let is_open = begins_open(config, found.is_some());
+    exposure::check(config, is_open)?;
     let mut warnings = exposure::warnings(config, is_open, None);
     warnings.extend(ignored(config, found.is_some())?);
     if Remembered::read(&config.data)?.numbering == Inherited::Single && !config.is_given("redis_mode") {
         warnings.push("redis_mode will be single, as this node has learned from its cluster".to_owned());
     }
     Ok(warnings)
+}
+
+/// Whether the settings alone show that the default user has no password: a new store founds a cluster, or joins one, without
+/// any. An existing store keeps its users in its data.
+fn begins_open(config: &ServerConfig, has_store: bool) -> bool {
+    let security = &config.security;
+    !has_store && security.password.is_none() && security.joining.credentials.login.is_none()
 }
 
 fn ignored(config: &ServerConfig, has_store: bool) -> Result<Vec<String>, RunError> {

@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicBool;
 
 use mio::{Poll, Waker};
 use quorate_controller::Controller;
+use quorate_proto::CLUSTER_VERSION_MIN;
 use quorate_storage::Identity;
 use quorate_store::Store;
 use quorate_store::rsm::StateMachine;
@@ -28,7 +29,7 @@ use crate::status::Shared;
 use crate::users::Users;
 use crate::users::changes::Changes;
 use crate::view::ViewKeeper;
-use crate::{clock, grpc, http};
+use crate::{clock, exposure, grpc, http};
 
 /// The state of a node before its workers exist.
 pub(crate) struct Node {
@@ -67,6 +68,14 @@ impl Node {
             parts.collect(),
             clock::now(),
         )?;
+        let mut changes = Changes::new(config, identity.cluster.0);
+        // Nothing has been sent yet, so the previous release can still be started in place of a node that refuses here.
+        let users = changes.for_another_worker().adopt(stores[0].users().get());
+        let users = users.ok_or(RunError::Users)?;
+        // A store that has yet to learn the cluster's version has yet to learn its users, too.
+        let is_open = stores[0].version() > CLUSTER_VERSION_MIN && users.default_user().is_open();
+        exposure::check(config, is_open)?;
+        exposure::check_grants(config, &stores, &users)?;
 
         let polls = stores
             .iter()
@@ -104,13 +113,13 @@ impl Node {
         let endpoint = http::Endpoint {
             certificates: Arc::clone(&self.certificates),
             serves_plain: config.security.serves_plain(),
+            open_clients: config.open_clients,
             open_metrics: config.open_metrics,
             dispatcher: http::dispatcher(senders, config.request_timeout_ms),
         };
         let http = http::spawn(config.http, Arc::clone(&shared), endpoint)
             .map_err(RunError::bind("HTTP", config.http))?;
 
-        let mut changes = Changes::new(config, identity.cluster.0);
         let mailboxes = Arc::new(Mailboxes::new(wakers.clone()));
         let account = Arc::clone(&self.account);
         shared.account.get_or_init(|| Arc::clone(&account));

@@ -135,6 +135,7 @@ impl ViewKeeper {
             settings: Findings::default(),
             access: Access {
                 needs_token: config.security.authenticates_peers(),
+                trusts_certificates: config.security.files.client_authority.is_some(),
                 guards_dangerous: config.grpc_guard_dangerous,
                 ..Access::default()
             },

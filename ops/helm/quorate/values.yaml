@@ -12,6 +12,7 @@ tls:
   # Without TLS, only the traffic between nodes is encrypted.
   enabled: true
 password:
+  # Without one, anybody who reaches a client port can do everything.
   enabled: true
 # A secret with `password`, and with `ca.crt`, `node.crt` and `node.key`, or without TLS `cluster.secret`.
 # If empty, the chart makes one at the first install. It is required if a tool renders the chart without access to the

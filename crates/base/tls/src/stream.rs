@@ -70,6 +70,17 @@ impl<S: Read + Write> Stream<S> {
         matches!(self.state, State::Encrypted(_))
     }
 
+    /// The TLS state of an accepted connection, once its handshake has ended.
+    pub fn established(&self) -> Option<&ServerConnection> {
+        match &self.state {
+            State::Encrypted(encrypted) => match &encrypted.tls {
+                Connection::Server(tls) if !tls.is_handshaking() => Some(tls),
+                _ => None,
+            },
+            State::Plain | State::Undecided(_) => None,
+        }
+    }
+
     /// Whether the next read may do handshake work, which takes far longer than an ordinary read.
     pub fn may_shake_hands(&self) -> bool {
         matches!(self.state, State::Undecided(_)) || self.awaits_handshake()

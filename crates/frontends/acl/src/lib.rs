@@ -9,16 +9,18 @@
 //! | `catalog` | the commands that rules can name, and their categories |
 //! | `commands` | a set of commands, and the rules that describe it |
 //! | `selector` | commands together with key and channel patterns; checks a request |
+//! | `grants` | the key spaces in which a user's rules apply |
 //! | `rule` | parses the arguments of `ACL SETUSER` |
 //! | `password` | password hashes |
 //! | `user`, `table` | one user; all users, and changes to them |
 //! | `token` | stands for a password for some time, on any node |
 //! | `backup` | dumps and restores users |
-//! | `login` | a connection's user, as the table changes |
+//! | `login` | who may log in without a password; a connection's user, as the table changes |
 
 mod backup;
 mod catalog;
 mod commands;
+mod grants;
 mod login;
 mod password;
 mod rule;
@@ -29,9 +31,9 @@ mod user;
 
 pub use backup::{Existing, Restored};
 pub use catalog::{CATEGORIES, MODULE_CATEGORIES, commands_in};
-pub use login::Login;
+pub use login::{Login, Origin};
 pub use password::{Digest, SlowHash};
 pub use rule::{ChangeError, Rules};
-pub use selector::{Channels, Denial, Request, Rights, Selector};
+pub use selector::{Channels, Denial, Request, Rights, Selector, Space};
 pub use table::{Change, DEFAULT, Table};
 pub use user::{PLACEHOLDER, User};

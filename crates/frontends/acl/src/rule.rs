@@ -42,6 +42,8 @@ pub(crate) enum Problem {
     FirstArgument,
     #[error("Invalid name of an etcd key space")]
     KeySpace,
+    #[error("The key spaces must be some of redis, raw, txn and etcd, separated by commas")]
+    Grant,
 }
 
 /// The error reply for a refused change. It may quote a rule with a password, so it must not be logged.

@@ -47,8 +47,20 @@ pub struct Request<'a> {
     pub keys: Vec<(&'a [u8], Rights)>,
     /// The pub/sub channels.
     pub channels: Channels<'a>,
-    /// The key space, if the request is a call of etcd's API.
-    pub etcd: Option<&'a quorate_model_etcd::Name>,
+    /// Whose keys it is about.
+    pub space: Space<'a>,
+}
+
+/// The protocol whose keys a request is about.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Space<'a> {
+    /// Redis's keys, or none: all administrative commands count as these.
+    #[default]
+    Redis,
+    /// `raw` or `txn`.
+    Tikv,
+    /// One of etcd's key spaces.
+    Etcd(&'a quorate_model_etcd::Name),
 }
 
 /// Why a request is refused. If several selectors refuse it, the greatest reason is reported.
@@ -60,6 +72,8 @@ pub enum Denial {
     Key(usize),
     /// The channel with this index is not allowed.
     Channel(usize),
+    /// The user has no grant for the key space.
+    KeySpace,
 }
 
 /// One set of permissions. A user may run whatever any one of its selectors allows.

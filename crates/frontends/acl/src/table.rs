@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use quorate_model_etcd::Name;
+
 use crate::backup::Restored;
 use crate::password::{SlowHash, from_hex, hex};
 use crate::rule::{ChangeError, Rules};
@@ -24,6 +26,8 @@ pub enum Change {
     Set(Rules),
     /// `ACL DELUSER`.
     Delete(Vec<Vec<u8>>),
+    /// Sets these users `off`; see [`Table::eviction`].
+    Disable(Vec<Vec<u8>>),
     /// Creates a join token: a user that expires at this wall-clock time.
     Token(Rules, u64),
     /// The password in a node's settings. Each value is applied only once, so that a restart does not bring back a
@@ -38,7 +42,7 @@ impl Change {
     pub fn rules_mut(&mut self) -> Option<&mut Rules> {
         match self {
             Self::Set(rules) | Self::Token(rules, _) | Self::Setting(rules) => Some(rules),
-            Self::Delete(_) | Self::Restore(_) => None,
+            Self::Delete(_) | Self::Disable(_) | Self::Restore(_) => None,
         }
     }
 
@@ -49,7 +53,7 @@ impl Change {
             Self::Set(rules) | Self::Token(rules, _) | Self::Setting(rules) => {
                 std::slice::from_ref(&rules.user)
             }
-            Self::Delete(names) => names,
+            Self::Delete(names) | Self::Disable(names) => names,
             Self::Restore(restored) => restored.names(),
         }
     }
@@ -101,6 +105,17 @@ impl Table {
         self.users.values().map(|(user, _)| &**user)
     }
 
+    /// The change that must be in force before an etcd key space is deleted, if any. It disables the users that are bound
+    /// to it, who would otherwise get the next key space of that name.
+    #[must_use]
+    pub fn eviction(&self, key_space: &Name) -> Option<Change> {
+        let bound = self
+            .users()
+            .filter(|user| user.is_on() && user.etcd_key_space() == Some(key_space));
+        let names = Vec::from_iter(bound.map(|user| user.name.clone()));
+        (!names.is_empty()).then_some(Change::Disable(names))
+    }
+
     /// Returns the table with a change applied, as change `number`. Expired join tokens are dropped.
     ///
     /// # Errors
@@ -122,6 +137,13 @@ impl Table {
                 table.settings.insert(0, hash);
                 table.settings.truncate(SETTINGS_MAX);
                 table.put(self.with_rules(rules, number)?);
+            }
+            Change::Disable(names) => {
+                for user in names.iter().filter_map(|name| self.get(name)) {
+                    let mut user = User::clone(user);
+                    user.disable();
+                    table.put(user);
+                }
             }
             Change::Restore(restored) => restored.apply(&mut table, number),
             Change::Delete(names) if names.iter().any(|name| name == DEFAULT) => {

@@ -1,10 +1,13 @@
 //! One ACL user: its flags, passwords and selectors, its permission checks, and its encoding.
 
 use quorate_model_etcd::Name;
+use quorate_proto::KeySpace;
 
+use crate::grants::{GRANT, Grants};
 use crate::password::{SlowHash, from_hex, hex};
 use crate::rule::{BINDING, Problem, Rule};
-use crate::selector::{Denial, Request, Rights, Selector};
+use crate::selector::{Denial, Request, Rights, Selector, Space};
+use crate::table::DEFAULT;
 
 /// Shown where Redis shows the SHA-256 of a password.
 pub const PLACEHOLDER: &str = "<hidden>";
@@ -28,6 +31,8 @@ pub struct User {
     sanitizes: Option<bool>,
     /// The etcd key space that the user is bound to. Its rules then apply only there, and it may do nothing else.
     etcd: Option<Name>,
+    /// Where the rules of an unbound user apply. `None`: everywhere for the default user, and otherwise in Redis.
+    grants: Option<Grants>,
     /// Never empty.
     selectors: Vec<Selector>,
 }
@@ -44,6 +49,7 @@ impl User {
             salt: None,
             sanitizes: None,
             etcd: None,
+            grants: None,
             selectors: vec![Selector::nothing()],
         }
     }
@@ -86,6 +92,10 @@ impl User {
         self.expires_ms.is_some_and(|end_ms| end_ms <= wall_ms)
     }
 
+    pub(crate) fn is_on(&self) -> bool {
+        self.is_on
+    }
+
     /// Whether anybody can log in as this user.
     #[must_use]
     pub fn is_open(&self) -> bool {
@@ -126,26 +136,49 @@ impl User {
         &self.selectors
     }
 
-    /// The etcd key space that the user is bound to. Other users have the default one.
+    /// The etcd key space that the user is bound to. Other users can only be granted the default one.
     #[must_use]
     pub fn etcd_key_space(&self) -> Option<&Name> {
         self.etcd.as_ref()
     }
 
-    /// Whether the user may do everything in its etcd key space.
+    /// Whether the user has a grant for an ordered key space.
+    #[must_use]
+    pub fn is_granted(&self, space: KeySpace) -> bool {
+        match (&self.etcd, self.grants) {
+            (Some(_), _) => space == KeySpace::Etcd,
+            (None, Some(grants)) => grants.has(Some(space)),
+            (None, None) => self.name == DEFAULT,
+        }
+    }
+
+    /// Whether no rule says which key spaces are meant, so that the user has had all of them before
+    /// [`Feature::Grants`](quorate_proto::Feature::Grants), and has only Redis's from then on.
+    #[must_use]
+    pub fn lacks_grants(&self) -> bool {
+        self.etcd.is_none() && self.grants.is_none() && self.name != DEFAULT
+    }
+
+    /// Whether the user's rules apply to Redis's keys and commands.
+    pub(crate) fn has_redis(&self) -> bool {
+        self.etcd.is_none() && self.grants.is_none_or(|grants| grants.has(None))
+    }
+
+    /// Whether the user may do everything in the key spaces that it has.
     #[must_use]
     pub fn has_all_rights(&self) -> bool {
         self.selectors.iter().any(Selector::allows_all)
     }
 
-    /// Checks whether the user may run a command.
+    /// Checks whether the user may run a command. A request on ordered keys also needs [a grant](Self::is_granted).
     ///
     /// # Errors
     /// The part of the request that is not allowed.
     pub fn authorize(&self, request: &Request<'_>) -> Result<(), Denial> {
-        let is_in_reach = match &self.etcd {
-            Some(own) => request.etcd == Some(own),
-            None => request.etcd.is_none_or(|name| *name == Name::DEFAULT),
+        let is_in_reach = match request.space {
+            Space::Redis => self.has_redis(),
+            Space::Tikv => self.etcd.is_none(),
+            Space::Etcd(name) => *name == *self.etcd.as_ref().unwrap_or(&Name::default()),
         };
         if !is_in_reach {
             return Err(Denial::Command);
@@ -163,7 +196,7 @@ impl User {
     /// Whether one of the user's patterns allows reading a key.
     #[must_use]
     pub fn may_read_key(&self, key: &[u8]) -> bool {
-        self.etcd.is_none() && self.selectors.iter().any(|selector| selector.reads_key(key))
+        self.has_redis() && self.selectors.iter().any(|selector| selector.reads_key(key))
     }
 
     /// Whether the user may run a command that also reads keys which it does not name.
@@ -201,6 +234,7 @@ impl User {
             text if text.starts_with(BINDING.as_bytes()) => {
                 self.etcd = Some(Name::parse(&rule.text[BINDING.len()..]).map_err(|_| Problem::KeySpace)?);
             }
+            text if text.starts_with(GRANT.as_bytes()) => self.grants = Some(Grants::parse(text)?),
             b"reset" => {
                 *self = Self {
                     sanitizes: Some(true),
@@ -222,18 +256,29 @@ impl User {
                 let all = self.passwords.as_mut().filter(|all| all.contains(&hash));
                 all.ok_or(Problem::NoSuchPassword)?.retain(|other| *other != hash);
             }
-            [b'(', .., b')'] => self
-                .selectors
-                .push(Selector::parse(&rule.text[1..rule.text.len() - 1])?),
+            [b'(', .., b')'] => self.add_selector(Selector::parse(&rule.text[1..rule.text.len() - 1])?),
             _ => self.selectors[0].apply(&rule.text)?,
         }
         Ok(())
     }
 
+    fn add_selector(&mut self, selector: Selector) {
+        match Grants::stored_in(&selector) {
+            Some(grants) => self.grants = Some(grants),
+            None => self.selectors.push(selector),
+        }
+    }
+
+    pub(crate) fn disable(&mut self) {
+        self.is_on = false;
+    }
+
     /// The user's flags, as Redis lists them.
     #[must_use]
     pub fn flags(&self) -> Vec<String> {
-        self.flags_with(self.sanitizes.or(Some(true)))
+        let mut flags = self.flags_with(self.sanitizes.or(Some(true)));
+        flags.extend(self.grants.map(|grants| grants.to_string()));
+        flags
     }
 
     fn flags_with(&self, sanitizes: Option<bool>) -> Vec<String> {
@@ -280,6 +325,7 @@ impl User {
         let mut fields = vec![self.name.clone(), head.into_bytes()];
         // `%RW~` instead of `~`, because the parser refuses any pattern after `~*`.
         fields.extend(self.selectors.iter().map(|selector| selector.describe("%RW~")));
+        fields.extend(self.grants.map(Grants::encode));
         fields.join(&b'\t')
     }
 
@@ -304,7 +350,10 @@ impl User {
             })
             .ok()?;
         }
-        user.selectors = fields.map(Selector::parse).collect::<Result<_, _>>().ok()?;
-        (!user.selectors.is_empty()).then_some(user)
+        user.selectors = vec![Selector::parse(fields.next()?).ok()?];
+        for rules in fields {
+            user.add_selector(Selector::parse(rules).ok()?);
+        }
+        Some(user)
     }
 }

@@ -2,7 +2,7 @@
 //! `del` on its keys.
 
 use bytes::Bytes;
-use quorate_acl::User;
+use quorate_acl::{Space, User};
 use quorate_model_etcd::messages::etcd::{Empty, TxnRequest};
 use quorate_model_etcd::messages::inner::{Create, Quota, State};
 use quorate_model_etcd::{Error, Keys, Name, Operation, Read, Write, decode_answer};
@@ -13,8 +13,11 @@ use quorate_store::{ReadFrom, Refusal};
 use crate::error_replies;
 use crate::field::{Field, Row};
 use crate::gate::Forbidden;
-use crate::ordered::{may, may_in};
+use crate::ordered::may_in;
 use crate::outcome::{Failed, Fault};
+
+/// The quota of a key space that is created without one. It keeps a tenant that never compacts from filling the disks of all.
+pub const QUOTA_BYTES_DEFAULT: u64 = 8 << 30;
 
 /// The key space that a call is for.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -34,7 +37,7 @@ pub enum Admin {
     Create(u64),
     /// Changes its quota.
     SetQuota(u64),
-    /// Deletes it.
+    /// Deletes it. The [eviction](quorate_acl::Table::eviction) of its users must come first.
     Delete,
 }
 
@@ -42,8 +45,14 @@ impl Admin {
     /// A change needs the same rights as a restore, which can replace any key space.
     pub(crate) fn authorize(self, user: &User) -> Result<(), Forbidden> {
         match self {
-            Self::Show => may(user, "quorate|map", [], None),
-            _ => may(user, "quorate|restore", [], Some(&KeyRange::default())),
+            Self::Show => may_in(user, Space::Redis, "quorate|map", [], None),
+            _ => may_in(
+                user,
+                Space::Redis,
+                "quorate|restore",
+                [],
+                Some(&KeyRange::default()),
+            ),
         }
     }
 
@@ -111,9 +120,9 @@ pub enum Call {
 
 impl Call {
     pub(crate) fn authorize(&self, user: &User, name: &Name) -> Result<(), Forbidden> {
-        let may_run = |command| may_in(user, Some(name), command, [], None);
+        let may_run = |command| may_in(user, Space::Etcd(name), command, [], None);
         let may_look_up = || may_run("set").or_else(|_| may_run("get"));
-        let may_delete_all = || may_in(user, Some(name), "del", [], Some(&KeyRange::default()));
+        let may_delete_all = || may_in(user, Space::Etcd(name), "del", [], Some(&KeyRange::default()));
         match self {
             Self::MayRead(ranges) => {
                 ranges
@@ -127,14 +136,14 @@ impl Call {
             Self::Read(Read::Events(query), _) => may_use(user, name, "get", &query.key, &query.range_end),
             // Only the answer shows which keys a lease has. The front end asks as the node, and checks them then.
             Self::Read(Read::Lease(call) | Read::KeepAlive(call), _) if call.lists_keys => {
-                may_in(user, Some(name), "get", [], Some(&KeyRange::default()))
+                may_in(user, Space::Etcd(name), "get", [], Some(&KeyRange::default()))
             }
             Self::Read(Read::State(_) | Read::Lease(_) | Read::Leases(_), _) => may_look_up(),
             Self::Read(Read::KeepAlive(_), _) | Self::Write(Write::Grant(_) | Write::Renew(_)) => {
                 may_run("set")
             }
             Self::Write(Write::Revoke(revoke)) if revoke.is_limited => {
-                may_in(user, Some(name), "del", &revoke.keys, None)
+                may_in(user, Space::Etcd(name), "del", &revoke.keys, None)
             }
             Self::Write(Write::Revoke(_) | Write::Compact(_) | Write::Sweep(_) | Write::Expire(_)) => {
                 may_delete_all()
@@ -188,13 +197,13 @@ fn authorize_txn(user: &User, name: &Name, txn: &TxnRequest) -> Result<(), Forbi
 
 fn may_use(user: &User, name: &Name, command: &str, key: &Bytes, range_end: &Bytes) -> Result<(), Forbidden> {
     let end = match Keys::of(key, range_end) {
-        Keys::One(_) => return may_in(user, Some(name), command, [key], None),
+        Keys::One(_) => return may_in(user, Space::Etcd(name), command, [key], None),
         Keys::From(_) => Bytes::new(),
         Keys::Between(..) => range_end.clone(),
     };
     may_in(
         user,
-        Some(name),
+        Space::Etcd(name),
         command,
         [],
         Some(&KeyRange::new(key.clone(), end)),

@@ -1,15 +1,16 @@
 //! Authentication and authorization, shared by all front ends.
 //!
 //! Every request first passes [`Access::admission`], which checks that the node's users are current. It then needs a
-//! login from [`Access::log_in`], [`Access::log_in_by_certificate`] or [`Login::without_password`], and finally passes
-//! the permission check, [`authorize`].
+//! login from [`Access::log_in`], [`Access::log_in_by_certificate`] or [`Access::log_in_without_password`], and finally
+//! passes the permission check, [`authorize`]. A request on ordered keys also passes [`Access::authorize_reach`].
 //!
 //! Codes such as U1 name rules in `docs/internals/rules.md`.
 
 use std::fmt;
 use std::sync::Arc;
 
-use quorate_acl::{Denial, Login, Request, SlowHash, Table, User};
+use quorate_acl::{Denial, Login, Origin, Request, SlowHash, Table, User};
+use quorate_proto::{Feature, KeySpace};
 use quorate_store::Standing;
 
 /// The error text of a node that serves nobody because it cannot confirm that its users are current.
@@ -28,7 +29,10 @@ pub struct Access {
     pub standing: Standing,
     /// Whether a node needs a token to join.
     pub needs_token: bool,
-    /// Whether range deletes and raising the safe point need the right to dangerous commands.
+    /// Whether clients can log in by certificate.
+    pub trusts_certificates: bool,
+    /// Whether range deletes and raising the safe point need the right to dangerous commands even before
+    /// [`Feature::Grants`].
     pub guards_dangerous: bool,
     /// Security warnings for the operator.
     pub warnings: Vec<String>,
@@ -51,7 +55,32 @@ pub enum Attempt {
     /// The login must be tried again with the slow hash of its password.
     NeedsHash,
     /// The login has failed.
-    Rejected,
+    Rejected(Denied),
+}
+
+/// What a request on ordered keys needs besides the permissions for its commands and keys.
+#[derive(Clone, Copy, Debug)]
+pub struct Reach {
+    /// It needs a grant for one of these. Never empty.
+    pub spaces: &'static [KeySpace],
+    /// It deletes a range of TiKV's keys, or their history.
+    pub destroys: bool,
+}
+
+impl Reach {
+    /// The reach of an ordinary request in this key space.
+    #[must_use]
+    pub fn of(space: KeySpace) -> Self {
+        let spaces: &[KeySpace] = match space {
+            KeySpace::Raw => &[KeySpace::Raw],
+            KeySpace::Txn => &[KeySpace::Txn],
+            KeySpace::Etcd => &[KeySpace::Etcd],
+        };
+        Self {
+            spaces,
+            destroys: false,
+        }
+    }
 }
 
 impl Access {
@@ -71,28 +100,71 @@ impl Access {
     /// Logs in the user that a client certificate names. If there is no such user, the client is treated as if it had
     /// no certificate.
     #[must_use]
-    pub fn log_in_by_certificate(&self, name: &[u8]) -> Option<Login> {
+    pub fn log_in_by_certificate(&self, name: &[u8], origin: &Origin) -> Option<Login> {
         match self.users.get(name) {
             Some(user) => user.accepts_certificate().then(|| Login::new(user)),
-            None => Login::without_password(&self.users),
+            None => Login::without_password(&self.users, origin),
+        }
+    }
+
+    /// Logs in a client that offers no credentials.
+    ///
+    /// # Errors
+    /// If it needs some.
+    pub fn log_in_without_password(&self, origin: &Origin) -> Result<Login, Denied> {
+        Login::without_password(&self.users, origin).ok_or_else(|| self.demand_login(origin))
+    }
+
+    /// The answer to a client that has not logged in.
+    #[must_use]
+    pub fn demand_login(&self, origin: &Origin) -> Denied {
+        if origin.is_stranger && self.users.default_user().is_open() {
+            Denied::Protected
+        } else {
+            Denied::NoLogin
         }
     }
 
     /// Tries a password login. The first attempt passes no `hash`, because the slow hash may not be needed.
     #[must_use]
-    pub fn log_in(&self, name: &[u8], hash: Option<SlowHash>, wall_ms: u64) -> Attempt {
+    pub fn log_in(&self, name: &[u8], hash: Option<SlowHash>, origin: &Origin, wall_ms: u64) -> Attempt {
         let accepts =
             |user: &&Arc<User>| user.is_open() || hash.is_some_and(|hash| user.accepts(hash, wall_ms));
-        if let Some(user) = self.users.get(name).filter(accepts) {
-            return Attempt::Accepted(Login::new(user));
+        match self.users.get(name).filter(accepts) {
+            Some(user) if !user.is_open() || origin.may_be(user, &self.users) => {
+                return Attempt::Accepted(Login::new(user));
+            }
+            Some(_) if origin.is_stranger => return Attempt::Rejected(Denied::Protected),
+            Some(_) => return Attempt::Rejected(Denied::WrongPassword),
+            None => {}
         }
         // An unknown user takes as long as a wrong password, unless there are no passwords at all.
         let has_passwords = self.users.users().any(|user| !user.is_open());
         if hash.is_none() && has_passwords && name.len() <= NAME_BYTES_MAX {
             Attempt::NeedsHash
         } else {
-            Attempt::Rejected
+            Attempt::Rejected(Denied::WrongPassword)
         }
+    }
+
+    /// Checks that a user has a grant for a request's key space, and the right to `FLUSHALL` if it destroys data there.
+    ///
+    /// # Errors
+    /// What the user lacks.
+    pub fn authorize_reach(&self, user: &User, reach: Reach, cluster_version: u16) -> Result<(), Forbidden> {
+        let needs_grants = cluster_version >= Feature::Grants.since();
+        let is_granted = reach.spaces.iter().any(|space| user.is_granted(*space));
+        if !is_granted && (needs_grants || !user.lacks_grants()) {
+            let names = Vec::from_iter(reach.spaces.iter().map(|space| space.name()));
+            return Err(Forbidden {
+                denial: Denial::KeySpace,
+                object: names.join(",").into_bytes(),
+            });
+        }
+        if reach.destroys && (needs_grants || self.guards_dangerous) {
+            return crate::ordered::may_destroy(user);
+        }
+        Ok(())
     }
 }
 
@@ -104,7 +176,7 @@ impl Access {
 pub fn authorize(user: &User, request: &Request<'_>) -> Result<(), Forbidden> {
     user.authorize(request).map_err(|denial| {
         let object = match denial {
-            Denial::Command => request.command.as_bytes(),
+            Denial::Command | Denial::KeySpace => request.command.as_bytes(),
             Denial::Key(at) => request.keys[at].0,
             Denial::Channel(at) => request.channels.names[at],
         };
@@ -124,6 +196,12 @@ pub enum Denied {
     /// The client has not logged in.
     #[error("NOAUTH Authentication required.")]
     NoLogin,
+    /// The client is on another host, and wants to be the default user, which has no password.
+    #[error(
+        "DENIED the default user has no password, so this node serves it only on loopback; start the nodes with \
+         --requirepass-file, or with --open-clients to serve anybody"
+    )]
+    Protected,
     /// The login has failed.
     #[error("WRONGPASS invalid username-password pair or user is disabled.")]
     WrongPassword,
@@ -138,9 +216,9 @@ pub enum Denied {
 /// What a user may not use.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Forbidden {
-    /// Whether it is a command, a key or a channel.
+    /// Whether it is a command, a key, a channel or a key space.
     pub denial: Denial,
-    /// The name of the command, key or channel.
+    /// Its name.
     pub object: Vec<u8>,
 }
 
@@ -150,7 +228,7 @@ impl Forbidden {
     pub fn reason(&self) -> &'static str {
         match self.denial {
             Denial::Command => "command",
-            Denial::Key(_) => "key",
+            Denial::Key(_) | Denial::KeySpace => "key",
             Denial::Channel(_) => "channel",
         }
     }
@@ -160,6 +238,11 @@ impl fmt::Display for Forbidden {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.denial {
             Denial::Command => write!(f, "run the '{}' command", String::from_utf8_lossy(&self.object)),
+            Denial::KeySpace => write!(
+                f,
+                "access the '{}' key space",
+                String::from_utf8_lossy(&self.object)
+            ),
             Denial::Key(_) | Denial::Channel(_) => {
                 write!(f, "access one of the {}s used as arguments", self.reason())
             }

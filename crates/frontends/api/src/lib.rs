@@ -32,7 +32,7 @@ mod survey;
 
 pub use audit::{AUDIT, Audit, who};
 pub use field::{Field, Row};
-pub use gate::{Access, Admission, Attempt, CUT_OFF, Denied, Forbidden, Refusal, authorize, quoted};
+pub use gate::{Access, Admission, Attempt, CUT_OFF, Denied, Forbidden, Reach, Refusal, authorize, quoted};
 pub use listing::{Listing, route_row};
 pub use outcome::{Done, Expected, Failed, Fault, Outcome};
 pub use request::{Prepared, Request, placement_words};

@@ -69,7 +69,7 @@ impl From<Denied> for Failed {
     fn from(denied: Denied) -> Self {
         let fault = match denied {
             Denied::CutOff => Fault::Unavailable,
-            Denied::NoLogin | Denied::WrongPassword => Fault::Unauthenticated,
+            Denied::NoLogin | Denied::Protected | Denied::WrongPassword => Fault::Unauthenticated,
             Denied::TooManyLogins => Fault::Refused,
             Denied::Forbidden(_) => Fault::Forbidden,
         };

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_acl::User;
+use quorate_acl::{Space, User};
 use quorate_model_etcd::Name;
 use quorate_proto::{
     ControlCommand, ControlQuery, ForwardBody, KeySpace, Manage, Op, PlacementCommand, Query,
@@ -16,7 +16,7 @@ use quorate_store::{ShardRoute, Target};
 
 use crate::arguments::{self, Invalid};
 use crate::etcd;
-use crate::gate::{Forbidden, authorize, quoted};
+use crate::gate::{Forbidden, Reach, authorize, quoted};
 use crate::listing::Listing;
 use crate::ordered::Call;
 use crate::outcome::Expected;
@@ -111,12 +111,25 @@ impl Request {
             Self::EtcdAdmin(_, admin) => return admin.authorize(user),
             Self::Malformed(like, _) => return like.authorize(user),
         };
+        // TiKV's clients split their own regions, and need no grant for Redis to do so.
+        let is_own_split = matches!(self, Self::SplitAt(space, _) if user.is_granted(*space));
         let request = quorate_acl::Request {
             command,
             first_argument: first_argument.as_bytes(),
+            space: if is_own_split { Space::Tikv } else { Space::Redis },
             ..Default::default()
         };
         authorize(user, &request)
+    }
+
+    /// What else the request needs, if it is on ordered keys.
+    #[must_use]
+    pub fn reach(&self) -> Option<Reach> {
+        match self {
+            Self::Ordered(call) => Some(call.reach()),
+            Self::Etcd(..) => Some(Reach::of(KeySpace::Etcd)),
+            _ => None,
+        }
     }
 
     /// The equivalent command for the audit log, if the request is audited.

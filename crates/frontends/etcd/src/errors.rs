@@ -1,7 +1,7 @@
 //! etcd's status codes and texts. Its clients recognize an error by both.
 
 use quorate_api::etcd::is_disk_full;
-use quorate_api::{Failed, Fault};
+use quorate_api::{Denied, Failed, Fault};
 use quorate_model_etcd::Error;
 use tonic::{Code, Status};
 
@@ -17,6 +17,10 @@ pub(crate) fn stopping() -> Status {
 
 pub(crate) fn no_login() -> Status {
     Status::invalid_argument("etcdserver: user name is empty")
+}
+
+pub(crate) fn protected() -> Status {
+    Status::permission_denied(format!("quorate: {}", Denied::Protected))
 }
 
 pub(crate) fn too_many_requests() -> Status {

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_acl::{Digest, Table};
+use quorate_acl::{Digest, Origin, Table};
 use quorate_api::Outcome;
 use quorate_api::etcd::{Call, Destination};
 use quorate_grpc::{Ending, Pending};
@@ -18,6 +18,7 @@ pub trait Node: Send + Sync {
     /// Makes a typed call in a client's name. Dropping the future cancels it. The node keeps the permit while it works on the call.
     fn call(&self, caller: &Caller, to: Destination, call: Call, permit: Permit) -> Pending<'_, Outcome>;
     /// The users as the node knows them. They decide nothing by themselves, because the workers check every call.
+    /// It is the same `Arc` until they change.
     fn users(&self) -> Arc<Table>;
     /// The state of the node and of a key space's shard.
     fn facts(&self, name: &Name) -> Facts;
@@ -36,6 +37,8 @@ pub trait Node: Send + Sync {
 pub struct Caller {
     /// Its address.
     pub address: SocketAddr,
+    /// What its connection proves about it.
+    pub origin: Origin,
     /// How it logs in.
     pub login: Login,
 }

@@ -61,10 +61,18 @@ impl Session {
                 .ok_or_else(errors::invalid_token)?;
             session.caller.login = Login::Password(name, password);
         }
-        let name = session.key_space()?;
+        let user = session.user()?;
+        let name = user.etcd_key_space().cloned().unwrap_or_default();
         session.enter(self.server.tenant(&name));
-        // The local replica is asked first, so that a node without a leader can say how it is.
-        if session.tenant.key_space.id.is_none()
+        if user.etcd_key_space().is_some() {
+            // The id in memory, and the local replica, may be those of a deleted tenant with the same name.
+            let users = self.server.node.users();
+            if !session.tenant.is_confirmed_for(&users) {
+                Box::pin(session.find_tenant(ReadFrom::Follower)).await?;
+                session.tenant.confirm_for(&users);
+            }
+        } else if session.tenant.key_space.id.is_none()
+            // The local replica is asked first, so that a node without a leader can say how it is.
             && Box::pin(session.find_tenant(ReadFrom::Stale)).await.is_err()
         {
             Box::pin(session.find_tenant(ReadFrom::Follower)).await?;
@@ -92,7 +100,15 @@ impl Session {
             }),
             Login::None | Login::ThisNode => Some(users.default_user()).filter(|user| user.is_open()).ok_or_else(errors::no_login),
         };
-        user.cloned()
+        match user? {
+            user if self.caller.origin.is_stranger
+                && user.is_open()
+                && !self.caller.origin.may_be(user, &users) =>
+            {
+                Err(errors::protected())
+            }
+            user => Ok(Arc::clone(user)),
+        }
     }
 
     /// The name of the key space that the client's user has.

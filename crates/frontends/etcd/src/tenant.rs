@@ -4,12 +4,13 @@
 //! tenant has a few places of its own for them, and competes for the others with a bounded number of calls.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicUsize};
+use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
+use quorate_acl::Table;
 use quorate_api::etcd::{Call, Destination};
 use quorate_grpc::transport::{Usage, is_fair_share};
 use quorate_model_etcd::{Read, Write};
@@ -67,6 +68,8 @@ pub(crate) struct Tenant {
     pub(crate) key_space: Destination,
     /// The highest revision that this node has told a client.
     pub(crate) told_revision: AtomicI64,
+    /// The users that the node had when the leader last confirmed the key space's id.
+    confirmed_for: Mutex<Weak<Table>>,
     feed: Mutex<Feed>,
     /// How many keys are left for the clients that are reading a range in pages.
     counts: Mutex<HashMap<RangeAt, i64>>,
@@ -93,6 +96,7 @@ impl Tenant {
         Arc::new(Self {
             key_space,
             told_revision: AtomicI64::new(0),
+            confirmed_for: Mutex::default(),
             feed: Mutex::default(),
             counts: Mutex::default(),
             memory: Arc::default(),
@@ -105,6 +109,16 @@ impl Tenant {
             reserved_calls: Arc::new(Semaphore::new(RESERVED_CALLS)),
             shared_calls: Arc::clone(&shared.calls),
         })
+    }
+
+    /// Whether this key space still existed when the node had these users already. Then none of them is the user of a later
+    /// one with its name, because a deletion disables the bound users.
+    pub(crate) fn is_confirmed_for(&self, users: &Arc<Table>) -> bool {
+        self.confirmed_for.lock().as_ptr() == Arc::as_ptr(users)
+    }
+
+    pub(crate) fn confirm_for(&self, users: &Arc<Table>) {
+        *self.confirmed_for.lock() = Arc::downgrade(users);
     }
 
     /// Waits for a place for a call.

@@ -26,7 +26,7 @@ pub(super) enum Etcd {
         /// Up to 63 letters, digits, '-', '_' and '.'
         #[arg(value_parser = parse_name)]
         name: Name,
-        /// The size from which puts are refused, such as 8GiB [default: none]
+        /// The size from which puts are refused, such as 2GiB; 0 for none [default: 8GiB]
         #[arg(long, value_name = "SIZE")]
         quota: Option<ByteSize>,
     },
@@ -40,7 +40,7 @@ pub(super) enum Etcd {
     },
     /// Delete a key space, with all its keys and leases
     #[command(
-        after_help = "The default key space is replaced by an empty one. Users stay bound to the name; ACL DELUSER removes them."
+        after_help = "The default key space is replaced by an empty one. Users that are bound to the name are set off; ACL DELUSER removes them."
     )]
     Delete {
         /// Its name, or `default`

@@ -55,7 +55,7 @@ fn tenants_share_nothing_with_each_other_or_with_a_deleted_key_space() {
     expect(&cluster, "ctl etcd create beta", 1, "exists already");
     expect(&cluster, "ctl etcd create a/b", 2, "1 to 63 letters");
     let post = |verb, body| http(&cluster.nodes[1], "POST", &format!("/v1/etcd-{verb}"), body).0;
-    assert_eq!(post("delete", r#"{"name": "alpha"}"#), 404);
+    assert_eq!(post("delete", r#"{"name": "gamma"}"#), 404);
     assert_eq!(post("create", r#"{"name": "alpha"}"#), 200);
 
     let mut watches = [&alpha, &beta].map(|client| client.watch("", 0));
@@ -100,6 +100,8 @@ fn tenants_share_nothing_with_each_other_or_with_a_deleted_key_space() {
     expect(&cluster, "ctl etcd delete alpha", 2, "--yes");
     expect(&cluster, "ctl etcd delete alpha --yes", 0, "deleted");
     expect(&cluster, "ctl etcd create alpha", 0, "created");
+    assert_eq!(alpha.all()["message"], "etcdserver: invalid auth token");
+    assert_eq!(ask(&mut cluster.client(0), "ACL SETUSER alpha on"), ok());
     assert_eq!((revision(&alpha.all()), &alpha.all()["kvs"]), (1, &Value::Null));
     assert!(alpha.call("lease/keepalive", json!({ "ID": 1 }))["TTL"].is_null());
     (0..2).for_each(|_| drop(alpha.put("/new", "1", 0)));
@@ -116,6 +118,68 @@ fn tenants_share_nothing_with_each_other_or_with_a_deleted_key_space() {
     }
     assert_eq!(revision(&second.put("/secret", "1", 0)), 3);
     assert_eq!(watches[1].next()["canceled"], true);
+
+    assert_eq!(post("delete", r#"{"name": "beta"}"#), 200);
+    until("the name is free", || {
+        post("create", r#"{"name": "beta"}"#) == 200
+    });
+    assert_eq!(second.all()["message"], "etcdserver: invalid auth token");
+    assert_eq!(revision(&alpha.all()), 3, "other tenants go on");
+}
+
+#[test]
+fn a_replica_that_has_missed_a_deletion_shows_the_next_tenant_nothing() {
+    let (mut cluster, [first, _, last]) = start::<3>();
+    let secret = json!({ "key": base64("secret"), "serializable": true });
+    expect(&cluster, "ctl etcd create alpha", 0, "created");
+    let former = bound(&cluster, &first, "alpha");
+    former.put("secret", "1", 0);
+    until("the replica has the key", || {
+        Etcd(last.0, former.1.clone()).call("kv/range", secret.clone())["count"] == "1"
+    });
+    cluster.nodes[2].signal(rustix::process::Signal::TERM);
+    cluster.nodes[2].wait_exit(crate::support::PATIENCE);
+    expect(&cluster, "ctl etcd delete alpha --yes", 0, "deleted");
+    expect(&cluster, "ctl etcd create alpha", 0, "created");
+    let next = bound(&cluster, &first, "next");
+    assert_eq!(ask(&mut cluster.client(0), "ACL SETUSER next etcd=alpha"), ok());
+    // The replica takes a while to catch up with these.
+    for nth in 0..30 {
+        assert!(revision(&next.put(&nth.to_string(), &"v".repeat(1 << 20), 0)) > 1);
+    }
+    cluster.nodes[2].start();
+    until("the port is open", || {
+        std::net::TcpStream::connect(("127.0.0.1", last.0)).is_ok()
+    });
+    let deadline = std::time::Instant::now() + crate::support::PATIENCE;
+    loop {
+        let answer = Etcd(last.0, next.1.clone()).call("kv/range", secret.clone());
+        assert!(
+            answer["kvs"].is_null() && std::time::Instant::now() < deadline,
+            "{answer}"
+        );
+        if revision(&answer) > 30 {
+            break;
+        }
+    }
+}
+
+#[test]
+fn only_the_default_key_space_begins_without_a_quota() {
+    let (cluster, [_]) = start::<1>();
+    expect(&cluster, "ctl etcd create a", 0, "created");
+    expect(&cluster, "ctl etcd create b --quota 0", 0, "created");
+    let node = &cluster.nodes[0];
+    assert_eq!(http(node, "POST", "/v1/etcd-create", r#"{"name": "c"}"#).0, 200);
+    until("all are listed with their quotas", || {
+        let (_, rows) = http(node, "GET", "/v1/etcd", "");
+        let quotas = rows
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|row| row["quota-bytes"].clone());
+        Value::from_iter(quotas) == json!([null, 8_u64 << 30, null, 8_u64 << 30])
+    });
 }
 
 #[test]
@@ -208,6 +272,8 @@ fn key_spaces_are_restored_together_alone_or_under_another_name() {
     expect(&cluster, "ctl etcd delete beta --yes", 0, "");
     expect(&cluster, "restore all", 1, "the key space etcd has keys");
     expect(&cluster, "restore all --replace-ordered", 0, "restored");
+    assert_eq!(ask(&mut cluster.client(0), "ACL SETUSER beta on"), ok());
     assert_eq!([&alpha, &beta].map(keys), saved);
+    assert_eq!(ask(&mut cluster.client(0), "ACL SETUSER gone on"), ok());
     assert!(is_missing(&copy) && is_missing(&gone));
 }

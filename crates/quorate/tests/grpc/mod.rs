@@ -5,7 +5,11 @@ use std::process::Command;
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../scripts");
 
 fn python(arguments: &[&str]) {
-    let output = Command::new("python3")
+    run(Command::new("python3"), arguments);
+}
+
+fn run(mut python: Command, arguments: &[&str]) {
+    let output = python
         .arg("-B")
         .args(arguments)
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/grpc"))
@@ -60,6 +64,15 @@ fn readers_pass_writers_and_only_real_deadlocks_are_reported() {
 #[ignore = "needs grpcio-tools, redis-py"]
 fn a_certificate_names_the_user_whose_rules_hold() {
     with_nodes("secured.py", &[]);
+}
+
+#[test]
+#[ignore = "needs grpcio-tools, redis-py, unshare and ip"]
+fn every_identity_reaches_only_what_it_was_granted_on_every_port() {
+    quorate_testing::turn::beside_others();
+    let mut isolated = Command::new("unshare");
+    isolated.args(["--map-root-user", "--net", "python3"]);
+    run(isolated, &["access.py", env!("CARGO_BIN_EXE_quorate")]);
 }
 
 #[test]

@@ -33,7 +33,7 @@ with Cluster(BASE, count=1) as cluster:
     cluster.flags = [*locks, "--tls-listen", cluster.endpoints()]
     cluster.serve(BINARY)
     admin = redis.Redis("127.0.0.1", cluster.port(1), password="secret")
-    admin.execute_command("ACL SETUSER app on ~app:* %R~shared:* ~a?b* +get +set")
+    admin.execute_command("ACL SETUSER app on keyspaces=raw,txn ~app:* %R~shared:* ~a?b* +get +set")
     app, pd, plain = connect("app"), connect("app", "pdpb.PD"), Service("tikvpb.Tikv", cluster.address("raw"))
     until("a write", lambda: code(app.RawPut, key=b"app:1", value=b"v") == "OK" and app.RawGet(key=b"app:1").value)
 
@@ -64,7 +64,7 @@ with Cluster(BASE, count=1) as cluster:
     assert set(denied) == {"PERMISSION_DENIED"}, denied
     assert {entry["username"] for entry in admin.acl_log(99)} == {"app", "nobody"}
 
-    # Range deletes and the safe point need the right to dangerous commands only if a setting says so.
+    # Range deletes and the safe point need the right to dangerous commands.
     def dangerous():
         raw, txn = connect("app"), connect("app", "pdpb.PD")
         txn.common = {"header": {"cluster_id": members.header.cluster_id}}
@@ -78,16 +78,11 @@ with Cluster(BASE, count=1) as cluster:
             return codes | {"PERMISSION_DENIED"}
 
     admin.execute_command("ACL SETUSER app >app allkeys +@all -@dangerous")
-    assert dangerous() == {"OK"} and code(app.SplitRegion, split_key=b"m", is_raw_kv=True) == "PERMISSION_DENIED"
-    assert any("RawDeleteRange" in line and "app at 127.0.0.1" in line for line in cluster.log(1).splitlines())
-    cluster.stop(1)
-    cluster.flags.append("--grpc-guard-dangerous")
-    cluster.serve(BINARY)
-    app, pd = connect("app"), connect("app", "pdpb.PD")
+    assert code(app.SplitRegion, split_key=b"m", is_raw_kv=True) == "PERMISSION_DENIED"
     assert dangerous() == {"PERMISSION_DENIED"} and code(app.RawDelete, key=b"app:1") == "OK"
-    admin = redis.Redis("127.0.0.1", cluster.port(1), password="secret")
-    admin.execute_command("ACL SETUSER app +flushall")
-    assert dangerous() == {"OK"}
+    admin.execute_command("ACL SETUSER app +flushall +quorate|split")
+    assert dangerous() == {"OK"} and code(app.SplitRegion, split_key=b"m", is_raw_kv=True) == "OK"
+    assert any("RawDeleteRange" in line and "app at 127.0.0.1" in line for line in cluster.log(1).splitlines())
 
     admin.execute_command("ACL SETUSER app off")
     assert (

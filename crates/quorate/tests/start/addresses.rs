@@ -88,7 +88,9 @@ fn a_node_in_a_larger_cluster_must_announce_an_address() {
     cluster.nodes[0].kill();
     let everywhere = |node: &Node| {
         let mut command = quorate();
-        command.arg("serve").arg("--data").arg(&node.data);
+        command
+            .args(["serve", "--requirepass=hush", "--data"])
+            .arg(&node.data);
         for (flag, port) in [
             ("--listen", node.client),
             ("--peer", node.peer),
@@ -106,5 +108,7 @@ fn a_node_in_a_larger_cluster_must_announce_an_address() {
     let node = &mut alone.nodes[0];
     node.child = Some(everywhere(node).stderr(Stdio::null()).spawn().unwrap());
     alone.wait_ready();
-    assert_eq!(ask(&mut alone.client(0), "SET k v"), ok());
+    let mut client = alone.client(0);
+    assert_eq!(ask(&mut client, "AUTH hush"), ok());
+    assert_eq!(ask(&mut client, "SET k v"), ok());
 }

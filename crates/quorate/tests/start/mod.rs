@@ -1,7 +1,8 @@
-//! Starting a node on real processes: disks that are not mounted, low limits, signals at any moment, and changed
-//! addresses.
+//! Starting a node on real processes: disks that are not mounted, low limits, signals at any moment, changed
+//! addresses, and ports or files that others could reach.
 
 mod addresses;
+mod exposure;
 mod limits;
 mod mounts;
 mod signals;

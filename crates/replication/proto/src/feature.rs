@@ -11,7 +11,7 @@ pub const CLUSTER_VERSION_MIN: u16 = 1;
 
 /// The newest cluster version that this build supports. It is also its newest peer protocol version, which is how other
 /// nodes learn what it supports.
-pub const CLUSTER_VERSION_MAX: u16 = 20;
+pub const CLUSTER_VERSION_MAX: u16 = 21;
 
 /// A feature that requires a minimum cluster version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -168,6 +168,9 @@ pub enum Feature {
     CancelledReads,
     /// A store that is still matching patterns against messages postpones its receipt. Used between any two stores that support it.
     PostponedReceipts,
+    /// Users need a grant for etcd's and TiKV's keys, and the right to `FLUSHALL` to delete ranges or history of TiKV's.
+    /// It changes no format, but lets an operator make the grants while an upgrade is held.
+    Grants,
 }
 
 impl Feature {
@@ -246,6 +249,7 @@ impl Feature {
             | Feature::ConfirmedMerges
             | Feature::PostponedReceipts
             | Feature::CancelledReads => 20,
+            Feature::Grants => 21,
         }
     }
 }

@@ -93,6 +93,7 @@ impl Worker {
 async fn changes(dispatcher: &Dispatcher, user: Option<&str>, count: usize) -> Result<Outcomes, Failed> {
     let caller = Caller {
         address: "[::1]:5".parse().unwrap(),
+        origin: Default::default(),
         login: user.map(|user| super::Proof::Password((user.into(), Digest::of(b"secret")))),
     };
     dispatcher.stream(caller, vec![CHANGE; count]).await

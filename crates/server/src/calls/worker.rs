@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 
 use mio::Waker;
-use quorate_acl::{Login, SlowHash};
+use quorate_acl::{Change, Login, SlowHash};
 use quorate_api::{
     Access, Admission, Attempt, Audit, Denied, Done, Expected, Fault, Outcome, Refusal, Request, etcd,
     ordered, who,
@@ -20,6 +20,7 @@ use quorate_store::{ClientOutcome, ClientRequest, ReadFrom, RequestId, RouteMode
 
 use super::{Call, CallSender, Proof};
 use crate::client_numbers;
+use crate::users::changes::Changed;
 use crate::users::logins::Credentials;
 
 /// Request ids from this one on belong to no client connection. The id of a call has the worker in its low bits, and a
@@ -41,7 +42,7 @@ pub(crate) fn worker_of(id: RequestId) -> Option<usize> {
     (offset >> WORKER_BITS < NUMBERS).then_some(offset as usize % (1 << WORKER_BITS))
 }
 
-/// The calls in progress on one worker. Each call is in exactly one of the five collections.
+/// The calls in progress on one worker. Each call is in exactly one of the six collections.
 pub(crate) struct Calls {
     queue: Receiver<Call>,
     is_woken: Arc<AtomicBool>,
@@ -49,6 +50,7 @@ pub(crate) struct Calls {
     /// to take an outcome.
     waiting: Vec<ActiveCall>,
     hashing: BTreeMap<RequestId, ActiveCall>,
+    changing_users: BTreeMap<RequestId, ActiveCall>,
     in_store: BTreeMap<RequestId, (ActiveCall, Expected)>,
     surveying: BTreeMap<RequestId, ActiveCall>,
     worker: u64,
@@ -76,6 +78,12 @@ pub(crate) enum Step {
         host: String,
         credentials: Credentials,
     },
+    /// Change the users, and call [`Calls::users_changed`]. `by` names the caller for the audit log.
+    ChangeUsers {
+        id: RequestId,
+        change: Change,
+        by: String,
+    },
     /// Record in `ACL LOG` that the client at `peer` was refused.
     Refused { refusal: Refusal, peer: String },
     /// Ask the nodes, and call [`Calls::surveyed`].
@@ -98,6 +106,7 @@ impl Calls {
             is_woken: Arc::clone(&is_woken),
             waiting: Vec::new(),
             hashing: BTreeMap::new(),
+            changing_users: BTreeMap::new(),
             in_store: BTreeMap::new(),
             surveying: BTreeMap::new(),
             worker: worker as u64,
@@ -204,6 +213,14 @@ impl Calls {
                 active.call.caller.address,
             )
         };
+        if let Request::EtcdAdmin(name, etcd::Admin::Delete) = &request
+            && let Some(change) = context.access.users.eviction(name)
+        {
+            let (id, by) = (self.next_id(), by());
+            active.call.requests.push_front(request);
+            self.changing_users.insert(id, active);
+            return Some(Step::ChangeUsers { id, change, by });
+        }
         active.audit = request
             .audited()
             .map(|command| Audit::new(by(), command.split(' ').map(str::as_bytes)));
@@ -294,6 +311,20 @@ impl Calls {
         self.waiting.push(active);
     }
 
+    /// Starts a request again after the change of users that it needs, or fails it with that change's error.
+    pub(crate) fn users_changed(&mut self, id: RequestId, changed: Changed) {
+        let Some(mut active) = self.changing_users.remove(&id) else {
+            return;
+        };
+        match changed {
+            Ok(_) => self.waiting.push(active),
+            Err(text) => {
+                active.call.requests.pop_front();
+                self.answer(active, Err(Fault::Unavailable.because(text)));
+            }
+        }
+    }
+
     /// Whether a call waits for the outcome of this request.
     pub(crate) fn awaits(&self, id: RequestId) -> bool {
         self.in_store.contains_key(&id)
@@ -340,6 +371,7 @@ impl Calls {
             self.last_number = (self.last_number + 1) % NUMBERS;
             let id = RequestId(FIRST_ID.0 + (self.last_number << WORKER_BITS) + self.worker);
             if !self.hashing.contains_key(&id)
+                && !self.changing_users.contains_key(&id)
                 && !self.in_store.contains_key(&id)
                 && !self.surveying.contains_key(&id)
             {
@@ -379,34 +411,32 @@ impl ActiveCall {
         if context.access.admission()? == Admission::Later {
             return Ok(Verdict::Waits);
         }
+        let origin = &self.call.caller.origin;
         let login = match &self.call.caller.login {
-            None => Login::without_password(&context.access.users).ok_or(Denied::NoLogin)?,
+            None => context.access.log_in_without_password(origin)?,
             Some(Proof::ThisNode) => return Ok(Verdict::Allowed(None)),
             Some(Proof::Certificate(name)) => context
                 .access
-                .log_in_by_certificate(name.as_bytes())
+                .log_in_by_certificate(name.as_bytes(), origin)
                 .ok_or_else(|| {
-                    steps.push(self.refused("auth", b"AUTH", name.as_bytes()));
-                    Denied::WrongPassword
-                })?,
+                steps.push(self.refused("auth", b"AUTH", name.as_bytes()));
+                Denied::WrongPassword
+            })?,
             Some(Proof::Password(credentials @ (name, _))) => {
-                match context.access.log_in(name, self.hash, context.wall_ms) {
+                match context.access.log_in(name, self.hash, origin, context.wall_ms) {
                     Attempt::Accepted(login) => login,
                     Attempt::NeedsHash => return Ok(Verdict::NeedsHash(credentials.clone())),
-                    Attempt::Rejected => {
+                    Attempt::Rejected(denied) => {
                         steps.push(self.refused("auth", b"AUTH", name));
-                        return Err(Denied::WrongPassword);
+                        return Err(denied);
                     }
                 }
             }
         };
-        let guarded = || match request {
-            Request::Ordered(call) if context.access.guards_dangerous => {
-                ordered::authorize_dangerous_call(login.user(), call)
-            }
-            _ => Ok(()),
-        };
-        if let Err(forbidden) = request.authorize(login.user()).and_then(|()| guarded()) {
+        let reached = request.reach().map_or(Ok(()), |reach| {
+            (context.access).authorize_reach(login.user(), reach, context.cluster_version)
+        });
+        if let Err(forbidden) = reached.and_then(|()| request.authorize(login.user())) {
             steps.push(self.refused(forbidden.reason(), &forbidden.object, login.user().name()));
             return Err(Denied::Forbidden(forbidden));
         }

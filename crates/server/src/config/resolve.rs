@@ -1,7 +1,7 @@
 //! Validates and combines settings that depend on each other: the store's identity, how it bootstraps or joins, and its
 //! advertised addresses.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 
 use quorate_proto::{GROUP, KeySpace, Labels, are_labels};
 use quorate_storage::StoreId;
@@ -15,7 +15,7 @@ use super::{
 impl ServerConfig {
     /// Fills in the defaults and checks every value. Resolves host names of the three listening addresses.
     pub fn resolve(layer: ConfigLayer) -> Result<Self, ConfigError> {
-        let settings = Settings::resolve(&layer)?;
+        let mut settings = Settings::resolve(&layer)?;
         let (security, join) = Security::resolve(&layer, &settings)?;
         let given = SETTINGS.keys().copied().filter(|key| layer.has(key)).collect();
         let data = layer.data.filter(|data| !data.as_os_str().is_empty());
@@ -60,6 +60,10 @@ impl ServerConfig {
         let advertise_listen = advertised("advertise_listen", layer.advertise_listen, settings.listen)?;
         let advertise_peer = advertised("advertise_peer", layer.advertise_peer.or(own_peer), settings.peer)?;
         let advertise_http = advertised("advertise_http", layer.advertise_http, settings.http)?;
+        // A node that is alone, as in a container that somebody tries out, has no use for an unprotected peer port.
+        if guessed.contains(&"advertise_peer") && !security.authenticates_peers() && !settings.open_peers {
+            settings.peer.set_ip(Ipv4Addr::LOCALHOST.into());
+        }
         let grpc = [
             grpc_port(
                 KeySpace::Raw,
@@ -492,6 +496,7 @@ mod tests {
         let config = from_toml("listen = \"0.0.0.0:7001\"\npeer = \"[::]:7101\"").unwrap();
         assert_eq!(config.guessed, ["advertise_listen", "advertise_peer"]);
         assert_eq!(Some(config.advertise_peer.host), machine_name());
+        assert_eq!(config.settings.peer.to_string(), "127.0.0.1:7101");
         assert_eq!(config.advertise_http.to_string(), "127.0.0.1:7201");
     }
 

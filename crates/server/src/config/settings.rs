@@ -157,9 +157,9 @@ settings! {
         advertise_grpc_raw: Address = "`--grpc-raw`";
         /// Address that is reported to transactional clients, with a default like that of `--advertise-grpc-raw`.
         advertise_grpc_txn: Address = "`--grpc-txn`";
-        /// Let only users who may run `FLUSHALL` delete ranges of ordered keys and raise the safe point.
+        /// Demand the right to `FLUSHALL` for range deletes and raising the safe point even below cluster version 21.
         ///
-        /// It covers `TXN SAFEPOINT` too. Set it on every node; see [grpc.md](../grpc.md#security).
+        /// From that version on it is [always needed](../grpc.md#security), and this setting does nothing.
         #[arg(hide_short_help = true, num_args = 0..=1, default_missing_value = "on")]
         grpc_guard_dangerous: Switch as bool = Switch::Off;
     }
@@ -203,8 +203,8 @@ settings! {
         tls_listen: Address;
         /// Certificate authority (CA) of the nodes' certificates. Enables mutual TLS between nodes.
         tls_ca: File;
-        /// CA from which TLS clients must present a certificate (mutual TLS). They still log in as usual, except by gRPC, where
-        /// the certificate names the user.
+        /// CA from which TLS clients must present a certificate (mutual TLS). The certificate [names their
+        /// user](../security.md#client-certificates).
         tls_client_ca: File;
         /// File with a secret that all nodes share. With it, they encrypt and prove to each other that they have it, and
         /// need no certificates for that.
@@ -212,6 +212,16 @@ settings! {
         /// Also allow unencrypted peers, while [securing a running cluster](../security.md#securing-a-running-cluster).
         #[arg(num_args = 0..=1, default_missing_value = "on")]
         plain_peers: Switch as bool = Switch::Off;
+        /// Serve clients on other hosts although the default user has no password. Anybody who reaches a port can then do
+        /// everything.
+        ///
+        /// See [security.md](../security.md#open-ports).
+        #[arg(num_args = 0..=1, default_missing_value = "on")]
+        open_clients: Switch as bool = Switch::Off;
+        /// Listen for peers beyond loopback without `--cluster-secret-file` or `--tls-ca`. Anybody who reaches that port can
+        /// then do everything, whatever the passwords.
+        #[arg(num_args = 0..=1, default_missing_value = "on")]
+        open_peers: Switch as bool = Switch::Off;
         /// Serve `/metrics` to anybody, also without TLS.
         #[arg(num_args = 0..=1, default_missing_value = "on")]
         open_metrics: Switch as bool = Switch::Off;

@@ -59,6 +59,7 @@ impl Node for ThisNode {
         };
         let caller = Caller {
             address: caller.address,
+            origin: caller.origin.clone(),
             login,
         };
         Box::pin(

@@ -9,7 +9,7 @@ use axum::extract::rejection::BytesRejection;
 use axum::extract::{Extension, RawQuery, State};
 use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::Response;
-use quorate_api::etcd::Admin;
+use quorate_api::etcd::{Admin, QUOTA_BYTES_DEFAULT};
 use quorate_api::{Done, Request};
 use quorate_proto::{Answer, Feature, GroupId, KeySpace, PlacementCommand, Service};
 use quorate_request::Address;
@@ -329,7 +329,7 @@ impl Change {
             "etcd-create" | "etcd-quota" | "etcd-delete" => {
                 let of: OfKeySpace = read(body, verb)?;
                 let admin = match (verb, of.quota_bytes) {
-                    ("etcd-create", bytes) => Admin::Create(bytes.unwrap_or(0)),
+                    ("etcd-create", bytes) => Admin::Create(bytes.unwrap_or(QUOTA_BYTES_DEFAULT)),
                     ("etcd-quota", Some(bytes)) => Admin::SetQuota(bytes),
                     ("etcd-delete", None) => Admin::Delete,
                     _ => {

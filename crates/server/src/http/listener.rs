@@ -13,7 +13,7 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use quorate_acl::{Digest, Login};
+use quorate_acl::{Digest, Login, Origin};
 use quorate_api as api;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -24,6 +24,7 @@ use tokio_rustls::TlsAcceptor;
 use super::node::{ApiError, Node};
 use crate::calls::{Caller, Dispatcher, Proof};
 use crate::certificates::Certificates;
+use crate::exposure;
 use crate::status::Shared;
 use crate::users::logins::Credentials;
 
@@ -36,6 +37,7 @@ const HEAD_BYTES_MAX: usize = 64 << 10;
 pub(crate) struct Endpoint {
     pub(crate) certificates: Arc<Certificates>,
     pub(crate) serves_plain: bool,
+    pub(crate) open_clients: bool,
     pub(crate) open_metrics: bool,
     pub(crate) dispatcher: Arc<Dispatcher>,
 }
@@ -43,6 +45,7 @@ pub(crate) struct Endpoint {
 #[derive(Clone)]
 struct ConnectionInfo {
     address: SocketAddr,
+    origin: Origin,
     endpoint: Arc<Endpoint>,
     shared: Arc<Shared>,
     /// The connection is unencrypted, although the node requires TLS.
@@ -70,6 +73,7 @@ pub(super) async fn serve(
         }
         let connection = ConnectionInfo {
             address,
+            origin: exposure::origin_at(address, endpoint.open_clients),
             endpoint: Arc::clone(&endpoint),
             shared: Arc::clone(&shared),
             lacks_tls: false,
@@ -84,6 +88,7 @@ async fn handshake(socket: TcpStream, router: Router, mut connection: Connection
         timeout(HANDSHAKE_MAX, socket.peek(&mut first)).await??;
         if first == [quorate_tls::HANDSHAKE] {
             let socket = timeout(HANDSHAKE_MAX, TlsAcceptor::from(config).accept(socket)).await??;
+            connection.origin = exposure::certified_origin(socket.get_ref().1).unwrap_or(connection.origin);
             return answer(socket, router, connection).await;
         }
         connection.lacks_tls = !connection.endpoint.serves_plain;
@@ -115,6 +120,7 @@ async fn guard(
 ) -> Result<Response, ApiError> {
     let ConnectionInfo {
         address,
+        origin,
         endpoint,
         shared,
         lacks_tls,
@@ -131,8 +137,15 @@ async fn guard(
             "this page is served with TLS only: use https://",
         ));
     }
+    // Browsers add this header to every POST, even if a page's name has been rebound to this address.
+    if !request.method().is_safe() && request.headers().contains_key(header::ORIGIN) {
+        return Err(ApiError::new(
+            StatusCode::FORBIDDEN,
+            "web pages may not change anything, and this request has an Origin header",
+        ));
+    }
     let users = shared.users().clone();
-    let anybody = users.as_deref().and_then(Login::without_password);
+    let anybody = (users.as_deref()).and_then(|users| Login::without_password(users, &origin));
     let is_open = anybody.is_some_and(|login| login.allows_all());
     // A node without users ignores a login, which may be meant for a proxy.
     let has_users = users.as_deref().is_none_or(Login::matters);
@@ -141,7 +154,14 @@ async fn guard(
         .map(Proof::Password);
     let is_call = path.strip_prefix("/v1/").is_some_and(|rest| !rest.is_empty());
     let needs_right = !is_call && (!is_open || login.is_some());
-    let node = Node::new(Arc::clone(&endpoint.dispatcher), Caller { address, login });
+    let node = Node::new(
+        Arc::clone(&endpoint.dispatcher),
+        Caller {
+            address,
+            origin,
+            login,
+        },
+    );
     if needs_right {
         match node.ask(api::Request::Observe).await {
             // A partitioned node cannot confirm its users. The page contains no data and can explain the problem, so it

@@ -33,6 +33,7 @@ impl Reactor {
                     host,
                     credentials,
                 } => self.check_password(id, host, credentials)?,
+                Step::ChangeUsers { id, change, by } => self.begin_change(id, change, by),
                 Step::Refused { refusal, peer } => self.note_refusal(refusal, peer)?,
                 Step::Survey { id, subject } => {
                     self.ask_about_clients(id, ClientsQuery::Survey(subject), true)?

@@ -12,12 +12,12 @@ use super::Reactor;
 use super::client_lists::first_client_id;
 use super::ports::Accepted;
 use super::slice::TimeSlice;
-use crate::calls;
 use crate::jobs::Ended;
 use crate::mailboxes::Assigned;
 use crate::node_command::{self, Question};
 use crate::run::RunError;
 use crate::users::changes::UNDER_WAY;
+use crate::{calls, exposure};
 
 const FULL: &str = "ERR max number of clients reached";
 /// How many connections over the limit may stay open until they have read the refusal. Further ones are closed at once.
@@ -64,12 +64,14 @@ impl Reactor {
         }
         let view = self.view.view();
         let (mode, wall_ms) = ((view.mode_default, view.numbering), self.times.wall_ms);
+        let origin = exposure::origin_at(accepted.address, self.config.open_clients);
         let registry = self.poller.registry();
         match self.connections.add(socket, registry, client, mode, wall_ms) {
             Ok(at) if has_capacity => self.with_session(at, |session, context| {
                 if accepted.is_sentinel {
                     session.serve_as_sentinel();
                 }
+                session.set_origin(origin);
                 session.log_in_by_default(&context.node.access)
             }),
             // Closing now could lose the refusal, so the connection stays open until the client has had time to read

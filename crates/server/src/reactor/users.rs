@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use quorate_acl::SlowHash;
+use quorate_acl::{Change, SlowHash};
 use quorate_proto::Feature;
 use quorate_redis_shard::{RedisInput, RedisStore as _};
 use quorate_resp::{ClientSession, PendingAction, Refusal, describe_audience};
@@ -64,7 +64,7 @@ impl Reactor {
 
     /// Carries out a pending action: work that a session cannot do by itself.
     pub(super) fn run_pending_action(&mut self, action: PendingAction) -> Result<(), RunError> {
-        let (now_us, wall_ms) = (self.times.mono_us, self.times.wall_ms);
+        let wall_ms = self.times.wall_ms;
         match action {
             // `ACL LOG` covers the whole node, so the first worker keeps it.
             PendingAction::ResetLog | PendingAction::Log { .. } if !self.worker().is_first() => {
@@ -76,15 +76,7 @@ impl Reactor {
                 user,
                 password,
             } => self.check_password(id, host, (user, password))?,
-            PendingAction::Change { id, change, by } => {
-                let deadline_us = now_us + u64::from(self.config.request_timeout_ms) * 1000;
-                self.users.begin_change(ChangeRequest {
-                    change,
-                    id: Some(id),
-                    deadline_us,
-                    by,
-                });
-            }
+            PendingAction::Change { id, change, by } => self.begin_change(id, change, by),
             PendingAction::Refused { refusal, peer } => self.note_refusal(refusal, peer)?,
             PendingAction::ResetLog => self.users.forget_refusals(),
             PendingAction::Log { id, most } => {
@@ -118,6 +110,17 @@ impl Reactor {
             PendingAction::Tracking(action) => self.run_tracking_action(action)?,
         }
         Ok(())
+    }
+
+    /// Starts a change of the users for a command or a typed call.
+    pub(super) fn begin_change(&self, id: RequestId, change: Change, by: String) {
+        let deadline_us = self.times.mono_us + u64::from(self.config.request_timeout_ms) * 1000;
+        self.users.begin_change(ChangeRequest {
+            change,
+            id: Some(id),
+            deadline_us,
+            by,
+        });
     }
 
     /// Records a refusal in `ACL LOG`, which the first worker keeps for the whole node.
@@ -198,6 +201,9 @@ impl Reactor {
     pub(super) fn run_changes(&mut self) -> Result<(), RunError> {
         let view = self.view.view();
         let is_served = |id| {
+            if calls::worker_of(id).is_some() {
+                return true;
+            }
             let at = self.connections.place_of(ClientSession::connection_of(id));
             at.and_then(|at| self.connections.get(at))
                 .is_some_and(|connection| !connection.session.ended())
@@ -211,9 +217,14 @@ impl Reactor {
             self.store.handle(self.times, change)?;
         }
         for (id, changed) in self.users.take_changed() {
-            self.complete(id, |session, context| {
-                session.complete_change(id, changed, context)
-            });
+            if calls::worker_of(id).is_some() {
+                self.calls.users_changed(id, changed);
+                self.run_calls()?;
+            } else {
+                self.complete(id, |session, context| {
+                    session.complete_change(id, changed, context)
+                });
+            }
         }
         self.submit_requests()
     }

@@ -113,7 +113,10 @@ impl Changes {
                 }
             }
         }
-        (self.table, self.number) = (Arc::new(table), users.edition.change);
+        // etcd's front end recognizes a change by the address of the table.
+        if self.number != users.edition.change || *self.table != table {
+            (self.table, self.number) = (Arc::new(table), users.edition.change);
+        }
         Some(Arc::clone(&self.table))
     }
 

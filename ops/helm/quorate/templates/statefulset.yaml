@@ -115,6 +115,8 @@ spec:
             {{- end }}
             {{- if .Values.password.enabled }}
             - {name: QUORATE_REQUIREPASS_FILE, value: /keys/password}
+            {{- else }}
+            - {name: QUORATE_OPEN_CLIENTS, value: "on"}
             {{- end }}
             {{- if .Values.monitoring.enabled }}
             - {name: QUORATE_OPEN_METRICS, value: "on"}

@@ -8,8 +8,11 @@ use quorate_proto::{
 use quorate_store::rsm::CONTROLLER;
 use quorate_store::{ReadFrom, Target};
 
-use super::rights::{authorize_read, authorize_write, may, may_change_safe_point, may_look_up};
-use crate::gate::Forbidden;
+use super::rights::{
+    ANY, authorize_read, authorize_write, may, may_change_safe_point, may_look_up, reach_of_read,
+    reach_of_safe_point, reach_of_write,
+};
+use crate::gate::{Forbidden, Reach};
 use crate::outcome::{Failed, Fault};
 
 /// A typed request about ordered keys. The store's answer is passed on unchanged.
@@ -52,6 +55,21 @@ impl Call {
             Self::Locate(_) | Self::Timestamps(_) | Self::Stores | Self::SafePoint => may_look_up(user),
             Self::AllocateIds(_) => may(user, "set", [], None),
             Self::ChangeSafePoint(_) => may_change_safe_point(user),
+        }
+    }
+
+    pub(crate) fn reach(&self) -> Reach {
+        match self {
+            Self::Read { read, .. } => reach_of_read(read),
+            Self::Write(write) => reach_of_write(write),
+            Self::ChangeSafePoint(command) => reach_of_safe_point(command),
+            Self::Locate(Some(space)) => Reach::of(*space),
+            Self::LockWait(_) => Reach::of(KeySpace::Txn),
+            Self::Locate(None)
+            | Self::Timestamps(_)
+            | Self::Stores
+            | Self::AllocateIds(_)
+            | Self::SafePoint => ANY,
         }
     }
 

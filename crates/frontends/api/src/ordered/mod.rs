@@ -5,5 +5,5 @@ mod rights;
 
 pub use call::Call;
 pub use quorate_store::ReadFrom;
-pub use rights::{authorize, authorize_dangerous, authorize_dangerous_call, authorize_read, authorize_write};
-pub(crate) use rights::{may, may_in};
+pub use rights::{authorize, authorize_read, authorize_write, reach};
+pub(crate) use rights::{may_destroy, may_in};

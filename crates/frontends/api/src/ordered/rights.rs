@@ -2,13 +2,11 @@
 //! keys and its range.
 
 use bytes::Bytes;
-use quorate_acl::{Denial, Request, Rights, User};
-use quorate_model_etcd::Name;
+use quorate_acl::{Denial, Request, Rights, Space, User};
 use quorate_proto::ordered::{Change, KeyRange, OnePhase, OrderedRead, OrderedWrite};
-use quorate_proto::{ControlCommand, ForwardBody, Op, Query, SafePointCommand};
+use quorate_proto::{ControlCommand, ForwardBody, KeySpace, Op, Query, SafePointCommand};
 
-use super::Call;
-use crate::gate::{self, Forbidden};
+use crate::gate::{self, Forbidden, Reach};
 
 /// Checks a request with [`authorize_read`] or [`authorize_write`]. Any other read is treated as a request for timestamps, and
 /// any other write as a change of the safe point.
@@ -67,34 +65,57 @@ pub fn authorize_write(user: &User, write: &OrderedWrite) -> Result<(), Forbidde
     }
 }
 
-/// The additional check of [`Access::guards_dangerous`](crate::Access::guards_dangerous), for a command of the Redis
-/// port. That port has no range deletes.
-///
-/// # Errors
-/// If the request raises the safe point, and the user may not run `FLUSHALL`.
-pub fn authorize_dangerous(user: &User, body: &ForwardBody) -> Result<(), Forbidden> {
-    if let ForwardBody::Write(Op::Control(command)) = body
-        && let ControlCommand::SafePoint(SafePointCommand::Set { to: 1.. }) = **command
-    {
-        return may_destroy(user);
+/// The reach of a request on ordered keys, timestamps or the safe point.
+#[must_use]
+pub fn reach(body: &ForwardBody) -> Reach {
+    match body {
+        ForwardBody::Read(Query::Ordered(read)) => reach_of_read(read),
+        ForwardBody::Write(Op::Ordered(write)) => reach_of_write(write),
+        ForwardBody::Write(Op::Control(command)) => match &**command {
+            ControlCommand::SafePoint(command) => reach_of_safe_point(command),
+            _ => ANY,
+        },
+        _ => ANY,
     }
-    Ok(())
 }
 
-/// Like [`authorize_dangerous`], for a typed call.
-///
-/// # Errors
-/// If the call deletes a range or raises the safe point, and the user may not run `FLUSHALL`.
-pub fn authorize_dangerous_call(user: &User, call: &Call) -> Result<(), Forbidden> {
-    match call {
-        Call::Write(OrderedWrite::RawDeleteRange { .. } | OrderedWrite::DestroyRange { .. })
-        | Call::ChangeSafePoint(SafePointCommand::Set { to: 1.. }) => may_destroy(user),
-        _ => Ok(()),
+/// The reach of what the clients of both key spaces need, such as timestamps and the list of stores.
+pub(super) const ANY: Reach = Reach {
+    spaces: &KeySpace::TIKV,
+    destroys: false,
+};
+
+pub(super) fn reach_of_read(read: &OrderedRead) -> Reach {
+    Reach::of(if read.is_raw() {
+        KeySpace::Raw
+    } else {
+        KeySpace::Txn
+    })
+}
+
+pub(super) fn reach_of_write(write: &OrderedWrite) -> Reach {
+    Reach {
+        destroys: matches!(
+            write,
+            OrderedWrite::RawDeleteRange { .. } | OrderedWrite::DestroyRange { .. }
+        ),
+        ..Reach::of(if write.is_raw() {
+            KeySpace::Raw
+        } else {
+            KeySpace::Txn
+        })
+    }
+}
+
+pub(super) fn reach_of_safe_point(command: &SafePointCommand) -> Reach {
+    Reach {
+        destroys: matches!(command, SafePointCommand::Set { to: 1.. }),
+        ..Reach::of(KeySpace::Txn)
     }
 }
 
 /// `FLUSHALL` is the closest of the commands in the category `@dangerous`.
-fn may_destroy(user: &User) -> Result<(), Forbidden> {
+pub(crate) fn may_destroy(user: &User) -> Result<(), Forbidden> {
     may(user, "flushall", [], None)
 }
 
@@ -108,19 +129,19 @@ pub(super) fn may_change_safe_point(user: &User) -> Result<(), Forbidden> {
     may(user, "del", [], Some(&KeyRange::default()))
 }
 
-pub(crate) fn may<'a>(
+pub(super) fn may<'a>(
     user: &User,
     command: &str,
     keys: impl IntoIterator<Item = &'a Bytes>,
     range: Option<&KeyRange>,
 ) -> Result<(), Forbidden> {
-    may_in(user, None, command, keys, range)
+    may_in(user, Space::Tikv, command, keys, range)
 }
 
-/// Like [`may`], in one of etcd's key spaces if one is given.
+/// Whether a user may run a command on these keys and this range.
 pub(crate) fn may_in<'a>(
     user: &User,
-    etcd: Option<&Name>,
+    space: Space<'_>,
     command: &str,
     keys: impl IntoIterator<Item = &'a Bytes>,
     range: Option<&KeyRange>,
@@ -133,7 +154,7 @@ pub(crate) fn may_in<'a>(
     let request = Request {
         command,
         keys,
-        etcd,
+        space,
         ..Request::default()
     };
     gate::authorize(user, &request)?;

@@ -2,7 +2,7 @@
 //!
 //! Quorate's own commands need the permission of the closest Redis command, or one named after their subcommand.
 
-use quorate_acl::{Channels, Denial, Request, Rights, User};
+use quorate_acl::{Channels, Denial, Request, Rights, Space, User};
 use quorate_api::survey_right;
 use quorate_proto::{Subject, Topic, TopicKind};
 
@@ -32,7 +32,10 @@ pub(crate) fn check(user: &User, spec: &CommandSpec, args: &Args) -> Result<(), 
         // ONCE STATUS fences a write that has not run, and reveals the answer of one that has. So it needs read and
         // write access.
         "once" if args.is(1, "status") => {
-            request.keys = args.iter().skip(4).map(|key| (key, Rights::BOTH)).collect()
+            request.keys = args.iter().skip(4).map(|key| (key, Rights::BOTH)).collect();
+            if once::is_raw_status(args) {
+                request.space = Space::Tikv;
+            }
         }
         "once" => {
             // If there is no well-formed inner command, ONCE (the exactly-once wrapper) itself refuses the request or
@@ -142,7 +145,7 @@ pub(crate) fn check(user: &User, spec: &CommandSpec, args: &Args) -> Result<(), 
 /// Redis's words for a missing permission. They name no key or channel, since errors end up in applications' logs.
 pub(crate) fn explain(user: &[u8], denial: Denial, object: &[u8]) -> Text {
     match denial {
-        Denial::Command => explain_in_full(user, denial, object),
+        Denial::Command | Denial::KeySpace => explain_in_full(user, denial, object),
         Denial::Key(_) => "No permissions to access a key".into(),
         Denial::Channel(_) => "No permissions to access a channel".into(),
     }
@@ -154,6 +157,7 @@ pub(crate) fn explain_in_full(user: &[u8], denial: Denial, object: &[u8]) -> Tex
         Denial::Command => ("run", "' command"),
         Denial::Key(_) => ("access", "' key"),
         Denial::Channel(_) => ("access", "' channel"),
+        Denial::KeySpace => ("access", "' key space"),
     };
     let middle = format!(" has no permissions to {verb} the '");
     [
@@ -175,7 +179,7 @@ pub(crate) fn may_subscribe(user: &User, topic: &Topic) -> bool {
         are_patterns: topic.kind == TopicKind::Pattern,
     };
     user.authorize(&Request {
-        etcd: None,
+        space: Space::Redis,
         command,
         first_argument: &topic.name,
         keys: Vec::new(),

@@ -5,18 +5,15 @@
 //! commands wait; if it is cut off for too long, they are refused. Password hashing is slow, so the driver (the
 //! server's event loop) does it on another thread and the login command is then run again.
 
-use std::sync::Arc;
-
-use quorate_acl::{Change, Digest, Login, SlowHash};
-use quorate_api::ordered::authorize_dangerous;
-use quorate_api::{Access, Admission, Attempt, CUT_OFF, Denied, Forbidden, Refusal};
+use quorate_acl::{Change, Digest, Login, Origin, SlowHash};
+use quorate_api::{Access, Admission, Attempt, CUT_OFF, Denied, Forbidden, Reach, Refusal};
 use quorate_store::{RequestId, Standing};
 
 use super::input::Stage;
 use super::{ClientContext, ClientSession, NodeView, PendingAction};
+use crate::commands::once;
 use crate::commands::permissions::{self, Refused};
 use crate::commands::table::CommandSpec;
-use crate::commands::{once, ordered};
 use crate::failure::Text;
 use crate::wire::Args;
 
@@ -28,12 +25,15 @@ pub(crate) enum Success {
     /// With the number of named users that existed.
     Count,
     Text(String),
+    /// Not yet: the command is postponed, and runs again.
+    Resume,
 }
 
 /// The authentication state of a connection.
 #[derive(Debug, Default)]
 pub(crate) struct LoginState {
     login: Option<Login>,
+    origin: Origin,
     /// The password hash that the driver has computed. The postponed login command is run again with it.
     hash: Option<SlowHash>,
     success: Success,
@@ -60,10 +60,21 @@ impl LoginState {
 }
 
 impl ClientSession {
-    /// Logs a new connection in as the default user, if that needs no password.
+    /// Tells the session what its connection proves about the client, before any input. This ends an earlier login.
+    pub fn set_origin(&mut self, origin: Origin) {
+        self.client.auth.origin = origin;
+        self.client.auth.log_out();
+    }
+
+    /// Whether the client can be served without a password.
+    pub(super) fn needs_no_password(&self, access: &Access) -> bool {
+        Login::without_password(&access.users, &self.client.auth.origin).is_some()
+    }
+
+    /// Logs a new connection in, if it needs no password.
     pub fn log_in_by_default(&mut self, access: &Access) {
         if self.client.auth.login.is_none() && access.standing == Standing::Current && !self.ended() {
-            self.client.auth.login = Login::without_password(&access.users);
+            self.client.auth.login = Login::without_password(&access.users, &self.client.auth.origin);
         }
     }
 
@@ -130,8 +141,12 @@ impl ClientSession {
         ctx: &mut ClientContext<'_>,
     ) {
         let success = std::mem::take(&mut self.client.auth.success);
+        if matches!((&changed, &success), (Err(_), Success::Resume)) {
+            self.order.drop_waiting();
+        }
         self.complete_pending_action(id, |writer| match (changed, success) {
             (Err(text), _) => writer.error(text.as_bytes()),
+            (Ok(_), Success::Resume) => {}
             (Ok(_), Success::Ok) => writer.ok(),
             (Ok(found), Success::Count) => writer.int(found as i64),
             (Ok(_), Success::Text(text)) => writer.bulk(text.as_bytes()),
@@ -145,6 +160,12 @@ impl ClientSession {
         self.send_pending_action(|id| PendingAction::Change { id, change, by });
     }
 
+    /// Changes the users, and then runs the command again. If the change fails, its error is the command's reply.
+    pub(crate) fn change_first(&mut self, change: Change, args: &Args) {
+        self.send_change(change, Success::Resume);
+        self.order.postpone(args);
+    }
+
     /// Returns true if the login has succeeded. Otherwise the command has been answered with an error, or is run again
     /// when the password is hashed.
     pub(crate) fn log_in(
@@ -154,11 +175,8 @@ impl ClientSession {
         args: &Args,
         ctx: &ClientContext<'_>,
     ) -> bool {
-        match ctx
-            .node
-            .access
-            .log_in(name, self.client.auth.hash.take(), ctx.wall_ms)
-        {
+        let LoginState { hash, origin, .. } = &mut self.client.auth;
+        match ctx.node.access.log_in(name, hash.take(), origin, ctx.wall_ms) {
             Attempt::Accepted(login) => {
                 self.client.auth.login = Some(login);
                 return true;
@@ -178,9 +196,9 @@ impl ClientSession {
                 });
                 self.order.postpone(args);
             }
-            Attempt::Rejected => {
+            Attempt::Rejected(denied) => {
                 self.note_refusal("auth", args.get(0), name, args, ctx);
-                self.reply(|writer| writer.error(Denied::WrongPassword.to_string().as_bytes()));
+                self.reply(|writer| writer.error(denied.to_string().as_bytes()));
             }
         }
         false
@@ -243,16 +261,15 @@ impl ClientSession {
             return if spec.has_flag("no_auth") {
                 Ok(())
             } else {
-                Err(Denied::NoLogin.to_string().into())
+                Err(ctx
+                    .node
+                    .access
+                    .demand_login(&self.client.auth.origin)
+                    .to_string()
+                    .into())
             };
         };
         let forbidden = match permissions::check(login.user(), spec, args) {
-            Ok(()) if ctx.node.access.guards_dangerous && ordered::is_ordered(spec) => {
-                match ordered::body(args).map(|body| authorize_dangerous(login.user(), &body)) {
-                    Ok(Err(forbidden)) => forbidden,
-                    _ => return Ok(()),
-                }
-            }
             Ok(()) => return Ok(()),
             Err(Refused::SortOption(option)) => {
                 return Err(format!(
@@ -262,13 +279,33 @@ impl ClientSession {
             }
             Err(Refused::Denied(denial, object)) => Forbidden { denial, object },
         };
-        let user = Arc::clone(login.user());
-        self.note_refusal(forbidden.reason(), &forbidden.object, user.name(), args, ctx);
-        Err([
+        Err(self.forbid(&forbidden, args, ctx))
+    }
+
+    /// Checks that the connection's user has what a command on ordered keys needs besides its rules. The commands call this
+    /// themselves, so that `admit` need not look at those of a user who may run all. The error is the text of the reply.
+    pub(crate) fn check_reach(
+        &mut self,
+        reach: Reach,
+        args: &Args,
+        ctx: &ClientContext<'_>,
+    ) -> Result<(), Text> {
+        let Some(login) = &self.client.auth.login else {
+            return Err(Denied::NoLogin.to_string().into());
+        };
+        let checked = (ctx.node.access).authorize_reach(login.user(), reach, ctx.node.cluster_version);
+        checked.map_err(|forbidden| self.forbid(&forbidden, args, ctx))
+    }
+
+    /// Records a refused command, and returns the text of its reply.
+    fn forbid(&mut self, forbidden: &Forbidden, args: &Args, ctx: &ClientContext<'_>) -> Text {
+        let user = self.client.auth.user_name().to_vec();
+        self.note_refusal(forbidden.reason(), &forbidden.object, &user, args, ctx);
+        [
             &b"NOPERM "[..],
-            &permissions::explain(user.name(), forbidden.denial, &forbidden.object),
+            &permissions::explain(&user, forbidden.denial, &forbidden.object),
         ]
-        .concat())
+        .concat()
     }
 
     /// Records a refused login or command in the ACL log.

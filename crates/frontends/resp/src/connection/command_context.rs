@@ -349,6 +349,11 @@ impl CommandContext<'_> {
         self.session.send_change(change, success);
     }
 
+    /// Has the driver change the users, and then runs the command again.
+    pub(crate) fn change_first(&mut self, change: Change, args: &Args) {
+        self.session.change_first(change, args);
+    }
+
     /// Returns true if the login has succeeded. Otherwise the command has been answered with an error, or is run again
     /// when the password is hashed.
     pub(crate) fn log_in(&mut self, name: &[u8], password: &[u8], args: &Args) -> bool {
@@ -361,6 +366,11 @@ impl CommandContext<'_> {
     /// Checks that the client's user may run a command. The error is the text of the reply.
     pub(crate) fn check_permissions(&mut self, spec: &'static CommandSpec, args: &Args) -> Result<(), Text> {
         self.session.check_permissions(spec, args, &self.driver)
+    }
+
+    /// Checks that the client's user has the grant for a command on ordered keys. The error is the text of the reply.
+    pub(crate) fn check_reach(&mut self, reach: quorate_api::Reach, args: &Args) -> Result<(), Text> {
+        self.session.check_reach(reach, args, &self.driver)
     }
 
     /// Records the command and its outcome in the audit log. `args` must contain no secret.

@@ -69,7 +69,7 @@ impl ClientSession {
         for commands in 0.. {
             let must_log_in = !self.is_logged_in() && {
                 self.log_in_by_default(&ctx.node.access);
-                !ctx.node.access.users.default_user().is_open()
+                !self.needs_no_password(&ctx.node.access)
             };
             self.input.restrict(must_log_in);
             if self.must_stop(ctx.requests.len() >= enough || commands >= COMMANDS_PER_CALL) {

@@ -1,6 +1,6 @@
 //! QUORATE ETCD: creates, shows, changes and deletes etcd's key spaces. `quorate ctl etcd` sends it.
 
-use quorate_api::etcd::Admin;
+use quorate_api::etcd::{Admin, QUOTA_BYTES_DEFAULT};
 use quorate_model_etcd::Name;
 use quorate_proto::{ClientsQuery, Feature, Subject};
 use quorate_store::Target;
@@ -24,13 +24,19 @@ pub(super) fn etcd(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
             return Ok(());
         }
         4 if args.is(2, "show") => Admin::Show,
-        4 if args.is(2, "create") => Admin::Create(0),
+        4 if args.is(2, "create") => Admin::Create(QUOTA_BYTES_DEFAULT),
         5 if args.is(2, "create") => Admin::Create(bytes()?),
         5 if args.is(2, "quota") => Admin::SetQuota(bytes()?),
         4 if args.is(2, "delete") => Admin::Delete,
         _ => return Err(USAGE),
     };
     let name = Name::parse(args.get(3)).map_err(|_| Failure::Fixed("ERR invalid name of a key space"))?;
+    if admin == Admin::Delete
+        && let Some(eviction) = ctx.node.access.users.eviction(&name)
+    {
+        ctx.change_first(eviction, args);
+        return Ok(());
+    }
     if admin != Admin::Show {
         ctx.audit(args);
     }

@@ -11,6 +11,7 @@ mod statuses;
 
 use bytes::Bytes;
 use quorate_acl::User;
+use quorate_api::Reach;
 use quorate_model_redis::{DATABASES_SLOT, slot_of};
 use quorate_proto::ordered::Limit;
 use quorate_proto::{Feature, ForwardBody, Op, Unsplittable};
@@ -86,6 +87,11 @@ pub(crate) fn is_of_exec(args: &Args) -> bool {
     !args.is(1, "status") && (args.is(3, "exec") || args.is(3, "ack") && args.is(5, "exec"))
 }
 
+/// Whether a ONCE STATUS asks about a RAW write.
+pub(crate) fn is_raw_status(args: &Args) -> bool {
+    args.len() > 2 && id_of(args.get(2)).and_then(session_of_raw).is_some()
+}
+
 /// The command that ONCE wraps, if it is well-formed.
 pub(crate) fn inner(args: &Args) -> Option<(&'static CommandSpec, Args)> {
     let has_ack = args.is(3, "ack");
@@ -150,6 +156,11 @@ fn status(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     }
     let id = id_of(args.get(2)).ok_or(BAD_ID)?;
     let seq = positive(args.get(3)).ok_or(BAD_SEQ)?;
+    if is_raw_status(args)
+        && let Err(text) = ctx.check_reach(Reach::of(KeySpace::Raw), args)
+    {
+        return ctx.reply_error(&text);
+    }
     let identity = session_ids::identity(id, seq, 0, owner(ctx)?)?;
     // Keep the keys and one word before them, so that the keys start at index 1 as in other commands.
     let args = args.tail(3);

@@ -133,6 +133,9 @@ commands! {
 
 fn run(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let body = body(args)?;
+    if let Err(text) = ctx.check_reach(quorate_api::ordered::reach(&body), args) {
+        return ctx.reply_error(&text);
+    }
     let checked = match &body {
         ForwardBody::Read(Query::Ordered(read)) => read.check(),
         ForwardBody::Write(Op::Ordered(write))

@@ -8,7 +8,7 @@ use quorate_acl::{
 use quorate_proto::Feature;
 
 use crate::commands::permissions::{self, Refused};
-use crate::commands::{Handler, TO_ALL_NODES, commands, integer, table};
+use crate::commands::{Handler, TO_ALL_NODES, commands, integer, ordered, table};
 use crate::connection::auth::Success;
 use crate::connection::{CommandContext, PendingAction};
 use crate::failure::{self, Failure, Handled};
@@ -149,7 +149,16 @@ fn setuser(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
 
 /// `ACL DELUSER username [username ...]`
 fn deluser(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
-    let names = args.iter().skip(2).map(<[u8]>::to_vec).collect();
+    let names = Vec::from_iter(args.iter().skip(2).map(<[u8]>::to_vec));
+    let access = &ctx.node.access;
+    let is_other_user = |name: &Vec<u8>| name != DEFAULT && access.users.get(name).is_some();
+    if access.trusts_certificates && access.users.default_user().is_open() && names.iter().any(is_other_user)
+    {
+        return Err(Failure::Fixed(
+            "ERR the certificate of a deleted user would act as the default user, which has no password; give that one a \
+             password first, or use ACL SETUSER <name> off",
+        ));
+    }
     change(ctx, Ok(Change::Delete(names)), Success::Count)
 }
 
@@ -318,7 +327,14 @@ fn dryrun(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let args = args.tail(3);
     let checked = match table::look_up(&args) {
         Ok(spec) if !spec.arity_fits(args.len()) => return Err(Failure::Arity(spec.name)),
-        Ok(spec) => Some(permissions::check(user, spec, &args)),
+        Ok(spec) => Some(permissions::check(user, spec, &args).and_then(|()| {
+            let Some(Ok(body)) = ordered::is_ordered(spec).then(|| ordered::body(&args)) else {
+                return Ok(());
+            };
+            let (access, reach) = (&ctx.node.access, quorate_api::ordered::reach(&body));
+            let checked = access.authorize_reach(user, reach, ctx.node.cluster_version);
+            checked.map_err(|forbidden| Refused::Denied(forbidden.denial, forbidden.object))
+        })),
         Err(_) => None,
     };
     ctx.reply(|writer| match checked {
