@@ -8,10 +8,11 @@ FROM debian:bookworm-slim AS runtime
 # The public authorities, for imports and commands over TLS.
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/*
 RUN useradd --system --uid 10001 --user-group --no-create-home --home-dir /data quorate \
-    && install -d -o quorate -g quorate /data
+    && install -d -o quorate -g quorate /data /keys
 # By number: Kubernetes cannot tell whether a name is root (`runAsNonRoot`).
 USER 10001
-# A container that listens on loopback can be reached by nobody.
+# A container that listens on loopback can be reached by nobody. So the node starts only with a password, or with
+# QUORATE_OPEN_CLIENTS=on. Its peer port stays on loopback until it has a secret, a CA or QUORATE_OPEN_PEERS=on.
 ENV QUORATE_DATA=/data \
     QUORATE_LISTEN=0.0.0.0:7001 \
     QUORATE_PEER=0.0.0.0:7101 \
