@@ -7,6 +7,7 @@ use quorate_client::slots::slot_of;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::import::follow::{CHECKPOINT, PREFIX};
+use crate::link::LinkError;
 
 /// The marker of a following export, in database 0 of its target.
 pub(crate) const EXPORT_MARKER: &str = "quorate:export";
@@ -36,11 +37,6 @@ pub(crate) fn is_bookkeeping(key: &[u8]) -> bool {
 
 /// Whether a following import has begun in this cluster, and has not been finished.
 pub(crate) fn is_importing(cluster: &mut Cluster) -> Result<bool, Failure> {
-    look_for_import(cluster)?.map_err(Failure::new)
-}
-
-/// Like [`is_importing`]. The inner error is the cluster's refusal, if the user may not read the import's checkpoint.
-pub(crate) fn look_for_import(cluster: &mut Cluster) -> Result<Result<bool, String>, Failure> {
     let database = cluster.shape.spread.to_string();
     cluster.retry(|link| {
         let reply = match link.ask(&[b"SELECT", database.as_bytes()])? {
@@ -48,8 +44,8 @@ pub(crate) fn look_for_import(cluster: &mut Cluster) -> Result<Result<bool, Stri
             _ => link.ask(&[b"EXISTS", CHECKPOINT.as_ref()])?,
         };
         match reply {
-            Reply::Int(count) => Ok(Ok(count > 0)),
-            Reply::Error(why) if why.starts_with("NOPERM") => Ok(Err(format!(
+            Reply::Int(count) => Ok(count > 0),
+            Reply::Error(why) if why.starts_with("NOPERM") => Err(LinkError::permanent(format!(
                 "cannot tell whether a following import is unfinished: {why}"
             ))),
             other => Err(link.unexpected("SELECT and EXISTS", &other)),

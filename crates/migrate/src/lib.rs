@@ -4,7 +4,7 @@
 //! ```text
 //! a Redis, an RDB file, commands  -- read/ -->  items  -- plan -->  writes  -- import/ -->  the cluster
 //! a backup  -- read/records -->  items  -- plan -->  writes  -- restore -->  the cluster
-//! the cluster  -- export/ -->  items  -->  a file,  or  -- plan -->  writes  -->  a Redis
+//! a snapshot  -- export/ -->  items  -->  a file,  or  -- plan -->  writes  -->  a Redis
 //! ```
 //!
 //! | module | purpose |
@@ -17,7 +17,7 @@
 //! | `plan`, `content` | turn an item into writes for Quorate or Redis |
 //! | `import` | sends writes in batches, exactly once and in order, and resumes after a crash; follows a Redis as its replica |
 //! | `restore` | sends selected keys of a backup to a live cluster |
-//! | `export` | reads the cluster, and writes to a file or a Redis; keeps a Redis or another cluster current |
+//! | `export` | writes a snapshot of the cluster to a file or a Redis; keeps a Redis or another cluster current |
 //! | `compare` | lists the keys that differ between the cluster and another server |
 //! | [`etcd`] | imports a running etcd into one of the key spaces for its clients, and compares the two |
 //! | `bookkeeping` | the keys in which followers keep their positions |
@@ -58,9 +58,9 @@ mod user_data;
 
 pub use cluster::Nodes;
 pub use compare::{Compare, Compared, Finding, Fingerprint, Mismatch, StreamPart};
-pub use export::Export;
 pub use export::file::Format;
 pub use export::follow::{Followed, FollowingExport};
+pub use export::{Export, Snapshot};
 pub use failure::{Cause, Failure};
 pub use import::Import;
 pub use import::follow::{Following, Signals, unfinished_import};

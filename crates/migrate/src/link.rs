@@ -252,18 +252,10 @@ impl Link {
     }
 
     /// Reads the bytes that follow a [`Head::Bulk`].
-    pub(crate) fn body(&mut self, length: u64) -> Result<Bytes, LinkError> {
+    fn body(&mut self, length: u64) -> Result<Bytes, LinkError> {
         let body = self.reader.from.take_long(length);
         let body = body.filter(|_| self.reader.from.line_break().is_some());
         body.ok_or_else(|| self.unreadable())
-    }
-
-    /// A reply that must be a string.
-    pub(crate) fn string(&mut self) -> Result<Bytes, LinkError> {
-        match self.head()? {
-            Head::Bulk(length) => self.body(length),
-            _ => Err(self.unreadable()),
-        }
     }
 
     /// Says why a reply could not be read.

@@ -3,12 +3,10 @@
 //! A backup holds the keys as they are stored. That includes the marker of a standby, collections that were being built,
 //! and during a following import its position and its withheld deadlines. None of that means anything in another place.
 
-use quorate_model_redis::commands::dump::Value;
 use quorate_proto::{Content, Field, Record};
 
 use crate::bookkeeping::is_of_export;
 use crate::import::follow::{CHECKPOINT, PREFIX, true_deadline, true_field_deadline};
-use crate::item::{Item, Part};
 use crate::plan::UNFINISHED;
 
 /// Turns stored keys into what their users have written.
@@ -50,45 +48,6 @@ impl UserData {
             }
         }
         self.is_of_import || records.len() < count
-    }
-
-    /// Like [`UserData::extract`], for a key that was read from a cluster.
-    pub(crate) fn of_item(self, mut item: Item) -> Option<Item> {
-        if let Item::Part(Part { key, deadline_ms, .. }) | Item::Stream(Part { key, deadline_ms, .. }) =
-            &mut item
-        {
-            if self.is_own(&key.name) {
-                return None;
-            }
-            if self.is_of_import {
-                *deadline_ms = deadline_ms.map(true_deadline);
-            }
-        }
-        if let Item::Part(Part {
-            value: Value::TimedHash(fields),
-            ..
-        }) = &mut item
-            && self.is_of_import
-        {
-            release(fields);
-        }
-        Some(item)
-    }
-
-    /// Whether [`UserData::of_item`] would drop or correct an item during an import.
-    pub(crate) fn may_be_of_import(item: &Item) -> bool {
-        let (Item::Part(Part { key, deadline_ms, .. }) | Item::Stream(Part { key, deadline_ms, .. })) = item
-        else {
-            return false;
-        };
-        let is_withheld = |field: &Field| {
-            field
-                .deadline_ms
-                .is_some_and(|at_ms| true_field_deadline(at_ms as i64) != at_ms as i64)
-        };
-        key.name.starts_with(PREFIX.as_bytes())
-            || deadline_ms.map(true_deadline) != *deadline_ms
-            || matches!(item, Item::Part(Part { value: Value::TimedHash(fields), .. }) if fields.iter().any(is_withheld))
     }
 
     fn is_own(self, key: &[u8]) -> bool {

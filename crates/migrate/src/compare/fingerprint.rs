@@ -12,9 +12,8 @@ use quorate_client::resp::Reply;
 use quorate_model_redis::commands::dump::module::{Chunk, FilterHeader};
 use serde::Serialize;
 
+use super::replies::{all, field, has_other_type, id, int, is_too_long, items, string};
 use crate::bloom;
-use crate::export::stream::{all, field, id, int, items, string};
-use crate::export::walk::{has_other_type, is_too_long};
 use crate::import::follow::{true_deadline, true_field_deadline};
 use crate::item::{now_ms, parse};
 use crate::link::{Link, LinkError, text_of};

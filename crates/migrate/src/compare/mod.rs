@@ -11,6 +11,7 @@
 
 mod fingerprint;
 mod pair;
+mod replies;
 mod side;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -81,7 +81,6 @@ impl<W: Write> Encoder<W> {
             (Item::Stream(part), Format::Rdb) => self.stream_record(part),
             (Item::Part(part), _) => self.commands(part),
             (Item::Stream(part), _) => self.commands(part),
-            (Item::Abandoned(key), Format::Commands | Format::Resp) => self.delete(key),
             (Item::Library(code), Format::Rdb) => {
                 let mut record = Vec::new();
                 dump::libraries::put(&mut record, code);

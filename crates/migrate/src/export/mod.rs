@@ -1,42 +1,35 @@
-//! Copies the keys of the cluster to a running Redis or into a file.
+//! Copies a snapshot of the cluster to a running Redis or into a file.
 
-mod bloom;
 mod changes;
 pub(crate) mod file;
 pub(crate) mod follow;
 mod modules;
 mod share;
 mod snapshot;
-pub(crate) mod stream;
-mod timed_hash;
-pub(crate) mod walk;
 
-use std::fs::{self, Permissions};
+use std::fs;
 use std::hash::{BuildHasher as _, RandomState};
 use std::io::{self, BufWriter, Write};
 use std::num::NonZeroU32;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use quorate_client::Endpoint;
-use quorate_model_redis::DATABASES;
 
-use crate::bookkeeping::look_for_import;
-use crate::cluster::{Cluster, Nodes, ordered_key_spaces};
+use crate::cluster::{Cluster, Nodes};
 use crate::failure::Failure;
 use crate::item::{Item, Part};
 use crate::libraries::Libraries;
-use crate::link::{databases, field};
+use crate::link::field;
 use crate::observer::{Observer, Progress};
 use crate::pace::Pace;
 use crate::placeholders::Placeholders;
 use crate::plan::{self, Choices, Planner};
 use crate::redis::Server;
 use crate::tally::{Outcome, Tally, Type};
-use crate::user_data::UserData;
 use file::{Encoder, Format};
 use modules::ModuleTypes;
-use walk::{Page, Take};
+pub use snapshot::Snapshot;
+use snapshot::Take;
 
 /// The most bytes that are sent to Redis before its replies are read.
 const PIPELINE_BYTES: usize = 1 << 20;
@@ -51,8 +44,8 @@ pub struct Export<'a> {
     pub rate: Option<NonZeroU32>,
     /// Whether JSON documents and Bloom filters are left out.
     pub skips_module_types: bool,
-    /// Returns the records of a point-in-time snapshot. If `None`, keys are read one by one with ordinary commands.
-    pub snapshot: Option<&'a dyn Fn() -> Box<dyn Iterator<Item = crate::restore::Page>>>,
+    /// Reads the cluster as it is at one moment.
+    pub snapshot: &'a dyn Fn() -> Result<Snapshot, String>,
     /// Receives progress and warnings.
     pub observer: &'a dyn Observer,
 }
@@ -65,27 +58,15 @@ impl Export<'_> {
             Some(_) => Some(Placeholders::for_all_streams()),
             None => Some(Placeholders::default()),
         };
-        let mut cluster = Cluster::connect(&self.nodes)?;
-        let import = look_for_import(&mut cluster)?;
-        let user_data = UserData {
-            is_of_import: import == Ok(true),
-        };
         let mut modules = ModuleTypes::new(
             self.skips_module_types,
             format == Some(Format::Rdb),
             self.observer,
         );
-        self.read(&mut cluster, &mut |item| {
-            if let Err(refusal) = &import
-                && UserData::may_be_of_import(&item)
-            {
-                return Err(Failure::new(format!(
-                    "a key has a name or a deadline like those of an import, and this user {refusal}"
-                )));
-            }
-            let Some(item) = user_data.of_item(item).filter(|item| modules.admits(item)) else {
+        self.read(&mut |item| {
+            if !modules.admits(&item) {
                 return Ok(());
-            };
+            }
             let Some(placeholders) = &mut placeholders else {
                 return take(item);
             };
@@ -95,81 +76,41 @@ impl Export<'_> {
             }
             Ok(())
         })?;
-        if import == Ok(false) && look_for_import(&mut cluster)? == Ok(true) {
-            return Err(Failure::new(
-                "a following import has begun meanwhile, so some deadlines may not be the true ones; export again",
-            ));
-        }
         modules.report(format.is_some());
         Ok(())
     }
 
-    /// Passes every function library and key to `take`, as the cluster stores them.
-    fn read(&self, cluster: &mut Cluster, take: &mut Take<'_>) -> Result<(), Failure> {
+    fn read(&self, take: &mut Take<'_>) -> Result<(), Failure> {
+        let shape = Cluster::connect(&self.nodes)?.shape;
+        let snapshot = (self.snapshot)().map_err(Failure::new)?;
         if self.choices.database.is_none() {
-            match cluster.retry(Libraries::ask)? {
-                Ok(all) => all
-                    .0
-                    .into_values()
-                    .try_for_each(|code| take(Item::Library(code)))?,
-                // The cluster is of a version without functions.
-                Err(why) if why.starts_with("ERR unknown command") || why.ends_with("upgrade all nodes") => {}
-                Err(why) => self
-                    .observer
-                    .note(&format!("warning: no library of functions is exported: {why}")),
+            let mut libraries = Libraries::default();
+            if let Some(dump) = &snapshot.functions {
+                libraries
+                    .restore(dump)
+                    .ok_or_else(|| Failure::new("the cluster's libraries of functions cannot be read"))?;
             }
-            for space in cluster.retry(ordered_key_spaces)? {
-                self.observer.note(&format!(
-                    "warning: the key space {space} is not exported, as Redis has no ordered keys; `quorate backup` includes it"
-                ));
+            for code in libraries.0.into_values() {
+                take(Item::Library(code))?;
             }
         }
         let wanted = |database: &u64| self.choices.database.is_none_or(|only| only == *database);
-        // The key counts are only for the progress display, and the user may lack permission for INFO.
-        let info = cluster.retry(|link| link.info("INFO keyspace")).ok();
-        let counts = info.map(|info| {
-            databases(&info)
-                .into_iter()
-                .filter(|(database, _)| wanted(database))
-        });
-        let all = counts.map(|counts| counts.map(|(_, keys)| keys).sum());
+        let counts = (0..).zip(snapshot.keys);
+        let counts = counts.filter(|(database, _)| wanted(&shape.shown(*database)));
+        let all = Some(counts.map(|(_, keys)| keys).sum());
         let (mut pace, mut done) = (Pace::new(self.rate), 0);
-        if let Some(pages) = self.snapshot {
-            let mut count = || {
-                pace.wait(1);
-                done += 1;
-                if done % 100 == 0 {
-                    self.observer
-                        .progress(Progress { done, all }, format!("{done} keys"));
-                }
-            };
-            return snapshot::read(pages(), &cluster.shape, wanted, &mut count, take);
-        }
-        let keys_max = self
-            .rate
-            .map_or(usize::MAX, |rate| rate.get().div_ceil(10) as usize);
-        for database in (0..u64::from(DATABASES)).filter(wanted) {
-            let mut cursor = Some("0".to_owned());
-            while let Some(at) = &cursor {
-                let (next, keys) = cluster.retry(|link| {
-                    link.expect(&format!("SELECT {database}"))?;
-                    link.scan(at)
-                })?;
-                for keys in keys.chunks(keys_max) {
-                    pace.wait(keys.len());
-                    let mut page = Page::new(database, keys);
-                    cluster.retry(|link| page.read(link, take))?;
-                    done += keys.len() as u64;
-                    self.observer
-                        .progress(Progress { done, all }, format!("{done} keys"));
-                }
-                cursor = next;
+        let mut count = || {
+            pace.wait(1);
+            done += 1;
+            if done % 100 == 0 {
+                self.observer
+                    .progress(Progress { done, all }, format!("{done} keys"));
             }
-        }
-        Ok(())
+        };
+        snapshot.read(&shape, wanted, &mut count, take)
     }
 
-    /// Writes a new file; `-` is standard output.
+    /// Writes a new file, which only its owner can read; `-` is standard output.
     ///
     /// # Errors
     /// If the file exists or cannot be written, or the cluster does not answer.
@@ -185,9 +126,7 @@ impl Export<'_> {
                     Item::Library(_) => tally.count(Outcome::Library),
                     _ => {}
                 }
-                if let Item::Part(Part { key, .. }) | Item::Stream(Part { key, .. }) | Item::Abandoned(key) =
-                    &mut item
-                {
+                if let Item::Part(Part { key, .. }) | Item::Stream(Part { key, .. }) = &mut item {
                     key.database = self.choices.into.unwrap_or(key.database);
                 }
                 encoder.put(&item).map_err(failed)
@@ -205,7 +144,6 @@ impl Export<'_> {
         let folder = folder.unwrap_or(Path::new("."));
         let mut temporary = tempfile::Builder::new()
             .prefix("quorate-unfinished-")
-            .permissions(Permissions::from_mode(0o666))
             .tempfile_in(folder)
             .map_err(failed)?;
         let tally = write(&mut temporary)?;

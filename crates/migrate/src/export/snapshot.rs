@@ -1,63 +1,83 @@
 //! Reads the keys of an export from the backup records of a point-in-time snapshot.
 
+use bytes::Bytes;
+use quorate_model_redis::DATABASES;
 use quorate_model_redis::commands::dump::Value;
 
-use super::walk::Take;
 use crate::cluster::Shape;
 use crate::failure::Failure;
 use crate::item::{Item, Key, Part};
 use crate::read::Records;
 use crate::restore::Page;
 use crate::stream::Piece;
+use crate::user_data::UserData;
 
-/// Hands over the keys of the wanted databases, and calls `count` before each.
-pub(super) fn read(
-    pages: impl Iterator<Item = Page>,
-    shape: &Shape,
-    wanted: impl Fn(&u64) -> bool,
-    count: &mut dyn FnMut(),
-    take: &mut Take<'_>,
-) -> Result<(), Failure> {
-    let (mut current, mut groups) = (None, Vec::new());
-    for page in pages {
-        for record in page.map_err(Failure::new)? {
-            if record.is_first {
-                let key = Key {
-                    database: shape.shown(record.database),
-                    name: record.key.clone(),
-                };
-                current = wanted(&key.database).then(|| {
-                    count();
-                    Records::new(key, record.deadline_ms.map(u64::cast_signed), usize::MAX)
-                });
-            }
-            let Some(records) = &mut current else { continue };
-            for mut item in records.take(record)? {
-                match &mut item {
-                    Item::Stream(part) => put_groups_last(part, &mut groups),
-                    // As in `timed_hash`, a separate last part makes even a small hash be written with commands.
-                    Item::Part(part)
-                        if matches!(part.value, Value::TimedHash(_)) && part.is_first && part.is_last =>
-                    {
-                        let value = std::mem::replace(&mut part.value, Value::TimedHash(Vec::new()));
-                        take(Item::Part(Part {
-                            key: part.key.clone(),
-                            value,
-                            is_last: false,
-                            ..*part
-                        }))?;
-                        part.is_first = false;
-                    }
-                    Item::LeftOut(key) => {
-                        return Err(Failure::new(format!("a snapshot cannot be exported: {key}")));
-                    }
-                    _ => {}
+pub(super) type Take<'t> = dyn FnMut(Item) -> Result<(), Failure> + 't;
+
+/// Redis's keys of a cluster at one moment, as a backup reads them.
+pub struct Snapshot {
+    /// The records of all keys.
+    pub pages: Box<dyn Iterator<Item = Page>>,
+    /// The number of keys in each database, by the cluster's own numbers.
+    pub keys: [u64; DATABASES as usize],
+    /// The libraries of functions in the format of FUNCTION DUMP, if there are any.
+    pub functions: Option<Bytes>,
+    /// Tells the users' keys from those of the tools.
+    pub user_data: UserData,
+}
+
+impl Snapshot {
+    /// Hands over the users' keys in the wanted databases, and calls `count` before each.
+    pub(super) fn read(
+        self,
+        shape: &Shape,
+        wanted: impl Fn(&u64) -> bool,
+        count: &mut dyn FnMut(),
+        take: &mut Take<'_>,
+    ) -> Result<(), Failure> {
+        let (mut current, mut groups) = (None, Vec::new());
+        for page in self.pages {
+            let mut page = page.map_err(Failure::new)?;
+            self.user_data.extract(&mut page);
+            for record in page {
+                if record.is_first {
+                    let key = Key {
+                        database: shape.shown(record.database),
+                        name: record.key.clone(),
+                    };
+                    current = wanted(&key.database).then(|| {
+                        count();
+                        Records::new(key, record.deadline_ms.map(u64::cast_signed), usize::MAX)
+                    });
                 }
-                take(item)?;
+                let Some(records) = &mut current else { continue };
+                for mut item in records.take(record)? {
+                    match &mut item {
+                        Item::Stream(part) => put_groups_last(part, &mut groups),
+                        // A separate last part makes even a small hash be written with commands, which Valkey takes too.
+                        Item::Part(part)
+                            if matches!(part.value, Value::TimedHash(_)) && part.is_first && part.is_last =>
+                        {
+                            let value = std::mem::replace(&mut part.value, Value::TimedHash(Vec::new()));
+                            take(Item::Part(Part {
+                                key: part.key.clone(),
+                                value,
+                                is_last: false,
+                                ..*part
+                            }))?;
+                            part.is_first = false;
+                        }
+                        Item::LeftOut(key) => {
+                            return Err(Failure::new(format!("a snapshot cannot be exported: {key}")));
+                        }
+                        _ => {}
+                    }
+                    take(item)?;
+                }
             }
         }
+        Ok(())
     }
-    Ok(())
 }
 
 /// Reorders a stream's pieces. A backup lists all groups before the first consumer, whereas RDB follows each group with

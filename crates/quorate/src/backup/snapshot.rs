@@ -1,32 +1,34 @@
-//! Spools a point-in-time snapshot to a temporary file for `export --snapshot`. The export cannot read the views
+//! Spools a point-in-time snapshot to a temporary file for `export`. The export cannot read the views
 //! directly, because it could not retract what it has sent if one were lost.
 
-use std::fs::File;
 use std::io::{self, Read as _, Seek as _, Write as _};
 
-use quorate_migrate::Page;
+use quorate_migrate::{Snapshot, UserData};
 use quorate_model_redis::backup;
 
-use super::block_on;
 use super::cluster::Cluster;
 use super::pace::Pace;
 use super::walk::{Step, Timing, Walk};
+use super::{block_on, functions, ordered};
 use crate::cli::Failure;
 use crate::kv::Target;
 
-/// Reads all databases into a file without a name, and returns its pages.
-pub(crate) fn snapshot(target: &Target) -> Result<impl Iterator<Item = Page> + use<>, Failure> {
-    let (mut file, lengths) = block_on(spool(target))?;
-    Ok(lengths.into_iter().map(move |length| {
-        let mut page = vec![0; length];
-        file.read_exact(&mut page)
-            .map_err(|error| failed(error).message)?;
-        backup::decode(&page.into())
-    }))
+/// Reads all databases into a file without a name. If the export `is_whole`, it names the keys that Redis cannot hold.
+pub(crate) fn snapshot(target: &Target, is_whole: bool) -> Result<Snapshot, Failure> {
+    block_on(spool(target, is_whole)).map_err(|mut failure| {
+        if failure.message.contains("NOPERM") {
+            failure.message += "; an export reads a snapshot, for which the user needs %R~* +quorate|backup";
+        }
+        failure
+    })
 }
 
-async fn spool(target: &Target) -> Result<(File, Vec<usize>), Failure> {
+async fn spool(target: &Target, is_whole: bool) -> Result<Snapshot, Failure> {
     let cluster = Cluster::connect(target).await?;
+    let functions = functions::dump(&cluster).await?;
+    if is_whole {
+        warn_of_ordered_keys(&cluster).await;
+    }
     let (mut file, mut lengths) = (tempfile::tempfile().map_err(failed)?, Vec::new());
     let mut walk = Walk::new(&cluster, Pace::new("snapshot", None), Timing::OneMoment, 0);
     while let Some(step) = walk.next().await? {
@@ -40,7 +42,38 @@ async fn spool(target: &Target) -> Result<(File, Vec<usize>), Failure> {
         }
     }
     file.rewind().map_err(failed)?;
-    Ok((file, lengths))
+    let pages = lengths.into_iter().map(move |length| {
+        let mut page = vec![0; length];
+        file.read_exact(&mut page)
+            .map_err(|error| failed(error).message)?;
+        backup::decode(&page.into())
+    });
+    Ok(Snapshot {
+        pages: Box::new(pages),
+        keys: walk.contents.databases,
+        functions,
+        user_data: UserData {
+            is_of_import: walk.contents.has_import,
+        },
+    })
+}
+
+async fn warn_of_ordered_keys(cluster: &Cluster) {
+    let warn = |what: String| {
+        eprintln!(
+            "warning: {what} is not exported, as Redis has no ordered keys; `quorate backup` includes it"
+        );
+    };
+    match ordered::occupied(cluster).await {
+        Ok(spaces) => spaces
+            .iter()
+            .for_each(|space| warn(format!("the key space {space}"))),
+        // Redis's keys can be read without those shards.
+        Err(failure) => warn(format!(
+            "a key space that could not be read ({})",
+            failure.message
+        )),
+    }
 }
 
 fn failed(error: io::Error) -> Failure {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use clap::{ArgGroup, Args, ValueEnum};
 use quorate_archive::replay::format_time;
 use quorate_client::Endpoint;
-use quorate_migrate::{Choices, Export, FollowingExport, Page};
+use quorate_migrate::{Choices, Export, FollowingExport};
 use quorate_model_redis::DATABASES;
 use quorate_server::config::LogFormat;
 
@@ -21,7 +21,8 @@ use crate::serve::{init_logs, watch_signals};
 
 /// `export DESTINATION`
 #[derive(Args, Debug)]
-#[command(after_help = "Without --snapshot, keys are read one after the other while the cluster serves.\n\nWith --follow, SIGTERM or \
+#[command(after_help = "Takes all keys as they are at one moment, while the cluster serves. That needs the rights of a backup, and room \
+                  for one in TMPDIR.\n\nWith --follow, SIGTERM or \
                   SIGINT makes it catch up with that moment; it exits with 0 only if it has. Started again, it resumes.",
     group = ArgGroup::new("following").conflicts_with_all(["format", "existing", "database", "into", "snapshot", "rate", "no_modules"]))]
 pub struct ExportArgs {
@@ -39,8 +40,8 @@ pub struct ExportArgs {
     /// Give that database this number in the destination
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(..u64::from(DATABASES)))]
     into: Option<u64>,
-    /// Take all keys as they are at one moment; needs the rights of a backup, and room for one in TMPDIR
-    #[arg(long)]
+    /// Has no effect. Up to release 0.1.5, an export was of one moment only with it
+    #[arg(long, hide = true)]
     snapshot: bool,
     /// Leave out JSON documents and Bloom filters, which a server takes only with its modules
     #[arg(long)]
@@ -118,16 +119,14 @@ pub fn run(args: &ExportArgs) -> Result<(), Failure> {
         ));
     }
     let screen = Screen::new();
-    let snapshot = || match crate::backup::snapshot(&args.target) {
-        Ok(pages) => Box::new(pages) as Box<dyn Iterator<Item = Page>>,
-        Err(failure) => Box::new(std::iter::once(Err(failure.message))),
-    };
+    let is_whole = choices.database.is_none();
+    let snapshot = || crate::backup::snapshot(&args.target, is_whole).map_err(|failure| failure.message);
     let export = Export {
         nodes: nodes(&args.target, Duration::from_secs(args.retry_s))?,
         choices,
         rate: args.rate,
         skips_module_types: args.no_modules,
-        snapshot: if args.snapshot { Some(&snapshot) } else { None },
+        snapshot: &snapshot,
         observer: &screen,
     };
     let ended = match redis {

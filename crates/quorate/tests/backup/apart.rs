@@ -248,7 +248,7 @@ fn backups_and_exports_do_not_depend_on_where_a_database_lies() {
         );
     }
     let file = source.dir.path().join("export.rdb");
-    done(&source, "export --snapshot", &file);
+    done(&source, "export", &file);
     for line in ["FLUSHALL", "SELECT 5"] {
         say(&mut old, line);
     }

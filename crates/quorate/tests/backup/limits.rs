@@ -151,14 +151,9 @@ fn the_longest_of_each_type_is_backed_up_restored_and_exported() {
         done(&cluster, "backup", &file);
         assert_restores(&cluster, "restore", &file, &wanted);
         assert_restores(&cluster, "restore --match *", &file, &wanted);
-        for words in ["export --format rdb", "export --format rdb --snapshot"] {
-            let exported = tempfile::tempdir().unwrap();
-            let path = exported.path().join("export.rdb");
-            assert_eq!(done(&cluster, words, &path)["keys"], 1, "{words}");
-            assert!(
-                path.metadata().unwrap().len() > DEFAULT.value as u64 - 100,
-                "{words}"
-            );
-        }
+        let exported = tempfile::tempdir().unwrap();
+        let path = exported.path().join("export.rdb");
+        assert_eq!(done(&cluster, "export", &path)["keys"], 1);
+        assert!(path.metadata().unwrap().len() > DEFAULT.value as u64 - 100);
     }
 }

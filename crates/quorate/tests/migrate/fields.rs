@@ -113,11 +113,8 @@ fn redis_and_valkey_take_them_and_give_them_back() {
     for server in ["QUORATE_REDIS_8", "QUORATE_VALKEY"] {
         let redis = Redis::start_of(&std::env::var(server).unwrap(), &[]);
         let mut theirs = redis.client();
-        for how in ["", " --snapshot"] {
-            redis.run(&["FLUSHALL"]);
-            run(&cluster, &format!("export {}{how}", redis.url()), 0);
-            assert!(described(&mut theirs) == wanted, "{server}{how}");
-        }
+        run(&cluster, &format!("export {}", redis.url()), 0);
+        assert!(described(&mut theirs) == wanted, "{server}");
         copy(&mut theirs, &mut ours);
         if server == "QUORATE_REDIS_8" {
             copy(&mut ours, &mut theirs);

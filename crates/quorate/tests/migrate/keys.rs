@@ -1,6 +1,7 @@
 //! Which keys an import or export transfers, and which it refuses or skips.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::process::Command;
 
 use quorate::client::Reply;
@@ -337,4 +338,34 @@ fn an_export_names_the_ordered_key_spaces_that_it_leaves_out() {
         said.contains("the key space raw is not exported") && !said.contains("txn"),
         "{said}"
     );
+}
+
+#[test]
+fn an_export_is_of_one_moment_and_only_its_owner_can_read_it() {
+    let cluster = Cluster::alone();
+    let mut client = cluster.client(0);
+    let filler = String::from_iter((0..2000).map(|number| format!(" filler{number} 1")));
+    until("the keys", || {
+        ask(&mut client, &format!("MSET data precious{filler}")) == ok()
+    });
+    std::thread::scope(|scope| {
+        let exports = scope.spawn(|| {
+            for number in 0..8 {
+                run(&cluster, &format!("export {number} --format commands"), 0);
+                let path = cluster.dir.path().join(number.to_string());
+                assert_eq!(
+                    std::fs::read_to_string(&path)
+                        .unwrap()
+                        .matches("precious")
+                        .count(),
+                    1
+                );
+                assert_eq!(path.metadata().unwrap().mode() & 0o777, 0o600);
+            }
+        });
+        while !exports.is_finished() {
+            ask(&mut client, "RENAME data flag");
+            ask(&mut client, "RENAME flag data");
+        }
+    });
 }

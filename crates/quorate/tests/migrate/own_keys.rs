@@ -90,25 +90,25 @@ fn a_pipe_with_an_unfinished_import_is_refused() {
 }
 
 #[test]
-fn an_export_that_may_not_look_for_an_import_hands_out_no_withheld_deadline() {
+fn an_export_needs_only_the_rights_of_a_backup_and_names_them() {
     let cluster = Cluster::alone();
     let mut client = cluster.client(0);
-    fill(&mut client, false);
-    write(&mut client, "ACL SETUSER few on >pw ~* +@all -exists");
-    for (keys, code) in [
-        (format!("SET key 1 PXAT {DEADLINE_MS}"), 0),
-        (format!("SET key 1 PXAT {WITHHELD_MS}"), 1),
-        (format!("HSETEX hash PXAT {WITHHELD_MS} FIELDS 1 f 1"), 1),
-        ("SET quorate-import:checkpoint {}".to_owned(), 1),
-    ] {
-        write(&mut client, &format!("FLUSHALL; {keys}"));
-        let mut export = command(&cluster, &format!("export FILE{code} --format rdb --user few"));
+    fill(&mut client, true);
+    write(&mut client, "ACL SETUSER few on >pw %R~* +@read +@connection");
+    let export = |code| {
+        let mut export = command(&cluster, "export FILE --format commands --user few");
         export.env("QUORATE_PASSWORD", "pw");
-        let said = finish(export, code).1;
-        assert_eq!(
-            said.contains("cannot tell whether a following import"),
-            code == 1,
-            "{said}"
-        );
-    }
+        finish(export, code).1
+    };
+    assert!(export(1).contains("+quorate|backup"));
+    write(&mut client, "ACL SETUSER few -@all +quorate|backup");
+    until("a raw key", || {
+        ask(&mut client, "RAW PUT a 1") == crate::support::ok()
+    });
+    assert!(export(0).contains("the key space raw is not exported"));
+    let text = std::fs::read_to_string(cluster.dir.path().join("FILE")).unwrap();
+    assert!(
+        text.contains(&DEADLINE_MS.to_string()) && !text.contains("quorate"),
+        "{text}"
+    );
 }
