@@ -6,6 +6,7 @@
 
 mod tracking;
 
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -254,6 +255,8 @@ impl Feed {
         };
         let folder = self.directory.join(ENGINE);
         remove_folder(&folder)?;
+        // The mirror has all data, and the directory around it may be open to everybody.
+        fs::DirBuilder::new().mode(0o700).create(&folder)?;
         // A mirror is mostly written, so it does with much less memory than a node.
         let options = LsmOptions {
             cache_bytes: 32 << 20,

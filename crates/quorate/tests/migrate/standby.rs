@@ -680,3 +680,23 @@ fn an_import_that_begins_in_the_cluster_stops_its_export() {
     assert!(export.wait_exit(1).contains("import --follow"));
     assert_eq!(ask(&mut target.client(0), "EXISTS k"), Reply::Int(0));
 }
+
+#[test]
+fn a_standby_in_cluster_mode_gets_no_database_that_its_clients_cannot_select() {
+    let (source, target) = (
+        Cluster::alone(),
+        Cluster::alone_with(&["--redis-mode", "cluster"]),
+    );
+    // The directory may exist already, and be open to everybody.
+    let directory = source.dir.path().join("quorate-export");
+    fs::create_dir(&directory).unwrap();
+    let mut export = Export::start(&source, &target, "--follow");
+    for folder in ["archive", "mirror"] {
+        let about = directory.join(folder).metadata().unwrap();
+        assert_eq!(std::os::unix::fs::MetadataExt::mode(&about) & 0o77, 0, "{folder}");
+    }
+    write(&mut source.client(0), "SELECT 3; SET hidden 1");
+    assert!(export.wait_exit(1).contains("database 3 has keys"));
+    let said = Export::spawn(&source, &url(&target), "--follow --copy-again").wait_exit(1);
+    assert!(said.contains("database 3 has keys"), "{said}");
+}

@@ -133,6 +133,7 @@ impl<'a> Follower<'a> {
         if changes::has_import(&moment)? {
             return Err(unfinished_import());
         }
+        self.check_databases(&moment)?;
         let held = self.held.take();
         for server in 0..self.targets.len() {
             self.advance_server(server, held.as_deref(), &moment)?;
@@ -141,6 +142,30 @@ impl<'a> Follower<'a> {
         self.followed.time_ms = moment.time_ms;
         moment.changed = None;
         self.held = Some(moment);
+        Ok(())
+    }
+
+    /// Refuses keys that the cluster's clients can reach, and the target's could not.
+    fn check_databases(&self, moment: &Moment) -> Result<(), Failure> {
+        let target = &self.targets[0];
+        if !target.is_in_cluster_mode() || self.source.is_cluster_mode {
+            return Ok(());
+        }
+        for (database, segments) in (0..).zip(&moment.databases) {
+            let database = self.source.shown(database);
+            if database != 0
+                && changes::values(moment, segments, &target.share)
+                    .next()
+                    .transpose()?
+                    .is_some()
+            {
+                return Err(Failure::new(format!(
+                    "database {database} has keys, and {} is in cluster mode, whose clients can select only database 0; give it \
+                     the --redis-mode of this cluster, and start again",
+                    target.addr
+                )));
+            }
+        }
         Ok(())
     }
 

@@ -127,6 +127,11 @@ impl Target {
         }
     }
 
+    /// Whether the target is a Quorate cluster whose clients can select only database 0.
+    pub(super) fn is_in_cluster_mode(&self) -> bool {
+        matches!(&self.remote, Remote::Quorate(cluster) if cluster.shape.is_cluster_mode)
+    }
+
     /// The size at which a transaction of a copy is sent.
     pub(super) fn copy_bytes(&self) -> usize {
         match &self.remote {
