@@ -10,7 +10,7 @@ use quorate_resp::wire::split_line;
 use quorate_resp::{Inspected, inspect};
 
 use super::parts::ReadOptions;
-use crate::input::Input;
+use crate::input::{BYTE_ORDER_MARK, Input};
 use crate::item::{Command, Item, LeftOut, Place, Reason, WORDS_MAX, parse, weight};
 
 /// The longest value, with each byte as `\xff`, and its key.
@@ -18,7 +18,6 @@ const LINE_BYTES_MAX: usize = 4 * (VALUE_BYTES_MAX as usize + (1 << 20));
 const NAME_BYTES_MAX: usize = 64;
 /// The limit on a transaction, which is buffered until its EXEC has been read.
 const TRANSACTION_BYTES_MAX: usize = 512 << 20;
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 /// A diskless replication dump ends with a mark of this many hexadecimal digits. redis-cli cannot truncate it when
 /// writing to a pipe.
 pub(super) const END_MARK_BYTES: usize = 40;

@@ -10,7 +10,7 @@ use super::expired::ExpiredKeys;
 use super::parts::ReadOptions;
 use super::rdb::{HEADER_BYTES, Rdb};
 use crate::failure::Failure;
-use crate::input::Input;
+use crate::input::{Input, without_mark};
 use crate::item::{Item, Place, now_ms};
 use crate::observer::Progress;
 use crate::placeholders::Placeholders;
@@ -25,8 +25,6 @@ const MISTAKES: &[(&[u8], &str)] = &[
         b"\x28\xb5\x2f\xfd",
         "compressed by zstd; unpack it, or pipe it into `quorate import -`",
     ),
-    (b"\xff\xfe", "in UTF-16; save it as UTF-8"),
-    (b"\xfe\xff", "in UTF-16; save it as UTF-8"),
     (
         b"file ",
         "the manifest of an append-only file; name its directory",
@@ -118,7 +116,9 @@ impl File {
             // An empty input usually means that the command that should have produced it failed.
             return Err(wrong("it is empty"));
         }
-        if let Some((_, why)) = MISTAKES.iter().find(|(sign, _)| header.starts_with(sign)) {
+        let unmarked = without_mark(&header).map_err(wrong)?;
+        let mark_bytes = header.len() - unmarked.len();
+        if let Some((_, why)) = MISTAKES.iter().find(|(sign, _)| unmarked.starts_with(sign)) {
             return Err(wrong(why));
         }
         let rdb = Rdb::of_header(&header[..header.len().min(HEADER_BYTES as usize)])
@@ -128,10 +128,11 @@ impl File {
             Some(_) => LOG_FIELDS
                 .iter()
                 .any(|field| header.windows(field.len()).any(|bytes| bytes == *field)),
-            None => LOG_BEGINNINGS.iter().any(|sign| header.starts_with(sign)),
+            None => LOG_BEGINNINGS.iter().any(|sign| unmarked.starts_with(sign)),
         };
         let mut input = Input::new(Box::new(io::Cursor::new(header).chain(from)) as Box<dyn Read + Send>);
         input.checksum = Some(0);
+        input.pass(mark_bytes as u64);
         let mut commands = Commands::default();
         if rdb.is_some() {
             input.pass(HEADER_BYTES);

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use quorate_resp::wire::split_line;
 
 use crate::failure::Failure;
+use crate::input::without_mark;
 
 const BYTES_MAX: u64 = 1 << 20;
 
@@ -43,11 +44,12 @@ fn find(directory: &Path) -> Result<PathBuf, String> {
 
 /// Each line has names and values, as `file appendonly.aof.1.base.rdb seq 1 type b`.
 fn read(manifest: &Path) -> Result<Vec<PathBuf>, String> {
-    let mut text = String::new();
-    let read = fs::File::open(manifest).and_then(|file| file.take(BYTES_MAX).read_to_string(&mut text));
+    let mut bytes = Vec::new();
+    let read = fs::File::open(manifest).and_then(|file| file.take(BYTES_MAX).read_to_end(&mut bytes));
     if read.map_err(|error| error.to_string())? as u64 == BYTES_MAX {
         return Err("too long for a manifest".to_owned());
     }
+    let text = String::from_utf8_lossy(without_mark(&bytes)?);
     let (mut base, mut increments) = (None, Vec::new());
     for (number, line) in (1..).zip(text.lines()) {
         if line.trim().is_empty() || line.starts_with('#') {

@@ -267,7 +267,7 @@ fn a_directory_is_read_by_its_manifest_and_what_it_lacks_is_named() {
     says("import .", 1, "without a manifest");
     put(
         "a.manifest",
-        "file old seq 1 type h\nfile \"the base\" seq 2 type b\nfile more seq 2 type i\n",
+        "\u{feff}file old seq 1 type h\nfile \"the base\" seq 2 type b\nfile more seq 2 type i\n",
     );
     put("the base", "MSET a 1 b 2 c 3\nSELECT 20\nSET far 4\nMOVE far 0\n");
     says("import .", 1, "cannot open ./more");

@@ -31,7 +31,10 @@ fn users_come_from_an_acl_file_and_no_error_shows_a_secret() {
     );
     let (counts, said) = run(&cluster, line, 5);
     assert!(counts["users"] == 1 && said.contains("user bob"), "{said}");
-    write("acl", "user ada off\n");
+    fs::write(cluster.dir.path().join("acl"), b"\xff\xfeu\0s\0e\0r\0").unwrap();
+    assert!(run(&cluster, line, 1).1.contains("UTF-16"));
+    write("acl", "\u{feff}user ada off\r\n");
+    write("keys", "\u{feff}*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\n1\r\n");
     assert!(run(&cluster, line, 0).1.contains("is kept"));
     let mut ada = log_in(&cluster, "ada:pw");
     assert_eq!(ask(&mut ada, "GET a"), bulk("1"));
