@@ -135,6 +135,11 @@ impl LeftOut {
         }
     }
 
+    /// A search index. `which` follows those words.
+    pub(crate) fn index(which: &str) -> Self {
+        Self::other(Reason::Module, format!("search index {which}"))
+    }
+
     /// A command that is left out. Only its name is shown, because arguments may be passwords.
     pub(crate) fn command(reason: Reason, database: u64, place: Place, name: &[u8]) -> Self {
         Self {
@@ -191,6 +196,7 @@ pub enum Reason {
     UncertainTrim,
     SlotImport,
     ForeignFilter,
+    Changed,
 }
 
 impl Reason {
@@ -217,6 +223,7 @@ impl Reason {
             Reason::ForeignFilter => {
                 "items that a filter of valkey-bloom took for duplicates, and did not replicate"
             }
+            Reason::Changed => "writes during the import; stop the writers first, or use --follow",
             Reason::UncertainTrim => {
                 "acknowledged entries that Redis may keep; an RDB file gives an exact copy"
             }

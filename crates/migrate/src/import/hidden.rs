@@ -1,29 +1,22 @@
-//! Warns of keys that an import puts into databases which the cluster's clients cannot select.
-
-use std::collections::BTreeSet;
+//! Keeps an import from putting keys into databases that the cluster's clients cannot select.
 
 use crate::cluster::Shape;
-use crate::observer::Observer;
+use crate::failure::Failure;
+use crate::plan::Choices;
 
-/// The databases of which the user has been warned.
-#[derive(Default)]
-pub(super) struct HiddenDatabases(BTreeSet<u64>);
-
-impl HiddenDatabases {
-    /// Takes the databases of some writes.
-    pub(super) fn check(
-        &mut self,
-        databases: impl Iterator<Item = u64>,
-        shape: &Shape,
-        observer: &dyn Observer,
-    ) {
-        for database in databases.filter(|database| shape.is_cluster_mode && *database != 0) {
-            if self.0.insert(database) {
-                observer.note(&format!(
-                    "warning: keys go into database {database}, which clients of a node in cluster mode cannot select; \
-                     see --redis-mode, or --database and --into"
-                ));
-            }
-        }
+/// Takes the databases of some writes. One that the user has chosen is accepted.
+pub(super) fn check(
+    mut databases: impl Iterator<Item = u64>,
+    shape: &Shape,
+    choices: &Choices,
+) -> Result<(), Failure> {
+    if !shape.is_cluster_mode || choices.database.is_some() {
+        return Ok(());
     }
+    databases.find(|database| *database != 0).map_or(Ok(()), |database| {
+        Err(Failure::new(format!(
+            "the source has keys in database {database}, and clients of a node in cluster mode can select only database 0; \
+             give the nodes another --redis-mode, or choose a database with --database and --into"
+        )))
+    })
 }

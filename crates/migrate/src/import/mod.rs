@@ -5,6 +5,7 @@ pub(crate) mod follow;
 mod hidden;
 pub(crate) mod once;
 mod state;
+mod unsupported;
 mod users;
 
 use std::hash::{BuildHasher as _, RandomState};
@@ -25,7 +26,6 @@ use crate::plan::{Choices, Planner, Write};
 use crate::read::{File, Live, Log, Position, Source};
 use crate::redis::Server;
 use crate::tally::{Outcome, Tally};
-use hidden::HiddenDatabases;
 use state::{State, StateFile};
 use users::Users;
 
@@ -72,9 +72,9 @@ impl Import {
             .iter()
             .any(|end| path.ends_with(end))
         {
-            self.observer.note(&format!(
-                "warning: {path} is only a part of an append-only file; for all keys, import its directory"
-            ));
+            return Err(Failure::usage(format!(
+                "{path} is only a part of an append-only file; import its directory, or pass just this part on standard input"
+            )));
         }
         Ok(if file.may_be_log && replays(&file)? {
             Source::Log(Box::new(Log::new(
@@ -106,18 +106,19 @@ impl Import {
         }
     }
 
-    /// Says so if the source has users that are left behind.
+    /// Names the source's users if they are left behind.
     fn mention_users(&self) {
         if let Some(url) = self
             .redis
             .as_ref()
             .filter(|_| !self.takes_users && self.acl_file.is_none())
-            && Server::open(url)
-                .and_then(Users::of_server)
-                .is_ok_and(|users| users.has_named())
+            && let Ok(users) = Server::open(url).and_then(Users::of_server)
+            && let names @ [_, ..] = &users.configured()[..]
         {
-            self.observer
-                .note("the source has users, which are copied only with --users");
+            self.observer.note(&format!(
+                "the source's users and passwords are copied only with --users: {}",
+                names.join(" ")
+            ));
         }
     }
 
@@ -127,8 +128,10 @@ impl Import {
     /// If it cannot be read to its end.
     pub fn count(&self) -> Result<Tally, Failure> {
         self.read_users()?;
+        self.mention_users();
         let shape = Shape::default();
         let (mut source, planner) = (self.open(&shape, |_| Ok(true))?, self.planner(&shape, 0));
+        source.tolerate_writes();
         let (mut tally, mut pace) = (Tally::default(), Pace::new(self.rate));
         let mut items = 0_usize;
         while let Some(item) = source.next()? {
@@ -310,14 +313,10 @@ impl Import {
             state.shape.bytes_max.min(batch::BYTES_MAX),
         )
         .map_err(|error| Failure::new(format!("cannot start a thread: {error}")))?;
-        let mut hidden = HiddenDatabases::default();
         for next in batches {
             let (batch, position) = next?;
-            hidden.check(
-                batch.writes.iter().map(|write| write.database),
-                &cluster.shape,
-                &*self.observer,
-            );
+            let databases = batch.writes.iter().map(|write| write.database);
+            hidden::check(databases, &cluster.shape, &self.choices)?;
             pace.wait(batch.writes.len());
             batch
                 .left_out

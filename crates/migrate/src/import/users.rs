@@ -58,9 +58,11 @@ impl Users {
         lines.map(user).collect::<Result<_, _>>().map(Self)
     }
 
-    /// Whether there is any user but `default`.
-    pub(super) fn has_named(&self) -> bool {
-        self.0.iter().any(|user| user.name != b"default")
+    /// The names of all users but a `default` that needs no password, which every cluster has.
+    pub(super) fn configured(&self) -> Vec<String> {
+        let is_open_default = |user: &User| user.name == b"default" && user.has("on") && user.has("nopass");
+        let users = self.0.iter().filter(|user| !is_open_default(user));
+        users.map(|user| user.name.escape_ascii().to_string()).collect()
     }
 
     /// Creates the users in the cluster. This must come last in an import, because it may revoke the import's own login.

@@ -16,7 +16,7 @@ use super::parts::{Parts, ReadOptions};
 use crate::failure::Failure;
 use crate::item::{Item, Key, LeftOut, Reason, now_ms};
 use crate::libraries::Libraries;
-use crate::link::{Head, LinkError, databases, field};
+use crate::link::{Head, LinkError, databases, field, text_of};
 use crate::observer::{Observer, Progress};
 use crate::placeholders::Placeholders;
 use crate::redis::Server;
@@ -39,15 +39,18 @@ pub(crate) struct Position {
     keys: VecDeque<Vec<u8>>,
     /// The libraries of functions that are left, once all keys are read.
     functions: VecDeque<String>,
+    /// The search indexes that are still to be reported, once the libraries are read.
+    #[serde(default)]
+    indexes: VecDeque<String>,
     keys_read: u64,
     /// Each master's count of writes when the import began. Older versions did not store it.
     #[serde(default)]
-    writes: Vec<WriteCount>,
+    pub(super) writes: Vec<WriteCount>,
 }
 
 /// What INFO says about a server's writes. Each save resets the count.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-struct WriteCount {
+pub(super) struct WriteCount {
     since_save: String,
     saved_at: String,
 }
@@ -80,10 +83,14 @@ pub(crate) struct Live {
     asked: (usize, i64),
     /// The value that is being read, and the offset at which its dump ends.
     value: Option<(Parts, u64)>,
-    /// Whether the first key or library is finished, and is to be removed from `position` at the next call.
+    /// Whether the first key, library or index is finished, and is to be removed from `position` at the next call.
     is_first_done: bool,
     /// An earlier process may have sent parts of the first key.
     is_resumed: bool,
+    /// Whether all databases are read. Otherwise a master's count of writes says nothing about the copy.
+    is_whole: bool,
+    /// Whether the masters were checked after the last key.
+    is_finished: bool,
 }
 
 impl Live {
@@ -95,9 +102,13 @@ impl Live {
     ) -> Result<Self, Failure> {
         let (mut left, mut keys_expected) = (VecDeque::new(), 0);
         let (mut functions, mut libraries) = (BTreeSet::new(), Libraries::default());
-        let mut writes = Vec::new();
+        let (mut writes, mut indexes) = (Vec::new(), BTreeSet::new());
         let masters = masters(&endpoint, |master, server| {
             writes.push(WriteCount::of(server));
+            // Redis indexes only database 0.
+            if only.is_none_or(|only| only == 0) {
+                indexes.extend(search_indexes(server)?);
+            }
             left.extend(
                 server
                     .databases(only)?
@@ -139,6 +150,7 @@ impl Live {
                 cursor: Some("0".to_owned()),
                 keys: VecDeque::new(),
                 functions: functions.into_iter().collect(),
+                indexes: indexes.into_iter().collect(),
                 keys_read: 0,
                 writes,
             },
@@ -152,6 +164,8 @@ impl Live {
             value: None,
             is_first_done: false,
             is_resumed: false,
+            is_whole: only.is_none(),
+            is_finished: false,
         })
     }
 
@@ -179,9 +193,10 @@ impl Live {
                 return Ok(Some(item));
             }
             if std::mem::take(&mut self.is_first_done) {
-                match self.position.keys.pop_front() {
-                    Some(_) => self.position.keys_read += 1,
-                    None => drop(self.position.functions.pop_front()),
+                if self.position.keys.pop_front().is_some() {
+                    self.position.keys_read += 1;
+                } else if self.position.functions.pop_front().is_none() {
+                    self.position.indexes.pop_front();
                 }
             }
             let Some(&(master, database)) = self.position.databases.front() else {
@@ -350,19 +365,25 @@ impl Live {
                 None => Item::LeftOut(LeftOut::other(Reason::Function, name.clone())),
             }));
         }
+        if let Some(which) = self.position.indexes.front() {
+            self.is_first_done = true;
+            return Ok(Some(Item::LeftOut(LeftOut::index(which))));
+        }
+        if std::mem::replace(&mut self.is_finished, true) {
+            return Ok(None);
+        }
+        let mut changed = Vec::new();
         let found = masters(&self.endpoint, |master, server| {
             let now = WriteCount::of(server);
-            if self
-                .position
-                .writes
-                .get(master)
-                .is_some_and(|before| *before != now)
-            {
-                let verb = if now.since_save == "0" { "may have" } else { "has" };
-                self.observer.note(&format!(
-                    "warning: {} {verb} changed during the import, so the copy may differ from it; stop its writers first, or use --follow",
+            match self.position.writes.get(master) {
+                Some(before) if *before == now => {}
+                Some(_) if self.is_whole && now.since_save != "0" => changed.push(server.link.addr.clone()),
+                // A save has reset the count, or the writes may have been to another database.
+                Some(_) => self.observer.note(&format!(
+                    "warning: {} may have changed during the import, so the copy may differ from it; `quorate compare` tells",
                     server.link.addr
-                ));
+                )),
+                None => {}
             }
             Ok(())
         })?;
@@ -370,6 +391,24 @@ impl Live {
             let why = "Redis was restarted or has moved slots meanwhile, so keys may have been missed";
             return Err(LinkError::permanent(why.to_owned()));
         }
-        Ok(None)
+        let left_out = LeftOut::other(Reason::Changed, format!("changes at {}", changed.join(", ")));
+        Ok((!changed.is_empty()).then_some(Item::LeftOut(left_out)))
     }
+}
+
+/// Describes each search index of a server. An index is no key, so SCAN does not show it.
+fn search_indexes(server: &mut Server) -> Result<Vec<String>, LinkError> {
+    let is_search = |(name, value): &(String, String)| name == "module" && value.starts_with("name=search,");
+    if !server.info.iter().any(is_search) {
+        return Ok(Vec::new());
+    }
+    if let Reply::Array(names) = server.link.ask(&[b"FT._LIST"])? {
+        return Ok(names.iter().map(|name| format!("{:?}", text_of(name))).collect());
+    }
+    // A user who may not list them still learns how many there are.
+    let info = server.link.info("INFO modules")?;
+    let count: u16 = field(&info, "search_number_of_indexes").parse().unwrap_or(0);
+    Ok((1..=count)
+        .map(|number| format!("number {number} of FT._LIST"))
+        .collect())
 }

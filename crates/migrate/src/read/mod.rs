@@ -77,6 +77,13 @@ impl Source {
         }
     }
 
+    /// Keeps a running Redis from reporting the writes that it takes while it is read.
+    pub(crate) fn tolerate_writes(&mut self) {
+        if let Source::Live(live) = self {
+            live.position.writes.clear();
+        }
+    }
+
     pub(crate) fn next(&mut self) -> Result<Option<Item>, Failure> {
         match self {
             Source::File(file) => file.next(),

@@ -140,7 +140,11 @@ impl Rdb {
                 reader.renew();
                 return Some(Record::Item(Item::Library(reader.string()?)));
             }
-            MODULE_AUX => return foreign::module(reader).and(left_out(Reason::Module)),
+            MODULE_AUX => {
+                // An empty record is still an item, because saved positions count items.
+                let item = foreign::module(reader)?.map_or(Item::Replayed(0), Item::LeftOut);
+                return Some(Record::Item(item));
+            }
             KEY_META if !self.is_valkey => return foreign::key_meta(reader).and(left_out(Reason::Module)),
             encoding => return self.key(reader, encoding),
         }

@@ -82,7 +82,7 @@ fn encodings() -> Vec<u8> {
             b"\x14\x01k\x09\x09\0\0\0\x01\0\x07\x01\xff",
             &stream,
             b"\x07\x01m\x05\x02\x01\x05\x01x\x04........\0",
-            b"\xf7\x05\x02\x02\0",
+            b"\xf7\x05\x02\x02\x02\x01\0",
             b"\x18\x01h........\x01\x01\x01f\x01v",
             b"\x19\x01h........\x0d\x0d\0\0\0\x03\0\x07\x01\x08\x01\0\x01\xff",
         ],
@@ -106,7 +106,7 @@ fn old_and_new_encodings_are_read_or_left_out() {
             "XADD k MAXLEN 0 0-1 x x; XSETID k 0-0 ENTRIESADDED 0 MAXDELETEDID 0-0; XGROUP CREATE k g 0-0 ENTRIESREAD 0; \
              XGROUP CREATECONSUMER k g c",
             r#"key "m" of database 2 (data of a module)"#,
-            "offset 229 (data of a module)",
+            "a record of the type AAAAAAAAA (data of a module)",
             r#"2 None TimedHash([Field { name: b"f", value: b"v", deadline_ms: Some(70368744177663) }])"#,
             r#"2 None Hash([(b"7", b"8")])"#,
         ]
@@ -116,6 +116,17 @@ fn old_and_new_encodings_are_read_or_left_out() {
     assert_eq!(
         told(&valkey),
         [r#"0 None TimedHash([Field { name: b"f", value: b"v", deadline_ms: Some(70368744177663) }])"#]
+    );
+}
+
+#[test]
+fn search_indexes_are_named_and_empty_records_of_modules_are_no_loss() {
+    let head = b"\xf7\x81\x7e\xdf\xe2\x9d\xd7\xb1\xd0\x17\x02\x01";
+    let of = |data: &[u8]| told(&rdb("REDIS0012", &[head, data, b"\0"]));
+    assert_eq!(of(b"\x02\0"), ["Replayed(0)"]);
+    assert_eq!(
+        of(b"\x02\x01\x05\x07people\0\x05\x05name\0"),
+        [r#"search index "people" (data of a module)"#]
     );
 }
 

@@ -14,6 +14,7 @@ use signal_hook::consts::SIGUSR1;
 
 use super::etcd::{self, EtcdArgs};
 use super::redis::RedisArgs;
+use super::report::dry_run;
 use super::{Existing, Screen, nodes, report, verdict};
 use crate::cli::Failure;
 use crate::kv::Target;
@@ -58,7 +59,7 @@ pub struct ImportArgs {
     /// Put that database into this one of the cluster
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(..u64::from(DATABASES)))]
     into: Option<u64>,
-    /// Only read and count the source; no cluster is needed
+    /// Only read and count the source, and list the commands that it has run and Quorate lacks; no cluster is needed
     #[arg(long)]
     dry_run: bool,
     /// The most writes a second: keys, commands, or parts of large collections [default: no limit]
@@ -112,7 +113,12 @@ pub fn run(args: &ImportArgs) -> Result<(), Failure> {
         println!("{}", report(tally, verb, begun.elapsed(), args.json));
     };
     let ended = if args.dry_run {
-        import.count().inspect(|tally| print(tally, "read"))
+        import.count().and_then(|tally| {
+            let unsupported = import.unsupported_commands()?;
+            screen.clear();
+            println!("{}", dry_run(&tally, &unsupported, begun.elapsed(), args.json));
+            Ok(tally)
+        })
     } else {
         let nodes = nodes(&args.target, Duration::from_secs(args.retry_s))?;
         if args.follow {

@@ -265,6 +265,8 @@ fn a_directory_is_read_by_its_manifest_and_what_it_lacks_is_named() {
         assert!(said.contains(what), "{said}");
     };
     says("import .", 1, "without a manifest");
+    put("a.1.incr.aof", "SET a 1\n");
+    says("import a.1.incr.aof", 2, "only a part");
     put(
         "a.manifest",
         "\u{feff}file old seq 1 type h\nfile \"the base\" seq 2 type b\nfile more seq 2 type i\n",

@@ -202,3 +202,27 @@ fn an_export_fails_if_redis_evicts_keys() {
     }
     says(&cluster, &format!("export {}", redis.url()), 1, "has evicted");
 }
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn a_dry_run_names_search_indexes_and_commands_that_quorate_lacks() {
+    let (cluster, redis) = (Cluster::alone(), Redis::start(&[]));
+    redis.run(&["SET a 1", "SAVE", "SAVE", "CONFIG GET port"]);
+    let (counts, _) = run(&cluster, &format!("import {} --dry-run", redis.url()), 0);
+    assert_eq!(counts["unsupported_commands"], json!({"SAVE": 2}));
+
+    let indexed = proxy(
+        &redis,
+        "INFO",
+        "module:name=search,ver=1\r\nsearch_number_of_indexes:1\r\n",
+    );
+    for flags in ["", " --dry-run"] {
+        says(
+            &cluster,
+            &format!("import {indexed}{flags}"),
+            5,
+            "search index number 1",
+        );
+    }
+    run(&cluster, &format!("import {indexed}/1"), 0);
+}

@@ -47,7 +47,13 @@ fn users_come_from_a_server_when_asked() {
     let (cluster, redis) = (Cluster::alone(), Redis::start(&[]));
     redis.run(&["SET a 1", "ACL SETUSER ada on >pw ~a +@read"]);
     let line = format!("import {} --existing keep", redis.url());
-    assert!(run(&cluster, &line, 0).1.contains("only with --users"));
+    for line in [line.clone(), format!("{line} --dry-run")] {
+        assert!(
+            run(&cluster, &line, 0)
+                .1
+                .contains("only with --users: ada default")
+        );
+    }
     assert_eq!(run(&cluster, &format!("{line} --users"), 0).0["users"], 2);
     for login in ["ada:pw", &format!("default:{PASSWORD}")] {
         assert_eq!(ask(&mut log_in(&cluster, login), "GET a"), bulk("1"));

@@ -18,7 +18,7 @@ use super::target::Target;
 use super::translate::Translator;
 use super::{Following, Signals, expiry, source, suspects};
 use crate::failure::Failure;
-use crate::import::hidden::HiddenDatabases;
+use crate::import::hidden;
 use crate::item::Reason;
 use crate::observer::{Observer, Progress};
 use crate::plan::Planner;
@@ -54,7 +54,6 @@ pub(super) struct Follower<'a> {
     pub(super) signals: &'a Signals,
     pub(super) cutover: Cutover,
     pub(super) monitor: Monitor,
-    pub(super) hidden: HiddenDatabases,
     /// Whether the cluster runs JSON commands as Redis 8.8 does.
     pub(super) has_reference_json: bool,
     /// Whether this run has warned of suspect keys.
@@ -299,14 +298,13 @@ impl Follower<'_> {
             }
         }
         if has_events || self.target.is_heartbeat_due() {
-            for words in std::mem::take(&mut batch.functions) {
-                self.send_function(&words)?;
-            }
             let databases = batch.commands.iter().map(|(database, words)| {
                 suspects::heir(*database, words).map_or(*database, |(destination, _)| destination)
             });
-            self.hidden
-                .check(databases, &self.target.cluster.shape, &*self.observer);
+            hidden::check(databases, &self.target.cluster.shape, &self.planner.choices)?;
+            for words in std::mem::take(&mut batch.functions) {
+                self.send_function(&words)?;
+            }
             self.target.commit(batch)?;
         }
         for (master, replica) in self.target.checkpoint.masters.iter().zip(&streams.replicas) {

@@ -45,7 +45,6 @@ use std::time::Duration;
 use quorate_client::Endpoint;
 use quorate_model_redis::DATABASES;
 
-use super::hidden::HiddenDatabases;
 use super::users::Users;
 use super::{Import, once};
 use crate::audit::Audit;
@@ -137,7 +136,6 @@ impl Import {
                 signals,
                 cutover: Cutover::default(),
                 monitor: Monitor::default(),
-                hidden: HiddenDatabases::default(),
                 has_warned_of_suspects: false,
                 copies: 0,
             };
