@@ -25,7 +25,8 @@ use crate::serve::watch_signals;
 #[command(
     after_help = "If an import is interrupted, run the same command again: it goes on, and runs no write twice. A running \
                   Redis is only read, key by key, so stop its writers first, or use --follow.\n\nWith --follow, SIGTERM or \
-                  SIGINT is the cutover: the import catches up with that moment, and ends. A second signal only \
+                  SIGINT is the cutover: the import ends once the source has taken no write for 3 s, and fails if \
+                  writes go on. A second signal only \
                   interrupts it. If many keys expire soon, SIGUSR1 prepares a shorter cutover.\n\nExit codes: 0 all was imported; 5 all \
                   but what was named as left out; 1 it has stopped or not begun; 3 it is too late to resume."
 )]

@@ -312,11 +312,11 @@ fn a_circle_and_a_moving_slot_are_refused() {
 
 #[test]
 #[ignore = "needs Redis 8"]
-fn a_plain_import_warns_only_if_its_source_changes() {
+fn a_plain_import_is_incomplete_only_if_its_source_changes() {
     let ((cluster, _), redis) = (node(), master(&[]));
     redis.run(&["DEBUG POPULATE 200"]);
     let line = format!("import {} --existing replace", redis.url());
-    assert_eq!(run(&cluster, &line, 0).1, "");
+    run(&cluster, &line, 0);
     let mut slow = command(&cluster, &format!("{line} --rate 1")).spawn().unwrap();
     until("it has begun", || {
         cluster.dir.path().join("quorate-import.state").exists()
@@ -324,11 +324,7 @@ fn a_plain_import_warns_only_if_its_source_changes() {
     slow.kill().unwrap();
     slow.wait().unwrap();
     redis.run(&["SET new 1"]);
-    assert!(
-        run(&cluster, &line, 0)
-            .1
-            .contains("has changed during the import")
-    );
+    assert_eq!(run(&cluster, &line, 5).0["left_out"]["changed"], 1);
 }
 
 #[test]
@@ -453,17 +449,47 @@ fn writes_to_an_unrelated_redis_at_an_advertised_address_do_not_count() {
 
 #[test]
 #[ignore = "needs Redis 8"]
-fn imports_into_cluster_mode_warn_of_databases_that_clients_cannot_select() {
+fn imports_into_cluster_mode_refuse_databases_that_clients_cannot_select() {
     let (cluster, redis) = (Cluster::alone_with(&["--redis-mode", "cluster"]), master(&[]));
     redis.run(&["SET k 1"]);
     let follower = Follower::start(&cluster, &redis.url());
     follower.wait_for("following:");
-    assert!(!follower.said().contains("cannot select"));
     redis.run(&["MOVE k 3"]);
-    follower.wait_for("warning: keys go into database 3");
-    follower.cut_over();
-    let (_, said) = run(&cluster, &format!("import {} --existing replace", redis.url()), 0);
-    assert!(said.contains("warning: keys go into database 3"), "{said}");
+    follower.ends(1, "keys in database 3");
+    ask(&mut cluster.client(0), "FLUSHALL");
+    let line = format!("import {} --existing replace", redis.url());
+    assert!(run(&cluster, &line, 1).1.contains("keys in database 3"));
+    run(&cluster, &format!("{line} --database 3 --into 0"), 0);
+}
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn a_cutover_waits_until_only_expiry_changes_the_source() {
+    let ((cluster, mut ours), redis) = (node(), master(&[]));
+    let mut theirs = redis.client();
+    let mut follower = Follower::start(&cluster, &redis.url());
+    follower.wait_for("following:");
+    write(&mut theirs, "INCR n");
+    follower.signal(Signal::TERM);
+    until("the follower gives up", || {
+        write(&mut theirs, "INCR n");
+        follower.has_ended()
+    });
+    follower.ends(
+        1,
+        "still being written to; stop its clients; there was no cutover",
+    );
+
+    let follower = Follower::start(&cluster, &redis.url());
+    follower.wait_for("following:");
+    for number in 1..300 {
+        write(&mut theirs, &format!("SET {number} 1 PX {number}00"));
+    }
+    follower.signal(Signal::TERM);
+    std::thread::sleep(std::time::Duration::from_millis(500));
+    write(&mut theirs, "INCR n");
+    follower.ends(0, "caught up");
+    assert_eq!(ask(&mut ours, "GET n"), ask(&mut theirs, "GET n"));
 }
 
 #[test]

@@ -19,6 +19,8 @@ pub(super) struct Batch {
     pub(super) replayed: Vec<usize>,
     /// FUNCTION commands. A transaction cannot run them atomically, so they are sent before it, and must be idempotent.
     pub(super) functions: Vec<Vec<Bytes>>,
+    /// Whether it has a change that the source cannot have made by itself, as it does when a key or a field expires.
+    pub(super) shows_writer: bool,
     /// The new scores in each database's index; `None` removes a member. One ZADD for all costs a third of one for each.
     scores: BTreeMap<u64, BTreeMap<Bytes, Option<i64>>>,
     bytes: usize,

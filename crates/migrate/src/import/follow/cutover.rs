@@ -1,4 +1,5 @@
-//! Decides, after a follower was told to stop, whether it has caught up with its source.
+//! Decides, after a follower was told to stop, whether it has caught up with its source, and the source's
+//! writers have stopped.
 
 use std::time::{Duration, Instant};
 
@@ -12,13 +13,23 @@ use crate::failure::Failure;
 
 /// How long the source may be out of reach before it counts as lost.
 const PATIENCE: Duration = Duration::from_secs(10);
+/// The source must have taken no write for this long. A signal alone, which a service manager may send, does not show
+/// that the writers have stopped.
+const QUIET: Duration = Duration::from_secs(3);
+/// How long the cutover waits for that quiet to begin, once it has caught up.
+const WRITES_MAX: Duration = Duration::from_secs(5);
 /// The pause before the source's servers are asked again.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(200);
 
-#[derive(Default)]
 pub(super) struct Cutover {
     /// The ends of the masters' streams at some moment after the signal.
     goals: Option<Vec<Master>>,
+    /// When the goals were asked for.
+    asked: Instant,
+    /// When the last write of a client was applied. The source took it no later than that.
+    last_write: Instant,
+    /// When the first goals were reached.
+    caught_up: Option<Instant>,
     blocked_since: Option<Instant>,
 }
 
@@ -30,6 +41,20 @@ pub(super) enum Verdict {
 }
 
 impl Cutover {
+    pub(super) fn new() -> Self {
+        Self {
+            goals: None,
+            asked: Instant::now(),
+            last_write: Instant::now(),
+            caught_up: None,
+            blocked_since: None,
+        }
+    }
+
+    pub(super) fn note_write(&mut self) {
+        self.last_write = Instant::now();
+    }
+
     /// Judges a checkpoint that is committed. `is_connected` says whether all masters are sending their streams. The
     /// `ignored` servers are not asked.
     pub(super) fn judge(
@@ -40,7 +65,10 @@ impl Cutover {
         is_connected: bool,
     ) -> Result<Verdict, Halt> {
         let why = match self.has_caught_up(url, checkpoint) {
-            Ok(true) => return self.confirm(url, ignored, checkpoint),
+            Ok(true) if self.last_write + QUIET <= self.asked => {
+                return self.confirm(url, ignored, checkpoint);
+            }
+            Ok(true) => return self.await_quiet(),
             Ok(false) if is_connected => {
                 self.blocked_since = None;
                 return Ok(Verdict::Behind);
@@ -60,6 +88,17 @@ impl Cutover {
             Some(second @ Concern::SecondMaster(_)) => Err(refusal(second)),
             _ => Ok(Verdict::SourceLost(why)),
         }
+    }
+
+    /// The goals are reached, but were asked for too soon after a write.
+    fn await_quiet(&mut self) -> Result<Verdict, Halt> {
+        if self.last_write > *self.caught_up.get_or_insert_with(Instant::now) + WRITES_MAX {
+            return Err(refusal("the source is still being written to; stop its clients"));
+        }
+        if self.last_write.elapsed() >= QUIET {
+            self.goals = None;
+        }
+        Ok(Verdict::Behind)
     }
 
     /// Makes sure that the followed masters, whose streams are applied, are still the source's only ones.
@@ -94,6 +133,9 @@ impl Cutover {
             latest if source::have_same_slots(&latest, applied) => Ok(latest),
             _ => Err(Halt::slots_moved()),
         };
+        if self.goals.is_none() {
+            self.asked = Instant::now();
+        }
         let goals = self.goals.take().map_or_else(latest, Ok)?;
         let goals = self.goals.insert(goals);
         // Offsets of two histories cannot be compared. After a failover the goals are asked for again.

@@ -305,6 +305,9 @@ impl Follower<'_> {
             for words in std::mem::take(&mut batch.functions) {
                 self.send_function(&words)?;
             }
+            if batch.shows_writer {
+                self.cutover.note_write();
+            }
             self.target.commit(batch)?;
         }
         for (master, replica) in self.target.checkpoint.masters.iter().zip(&streams.replicas) {

@@ -89,7 +89,7 @@ pub struct Signals {
 }
 
 impl Import {
-    /// Copies a running Redis and applies its changes until it is told to stop. Then it catches up, and hands the keys over to
+    /// Copies a running Redis and applies its changes until it is told to stop. Then it waits for the writes to end, and hands the keys over to
     /// the cluster.
     ///
     /// # Errors
@@ -134,7 +134,7 @@ impl Import {
                 release: None,
                 knows_of_preparing: false,
                 signals,
-                cutover: Cutover::default(),
+                cutover: Cutover::new(),
                 monitor: Monitor::default(),
                 has_warned_of_suspects: false,
                 copies: 0,

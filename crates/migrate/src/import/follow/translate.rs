@@ -87,6 +87,7 @@ impl Translator<'_> {
         plan.left_out
             .inspect(|left_out| self.observer.left_out(&left_out.to_string()));
         plan.outcome.inspect(|outcome| self.tally.count(*outcome));
+        self.batch.shows_writer |= !plan.writes.is_empty();
         for write in plan.writes {
             if let Purpose::Key(of) = write.purpose {
                 self.tally.count(Outcome::Key(of));
@@ -121,6 +122,7 @@ impl Translator<'_> {
             ))),
             b"FUNCTION" if self.planner.choices.database.is_some() => self.value(Item::Command(command)),
             b"FUNCTION" => {
+                self.batch.shows_writer = true;
                 self.batch.functions.push(rewrite::function(command.words));
                 Ok(())
             }
@@ -135,6 +137,7 @@ impl Translator<'_> {
 
     /// Removes the keys of all databases that are followed.
     pub(super) fn flush(&mut self) {
+        self.batch.shows_writer = true;
         self.batch.write_scores();
         match self.planner.choices.into.or(self.planner.choices.database) {
             Some(database) => self.batch.push(database, vec!["FLUSHDB".into()]),
@@ -262,6 +265,11 @@ impl Translator<'_> {
     }
 
     fn push(&mut self, database: u64, words: Vec<Bytes>) {
+        let may_be_expiry = matches!(
+            (&words[0][..], words.len()),
+            (b"DEL" | b"UNLINK", 2) | (b"HDEL", _)
+        );
+        self.batch.shows_writer |= !may_be_expiry;
         self.tally.count(Outcome::Commands(1));
         self.batch.replay(database, words);
     }
