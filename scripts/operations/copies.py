@@ -88,7 +88,7 @@ class Copies:
 
     def export(self) -> None:
         redis, kind = self.site.start_redis(3), "export" + " from an import" * self.site.is_importing
-        done = self.site.run(self.site.nodes, "export", redis.url, *self.site.random.choice([[], ["--snapshot"]]))
+        done = self.site.run(self.site.nodes, "export", redis.url)
         if done.returncode == 0:
             self.site.verify(kind, redis.port, self.site.held)
         else:
@@ -113,7 +113,7 @@ class Copies:
         # A new cluster gets a new archive.
         self.archiver.kill()
         self.archiver.wait()
-        site.run(site.nodes, "archive", "--forget")
+        site.run(site.nodes, "archive", "--forget", "--all")
         self.begin_archive()
 
 

@@ -134,9 +134,13 @@ fn an_archiver_stops_resumes_and_recovers_from_damage_with_new_bases() {
 
     let has_age = || page(&cluster.nodes[0], "/metrics").contains("\nquorate_archive_age_seconds ");
     until("the node reports the archive's age", has_age);
-    let mut forget = quorate();
-    forget.args(["archive", "--forget", "--endpoints", &cluster.nodes[0].addr()]);
-    assert_refused(forget, 0, "has forgotten");
+    for (flags, code, text) in [(&[][..], 2, "--all"), (&["--all"], 0, "has forgotten")] {
+        assert!(has_age());
+        let mut forget = quorate();
+        forget.args(["archive", "--forget", "--endpoints", &cluster.nodes[0].addr()]);
+        forget.args(flags);
+        assert_refused(forget, code, text);
+    }
     until("the node reports no age", || !has_age());
 }
 

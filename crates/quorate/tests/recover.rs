@@ -125,7 +125,18 @@ fn x_15_a_cluster_of_three_goes_on_with_one_directory() {
     let said = recover(&[]);
     assert_eq!(said["done"], false);
     assert_eq!(said["shards"].as_array().unwrap().len(), 9, "eight, and shard 0");
-    assert_eq!(recover(&["--yes"])["done"], true);
+    for lost in [&[][..], &["--lost", "2"], &["--lost", "1,2,3"]] {
+        let mut command = quorate();
+        command
+            .args(["debug", "recover", "--yes", "--data"])
+            .arg(&cluster.nodes[0].data);
+        assert_eq!(
+            command.args(lost).output().unwrap().status.code(),
+            Some(2),
+            "{lost:?}"
+        );
+    }
+    assert_eq!(recover(&["--lost", "2,3", "--yes"])["done"], true);
     assert_eq!(
         recover(&[])["shards"],
         Value::Array(vec![]),

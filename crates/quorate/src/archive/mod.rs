@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 use quorate_archive::replay::format_time;
 use quorate_archive::{Archive, Destination, Settings, Writer, WriterOptions, follow};
 use quorate_client::{Client, Options};
@@ -47,11 +47,11 @@ const VERBS: [&str; 10] = [
     after_help = "Copies all data once, and from then on the changes, until SIGTERM or SIGINT. Started again, it resumes. \
                   `quorate backup verify DESTINATION` lists the times that can be restored, and `quorate restore DESTINATION \
                   --at TIME` restores one.\n\nExit codes: 0 stopped by a signal, and all earlier writes can be restored; 1 they \
-                  cannot, the destination or the cluster has failed, or another archiver is running; 2 the flags are invalid."
+                  cannot, the destination or the cluster has failed, or another archiver is running; 2 the flags are invalid.",
+    group = ArgGroup::new("archives").args(["destination", "id", "all"]).required(true)
 )]
 pub struct ArchiveArgs {
     /// A directory of its own, or s3://BUCKET/PREFIX
-    #[arg(required_unless_present = "forget")]
     destination: Option<PathBuf>,
     /// How far back times stay restorable, such as 36h or 30d. What only older times need is deleted [default: as in
     /// the last run, or 7d]
@@ -72,12 +72,15 @@ pub struct ArchiveArgs {
     /// How long to retry a destination that fails, before exiting
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse_duration)]
     retry_for: Duration,
-    /// Tell the cluster that this archive is given up, or without a destination each, so that it keeps no log for it
+    /// Tell the cluster that this archive is given up, so that it keeps no log for it
     #[arg(long, conflicts_with_all = ["users", "new_bases"])]
     forget: bool,
     /// Give up only the archive or following export with this id, which `ctl status --json` shows
-    #[arg(long, value_name = "ID", requires = "forget", conflicts_with = "destination", value_parser = parse_id)]
+    #[arg(long, value_name = "ID", requires = "forget", value_parser = parse_id)]
     id: Option<u64>,
+    /// Give up every archive and every following export, also those that are running
+    #[arg(long, requires = "forget")]
+    all: bool,
     /// error, warn, info or debug
     #[arg(long, env = "QUORATE_LOG_LEVEL", value_name = "LEVEL", default_value = "info")]
     log_level: String,

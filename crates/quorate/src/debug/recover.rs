@@ -30,6 +30,9 @@ pub(super) struct Recover {
     /// Ids of the shards, separated by commas; 0 is the controller's [default: all with replicas on other stores]
     #[arg(long, value_delimiter = ',', value_name = "IDS")]
     shard: Vec<u64>,
+    /// Ids of the stores whose replicas are given up, separated by commas; --yes needs all whose directories are missing
+    #[arg(long, value_delimiter = ',', value_name = "STORES")]
+    lost: Vec<u64>,
     /// Recover the shards
     #[arg(long)]
     yes: bool,
@@ -135,7 +138,24 @@ pub(super) fn run(args: &Recover) -> Result<(), Failure> {
         rows.push(row);
         others.insert(*shard, standings);
     }
+    let given = BTreeSet::from_iter(stores.iter().map(|(offline, _)| offline.identity().store.0));
+    let absent = &members - &given;
+    if let Some(store) = args.lost.iter().find(|store| given.contains(store)) {
+        return Err(Failure::usage(format!(
+            "store {store} is named as lost, and its directory is given"
+        )));
+    }
     if args.yes {
+        // A store whose directory was forgotten may have the only copy of acknowledged writes.
+        let unnamed = &absent - &BTreeSet::from_iter(args.lost.iter().copied());
+        if !unnamed.is_empty() {
+            return Err(Failure::usage(format!(
+                "the replicas on {} would be given up; add the directories that are left with --data, and name the lost \
+                 stores, as in --lost {}; nothing was changed",
+                named("store", &unnamed),
+                list(&absent)
+            )));
+        }
         let dedicated = own_shards(stores.iter().flat_map(|(_, reports)| reports));
         for (at, (offline, reports)) in stores.iter_mut().enumerate() {
             let is_chosen = |report: &&ShardReport| chosen[at].contains(&report.shard);
@@ -147,11 +167,7 @@ pub(super) fn run(args: &Recover) -> Result<(), Failure> {
         println!("{:#}", json!({ "shards": rows, "done": args.yes }));
         return Ok(());
     }
-    let given = stores
-        .iter()
-        .map(|(offline, _)| offline.identity().store.0)
-        .collect();
-    print_text(args, losses, &given, &(&members - &given));
+    print_text(args, losses, &given, &absent);
     Ok(())
 }
 
@@ -177,7 +193,12 @@ fn print_text(args: &Recover, losses: Vec<Loss>, given: &BTreeSet<u64>, absent: 
     let format = if args.wide { Format::Wide } else { Format::Short };
     print!("{}", Report(losses).text(format, !args.yes));
     if !args.yes {
-        println!("Nothing was changed. With --yes, the other replicas are given up for good.");
+        let lost = if absent.is_empty() {
+            String::new()
+        } else {
+            format!("--lost {} ", list(absent))
+        };
+        println!("Nothing was changed. With {lost}--yes, the other replicas are given up for good.");
     } else if absent.is_empty() {
         println!("Done. Start the nodes.");
     } else {
