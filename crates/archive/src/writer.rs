@@ -34,7 +34,7 @@ const DEFAULT_RETENTION_MS: u64 = 7 * DAY_MS;
 pub struct WriterOptions {
     /// How far back times stay restorable. By default as far as with the last writer, or 7 days in a new archive.
     pub retention: Option<Duration>,
-    /// Whether the users are archived, which needs the right to `ACL SETUSER`. By default as with the last writer.
+    /// Whether the users are archived, which needs the right to `ACL SAVE`. By default as with the last writer.
     pub users: Option<bool>,
     /// Whether the cluster is in single mode.
     pub is_single_mode: bool,

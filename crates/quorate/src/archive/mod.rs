@@ -19,10 +19,11 @@ use std::time::Duration;
 use clap::{ArgGroup, Args};
 use quorate_archive::replay::format_time;
 use quorate_archive::{Archive, Destination, Settings, Writer, WriterOptions, follow};
-use quorate_client::{Client, Options};
+use quorate_client::{Client, Command, Options};
 use quorate_server::config::LogFormat;
 use tokio::time::timeout;
 
+use crate::backup::USERS_ADVICE;
 use crate::cli::Failure;
 use crate::credentials::with_advice;
 use crate::kv::{Target, is_single};
@@ -57,10 +58,10 @@ pub struct ArchiveArgs {
     /// the last run, or 7d]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     retention: Option<Duration>,
-    /// Include the users, with the hashes of their passwords [default: as in the last run]
-    #[arg(long)]
+    /// Fail if the users cannot be read, even where an archive without them would go on
+    #[arg(long, hide = true)]
     users: bool,
-    /// Stop including the users
+    /// Leave out the users and the hashes of their passwords. A cluster that is restored then has none
     #[arg(long, conflicts_with_all = ["users", "forget"])]
     no_users: bool,
     /// Write only this often, up to 20s. That saves requests, and the loss of the cluster loses as many more seconds
@@ -220,9 +221,14 @@ async fn start(args: &ArchiveArgs, archive: &Archive, client: &Client) -> Result
     let cluster = follow::cluster_id(client)
         .await
         .map_err(|error| Failure::new(with_advice(&error.to_string())))?;
+    let refusal = if args.no_users {
+        None
+    } else {
+        refusal_of_users(client).await
+    };
     let options = WriterOptions {
         retention: args.retention,
-        users: (args.users || args.no_users).then_some(args.users),
+        users: refusal.is_none().then_some(!args.no_users),
         is_single_mode: is_single(&args.target)?,
         interval: args.interval.unwrap_or_default(),
         retry_for: args.retry_for,
@@ -233,9 +239,28 @@ async fn start(args: &ArchiveArgs, archive: &Archive, client: &Client) -> Result
         .writer(cluster, options)
         .await
         .map_err(|error| about(archive, error))?;
+    if let Some(refusal) = refusal {
+        let problem = format!("the users cannot be archived: {refusal}; {USERS_ADVICE}");
+        // Stopping an archive that has run without users so far would also lose the times of its keys.
+        if args.users || writer.next() == 1 || writer.settings().has_users {
+            return Err(about(archive, problem));
+        }
+        tracing::warn!("{problem}");
+    }
     let settings = describe(writer.settings());
     tracing::info!(%archive, %cluster, settings, next_piece = writer.next(), "archiving");
     Ok(writer)
+}
+
+/// The cluster's answer if this user may not read the users. Other errors are left to the archiver, which retries.
+async fn refusal_of_users(client: &Client) -> Option<String> {
+    match client
+        .command(&Command::read("QUORATE").arg("USERS").arg("DUMP"))
+        .await
+    {
+        Err(quorate_client::Error::Refused(why)) if why.code() == "NOPERM" => Some(why.to_string()),
+        _ => None,
+    }
 }
 
 async fn connect(target: &Target) -> Result<Client, Failure> {

@@ -179,7 +179,7 @@ pub(super) struct Reader<R> {
     contents: Contents,
     dry_run: DryRun,
     pub(super) ordered: Option<Tally>,
-    users: Option<Bytes>,
+    pub(super) users: Option<Bytes>,
     pub(super) functions: Option<Bytes>,
 }
 

@@ -49,7 +49,7 @@ use quorate_server::config::ByteSize;
 use crate::archive::{Checks, S3Args, Source};
 use crate::cli::{Failure, UNKNOWN};
 use crate::kv::Target;
-use crate::migrate::Existing;
+use crate::migrate::{Existing, INCOMPLETE};
 use cluster::Cluster;
 use destination::Destination;
 use format::{Piece, Reader};
@@ -57,6 +57,7 @@ use pace::Pace;
 pub(crate) use replayed::check_newest_time;
 use report::Report;
 pub(crate) use snapshot::snapshot;
+pub(crate) use users::USERS_ADVICE;
 use walk::Timing;
 
 /// `backup FILE`
@@ -64,7 +65,8 @@ use walk::Timing;
 #[command(
     subcommand_negates_reqs = true,
     after_help = "Reads all databases as they are at one moment, while the cluster serves. Every write that was \
-                  acknowledged before the backup began is in it."
+                  acknowledged before the backup began is in it, and so are the users.\n\nExit codes: 0 backed up; 1 there is \
+                  no new backup; 5 it has all keys, but the users could not be read."
 )]
 pub struct BackupArgs {
     #[command(subcommand)]
@@ -72,9 +74,12 @@ pub struct BackupArgs {
     /// The file to write, s3://BUCKET/KEY, or - for standard output. An older file is replaced once the new one is whole
     #[arg(required = true)]
     file: Option<PathBuf>,
-    /// Include the users, with the hashes of their passwords
-    #[arg(long)]
+    /// Take no backup at all if the users cannot be read
+    #[arg(long, hide = true)]
     users: bool,
+    /// Leave out the users and the hashes of their passwords. A cluster that is restored then has none
+    #[arg(long, conflicts_with = "users")]
+    no_users: bool,
     /// Take each shard at a moment of its own; needs no coordinator, but may catch only part of a cross-shard transaction
     #[arg(long)]
     shard_by_shard: bool,
@@ -108,7 +113,7 @@ enum BackupCommand {
     after_help = "With --key-space, --database, --match or --existing the cluster may have data, and goes on serving. Each key comes back whole, \
                   and a run that was interrupted can be repeated.\n\nOtherwise the cluster must be empty, and may have any number \
                   of nodes and shards. It forgets all sessions that were opened before the restore ends. At the end the keys are \
-                  read back and compared.\n\nExit codes: 0 restored; 1 no key was written; 3 the cluster may hold a part of the \
+                  read back and compared, and the backup's users are added.\n\nExit codes: 0 restored; 1 no key was written; 3 the cluster may hold a part of the \
                   backup; 5 all but what was named as left out."
 )]
 pub struct RestoreArgs {
@@ -133,10 +138,24 @@ pub struct RestoreArgs {
     /// Restore the users of the backup, and no keys
     #[arg(long, help_heading = partial::HEADING, conflicts_with_all = ["database", "into", "patterns", "dry_run"])]
     users: bool,
+    /// Restore all keys, but not the users. The keys are then open to whoever can use this cluster
+    #[arg(long, conflicts_with = "users")]
+    no_users: bool,
     #[command(flatten)]
     common: Common,
     #[command(flatten)]
     s3: S3Args,
+}
+
+impl RestoreArgs {
+    /// Whether everything is restored, which needs an empty cluster.
+    fn is_whole(&self) -> bool {
+        !(self.users || self.functions || self.selection.is_given())
+    }
+
+    fn wants_users(&self) -> bool {
+        self.users || self.is_whole() && !self.no_users
+    }
 }
 
 #[derive(Args, Debug)]
@@ -190,13 +209,18 @@ pub fn backup(args: BackupArgs) -> Result<(), Failure> {
         _ => return Err(Failure::usage("give either a file to write or `verify FILE`")),
     };
     let object = args.s3.file(&path)?;
+    let mut without_users = None;
     let (report, is_stream) = block_on(async {
         let cluster = Cluster::connect(&target).await?;
-        let users = if args.users {
-            Some(users::dump(&cluster).await?)
-        } else {
-            None
-        };
+        let mut users = None;
+        if !args.no_users && args.etcd_key_space.is_none() {
+            match users::dump(&cluster).await {
+                Ok(dump) => users = Some(dump),
+                Err(failure) if args.users => return Err(failure),
+                // The keys alone are better than no backup.
+                Err(failure) => without_users = Some(failure.message),
+            }
+        }
         let destination = match object {
             Some(object) => Destination::in_bucket(&path, object).await?,
             None => Destination::create(&path)?,
@@ -226,20 +250,29 @@ pub fn backup(args: BackupArgs) -> Result<(), Failure> {
     } else {
         println!("{text}");
     }
-    Ok(())
+    without_users.map_or(Ok(()), |why| {
+        let advice = if why.contains("NOPERM") {
+            USERS_ADVICE
+        } else {
+            "--no-users accepts that"
+        };
+        Err(
+            Failure::new(format!("the backup has all keys, but no users: {why}; {advice}"))
+                .with_code(INCOMPLETE),
+        )
+    })
 }
 
 /// Restores a backup into an empty cluster, or a part of it into any.
 pub fn restore(args: RestoreArgs) -> Result<(), Failure> {
     let (begun, path) = (Instant::now(), args.file.clone());
     let source = args.s3.open(&path, open)?;
-    let is_whole = !(args.users || args.functions || args.selection.is_given());
     let mut file = match (source, args.at) {
         (Source::Archive(archive), _) => {
             // The replay may take long, so say now what would fail afterwards.
             let occupied =
                 async { restore::occupied_database(&Cluster::connect(&args.common.target).await?).await };
-            if is_whole && block_on(occupied)?.is_some() {
+            if args.is_whole() && block_on(occupied)?.is_some() {
                 eprintln!(
                     "quorate: note: the cluster has keys, so it will be refused; checking the archive first"
                 );
@@ -255,12 +288,7 @@ pub fn restore(args: RestoreArgs) -> Result<(), Failure> {
     };
     if args.users {
         let dump = verify(&file, &path)?.users;
-        let dump = dump.ok_or_else(|| {
-            about(
-                &path,
-                "it has no users; `quorate backup --users` and `quorate archive --users` include them",
-            )
-        })?;
+        let dump = dump.ok_or_else(|| about(&path, "it has no users"))?;
         return block_on(users::restore(&dump, args.selection.existing, &args.common));
     }
     if args.functions {
@@ -293,6 +321,13 @@ pub fn restore(args: RestoreArgs) -> Result<(), Failure> {
         let (mut user_data, mut wanted) = (UserData { is_of_import: false }, None);
         if is_file {
             let report = verify(&file, &path)?;
+            // This must show before --replace-ordered deletes anything.
+            if args.wants_users()
+                && report.users.as_ref().is_some_and(|dump| !users::is_empty(dump))
+                && args.replace_ordered
+            {
+                users::check_permitted(&cluster).await?;
+            }
             (user_data, wanted) = (user_data_of(&report), report.ordered);
             io::Seek::rewind(&mut file).map_err(|error| about(&path, error))?;
         }
@@ -304,9 +339,19 @@ pub fn restore(args: RestoreArgs) -> Result<(), Failure> {
             cleared.map_err(|failure| failure.with_code(UNKNOWN))?;
         }
         restore::check_no_ordered_keys(&cluster).await?;
-        restore::restore(&cluster, (file, &path), user_data, args.common.rate).await
+        restore::restore(
+            &cluster,
+            (file, &path),
+            user_data,
+            args.wants_users(),
+            args.common.rate,
+        )
+        .await
     })?;
     println!("{}", report.text("restored", begun, args.common.json));
+    if let Some(restored) = &report.restored_users {
+        restored.advise_on_login();
+    }
     Ok(())
 }
 

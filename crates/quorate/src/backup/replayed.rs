@@ -31,7 +31,7 @@ enum Error {
     Keys(String),
     #[error(
         "the users of that time are unknown: they changed, or were not archived, at some moment between {} and {}; choose \
-         a time outside that period",
+         a time outside that period, or restore the keys with --no-users, and then the users of another time with --users",
         format_time(*.from_ms), format_time(*.to_ms)
     )]
     Users { from_ms: u64, to_ms: u64 },
@@ -51,7 +51,7 @@ pub(super) fn backup(archive: &Archive, args: &RestoreArgs) -> Result<File, Fail
     }
     let begun = Instant::now();
     let (file, time_ms, settings) = with_replay(archive, when, |state| {
-        if let (&Users::Unknown { from_ms, to_ms }, true) = (state.users(), args.users) {
+        if let (&Users::Unknown { from_ms, to_ms }, true) = (state.users(), args.wants_users()) {
             return Err(Error::Users { from_ms, to_ms });
         }
         Ok((file_of(state)?, state.time_ms(), state.settings()))

@@ -9,6 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::contents::Contents;
 use super::ordered::Tally;
+use super::users::{self, Restored};
 
 pub(super) struct Report {
     pub(super) contents: Contents,
@@ -26,6 +27,8 @@ pub(super) struct Report {
     pub(super) is_one_moment: Option<bool>,
     /// For a restore: the number of keys in the cluster at the end.
     pub(super) found: Option<u64>,
+    /// For a restore: what became of the users.
+    pub(super) restored_users: Option<Restored>,
 }
 
 impl Report {
@@ -39,6 +42,7 @@ impl Report {
             read_anew: None,
             is_one_moment: None,
             found: None,
+            restored_users: None,
         }
     }
 
@@ -76,9 +80,15 @@ impl Report {
         }
         lines.push(format!("digest   {:016x}", sum.digest));
         lines.extend(self.ordered.iter().flat_map(Tally::lines));
-        if self.users.is_some() {
-            lines.push("users    in the backup; `restore --users` brings them back".to_owned());
-        }
+        let users = match &self.users {
+            None => "not in the backup",
+            Some(dump) if users::is_empty(dump) => "none were set up",
+            Some(_) if self.found.is_some() && self.restored_users.is_none() => {
+                "in the backup, and not restored"
+            }
+            Some(_) => "in the backup",
+        };
+        lines.push(format!("users    {users}"));
         if self.functions.is_some() {
             lines.push("code     libraries of functions are in the backup".to_owned());
         }
@@ -88,6 +98,7 @@ impl Report {
                 "counted  {found} keys in the cluster; {expired} have expired since"
             ));
         }
+        lines.extend(self.restored_users.iter().flat_map(Restored::lines));
         lines.join("\n")
     }
 
@@ -122,6 +133,9 @@ impl Report {
             "cluster": shards.first().map(|first| format!("{:032x}", first.cluster.0)),
             "shards": shards.iter().map(shard).collect::<Vec<_>>(),
         });
+        if let Some(restored) = &self.restored_users {
+            report["users"] = json!(restored.names);
+        }
         if let Some(ordered) = &self.ordered {
             report["ordered"] = ordered.json();
         }

@@ -25,7 +25,7 @@ use super::pace::Pace;
 use super::report::Report;
 use super::views::{View, with};
 use super::walk::{Timing, Walk};
-use super::{about, functions, ordered};
+use super::{about, functions, ordered, users};
 use crate::cli::{Failure, UNKNOWN};
 use crate::kv::unexpected;
 use crate::migrate::Existing;
@@ -42,6 +42,8 @@ const START_OVER: &str = "empty it with FLUSHALL and restore again";
 
 /// A message from the thread that reads the backup.
 enum Read {
+    /// Comes first, if the backup has users that are to be restored.
+    Users(Bytes),
     Functions(Bytes),
     Ordered(OrderedPiece, usize),
     Page(Vec<Record>, Bytes),
@@ -87,6 +89,7 @@ pub(super) async fn restore(
     cluster: &Cluster,
     (file, path): (File, &Path),
     user_data: UserData,
+    with_users: bool,
     rate: Option<u64>,
 ) -> Result<Report, Failure> {
     let since_ms = SystemTime::now()
@@ -95,7 +98,7 @@ pub(super) async fn restore(
     // Read on another thread, so that a stalled pipe does not delay the pages in flight.
     let (sender, mut receiver) = mpsc::channel(1);
     std::thread::spawn(move || {
-        if let Err(refusal) = read(file, since_ms, user_data, &sender) {
+        if let Err(refusal) = read(file, since_ms, user_data, with_users, &sender) {
             let _ = sender.blocking_send(Err(refusal));
         }
     });
@@ -103,7 +106,11 @@ pub(super) async fn restore(
         Some(read) => read.map_err(|refusal| about(path, refusal)),
         None => Err(about(path, "reading has stopped")),
     };
-    let first = next().await?;
+    let (mut first, mut dump) = (next().await?, None);
+    if let Read::Users(found) = first {
+        users::check_permitted(cluster).await?;
+        (first, dump) = (next().await?, Some(found));
+    }
     // Invalidate all sessions, so that a client that retries an old write cannot change the restored data (B2).
     forget_sessions(cluster).await?;
     let written = async {
@@ -116,22 +123,42 @@ pub(super) async fn restore(
         report.found = Some(compare(cluster, &report.contents, since_ms).await?);
         Ok(report)
     };
-    written.await.map_err(|failure: Failure| Failure {
+    let mut report = written.await.map_err(|failure: Failure| Failure {
         message: format!(
             "{}. The cluster may hold a part of the backup: {START_OVER}",
             failure.message
         ),
         code: UNKNOWN,
-    })
+    })?;
+    // The users come last, because this program's login may not be among them.
+    if let Some(dump) = dump {
+        let restored = users::load(cluster, &dump, Existing::Keep).await;
+        report.restored_users = Some(restored.map_err(|failure| Failure {
+            message: format!(
+                "{}. The cluster has all keys, but may lack the users that protect them: run `quorate restore --users`",
+                failure.message
+            ),
+            code: UNKNOWN,
+        })?);
+    }
+    Ok(report)
 }
 
 fn read(
     file: File,
     since_ms: u64,
     user_data: UserData,
+    with_users: bool,
     sender: &mpsc::Sender<Result<Read, Refusal>>,
 ) -> Result<(), Refusal> {
     let mut reader = Reader::new(BufReader::new(file), since_ms)?;
+    if let Some(dump) = reader
+        .users
+        .clone()
+        .filter(|dump| with_users && !users::is_empty(dump))
+    {
+        let _ = sender.blocking_send(Ok(Read::Users(dump)));
+    }
     if let Some(dump) = reader.functions.clone() {
         let _ = sender.blocking_send(Ok(Read::Functions(dump)));
     }
@@ -184,6 +211,7 @@ async fn load_all(
     loop {
         let (records, page) = match read {
             Read::Page(records, page) => (records, page),
+            Read::Users(_) => unreachable!("the users are taken before the first page"),
             Read::Functions(dump) => {
                 functions::restore(cluster, &dump, Existing::Replace).await?;
                 read = next().await?;

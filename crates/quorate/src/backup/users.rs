@@ -1,6 +1,7 @@
-//! Backs up and restores the ACL users. Their dump is opaque to this program: only nodes parse it.
+//! Backs up and restores the ACL users.
 
 use bytes::Bytes;
+use quorate_acl::{DEFAULT, Table, User};
 use quorate_client::Command;
 use quorate_client::resp::Reply;
 
@@ -9,6 +10,43 @@ use super::cluster::Cluster;
 use crate::cli::Failure;
 use crate::kv::{text_of, unexpected};
 use crate::migrate::Existing;
+
+/// What to do about a user that may read all keys, but not the users.
+pub(crate) const USERS_ADVICE: &str = "grant this user +acl|save, or give --no-users";
+
+/// What a restore has done with the users of a backup.
+pub(super) struct Restored {
+    /// The names of those that were created or replaced.
+    pub(super) names: Vec<String>,
+    /// The names of those that the cluster had already, and that stay as they were.
+    kept: Vec<String>,
+    /// Whether `default` is now that of the backup, and takes no client without a password.
+    has_locked: bool,
+}
+
+impl Restored {
+    /// The report, a sentence a line.
+    pub(super) fn lines(&self) -> Vec<String> {
+        let mut lines = vec![match &self.names[..] {
+            [] => "restored no user".to_owned(),
+            names => format!("restored users: {}", names.join(" ")),
+        }];
+        if !self.kept.is_empty() {
+            lines.push(format!("there already, and kept: {}", self.kept.join(" ")));
+        }
+        lines
+    }
+
+    /// Tells the operator, whose own login may just have ended, how to get in.
+    pub(super) fn advise_on_login(&self) {
+        if self.has_locked {
+            eprintln!(
+                "quorate: note: the user `default` is now that of the backup. Log in as in the cluster that was backed up, with \
+                 --user and --password-file. If nobody can, restart one node with --reset-default-user and --requirepass-file"
+            );
+        }
+    }
+}
 
 pub(super) async fn dump(cluster: &Cluster) -> Result<Bytes, Failure> {
     match cluster
@@ -20,22 +58,64 @@ pub(super) async fn dump(cluster: &Cluster) -> Result<Bytes, Failure> {
     }
 }
 
-/// Restores the users atomically, and prints their names.
-pub(super) async fn restore(dump: &[u8], existing: Option<Existing>, common: &Common) -> Result<(), Failure> {
-    let step = match existing {
-        None | Some(Existing::Keep) => "ADD",
-        Some(Existing::Replace) => "REPLACE",
-    };
-    // Do not retry: the command may have changed the login under which it runs.
-    let command = Command::plain("QUORATE").arg("USERS").arg(step).arg(dump);
-    let names = text_of(&Cluster::connect(&common.target).await?.ask(&command).await?);
-    let names = Vec::from_iter(names.lines());
-    if common.json {
-        println!("{}", serde_json::json!({"users": names}));
-    } else if names.is_empty() {
-        println!("restored no user; the cluster has them all");
-    } else {
-        println!("restored users: {}", names.join(" "));
+/// Whether the dump is that of a cluster in which no user was ever set up.
+pub(super) fn is_empty(dump: &[u8]) -> bool {
+    Table::default()
+        .decode_next(dump)
+        .is_some_and(|table| set_up(&table).next().is_none())
+}
+
+/// All users but a `default` that is as in a new cluster.
+fn set_up(table: &Table) -> impl Iterator<Item = &User> {
+    let new = Table::default();
+    table.users().filter(move |user| *user != &**new.default_user())
+}
+
+/// Fails if this login may not restore users.
+pub(super) async fn check_permitted(cluster: &Cluster) -> Result<(), Failure> {
+    // A node checks permissions before arguments, and without a dump the command does nothing.
+    match cluster
+        .ask(&Command::read("QUORATE").arg("USERS").arg("ADD"))
+        .await
+    {
+        Err(failure) if failure.message.contains("NOPERM") => Err(Failure::new(format!(
+            "the backup's users cannot be restored: {}; grant this user +acl|setuser, or give --no-users; nothing was written",
+            failure.message
+        ))),
+        _ => Ok(()),
     }
+}
+
+/// Restores the users atomically. Nothing can be sent afterwards, because that may have ended this program's login.
+pub(super) async fn load(cluster: &Cluster, dump: &[u8], existing: Existing) -> Result<Restored, Failure> {
+    let step = match existing {
+        Existing::Keep => "ADD",
+        Existing::Replace => "REPLACE",
+    };
+    // For the same reason it is not retried.
+    let command = Command::plain("QUORATE").arg("USERS").arg(step).arg(dump);
+    let names = Vec::from_iter(text_of(&cluster.ask(&command).await?).lines().map(str::to_owned));
+    let table = Table::default().decode_next(dump).unwrap_or_default();
+    let name_of = |user: &User| user.name().escape_ascii().to_string();
+    Ok(Restored {
+        kept: set_up(&table)
+            .map(name_of)
+            .filter(|name| !names.contains(name))
+            .collect(),
+        has_locked: names.iter().any(|name| name.as_bytes() == DEFAULT) && !table.default_user().is_open(),
+        names,
+    })
+}
+
+/// `restore --users`
+pub(super) async fn restore(dump: &[u8], existing: Option<Existing>, common: &Common) -> Result<(), Failure> {
+    let cluster = Cluster::connect(&common.target).await?;
+    let restored = load(&cluster, dump, existing.unwrap_or(Existing::Keep)).await?;
+    if common.json {
+        println!("{}", serde_json::json!({"users": restored.names}));
+    } else {
+        println!("{}", restored.lines().join("\n"));
+    }
+    restored.advise_on_login();
     Ok(())
 }

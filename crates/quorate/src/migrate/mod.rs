@@ -15,7 +15,7 @@ use quorate_migrate::{Cause, Nodes};
 use crate::cli::{Failure, UNKNOWN};
 use crate::credentials::with_advice;
 use crate::kv::Target;
-pub(crate) use report::{report, verdict};
+pub(crate) use report::{INCOMPLETE, report, verdict};
 pub(crate) use screen::Screen;
 
 /// `--existing`

@@ -49,7 +49,7 @@ fn a_flush_is_undone_through_splits_and_moves() {
     let too_early = now();
     let mut archive = quorate();
     archive
-        .args(["archive", "--users"])
+        .arg("archive")
         .arg(&path)
         .env("QUORATE_ENDPOINTS", source.addrs().join(","));
     let _archiver = Archiver(

@@ -494,7 +494,7 @@ fn only_administrators_with_all_keys_may_back_up_and_restore() {
     let file = cluster.dir.path().join("backup");
     let mut client = patient(&cluster);
     for (user, rules, backs_up, restores) in [
-        ("reader", "%R~* +quorate|backup", true, false),
+        ("reader", "%R~* +quorate|backup +acl|save", true, false),
         ("some", "~app:* +@all", false, false),
         ("app", "~* +@all -@admin", false, false),
         ("admin", "~* +@admin", true, true),

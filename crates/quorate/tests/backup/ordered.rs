@@ -73,7 +73,7 @@ fn transactions_come_back_as_of_one_timestamp_in_other_shards() {
     for line in [
         "RAW PUT z raw CF lock",
         "SET a redis",
-        "ACL SETUSER saver on >secret %R~* +quorate|backup",
+        "ACL SETUSER saver on >secret %R~* +quorate|backup +acl|save",
     ] {
         say(&mut old, line);
     }
@@ -107,7 +107,7 @@ fn transactions_come_back_as_of_one_timestamp_in_other_shards() {
         String::from_utf8_lossy(&output.stderr)
     );
     bytes.extend(output.stdout);
-    assert!(bytes.starts_with(b"QUORATE-BAK\n\x05\0\0\0"));
+    assert!(bytes.starts_with(b"QUORATE-BAK\n\x06\0\0\0"));
 
     say(&mut new, "TXN GET 1 a");
     split(&mut new, "txn c");
@@ -165,11 +165,7 @@ fn a_raw_shard_is_one_moment_and_is_replaced_only_on_request() {
     let (mut client, file) = (patient(&cluster), folder.path().join("backup"));
     say(&mut client, "RAW DEL nothing");
     assert_eq!(done(&cluster, "backup", &file)["ordered"], Value::Null);
-    assert!(
-        fs::read(&file)
-            .unwrap()
-            .starts_with(b"QUORATE-BAK\n\x01\0\0\0\x01")
-    );
+    assert!(fs::read(&file).unwrap().starts_with(b"QUORATE-BAK\n\x02\0\0\0"));
     for key in ["a", "b", "c"] {
         say(&mut client, &format!("RAW PUT {key} {}", key.repeat(200_000)));
     }

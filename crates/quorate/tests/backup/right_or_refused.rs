@@ -57,7 +57,7 @@ fn stops_a_wrong_clock_and_forgotten_flags_give_no_wrong_restore() {
     let (path, mut client) = (cluster.dir.path().join("archive"), patient(&cluster));
     let output = |words: &str| tool(&cluster, words, &path).output().unwrap();
     say(&mut client, "ACL SETUSER fired on nopass");
-    let archiver = archiving(&cluster, &path, &["--users", "--retention", "90d"]);
+    let archiver = archiving(&cluster, &path, &["--retention", "90d"]);
     say(&mut client, "SET k old");
     assert_eq!(archiver.terminate(), Some(0));
     say(&mut client, "FLUSHALL");
@@ -80,11 +80,10 @@ fn stops_a_wrong_clock_and_forgotten_flags_give_no_wrong_restore() {
     done(&cluster, &format!("restore --at {up}"), &path);
     assert_eq!(say(&mut client, "GET k"), bulk("new"));
 
-    assert_refused(
-        &output(&format!("restore --users --at {down}")),
-        1,
-        "the users of that time are unknown",
-    );
+    for flags in ["", " --users"] {
+        let refused = output(&format!("restore{flags} --at {down}"));
+        assert_refused(&refused, 1, "the users of that time are unknown");
+    }
     say(&mut client, "ACL DELUSER app");
     done(&cluster, &format!("restore --users --at {up}"), &path);
     assert_eq!(

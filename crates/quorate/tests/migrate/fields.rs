@@ -67,7 +67,7 @@ fn backups_and_exports_keep_them() {
         run(&cluster, line, 0);
     }
     let backup = std::fs::read(cluster.dir.path().join("all")).unwrap();
-    assert_eq!(backup[12], 101, "older builds refuse this version");
+    assert_eq!(backup[12], 102, "older builds refuse this version");
     await_expiry(&mut client);
     let wanted = described(&mut client);
     for line in [

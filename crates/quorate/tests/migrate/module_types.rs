@@ -57,7 +57,7 @@ fn backups_and_exports_keep_them() {
         assert!(described(&mut client) == wanted, "{back}");
     }
     let backup = std::fs::read(cluster.dir.path().join("all")).unwrap();
-    assert_eq!(backup[12], 201, "older builds refuse this version");
+    assert_eq!(backup[12], 202, "older builds refuse this version");
 }
 
 #[test]
