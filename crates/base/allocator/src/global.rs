@@ -23,17 +23,8 @@ pub struct Allocator;
 unsafe impl GlobalAlloc for Allocator {
     #[inline(never)]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        if let Some(block) = cache::take(layout).or_else(|| in_file(layout)) {
-            return block;
-        }
-        // SAFETY: `mi_malloc` takes any size, and the other call has the caller's contract.
-        unsafe {
-            if layout.align() <= align_of::<usize>() {
-                libmimalloc_sys::mi_malloc(layout.size()).cast()
-            } else {
-                MiMalloc.alloc(layout)
-            }
-        }
+        // SAFETY: the caller's contract.
+        cache::take(layout).unwrap_or_else(|| unsafe { alloc_uncached(layout) })
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
@@ -45,10 +36,8 @@ unsafe impl GlobalAlloc for Allocator {
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         // SAFETY: the caller's contract.
         unsafe {
-            if !(cache::keep(block, layout)
-                || HUGE.includes(layout.size()) && HUGE.give_back(block, layout.size()))
-            {
-                libmimalloc_sys::mi_free(block.cast());
+            if !cache::keep(block, layout) {
+                dealloc_uncached(block, layout);
             }
         }
     }
@@ -71,6 +60,30 @@ unsafe impl GlobalAlloc for Allocator {
                 self.dealloc(block, layout);
             }
             new
+        }
+    }
+}
+
+/// A function of its own, so that a cached block needs no saved registers. Has the contract of [`GlobalAlloc::alloc`].
+#[inline(never)]
+unsafe fn alloc_uncached(layout: Layout) -> *mut u8 {
+    // SAFETY: `mi_malloc` takes any size, and the other call has the caller's contract.
+    in_file(layout).unwrap_or_else(|| unsafe {
+        if layout.align() <= align_of::<usize>() {
+            libmimalloc_sys::mi_malloc(layout.size()).cast()
+        } else {
+            MiMalloc.alloc(layout)
+        }
+    })
+}
+
+/// Likewise for [`GlobalAlloc::dealloc`].
+#[inline(never)]
+unsafe fn dealloc_uncached(block: *mut u8, layout: Layout) {
+    // SAFETY: the caller's contract.
+    unsafe {
+        if !(HUGE.includes(layout.size()) && HUGE.give_back(block, layout.size())) {
+            libmimalloc_sys::mi_free(block.cast());
         }
     }
 }
