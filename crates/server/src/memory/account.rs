@@ -122,6 +122,11 @@ impl Account {
         self.store_bytes.load(Relaxed) > self.bytes_max / SHARED_PART || self.used() > self.bytes_max
     }
 
+    /// Whether a job waits for the largest one to end.
+    pub(crate) fn do_jobs_wait(&self) -> bool {
+        self.jobs.lock().large.len() > 1
+    }
+
     /// Runs a job, which waits whenever it needs more memory than there is. `waited` gets the length of each wait. The job's
     /// memory stays claimed until the [`Claim`] is dropped.
     pub(crate) fn run<T>(
@@ -277,6 +282,24 @@ mod tests {
         });
         assert!((160 * MIB..=256 * MIB).contains(&peak.into_inner()));
         assert_eq!(account.used(), 0);
+    }
+
+    #[test]
+    fn a_job_is_seen_to_wait_for_the_largest_although_memory_is_left() {
+        let (account, _dir) = account();
+        let grow = || account.run(|_| {}, || claims::held(40 * MIB));
+        let largest = grow();
+        assert!(!account.do_jobs_wait());
+        std::thread::scope(|scope| {
+            let next = scope.spawn(grow);
+            while !account.do_jobs_wait() {
+                assert!(!next.is_finished());
+                std::thread::yield_now();
+            }
+            assert!(!account.are_stores_short());
+            drop(largest);
+        });
+        assert!(!account.do_jobs_wait());
     }
 
     #[test]

@@ -48,6 +48,7 @@ impl Reactor {
                 quorate_allocator::tidy_if_due();
             }
             self.store.set_short_of_memory(is_short);
+            (self.store).set_jobs_await_memory(memory.account.do_jobs_wait());
         }
     }
 }

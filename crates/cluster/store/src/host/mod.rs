@@ -91,6 +91,8 @@ pub(crate) struct Host {
     pub(crate) budgets: Budgets,
     /// See [`Store::set_short_of_memory`](crate::Store::set_short_of_memory).
     pub(crate) is_short_of_memory: bool,
+    /// See [`Store::set_jobs_await_memory`](crate::Store::set_jobs_await_memory).
+    pub(crate) do_jobs_await_memory: bool,
     pub(crate) round_trips: RoundTrips,
     pub(crate) health: Health,
     pub(crate) costs: Costs,
@@ -127,6 +129,7 @@ impl Host {
             peers: PeerTable::default(),
             budgets: Budgets::default(),
             is_short_of_memory: false,
+            do_jobs_await_memory: false,
             round_trips: RoundTrips::default(),
             health: Health::default(),
             costs: Costs::default(),
@@ -316,6 +319,11 @@ impl Host {
     pub(crate) fn interrupt(&mut self, request: Waiting, cause: Interruption) {
         let (waiter, outcome) = request.interrupt(cause);
         self.answer(waiter, outcome);
+    }
+
+    /// Whether a job that should be short may take long with a good disk.
+    pub(crate) fn may_jobs_await_memory(&self) -> bool {
+        self.is_short_of_memory || self.do_jobs_await_memory
     }
 
     pub(crate) fn timeouts(&self, times: Times) -> Timeouts {

@@ -126,8 +126,8 @@ impl Backlog {
     }
 
     /// Whether a job runs that may take long with a good disk. Any job may wait for memory.
-    pub(super) fn has_long_job(&self, is_short_of_memory: bool) -> bool {
-        (self.job.as_ref()).is_some_and(|job| job.is_long || is_short_of_memory)
+    pub(super) fn has_long_job(&self, may_await_memory: bool) -> bool {
+        (self.job.as_ref()).is_some_and(|job| job.is_long || may_await_memory)
     }
 
     /// Takes the job's result, if there was a job. Call it only if [`Self::can_go_on`] is true.

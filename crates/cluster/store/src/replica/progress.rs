@@ -75,7 +75,7 @@ impl Replica {
         let is_storing =
             self.awaits_busy_log(host) && own.is_none_or(|own| own.matched <= self.raft.commit());
         let awaits_flush = !self.backlog.is_empty() && host.health.is_flushing && host.awaits_flush();
-        if is_storing || awaits_flush || self.backlog.has_long_job(host.is_short_of_memory) {
+        if is_storing || awaits_flush || self.backlog.has_long_job(host.may_jobs_await_memory()) {
             self.note_progress(timeouts.running_us);
         }
         let is_behind = self.applied.index < std::mem::replace(&mut self.progress.commit, self.raft.commit());

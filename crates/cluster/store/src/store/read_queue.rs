@@ -408,7 +408,7 @@ impl ReadQueue {
         for (place, (reader, state)) in &mut self.reads {
             let own_us = match state {
                 // A short job is slow only if the disk is, or if it waits for memory.
-                State::Job(_, JobKind::Short) if context.host.is_short_of_memory => timeouts.running_us,
+                State::Job(_, JobKind::Short) if context.host.may_jobs_await_memory() => timeouts.running_us,
                 State::Job(_, JobKind::Short) if at_disk.contains(place) => 0,
                 State::Job(_, JobKind::Short) => disk_us,
                 State::Job(..) | State::Task(_) => timeouts.running_us,

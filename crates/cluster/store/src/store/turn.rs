@@ -214,6 +214,11 @@ impl Store {
         self.host.is_short_of_memory = is_short;
     }
 
+    /// Tells whether a job waits for its turn at the node's memory, which it may do while some is left (A15).
+    pub fn set_jobs_await_memory(&mut self, do_wait: bool) {
+        self.host.do_jobs_await_memory = do_wait;
+    }
+
     /// The log batch `token` went ahead of an older, larger one and is durable. For `shards`, all batches up to it are.
     /// [`Input::LogWritten`](crate::Input::LogWritten) follows when that is true for all shards.
     ///
