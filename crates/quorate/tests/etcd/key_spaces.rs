@@ -274,6 +274,13 @@ fn key_spaces_are_restored_together_alone_or_under_another_name() {
     expect(&cluster, "restore all --replace-ordered", 0, "restored");
     assert_eq!(ask(&mut cluster.client(0), "ACL SETUSER beta on"), ok());
     assert_eq!([&alpha, &beta].map(keys), saved);
-    assert_eq!(ask(&mut cluster.client(0), "ACL SETUSER gone on"), ok());
+    // The restore has deleted `copy`, whose user must not get the next key space of that name.
+    assert_eq!(copy.all()["message"], "etcdserver: invalid auth token");
+    for name in ["copy", "gone"] {
+        assert_eq!(
+            ask(&mut cluster.client(0), &format!("ACL SETUSER {name} on")),
+            ok()
+        );
+    }
     assert!(is_missing(&copy) && is_missing(&gone));
 }

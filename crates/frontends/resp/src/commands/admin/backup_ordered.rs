@@ -2,7 +2,7 @@
 //!
 //! Their calls and answers are passed as bulk strings in the binary encoding that nodes use among themselves.
 
-use quorate_model_etcd::{Read, Write, id_of};
+use quorate_model_etcd::{Name, Read, Write, id_of};
 use quorate_proto::ordered::{Limit, OrderedRead, OrderedWrite};
 use quorate_proto::{BackupStep, ControlCommand, ControlQuery, ForwardBody, Op, Query, SafePointCommand};
 use quorate_request::{Address, KeySpace};
@@ -137,7 +137,14 @@ fn restore_etcd(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     etcd::check_version(ctx)?;
     key_in(KeySpace::Etcd, args)?;
     let kind = u8::try_from(number(args, 5)?).map_err(|_| RESTORE_USAGE)?;
-    let write = match Write::decode_parts(kind, args.bytes(6)) {
+    let write = Write::decode_parts(kind, args.bytes(6));
+    if let (Some(Write::Delete(_)), Ok(name)) = (&write, Name::parse(args.get(4)))
+        && let Some(eviction) = ctx.node.access.users.eviction(&name)
+    {
+        ctx.change_first(eviction, args);
+        return Ok(());
+    }
+    let write = match write {
         Some(write @ Write::Load(_)) => write,
         Some(Write::Import(step)) if step.begin.is_none() && !step.ends => Write::Import(step),
         Some(
