@@ -287,9 +287,10 @@ pub fn restore(args: RestoreArgs) -> Result<(), Failure> {
         }
     };
     if args.users {
-        let dump = verify(&file, &path)?.users;
-        let dump = dump.ok_or_else(|| about(&path, "it has no users"))?;
-        return block_on(users::restore(&dump, args.selection.existing, &args.common));
+        let report = verify(&file, &path)?;
+        let dump = report.users.ok_or_else(|| about(&path, "it has no users"))?;
+        let (has_ordered_keys, existing) = (report.ordered.is_some(), args.selection.existing);
+        return block_on(users::restore(&dump, has_ordered_keys, existing, &args.common));
     }
     if args.functions {
         let dump = verify(&file, &path)?
@@ -350,7 +351,7 @@ pub fn restore(args: RestoreArgs) -> Result<(), Failure> {
     })?;
     println!("{}", report.text("restored", begun, args.common.json));
     if let Some(restored) = &report.restored_users {
-        restored.advise_on_login();
+        restored.advise(report.ordered.is_some());
     }
     Ok(())
 }

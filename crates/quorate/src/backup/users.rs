@@ -22,6 +22,8 @@ pub(super) struct Restored {
     kept: Vec<String>,
     /// Whether `default` is now that of the backup, and takes no client without a password.
     has_locked: bool,
+    /// The names of those that were restored, can log in, and have no grant for etcd's or TiKV's keys.
+    without_grants: Vec<String>,
 }
 
 impl Restored {
@@ -37,8 +39,15 @@ impl Restored {
         lines
     }
 
-    /// Tells the operator, whose own login may just have ended, how to get in.
-    pub(super) fn advise_on_login(&self) {
+    /// Tells the operator, whose own login may just have ended, how to get in, and which users may need a grant.
+    pub(super) fn advise(&self, has_ordered_keys: bool) {
+        if has_ordered_keys && !self.without_grants.is_empty() {
+            eprintln!(
+                "quorate: note: these users have no access to etcd's and TiKV's keys, which needed no grant up to 0.1.5: {}. If one \
+                 uses such keys, list all that it needs: ACL SETUSER NAME keyspaces=redis,raw,txn,etcd",
+                self.without_grants.join(" ")
+            );
+        }
         if self.has_locked {
             eprintln!(
                 "quorate: note: the user `default` is now that of the backup. Log in as in the cluster that was backed up, with \
@@ -102,13 +111,23 @@ pub(super) async fn load(cluster: &Cluster, dump: &[u8], existing: Existing) -> 
             .map(name_of)
             .filter(|name| !names.contains(name))
             .collect(),
+        without_grants: (table.users())
+            .filter(|user| user.lacks_grants() && user.accepts_certificate())
+            .map(name_of)
+            .filter(|name| names.contains(name))
+            .collect(),
         has_locked: names.iter().any(|name| name.as_bytes() == DEFAULT) && !table.default_user().is_open(),
         names,
     })
 }
 
 /// `restore --users`
-pub(super) async fn restore(dump: &[u8], existing: Option<Existing>, common: &Common) -> Result<(), Failure> {
+pub(super) async fn restore(
+    dump: &[u8],
+    has_ordered_keys: bool,
+    existing: Option<Existing>,
+    common: &Common,
+) -> Result<(), Failure> {
     let cluster = Cluster::connect(&common.target).await?;
     let restored = load(&cluster, dump, existing.unwrap_or(Existing::Keep)).await?;
     if common.json {
@@ -116,6 +135,6 @@ pub(super) async fn restore(dump: &[u8], existing: Option<Existing>, common: &Co
     } else {
         println!("{}", restored.lines().join("\n"));
     }
-    restored.advise_on_login();
+    restored.advise(has_ordered_keys);
     Ok(())
 }

@@ -153,3 +153,16 @@ fn reading_the_users_takes_a_right_that_cannot_change_them() {
     assert_eq!(say(&mut client, "DBSIZE"), Reply::Int(0));
     report(run_as(&cluster, "job", "restore --no-users", &file));
 }
+
+#[test]
+fn a_restore_names_the_users_that_have_no_grant_for_its_ordered_keys() {
+    let (source, target) = (start(1, 1, &[]), start(1, 1, &[]));
+    let (file, mut old) = (source.dir.path().join("backup"), patient(&source));
+    say(&mut old, "RAW PUT key value");
+    for rules in ["plain on", "granted on keyspaces=raw", "disabled off"] {
+        say(&mut old, &format!("ACL SETUSER {rules} >pw ~* +@all"));
+    }
+    done(&source, "backup", &file);
+    let output = tool(&target, "restore", &file).output().unwrap();
+    assert_refused(&output, 0, "up to 0.1.5: plain. If one");
+}
