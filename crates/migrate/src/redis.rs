@@ -7,6 +7,7 @@ use quorate_client::resp::Reply;
 use quorate_client::slots::slot_of;
 use quorate_model_redis::DATABASES;
 use quorate_tls::rustls::pki_types::ServerName;
+use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;
 use crate::link::{Link, LinkError, databases, field};
@@ -133,6 +134,22 @@ impl Server {
             all.push(database);
         }
         Ok(all)
+    }
+}
+
+/// What INFO says about a server's writes. Each save resets the count, and expiry does not raise it.
+#[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
+pub(crate) struct WriteCount {
+    pub(crate) since_save: String,
+    saved_at: String,
+}
+
+impl WriteCount {
+    pub(crate) fn of(server: &Server) -> Self {
+        Self {
+            since_save: field(&server.info, "rdb_changes_since_last_save"),
+            saved_at: field(&server.info, "rdb_last_save_time"),
+        }
     }
 }
 

@@ -19,7 +19,7 @@ use crate::libraries::Libraries;
 use crate::link::{Head, LinkError, databases, field, text_of};
 use crate::observer::{Observer, Progress};
 use crate::placeholders::Placeholders;
-use crate::redis::Server;
+use crate::redis::{Server, WriteCount};
 
 /// Redis buffers all replies to a pipeline, so one pipeline requests at most this many bytes, or a single key.
 const ASKED_BYTES_MAX: u64 = 8 << 20;
@@ -46,22 +46,6 @@ pub(crate) struct Position {
     /// Each master's count of writes when the import began. Older versions did not store it.
     #[serde(default)]
     pub(super) writes: Vec<WriteCount>,
-}
-
-/// What INFO says about a server's writes. Each save resets the count.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub(super) struct WriteCount {
-    since_save: String,
-    saved_at: String,
-}
-
-impl WriteCount {
-    fn of(server: &Server) -> Self {
-        Self {
-            since_save: field(&server.info, "rdb_changes_since_last_save"),
-            saved_at: field(&server.info, "rdb_last_save_time"),
-        }
-    }
 }
 
 pub(crate) struct Live {

@@ -467,18 +467,22 @@ fn imports_into_cluster_mode_refuse_databases_that_clients_cannot_select() {
 fn a_cutover_waits_until_only_expiry_changes_the_source() {
     let ((cluster, mut ours), redis) = (node(), master(&[]));
     let mut theirs = redis.client();
-    let mut follower = Follower::start(&cluster, &redis.url());
-    follower.wait_for("following:");
-    write(&mut theirs, "INCR n");
-    follower.signal(Signal::TERM);
-    until("the follower gives up", || {
-        write(&mut theirs, "INCR n");
-        follower.has_ended()
-    });
-    follower.ends(
-        1,
-        "still being written to; stop its clients; there was no cutover",
-    );
+    redis.run(&["DEBUG POPULATE 20000"]);
+    for verb in ["INCR n", "DEL key:"] {
+        let mut follower = Follower::start(&cluster, &redis.url());
+        follower.wait_for("following:");
+        let mut commands = (0..).map(|nth| format!("{verb}{nth}"));
+        write(&mut theirs, &commands.next().unwrap());
+        follower.signal(Signal::TERM);
+        until("the follower gives up", || {
+            write(&mut theirs, &commands.next().unwrap());
+            follower.has_ended()
+        });
+        follower.ends(
+            1,
+            "still being written to; stop its clients; there was no cutover",
+        );
+    }
 
     let follower = Follower::start(&cluster, &redis.url());
     follower.wait_for("following:");

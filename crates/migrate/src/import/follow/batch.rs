@@ -21,6 +21,8 @@ pub(super) struct Batch {
     pub(super) functions: Vec<Vec<Bytes>>,
     /// Whether it has a change that the source cannot have made by itself, as it does when a key or a field expires.
     pub(super) shows_writer: bool,
+    /// Whether it has a removal, which a client or expiry may have caused.
+    pub(super) has_removal: bool,
     /// The new scores in each database's index; `None` removes a member. One ZADD for all costs a third of one for each.
     scores: BTreeMap<u64, BTreeMap<Bytes, Option<i64>>>,
     bytes: usize,

@@ -10,6 +10,7 @@ use super::halt::Halt;
 use super::peers::Concern;
 use super::source::{self, Master};
 use crate::failure::Failure;
+use crate::redis::WriteCount;
 
 /// How long the source may be out of reach before it counts as lost.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -28,6 +29,10 @@ pub(super) struct Cutover {
     asked: Instant,
     /// When the last write of a client was applied. The source took it no later than that.
     last_write: Instant,
+    /// When the last removal was applied. Only the masters' counts of writes tell whether a client made it, or expiry.
+    last_removal: Instant,
+    /// Those counts, and when they were first seen.
+    counts: (Vec<WriteCount>, Instant),
     /// When the first goals were reached.
     caught_up: Option<Instant>,
     blocked_since: Option<Instant>,
@@ -46,6 +51,8 @@ impl Cutover {
             goals: None,
             asked: Instant::now(),
             last_write: Instant::now(),
+            last_removal: Instant::now(),
+            counts: (Vec::new(), Instant::now()),
             caught_up: None,
             blocked_since: None,
         }
@@ -53,6 +60,15 @@ impl Cutover {
 
     pub(super) fn note_write(&mut self) {
         self.last_write = Instant::now();
+    }
+
+    pub(super) fn note_removal(&mut self) {
+        self.last_removal = Instant::now();
+    }
+
+    /// The moment after which no client is known or suspected to have written.
+    fn quiet_since(&self) -> Instant {
+        self.last_write.max(self.last_removal.min(self.counts.1))
     }
 
     /// Judges a checkpoint that is committed. `is_connected` says whether all masters are sending their streams. The
@@ -65,7 +81,7 @@ impl Cutover {
         is_connected: bool,
     ) -> Result<Verdict, Halt> {
         let why = match self.has_caught_up(url, checkpoint) {
-            Ok(true) if self.last_write + QUIET <= self.asked => {
+            Ok(true) if self.quiet_since() + QUIET <= self.asked => {
                 return self.confirm(url, ignored, checkpoint);
             }
             Ok(true) => return self.await_quiet(),
@@ -92,10 +108,10 @@ impl Cutover {
 
     /// The goals are reached, but were asked for too soon after a write.
     fn await_quiet(&mut self) -> Result<Verdict, Halt> {
-        if self.last_write > *self.caught_up.get_or_insert_with(Instant::now) + WRITES_MAX {
+        if self.quiet_since() > *self.caught_up.get_or_insert_with(Instant::now) + WRITES_MAX {
             return Err(refusal("the source is still being written to; stop its clients"));
         }
-        if self.last_write.elapsed() >= QUIET {
+        if self.quiet_since().elapsed() >= QUIET {
             self.goals = None;
         }
         Ok(Verdict::Behind)
@@ -137,6 +153,10 @@ impl Cutover {
             self.asked = Instant::now();
         }
         let goals = self.goals.take().map_or_else(latest, Ok)?;
+        let counts = Vec::from_iter(goals.iter().map(|goal| goal.writes.clone()));
+        if counts != self.counts.0 {
+            self.counts = (counts, Instant::now());
+        }
         let goals = self.goals.insert(goals);
         // Offsets of two histories cannot be compared. After a failover the goals are asked for again.
         if goals

@@ -308,6 +308,10 @@ impl Follower<'_> {
             if batch.shows_writer {
                 self.cutover.note_write();
             }
+            // The source counts the writes to all its databases together.
+            if batch.has_removal && self.planner.choices.database.is_none() {
+                self.cutover.note_removal();
+            }
             self.target.commit(batch)?;
         }
         for (master, replica) in self.target.checkpoint.masters.iter().zip(&streams.replicas) {

@@ -8,7 +8,7 @@ use crate::dialect::has_reference_json;
 use crate::failure::Failure;
 use crate::link::field;
 use crate::read::masters::masters_and_slots;
-use crate::redis::{Server, is_in_slots};
+use crate::redis::{Server, WriteCount, is_in_slots};
 
 /// The longest chain of replicas that is walked up to its master.
 const CHAIN_MAX: usize = 8;
@@ -35,6 +35,8 @@ pub(super) struct Master {
     /// The id of the history that it had before its promotion or restart, and the first offset of it that it lacks.
     #[serde(skip)]
     pub(super) forked_from: Option<(String, u64)>,
+    #[serde(skip)]
+    pub(super) writes: WriteCount,
 }
 
 impl Master {
@@ -48,6 +50,7 @@ impl Master {
                 .unwrap_or(u64::MAX),
             process: is_master(server).then(|| field(&server.info, "run_id")),
             has_reference_json: has_reference_json(&server.info),
+            writes: WriteCount::of(server),
             forked_from: field(&server.info, "second_repl_offset")
                 .parse()
                 .ok()

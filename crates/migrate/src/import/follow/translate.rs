@@ -270,6 +270,7 @@ impl Translator<'_> {
             (b"DEL" | b"UNLINK", 2) | (b"HDEL", _)
         );
         self.batch.shows_writer |= !may_be_expiry;
+        self.batch.has_removal |= may_be_expiry;
         self.tally.count(Outcome::Commands(1));
         self.batch.replay(database, words);
     }
