@@ -37,12 +37,13 @@ pub(super) fn words(args: &Args, words_max: usize, bytes_max: usize) -> Vec<Vec<
 }
 
 /// How many leading words are safe to show: they cannot be a password, a password hash or a token, even if the command
-/// is malformed.
+/// is malformed. Nor are they TiKV's keys or values, for which the viewer may have no grant.
 fn public_words(spec: &CommandSpec, args: &Args) -> usize {
     match spec.name.split('|').next().unwrap_or_default() {
         "auth" => 1,
         "once" if write_of_once(spec, args).is_none() => 2,
-        "acl" | "command" | "debug" | "hello" | "quorate" | "sentinel" => 2,
+        "once" if args.is(3, "raw") => 5,
+        "acl" | "command" | "debug" | "hello" | "quorate" | "raw" | "sentinel" | "txn" => 2,
         // The settings for diagnosis are numbers.
         "config" if DIAGNOSIS_SETTINGS.iter().any(|name| args.is(2, name)) => 4,
         "config" => 3,
@@ -114,8 +115,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn config_set_shows_only_values_that_cannot_be_secrets() {
+    fn only_words_that_cannot_be_secrets_are_shown() {
         for (command, shown) in [
+            ("RAW PUT key value", "RAW PUT (redacted) (redacted)"),
+            ("TXN GET 5 key", "TXN GET (redacted) (redacted)"),
+            ("ONCE 1 2 RAW DEL key", "ONCE (redacted) 2 RAW DEL (redacted)"),
             ("CONFIG SET slowlog-max-len 5", "CONFIG SET slowlog-max-len 5"),
             (
                 "CONFIG SET requirepass sesame",
