@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicBool;
 
 use mio::{Poll, Waker};
 use quorate_controller::Controller;
-use quorate_proto::CLUSTER_VERSION_MIN;
+use quorate_proto::{CLUSTER_VERSION_MIN, Feature};
 use quorate_storage::Identity;
 use quorate_store::Store;
 use quorate_store::rsm::StateMachine;
@@ -72,8 +72,10 @@ impl Node {
         // Nothing has been sent yet, so the previous release can still be started in place of a node that refuses here.
         let users = changes.for_another_worker().adopt(stores[0].users().get());
         let users = users.ok_or(RunError::Users)?;
-        // A store that has yet to learn the cluster's version has yet to learn its users, too.
-        let is_open = stores[0].version() > CLUSTER_VERSION_MIN && users.default_user().is_open();
+        // A store that has yet to learn the cluster's version has yet to learn its users, too. An upgraded one starts in any case,
+        // because its copy of them may be out of date, and refuses other hosts for as long as there is no password.
+        let is_upgrading = stores[0].version() > CLUSTER_VERSION_MIN && !stores[0].knows(Feature::Grants);
+        let is_open = is_upgrading && users.default_user().is_open() && !config.reset_default_user;
         exposure::check(config, is_open)?;
         exposure::check_grants(config, &stores, &users)?;
 

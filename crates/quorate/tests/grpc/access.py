@@ -249,7 +249,9 @@ def main() -> None:
         assert "certificate of a deleted user" in command(admin, "ACL DELUSER tenant")
         check_web_pages()
         check(DEFAULT_WITHOUT_PASSWORD)
-    assert_no_start(advice="--open-clients")
+    # The other nodes may have a password by now, so this one must be able to start.
+    with node(admin):
+        assert command(Who(), "PING").startswith("-DENIED")
     with node(admin, "--open-clients", f"--peer={REMOTE}:7101", "--open-peers"):
         check(OPENED)
 
