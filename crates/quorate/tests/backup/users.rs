@@ -141,6 +141,10 @@ fn reading_the_users_takes_a_right_that_cannot_change_them() {
     assert_eq!(archive(&old, &["--no-users"]), false);
     assert_eq!(archive(&old, &[]), false);
 
+    say(&mut client, "ACL SETUSER saver on >pw +acl|save");
+    let mut saver = patient(&cluster);
+    say(&mut saver, "AUTH saver pw");
+    assert!(matches!(ask(&mut saver, "QUORATE USERS DUMP"), Reply::Error(why) if why.starts_with("NOPERM")));
     say(&mut client, "ACL SETUSER job +acl|save");
     assert_eq!(archive(&old, &[]), true);
     assert_eq!(

@@ -85,6 +85,8 @@ pub(crate) fn check(user: &User, spec: &CommandSpec, args: &Args) -> Result<(), 
         "quorate" if args.is(1, "users") => {
             (request.command, request.first_argument) = ("acl|setuser", b"setuser");
             if args.is(2, "dump") && user.authorize(&request).is_err() {
+                (request.command, request.first_argument) = ("quorate|backup", b"backup");
+                check_request(user, &request)?;
                 (request.command, request.first_argument) = ("acl|save", b"save");
             }
         }
