@@ -89,6 +89,15 @@ mod tests {
             table.get(b"app").unwrap().describe(),
             b"user app on sanitize-payload keyspaces=raw,txn ~a* resetchannels -@all +get"
         );
+        let may = |command| {
+            let request = crate::Request {
+                command,
+                ..Default::default()
+            };
+            let table = with("on keyspaces=raw ~* +@all").unwrap();
+            table.get(b"app").unwrap().authorize(&request).is_ok()
+        };
+        assert!(may("ping") && !may("dbsize"));
         for wrong in ["keyspaces=", "keyspaces=raw,", "keyspaces=alpha"] {
             assert!(with(wrong).is_err(), "{wrong}");
         }

@@ -9,6 +9,9 @@ use crate::rule::{BINDING, Problem, Rule};
 use crate::selector::{Denial, Request, Rights, Selector, Space};
 use crate::table::DEFAULT;
 
+/// What client libraries and their pools send on any connection, also on one that is only for `RAW` and `TXN`.
+const OF_POOLS: [&str; 4] = ["ping", "echo", "client|setinfo", "client|setname"];
+
 /// Shown where Redis shows the SHA-256 of a password.
 pub const PLACEHOLDER: &str = "<hidden>";
 
@@ -176,7 +179,7 @@ impl User {
     /// The part of the request that is not allowed.
     pub fn authorize(&self, request: &Request<'_>) -> Result<(), Denial> {
         let is_in_reach = match request.space {
-            Space::Redis => self.has_redis(),
+            Space::Redis => self.has_redis() || self.etcd.is_none() && OF_POOLS.contains(&request.command),
             Space::Tikv => self.etcd.is_none(),
             Space::Etcd(name) => *name == *self.etcd.as_ref().unwrap_or(&Name::default()),
         };
