@@ -80,13 +80,8 @@ pub(crate) fn check(config: &ServerConfig, is_open: bool) -> Result<(), ConfigEr
     )))
 }
 
-/// Fails if the switch to [`Feature::Grants`] might take keys away from users before the operator could grant them.
-/// `stores` are those of all workers.
-pub(crate) fn check_grants(
-    config: &ServerConfig,
-    stores: &[Store],
-    users: &Table,
-) -> Result<(), ConfigError> {
+/// Names the users from which the switch to [`Feature::Grants`] might take keys away, and what to do about it.
+pub(crate) fn missing_grants(stores: &[Store], users: &Table) -> Option<String> {
     // A new store has the first version until it learns the cluster's.
     let is_upgrading = stores[0].knows(Feature::OrderedKeys) && !stores[0].knows(Feature::Grants);
     let has_ordered_keys = |store: &Store| {
@@ -94,27 +89,35 @@ pub(crate) fn check_grants(
             .iter()
             .any(|space| !store.regions(*space).is_empty())
     };
+    if !is_upgrading || !stores.iter().any(has_ordered_keys) {
+        return None;
+    }
     let names = users
         .users()
         .filter(|user| user.lacks_grants() && user.accepts_certificate())
         .map(|user| String::from_utf8_lossy(user.name()));
     let names = Vec::from_iter(names).join(", ");
-    if !is_upgrading || names.is_empty() || !stores.iter().any(has_ordered_keys) {
-        return Ok(());
+    (!names.is_empty()).then(|| {
+        format!(
+            "from cluster version {} on, these users have no access to etcd's and TiKV's keys: {names}; grant what each needs \
+             with ACL SETUSER NAME keyspaces=redis,raw,txn,etcd, and then run `quorate ctl finish-upgrade`",
+            Feature::Grants.since()
+        )
+    })
+}
+
+/// Fails if grants may be missing, and the operator would have no time to make them. `stores` are those of all workers.
+pub(crate) fn check_grants(
+    config: &ServerConfig,
+    stores: &[Store],
+    users: &Table,
+) -> Result<(), ConfigError> {
+    match missing_grants(stores, users).filter(|_| !config.hold_upgrades) {
+        Some(missing) => Err(ConfigError::Unusable(format!(
+            "upgrade all nodes with QUORATE_HOLD_UPGRADES=on: {missing} (docs/reference/releases.md)"
+        ))),
+        None => Ok(()),
     }
-    let loss = format!(
-        "from cluster version {} on, these users have no access to etcd's and TiKV's keys: {names}",
-        Feature::Grants.since()
-    );
-    let cure = "grant what each needs with ACL SETUSER NAME keyspaces=redis,raw,txn,etcd, and then run `quorate ctl \
-                finish-upgrade` (docs/reference/releases.md)";
-    if config.hold_upgrades {
-        tracing::warn!("{loss}; {cure}");
-        return Ok(());
-    }
-    Err(ConfigError::Unusable(format!(
-        "{loss}; upgrade all nodes with QUORATE_HOLD_UPGRADES=on, {cure}"
-    )))
 }
 
 /// Lists the warnings. `is_open` is as for [`check`], and `left_s` is how long the node's certificate remains valid.

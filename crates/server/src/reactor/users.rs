@@ -247,7 +247,11 @@ impl Reactor {
             .expires_s
             .map(|end_s| end_s.saturating_sub(self.times.wall_ms / 1000));
         let (is_first, access) = (self.worker().is_first(), self.view.access());
-        let warnings = exposure::warnings(&self.config, access.users.default_user().is_open(), left_s);
+        let mut warnings = exposure::warnings(&self.config, access.users.default_user().is_open(), left_s);
+        warnings.extend(exposure::missing_grants(
+            std::slice::from_ref(&self.store),
+            &access.users,
+        ));
         for warning in warnings
             .iter()
             .filter(|warning| is_first && !access.warnings.contains(warning))
