@@ -352,6 +352,11 @@ pub fn restore(args: RestoreArgs) -> Result<(), Failure> {
     println!("{}", report.text("restored", begun, args.common.json));
     if let Some(restored) = &report.restored_users {
         restored.advise(report.ordered.is_some());
+    } else if report.users.is_none() && !args.no_users {
+        eprintln!(
+            "quorate: warning: the backup has no users. Set them up before clients connect: a cluster without a password serves \
+             anybody, and gives etcd's tenants its default key space"
+        );
     }
     Ok(())
 }
