@@ -89,8 +89,8 @@ pub struct Signals {
 }
 
 impl Import {
-    /// Copies a running Redis and applies its changes until it is told to stop. Then it waits for the writes to end, and hands the keys over to
-    /// the cluster.
+    /// Copies a running Redis and applies its changes until it is told to stop. Then it waits for the writes to end, and
+    /// hands the keys over to the cluster.
     ///
     /// # Errors
     /// If it has not caught up. The message says whether it can be resumed.
