@@ -8,6 +8,7 @@ import contextlib
 import json
 import os
 import pathlib
+import re
 import subprocess
 import sys
 import urllib.error
@@ -21,6 +22,7 @@ from nodes import Nodes, free_base, until
 
 OLD, NEW = map(os.path.abspath, sys.argv[1:3])
 EVERYTHING = {"redis", "raw", "etcd"}
+LOGIN = {"QUORATE_PASSWORD": "secret"}
 GRANTS = {"cache": "redis", "tikv": "raw", "both": "redis,etcd"}
 
 
@@ -101,7 +103,7 @@ def main() -> None:
         expect(nodes, "before", users)
 
         start(nodes, 1, NEW)
-        if nodes.processes[1].wait(120) != 2 or "both, cache, forgotten, tikv; upgrade all nodes with" not in nodes.log(1):
+        if nodes.processes[1].wait(120) != 2 or not re.search("HOLD_UPGRADES=on: .*: both, cache, forgotten, tikv;", nodes.log(1)):
             sys.exit(f"the first node does not say what to set: {nodes.log(1)[-2000:]}")
         start(nodes, 1, OLD)
         expect(nodes, "after the refusal", users)
@@ -112,6 +114,8 @@ def main() -> None:
             is_allowed(ask, nodes, 1, "default", f"ACL SETUSER {user} keyspaces={spaces}")
         granted = {user: set(spaces.split(",")) for user, spaces in GRANTS.items()}
         expect(nodes, "with grants", users | granted)
+        status = [NEW, "ctl", "status", "--endpoints", nodes.endpoints()]
+        until("the status names who is left", lambda: b"keys: forgotten;" in subprocess.run(status, env=LOGIN, capture_output=True, check=False).stdout)
         roll(OLD)
         # The old release writes this user anew, and must keep its grant.
         is_allowed(ask, nodes, 1, "default", "ACL SETUSER tikv -keys")
@@ -119,7 +123,7 @@ def main() -> None:
 
         roll(NEW)
         finish = [NEW, "ctl", "finish-upgrade", "--endpoints", nodes.endpoints()]
-        until("the switch", lambda: subprocess.call(finish, env={"QUORATE_PASSWORD": "secret"}) == 0)
+        until("the switch", lambda: subprocess.call(finish, env=LOGIN) == 0)
         until("all have switched", lambda: all(has_version(nodes, number, 21) for number in nodes.numbers))
         start(nodes, 1, NEW)
         expect(nodes, "after the switch", granted | {"forgotten": {"redis"}, "default": EVERYTHING})
