@@ -275,7 +275,12 @@ fn key_spaces_are_restored_together_alone_or_under_another_name() {
     assert_eq!(ask(&mut cluster.client(0), "ACL SETUSER beta on"), ok());
     assert_eq!([&alpha, &beta].map(keys), saved);
     // The restore has deleted `copy`, whose user must not get the next key space of that name.
-    assert_eq!(copy.all()["message"], "etcdserver: invalid auth token");
+    let users = ask(&mut cluster.client(0), "ACL LIST");
+    let is_off = |user: &Reply| matches!(user, Reply::Bulk(rules) if rules.starts_with(b"user copy off "));
+    assert!(
+        matches!(&users, Reply::Array(users) if users.iter().any(is_off)),
+        "{users:?}"
+    );
     for name in ["copy", "gone"] {
         assert_eq!(
             ask(&mut cluster.client(0), &format!("ACL SETUSER {name} on")),

@@ -138,7 +138,7 @@ fn restore_etcd(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     key_in(KeySpace::Etcd, args)?;
     let kind = u8::try_from(number(args, 5)?).map_err(|_| RESTORE_USAGE)?;
     let write = Write::decode_parts(kind, args.bytes(6));
-    if let (Some(Write::Delete(_)), Ok(name)) = (&write, Name::parse(args.get(4)))
+    if let (Some(Write::Delete(_)), Some(name)) = (&write, Name::at(args.get(4)))
         && let Some(eviction) = ctx.node.access.users.eviction(&name)
     {
         ctx.change_first(eviction, args);
