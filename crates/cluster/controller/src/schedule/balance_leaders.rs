@@ -2,6 +2,7 @@
 //! distance, so the numbers may stay unequal.
 
 use quorate_proto::{Reason, Task};
+use quorate_request::SLOTS;
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::rsm::CONTROLLER;
 
@@ -43,7 +44,9 @@ pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardV
         .filter(is_wanted)
         .min_by_key(|store| (load.leaders(*store), *store))?;
     // A new leader of the controller has to learn the whole cluster again, so that shard is not moved for balance.
-    let is_uneven = shard != CONTROLLER && improves_load(load, of, to);
+    // Neither is the one shard of a merged cluster: that would even out nothing, and may take it away from its clients.
+    let is_merged = !view.borders.removed.is_empty() && of.span.slot_count() == SLOTS;
+    let is_uneven = shard != CONTROLLER && !is_merged && improves_load(load, of, to);
     (is_leaving || is_uneven).then_some(Operator {
         shard,
         epoch: of.epoch,

@@ -3,7 +3,7 @@
 //!
 //! It weighs them only while every store has every shard. They can then come within seconds, without copying anything.
 //! The controller's log records them before the first merge, so that a later leader restores them too, and so that no
-//! border comes back which an operator has removed.
+//! border comes back which an operator has removed. A new cluster may begin with its borders recorded as removed.
 
 use std::collections::BTreeSet;
 
@@ -62,7 +62,7 @@ impl BorderPlanner {
         let mut wanted = view.borders.removed.clone();
         let present = BTreeSet::from_iter(view.slot_shards().map(|(_, of)| of.span.first_slot()));
         let fits = is_fully_replicated(view);
-        let (verdict, crossed) = if fits && splits::are_enabled(view) {
+        let (verdict, crossed) = if fits && splits::are_allowed(view) && view.has_load {
             let mut borders = &present | &wanted;
             // No command crosses the border of a single shard, so the cost of its first split stands in.
             if borders.len() == 1 {
@@ -136,7 +136,8 @@ fn judge(
         && crossing().count() >= CROSSING_SAMPLES_MIN
         && crossing().any(is_recent);
     match capacity.verdict(1.0, 1.0, 1.0 + CROSSING_COST * share) {
-        Verdict::Concentrate if !is_frequent => (Verdict::Keep, Vec::new()),
+        // Only a saturated worker does not wait until the load has lasted for a window.
+        Verdict::Concentrate if !is_frequent || !view.is_busy => (Verdict::Keep, Vec::new()),
         verdict => {
             let automatic = view.slot_shards().filter(|(_, of)| of.figures.is_start_automatic);
             let is_crossed =

@@ -112,6 +112,7 @@ pub fn seen(now_us: u64, cluster: &Cluster<'_>, map: &ShardMap, liveness: &Liven
         is_automatic: cluster.schedule.is_some(),
         policy: cluster.schedule.unwrap_or_default(),
         split_bytes: cluster.split_bytes,
+        has_load: false,
         is_busy: false,
         round_trips_us: RoundTrips::new(),
         merge_requests: BTreeSet::new(),

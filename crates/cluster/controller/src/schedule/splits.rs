@@ -21,8 +21,13 @@ const WORK_PER_SHARD_US: u64 = 150;
 /// the keys could otherwise leave them behind faster than they are merged.
 const FRAGMENTS_PER_WORKER: u64 = 32;
 
-pub(super) fn are_enabled(view: &ClusterView) -> bool {
-    view.is_busy && view.split_bytes > 0 && view.policy.split_by_load
+/// Whether the settings allow splits for load.
+pub(super) fn are_allowed(view: &ClusterView) -> bool {
+    view.split_bytes > 0 && view.policy.split_by_load
+}
+
+fn are_enabled(view: &ClusterView) -> bool {
+    view.is_busy && are_allowed(view)
 }
 
 pub(super) fn is_ready(view: &ClusterView, shard: ShardId, of: &ShardView) -> bool {

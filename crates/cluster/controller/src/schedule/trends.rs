@@ -267,6 +267,7 @@ impl Trends {
         let passed_us = now_us.saturating_sub(std::mem::replace(&mut self.updated_us, now_us));
         let window_us = view.policy.load_window_us;
         self.update_loads(now_us, passed_us, &view.policy);
+        view.has_load = self.has_load();
         view.is_busy = self
             .busy_since_us
             .is_some_and(|since_us| now_us >= since_us + window_us);

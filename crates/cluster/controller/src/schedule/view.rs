@@ -122,6 +122,8 @@ pub struct ClusterView {
     pub policy: Policy,
     /// The size above which leaders split their shards. With 0, borders change only by hand.
     pub split_bytes: u64,
+    /// Whether the cluster has load, however briefly.
+    pub has_load: bool,
     /// Whether the cluster has had load for long enough to split and move shards for it.
     pub is_busy: bool,
     /// The distances between stores.

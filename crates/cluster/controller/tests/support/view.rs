@@ -36,6 +36,7 @@ pub(crate) fn cluster(stores: u64, replicas: usize) -> ClusterView {
         is_automatic: true,
         policy: Policy::default(),
         split_bytes: 4 << 30,
+        has_load: false,
         is_busy: false,
         round_trips_us: RoundTrips::new(),
         merge_requests: BTreeSet::new(),

@@ -62,6 +62,9 @@ scenes!(
     merges_that_have_begun_end_although_the_load_changes,
     a_merged_cluster_spreads_out_when_it_grows,
     borders_stay_unless_removing_them_is_allowed_and_pays,
+    a_new_cluster_keeps_its_one_shard_where_it_began,
+    a_new_cluster_is_split_within_seconds_when_a_worker_saturates,
+    a_new_cluster_gets_its_shards_for_a_further_store_or_group,
 );
 
 #[test]

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use quorate_proto::{Manage, Reason};
 
-use super::assert_rests;
 use super::model::Space::Slots;
-use super::model::{KEYS, MIB, Model, Spread};
+use super::model::{KEYS, MIB, Model, Spread, Store};
+use super::{assert_rests, assert_slot_shards};
 
 /// Reads per second that one worker cannot serve.
 const HEAVY: u64 = 150_000;
@@ -31,6 +31,18 @@ fn merged(seed: u64, at: &[u64]) -> Model {
     model.run(60);
     assert!(model.count(Slots) == 1, "crossed borders go: {:?}", model.orders);
     assert!(model.has_done(Reason::Crossing));
+    model
+}
+
+/// A new cluster with default settings, and no load yet. Store 1 leads the controller and the one shard of slots.
+fn founded(seed: u64, at: &[u64]) -> Model {
+    let mut model = Model::new(seed, 3);
+    model.shards.retain(|id, _| *id <= 1);
+    let only = model.shards.get_mut(&1).expect("it is kept");
+    (only.keys, only.leader) = (0..KEYS, 1);
+    model.removed_borders = (1..8).map(|nth| nth * 2048).collect();
+    model.clients.at = at.to_vec();
+    model.run(20);
     model
 }
 
@@ -201,18 +213,78 @@ pub(super) fn borders_stay_unless_removing_them_is_allowed_and_pays(seed: u64) {
     }
 }
 
+pub(super) fn a_new_cluster_keeps_its_one_shard_where_it_began(seed: u64) {
+    let mut model = founded(seed, &[1]);
+    model.stores.values_mut().for_each(|store| store.workers = 4);
+    // No load, a burst that saturates the worker, and a lasting load that does not.
+    for (reads, seconds) in [(0, 30), (HEAVY, 3), (0, 30), (5_000, 60)] {
+        model.reads = vec![Spread(Slots, 0..KEYS, reads)];
+        model.run(seconds);
+    }
+    assert!(
+        model.orders.is_empty(),
+        "a new cluster has its settled layout: {:?}",
+        model.orders
+    );
+}
+
+pub(super) fn a_new_cluster_is_split_within_seconds_when_a_worker_saturates(seed: u64) {
+    // Clients at every store, cluster clients, and clients with one address on stores with several workers.
+    for (at, follow_leaders, workers) in [(&[1, 2, 3][..], false, 1), (&[1], true, 1), (&[1], false, 4)] {
+        let mut model = founded(seed, at);
+        model.clients.follow_leaders = follow_leaders;
+        model
+            .stores
+            .values_mut()
+            .for_each(|store| store.workers = workers);
+        model.reads = vec![Spread(Slots, 0..KEYS, HEAVY)];
+        model.run(8);
+        assert!(model.count(Slots) > 1, "a saturated worker is relieved soon");
+        model.run(4);
+        assert!(model.count(Slots) >= 8, "{:?}", model.orders);
+        model.run(108);
+        assert_slot_shards(&model, 8.max(2 * 3 * workers as usize));
+        if workers == 1 {
+            assert_eq!(leaders(&model).len(), 3);
+        }
+        assert_rests(&mut model, 120);
+        let mut orders = model.orders.iter();
+        assert!(!orders.any(|(_, order)| matches!(order.wish, Manage::Merge { .. })));
+    }
+}
+
+pub(super) fn a_new_cluster_gets_its_shards_for_a_further_store_or_group(seed: u64) {
+    for (last, group) in [(4, 1), (6, 2)] {
+        let mut model = founded(seed, &[1]);
+        let like = Store {
+            group,
+            ..model.store(1).clone()
+        };
+        model.stores.extend((4..=last).map(|store| (store, like.clone())));
+        model.run(10);
+        assert!(
+            model.count(Slots) == 8 && model.removed_borders.is_empty(),
+            "a cluster that grows gets its shards back"
+        );
+        model.run(30);
+        assert_rests(&mut model, 400);
+    }
+}
+
 /// Crosses one and four workers, clients at one store and at all, and a light and a heavy load.
-fn every_layout_comes_to_rest(stores: u64) {
+fn every_layout_comes_to_rest(stores: u64, begin: impl Fn(u64, &[u64]) -> Model) {
     for case in 0..8 {
         let at = Vec::from_iter(1..=if case & 1 == 0 { 1 } else { stores });
-        let mut model = with_clients(case, stores, &at, 10);
+        let mut model = begin(case, &at);
+        model.clients.crossing_percent = 10;
         let workers = if case & 2 == 0 { 1 } else { 4 };
         model
             .stores
             .values_mut()
             .for_each(|store| store.workers = workers);
-        model.reads[0].2 = if case & 4 == 0 { 5_000 } else { HEAVY };
-        model.writes = vec![Spread(Slots, 0..KEYS, model.reads[0].2 / 4)];
+        let reads = if case & 4 == 0 { 5_000 } else { HEAVY };
+        model.reads = vec![Spread(Slots, 0..KEYS, reads)];
+        model.writes = vec![Spread(Slots, 0..KEYS, reads / 4)];
         model.run(500);
         let late = model.latest_orders(200);
         assert!(late.is_empty(), "{stores} stores, case {case}: {late:?}");
@@ -221,11 +293,18 @@ fn every_layout_comes_to_rest(stores: u64) {
 
 #[test]
 fn three_and_nine_stores_come_to_rest_wherever_their_clients_are() {
-    [3, 9].into_iter().for_each(every_layout_comes_to_rest);
+    for stores in [3, 9] {
+        every_layout_comes_to_rest(stores, |seed, at| with_clients(seed, stores, at, 10));
+    }
+}
+
+#[test]
+fn a_new_cluster_comes_to_rest_wherever_its_clients_are() {
+    every_layout_comes_to_rest(3, founded);
 }
 
 #[test]
 #[ignore = "long"]
 fn twenty_seven_stores_come_to_rest_wherever_their_clients_are() {
-    every_layout_comes_to_rest(27);
+    every_layout_comes_to_rest(27, |seed, at| with_clients(seed, 27, at, 10));
 }
