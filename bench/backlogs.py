@@ -84,7 +84,7 @@ def job_cpu_us(server: Server, queues: list[str]) -> float:
 
 
 def measure(stack: contextlib.ExitStack, given: argparse.Namespace) -> None:
-    servers = [start_quorate(stack, given.binary), start_valkey(stack, given.valkey)]
+    servers = [start_quorate(stack, given.binary, shards=8), start_valkey(stack, given.valkey)]
     if given.rows.search("BRPOP"):
         report.print_heading("queues of a BRPOP", "µs of CPU for a job", "ratio to one queue")
         costs: list[float] = []

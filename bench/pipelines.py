@@ -38,7 +38,7 @@ def milliseconds(server: Server, turn: int, commands: list[Command]) -> float:
 
 
 def measure(stack: contextlib.ExitStack, given: argparse.Namespace) -> None:
-    server = start_quorate(stack, given.binary)
+    server = start_quorate(stack, given.binary, shards=8)
     report.print_heading("pipeline", "ms", "compared with", "ms", "ratio")
     for names in cases(0):
         if given.rows.search(names[0]):

@@ -73,8 +73,8 @@ class Server:
         sys.exit(f"{self.name} is still busy after ten minutes without load")
 
 
-def start_nodes(stack: contextlib.ExitStack, binary: str, copies: int, launcher: Sequence[str] = ()) -> Nodes:
-    nodes: Nodes = stack.enter_context(Nodes(free_base(copies), copies))
+def start_nodes(stack: contextlib.ExitStack, binary: str, copies: int, launcher: Sequence[str] = (), shards: int | None = None) -> Nodes:
+    nodes: Nodes = stack.enter_context(Nodes(free_base(copies), copies, shards=shards))
     nodes.start(*launcher, binary)
     nodes.wait_ready()
     wait_for_stable_leaders(binary, nodes)
@@ -85,8 +85,8 @@ def as_server(nodes: Nodes, name: str = "Quorate") -> Server:
     return Server(name, [nodes.port(number) for number in nodes.numbers], list(nodes.processes.values()), [nodes.directory])
 
 
-def start_quorate(stack: contextlib.ExitStack, binary: str, launcher: Sequence[str] = ()) -> Server:
-    return as_server(start_nodes(stack, binary, 3, launcher))
+def start_quorate(stack: contextlib.ExitStack, binary: str, launcher: Sequence[str] = (), shards: int | None = None) -> Server:
+    return as_server(start_nodes(stack, binary, 3, launcher, shards))
 
 
 def start_valkey(stack: contextlib.ExitStack, program: str, copies: int = 3) -> Server:

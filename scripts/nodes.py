@@ -29,10 +29,13 @@ def until(what, look, seconds=120):
 
 
 class Nodes:
-    """The first members of a cluster, numbered from 1. Those that still run are killed at the end of a `with`."""
+    """The first members of a cluster, numbered from 1. Those that still run are killed at the end of a `with`.
 
-    def __init__(self, base, count=3, flags=()):
-        self.base, self.numbers, self.flags = base, range(1, count + 1), flags
+    The cluster has several shards, so that checks cover commands across them. With `shards=None` it chooses its own.
+    """
+
+    def __init__(self, base, count=3, flags=(), shards=8):
+        self.base, self.numbers, self.flags, self.first_shards = base, range(1, count + 1), flags, shards
         self.scratch = tempfile.TemporaryDirectory()
         self.directory = pathlib.Path(self.scratch.name)
         self.processes = {}
@@ -57,6 +60,8 @@ class Nodes:
         for number in [only] if only else self.numbers:
             args = [*command, "serve", "--data", self.directory / str(number), "--store-id", str(number), *self.flags]
             args += ["--bootstrap", peers, "--bootstrap-token", self.token]
+            if self.first_shards and not any(str(flag).startswith("--shards") for flag in self.flags):
+                args.append(f"--shards={self.first_shards}")
             for flag, offset in (("--listen", 0), ("--peer", 100), ("--http", 200)):
                 args += [flag, f"127.0.0.1:{self.port(number) + offset}"]
             with open(self.directory / f"{number}.log", "a") as log:

@@ -1,5 +1,4 @@
-//! A cluster with default settings merges the shards that its clients' commands cross, and leads them where the clients
-//! are.
+//! A cluster merges the shards that its clients' commands cross, and leads them where the clients are.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -106,8 +105,7 @@ fn chosen_borders_are_merged_once_an_operator_releases_them() {
 fn a_default_cluster_follows_its_clients_and_gives_a_new_group_its_share() {
     let mut cluster = Cluster::prepare(3, &PATIENT);
     for node in &mut cluster.nodes {
-        let at = node.args.iter().position(|arg| arg == "--shards").unwrap();
-        node.args.drain(at..at + 2);
+        node.omit_shards();
         node.start();
     }
     cluster.wait_ready();
@@ -124,7 +122,7 @@ fn a_default_cluster_follows_its_clients_and_gives_a_new_group_its_share() {
     let is_shared = |shards: &[Value]| {
         let in_new_group = shards.iter().filter(|row| row["leader"].as_u64() > Some(3));
         let leaders = BTreeSet::from_iter(shards.iter().map(|row| row["leader"].as_u64()));
-        // Under the first load, some of the eight shards may have been halved before they were merged.
+        // The load may have caused further splits.
         let has_first_borders = (0..8).all(|n| shards.iter().any(|row| row["first-slot"] == n * 2048));
         has_first_borders
             && leaders.len() >= 5

@@ -39,7 +39,7 @@ fn wait_held(cluster: &Cluster, controllers: &[u64], stores: &[u64]) {
 /// change.
 #[test]
 fn roles_decide_which_shards_a_node_holds() {
-    let mut cluster = Cluster::alone_with(&["--roles", "controller"]);
+    let mut cluster = Cluster::alone_by_default(&["--roles", "controller"]);
     let first = cluster.nodes[0].addr();
     let load = Load::start(std::slice::from_ref(&first), 8, 0);
     load.wait_progress(5, PATIENCE);

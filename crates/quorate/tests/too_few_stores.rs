@@ -48,7 +48,8 @@ fn shortages(cluster: &Cluster) -> Vec<Option<u64>> {
 
 #[test]
 fn shards_keep_their_replica_with_two_nodes_and_get_three_with_three() {
-    let mut cluster = Cluster::alone();
+    // Unlike `--shards`, this keeps the shards apart and gives the cluster a coordinator from the start.
+    let mut cluster = Cluster::alone_by_default(&["--merge-after-s=0"]);
     let first = cluster.nodes[0].addr();
     let mut client = cluster.client(0);
     for n in 0..KEYS {

@@ -46,18 +46,44 @@ pub struct Bootstrap {
     pub replicas: u32,
 }
 
+/// How the shards of a new cluster begin. Its members must agree on that, because each writes the first state by itself.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum FirstShards {
+    /// Each has its share of the slots, as in all clusters of 0.1.5 and earlier.
+    Separate,
+    /// They are merged into one, which the scheduler splits when that helps.
+    Merged,
+}
+
+impl FirstShards {
+    pub(crate) fn other(self) -> Self {
+        match self {
+            Self::Separate => Self::Merged,
+            Self::Merged => Self::Separate,
+        }
+    }
+}
+
 impl Bootstrap {
+    /// How the shards of `cluster` began, if these flags can have formed it. The node's other settings have no say: they
+    /// may have changed since.
+    pub(crate) fn first_shards_of(&self, cluster: ClusterId) -> Option<FirstShards> {
+        let mut both = [FirstShards::Separate, FirstShards::Merged].into_iter();
+        both.find(|first| self.cluster_id(*first) == cluster)
+    }
+
     /// The cluster's id. All members with the same flags compute the same id.
     ///
-    /// The id covers the token, the store ids, the number of shards and, if there are more members than replicas, the
-    /// number of replicas. Members must agree on all of these. It does not cover addresses, because members may know
-    /// each other by different names, and a cluster that moves to other ports stays the same cluster.
-    pub fn cluster_id(&self) -> ClusterId {
+    /// The id covers the token, the store ids, the number of shards, how they begin and, if there are more members than
+    /// replicas, the number of replicas. Members must agree on all of these. It does not cover addresses, because members
+    /// may know each other by different names, and a cluster that moves to other ports stays the same cluster.
+    pub(crate) fn cluster_id(&self, first: FirstShards) -> ClusterId {
         // Keys and layout are part of the meaning of existing data directories: never change them.
         let mut hasher = SipHasher24::new_with_keys(0x7175_6f72_6174_6521, 0x636c_7573_7465_7249);
         hasher.write(&(self.token.len() as u64).to_le_bytes());
         hasher.write(self.token.as_bytes());
-        hasher.write(&u64::from(self.shards).to_le_bytes());
+        hasher.write(&self.shards.to_le_bytes());
+        hasher.write(&u32::from(first == FirstShards::Merged).to_le_bytes());
         for member in &self.members {
             hasher.write(&member.store.to_le_bytes());
         }
@@ -203,6 +229,25 @@ impl ServerConfig {
     pub fn load(layer: ConfigLayer, file: Option<&Path>) -> Result<Self, ConfigError> {
         let below = file.map(ConfigLayer::from_file).transpose()?.unwrap_or_default();
         Self::resolve(layer.over(below))
+    }
+
+    /// How the shards begin if this node founds a cluster, and no other member has done so yet. They are merged where the
+    /// scheduler would merge them, and can split them again.
+    ///
+    /// The number of workers has no say. Its default depends on the machine, so the members would disagree.
+    pub(crate) fn first_shards(&self) -> FirstShards {
+        let members = self
+            .bootstrap
+            .as_ref()
+            .map_or(1, |bootstrap| bootstrap.members.len());
+        let is_fully_replicated = members <= self.replicas as usize && self.roles.store;
+        let adapts = self.schedule && self.split_by_load && self.split_bytes > 0 && self.merge_after_s > 0;
+        if is_fully_replicated && adapts && !self.is_given("shards") && self.redis_mode != RedisMode::Cluster
+        {
+            FirstShards::Merged
+        } else {
+            FirstShards::Separate
+        }
     }
 
     /// Lists each key with its effective value in flag syntax, if it has one. Secrets are hidden. `layer` is what this

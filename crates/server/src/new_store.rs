@@ -19,7 +19,7 @@ use quorate_store::{Bootstrap, Store};
 use quorate_tls::PeerTls;
 use quorate_transport::{Inquiry, await_dialer, inquire_with};
 
-use crate::config::{self, ServerConfig};
+use crate::config::{self, FirstShards, Member, ServerConfig};
 use crate::data_dir::{self, DataDir, DataDirError};
 use crate::held_store::HeldStore;
 use crate::remembered::{Inherited, Remembered};
@@ -39,7 +39,7 @@ pub(crate) fn check(config: &ServerConfig) -> Result<(), RunError> {
     if !config.join.is_empty() {
         return Ok(());
     }
-    let (first, store) = first_member(config)?;
+    let (first, store) = first_member(config, config.first_shards())?;
     if config.bootstrap.is_none() && !config.new_cluster && data_dir::is_empty(&config.data).unwrap_or(false)
     {
         // The directory may only look empty because its disk is not mounted. A marker file next to it tells.
@@ -51,12 +51,12 @@ pub(crate) fn check(config: &ServerConfig) -> Result<(), RunError> {
 /// Formats an empty directory, after [`check`] and [`ask_peers`]. Writes the initial state to the engine and then to
 /// the log, makes both durable, and writes the identity last (P4). Until then the node sends nothing but questions
 /// about its id.
-pub(crate) fn format(dir: &DataDir, config: &ServerConfig) -> Result<Opened, RunError> {
+pub(crate) fn format(dir: &DataDir, config: &ServerConfig, shards: FirstShards) -> Result<Opened, RunError> {
     let incarnation = Incarnation(random_u128()?);
     if !config.join.is_empty() {
         return join(dir, config, dir.joining_incarnation(incarnation)?);
     }
-    let (first, store) = first_member(config)?;
+    let (first, store) = first_member(config, shards)?;
     if config.bootstrap.is_none() {
         tracing::info!("no --bootstrap and no --join: this store begins a cluster of its own");
     }
@@ -78,15 +78,16 @@ pub(crate) fn format(dir: &DataDir, config: &ServerConfig) -> Result<Opened, Run
 }
 
 /// The initial state of the cluster that this store bootstraps, alone or with others, and the store's id.
-fn first_member(config: &ServerConfig) -> Result<(Bootstrap, StoreId), RunError> {
+fn first_member(config: &ServerConfig, shards: FirstShards) -> Result<(Bootstrap, StoreId), RunError> {
     match (&config.bootstrap, config.store_id) {
-        (Some(bootstrap), Some(store)) => Ok((first_state(bootstrap.cluster_id(), bootstrap), store)),
+        (Some(bootstrap), Some(store)) => Ok((first_state(bootstrap, shards), store)),
         (None, None) => {
             let first = Bootstrap {
                 cluster: ClusterId(random_u128()?),
                 stores: vec![StoreId(1)],
                 shards: config.shards as u16,
                 replicas: config.replicas as u8,
+                is_merged: shards == FirstShards::Merged,
             };
             Ok((first, StoreId(1)))
         }
@@ -156,13 +157,14 @@ fn format_as(
 }
 
 /// The initial state of a cluster, which is the same on all initial members.
-pub(crate) fn first_state(cluster: ClusterId, bootstrap: &config::Bootstrap) -> Bootstrap {
+pub(crate) fn first_state(bootstrap: &config::Bootstrap, shards: FirstShards) -> Bootstrap {
     let members = bootstrap.members.iter();
     Bootstrap {
-        cluster,
+        cluster: bootstrap.cluster_id(shards),
         stores: members.map(|member| StoreId(member.store)).collect(),
         shards: bootstrap.shards as u16,
         replicas: bootstrap.replicas as u8,
+        is_merged: shards == FirstShards::Merged,
     }
 }
 
@@ -294,52 +296,64 @@ pub(crate) fn await_former_peers(config: &ServerConfig) -> Result<(), RunError> 
 /// Fails if a listed peer already knows the store that is about to be formatted, because that store has then lost its
 /// data (P7). Unreachable peers are ignored, or no cluster could ever start. If one of them does know the store, it
 /// refuses the connection later.
-pub(crate) fn ask_peers(config: &ServerConfig, tls: Option<&PeerTls>) -> Result<(), RunError> {
+///
+/// Returns how the cluster's shards begin. Peers that were formatted first have decided that, perhaps with other
+/// settings or an earlier release.
+pub(crate) fn ask_peers(config: &ServerConfig, tls: Option<&PeerTls>) -> Result<FirstShards, RunError> {
+    let mut shards = config.first_shards();
     let (Some(bootstrap), Some(own)) = (&config.bootstrap, config.store_id) else {
-        return Ok(());
+        return Ok(shards);
     };
-    let members = bootstrap
-        .members
-        .iter()
-        .map(|member| (StoreId(member.store), &member.peer));
-    let asked: Vec<_> = members
-        .filter(|(peer, _)| *peer != own)
-        .map(|(peer, address)| {
-            let (cluster, address) = (bootstrap.cluster_id(), address.clone());
-            let answer = thread::spawn({
-                let (address, tls) = (address.clone(), tls.cloned());
-                move || {
-                    inquire_with(
-                        tls.as_ref(),
-                        &Lookup::begin(&address.to_string()).wait(INQUIRY_TIMEOUT)?,
-                        cluster,
-                        own,
-                        peer,
-                        INQUIRY_TIMEOUT,
-                    )
-                }
+    let ask = |shards| inquire(bootstrap, bootstrap.cluster_id(shards), own, tls);
+    let is_foreign = |(_, answer): &(_, Inquiry)| matches!(answer, Inquiry::OtherCluster(_));
+    let mut answers = ask(shards);
+    if !answers.is_empty() && answers.iter().all(is_foreign) {
+        let again = ask(shards.other());
+        if !again.iter().all(is_foreign) {
+            (shards, answers) = (shards.other(), again);
+        }
+    }
+    for (member, answer) in answers {
+        if let Inquiry::OtherCluster(reason) | Inquiry::Refused(reason) = answer {
+            return Err(RunError::Bootstrap {
+                dir: config.data.clone(),
+                peer: StoreId(member.store),
+                addr: member.peer.to_string(),
+                reason,
             });
-            (peer, address, answer)
-        })
-        .collect();
-    for (peer, address, answer) in asked {
+        }
+    }
+    Ok(shards)
+}
+
+/// Asks all other members whether they know store `own` of `cluster`. Returns the answers of those that gave one.
+fn inquire<'a>(
+    bootstrap: &'a config::Bootstrap,
+    cluster: ClusterId,
+    own: StoreId,
+    tls: Option<&PeerTls>,
+) -> Vec<(&'a Member, Inquiry)> {
+    let others = bootstrap.members.iter().filter(|member| member.store != own.0);
+    let asked = Vec::from_iter(others.map(|member| {
+        let (peer, address, tls) = (StoreId(member.store), member.peer.to_string(), tls.cloned());
+        let answer = thread::spawn(move || {
+            let addresses = Lookup::begin(&address).wait(INQUIRY_TIMEOUT)?;
+            inquire_with(tls.as_ref(), &addresses, cluster, own, peer, INQUIRY_TIMEOUT)
+        });
+        (member, answer)
+    }));
+    let mut answers = Vec::new();
+    for (member, answer) in asked {
+        let (peer, address) = (StoreId(member.store), &member.peer);
         let answer = answer
             .join()
             .unwrap_or_else(|_| Err(io::Error::other("the inquiry panicked")));
         match answer {
-            Ok(Inquiry::Unknown) => {}
-            Ok(Inquiry::Refused(reason)) => {
-                return Err(RunError::Bootstrap {
-                    dir: config.data.clone(),
-                    peer,
-                    addr: address.to_string(),
-                    reason,
-                });
-            }
+            Ok(answer) => answers.push((member, answer)),
             Err(error) => {
                 tracing::info!(%peer, %address, %error, "cannot ask peer whether it already knows this store; formatting anyway")
             }
         }
     }
-    Ok(())
+    answers
 }

@@ -166,6 +166,7 @@ mod tests {
             stores: vec![own, StoreId(2)],
             shards: 2,
             replicas: 3,
+            is_merged: false,
         };
         let mut engine = ModelEngine::open(&ModelDisk::new()).unwrap();
         first.write(&mut engine, own, &mut Controller::default()).unwrap();

@@ -184,8 +184,9 @@ pub fn run_and_notify(
         tracing::warn!("{warning}");
     }
     exposure::check(&config, begins_open(&config, expected.is_some()))?;
+    let mut first_shards = config.first_shards();
     if expected.is_none() {
-        new_store::ask_peers(&config, certificates.get().peers.as_ref())?;
+        first_shards = new_store::ask_peers(&config, certificates.get().peers.as_ref())?;
         new_store::await_former_peers(&config)?;
     }
     let dir = DataDir::open(&config.data)?;
@@ -210,7 +211,7 @@ pub fn run_and_notify(
             restore_engine(&mut opened, &dir, &config)?;
             opened
         }
-        None => new_store::format(&dir, &config)?,
+        None => new_store::format(&dir, &config, first_shards)?,
     };
     if let Some(warning) = crate::file_system::warning(&dir.engine()) {
         tracing::warn!("{warning}");
@@ -312,11 +313,11 @@ fn check_identity(found: &Identity, config: &ServerConfig) -> Result<(), RunErro
         return Err(wrong_store(format!("store {store}")).into());
     }
     if let Some(bootstrap) = &config.bootstrap
-        && bootstrap.cluster_id() != found.cluster
+        && bootstrap.first_shards_of(found.cluster).is_none()
     {
         let expected = format!(
             "cluster {} (from --bootstrap, --bootstrap-token, --shards and --replicas)",
-            bootstrap.cluster_id()
+            bootstrap.cluster_id(config.first_shards())
         );
         return Err(wrong_store(expected).into());
     }
@@ -408,14 +409,17 @@ fn restore_engine(opened: &mut Opened, dir: &DataDir, config: &ServerConfig) -> 
     if !Store::is_unformatted(&opened.engine)? {
         return Ok(());
     }
-    let Some(bootstrap) = &config.bootstrap else {
+    let first = config.bootstrap.as_ref().and_then(|bootstrap| {
+        let shards = bootstrap.first_shards_of(opened.identity.cluster)?;
+        Some(new_store::first_state(bootstrap, shards))
+    });
+    let Some(first) = first else {
         return Err(RunError::EngineLost { dir: dir.engine() });
     };
     let engine_failed = |source| RunError::Engine {
         dir: dir.engine(),
         source,
     };
-    let first = new_store::first_state(opened.identity.cluster, bootstrap);
     let logs: Vec<_> = opened.logs.iter().map(|(_, recovered)| recovered).collect();
     let store = opened.identity.store;
     first.restore(&mut opened.engine, store, &mut Controller::default(), &logs)?;

@@ -49,7 +49,7 @@ pub struct DevArgs {
     /// First port for clients; the ports for peers begin 100 above it, those for HTTP 200, those for Sentinel 30, those for gRPC 50 and 150, those for etcd's clients 70
     #[arg(long, default_value_t = 7001, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1024..=65_000))]
     base_port: u16,
-    /// Number of shards of a new cluster, 1 to 16384 [default: 8]
+    /// Number of shards of a new cluster, 1 to 16384 [default: as many as it needs]
     #[arg(long, env = "QUORATE_SHARDS", value_name = "N", value_parser = clap::value_parser!(u32).range(1..=16_384))]
     shards: Option<u32>,
     #[command(flatten)]
@@ -223,10 +223,11 @@ fn print_title(data: &Path, saved: &SavedCluster) {
         3 => "three nodes".to_owned(),
         nodes => format!("{nodes} nodes"),
     };
+    let shards = saved.fixed_shards().map(|shards| format!("{shards} shards, "));
     println!(
-        "Quorate {}: {nodes} on this machine, {} shards, {} data in {}\n",
+        "Quorate {}: {nodes} on this machine, {}{} data in {}\n",
         env!("CARGO_PKG_VERSION"),
-        saved.shards,
+        shards.unwrap_or_default(),
         if saved.found { "existing" } else { "new" },
         data.display()
     );

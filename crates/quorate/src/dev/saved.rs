@@ -20,7 +20,7 @@ const NODES_MAX: u16 = 90;
 pub(super) struct SavedCluster {
     /// Makes the cluster's id unique. Empty if it was lost, which does not matter once the nodes have data.
     pub(super) bootstrap_token: String,
-    /// The number of shards that the cluster began with.
+    /// The setting `shards` of the cluster's first start.
     pub(super) shards: u32,
     /// Its nodes, with their roles and groups.
     #[serde(default)]
@@ -38,7 +38,7 @@ pub(super) struct SavedCluster {
 
 impl SavedCluster {
     /// Reads the file in `dir`, or creates the content for a new one, which the caller must write. Flags that are
-    /// missing take their values from the file; a new cluster has 8 shards on three nodes.
+    /// missing take their values from the file; a new cluster has three nodes.
     pub(super) fn open(dir: &Path, shards: Option<u32>, asked: LayoutArgs) -> Result<Self, String> {
         if dir.is_file() {
             return Err(format!("{} is a file, not a directory", dir.display()));
@@ -71,10 +71,15 @@ impl SavedCluster {
         }
     }
 
-    /// The flag that founders get, if the user has chosen the number of shards. It also fixes their borders.
+    /// The number of shards, if the user has chosen it, or if several groups are to share them from the start.
+    pub(super) fn fixed_shards(&self) -> Option<u32> {
+        let is_fixed = self.has_chosen_shards || self.shards != DEFAULT_SHARDS || self.layout.groups() > 1;
+        is_fixed.then_some(self.shards)
+    }
+
+    /// The flag that founders get. It also fixes the borders.
     pub(super) fn shards_flag(&self) -> Option<(&'static str, String)> {
-        (self.has_chosen_shards || self.shards != DEFAULT_SHARDS)
-            .then(|| ("--shards", self.shards.to_string()))
+        self.fixed_shards().map(|shards| ("--shards", shards.to_string()))
     }
 
     /// The content for a new cluster.

@@ -122,6 +122,12 @@ impl Node {
         self.child = Some(child);
     }
 
+    /// Takes `--shards` from the arguments of a first member.
+    pub fn omit_shards(&mut self) {
+        let at = self.args.iter().position(|arg| arg == "--shards").unwrap();
+        self.args.drain(at..at + 2);
+    }
+
     pub fn log(&self) -> PathBuf {
         self.data.with_extension("log")
     }
@@ -185,13 +191,24 @@ impl Cluster {
         cluster
     }
 
-    /// Starts a single node, which forms a cluster by itself.
+    /// Starts a single node, which forms a cluster of [`SHARDS`] shards by itself.
     pub fn alone() -> Self {
         Self::alone_with(&[])
     }
 
     /// As [`Cluster::alone`], with further arguments.
     pub fn alone_with(args: &[&str]) -> Self {
+        let shards = format!("--shards={SHARDS}");
+        let is_chosen = args.iter().any(|arg| arg.starts_with("--shards"));
+        let more = if is_chosen { None } else { Some(shards.as_str()) };
+        let mut cluster = Self::alone_by_default(&Vec::from_iter(args.iter().copied().chain(more)));
+        // At a restart the flag would cause a warning.
+        cluster.nodes[0].args.truncate(args.len());
+        cluster
+    }
+
+    /// As [`Cluster::alone_with`], but the node chooses its shards.
+    pub fn alone_by_default(args: &[&str]) -> Self {
         let mut cluster = Self {
             nodes: Vec::new(),
             dir: tempfile::Builder::new()

@@ -16,7 +16,9 @@ use quorate_storage::{ClusterId, Identity, Incarnation, StoreId};
 use quorate_tls::{PeerTls, Stream};
 
 use crate::backoff::DELAY_US_MAX;
-use crate::greeting::{Greeting, GreetingBody, Hello, MAGIC, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN};
+use crate::greeting::{
+    Greeting, GreetingBody, Hello, MAGIC, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, RefusalCode,
+};
 
 /// The incarnation of a store that is not formatted yet. No real incarnation has this value.
 pub(crate) const UNFORMATTED: Incarnation = Incarnation(0);
@@ -30,6 +32,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
 pub enum Inquiry {
     /// The peer does not know the store.
     Unknown,
+    /// The peer belongs to another cluster, and says so in these words.
+    OtherCluster(String),
     /// The peer would refuse the store, for this reason.
     Refused(String),
 }
@@ -83,6 +87,9 @@ pub fn inquire_with(
         match Greeting::parse(&answer).map_err(io::Error::other)? {
             Some((greeting, _)) => {
                 return Ok(match greeting.body {
+                    GreetingBody::Refuse(refusal) if refusal.code == RefusalCode::Cluster => {
+                        Inquiry::OtherCluster(refusal.reason)
+                    }
                     GreetingBody::Refuse(refusal) => Inquiry::Refused(refusal.reason),
                     GreetingBody::Hello(_) | GreetingBody::Accept => Inquiry::Unknown,
                 });

@@ -372,7 +372,10 @@ fn machine_name() -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_storage::ClusterId;
+
     use super::*;
+    use crate::config::FirstShards;
 
     fn layer() -> ConfigLayer {
         ConfigLayer {
@@ -510,7 +513,7 @@ mod tests {
                 shards,
                 replicas,
             }
-            .cluster_id()
+            .cluster_id(FirstShards::Separate)
         };
         let of = |members: &str, token: &str, shards| cut(members, token, shards, 3);
         let id = of("1=a:1,2=b:2,3=c:3", "x", 8);
@@ -528,8 +531,53 @@ mod tests {
             cut("1=a:1,2=b:2,3=c:3", "x", 8, 5),
             "there is no choice who holds what"
         );
-        // Existing data directories hold this: if it changes, they are refused.
-        assert_eq!(id, of("1=a:1,2=b:2,3=c:3", "x", 8));
+    }
+
+    fn member(more: &str) -> ServerConfig {
+        let three = "store_id = 1\nbootstrap = '1=a:1,2=b:2,3=c:3'\nbootstrap_token = 'x'";
+        from_toml(&format!("data = 'd'\n{three}\n{more}")).unwrap()
+    }
+
+    /// Existing data directories hold these ids: if they change, the directories are refused.
+    #[test]
+    fn the_cluster_id_tells_how_the_shards_began() {
+        let bootstrap = member("").bootstrap.unwrap();
+        let ids = [
+            (
+                0x27e6_1f20_dc96_6d86_b313_eb05_5625_1696,
+                Some(FirstShards::Separate),
+            ),
+            (
+                0x737f_f6ff_a6db_630d_d249_dab4_8f01_e404,
+                Some(FirstShards::Merged),
+            ),
+            (1, None),
+        ];
+        for (id, first) in ids {
+            assert_eq!(bootstrap.first_shards_of(ClusterId(id)), first);
+        }
+    }
+
+    #[test]
+    fn shards_begin_merged_only_where_the_scheduler_would_merge_and_split_them() {
+        for more in ["", "workers = 4", "redis_mode = 'single'", "replicas = 5"] {
+            assert_eq!(member(more).first_shards(), FirstShards::Merged, "{more}");
+        }
+        for more in [
+            "shards = 8",
+            "shards = 1",
+            "replicas = 2",
+            "schedule = false",
+            "split_by_load = false",
+            "split_bytes = 0",
+            "merge_after_s = 0",
+            "redis_mode = 'cluster'",
+        ] {
+            assert_eq!(member(more).first_shards(), FirstShards::Separate, "{more}");
+        }
+        let alone = |more: &str| from_toml(&format!("data = 'd'\n{more}")).unwrap().first_shards();
+        assert_eq!(alone("replicas = 1"), FirstShards::Merged);
+        assert_eq!(alone("roles = 'controller'"), FirstShards::Separate);
     }
 
     #[test]

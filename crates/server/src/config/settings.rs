@@ -79,9 +79,9 @@ settings! {
         bootstrap: Members;
         /// Any text that is the same on all first members, and that no other cluster uses. Required with `--bootstrap`.
         ///
-        /// The cluster's id is derived from it, the members' ids, the number of shards and, if there are more members than
-        /// replicas, the number of replicas, but not from addresses. So nodes with different settings refuse each other. It
-        /// is not a secret.
+        /// The cluster's id is derived from it, the members' ids, [the first shards](scheduling.md#the-first-shards) and, if
+        /// there are more members than replicas, the number of replicas, but not from addresses. So nodes with different
+        /// settings refuse each other. It is not a secret.
         bootstrap_token: Text;
         /// Join the cluster of these nodes, given by their client addresses: `10.0.0.1:7001,10.0.0.2:7001`, or URLs.
         /// One that answers is enough.
@@ -107,7 +107,8 @@ settings! {
         new_cluster: Switch as bool = Switch::Off;
         /// Number of shards of a new cluster; the same on every member.
         ///
-        /// If it is not given, the scheduler may [merge them](scheduling.md#following-the-clients).
+        /// If it is not given, they usually [begin merged into one](scheduling.md#the-first-shards), which the scheduler splits
+        /// when that helps.
         #[arg(hide_short_help = true)]
         shards: Count as u32 = 8, in 1..=16_384;
         /// Number of replicas of each shard of a new cluster, at most one per node; the same on every member.

@@ -357,6 +357,7 @@ fn machines(plan: &Plan, rng: &mut Rng) -> (Bootstrap, Vec<Node>) {
         stores: (1..=plan.first).map(StoreId).collect(),
         shards: plan.shards,
         replicas: plan.replicas,
+        is_merged: plan.is_merged,
     };
     (bootstrap, nodes)
 }

@@ -29,6 +29,7 @@ fn two_workers() -> [Store; 2] {
         stores: vec![identity.store, PEER],
         shards: 1,
         replicas: 2,
+        is_merged: false,
     };
     let mut engine = ModelEngine::open(&ModelDisk::new()).unwrap();
     first

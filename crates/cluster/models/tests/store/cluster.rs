@@ -118,6 +118,7 @@ impl Cluster {
             stores: (1..=count).map(StoreId).collect(),
             shards: 1,
             replicas: count as u8,
+            is_merged: false,
         };
         let nodes = (1..=count)
             .map(|id| Node::format(&first, StoreId(id), options))

@@ -393,6 +393,7 @@ mod tests {
             stores: [1, 2, 3].map(StoreId).to_vec(),
             shards: 2,
             replicas: 3,
+            is_merged: false,
         };
         cluster.descriptors(StoreId(1)).remove(2)
     }

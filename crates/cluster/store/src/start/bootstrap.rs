@@ -7,7 +7,7 @@
 //! Codes such as P4 name rules in `docs/internals/rules.md`.
 
 use quorate_model_common::{Space, Txn};
-use quorate_proto::{Answer, ControlCommand, FirstState};
+use quorate_proto::{Answer, ControlCommand, FirstState, PlacementCommand};
 use quorate_raft::{HardState, ReplicaId};
 use quorate_request::{SLOTS, Span};
 use quorate_storage::engine::{Engine, EngineError};
@@ -45,14 +45,27 @@ pub struct Bootstrap {
     /// Replicas of each data shard, 1 to 9; fewer if there are fewer stores. Shard 0 has up to three, on the first
     /// stores.
     pub replicas: u8,
+    /// Whether the data shards begin as if the scheduler had merged them (M10). Shard 1 then has all slots, and the
+    /// controller knows the borders as removed, so that it restores them when they are needed.
+    pub is_merged: bool,
 }
 
 impl Bootstrap {
+    /// The number of data shards that have replicas.
+    #[must_use]
+    pub fn held_shards(&self) -> u16 {
+        if self.is_merged { 1 } else { self.shards }
+    }
+
     /// The members of each shard: the controller's first, then the others in the order of their slots. Replica ids
     /// count up from 1, shard by shard.
     #[must_use]
     pub fn members(&self) -> Vec<Vec<(ReplicaId, StoreId)>> {
-        let placed = first_placement(self.stores.len(), self.shards, usize::from(self.replicas));
+        let mut placed = first_placement(self.stores.len(), self.held_shards(), usize::from(self.replicas));
+        if self.is_merged {
+            // Makes the first store the preferred leader instead of the second. Most clients use the first address.
+            placed[1].rotate_right(1);
+        }
         let mut last = 0;
         let mut member = |place: usize| {
             last += 1;
@@ -71,7 +84,10 @@ impl Bootstrap {
             .zip(self.members())
             .filter_map(|(shard, members)| {
                 let replica = members.iter().find(|(_, on)| *on == store)?.0;
-                let (span, space) = (first_span(ShardId(shard), self.shards), Space(shard as u32 + 1));
+                let (span, space) = (
+                    first_span(ShardId(shard), self.held_shards()),
+                    Space(shard as u32 + 1),
+                );
                 Some(Descriptor {
                     is_new: false,
                     ..Descriptor::initial((ShardId(shard), replica), span, members, space)
@@ -80,9 +96,22 @@ impl Bootstrap {
             .collect()
     }
 
-    /// The first state of the controller.
+    /// The commands that make the first state of the controller.
     #[must_use]
-    pub fn first_state(&self) -> FirstState {
+    pub fn first_commands(&self) -> Vec<ControlCommand> {
+        let mut commands = vec![ControlCommand::Bootstrap(self.first_state())];
+        if self.is_merged {
+            let (shard, span) = (ShardId(1), Span::from_slots(0..SLOTS));
+            let border = |shard| first_span(ShardId(shard), self.shards).first_slot();
+            commands.extend([
+                ControlCommand::Place(PlacementCommand::Merge { shard, span }),
+                ControlCommand::SetRemovedBorders((2..=u64::from(self.shards)).map(border).collect()),
+            ]);
+        }
+        commands
+    }
+
+    fn first_state(&self) -> FirstState {
         let members = self.members();
         let replicas = members.iter().flatten().map(|(id, _)| id.0);
         let stores = self.stores.iter().map(|store| store.0);
@@ -151,9 +180,10 @@ impl Bootstrap {
                 txn.put(key, value);
             }
             if descriptor.shard == CONTROLLER {
-                let begin = ControlCommand::Bootstrap(self.first_state());
-                let answer = apply(&mut txn, machine, descriptor.sessions, 0, &begin);
-                assert_eq!(answer, Answer::Ok, "the machine's state is empty");
+                for command in self.first_commands() {
+                    let answer = apply(&mut txn, machine, descriptor.sessions, 0, &command);
+                    assert!(!matches!(answer, Answer::Error(_)), "{command:?} gave {answer:?}");
+                }
             }
         }
         let batch = txn.into_batch();

@@ -101,7 +101,7 @@ impl Cluster {
     /// Schedules the start of all nodes, and the plan's upgrades.
     pub(crate) fn new(sim: Sim, nodes: Vec<Node>, network: Network, bootstrap: Bootstrap) -> Self {
         let mut cluster = Self {
-            shards: (0..=u64::from(sim.plan.shards)).collect(),
+            shards: (0..=u64::from(bootstrap.held_shards())).collect(),
             merged: Vec::new(),
             sim,
             nodes,

@@ -56,8 +56,9 @@ pub(crate) fn decides(shard: ShardId, entry: &Entry) -> bool {
 impl Configs {
     /// Records the bootstrap configs.
     pub(crate) fn begins(&mut self, bootstrap: &Bootstrap) {
-        let begin = ControlCommand::Bootstrap(bootstrap.first_state());
-        self.known.apply(0, &begin, &mut Vec::new());
+        for command in bootstrap.first_commands() {
+            self.known.apply(0, &command, &mut Vec::new());
+        }
         let history = self.known.history();
         self.all = (0..=history.newest().num)
             .map(|num| history.query(num as i64))
@@ -248,6 +249,7 @@ mod tests {
             stores: (1..=4).map(StoreId).collect(),
             shards: 4,
             replicas: 3,
+            is_merged: false,
         });
         configs
     }

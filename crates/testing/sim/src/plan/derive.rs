@@ -115,6 +115,7 @@ impl Plan {
             spares,
             zones: Vec::new(),
             shards: options.shards.unwrap_or(shards),
+            is_merged: false,
             // Usually fewer replicas than nodes, if there are enough nodes.
             replicas: options
                 .replicas

@@ -258,6 +258,8 @@ pub struct Plan {
     pub zones: Vec<&'static str>,
     /// Data shards.
     pub shards: u16,
+    /// Whether they begin merged into one. Only scripted tests set it.
+    pub is_merged: bool,
     /// Replicas of each data shard, if there are as many stores.
     pub replicas: u8,
     /// The numbers of workers. If there are several, nodes differ, and each start of a node takes the next.

@@ -122,6 +122,37 @@ fn one_busy_shard_is_split_until_every_node_leads() {
     });
 }
 
+/// Three founders begin with eight shards merged into one. The other nodes join them.
+fn begin_merged(seed: u64, nodes: u64, shards_wanted: usize) -> Result<(), Violation> {
+    let mut setup = Setup::new(nodes).seed(seed).shards(8).replicas(3).scheduled();
+    (setup.plan.first, setup.plan.is_merged) = (3, true);
+    setup.plan.store.split_bytes = 1 << 20;
+    let mut world = setup.start();
+    let client = world.client("a");
+    assert!(world.ask(client, Call::put("key", "value"))?.is_done());
+    let is_reached = |world: &World| {
+        world.shards().len() == 1 + shards_wanted && (3..world.node_count()).all(|node| leads(world, node))
+    };
+    world.wait_until(
+        "the cluster has the shards that it needs",
+        PATIENCE_US,
+        is_reached,
+    )?;
+    world.run_for(10 * SECOND)?;
+    assert_rests(&mut world)?;
+    assert!(is_reached(&world), "{:?}", world.shards());
+    assert_eq!(world.ask(client, Call::get("key"))?.bytes(), Some(&b"value"[..]));
+    close(world)
+}
+
+#[test]
+fn shards_that_begin_merged_are_split_only_for_a_fourth_node() {
+    row("shards_that_begin_merged", CLUSTER_SEEDS, |seed| {
+        begin_merged(seed, 3, 1)?;
+        begin_merged(seed, 4, 8)
+    });
+}
+
 /// Puts or deletes a raw key.
 fn write(world: &mut World, n: u64, value: Option<Vec<u8>>) -> Result<(), Violation> {
     let (column, changes) = (Column::Default, vec![(key(n), value.map(Into::into))]);
