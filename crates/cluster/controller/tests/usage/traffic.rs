@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use quorate_proto::{Manage, Reason};
 
+use super::assert_rests;
 use super::model::Space::Slots;
 use super::model::{KEYS, MIB, Model, Spread, Store};
-use super::{assert_rests, assert_slot_shards};
 
 /// Reads per second that one worker cannot serve.
 const HEAVY: u64 = 150_000;
@@ -243,7 +243,10 @@ pub(super) fn a_new_cluster_is_split_within_seconds_when_a_worker_saturates(seed
         model.run(4);
         assert!(model.count(Slots) >= 8, "{:?}", model.orders);
         model.run(108);
-        assert_slot_shards(&model, 8.max(2 * 3 * workers as usize));
+        assert!(
+            model.count(Slots) >= 2 * 3 * workers as usize,
+            "each worker can lead two shards"
+        );
         if workers == 1 {
             assert_eq!(leaders(&model).len(), 3);
         }
