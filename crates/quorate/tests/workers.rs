@@ -134,7 +134,8 @@ fn workers_reach_their_peers_without_the_first_one() {
 
 #[test]
 fn every_connection_sees_the_whole_node() {
-    let mut cluster = alone(&[]);
+    // Unlike `--shards`, this keeps the shards apart and gives the cluster a coordinator from the start.
+    let mut cluster = Cluster::alone_by_default(&["--workers", &WORKERS.to_string(), "--merge-after-s=0"]);
     let mut clients = one_on_each(&cluster);
     for key in 0..64 {
         assert_eq!(
