@@ -44,7 +44,7 @@ pub(crate) struct Queue {
     pub(crate) reads: VecDeque<(u64, PendingRead)>,
     /// The number of writes that have ever entered the queue.
     pub(crate) came: u64,
-    /// The index of an unapplied split that gives a database away. All writes wait for it (I8).
+    /// The index of an unapplied split. All writes wait for it (O8, I8).
     pub(crate) awaited_split: Option<Index>,
     pub(crate) receivers: Receivers,
     /// The keys of the queued writes. A write's position is the value of `came` after it has entered.

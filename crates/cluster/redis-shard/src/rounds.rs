@@ -61,12 +61,15 @@ fn belongs_to(shard: &ShardState<'_>, queued: &QueuedWrite) -> bool {
         && !may_overtake(shard, queued)
 }
 
-/// I8: whether a write may follow one of its connection for a database that has just left. Writes for all databases from 1
-/// on name slot 0, and keep their order only if they all go back to their nodes.
+/// Whether a write may follow one of its connection for a slot or database that has just left (O8, I8). The writes of an
+/// ordering queue keep their order only if they all go back to their node. Those for the databases from 1 on name slot 0.
 fn may_overtake(shard: &ShardState<'_>, queued: &QueuedWrite) -> bool {
+    let may_have_lost_database = || {
+        shard.descriptor.given_away != UnsplittableSet::NONE
+            && kv::slot_of_op(&queued.op) == Some(kv::DATABASES_SLOT)
+    };
     queued.version != shard.descriptor.epoch.version
-        && shard.descriptor.given_away != UnsplittableSet::NONE
-        && kv::slot_of_op(&queued.op) == Some(kv::DATABASES_SLOT)
+        && (queued.in_order || may_have_lost_database())
         && !matches!(queued.write.waiter, Waiter::None)
 }
 

@@ -26,7 +26,7 @@ use quorate_model_redis::cross_shard::locks::may_use_undeclared_keys;
 use quorate_model_redis::scripts::scripted;
 use quorate_model_redis::watches::Watches;
 use quorate_model_redis::{EntryTime, key_of_query, slots_of_query};
-use quorate_proto::{Answer, Delay, IntactWatch, LockSlots, Op, Outcome, Query, Unsplittable};
+use quorate_proto::{Answer, Delay, IntactWatch, LockSlots, Op, Outcome, Query};
 use quorate_raft::{Index, Term};
 use quorate_storage::engine::EngineError;
 use quorate_store::slot_model::{
@@ -165,7 +165,7 @@ impl Sequencer {
         // These write what an overlay cannot hold: key statistics, or the shard's descriptor.
         if matches!(op, Op::CountKeys | Op::Flush | Op::Merge(_) | Op::Split(_)) {
             self.rounds_await = index;
-            if matches!(op, Op::Split(split) if Unsplittable::database_at(split.border.slot()).is_some()) {
+            if matches!(op, Op::Split(_)) {
                 self.queue.awaited_split = Some(index);
             }
         }
@@ -210,10 +210,12 @@ impl Sequencer {
         };
         let has_several_keys = matches!(&read.query, Query::Run(run)
             if run.keys.len() + run.watched.len() > 1 || may_use_undeclared_keys(run));
-        (has_several_keys || read.in_order && key_of_query(&read.query).is_some()) && {
-            let written = self.logged_slots.last_write_of(slots_of_query(&read.query));
-            written.is_none_or(|written| written > granted_at)
-        }
+        // The read before it may have been of any slot.
+        read.in_order && key_of_query(&read.query).is_some() && applied > granted_at
+            || has_several_keys && {
+                let written = self.logged_slots.last_write_of(slots_of_query(&read.query));
+                written.is_none_or(|written| written > granted_at)
+            }
     }
 
     /// R8: whether a write to a key of this read waits in the main queue.

@@ -42,17 +42,17 @@ impl Sequencer {
     /// Whether a new write may have to yield, depending on its connection and its arrival.
     #[cold]
     pub(crate) fn write_may_yield(&self, op: &Op) -> bool {
-        self.first_client_for(op).is_some() || self.yielding.has_any(kv::slots_of_op(op))
+        !self.yielding.is_empty() || self.first_client_for(op).is_some()
     }
 
     /// Whether a new read may have to yield to blocked clients.
     pub(crate) fn read_may_yield(&self, query: &Query, in_order: bool) -> bool {
-        self.first_client_for_read(query).is_some() || in_order && self.yielding.precedes(query)
+        self.first_client_for_read(query).is_some() || in_order && !self.yielding.is_empty()
     }
 
     pub(crate) fn write_yields(&self, queued: &QueuedWrite) -> bool {
         self.may_yield()
-            && (queued.in_order && self.yielding.has_any(kv::slots_of_op(&queued.op))
+            && (queued.in_order && self.yielding.has(queued.write.ordering_queue())
                 || self.yields_to(self.first_client_for(&queued.op), queued) && !self.is_in_burst(queued))
     }
 
@@ -73,7 +73,8 @@ impl Sequencer {
             return false;
         }
         // X5: a read that is sent through the queue again must come out after all earlier writes.
-        let follows = (read.in_order || read.has_awaited_write) && self.yielding.precedes(&read.query);
+        let follows = read.in_order && self.yielding.precedes(read)
+            || read.has_awaited_write && self.yielding.has_slot_of(&read.query);
         // R8: reads go on while writes stall.
         let until_us = yields_until_us(read.since_us, read.deadline).min(read.since_us + OPTIONAL_WAIT_US);
         follows
@@ -154,8 +155,8 @@ impl Sequencer {
 
     /// Returns the requests to the head of the main queue. Returns whether there were any.
     ///
-    /// C1: a write stays if a batch has locked its keys meanwhile, and so do all requests of its slots. The lock queue
-    /// cannot take them, because later requests of their connections may be there already.
+    /// C1: a write stays if a batch has locked its keys meanwhile, and so do all requests of its slots, and those that follow
+    /// them. The lock queue cannot take them, because later requests of their connections may be there already.
     pub(crate) fn retry_yielding(&mut self) -> bool {
         if self.yielding.is_empty() {
             return false;
@@ -172,7 +173,8 @@ impl Sequencer {
         let slots = BTreeSet::from_iter(locked.flat_map(|(request, _)| slots_of(request)));
         let mut free = Vec::new();
         for (request, is_locked) in requests.into_iter().zip(are_locked) {
-            if is_locked || slots_of(&request).iter().any(|slot| slots.contains(slot)) {
+            let follows = request.is_in_order() && self.yielding.has(request.ordering_queue());
+            if is_locked || follows || slots_of(&request).iter().any(|slot| slots.contains(slot)) {
                 self.yielding.push(request);
             } else {
                 free.push(request);

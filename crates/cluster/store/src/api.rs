@@ -141,7 +141,7 @@ pub struct ClientRequest {
     /// The id under which the outcome is reported.
     pub id: RequestId,
     /// The client's connection. Requests of one stream for one target take effect in the order of their arrival, except
-    /// for writes whose outcome is unknown.
+    /// for writes whose outcome is unknown. See also [`Self::ACROSS_SLOTS`].
     pub stream: u64,
     /// The shard that it is for.
     pub target: Target,
@@ -162,6 +162,17 @@ pub struct ClientRequest {
 }
 
 impl ClientRequest {
+    /// Added to a connection's number, this makes a stream whose requests keep their order whichever slots they name (O8).
+    /// That is cheap only within a shard: a request for another shard waits until those before it have ended. The stream
+    /// must not name slot 0 or the coordinator, and needs [`Feature::OrderInShards`](quorate_proto::Feature::OrderInShards).
+    pub const ACROSS_SLOTS: u64 = 1 << 61;
+
+    /// Whether a stream was made with [`Self::ACROSS_SLOTS`]. The store's own streams have the higher bits set too.
+    #[inline]
+    pub(crate) fn is_across_slots(stream: u64) -> bool {
+        stream / Self::ACROSS_SLOTS == 1
+    }
+
     /// A request that the store itself makes of a shard's leader. It has its own stream, and no session. Its deadline is
     /// fixed, because it drives the store's retries.
     pub fn own(id: RequestId, target: Target, body: ForwardBody, timeout_ms: u32) -> Self {
@@ -182,7 +193,7 @@ impl ClientRequest {
     /// The number under which the request takes turns. The store's own requests take none.
     #[inline]
     pub(crate) fn client_number(&self) -> Option<u64> {
-        (!self.id.is_own()).then(|| self.client.unwrap_or(self.stream))
+        (!self.id.is_own()).then(|| self.client.unwrap_or(self.stream & !Self::ACROSS_SLOTS))
     }
 }
 

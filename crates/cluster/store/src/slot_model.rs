@@ -43,7 +43,7 @@ pub use crate::pending::read_budget::ReadBudget;
 pub use crate::pending::routed::{OrderingQueueKey, Routed, Ticket};
 pub use crate::pending::search::{Rows, Search, Searcher};
 pub use crate::pending::tasks::{Task, TaskRead};
-pub use crate::pending::waiters::{NewWrite, PendingRead, QueuedWrite, ReadGroup, Waiter};
+pub use crate::pending::waiters::{NewWrite, OrderingQueueId, PendingRead, QueuedWrite, ReadGroup, Waiter};
 pub use crate::pending::waiting::{
     Interruption, OPTIONAL_WAIT_US, Progress, Renew, Timeouts, Waiting, yields_until_us,
 };

@@ -171,6 +171,8 @@ pub enum Feature {
     /// Users need a grant for etcd's and TiKV's keys, and the right to `FLUSHALL` to delete ranges or history of TiKV's.
     /// It changes no format, but lets an operator make the grants while an upgrade is held.
     Grants,
+    /// A leader keeps the order of a connection's requests across all slots of its shard. It changes no format.
+    OrderInShards,
 }
 
 impl Feature {
@@ -249,7 +251,7 @@ impl Feature {
             | Feature::ConfirmedMerges
             | Feature::PostponedReceipts
             | Feature::CancelledReads => 20,
-            Feature::Grants => 21,
+            Feature::Grants | Feature::OrderInShards => 21,
         }
     }
 }

@@ -18,7 +18,7 @@ scenes! {
     the_fast_path_waits_for_a_flush_that_a_follower_has_shown
     a_prepared_slot_closes_the_fast_path
     keys_are_read_together_or_not_at_all
-    a_split_refuses_only_the_writes_of_an_entry_whose_keys_it_takes
+    writes_after_a_split_wait_until_it_is_applied
     a_set_in_a_shared_entry_breaks_a_watch_before_it_is_applied
     sets_whose_entry_is_replaced_run_at_the_next_leader
     writes_that_raft_refuses_run_at_the_next_leader
@@ -122,13 +122,15 @@ fn keys_are_read_together_or_not_at_all(scene: &mut Scene) {
     assert_eq!(scene.store().key_counts(), counted);
 }
 
-fn a_split_refuses_only_the_writes_of_an_entry_whose_keys_it_takes(scene: &mut Scene) {
+fn writes_after_a_split_wait_until_it_is_applied(scene: &mut Scene) {
     // The split must not get its index before these.
     assert!(set(scene, "a", "3") && set(scene, "b", "4"));
     scene.send(split(), None);
     // The split leaves `b` in the shard.
-    assert!(set(scene, "b", "5") && set(scene, "a", "6") && set(scene, "b", "7"));
-    scene.send(incr("b"), None);
+    assert!(!set(scene, "b", "5"));
+    for write in [put("b", "5"), put("a", "6"), put("b", "7"), incr("b")] {
+        scene.send(write, None);
+    }
     let answers = scene.after(20);
     assert!(
         answers.len() == 7 && answers.contains(&Answer::Int(8)),

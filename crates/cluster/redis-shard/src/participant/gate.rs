@@ -80,8 +80,9 @@ impl Sequencer {
         if matches!(query, Query::ReadIndex) {
             self.locks.serves_followers_in = shard.raft.term();
         }
+        let may_follow = in_order && !self.locks.queue.is_empty();
         self.locks.known_in != shard.raft.term()
-            || self.locks.blocks_read(query, in_order, u64::MAX).is_some()
+            || self.locks.blocks_read(query, may_follow, u64::MAX).is_some()
             || self.locks.awaits_finish(query, shard.applied.index)
     }
 
@@ -101,13 +102,16 @@ impl Sequencer {
                 Query::LockSlots(lock) => self.mark(shard, lock, read.deadline.at_us()),
                 // The follower then forwards its reads to this leader, where those of unlocked keys can proceed.
                 Query::ReadIndex if self.locks.has_slow_batch() => Verdict::Answer(Answer::Nil),
-                query => unless(self.locks.blocks_read(query, read.in_order, begun)),
+                query => {
+                    let follows = read.in_order && self.locks.queue.has(read.ordering_queue());
+                    unless(self.locks.blocks_read(query, follows, begun))
+                }
             },
             Waiting::Write(queued) => match &queued.op {
                 Op::Stage(stage) => self.take_stage(shard, stage),
                 Op::Prepare(prepare) => self.take_prepare(shard, prepare),
                 Op::Finish(finish) => self.take_finish(shard, finish),
-                op => unless(self.locks.blocks_write(op, queued.session.as_ref())),
+                _ => unless(self.locks.blocks_write(queued)),
             },
         };
         match (verdict, request) {
@@ -132,7 +136,7 @@ impl Sequencer {
     /// Moves on the pops that have waited for earlier ones. Their keys may have been locked meanwhile.
     pub(crate) fn queue_due_pops(&mut self) {
         for pop in self.waits.reservations.take_due() {
-            if let Some(footprint) = self.locks.blocks_write(&pop.op, pop.session.as_ref()) {
+            if let Some(footprint) = self.locks.blocks_write(&pop) {
                 self.locks.counts.waited += 1;
                 self.locks
                     .queue

@@ -4,10 +4,9 @@
 
 use std::collections::BTreeSet;
 
-use quorate_model_redis as kv;
 use quorate_model_redis::cross_shard::locks::LockSet;
-use quorate_proto::{Lock, Op, Query};
-use quorate_store::slot_model::Waiting;
+use quorate_proto::{Lock, Query};
+use quorate_store::slot_model::{OrderingQueueId, Waiting};
 
 /// A request, with the number of batches that had begun in its shard when it came.
 pub(super) type Parked = (Waiting, u64);
@@ -19,11 +18,8 @@ pub(super) struct LockQueue {
     pub(super) wanted: LockSet,
     /// What the writes among them will change (R8).
     pub(super) written: LockSet,
-    /// The slots of the writes on a single slot. A connection's requests keep their order within a slot, whatever
-    /// their keys are.
-    slots_of_writes: BTreeSet<u16>,
-    /// The same for reads.
-    slots_of_reads: BTreeSet<u16>,
+    /// The ordering queues of the requests. Later requests of these wait too, whatever their keys are (O8).
+    ordering_queues: BTreeSet<OrderingQueueId>,
 }
 
 impl LockQueue {
@@ -43,40 +39,26 @@ impl LockQueue {
     pub(super) fn push(&mut self, (request, arrival): Parked, footprint: Vec<Lock>) {
         let is_whole = footprint.contains(&Lock::Shard);
         match &request {
-            Waiting::Write(queued) => {
+            Waiting::Write(_) => {
                 if !is_whole {
-                    self.slots_of_writes.extend(only(kv::slots_of_op(&queued.op)));
                     self.written.extend(footprint.iter().copied());
                 }
                 self.wanted.extend(footprint);
             }
             // It waits only for the batches that it has met.
             Waiting::Read(read) if is_whole && !matches!(read.query, Query::LockSlots(_)) => {}
-            Waiting::Read(read) => {
-                self.slots_of_reads.extend(only(kv::slots_of_query(&read.query)));
-                self.wanted.extend(footprint);
-            }
+            Waiting::Read(_) => self.wanted.extend(footprint),
         }
+        self.ordering_queues.extend(request.ordering_queue());
         self.requests.push((request, arrival));
     }
 
-    /// Whether a write may be behind one of its connection that waits here.
-    pub(super) fn precedes_write(&self, op: &Op) -> bool {
-        !self.is_empty() && only(kv::slots_of_op(op)).is_some_and(|slot| self.slots_of_writes.contains(&slot))
-    }
-
-    /// The same for a read, which must not overtake earlier reads either.
-    pub(super) fn precedes_read(&self, query: &Query) -> bool {
-        only(kv::slots_of_query(query))
-            .is_some_and(|slot| self.slots_of_writes.contains(&slot) || self.slots_of_reads.contains(&slot))
+    /// Whether a request of this ordering queue waits here.
+    pub(super) fn has(&self, queue: Option<OrderingQueueId>) -> bool {
+        queue.is_some_and(|queue| self.ordering_queues.contains(&queue))
     }
 
     pub(super) fn take_all(&mut self) -> Vec<Parked> {
         std::mem::take(self).requests
     }
-}
-
-/// The slot, if they are all the same.
-fn only(mut slots: impl Iterator<Item = u16>) -> Option<u16> {
-    slots.next().filter(|first| slots.all(|slot| slot == *first))
 }

@@ -13,7 +13,7 @@ use quorate_proto::{BatchId, Feature, Lock, LockToken, Op, Prepare, Query, Sessi
 use quorate_raft::{Index, Term};
 use quorate_storage::ShardId;
 use quorate_store::Descriptor;
-use quorate_store::slot_model::{PendingRead, Search, ShardState, Timeouts, Waiting};
+use quorate_store::slot_model::{PendingRead, QueuedWrite, Search, ShardState, Timeouts, Waiting};
 
 use super::footprint;
 use super::lock_queue::LockQueue;
@@ -255,10 +255,11 @@ impl SlotLocks {
     }
 
     /// If a write must wait in the lock queue, its footprint.
-    pub(super) fn blocks_write(&mut self, op: &Op, session: Option<&SessionWrite>) -> Option<Vec<Lock>> {
+    pub(super) fn blocks_write(&mut self, queued: &QueuedWrite) -> Option<Vec<Lock>> {
         self.batches.first()?;
-        let footprint = footprint::of_write(op, session);
-        (self.awaits_batch(&footprint, u64::MAX) || self.queue.precedes_write(op)).then_some(footprint)
+        let footprint = footprint::of_write(&queued.op, queued.session.as_ref());
+        let follows = queued.in_order && self.queue.has(queued.write.ordering_queue());
+        (self.awaits_batch(&footprint, u64::MAX) || follows).then_some(footprint)
     }
 
     /// Whether a batch conflicts with a write that waits outside the lock queue. No new batch then overtakes it (C17).
@@ -274,18 +275,19 @@ impl SlotLocks {
         is_delayed
     }
 
-    /// Like [`Self::blocks_write`], for a read that came when `begun` batches had begun.
-    pub(super) fn blocks_read(&mut self, query: &Query, in_order: bool, begun: u64) -> Option<Vec<Lock>> {
+    /// Like [`Self::blocks_write`], for a read that came when `begun` batches had begun. `follows` says that an earlier
+    /// request of its ordering queue waits.
+    pub(super) fn blocks_read(&mut self, query: &Query, follows: bool, begun: u64) -> Option<Vec<Lock>> {
         self.batches.first()?;
         let footprint = footprint::of_read(query);
         let is_blocked = match footprint[..] {
             // A wait conflicts with no lock. But ahead of a push of its own pipeline, it could time out on an empty list.
-            [] => in_order && matches!(query, Query::Wait(_)) && self.queue.precedes_read(query),
+            [] => follows && matches!(query, Query::Wait(_)),
             // It is no snapshot of several slots, so it may as well have come before later batches.
             [Lock::Shard] => self.awaits_batch(&footprint, begun),
             _ => {
                 self.awaits_batch(&footprint, u64::MAX)
-                    || in_order && self.queue.precedes_read(query)
+                    || follows
                     // R8: this wait is optional, and ends when the write turns out to wait long.
                     || conflict(&self.queue.written, &footprint)
                         && !self.batches.iter().any(|batch| batch.is_awaited && batch.is_slow())

@@ -4,6 +4,7 @@
 //! Codes such as S6 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{ForwardBody, UnknownReason, properties};
+use quorate_request::SLOTS;
 use quorate_storage::{ShardId, StoreId};
 
 use super::deadline::Deadline;
@@ -15,6 +16,39 @@ use crate::api::{ClientRequest, RequestId, Target};
 pub struct OrderingQueueKey {
     pub(crate) stream: u64,
     pub(crate) target: Target,
+}
+
+impl OrderingQueueKey {
+    /// The queue of a request with this stream and target.
+    #[inline]
+    #[must_use]
+    pub fn of(stream: u64, target: Target) -> Self {
+        let target = match Self::slot_among_all(stream, target) {
+            Some(_) => Target::Slots { start: 0, end: SLOTS },
+            None => target,
+        };
+        Self { stream, target }
+    }
+
+    /// The slot of a request whose queue has the requests for all slots.
+    #[inline]
+    pub(crate) fn slot_among_all(stream: u64, target: Target) -> Option<u16> {
+        match target {
+            Target::Slot(slot) if ClientRequest::is_across_slots(stream) => Some(slot),
+            _ => None,
+        }
+    }
+}
+
+/// A shard at one version, by the low bits of both numbers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct ShardVersion(u32, u32);
+
+impl ShardVersion {
+    #[inline]
+    pub(crate) fn new(shard: ShardId, version: u64) -> Self {
+        Self(shard.0 as u32, version as u32)
+    }
 }
 
 /// The size limit for a read's answer (rule 6).
@@ -53,9 +87,9 @@ pub struct Routed {
     pub(crate) in_question: Option<Box<ForwardBody>>,
     /// Set once a request for the coordinator is no longer tried at the shard of its keys.
     pub(crate) needs_coordinator: bool,
-    /// The low bits of the shard's version by which this attempt is routed, mixed with its database if that may have moved.
+    /// The shard and its version by which this attempt is routed, mixed with its database if that may have moved.
     /// The requests that an ordering queue has in flight all have the same. With `None` the request must be the only one.
-    pub(crate) shard_version: Option<u32>,
+    pub(crate) shard_version: Option<ShardVersion>,
     pub(crate) room: AnswerLimit,
 }
 
@@ -63,6 +97,7 @@ impl Routed {
     /// Restores a request from its ticket and its body.
     pub(crate) fn again(ticket: Ticket, body: ForwardBody, deadline: Deadline) -> Self {
         let OrderingQueueKey { stream, target } = ticket.ordering_queue;
+        let target = ticket.slot.map_or(target, Target::Slot);
         // The timeout is unused, since the deadline is known.
         let mut request = ClientRequest::own(ticket.id, target, body, 0);
         request.stream = stream;
@@ -106,12 +141,13 @@ impl Routed {
 
     /// What identifies the request and its place in its order.
     pub fn ticket(&self) -> Ticket {
+        let ClientRequest {
+            id, stream, target, ..
+        } = self.request;
         Ticket {
-            id: self.request.id,
-            ordering_queue: OrderingQueueKey {
-                stream: self.request.stream,
-                target: self.request.target,
-            },
+            id,
+            ordering_queue: OrderingQueueKey::of(stream, target),
+            slot: OrderingQueueKey::slot_among_all(stream, target),
             order: self.order,
             write: !matches!(self.request.body, ForwardBody::Read(_)),
             settles: self.in_question.is_some(),
@@ -127,6 +163,8 @@ pub struct Ticket {
     /// The id under which its outcome is reported.
     pub id: RequestId,
     pub(crate) ordering_queue: OrderingQueueKey,
+    /// The request's slot, unless that is the target of its ordering queue.
+    pub(crate) slot: Option<u16>,
     pub(crate) order: u64,
     /// Whether it is not a read.
     pub write: bool,
@@ -136,5 +174,5 @@ pub struct Ticket {
     /// repeated after it (rule 2).
     pub(crate) shows_no_data: bool,
     /// See [`Routed::shard_version`].
-    pub(crate) shard_version: Option<u32>,
+    pub(crate) shard_version: Option<ShardVersion>,
 }

@@ -10,6 +10,36 @@ use super::cost::Cost;
 use super::deadline::Deadline;
 use super::fair_queue::Client;
 use super::routed::{OrderingQueueKey, Routed, Ticket};
+use crate::workers::division::WORKERS_MAX;
+
+/// The id of a forwarded request, modulo this number, tells its sender's worker and ordering queue (O7).
+pub(crate) const FORWARD_ID_STEP: u64 = (1 << 24) * WORKERS_MAX as u64;
+
+/// How a leader knows the requests of one ordering queue, which it must not reorder (O8).
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub enum OrderingQueueId {
+    /// A queue of this worker.
+    Here(OrderingQueueKey),
+    /// A queue of another worker or store, by a hash. Two queues with the same hash only wait for each other.
+    Forwarded(StoreId, u64),
+}
+
+impl OrderingQueueId {
+    /// The queue of a client's or a peer's request.
+    #[inline]
+    fn of(waiter: &Waiter, client: Option<Client>) -> Option<Self> {
+        Some(match (waiter, client) {
+            (Waiter::Client(ticket), _) => Self::Here(ticket.ordering_queue),
+            (Waiter::Session(routed), _) => Self::Here(routed.ticket().ordering_queue),
+            // A release that does not tell its clients apart has no such ids either.
+            (Waiter::Peer { store, .. }, Some(Client { number: None, .. })) => {
+                Self::Forwarded(*store, u64::MAX)
+            }
+            (Waiter::Peer { store, id }, _) => Self::Forwarded(*store, id % FORWARD_ID_STEP),
+            (Waiter::BlindWrites(_) | Waiter::None, _) => return None,
+        })
+    }
+}
 
 /// The receiver of an outcome.
 #[derive(Clone, Debug)]
@@ -116,6 +146,13 @@ pub struct PendingRead {
 }
 
 impl PendingRead {
+    /// The queue in which it keeps its order.
+    #[inline]
+    #[must_use]
+    pub fn ordering_queue(&self) -> Option<OrderingQueueId> {
+        OrderingQueueId::of(&self.waiter, self.client)
+    }
+
     /// Fixes the time by which the read checks expiry, in case it is served again (T4). Otherwise it would never finish
     /// on a hash in which another field expires during each wait.
     pub(crate) fn keep_time(&mut self, wall_ms: u64) {
@@ -152,14 +189,10 @@ pub(crate) struct FollowerRead {
 /// A group of reads that may come from one ordering queue, and so are answered in order even if jobs serve them (J2).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum ReadGroup {
-    /// Reads of a client of this worker, at a leader.
-    OrderingQueue(OrderingQueueKey),
+    /// Reads at a leader.
+    OrderingQueue(OrderingQueueId),
     /// Reads of a client of the given worker, at a follower.
     Following(usize, OrderingQueueKey),
-    /// Reads that a store has forwarded  for one slot.
-    Slot(StoreId, u16),
-    /// Reads that a store has forwarded for a whole shard.
-    Shard(StoreId, ShardId),
     /// Reads that need no order.
     None,
 }
@@ -168,6 +201,13 @@ pub enum ReadGroup {
 pub(crate) type ReadPlace = (ReadGroup, u64);
 
 impl NewWrite {
+    /// The queue in which it keeps its order.
+    #[inline]
+    #[must_use]
+    pub fn ordering_queue(&self) -> Option<OrderingQueueId> {
+        OrderingQueueId::of(&self.waiter, self.client)
+    }
+
     /// A write of the store itself.
     pub(crate) fn own() -> Self {
         Self {

@@ -27,7 +27,7 @@ use quorate_proto::{Delay, Outcome, UnknownReason};
 use quorate_storage::{ShardId, StoreId};
 
 use super::deadline::Deadline;
-use super::waiters::{PendingRead, QueuedWrite, Waiter};
+use super::waiters::{OrderingQueueId, PendingRead, QueuedWrite, Waiter};
 
 /// How early a request that is not in the log times out. Timeouts are checked once per tick, so this leaves at least one
 /// tick for the answer to reach the client's node.
@@ -143,6 +143,24 @@ impl Timeouts {
 }
 
 impl Waiting {
+    /// The queue in which it keeps its order.
+    #[must_use]
+    pub fn ordering_queue(&self) -> Option<OrderingQueueId> {
+        match self {
+            Self::Read(read) => read.ordering_queue(),
+            Self::Write(queued) => queued.write.ordering_queue(),
+        }
+    }
+
+    /// Whether earlier requests of its ordering queue were in flight when it arrived.
+    #[must_use]
+    pub fn is_in_order(&self) -> bool {
+        match self {
+            Self::Read(read) => read.in_order,
+            Self::Write(queued) => queued.in_order,
+        }
+    }
+
     /// Whether its time is over.
     pub fn has_expired(&self, timeouts: Timeouts) -> bool {
         match self {

@@ -100,7 +100,7 @@ use crate::model::slot_model::UnappliedWrites;
 use crate::model::{Leaders, Models, Outdated, ShardModel};
 use crate::outage::Outage;
 use crate::pending::search::Search;
-use crate::pending::waiters::{PendingRead, Waiter};
+use crate::pending::waiters::{OrderingQueueId, PendingRead, Waiter};
 use crate::records::descriptor::{Applied, Descriptor};
 use crate::records::forced::Forced;
 use crate::replica::admission_queue::AdmissionQueue;
@@ -133,6 +133,8 @@ struct Writes {
     stamp_ms: u64,
     /// The memory budget of new entries, and the tick in which it was computed.
     budget: Option<(u64, u64)>,
+    /// For an ordering queue, the last entry that has one of its forwarded writes, or that one of its reads waits for.
+    last_of_queues: FxHashMap<OrderingQueueId, Index>,
 }
 
 /// What a leader knows of the entries at the front of its backlog (A12).

@@ -18,7 +18,7 @@ use quorate_raft::Index;
 use super::Replica;
 use crate::host::Host;
 use crate::model::{Extent, ShardEvent};
-use crate::pending::waiters::PendingRead;
+use crate::pending::waiters::{NewWrite, OrderingQueueId, PendingRead, Waiter};
 use crate::time::Times;
 
 /// What must happen before a leader answers a read from its applied state.
@@ -30,6 +30,22 @@ pub(crate) enum ReadPolicy {
     LocalAfter(Index),
     /// A quorum must confirm the leadership. Then the commit index and this index must be applied.
     ReadIndex(Index),
+}
+
+/// What a read must not overtake at its leader.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Follows {
+    Nothing,
+    /// The earlier requests of its ordering queue. A pipeline of reads then waits for no other client's writes.
+    Queue(OrderingQueueId),
+    /// All writes that the leader has taken, and so also the reads that wait for them.
+    Log,
+}
+
+impl Follows {
+    pub(crate) fn log_if(condition: bool) -> Self {
+        if condition { Self::Log } else { Self::Nothing }
+    }
 }
 
 impl ReadPolicy {
@@ -57,18 +73,20 @@ impl Replica {
             }
     }
 
-    /// The policy for a read at this leader. `in_order` says that the read must not overtake earlier requests.
+    /// The policy for a read at this leader. If it must not overtake earlier requests, `earlier` is the last entry that
+    /// these have written or wait for. They may also wait for a round.
     #[inline(always)]
-    pub(crate) fn read_policy(&self, host: &Host, times: Times, query: &Query, in_order: bool) -> ReadPolicy {
+    pub(crate) fn read_policy(
+        &self,
+        host: &Host,
+        times: Times,
+        query: &Query,
+        earlier: Option<Index>,
+    ) -> ReadPolicy {
         let is_confirmed = self.is_confirmed(host, times);
-        // The earlier requests are writes up to the last index, and reads that wait for no more than that, or for a round.
-        let after = if in_order {
-            self.last_write_before(query)
-        } else {
-            self.shown_by_followers()
-        };
+        let after = earlier.unwrap_or_else(|| self.shown_by_followers());
         let after = after.max(self.answered_early(Some(query)));
-        let follows_round = in_order && self.raft.reads().awaits_round();
+        let follows_round = earlier.is_some() && self.raft.reads().awaits_round();
         if !is_confirmed || follows_round || properties::needs_quorum(query) {
             // Applying earlier writes would not confirm the leadership: their acknowledgements may be older than the read.
             ReadPolicy::ReadIndex(after)
@@ -92,20 +110,64 @@ impl Replica {
         self.last_taken()
     }
 
+    /// The last entry that a read must follow so as not to overtake its ordering queue, or a write of its keys (R8). An
+    /// earlier read that a round has confirmed waits for no more than the commit index.
+    fn last_needed_by(&self, queue: OrderingQueueId, query: &Query) -> Index {
+        let own = self.writes.last_of_queues.get(&queue).copied();
+        let last = own.max(self.logged_write(query)).unwrap_or_default();
+        last.min(self.last_taken()).max(self.raft.commit())
+    }
+
+    /// Records that a request of an ordering queue needs the entry at `index`.
+    fn note_needed(&mut self, queue: Option<OrderingQueueId>, index: Index) {
+        if let Some(queue) = queue.filter(|_| index > self.applied.index) {
+            let last = self.writes.last_of_queues.entry(queue).or_default();
+            *last = index.max(*last);
+        }
+    }
+
+    /// The ordering queue of a forwarded write, for [`Self::note_taken`]. This worker's own queues know of their writes.
+    #[inline]
+    pub(super) fn forwarding_queue(write: &NewWrite) -> Option<OrderingQueueId> {
+        matches!(write.waiter, Waiter::Peer { .. }).then(|| write.ordering_queue())?
+    }
+
+    /// Records that the last write that was taken is of this ordering queue.
+    #[inline]
+    pub(super) fn note_taken(&mut self, queue: Option<OrderingQueueId>) {
+        self.note_needed(queue, self.last_taken());
+    }
+
+    /// Forgets the ordering queues that need no unapplied entry.
+    pub(crate) fn forget_served_queues(&mut self) {
+        let applied = self.applied.index;
+        self.writes.last_of_queues.retain(|_, last| *last > applied);
+    }
+
     /// Takes a read and follows its policy. Returns the read if it can be served now.
     #[inline(always)]
     pub(crate) fn take_read(
         &mut self,
         host: &mut Host,
         times: Times,
-        in_order: bool,
+        follows: Follows,
         mut read: PendingRead,
     ) -> Option<PendingRead> {
-        let mut policy = self.read_policy(host, times, &read.query, in_order);
-        // A read that is in order waits for the whole log anyway.
-        if !in_order && let Some(index) = self.logged_write(&read.query) {
+        let earlier = match follows {
+            Follows::Nothing => None,
+            Follows::Queue(queue) => Some(self.last_needed_by(queue, &read.query)),
+            Follows::Log => Some(self.last_write_before(&read.query)),
+        };
+        let mut policy = self.read_policy(host, times, &read.query, earlier);
+        // A read that is in order waits for the writes of its keys anyway.
+        if earlier.is_none()
+            && let Some(index) = self.logged_write(&read.query)
+        {
             read.is_wait_optional = true;
             policy = policy.after(index);
+        }
+        if let ReadPolicy::LocalAfter(index) | ReadPolicy::ReadIndex(index) = policy {
+            self.note_needed(read.ordering_queue(), index);
         }
         match policy {
             ReadPolicy::Local => {
@@ -157,7 +219,7 @@ impl Replica {
         let timeouts = host.timeouts(times);
         let has_waited = |read: &PendingRead| read.has_waited_enough(timeouts);
         for read in self.tell_model(host, ShardEvent::EndOptionalWaits(timeouts)) {
-            if let Some(read) = self.take_read(host, times, false, read) {
+            if let Some(read) = self.take_read(host, times, Follows::Nothing, read) {
                 self.raft.reads_mut().wait_for(self.applied.index, read);
             }
         }

@@ -113,7 +113,9 @@ impl Replica {
         if properties::has_budget(&command.op) && host.knows(Feature::Budgets) {
             command.budget_bytes = Some(self.budget_bytes(host));
         }
+        let queue = Self::forwarding_queue(&write);
         self.writes.new.add(&command, weight, write);
+        self.note_taken(queue);
         self.mark_dirty(host);
     }
 
@@ -146,11 +148,11 @@ impl Replica {
         self.proposed.rows() + self.writes.new.rows()
     }
 
-    /// Whether a blind write may join a batch of them. Not if a split may be in the log before it: the whole batch would be
+    /// Whether a blind write may join a batch of them. Not if an earlier leader's split may be in the log before it: the whole batch would be
     /// refused for one key, and later writes of the other keys would overtake it.
     #[inline]
     pub(crate) fn can_pack_blind_write(&self, host: &Host, deadline: Deadline) -> bool {
-        let keeps_slots = self.applied.term == self.raft.term() && !self.is_splitting();
+        let keeps_slots = self.applied.term == self.raft.term();
         keeps_slots && host.knows(Feature::SharedEntries) && self.writes.new.can_add_blind_write(deadline)
     }
 
@@ -199,7 +201,9 @@ impl Replica {
         (self.load).sample_write(|| Extent::of_op(host.models, &self.descriptor.span, &queued.op));
         let (model, shard) = self.model_and_state();
         host.discard(model.propose(&shard, queued.op, times.wall_ms));
+        let queue = Self::forwarding_queue(&queued.write);
         self.writes.new.add_alone(entry.data, queued.write);
+        self.note_taken(queue);
         self.mark_dirty(host);
     }
 
@@ -230,6 +234,8 @@ impl Replica {
         self.writes.new.free_buffers();
         self.proposed.free_buffers();
         self.writes.last_session = None;
+        self.forget_served_queues();
+        self.writes.last_of_queues.shrink_to_fit();
         self.model
             .forget(&self.descriptor, Outdated::Buffers(self.applied.index));
     }

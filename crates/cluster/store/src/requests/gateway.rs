@@ -25,12 +25,12 @@ use super::own_sessions::OwnSessions;
 use super::prerequisites::Prerequisites;
 use super::reply_sources::ReplySources;
 use super::{returned, spread};
-use crate::api::{ClientOutcome, ClientRequest, Refusal, RequestId, RouteMode};
+use crate::api::{ClientOutcome, ClientRequest, Refusal, RequestId, RouteMode, Target};
 use crate::host::Host;
 use crate::model::slot_model::Obstacle;
 use crate::model::{Models, movable};
 use crate::pending::deadline::Deadline;
-use crate::pending::routed::{AnswerLimit, OrderingQueueKey, Routed, Ticket};
+use crate::pending::routed::{AnswerLimit, OrderingQueueKey, Routed, ShardVersion, Ticket};
 use crate::pending::waiters::{ForLeader, Waiter};
 use crate::records::descriptor::Descriptor;
 use crate::shards::Shards;
@@ -223,6 +223,11 @@ impl Requests {
         self.queues.has(ordering_queue)
     }
 
+    /// Whether an ordering queue has a write in flight.
+    pub(crate) fn has_write_in_flight(&self, ordering_queue: OrderingQueueKey) -> bool {
+        self.queues.has_write_in_flight(ordering_queue)
+    }
+
     /// Fast path: registers a write that the caller hands directly to a local leader. Returns `None` if the write would
     /// have to wait.
     #[inline]
@@ -230,17 +235,18 @@ impl Requests {
         &mut self,
         host: &Host,
         id: RequestId,
-        ordering_queue: OrderingQueueKey,
+        (stream, target): (u64, Target),
         shard: &Descriptor,
     ) -> Option<Ticket> {
         let ticket = Ticket {
             id,
-            ordering_queue,
+            ordering_queue: OrderingQueueKey::of(stream, target),
+            slot: OrderingQueueKey::slot_among_all(stream, target),
             order: self.last_order + 1,
             write: true,
             settles: false,
             shows_no_data: false,
-            shard_version: Some(shard.epoch.version as u32),
+            shard_version: Some(ShardVersion::new(shard.shard, shard.epoch.version)),
         };
         if !self.queues.try_write(&ticket, host.id(), shard.span.movable()) {
             return None;

@@ -1,13 +1,14 @@
 //! Keeps a connection's pipelined requests in order across retries and leader changes.
 //!
-//! The requests of one stream (a connection) for one target (a slot) form an **ordering queue**. They must take effect
+//! The requests of one stream (a connection) for one target (a slot) form an **ordering queue**. So do all requests of a
+//! stream that keeps its order across slots (O8). They must take effect
 //! in arrival order, whichever route they take. Several may be in flight at once, because a leader processes a
 //! connection's requests in order. But a request can *come back* for a retry, because it was not proposed (O1) or
 //! because it has an exactly-once session and its outcome is unknown (O2). Six rules preserve the order:
 //!
 //! 1. All requests in flight are at the same store. A request for another store waits until they have completed,
 //!    because neither store would know of the other's requests. A follower that serves reads counts as a separate store
-//!    (R7). They are also routed by the same version of their shard: after a split or merge, the leader returns those with
+//!    (R7). They are also for one shard, and routed by the same version of it: after a split or merge, the leader returns those with
 //!    the old version, and would run a later one with the new version.
 //! 2. A request that came back is resent only when no later one is in flight. It is refused if a later one has, or may
 //!    have, taken effect.
@@ -42,7 +43,7 @@ use quorate_storage::StoreId;
 use rustc_hash::FxHashMap;
 
 use crate::api::Deferred;
-use crate::pending::routed::{AnswerLimit, OrderingQueueKey, Routed, Ticket};
+use crate::pending::routed::{AnswerLimit, OrderingQueueKey, Routed, ShardVersion, Ticket};
 
 pub(super) use shard_version::shard_version;
 
@@ -106,7 +107,7 @@ pub(crate) struct OrderingQueue {
     /// The store to which the requests in flight were sent (rule 1).
     at: StoreId,
     /// The [`Routed::shard_version`] of the requests in flight (rule 1).
-    shard_version: Option<u32>,
+    shard_version: Option<ShardVersion>,
     /// The highest order (sequence number) among the requests in flight.
     newest: u64,
     /// The highest order of a request that has taken effect, or may take effect.
@@ -251,6 +252,10 @@ impl OrderingQueues {
         self.queues.contains_key(&key)
     }
 
+    pub(crate) fn has_write_in_flight(&self, key: OrderingQueueKey) -> bool {
+        self.queues.get(&key).is_some_and(|queue| queue.writes > 0)
+    }
+
     /// Whether a write is in flight or waiting, except behind a read that waits for its client. Visits all queues.
     pub(crate) fn has_writes(&self) -> bool {
         self.queues.values().any(|queue| {
@@ -276,7 +281,7 @@ impl OrderingQueues {
     }
 
     /// Notes the [`Routed::shard_version`] of the next waiting request.
-    pub(crate) fn route_first_by(&mut self, key: OrderingQueueKey, shard_version: Option<u32>) {
+    pub(crate) fn route_first_by(&mut self, key: OrderingQueueKey, shard_version: Option<ShardVersion>) {
         if let Some(first) = self
             .queues
             .get_mut(&key)
@@ -456,7 +461,7 @@ impl OrderingQueues {
         let Deferred {
             id, stream, target, ..
         } = read;
-        let key = OrderingQueueKey { stream, target };
+        let key = OrderingQueueKey::of(stream, target);
         if let Some(queue) = self.queues.get_mut(&key)
             && let Some(routed) = queue.waiting.iter_mut().find(|routed| routed.request.id == id)
         {

@@ -21,12 +21,11 @@ use rustc_hash::{FxBuildHasher, FxHashSet};
 
 use crate::host::Host;
 use crate::pending::routed::OrderingQueueKey;
+use crate::pending::waiters::FORWARD_ID_STEP;
 use crate::workers::division::WORKERS_MAX;
 
-const QUEUE_HASHES: u64 = 1 << 24;
+const QUEUE_HASHES: u64 = FORWARD_ID_STEP / WORKERS_MAX as u64;
 const LEGACY_QUEUE_HASHES: u64 = 1 << 12;
-/// What one step of the counter adds to an id.
-const ID_STEP: u64 = QUEUE_HASHES * WORKERS_MAX as u64;
 /// The older half of the queues is forgotten at this number. They have long gone on at another store.
 const QUEUES_MAX: usize = 1 << 16;
 
@@ -37,7 +36,7 @@ pub(super) fn next_id(last: u64, queue: OrderingQueueKey) -> u64 {
         FxBuildHasher.hash_one(queue) % QUEUE_HASHES,
         last % WORKERS_MAX as u64,
     );
-    (last - last % ID_STEP).wrapping_add(ID_STEP) + hash * WORKERS_MAX as u64 + worker
+    (last - last % FORWARD_ID_STEP).wrapping_add(FORWARD_ID_STEP) + hash * WORKERS_MAX as u64 + worker
 }
 
 /// The sender's ordering queue, as far as the id of its request tells.

@@ -38,16 +38,14 @@ impl Store {
     #[inline(always)]
     fn may_read(&self, times: Times, replica_index: usize, queue: OrderingQueueKey, query: &Query) -> bool {
         let is_next = !self.requests.has_ordering_queue(queue);
-        is_next
-            && self.shards[replica_index].read_policy(&self.host, times, query, false) == ReadPolicy::Local
+        is_next && self.shards[replica_index].read_policy(&self.host, times, query, None) == ReadPolicy::Local
     }
 
     /// The index of the leader of `slot`, if it is here and may answer a read of one value now.
     #[inline(always)]
     fn leader_for_key(&self, times: Times, stream: u64, slot: u16, query: &Query) -> Option<usize> {
         let replica_index = self.leader_at(self.shards.place_of_slot(slot))?;
-        let target = Target::Slot(slot);
-        let queue = OrderingQueueKey { stream, target };
+        let queue = OrderingQueueKey::of(stream, Target::Slot(slot));
         (self.shards[replica_index].descriptor().has_slot(slot)
             && self.may_read(times, replica_index, queue, query))
         .then_some(replica_index)
@@ -126,7 +124,7 @@ impl Store {
             && let Some(ticket) = self.requests.write_here(
                 &self.host,
                 id,
-                OrderingQueueKey { stream, target },
+                (stream, target),
                 self.shards[replica_index].descriptor(),
             )
         {
@@ -220,8 +218,12 @@ impl Store {
 impl FastPath for Store {
     fn read(&mut self, times: Times, stream: u64, slot: u16, query: &Query) -> Option<Answer> {
         if properties::has_commands(query) {
-            let target = Target::Slot(slot);
-            return self.read_commands(times, slot, OrderingQueueKey { stream, target }, query);
+            return self.read_commands(
+                times,
+                slot,
+                OrderingQueueKey::of(stream, Target::Slot(slot)),
+                query,
+            );
         }
         let replica_index = self.leader_for_key(times, stream, slot, query)?;
         let mut rows_left = POINT_ROWS_MAX;
@@ -277,7 +279,7 @@ impl FastPath for Store {
             && let Some(ticket) = self.requests.write_here(
                 &self.host,
                 id,
-                OrderingQueueKey { stream, target },
+                (stream, target),
                 self.shards[replica_index].descriptor(),
             )
         {

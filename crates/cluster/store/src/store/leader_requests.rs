@@ -22,8 +22,9 @@ use crate::model::{Admission, Served, dispatch};
 use crate::pending::cost::Cost;
 use crate::pending::deadline::Deadline;
 use crate::pending::routed::AnswerLimit;
-use crate::pending::waiters::{ForLeader, NewWrite, PendingRead, QueuedWrite};
+use crate::pending::waiters::{ForLeader, NewWrite, OrderingQueueId, PendingRead, QueuedWrite};
 use crate::pending::waiting::Waiting;
+use crate::replica::reads::Follows;
 use crate::time::Times;
 
 impl Store {
@@ -177,15 +178,18 @@ impl Store {
                 if let Query::Oracle(query) = read.query {
                     match oracle::answer(self.control.machine(), replica, times, query) {
                         Ok(answer) => self.host.answer(read.waiter, Outcome::Done(answer)),
-                        Err(query) => {
-                            self.lead_read(times, replica_index, in_order, PendingRead { query, ..read })?
-                        }
+                        Err(query) => self.lead_read(
+                            times,
+                            replica_index,
+                            Follows::log_if(in_order),
+                            PendingRead { query, ..read },
+                        )?,
                     }
                     return Ok(());
                 }
                 // The shard's span is no matter of its model.
                 if matches!(read.query, Query::ConfirmMerge(_)) {
-                    return self.lead_read(times, replica_index, in_order, read);
+                    return self.lead_read(times, replica_index, Follows::log_if(in_order), read);
                 }
                 let (model, shard) = replica.model_and_state();
                 let interception = model.intercepts_read(&shard, &read.query, in_order);
@@ -197,8 +201,21 @@ impl Store {
                 if replica.has_leaders() {
                     return self.lead_by_model(times, replica_index, Waiting::Read(read));
                 }
-                self.lead_read(times, replica_index, in_order, read)
+                self.lead_read(times, replica_index, self.followed_by(&read), read)
             }
+        }
+    }
+
+    /// What a read must follow that has not waited in its shard's model.
+    #[inline]
+    fn followed_by(&self, read: &PendingRead) -> Follows {
+        if !read.in_order {
+            return Follows::Nothing;
+        }
+        match read.ordering_queue() {
+            // The fast path does not record which entries have its writes.
+            Some(OrderingQueueId::Here(queue)) if self.requests.has_write_in_flight(queue) => Follows::Log,
+            queue => queue.map_or(Follows::Log, Follows::Queue),
         }
     }
 
@@ -303,10 +320,10 @@ impl Store {
         &mut self,
         times: Times,
         replica_index: usize,
-        in_order: bool,
+        follows: Follows,
         read: PendingRead,
     ) -> Result<(), StoreError> {
-        if let Some(read) = self.shards[replica_index].take_read(&mut self.host, times, in_order, read) {
+        if let Some(read) = self.shards[replica_index].take_read(&mut self.host, times, follows, read) {
             let (mut context, queue, _) = self.read_context();
             queue.serve(&mut context, times, replica_index, read)?;
         }

@@ -123,7 +123,7 @@ impl Node for ThisNode<'_> {
 
     fn has_routed(&self, stream: u64, target: Target) -> bool {
         self.requests
-            .has_ordering_queue(OrderingQueueKey { stream, target })
+            .has_ordering_queue(OrderingQueueKey::of(stream, target))
     }
 
     fn ask_own_controller(&self, query: &ControlQuery) -> Option<Answer> {

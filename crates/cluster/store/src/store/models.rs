@@ -11,6 +11,7 @@ use crate::error::StoreError;
 use crate::model::leader::{LeaderAction, LeaderEvent};
 use crate::pending::waiters::QueuedWrite;
 use crate::pending::waiting::{Interruption, Waiting};
+use crate::replica::reads::Follows;
 use crate::service::{ServiceAction, ServiceEvent};
 use crate::time::Times;
 
@@ -107,7 +108,7 @@ impl Store {
         follows_log: bool,
     ) -> Result<(), StoreError> {
         match request {
-            Waiting::Read(read) => self.lead_read(times, replica_index, follows_log, read),
+            Waiting::Read(read) => self.lead_read(times, replica_index, Follows::log_if(follows_log), read),
             Waiting::Write(QueuedWrite {
                 op, session, write, ..
             }) => {

@@ -105,7 +105,8 @@ impl ReadQueue {
         Ok(())
     }
 
-    /// Takes a read that was just served. It gets a place in the queue if it needs a job or must follow one.
+    /// Takes a read that was just served. It gets a place in the queue if it needs a job or the removal of an expired key,
+    /// or must follow such a read.
     pub(super) fn submit(
         &mut self,
         context: &mut ReadContext<'_>,
@@ -115,7 +116,13 @@ impl ReadQueue {
     ) {
         let group = reader.group();
         let follows_job = reader.is_in_order() && self.first_of(group).is_some();
-        if !follows_job && !matches!(served, Served::Job(..) | Served::Task(..)) {
+        let needs_place = match served {
+            Served::Job(..) | Served::Task(..) => true,
+            // J3: it will show a later state, and so must those after it.
+            Served::After(..) | Served::AfterQueue(Some(_)) => reader.may_be_followed(),
+            _ => false,
+        };
+        if !follows_job && !needs_place {
             return self.proceed(context, times, None, reader, served);
         }
         if let Reader::Leader(read, _) = &mut reader {

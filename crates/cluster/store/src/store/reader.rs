@@ -1,6 +1,6 @@
 //! A read that the store has begun to serve, and the ways by which its answer goes back to its client.
 
-use quorate_proto::{Outcome, addressing};
+use quorate_proto::Outcome;
 use quorate_raft::Term;
 use quorate_storage::{ShardId, StoreId};
 
@@ -63,20 +63,12 @@ impl Leadership {
 }
 
 impl Reader {
-    /// The group within which answers keep their order. A forwarded read does not name its connection, so all reads
-    /// that may be of one connection share a group.
+    /// The group within which answers keep their order.
     pub(super) fn group(&self) -> ReadGroup {
         match self {
-            Self::Leader(read, Leadership { shard, .. }) => {
-                match (&read.waiter, addressing::slot_of_query(&read.query)) {
-                    (Waiter::Client(ticket), _) => ReadGroup::OrderingQueue(ticket.ordering_queue),
-                    (Waiter::Peer { store, .. }, Some(slot)) if *shard != CONTROLLER => {
-                        ReadGroup::Slot(*store, slot)
-                    }
-                    (Waiter::Peer { store, .. }, _) => ReadGroup::Shard(*store, *shard),
-                    (Waiter::Session(_) | Waiter::None | Waiter::BlindWrites(_), _) => ReadGroup::None,
-                }
-            }
+            Self::Leader(read, _) => read
+                .ordering_queue()
+                .map_or(ReadGroup::None, ReadGroup::OrderingQueue),
             Self::Follower { read, .. } => ReadGroup::Following(read.worker, read.ordering_queue),
             Self::Unrouted { .. } => ReadGroup::None,
         }
@@ -89,6 +81,11 @@ impl Reader {
             Self::Follower { .. } => true,
             Self::Unrouted { .. } => false,
         }
+    }
+
+    /// Whether later reads of a client may follow this one at a shard's leader.
+    pub(super) fn may_be_followed(&self) -> bool {
+        matches!(self, Self::Leader(read, Leadership { shard, .. }) if read.client.is_some() && *shard != CONTROLLER)
     }
 
     pub(super) fn shard(&self) -> Option<ShardId> {

@@ -11,6 +11,7 @@ use crate::membership::split_checker::propose_split;
 use crate::model::{Occasion, Released};
 use crate::pending::waiters::QueuedWrite;
 use crate::replica::execute_ahead::LookAhead;
+use crate::replica::reads::Follows;
 use crate::time::Times;
 
 /// A model runs no request while the log holds more cost than this, which is about 128 MiB. Such requests are admitted before
@@ -30,9 +31,12 @@ impl Store {
             let may_split = self.may_split(replica_index);
             match self.shards[replica_index].release(&mut self.host, times, may_split) {
                 None => return Ok(false),
-                Some(Released::Read(read)) => {
-                    self.lead_read(times, replica_index, !read.is_wait_optional, read)?
-                }
+                Some(Released::Read(read)) => self.lead_read(
+                    times,
+                    replica_index,
+                    Follows::log_if(!read.is_wait_optional),
+                    read,
+                )?,
                 Some(Released::Write(queued)) => self.take_queued(times, replica_index, queued)?,
                 Some(Released::Urgent(queued)) => {
                     self.take_queued(times, replica_index, queued)?;

@@ -42,6 +42,7 @@ impl Store {
             }
             if self.shards[replica_index].serves() {
                 self.shards[replica_index].give_up_optional_waits(&mut self.host, times);
+                self.shards[replica_index].forget_served_queues();
                 self.serve_applied(times, replica_index)?;
             }
             let (host, shards) = (&mut self.host, &mut self.shards);

@@ -20,7 +20,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "overload",
         check: "a client that asks little does not wait",
         file: "crates/cluster/store/src/api.rs",
-        original: "`self.client.unwrap_or(self.stream)`",
+        original: "`self.client.unwrap_or(self.stream & !Self::ACROSS_SLOTS)`",
         replacement: "0",
     },
     Mutant {

@@ -60,7 +60,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "later writes of a slot",
         file: "crates/cluster/redis-shard/src/participant/locks.rs",
-        original: "`self.queue.precedes_write(op)`",
+        original: "let follows = `queued.in_order` &&",
         replacement: "false",
     },
     Mutant {
@@ -69,8 +69,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "C1: a read passes a parked request of its connection",
         suite: "holds",
         check: "later writes of a slot",
-        file: "crates/cluster/redis-shard/src/participant/locks.rs",
-        original: "`in_order && self.queue.precedes_read(query)`",
+        file: "crates/cluster/redis-shard/src/participant/gate.rs",
+        original: "let follows = `read.in_order` &&",
         replacement: "false",
     },
     Mutant {

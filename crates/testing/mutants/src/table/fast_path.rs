@@ -20,8 +20,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "the fast path needs a lease",
         file: "crates/cluster/store/src/store/fast_path.rs",
-        original: "`self.shards[replica_index].read_policy(&self.host, times, query, false)` ==",
-        replacement: "match self.shards[replica_index].read_policy(&self.host, times, query, false) { \
+        original: "`self.shards[replica_index].read_policy(&self.host, times, query, None)` ==",
+        replacement: "match self.shards[replica_index].read_policy(&self.host, times, query, None) { \
                       ReadPolicy::ReadIndex(after) if after <= self.shards[replica_index].applied().index => ReadPolicy::Local, \
                       policy => policy }",
     },
@@ -33,7 +33,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         check: "the fast path waits for",
         file: "crates/cluster/store/src/store/fast_path.rs",
         original: "== `ReadPolicy::Local`",
-        replacement: "match self.shards[replica_index].read_policy(&self.host, times, query, false) { \
+        replacement: "match self.shards[replica_index].read_policy(&self.host, times, query, None) { \
                       policy @ ReadPolicy::LocalAfter(_) => policy, _ => ReadPolicy::Local }",
     },
     Mutant {
@@ -86,16 +86,6 @@ pub(super) const MUTANTS: &[Mutant] = &[
         file: "crates/cluster/redis-shard/src/sequencer.rs",
         original: "`self.watches.doubt(key, index.0)`;",
         replacement: "()",
-    },
-    Mutant {
-        area: "outcomes",
-        name: "sets-bundled-behind-a-split",
-        breaks: "a SET is refused because a split takes away the key of another, and a later write overtakes it",
-        suite: "holds",
-        check: "a split refuses only the writes",
-        file: "crates/cluster/store/src/replica/writes.rs",
-        original: "&& `!self.is_splitting()`",
-        replacement: "true",
     },
     Mutant {
         area: "outcomes",

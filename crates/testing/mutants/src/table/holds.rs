@@ -80,7 +80,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "a pop that waited for another",
         file: "crates/cluster/redis-shard/src/participant/gate.rs",
-        original: "= `self.locks.blocks_write(&pop.op, pop.session.as_ref())`",
+        original: "= `self.locks.blocks_write(&pop)`",
         replacement: "None",
     },
     Mutant {
@@ -100,7 +100,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "a hold waits for earlier writes",
         file: "crates/cluster/store/src/store/releases.rs",
-        original: "self.lead_read(times, replica_index, `!read.is_wait_optional`, read)",
+        original: "Follows::log_if(`!read.is_wait_optional`)",
         replacement: "!read.is_wait_optional && !matches!(read.query, quorate_proto::Query::LockSlots(_))",
     },
     Mutant {

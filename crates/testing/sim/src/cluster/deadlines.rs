@@ -1,9 +1,10 @@
 //! Checks that a worker answers each client request exactly once, and within its timeout of the last progress (O5 in
 //! `docs/internals/rules.md`). The check cannot tell what a request waits for. It takes as progress the success of another
-//! request of its connection and target, and any renewal of a deadline that the worker counts.
+//! request of its ordering queue, and any renewal of a deadline that the worker counts.
 
 use std::collections::BTreeMap;
 
+use quorate_store::slot_model::OrderingQueueKey;
 use quorate_store::{RequestId, Target, Times};
 
 use super::turn::Stop;
@@ -16,8 +17,8 @@ type Queue = (u64, Target);
 #[derive(Default)]
 pub(super) struct Deadlines {
     /// By queue, and in the order of their arrival.
-    requests: BTreeMap<(Queue, u64), Waiting>,
-    places: BTreeMap<RequestId, (Queue, u64)>,
+    requests: BTreeMap<(OrderingQueueKey, u64), Waiting>,
+    places: BTreeMap<RequestId, (OrderingQueueKey, u64)>,
     arrivals: u64,
     /// How often the worker has renewed a deadline, and when it last did.
     prolonged: (u64, u64),
@@ -34,6 +35,7 @@ struct Waiting {
 
 impl Deadlines {
     pub(super) fn taken(&mut self, id: RequestId, queue: Queue, times: Times, timeout_ms: u32) {
+        let queue = OrderingQueueKey::of(queue.0, queue.1);
         self.arrivals += 1;
         let waiting = Waiting {
             id,

@@ -8,6 +8,7 @@ use quorate_storage::ShardId;
 
 use crate::api::{ClientRequest, Target};
 use crate::host::Host;
+use crate::pending::routed::ShardVersion;
 use crate::shards::Shards;
 use crate::shards::router::Place;
 
@@ -18,7 +19,7 @@ pub(crate) fn shard_version(
     shards: &Shards,
     place: Option<Place>,
     request: &ClientRequest,
-) -> Option<u32> {
+) -> Option<ShardVersion> {
     if request.target == Target::Slot(Unsplittable::HOME_SLOT)
         && may_end_at_coordinator(host, shards, request)
     {
@@ -33,11 +34,10 @@ pub(crate) fn shard_version(
         .map_or(epoch, |neighbor| neighbor.descriptor.epoch)
         .version;
     if request.target == Target::Slot(Unsplittable::HOME_SLOT) {
-        return Some(
-            version as u32 ^ u32::from(movable_in_doubt(host, shards, shard, version, request)) << 24,
-        );
+        let in_doubt = movable_in_doubt(host, shards, shard, version, request);
+        return Some(ShardVersion::new(shard, version ^ u64::from(in_doubt) << 24));
     }
-    Some(version as u32)
+    Some(ShardVersion::new(shard, version))
 }
 
 /// The number of the request's movable key space if the shard may have given that away in this version, and otherwise 0. A

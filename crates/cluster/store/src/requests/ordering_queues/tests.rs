@@ -29,7 +29,7 @@ fn routed(order: u64, body: ForwardBody) -> Routed {
         own_session: None,
         in_question: None,
         needs_coordinator: false,
-        shard_version: Some(1),
+        shard_version: Some(super::ShardVersion::new(quorate_storage::ShardId(1), 1)),
         room: super::AnswerLimit::Any,
     }
 }
