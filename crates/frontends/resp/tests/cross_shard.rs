@@ -43,6 +43,7 @@ pub(crate) fn run(seed: u64) {
         only_a_script_that_shows_its_keys_is_overtaken,
         work_is_not_announced_behind_a_write_that_failed,
         requests_that_would_wait_for_each_other_are_gathered,
+        the_full_order_waits_only_between_shards_and_after_reads,
         steps_wait_for_a_write_that_has_passed_them,
         steps_that_have_not_run_are_sent_again,
         a_script_that_leaves_its_slot_is_sent_on_with_those_behind_it,
@@ -66,7 +67,8 @@ fn send(node: &mut Harness, pipeline: &str) {
 /// The number of steps, if this is a gathered pipeline.
 fn steps(request: &ClientRequest) -> usize {
     match &request.body {
-        ForwardBody::Write(Op::CrossShard(cross_shard)) => match &cross_shard.work {
+        ForwardBody::Write(Op::CrossShard(cross_shard))
+        | ForwardBody::Read(Query::CrossShard(cross_shard)) => match &cross_shard.work {
             Work::Run { run, .. } => gathered::steps(run).count(),
             _ => 0,
         },
@@ -146,7 +148,7 @@ fn a_pipeline_waits_where_its_order_asks_for_it() {
         ),
         (
             "GET a; RENAME a b; RENAME b c; GET c",
-            ["a ** c", "a ** c", "a * * c"],
+            ["a ** c", "a ** c", "a ** c"],
         ),
         (
             "RENAME c d; EVAL x 2 a b; EVAL x 2 a c; EVAL x 2 b c",
@@ -192,6 +194,47 @@ fn requests_that_would_wait_for_each_other_are_gathered() {
             "{pipeline}"
         );
     }
+}
+
+/// The keys `b`, `c` and `f` are in one shard, and `a`, `d` and `e` in the other.
+#[cfg_attr(test, test)]
+fn the_full_order_waits_only_between_shards_and_after_reads() {
+    let many_reads = ["GET a; GET b"; 9].join("; ");
+    for (pipeline, expected) in [
+        ("SET b 1; INCR c; HSET f x 1; GET c; HGETALL f", "bcfcf"),
+        ("SET a 1; SET b 1; SET c 1", "a bc"),
+        ("GET a; GET b; GET d", "a b d"),
+        ("SET a 1; SET b 1; SET d 1; SET c 1", "a *3"),
+        ("SET b 1; GET c; SET f 1; GET b; SET c 1", "bc *3"),
+        ("HSET b x 1; LPUSH c b", "b c"),
+        ("GET b; MSET c 1; MSET f 1", "bcf"),
+        ("SET b 1; QUORATE MODE cluster; SET b 2", "b b"),
+        ("QUORATE READS stale; GET a; GET b; SET b 1", "ab b"),
+        (&many_reads, "a *17"),
+    ] {
+        let mut node = session(PipelineOrder::Full);
+        send(&mut node, pipeline);
+        expect_sent(&waves(&mut node, succeed), expected);
+        assert!(node.session.has_answered(), "{pipeline}");
+    }
+
+    // The first write of the next pipeline is gathered too, until that saves nothing.
+    let mut node = session(PipelineOrder::Full);
+    for (pipeline, expected) in [
+        ("SET a 1; SET b 1; SET d 1; SET c 1", "a *3"),
+        ("SET a 1; SET b 1; SET d 1; SET c 1", "*4"),
+        ("SET b 1; SET c 1", "bc"),
+        ("SET a 1; SET b 1; SET d 1; SET c 1", "a *3"),
+    ] {
+        send(&mut node, pipeline);
+        expect_sent(&waves(&mut node, succeed), expected);
+    }
+
+    // The parts of one command do not wait for each other.
+    let mut node = session(PipelineOrder::Full);
+    node.view.is_atomic = false;
+    send(&mut node, "SET b 1; MSET a 1 b 1 d 1; SET d 1");
+    expect_sent(&waves(&mut node, succeed), "b abd d");
 }
 
 #[cfg_attr(test, test)]
@@ -258,6 +301,8 @@ fn every_write_keeps_the_order_that_it_declares() {
     for spec in writes().filter(|spec| !spec.alone) {
         for order in [PipelineOrder::Work, PipelineOrder::Full] {
             let mut node = session(order);
+            // The key `1` is in the other shard.
+            node.view.routes = view(&[0, 12_000]).routes;
             send(&mut node, &format!("LPOP a; {}", example(spec)));
             let follows = spec.order == PipelineRole::Announces || order == PipelineOrder::Full;
             let first = node.take();
@@ -270,7 +315,7 @@ fn every_write_keeps_the_order_that_it_declares() {
                 let output = node.output();
                 let is_refused = node.take().is_empty() && output.contains("-NOTAPPLIED an earlier write");
                 assert!(
-                    is_refused,
+                    is_refused == (spec.order == PipelineRole::Announces),
                     "requests are sent in their order: {} behind {output}",
                     spec.name
                 );

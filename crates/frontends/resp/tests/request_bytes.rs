@@ -15,6 +15,7 @@ use quorate_proto::{
     Answer, COORDINATOR_SLOT, CoordinatorReason, Epoch, ForwardBody, Op, PeerMessage, Query, Reply, Request,
     Run, Unsplittable, Work,
 };
+use quorate_resp::PipelineOrder;
 use quorate_storage::ShardId;
 use quorate_store::{ClientOutcome, ClientRequest, Refusal, ShardRoute, Target};
 use siphasher::sip::SipHasher13;
@@ -66,6 +67,8 @@ fn setups(database: u8) -> Vec<Setup> {
 fn connect(setup: Setup) -> (Harness, FakeStore) {
     let mut node = Harness::new(view(&[0, 8192]), 1);
     (node.view.cluster_version, node.view.is_atomic) = (setup.version, setup.is_atomic);
+    // The order of the releases that these versions belong to.
+    node.view.config.pipeline_order = PipelineOrder::Work;
     for route in &mut node.view.routes {
         route.leader = Some(node.view.store);
     }

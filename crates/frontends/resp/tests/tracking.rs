@@ -30,10 +30,10 @@ fn invalidate(client: &mut Harness, key: impl Into<Bytes>) -> bool {
 #[test]
 fn an_invalidation_waits_for_the_replies_under_way_and_for_no_later_one() {
     let (mut client, _) = connect();
-    client.line("GET other");
+    client.line("GET {k}other");
     client.line("GET k");
     assert!(invalidate(&mut client, "k"));
-    client.line("GET later");
+    client.line("GET {k}later");
     let reads = client.take();
     client.complete(&reads[1], ClientOutcome::Done(Answer::Bulk("old".into())));
     assert_eq!(client.output(), "");

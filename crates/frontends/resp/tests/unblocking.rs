@@ -240,6 +240,8 @@ fn the_error_of_an_unblock_does_not_hide_a_write_with_an_unknown_outcome() {
 fn a_wait_that_its_cancellation_may_overtake_is_short() {
     let mut client = Scene::new("BLPOP a 0", Form::Alone, 0).client;
     client = Harness::new(client.view, 2);
+    // Under the full order, the wait is sent only when the push has ended.
+    client.view.config.pipeline_order = quorate_resp::PipelineOrder::Work;
     client.line("RPUSH a element\r\nBLPOP a 0");
     let wait = client.take().into_iter().find(is_wait).unwrap();
     assert_eq!(wait.timeout_ms, 250 + Wait::GRACE_MS);

@@ -253,7 +253,7 @@ settings! {
         /// How far the commands of a pipeline keep their order across slots.
         ///
         /// See [guarantees.md](../guarantees.md#order-in-a-pipeline).
-        pipeline_order: Choice<PipelineOrder> as PipelineOrder = PipelineOrder::Work;
+        pipeline_order: Choice<PipelineOrder> as PipelineOrder = PipelineOrder::Full;
         /// Memory limit for one connection whose client sends commands and does not read the replies.
         ///
         /// The memory holds commands that have not run yet, and the replies to the others. Most clients send a whole

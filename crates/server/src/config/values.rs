@@ -28,7 +28,7 @@ pub enum PipelineOrder {
     Slot,
     /// Also, pushes, messages, scripts and transactions follow the writes before them.
     Work,
-    /// All commands keep their order. Pipelines on several slots go through the coordinator.
+    /// All commands keep their order, as in Redis.
     Full,
 }
 

@@ -16,6 +16,7 @@ use quorate_store::{RequestId, Target};
 use super::auth::Success;
 use super::context::NodeCommand;
 use super::part::MakePart;
+use super::pipeline::PipelineOrder;
 use super::reply::Shape;
 use super::reply::muting::Muting;
 use super::reply_queue::Entry;
@@ -126,6 +127,19 @@ impl<'a> CommandContext<'a> {
     /// Whether an earlier command is in flight, or has failed and the client may not know that yet.
     pub(crate) fn follows_others(&self) -> bool {
         !self.session.replies.is_empty() || self.session.pipeline.has_failure()
+    }
+
+    /// Whether all commands of the connection take effect in their order.
+    pub(crate) fn keeps_full_order(&self) -> bool {
+        self.session.pipeline_order(&self.driver) == PipelineOrder::Full
+    }
+
+    /// Makes later commands wait for those in flight, before a change of mode. The store does not order one mode's requests
+    /// with the other's.
+    pub(crate) fn finish_pipeline(&mut self) {
+        if !self.session.replies.is_empty() {
+            self.run_alone();
+        }
     }
 
     /// Whether all earlier commands in flight are validated reads of other slots: an MGET or EXISTS that reads without

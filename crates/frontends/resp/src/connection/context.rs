@@ -262,11 +262,15 @@ impl NodeView {
     }
 
     /// The route of a slot.
+    #[inline]
     #[must_use]
     pub fn route_of(&self, slot: u16) -> Option<&ShardRoute> {
+        let at = self
+            .routes
+            .partition_point(|route| route.span.slots().end <= slot);
         self.routes
-            .iter()
-            .find(|route| route.span.slots().contains(&slot))
+            .get(at)
+            .filter(|route| route.span.first_slot() <= slot)
     }
 
     /// Whether the cluster's version supports a feature.

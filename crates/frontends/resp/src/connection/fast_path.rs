@@ -6,6 +6,7 @@
 
 use quorate_model_redis::request::Access;
 use quorate_proto::{Answer, ForwardBody, Query};
+use quorate_store::slot_model::OrderingQueueKey;
 use quorate_store::{FastPath, ReadFrom, Target, Times};
 
 use super::dispatch::REQUESTS_PER_CALL;
@@ -15,30 +16,36 @@ use super::reply_queue::Entry;
 use super::{ClientContext, ClientSession};
 
 impl ClientSession {
-    /// The store's fast path, unless the command would overtake one that it must follow, or is under ONCE (the
-    /// exactly-once wrapper) or CLIENT TRACKING.
+    /// The store's fast path and the command's footprint, unless the command would overtake one that it must follow, or is
+    /// under ONCE (the exactly-once wrapper) or CLIENT TRACKING.
     #[inline(always)]
     fn fast_path<'c>(
         &mut self,
         ctx: &'c mut ClientContext<'_>,
         slot: u16,
-    ) -> Option<(&'c mut dyn FastPath, Times)> {
+        access: Access,
+    ) -> Option<(&'c mut dyn FastPath, Times, Footprint)> {
         self.pipeline.follow(self.pipeline_rules(ctx));
+        let footprint = self.in_shard(ctx, Footprint::plain(slot, access));
+        let queue = OrderingQueueKey::of(footprint.stream(self.stream()), Target::Slot(slot));
         // The store has not seen `ctx.requests` yet. If there are many, assume a conflict instead of searching them.
         let may_overtake = ctx.requests.len() > REQUESTS_PER_CALL
-            || ctx
-                .requests
-                .iter()
-                .any(|earlier| earlier.target == Target::Slot(slot));
+            || (ctx.requests.iter())
+                .any(|earlier| OrderingQueueKey::of(earlier.stream, earlier.target) == queue);
         let is_plain = self.executing.once.is_none() && self.client.tracking.is_none();
-        if may_overtake || !is_plain || !self.pipeline.is_free(Footprint::plain(slot, Access::Write)) {
+        if may_overtake
+            || !is_plain
+            || !self
+                .pipeline
+                .is_free(&self.replies, self.replies.next(), footprint)
+        {
             return None;
         }
         let times = Times {
             mono_us: self.executing.now_us,
             wall_ms: ctx.wall_ms,
         };
-        Some((ctx.fast_path.as_deref_mut()?, times))
+        Some((ctx.fast_path.as_deref_mut()?, times, footprint))
     }
 
     /// Whether reads may take the fast path, which asks only leaders and reserves no memory for its answers.
@@ -57,12 +64,12 @@ impl ClientSession {
         if !self.may_read_fast()
             || others
                 .iter()
-                .any(|(slot, _)| self.fast_path(ctx, *slot).is_none())
+                .any(|(slot, _)| self.fast_path(ctx, *slot, Access::Read).is_none())
         {
             return None;
         }
-        let (store, times) = self.fast_path(ctx, *first)?;
-        store.read_together(times, stream, reads)
+        let (store, times, footprint) = self.fast_path(ctx, *first, Access::Read)?;
+        store.read_together(times, footprint.stream(stream), reads)
     }
 
     /// Replies to a read if the store can answer it at once. Returns whether it has replied.
@@ -76,8 +83,8 @@ impl ClientSession {
     ) -> bool {
         let (stream, protocol) = (self.stream(), self.client.protocol);
         if self.may_read_fast()
-            && let Some((store, times)) = self.fast_path(ctx, slot)
-            && let Some(answer) = store.read(times, stream, slot, query)
+            && let Some((store, times, footprint)) = self.fast_path(ctx, slot, Access::Read)
+            && let Some(answer) = store.read(times, footprint.stream(stream), slot, query)
         {
             let (bytes, answer) = (answer.bytes(), shape.resolve_time(answer, ctx.wall_ms));
             if self.replies.is_empty() {
@@ -108,9 +115,10 @@ impl ClientSession {
     ) -> bool {
         let (id, stream) = (self.request_id(self.replies.next()), self.stream());
         let timeout_ms = ctx.node.config.request_timeout_ms;
-        let is_taken = self
-            .fast_path(ctx, slot)
-            .is_some_and(|(store, times)| store.write(times, id, stream, slot, body, timeout_ms));
+        let Some((store, times, footprint)) = self.fast_path(ctx, slot, Access::Write) else {
+            return false;
+        };
+        let is_taken = store.write(times, id, footprint.stream(stream), slot, body, timeout_ms);
         if is_taken {
             let entry_id = self.replies.push(Entry::Single {
                 shape,
@@ -118,8 +126,7 @@ impl ClientSession {
                 slot,
                 write: true,
             });
-            self.replies
-                .swap_footprint(entry_id, Some(Footprint::plain(slot, Access::Write)));
+            self.replies.swap_footprint(entry_id, Some(footprint));
         }
         is_taken
     }

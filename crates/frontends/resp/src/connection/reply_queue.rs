@@ -262,6 +262,25 @@ impl ReplyQueue {
             .footprint
     }
 
+    /// Like [`Self::footprint`], if that request is the only one of its command.
+    #[inline]
+    pub(crate) fn footprint_of_command(&self, entry_id: u32) -> Option<Footprint> {
+        let item = self.entries.get(entry_id.wrapping_sub(self.head) as usize)?;
+        item.footprint
+            .filter(|_| matches!(item.entry, Entry::Single { .. }))
+    }
+
+    /// The id of the first entry of the command that has this one.
+    pub(crate) fn command_of(&self, entry_id: u32) -> u32 {
+        match self.entries.get(entry_id.wrapping_sub(self.head) as usize) {
+            Some(Item {
+                entry: Entry::Part { command_id, .. },
+                ..
+            }) => *command_id,
+            _ => entry_id,
+        }
+    }
+
     /// The footprints of this entry and the later ones with their ids, in order.
     pub(crate) fn footprints_from(&self, entry_id: u32) -> impl Iterator<Item = (u32, Footprint)> {
         let all = self.entries.iter().enumerate();

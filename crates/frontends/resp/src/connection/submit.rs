@@ -9,9 +9,10 @@ use quorate_model_redis::request::{Access, Request, Scope, View, Work};
 use quorate_model_redis::slot_of;
 use quorate_proto::{Destination, Feature, ForwardBody, Op, Query};
 use quorate_random::mix;
-use quorate_store::Target;
+use quorate_store::{ReadFrom, Target};
 
-use super::pipeline::{Footprint, Held, Payload};
+use super::envelope::Envelope;
+use super::pipeline::{Footprint, Held, Payload, PipelineOrder};
 use super::reply::Shape;
 use super::reply_queue::Entry;
 use super::{ClientContext, ClientSession, Part};
@@ -41,14 +42,20 @@ impl ClientSession {
         }
         let rules = self.pipeline_rules(ctx);
         self.pipeline.follow(rules);
-        let footprint = Footprint::of(&request, destination, rules.allows_cross_shard);
-        let envelope = self.envelope(self.replies.next(), self.executing.once, ctx);
+        let (envelope, footprint) = self.address(
+            ctx,
+            Footprint::of(&request, destination, rules.allows_cross_shard),
+        );
         let (slot, access) = (destination.slot(), request.access());
         let is_plain_read = access == Access::Read
             && shape == Shape::Plain
             && !request.is_transaction()
             && request.scope() != Scope::CodeStorage;
-        if is_plain_read && self.pipeline.is_free(footprint) {
+        if is_plain_read
+            && self
+                .pipeline
+                .is_free(&self.replies, self.replies.next(), footprint)
+        {
             let read = envelope.encode(request, destination, rules.cluster_version);
             if !matches!(&read.body, ForwardBody::Read(query) if self.try_fast_read(ctx, slot, query, shape))
             {
@@ -69,6 +76,42 @@ impl ClientSession {
             );
         }
         Ok(())
+    }
+
+    /// The envelope for the next entry's request, and its footprint in the queue that the store will keep it in.
+    #[inline]
+    fn address(&self, ctx: &ClientContext<'_>, footprint: Footprint) -> (Envelope, Footprint) {
+        let entry_id = self.replies.next();
+        let mut envelope = self.envelope(entry_id, self.executing.once, ctx);
+        let mut footprint = footprint.read_from(envelope.read_from);
+        // A follower keeps the order only within a slot, so it would answer a pipeline one read at a time.
+        if envelope.read_from == ReadFrom::Follower
+            && self.orders_shards(ctx)
+            && footprint.is_read()
+            && !self.pipeline.is_free(&self.replies, entry_id, footprint)
+        {
+            envelope.read_from = ReadFrom::Leader;
+        }
+        if envelope.read_from == ReadFrom::Leader || !footprint.is_read() {
+            footprint = self.in_shard(ctx, footprint);
+        }
+        envelope.stream = footprint.stream(envelope.stream);
+        (envelope, footprint)
+    }
+
+    /// Whether the store is to keep this connection's requests in order within each shard (O8).
+    #[inline]
+    fn orders_shards(&self, ctx: &ClientContext<'_>) -> bool {
+        self.pipeline_order(ctx) == PipelineOrder::Full && ctx.node.knows(Feature::OrderInShards)
+    }
+
+    /// Adds its shard to the footprint of a request for a leader, if the order asks for that.
+    #[inline]
+    pub(super) fn in_shard(&self, ctx: &ClientContext<'_>, footprint: Footprint) -> Footprint {
+        if !self.orders_shards(ctx) {
+            return footprint;
+        }
+        footprint.in_shard(|slot| Some(ctx.node.route_of(slot)?.span.first_slot()))
     }
 
     /// Builds the request for the command that is being executed.
@@ -152,10 +195,9 @@ impl ClientSession {
         body: ForwardBody,
     ) {
         let access = Access::of(matches!(body, ForwardBody::Write(_)));
-        let entry_id = self.await_answer(slot, access, spec.form.into());
-        let envelope = self.envelope(entry_id, self.executing.once, ctx);
-        let footprint = Footprint::plain(slot, access);
         self.pipeline.follow(self.pipeline_rules(ctx));
+        let (envelope, footprint) = self.address(ctx, Footprint::plain(slot, access));
+        let entry_id = self.await_answer(slot, access, spec.form.into());
         if self.pipeline.try_pass(&mut self.replies, entry_id, footprint) {
             return ctx.requests.push(envelope.wrap(Target::Slot(slot), body));
         }

@@ -96,7 +96,7 @@ fn replies_keep_the_order_of_commands_whatever_the_order_of_outcomes() {
 fn request_ids_name_connection_and_place() {
     let (mut node, _) = harness();
     node.line("GET a");
-    node.line("GET b");
+    node.line("GET {a}b");
     let ids: Vec<RequestId> = node.take().iter().map(|request| request.id).collect();
     assert_eq!(ids, [RequestId(7 << 32), RequestId(7 << 32 | 1)]);
     assert_eq!(ClientSession::connection_of(ids[1]), 7);

@@ -259,8 +259,8 @@ impl Plan {
                 pipeline_order: *rng.pick(&[
                     PipelineOrder::Slot,
                     PipelineOrder::Work,
-                    PipelineOrder::Work,
-                    PipelineOrder::Work,
+                    PipelineOrder::Full,
+                    PipelineOrder::Full,
                     PipelineOrder::Full,
                 ]),
                 ..ClientLimits::default()

@@ -256,6 +256,7 @@ fn mode(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
         b"cluster" | b"direct" => (RouteMode::Redirect, Numbering::CLUSTER),
         _ => return Err(Failure::Syntax),
     };
+    ctx.finish_pipeline();
     ctx.client_mut().routing.choose(mode, numbering);
     if args.is(2, "direct") {
         ctx.client_mut().routing.is_direct = true;

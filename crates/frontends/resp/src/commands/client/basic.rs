@@ -225,6 +225,9 @@ fn reset(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
     pubsub::unsubscribe_all(ctx);
     tracking::end(ctx);
     ctx.muting().switch_on();
+    if ctx.routing().mode != ctx.node.mode_default {
+        ctx.finish_pipeline();
+    }
     let (node, client) = (ctx.node, ctx.client_mut());
     client.protocol = Protocol::Resp2;
     client.routing.reset(node.mode_default, node.numbering);

@@ -105,6 +105,10 @@ fn read_each(
         ctx.reply(|writer| reply.write(writer));
         return Ok(());
     }
+    // Under the full order, a command with several requests stalls its connection. As one request it can be gathered.
+    if ctx.node.is_atomic && read_from != ReadFrom::Stale && ctx.keeps_full_order() && ctx.follows_others() {
+        return data::send_whole(ctx, spec, args);
+    }
     // No validation: one key needs none, an old cluster does not support it, and a stale read promises no consistency.
     if keys == 1 || !ctx.node.knows(Feature::CrossShard) || read_from == ReadFrom::Stale {
         ctx.start_per_key(command, args, keys, make);
@@ -132,17 +136,23 @@ pub(crate) fn mset(ctx: &mut CommandContext<'_>, spec: &CommandSpec, args: &Args
     if args.len().is_multiple_of(2) {
         return Err(Failure::Arity("mset"));
     }
-    let set: MakePart = |args, part| {
-        write_part(Op::Set {
-            key: args.bytes(2 * part + 1),
-            value: args.bytes(2 * part + 2),
-            expiry: SetExpiry::Clear,
-            condition: SetCondition::Always,
-            get: false,
-        })
-    };
+    // Only a command with one request keeps its order without a wait.
+    if args.len() == 3 && ctx.keeps_full_order() {
+        return ctx.write(spec, args, set_pair(args, 0));
+    }
+    let set: MakePart = |args, part| write_part(set_pair(args, part));
     let all_ok = AllOk::new(Outcomes::of_writes(slot(ctx, args, 2)?));
     write_each(ctx, spec, args, 2, all_ok, set)
+}
+
+fn set_pair(args: &Args, pair: usize) -> Op {
+    Op::Set {
+        key: args.bytes(2 * pair + 1),
+        value: args.bytes(2 * pair + 2),
+        expiry: SetExpiry::Clear,
+        condition: SetCondition::Always,
+        get: false,
+    }
 }
 
 /// `DEL key [key ...]`, and UNLINK

@@ -4,7 +4,7 @@
 //! before its hash exists. A command like this LPUSH *announces* work. [`Footprint::follows`] says whether a request must
 //! wait for an earlier one, and [`Footprint::builds_on`] whether it must be refused if that one fails.
 //!
-//! The store keeps the order within a slot. Requests for the coordinator of cross-shard transactions have the pseudo-slot
+//! The store keeps the order within a slot, and on request within a shard (O8). Requests for the coordinator of cross-shard transactions have the pseudo-slot
 //! `COORDINATOR_SLOT`. A shard *returns* a script that needs other slots: it applies nothing, and the coordinator runs it.
 //!
 //! Codes such as Q3 name rules in `docs/internals/rules.md`.
@@ -14,7 +14,7 @@ use quorate_model_redis::commands::announcer_number;
 use quorate_model_redis::request::wire::BodyView;
 use quorate_model_redis::request::{Access, Request, StepView, View};
 use quorate_proto::{COORDINATOR_SLOT, Destination, ForwardBody, Query, Run};
-use quorate_store::{ClientRequest, Target};
+use quorate_store::{ClientRequest, ReadFrom, Target};
 
 /// How strictly the commands of a pipeline keep their order across slots. A command that goes through the coordinator
 /// always keeps it, and so does a script that may use undeclared keys.
@@ -24,9 +24,9 @@ pub enum PipelineOrder {
     Slot,
     /// In addition, a command that announces work, such as a push to a queue, waits for the writes before it, and
     /// scripts keep their position.
-    #[default]
     Work,
-    /// All commands keep their order.
+    /// All commands keep their order, as in Redis.
+    #[default]
     Full,
 }
 
@@ -37,6 +37,8 @@ const NO_SLOT: u16 = u16::MAX;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Footprint {
     pub(super) slot: u16,
+    /// The first slot of the request's shard, if the store keeps it in order with the connection's others for that shard.
+    pub(super) shard: Option<u16>,
     /// For a script or a transaction at the coordinator, the slot of its first key.
     home: u16,
     pub(super) writes: bool,
@@ -48,12 +50,10 @@ pub(crate) struct Footprint {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Role {
     Plain,
-    /// A part of an MGET or an EXISTS.
-    OptimisticRead,
-    /// The wait of a blocking pop, which writes when it is woken.
-    Pop,
+    /// A read whose answer may be of any age, so that its order among other such reads means nothing.
+    StaleRead,
     /// A command that announces work to other clients, or its wait if it blocks. The number is its
-    /// [`announcer_number`], which identifies the command: under `Work`, one LPUSH need not wait for another.
+    /// [`announcer_number`], which identifies the command: one LPUSH does not build on another.
     Announces(u8),
     /// PUBLISH or SPUBLISH. With every order it follows the commands before it, so that a subscriber finds what they wrote.
     Publishes,
@@ -65,6 +65,7 @@ impl Footprint {
     /// A write to an unknown slot.
     pub(crate) const ANY_WRITE: Self = Self {
         slot: NO_SLOT,
+        shard: None,
         home: NO_SLOT,
         writes: true,
         may_leave_slot: false,
@@ -108,7 +109,6 @@ impl Footprint {
     #[inline]
     pub(super) fn of_part(request: &ClientRequest) -> Self {
         let (role, access) = match &request.body {
-            ForwardBody::Read(Query::OptimisticRead(_)) => (Role::OptimisticRead, Access::Read),
             // The write of a blocking command follows its wait without passing the pipeline, so the wait stands for it.
             ForwardBody::Read(Query::Wait(wait)) => (role_of_wait(&wait.run), Access::Read),
             ForwardBody::Read(_) | ForwardBody::Manage(_) => (Role::Plain, Access::Read),
@@ -121,10 +121,47 @@ impl Footprint {
             Target::Slot(slot) => slot,
             Target::Slots { .. } | Target::Shard(_) | Target::Key { .. } => NO_SLOT,
         };
-        Self {
+        let footprint = Self {
             role,
             ..Self::plain(slot, access)
+        };
+        footprint.read_from(request.read_from)
+    }
+
+    /// The same footprint, for a request that these replicas may answer if it is a read.
+    #[inline]
+    pub(crate) fn read_from(mut self, replicas: ReadFrom) -> Self {
+        if replicas == ReadFrom::Stale && !self.writes && self.role == Role::Plain {
+            self.role = Role::StaleRead;
         }
+        self
+    }
+
+    /// The same footprint, for a request that the store is to keep in order within its shard, if it can. `first_slot_of`
+    /// finds the shard of a slot.
+    ///
+    /// Slot 0 keeps its own order, because it also stands for databases that may be in other shards.
+    #[inline]
+    pub(crate) fn in_shard(mut self, first_slot_of: impl FnOnce(u16) -> Option<u16>) -> Self {
+        if !self.is_barrier() && self.slot != DATABASES_SLOT && self.role != Role::Publishes {
+            self.shard = first_slot_of(self.slot);
+        }
+        self
+    }
+
+    /// The stream of the request, given that of its connection.
+    #[inline]
+    pub(crate) fn stream(self, connection: u64) -> u64 {
+        match self.shard {
+            Some(_) => connection | ClientRequest::ACROSS_SLOTS,
+            None => connection,
+        }
+    }
+
+    /// Whether the request only reads.
+    #[inline]
+    pub(crate) fn is_read(self) -> bool {
+        !self.writes
     }
 
     /// Whether the request may use any slot.
@@ -143,7 +180,7 @@ impl Footprint {
     /// Whether the request waits only for barriers, unless the order is `Full`.
     #[inline]
     pub(super) fn is_plain(self) -> bool {
-        matches!(self.role, Role::Plain | Role::OptimisticRead | Role::Pop) && self.slot != COORDINATOR_SLOT
+        matches!(self.role, Role::Plain | Role::StaleRead) && self.slot != COORDINATOR_SLOT
     }
 
     /// Whether the request only reads, and runs no script or transaction.
@@ -167,11 +204,23 @@ impl Footprint {
         }
     }
 
+    /// Whether the store, or the coordinator, keeps the two requests in order.
+    #[inline]
+    pub(super) fn shares_queue(self, other: Self) -> bool {
+        self.shard == other.shard && (self.shard.is_some() || self.shares_slot(other))
+    }
+
+    /// Under `Full`, whether this request follows all that the `previous` command's has waited for.
+    #[inline]
+    pub(super) fn continues(self, previous: Self) -> bool {
+        self.shares_queue(previous) && previous.role != Role::StaleRead
+    }
+
     /// Whether this request must be held while `earlier` is in flight.
     pub(super) fn follows(self, earlier: Self, order: PipelineOrder) -> bool {
         // Any request would overtake a script that its shard returns (Q3). Otherwise, one in the same slot need not wait,
         // because the store keeps their order.
-        if earlier.may_leave_slot || self.shares_slot(earlier) {
+        if earlier.may_leave_slot || self.shares_slot(earlier) && self.shares_queue(earlier) {
             return earlier.may_leave_slot;
         }
         if [self.slot, earlier.slot] == [COORDINATOR_SLOT; 2] {
@@ -187,7 +236,8 @@ impl Footprint {
                 PipelineOrder::Slot => self.may_leave_slot,
                 PipelineOrder::Work => self.may_leave_slot || self.builds_on(earlier, order),
                 PipelineOrder::Full => {
-                    (self.role, earlier.role) != (Role::OptimisticRead, Role::OptimisticRead)
+                    let are_stale = [self.role, earlier.role] == [Role::StaleRead; 2];
+                    !self.shares_queue(earlier) && !are_stale || self.builds_on(earlier, order)
                 }
             }
     }
@@ -195,9 +245,7 @@ impl Footprint {
     /// Whether this request must not take effect unless `earlier`, a write to another slot, has (Q1).
     pub(super) fn builds_on(self, earlier: Self, order: PipelineOrder) -> bool {
         let announces = match (order, self.role) {
-            (PipelineOrder::Full, Role::Pop | Role::Announces(_)) => true,
-            (PipelineOrder::Full, _) => self.writes,
-            (PipelineOrder::Slot, _) | (_, Role::Plain | Role::OptimisticRead | Role::Pop) => false,
+            (PipelineOrder::Slot, _) | (_, Role::Plain | Role::StaleRead) => false,
             (_, Role::Announces(_) | Role::Publishes) => self.role != earlier.role,
             (_, Role::Program) => true,
         };
@@ -215,13 +263,7 @@ fn home_of(request: &Request) -> u16 {
 }
 
 fn role_of_wait(run: &Run) -> Role {
-    let Some(step) = run.commands.first().map(|command| StepView::of(command)) else {
-        return Role::Plain;
-    };
-    match role_of_step(step) {
-        Role::Plain if step.spec().is_some_and(|spec| spec.writes) => Role::Pop,
-        role => role,
-    }
+    (run.commands.first()).map_or(Role::Plain, |command| role_of_step(StepView::of(command)))
 }
 
 #[inline]

@@ -2,7 +2,7 @@
 //! pipeline, and hands its replies back to them (Q6).
 //!
 //! Their order is then kept by their position in that request, and not by a round trip for each. It goes to their shard
-//! if they share a slot, and otherwise to the coordinator of cross-shard transactions.
+//! if they share one, and otherwise to the coordinator of cross-shard transactions.
 //! `quorate_model_redis::scripts::gathered` runs it there.
 //!
 //! Whatever has certainly not run is held again. If that is all of it, for example because one step needs a shard that
@@ -29,6 +29,9 @@ const KEYS_MAX: usize = 2048;
 
 /// How many of the requests must wait for another one of them, before the coordinator is quicker than the waits.
 const CROSS_SHARD_WAITS_MIN: usize = 2;
+
+/// How many reads must wait for a request to another shard, before the coordinator's locks are quicker than the waits.
+const READ_WAITS_MIN: usize = 16;
 
 /// What is to be done with the first held requests.
 pub(super) enum Plan {
@@ -97,16 +100,24 @@ impl Held {
 
 impl Pipeline {
     /// Decides on the first held request, which has no earlier one to wait for. Picks the longest prefix of `held` that
-    /// fits the limits, saves enough waits, and does not end in a plain read.
+    /// fits the limits and saves enough waits. Unless these are many, it neither begins nor ends with a plain read.
     pub(super) fn plan(&mut self, replies: &ReplyQueue) -> Plan {
-        // A read goes by itself, since the first step always counts, and a long reply is better sent in parts.
-        let first = self.held.front().filter(|first| !first.footprint.is_plain_read());
+        // A read is cheaper by itself, and a long reply is better sent in parts.
+        let waits_min = |first: &Held| {
+            if first.footprint.is_plain_read() {
+                READ_WAITS_MIN
+            } else {
+                1
+            }
+        };
+        let first = self
+            .held
+            .front()
+            .filter(|first| self.rules.may_gather() && self.waits >= waits_min(first));
         let Some((first, database)) = first.and_then(|first| Some((first, first.typed()?.database()))) else {
             return Plan::Alone;
         };
-        if !self.rules.may_gather() || self.waits == 0 {
-            return Plan::Alone;
-        }
+        let begins_with_read = first.footprint.is_plain_read();
         let (slot, crosses) = (
             first.footprint.slot,
             self.rules.allows_cross_shard && database == 0,
@@ -117,6 +128,7 @@ impl Pipeline {
             .map(|(at, _)| at);
         let (mut chosen, mut held) = (None, self.held.iter().enumerate().peekable());
         let (mut waits, mut keys, mut bytes, mut is_local) = (0, 0, 0, slot != COORDINATOR_SLOT);
+        let (mut read_waits, mut is_one_shard) = (0, is_local);
         for (entry_id, footprint) in replies.footprints_from(first.entry_id()) {
             let Some((at, next)) = held.next_if(|(_, next)| next.entry_id() == entry_id) else {
                 // This request has passed the held ones. If it is a read, it may be deferred until they have replied.
@@ -127,6 +139,7 @@ impl Pipeline {
                 continue;
             };
             is_local &= footprint.slot == slot && next.envelope.session.is_none();
+            is_one_shard &= footprint.shares_queue(first.footprint) && next.envelope.session.is_none();
             let fits = next.fits(database, crosses) && (is_local || crosses);
             let Some(request) = next.typed().filter(|_| fits) else {
                 break;
@@ -140,13 +153,14 @@ impl Pipeline {
                 break;
             }
             waits += usize::from(at > 0 && next.waits);
+            read_waits += usize::from(at > 0 && next.waits && footprint.is_plain_read());
             let is_worth = waits
-                >= if is_local || slot == COORDINATOR_SLOT {
+                >= if is_one_shard || slot == COORDINATOR_SLOT {
                     1
                 } else {
                     CROSS_SHARD_WAITS_MIN
                 };
-            if is_worth && !footprint.is_plain_read() {
+            if is_worth && !begins_with_read && !footprint.is_plain_read() || read_waits >= READ_WAITS_MIN {
                 chosen = Some((at + 1, awaited));
             }
         }
@@ -155,10 +169,12 @@ impl Pipeline {
             Some((_, Some(awaited))) => Plan::Await(awaited),
             Some((count, None)) => Plan::Gather(count),
             None => {
-                // Looking at them again for each one that is sent would take quadratic time.
+                // Looking at them again for each one that is sent would take quadratic time. A write after reads gets its
+                // own look.
                 self.held
                     .iter_mut()
                     .take(seen)
+                    .take_while(|held| !begins_with_read || held.footprint.is_plain_read())
                     .for_each(|held| held.may_gather = false);
                 Plan::Alone
             }
@@ -175,6 +191,7 @@ impl Pipeline {
         let destination =
             router::route(&request, &NoShardMap, conditions).expect("any destination is allowed");
         let envelope = Envelope {
+            stream: steps[0].envelope.stream & !ClientRequest::ACROSS_SLOTS,
             session: None,
             read_from: ReadFrom::Leader,
             ..steps[0].envelope

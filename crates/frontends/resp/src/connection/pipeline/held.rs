@@ -3,7 +3,7 @@
 use quorate_model_redis::request::Request;
 use quorate_model_redis::request::router::{self, Allowed, Conditions, NoShardMap};
 use quorate_proto::{CoordinatorReason, Destination, ForwardBody, Op};
-use quorate_store::ClientRequest;
+use quorate_store::{ClientRequest, Refusal};
 
 use super::Footprint;
 use crate::connection::Part;
@@ -18,6 +18,8 @@ pub(crate) struct Held {
     pub(super) waits: bool,
     /// Whether it may be sent as a step of a gathered pipeline.
     pub(super) may_gather: bool,
+    /// Set if it is not to be sent, because its shard has been without a leader while it was held.
+    pub(super) refusal: Option<Refusal>,
 }
 
 /// What a held request asks for.
@@ -38,6 +40,7 @@ impl Held {
             footprint,
             waits: false,
             may_gather: false,
+            refusal: None,
         }
     }
 

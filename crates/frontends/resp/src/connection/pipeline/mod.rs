@@ -1,10 +1,12 @@
-//! Keeps a connection's requests in order across slots (rules Q). Within a slot the store does that.
+//! Keeps a connection's requests in order across shards (rules Q). Within a slot or a shard the store does that.
 //!
-//! Requests to different shards run concurrently, so a pipelined LPUSH could become visible before the HSET that it
-//! announces. To prevent that, each request leaves a [`Footprint`] in its entry of the reply queue until it has its
-//! outcome, and a request that must follow an earlier one is held here. Plain requests (such as GET or HSET, which
-//! announce no work) for other slots may pass it, so a pipeline of pairs of HSET and LPUSH takes two commits in all. Held
-//! requests that would also wait for each other are gathered, and travel as the *steps* of one request.
+//! Requests to different shards would run concurrently, so a pipelined SET of a flag could become visible before the data
+//! that it stands for. To prevent that, each request leaves a [`Footprint`] in its entry of the reply queue until it has
+//! its outcome, and a request that must follow an earlier one is held here. Held requests that would also wait for each
+//! other are gathered, and travel as the *steps* of one request.
+//!
+//! Under the weaker orders, plain requests (such as GET or HSET, which announce no work) for other slots may pass a held
+//! one, so a pipeline of pairs of HSET and LPUSH takes two commits in all.
 //!
 //! A script may turn out to need keys outside its slot. Its shard then returns it without running it, and it is sent to
 //! the coordinator of cross-shard transactions. So nothing is sent while such a script is in flight (Q3).
@@ -73,6 +75,9 @@ pub(crate) struct Pipeline {
     awaited: Option<u32>,
     /// Set while a gathered pipeline is in flight, or waits for the requests that have passed its steps.
     is_gathering: bool,
+    /// Whether the last held write was gathered, and ordered within its shard. The next pipeline is probably alike, and saves a commit if its
+    /// first write is gathered too.
+    was_gathered: bool,
     /// The requests in flight that may have to be sent again: a script that may leave its slot, or the steps of a gathered
     /// pipeline. Nothing else is sent meanwhile.
     in_flight: Vec<Held>,
@@ -113,10 +118,11 @@ impl Pipeline {
     /// Registers a plain request as sent if it has nothing to wait for. Otherwise it must go through [`Pipeline::admit`].
     #[inline(always)]
     pub(crate) fn try_pass(&self, replies: &mut ReplyQueue, entry_id: u32, footprint: Footprint) -> bool {
-        let passes = if self.is_free(footprint) {
+        let passes = if self.is_free(replies, entry_id, footprint) {
             self.awaited_read(replies, entry_id, footprint).is_none()
         } else {
             footprint.is_plain()
+                && !self.expects_steps(footprint)
                 && !self.has_failure()
                 && replies.has(entry_id)
                 && self.is_next(replies, entry_id, footprint)
@@ -159,32 +165,48 @@ impl Pipeline {
         }
     }
 
-    /// Whether a request can be sent without comparing it with those in flight.
+    /// Whether the request of this entry, which may be the next one, can be sent without comparing it with those in flight.
     #[inline]
-    pub(crate) fn is_free(&self, footprint: Footprint) -> bool {
+    pub(crate) fn is_free(&self, replies: &ReplyQueue, entry_id: u32, footprint: Footprint) -> bool {
         footprint.is_plain()
             && self.barriers == 0
             && !self.is_gathering
-            && self.rules.order != PipelineOrder::Full
-            && (self.held.is_empty() || !self.held_slots.contains_key(&footprint.slot))
+            && !self.expects_steps(footprint)
+            && match self.rules.order {
+                // All requests in flight share the queue of the last one, unless they are the parts of one command.
+                PipelineOrder::Full => {
+                    let previous = || replies.footprint_of_command(entry_id.wrapping_sub(1));
+                    entry_id == replies.first()
+                        || self.held.is_empty()
+                            && previous().is_some_and(|previous| footprint.continues(previous))
+                }
+                _ => self.held.is_empty() || !self.held_slots.contains_key(&footprint.slot),
+            }
     }
 
-    /// The read that a write waits for in a run of requests for one slot, as in the databases 1 to 15. The store would
-    /// make it wait too, but here the requests after it can be gathered.
+    /// Whether a request is likely to be the first step of a gathered pipeline.
+    #[inline]
+    fn expects_steps(&self, footprint: Footprint) -> bool {
+        self.was_gathered && footprint.writes
+    }
+
+    /// The read that a write waits for in a run of requests that the store keeps in order. The store would make it wait too,
+    /// but here the requests after it can be gathered.
     #[inline]
     fn awaited_read(&self, replies: &ReplyQueue, entry_id: u32, footprint: Footprint) -> Option<u32> {
         let earlier = |back: u32| {
             let earlier = replies.footprint(entry_id.wrapping_sub(back));
-            earlier.filter(|earlier| earlier.slot == footprint.slot)
+            earlier.filter(|earlier| earlier.shares_queue(footprint))
         };
         let waits = footprint.writes && !earlier(1)?.writes && earlier(2).is_some();
         (waits && self.may_gather_slot(footprint.slot)).then_some(entry_id.wrapping_sub(1))
     }
 
-    /// Whether the reads and writes of a slot are gathered. Not if several slots have such requests: in the store, they
-    /// wait side by side.
+    /// Whether the reads and writes of a slot are gathered. Not if several slots have such requests and need no order among
+    /// them: in the store, they wait side by side.
     fn may_gather_slot(&self, slot: u16) -> bool {
-        self.rules.may_gather() && self.held_slots.keys().all(|held| *held == slot)
+        self.rules.may_gather()
+            && (self.rules.order == PipelineOrder::Full || self.held_slots.keys().all(|held| *held == slot))
     }
 
     /// Sends a new request to `out`, or holds it if it must wait. If `has_more_input`, the caller must call
@@ -212,8 +234,8 @@ impl Pipeline {
         let lingers = has_more_input
             && self.rules.may_gather()
             && self.rules.allows_cross_shard
-            && footprint.is_often_awaited(self.rules.order);
-        let goes = if self.is_free(footprint) {
+            && (footprint.is_often_awaited(self.rules.order) || self.expects_steps(footprint));
+        let goes = if self.is_free(replies, entry_id, footprint) {
             self.awaited_read(replies, entry_id, footprint).is_none()
         } else {
             !lingers && self.is_next(replies, entry_id, footprint)
@@ -221,6 +243,7 @@ impl Pipeline {
         self.barriers += usize::from(footprint.is_barrier());
         replies.swap_footprint(entry_id, Some(footprint));
         if goes {
+            self.was_gathered &= !footprint.writes;
             return self.send(replies, held, out);
         }
         (held.waits, held.may_gather) = (self.follows_held(footprint), held.can_be_step(replies));
@@ -291,14 +314,22 @@ impl Pipeline {
 
     /// The nearest earlier entry whose request must end before this one is sent. No earlier request may be held.
     fn blocker(&self, replies: &ReplyQueue, entry_id: u32, footprint: Footprint) -> Option<u32> {
-        let mut alike_at = None;
+        let (mut alike_at, command_id) = (None, replies.command_of(entry_id));
         for (at, earlier) in replies.footprints_before(entry_id) {
-            if footprint.follows(earlier, self.rules.order) {
+            // The parts of one command have no order among themselves.
+            let order = match self.rules.order {
+                PipelineOrder::Full if replies.command_of(at) == command_id => PipelineOrder::Work,
+                order => order,
+            };
+            if footprint.follows(earlier, order) {
                 return Some(at);
             }
             // An earlier request of the same kind has already waited for the same requests, except those of its own
-            // slot. Stopping here keeps long pipelines linear.
+            // slot or command. Stopping here keeps long pipelines linear.
             if footprint.is_like(earlier)
+                && (replies.command_of(at) == command_id
+                    || replies.footprint_of_command(at).is_some()
+                    || order != PipelineOrder::Full)
                 && (earlier.slot == footprint.slot || *alike_at.get_or_insert(earlier.slot) != earlier.slot)
             {
                 break;
@@ -318,6 +349,10 @@ impl Pipeline {
             self.failures.add_refused();
             self.forget(replies, held.entry_id());
             let outcome = ClientOutcome::NotApplied(Refusal::EarlierFailed);
+            self.ended.push_back((held.envelope.id, outcome));
+        } else if let Some(refusal) = held.refusal {
+            let outcome = ClientOutcome::NotApplied(refusal);
+            self.end(replies, held.entry_id(), &outcome);
             self.ended.push_back((held.envelope.id, outcome));
         } else if held.footprint.may_leave_slot {
             out.push(held.clone().encode(self.rules.cluster_version));
@@ -344,6 +379,9 @@ impl Pipeline {
         }
         let plan = self.plan(replies);
         self.is_gathering = !matches!(plan, Plan::Alone);
+        if footprint.writes {
+            self.was_gathered = self.is_gathering && footprint.shard.is_some();
+        }
         match plan {
             Plan::Await(entry_id) => self.awaited = Some(entry_id),
             Plan::Gather(count) => {
@@ -383,8 +421,29 @@ impl Pipeline {
                 return Completed::Rerouted;
             }
         }
+        if let ClientOutcome::NotApplied(refusal @ (Refusal::NoLeader(_) | Refusal::NoMajority { .. })) =
+            *outcome
+        {
+            self.refuse_shard(replies.footprint(entry_id), refusal);
+        }
         self.end(replies, entry_id, outcome);
         Completed::Final
+    }
+
+    /// Marks the held requests for a shard in which a request has waited for a leader in vain. If each of them waited as
+    /// long again in its turn, those for other shards between them would hardly get on.
+    #[cold]
+    fn refuse_shard(&mut self, failed: Option<Footprint>, refusal: Refusal) {
+        let Some(shard) = failed.and_then(|failed| failed.shard) else {
+            return;
+        };
+        for held in self
+            .held
+            .iter_mut()
+            .filter(|held| held.footprint.shard == Some(shard))
+        {
+            (held.refusal, held.may_gather) = (Some(refusal), false);
+        }
     }
 
     /// Addresses a script that has left its slot to the coordinator.
