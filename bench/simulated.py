@@ -9,6 +9,7 @@ import report
 
 LOADS = {
     "keys": "SET",
+    "pipelines": "pipelines of 16 SETs",
     "transactions": "MULTI on two random keys",
     "databases": "SET in nine databases",
     "tikv": "TiKV's transactions",

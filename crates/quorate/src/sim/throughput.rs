@@ -11,6 +11,7 @@ use crate::cli::Failure;
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Loads:
   keys          SET of a random key
+  pipelines     a pipeline of 16 SETs of random keys
   transactions  MULTI with two SETs of random keys
   databases     SET of a random key in databases 1 to 9
   tikv          an optimistic transaction that reads and writes two random ordered keys

@@ -17,6 +17,7 @@ const KEYS: u64 = 1_000_000;
 const VALUE: Bytes = Bytes::from_static(&[b'v'; 128]);
 /// Their slots, 3300 and 15495, are far apart, so that they are in different shards.
 const HOT_KEYS: [&str; 2] = ["b", "a"];
+const PIPELINE_LENGTH: usize = 16;
 const BUSY_DATABASES: u64 = 9;
 /// So many clients share a key space of etcd.
 const CLIENTS_PER_KEY_SPACE: usize = 16;
@@ -29,6 +30,8 @@ pub(super) type Operation = Pin<Box<dyn Future<Output = Result<(), Error>>>>;
 pub enum BenchmarkLoad {
     /// `SET` of a random key.
     Keys,
+    /// A pipeline of 16 `SET`s of random keys.
+    Pipelines,
     /// `MULTI` with a `SET` of each of two random keys.
     Transactions,
     /// `SET` of a random key. The clients are spread over databases 1 to 9.
@@ -46,8 +49,9 @@ pub enum BenchmarkLoad {
 
 impl BenchmarkLoad {
     /// All loads.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Keys,
+        Self::Pipelines,
         Self::Transactions,
         Self::Databases,
         Self::Tikv,
@@ -61,6 +65,7 @@ impl BenchmarkLoad {
     pub fn name(self) -> &'static str {
         match self {
             Self::Keys => "keys",
+            Self::Pipelines => "pipelines",
             Self::Transactions => "transactions",
             Self::Databases => "databases",
             Self::Tikv => "tikv",
@@ -72,7 +77,11 @@ impl BenchmarkLoad {
 
     /// The operations per second under which a cluster with so many workers settles: few, but enough for the schedulers.
     pub(super) fn light_per_second(self, workers: u64) -> u64 {
-        let per_worker = if self == Self::Tikv { 8 } else { 24 };
+        let per_worker = match self {
+            Self::Pipelines => 4,
+            Self::Tikv => 8,
+            _ => 24,
+        };
         per_worker * workers.max(6)
     }
 
@@ -108,9 +117,11 @@ impl BenchmarkLoad {
         } else if self == Self::Tikv {
             return Box::pin(read_and_write(Txn::new(link.clone()), keys));
         }
-        let [first, second] = keys.map(|key| vec!["SET".into(), key, VALUE]);
+        let set = |key| vec!["SET".into(), key, VALUE];
+        let [first, second] = keys.map(set);
         let commands = match self {
             Self::Keys | Self::Databases => vec![first],
+            Self::Pipelines => (0..PIPELINE_LENGTH).map(|_| set(key(rng.below(KEYS)))).collect(),
             _ => vec![vec!["MULTI".into()], first, second, vec!["EXEC".into()]],
         };
         pipeline(link, commands)

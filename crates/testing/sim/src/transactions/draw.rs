@@ -102,6 +102,20 @@ impl Draw {
         (0..3).flat_map(pair).collect()
     }
 
+    /// Commands on one key each. Within a shard they are in flight together, whatever their slots.
+    pub(super) fn singles(&mut self) -> Vec<Command> {
+        let writes = self.rng.range(1, 4);
+        let mut commands = Vec::from_iter((0..writes).map(|_| self.single()));
+        commands.extend(self.single_reads(2));
+        commands
+    }
+
+    /// Up to `most` reads of one key each.
+    pub(super) fn single_reads(&mut self, most: u64) -> Vec<Command> {
+        let count = self.rng.range(1, most);
+        (0..count).map(|_| Command::Read(self.key(0..KEYS))).collect()
+    }
+
     /// A script that only reads, and may declare too few of its keys.
     pub(super) fn read_only_script(&mut self) -> Command {
         let count = self.rng.range(1, 3);

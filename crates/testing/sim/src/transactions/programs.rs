@@ -23,7 +23,7 @@ pub(super) async fn writer(harness: Harness) -> Result<(), Violation> {
             client.once(old, &Command::Multi(commands)).await?;
         }
         let set = harness.set();
-        match harness.below(14) {
+        match harness.below(16) {
             0..4 => client.once(set, &harness.draw(Draw::any)).await?,
             4 | 5 => {
                 let keys = harness.draw(|draw| draw.keys(0..KEYS));
@@ -62,6 +62,7 @@ pub(super) async fn writer(harness: Harness) -> Result<(), Violation> {
                 }
             }
             10 => _ = client.pipeline(set, &harness.draw(Draw::alternation)).await?,
+            11 | 12 => _ = client.pipeline(set, &harness.draw(Draw::singles)).await?,
             _ => _ = client.pipeline(set, &[harness.draw(Draw::any)]).await?,
         }
     }
@@ -79,12 +80,14 @@ pub(super) async fn reader(harness: Harness) -> Result<(), Violation> {
         })
         .await
     {
-        let read = if harness.one_in(4) {
-            Draw::read_only_script
-        } else {
-            Draw::read
+        let reads = match harness.below(64) {
+            // Enough to be gathered, if they go to several shards.
+            0 => harness.draw(|draw| draw.single_reads(48)),
+            1..8 => harness.draw(|draw| draw.single_reads(4)),
+            8..22 => vec![harness.draw(Draw::read_only_script)],
+            _ => vec![harness.draw(Draw::read)],
         };
-        client.pipeline(harness.set(), &[harness.draw(read)]).await?;
+        client.pipeline(harness.set(), &reads).await?;
     }
     Ok(())
 }

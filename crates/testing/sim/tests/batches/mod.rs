@@ -37,6 +37,7 @@ mod holds;
 mod links;
 mod messages;
 mod one_shard;
+mod order;
 mod panics;
 mod passes;
 mod patterns;
@@ -74,6 +75,7 @@ pub(crate) fn all() -> Vec<fn(u64) -> Played> {
         blocked::SCENES,
         handovers::SCENES,
         patterns::SCENES,
+        order::SCENES,
     ]
     .concat()
 }

@@ -11,6 +11,7 @@
 //! | `cluster`, `client` | running a program in the simulator |
 //! | `promises`, `replies` | what must be the same |
 //! | `coverage` | whether each feature has met each route |
+//! | `order` | the order of a connection's commands, as other clients see it |
 //! | `picks` | the distribution of random commands on each route |
 //! | `shrink` | making a failing program smaller |
 //!
@@ -23,6 +24,7 @@ mod cluster;
 mod commands;
 mod coverage;
 mod operator;
+mod order;
 #[cfg(test)]
 mod picks;
 mod program;
@@ -112,9 +114,29 @@ fn every_route_gives_the_same_results() {
     }
 }
 
+#[test]
+fn every_route_keeps_the_order_of_a_connection() {
+    let seeds = if std::env::var_os("QUORATE_LONG").is_some() {
+        LONG_SEEDS
+    } else {
+        SEEDS
+    };
+    for (seed, route) in (1..=seeds).flat_map(|seed| ROUTES.map(|route| (seed, route))) {
+        if let Err(failure) = order::check(route, seed) {
+            panic!(
+                "seed {seed}, route {}: it does not hold that {}\n{}",
+                route.name, failure.property, failure.detail
+            );
+        }
+    }
+}
+
 /// The entry point for mutation testing.
 #[allow(dead_code, reason = "the search for mutants calls it")]
 pub(crate) fn run(seed: u64) -> Checked {
+    ROUTES
+        .into_iter()
+        .try_for_each(|route| order::check(route, seed))?;
     let program = program::generate(seed);
     let expected = Expected::record(&program, seed)?;
     ROUTES
@@ -135,13 +157,13 @@ fn run_by(route: &str, seed: u64) {
 /// A worker knew the epoch after a database's move, but not the new shard, and a write to another database went first.
 #[test]
 fn a_write_to_a_moved_database_is_not_overtaken_while_its_shard_is_unknown() {
-    run_by("full-order", 2);
+    run_by("work-order", 2);
 }
 
 /// ONCE STATUS needed a second question, which was refused because a later write of its pipeline had failed.
 #[test]
 fn a_later_failure_does_not_refuse_once_status() {
-    run_by("full-order", 29);
+    run_by("work-order", 29);
 }
 
 /// A push waited for a lock, and the blocking pop after it timed out meanwhile.

@@ -34,7 +34,7 @@ pub(super) const PLAINEST: Route = Route {
     nodes: 1,
     shards: 1,
     workers: 1,
-    order: PipelineOrder::Work,
+    order: PipelineOrder::Full,
     depth: 1,
     reads_from_followers: false,
     has_listeners: true,
@@ -74,9 +74,9 @@ pub(super) const ROUTES: [Route; 9] = [
         ..PIPELINED
     },
     Route {
-        name: "full-order",
+        name: "work-order",
         workers: 3,
-        order: PipelineOrder::Full,
+        order: PipelineOrder::Work,
         changes: &[Change::Split, Change::Merge, Change::MoveDatabase],
         ..PIPELINED
     },
@@ -112,6 +112,16 @@ pub(super) const ROUTES: [Route; 9] = [
 impl Route {
     pub(super) fn is_plainest(&self) -> bool {
         self.name == PLAINEST.name
+    }
+
+    /// The same cluster under the default order, with clients that send whole pipelines of bare commands.
+    pub(super) fn with_default_order(self) -> Self {
+        Self {
+            order: PipelineOrder::default(),
+            depth: usize::MAX,
+            wraps_commands: false,
+            ..self
+        }
     }
 
     /// The followers of each shard.
