@@ -155,7 +155,7 @@ fn a_pipeline_in_one_shard_takes_the_trips_of_one_command(seed: u64) -> Played {
         (B, "get b; get f", "0"),
         (A, "incr b; incr f", "2"),
         (A, "mset b 1; del f", "2"),
-        (A, "get b; hgetall {f}2", "1"),
+        (A, "get b; hlen {f}2", "1"),
     ] {
         let trips = trips(&mut stage, node, commands, 8)?;
         expect(
