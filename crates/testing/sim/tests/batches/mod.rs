@@ -38,6 +38,7 @@ mod links;
 mod messages;
 mod one_shard;
 mod order;
+mod order_outages;
 mod panics;
 mod passes;
 mod patterns;
@@ -76,6 +77,7 @@ pub(crate) fn all() -> Vec<fn(u64) -> Played> {
         handovers::SCENES,
         patterns::SCENES,
         order::SCENES,
+        order_outages::SCENES,
     ]
     .concat()
 }

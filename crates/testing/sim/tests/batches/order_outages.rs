@@ -1,0 +1,192 @@
+//! Scripted tests of what the order of a connection costs its other commands when something waits or fails (O8, Q7).
+
+use quorate_proto::Manage;
+use quorate_sim::script::MessageKind;
+use quorate_sim::{SECOND, Violation};
+
+use super::Played;
+use super::stage::{A, B, COORDINATOR, SHARD_A, SHARD_B, Sent, Stage, expect, is_raft_of};
+
+scenes! {
+    commands_for_other_shards_go_on_beside_a_key_that_stays_locked
+    a_command_behind_one_for_a_locked_key_has_a_timeout_of_its_own
+    commands_for_other_shards_go_on_between_commands_over_a_lost_shard
+    plain_commands_need_no_coordinator
+    a_pipelined_mget_needs_no_coordinator
+    a_split_of_the_former_leader_refuses_no_command
+    a_read_of_an_expired_key_waits_for_a_long_script
+    a_blocking_pop_follows_a_write_of_its_connection
+    pipelined_reads_go_on_while_writes_stall
+}
+
+/// The slot of the key `f`. That of `b` is a little higher, in the same shard.
+const SLOT_F: u16 = 3168;
+
+/// The replies that a connection has after at most `seconds`.
+fn replies_within(stage: &mut Stage, sent: Sent, seconds: u64) -> Result<Vec<String>, Violation> {
+    let began = stage.world.now_us();
+    while !stage.is_answered(sent) && stage.world.now_us() < began + seconds * SECOND {
+        stage.pass(10)?;
+    }
+    Ok(stage.world.replies(sent.0))
+}
+
+fn commands_for_other_shards_go_on_beside_a_key_that_stays_locked(seed: u64) -> Played {
+    let mut stage = Stage::new(seed)?;
+    let finish = stage.leave_prepared("mset a 1 b 1", "OK")?;
+    let sent = stage.send(A, &["incr b; incr c"; 40].join("; "));
+    let replies = replies_within(&mut stage, sent, 20)?;
+    expect(&replies.len().to_string(), "80")?;
+    stage.deliver(finish);
+    stage.end()
+}
+
+fn a_command_behind_one_for_a_locked_key_has_a_timeout_of_its_own(seed: u64) -> Played {
+    let mut seen = Vec::new();
+    for (node, commands) in [
+        (A, "get b; get f"),
+        (B, "get b; get f"),
+        (A, "incr b; incr f"),
+        (B, "incr b; incr f"),
+    ] {
+        let mut stage = Stage::new(seed)?;
+        let finish = stage.leave_prepared("mset a 1 b 1", "OK")?;
+        let sent = stage.send(node, commands);
+        seen.push(replies_within(&mut stage, sent, 20)?.pop().unwrap_or_default());
+        stage.deliver(finish);
+        stage.end()?;
+    }
+    expect(&seen.join(" "), "nil nil 1 1")
+}
+
+fn commands_for_other_shards_go_on_between_commands_over_a_lost_shard(seed: u64) -> Played {
+    let mut stage = Stage::new(seed)?;
+    let majority = stage.detain(|passing| is_raft_of(passing, SHARD_B));
+    stage.pass(4000)?;
+    let mut counts = Vec::new();
+    for commands in [
+        "incr b; incr a",
+        "mget b f; incr a",
+        "mget a b; incr c",
+        "mset a 1 b 1; incr c",
+        "eval return~1 1 b; get a",
+    ] {
+        let sent = stage.send(A, &[commands; 400].join("; "));
+        counts.push(replies_within(&mut stage, sent, 6)?.len().to_string());
+        stage.world.disconnect(sent.0);
+    }
+    expect(&counts.join(" "), "800 800 800 800 800")?;
+    stage.lose(majority);
+    stage.end()
+}
+
+fn plain_commands_need_no_coordinator(seed: u64) -> Played {
+    let mut seen = Vec::new();
+    for outage_ms in [0, 4000] {
+        let mut stage = Stage::new(seed)?;
+        let decider = stage.decider;
+        let majority = stage.detain(move |passing| is_raft_of(passing, decider));
+        stage.pass(outage_ms)?;
+        let sent = stage.send(A, &["incr a; incr b"; 40].join("; "));
+        seen.push(replies_within(&mut stage, sent, 20)?.pop().unwrap_or_default());
+        stage.lose(majority);
+        stage.end()?;
+    }
+    expect(&seen.join(" "), "40 40")
+}
+
+fn a_pipelined_mget_needs_no_coordinator(seed: u64) -> Played {
+    let mut stage = Stage::new(seed)?;
+    let decider = stage.decider;
+    let majority = stage.detain(move |passing| is_raft_of(passing, decider));
+    stage.pass(4000)?;
+    stage.check(A, "mget a b", "[nil nil]")?;
+    let mut seen = Vec::new();
+    for commands in ["incr c; mget a b", "incr c; mget b f; mget b f"] {
+        let sent = stage.send(A, commands);
+        seen.push(replies_within(&mut stage, sent, 20)?.pop().unwrap_or_default());
+    }
+    expect(&seen.join(" "), "[nil nil] [nil nil]")?;
+    stage.lose(majority);
+    stage.end()
+}
+
+fn a_split_of_the_former_leader_refuses_no_command(seed: u64) -> Played {
+    for (node, delay_ms) in [(A, 10), (COORDINATOR, 10), (A, 25), (COORDINATOR, 25)] {
+        let mut stage = Stage::new(seed)?;
+        stage.slow_commits(SHARD_B, 30);
+        let split = Manage::Split {
+            slot: Some(SLOT_F + 1),
+            ids: None,
+        };
+        let last = |stage: &Stage| stage.world.log_terms(A, SHARD_B).len();
+        let before = last(&stage);
+        stage.world.wish(B, SHARD_B, split);
+        while last(&stage) == before {
+            assert!(stage.world.now_us() < 30 * SECOND, "the split is proposed");
+            stage.pass(1)?;
+        }
+        stage.world.ask_transfer(SHARD_B, A);
+        let mut sent = stage.send(node, "ping");
+        for _ in 0..30 {
+            sent = stage.send_more(sent, "incr b; incr f");
+            stage.pass(delay_ms)?;
+        }
+        let expected = (1..=30).fold("PONG".to_owned(), |text, value| format!("{text} {value} {value}"));
+        expect(&stage.replies(sent)?.join(" "), &expected)?;
+        stage.end()?;
+    }
+    Ok(())
+}
+
+fn a_read_of_an_expired_key_waits_for_a_long_script(seed: u64) -> Played {
+    let mut stage = Stage::new(seed)?;
+    stage.world.set_clocks_right();
+    stage.check(B, "set b old px 50", "OK")?;
+    stage.world.set_round_us(4 * SECOND);
+    let script = stage.send(B, "eval return~redis.call('incr',KEYS[1]) 1 f");
+    stage.pass(100)?;
+    let sent = stage.send(B, "get b");
+    expect(&replies_within(&mut stage, sent, 20)?.join(" "), "nil")?;
+    expect(&stage.reply(script)?, "1")?;
+    stage.world.set_round_us(1000);
+    stage.end()
+}
+
+fn a_blocking_pop_follows_a_write_of_its_connection(seed: u64) -> Played {
+    for pop in [
+        "blpop b 0",
+        "blpop b c 0",
+        "blpop b f 0",
+        "blmove b f left left 0",
+    ] {
+        let mut stage = Stage::new(seed)?;
+        stage.check(B, "rpush b 1", "1")?;
+        let commits = stage
+            .detain(|passing| passing.kind() == MessageKind::AppendResponse && is_raft_of(passing, SHARD_A));
+        let sent = stage.send(COORDINATOR, &format!("set a 1; {pop}"));
+        stage.pass(40)?;
+        stage.check(B, "llen b", "1")?;
+        stage.deliver(commits);
+        expect(&stage.reply(sent)?, "[b 1] | 1")?;
+        stage.end()?;
+    }
+    Ok(())
+}
+
+fn pipelined_reads_go_on_while_writes_stall(seed: u64) -> Played {
+    let mut stage = Stage::steady(quorate_sim::Setup::new(3), seed)?;
+    stage.world.stall_disk(A, 3 * SECOND);
+    stage.world.stall_disk(COORDINATOR, 3 * SECOND);
+    let write = stage.send(B, "set b 1");
+    stage.pass(20)?;
+    let reads = [(B, "get b"), (B, "get b; get f"), (A, "get f; get b")];
+    let reads = reads.map(|(node, commands)| stage.send(node, commands));
+    stage.pass(1000)?;
+    let answered = reads.map(|sent| stage.is_answered(sent));
+    expect(
+        &format!("{} {answered:?}", stage.is_answered(write)),
+        "false [true, true, true]",
+    )?;
+    stage.end()
+}
