@@ -133,8 +133,16 @@ struct Writes {
     stamp_ms: u64,
     /// The memory budget of new entries, and the tick in which it was computed.
     budget: Option<(u64, u64)>,
-    /// For an ordering queue, the last entry that has one of its forwarded writes, or that one of its reads waits for.
-    last_of_queues: FxHashMap<OrderingQueueId, Index>,
+    awaited_by_queues: FxHashMap<OrderingQueueId, AwaitedEntries>,
+}
+
+/// The last entries that the requests of an ordering queue wait for.
+#[derive(Clone, Copy, Default)]
+struct AwaitedEntries {
+    /// It has one of its forwarded writes, or one of its reads needs it.
+    required: Index,
+    /// One of its reads waits for it, but only for a while (R8).
+    optional: Index,
 }
 
 /// What a leader knows of the entries at the front of its backlog (A12).

@@ -15,7 +15,7 @@
 use quorate_proto::{ArchiveQuery, KeySpace, Query, ReadIndex, properties};
 use quorate_raft::Index;
 
-use super::Replica;
+use super::{AwaitedEntries, Replica};
 use crate::host::Host;
 use crate::model::{Extent, ShardEvent};
 use crate::pending::waiters::{NewWrite, OrderingQueueId, PendingRead, Waiter};
@@ -110,18 +110,30 @@ impl Replica {
         self.last_taken()
     }
 
-    /// The last entry that a read must follow so as not to overtake its ordering queue, or a write of its keys (R8). An
-    /// earlier read that a round has confirmed waits for no more than the commit index.
-    fn last_needed_by(&self, queue: OrderingQueueId, query: &Query) -> Index {
-        let own = self.writes.last_of_queues.get(&queue).copied();
-        let last = own.max(self.logged_write(query)).unwrap_or_default();
-        last.min(self.last_taken()).max(self.raft.commit())
+    /// What a read must follow so as not to overtake its ordering queue. An earlier read that a round has confirmed waits
+    /// for no more than the commit index.
+    fn awaited_by(&self, queue: OrderingQueueId) -> AwaitedEntries {
+        let awaited = self
+            .writes
+            .awaited_by_queues
+            .get(&queue)
+            .copied()
+            .unwrap_or_default();
+        AwaitedEntries {
+            required: awaited.required.min(self.last_taken()).max(self.raft.commit()),
+            optional: awaited.optional.min(self.last_taken()),
+        }
     }
 
-    /// Records that a request of an ordering queue needs the entry at `index`.
-    fn note_needed(&mut self, queue: Option<OrderingQueueId>, index: Index) {
+    /// Records that a request of an ordering queue waits for the entry at `index`.
+    fn note_awaited(&mut self, queue: Option<OrderingQueueId>, index: Index, is_optional: bool) {
         if let Some(queue) = queue.filter(|_| index > self.applied.index) {
-            let last = self.writes.last_of_queues.entry(queue).or_default();
+            let awaited = self.writes.awaited_by_queues.entry(queue).or_default();
+            let last = if is_optional {
+                &mut awaited.optional
+            } else {
+                &mut awaited.required
+            };
             *last = index.max(*last);
         }
     }
@@ -135,13 +147,13 @@ impl Replica {
     /// Records that the last write that was taken is of this ordering queue.
     #[inline]
     pub(super) fn note_taken(&mut self, queue: Option<OrderingQueueId>) {
-        self.note_needed(queue, self.last_taken());
+        self.note_awaited(queue, self.last_taken(), false);
     }
 
     /// Forgets the ordering queues that need no unapplied entry.
     pub(crate) fn forget_served_queues(&mut self) {
         let applied = self.applied.index;
-        self.writes.last_of_queues.retain(|_, last| *last > applied);
+        (self.writes.awaited_by_queues).retain(|_, awaited| awaited.required.max(awaited.optional) > applied);
     }
 
     /// Takes a read and follows its policy. Returns the read if it can be served now.
@@ -153,21 +165,23 @@ impl Replica {
         follows: Follows,
         mut read: PendingRead,
     ) -> Option<PendingRead> {
-        let earlier = match follows {
-            Follows::Nothing => None,
-            Follows::Queue(queue) => Some(self.last_needed_by(queue, &read.query)),
-            Follows::Log => Some(self.last_write_before(&read.query)),
+        let (earlier, optional) = match follows {
+            Follows::Nothing => (None, self.logged_write(&read.query)),
+            Follows::Queue(queue) => {
+                let AwaitedEntries { required, optional } = self.awaited_by(queue);
+                (Some(required), Some(optional).max(self.logged_write(&read.query)))
+            }
+            // The log has the writes of its keys.
+            Follows::Log => (Some(self.last_write_before(&read.query)), None),
         };
         let mut policy = self.read_policy(host, times, &read.query, earlier);
-        // A read that is in order waits for the writes of its keys anyway.
-        if earlier.is_none()
-            && let Some(index) = self.logged_write(&read.query)
-        {
-            read.is_wait_optional = true;
+        if let Some(index) = optional.filter(|index| *index > self.applied.index) {
+            // A read that gives up must not pass an earlier one that cannot.
+            read.is_wait_optional = earlier.is_none() || policy == ReadPolicy::Local;
             policy = policy.after(index);
         }
         if let ReadPolicy::LocalAfter(index) | ReadPolicy::ReadIndex(index) = policy {
-            self.note_needed(read.ordering_queue(), index);
+            self.note_awaited(read.ordering_queue(), index, read.is_wait_optional);
         }
         match policy {
             ReadPolicy::Local => {

@@ -235,7 +235,7 @@ impl Replica {
         self.proposed.free_buffers();
         self.writes.last_session = None;
         self.forget_served_queues();
-        self.writes.last_of_queues.shrink_to_fit();
+        self.writes.awaited_by_queues.shrink_to_fit();
         self.model
             .forget(&self.descriptor, Outdated::Buffers(self.applied.index));
     }
