@@ -220,14 +220,10 @@ impl Sequencer {
         searcher: &mut dyn Searcher,
         shard: &ShardState<'_>,
     ) -> Result<(), EngineError> {
-        let mut unapplied = shard
-            .raft
-            .log()
-            .iter()
-            .rev()
-            .take_while(|entry| entry.index > shard.applied.index);
+        let unapplied =
+            || (shard.raft.log().iter().rev()).take_while(|entry| entry.index > shard.applied.index);
         if self.locks.known_in == shard.raft.term()
-            || !shard.descriptor.span.is_empty() && unapplied.any(may_be_of_batch)
+            || !shard.descriptor.span.is_empty() && unapplied().any(may_be_of_batch)
         {
             return Ok(());
         }
@@ -254,6 +250,10 @@ impl Sequencer {
         let Some(inherited) = found else { return Ok(()) };
         self.locks.known_in = shard.raft.term();
         self.locks.batches = inherited;
+        // O8: writes also wait for an earlier leader's split.
+        let is_split =
+            |entry: &&Entry| matches!(&entry.payload, Payload::Normal(data) if quorate_proto::is_split(data));
+        self.queue.awaited_split = unapplied().find(is_split).map(|entry| entry.index);
         self.unlock(shard);
         Ok(())
     }
