@@ -9,7 +9,7 @@ use crate::text::integer;
 
 /// A command's arguments. The first one is its name.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Args<'a>(pub(super) &'a [Bytes]);
+pub(crate) struct Args<'a>(pub(crate) &'a [Bytes]);
 
 impl Words for Args<'_> {
     fn count(&self) -> usize {

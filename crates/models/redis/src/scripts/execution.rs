@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_model_common::Budgeted;
 use quorate_model_common::txn::{Budget, Spilling};
 use quorate_proto::{Answer, Feature, Publication, Ran, Reply, ReplyWriter, Run};
 use quorate_random::{mix, scatter};
@@ -241,7 +242,7 @@ pub(crate) fn run_on(
 }
 
 /// Runs the first step of a [`gathered`] pipeline, and further ones as long as they are small, stay in `place`, overtake
-/// no blocked client and there is time. Returns like [`run_on`].
+/// no blocked client and there is time. A long read ends it even as its first step. Returns like [`run_on`].
 fn run_steps(
     txn: &mut Txn<'_>,
     setting: Setting<'_>,
@@ -278,7 +279,11 @@ fn run_steps(
             (replies, publications) = (vec![reply], sent);
             break;
         }
-        let (mut scratch, before) = (Txn::new(txn), *place);
+        // Writes wait for a pipeline. By itself, a read would be a job, and could reply in parts.
+        let is_read = setting.cluster_version >= Feature::OrderInShards.since()
+            && gathered::is_plain_read(marker, words);
+        let budgeted = Budgeted::waiting(txn, gathered::READ_ROWS_MAX);
+        let (mut scratch, before) = (Txn::new(if is_read { &budgeted } else { txn }), *place);
         let undo_copies = place.undo_of_copies();
         let ran = run_on(
             &mut scratch,
@@ -287,16 +292,18 @@ fn run_steps(
             (before.database, &[]),
             &alone,
             runner,
-        )?;
+        );
+        let ran = if budgeted.is_spent() { None } else { ran? };
+        let must_run = at == 0 && !is_read;
         let size = |(reply, sent): &(Reply, Vec<Publication>)| {
             scratch.bytes() + published_bytes(sent) + reply.as_bytes().len()
         };
         let fits = |ran: &(Reply, _)| {
-            at == 0
+            must_run
                 || size(ran) <= gathered::bytes_max() && !commands::is_too_long(&ran.0) && !place.is_too_much
         };
         let Some(ran) = ran.filter(fits) else {
-            if at == 0 {
+            if must_run {
                 return Ok(None);
             }
             *place = before;

@@ -11,7 +11,10 @@ use bytes::Bytes;
 use quorate_proto::{Elements, Reply, Run, Token};
 use quorate_storage::engine::EngineError;
 
+use crate::commands::Args;
 use crate::layout::{FLUSHED, Space};
+use crate::request::StepView;
+use crate::request::wire::Marker;
 use crate::txn::Txn;
 
 pub use crate::request::wire::gathered_steps as steps;
@@ -23,12 +26,26 @@ pub fn bytes_max() -> usize {
     quorate_proto::limits::current().batch_target
 }
 
+/// A pipeline ends before a [plain read](is_plain_read) of more rows.
+pub(super) const READ_ROWS_MAX: u64 = 2048;
+
+/// Whether a step is one command that only reads the keys that it names, and whose answer is not recorded.
+pub(super) fn is_plain_read(marker: Marker, commands: &[Vec<Bytes>]) -> bool {
+    let [words] = commands else { return false };
+    let spec = StepView::of(words).spec();
+    !marker.is_transaction
+        && marker.once.is_none()
+        && spec.is_some_and(|spec| {
+            !spec.keys.is_empty() && (!spec.writes || spec.only_reads.holds(&Args(words)))
+        })
+}
+
 /// The answer to a gathered pipeline.
 #[derive(Debug)]
 pub struct Replies {
     /// The keys that have changed, if the pipeline has asked for them. `None` after a flush.
     pub changed: Option<Vec<Bytes>>,
-    /// The replies of the steps that have run: at least the first.
+    /// The replies of the steps that have run: at least the first, unless that is a long read.
     pub replies: Elements,
 }
 

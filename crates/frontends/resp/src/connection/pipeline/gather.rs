@@ -16,7 +16,7 @@ use quorate_model_redis::request::router::{self, Allowed, Conditions, NoShardMap
 use quorate_model_redis::request::{GatheredStep, Request, Step, StepView, View, Work};
 use quorate_model_redis::scripts::gathered::{self, Replies};
 use quorate_model_redis::sessions::fingerprint;
-use quorate_proto::{Answer, COORDINATOR_SLOT, ForwardBody, Op, SessionWrite};
+use quorate_proto::{Answer, COORDINATOR_SLOT, Feature, ForwardBody, Op, SessionWrite};
 use quorate_store::{ClientOutcome, ClientRequest, ReadFrom, Refusal};
 
 use super::{Held, Payload, Pipeline};
@@ -118,6 +118,10 @@ impl Pipeline {
             return Plan::Alone;
         };
         let begins_with_read = first.footprint.is_plain_read();
+        // An older release runs the first step however long it is.
+        if begins_with_read && self.rules.cluster_version < Feature::OrderInShards.since() {
+            return Plan::Alone;
+        }
         let (slot, crosses) = (
             first.footprint.slot,
             self.rules.allows_cross_shard && database == 0,
@@ -239,6 +243,8 @@ impl Pipeline {
             self.hold_again(steps);
             return changed;
         };
+        // If no step has run, the first is a read that is too long for one.
+        steps[0].may_gather = false;
         let mut steps = steps.into_iter();
         for (reply, step) in ran.zip(&mut steps) {
             // The reply is that of the command as the client has sent it, not the answer to a compact operation, the form
