@@ -160,7 +160,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "a new leader keeps to a prepare",
         file: "crates/cluster/redis-shard/src/participant/gate.rs",
-        original: "`unapplied.any(may_be_of_batch)`",
+        original: "`unapplied().any(may_be_of_batch)`",
         replacement: "false",
     },
     Mutant {

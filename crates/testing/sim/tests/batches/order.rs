@@ -155,7 +155,7 @@ fn a_pipeline_in_one_shard_takes_the_trips_of_one_command(seed: u64) -> Played {
         (B, "get b; get f", "0"),
         (A, "incr b; incr f", "2"),
         (A, "mset b 1; del f", "2"),
-        (A, "get b; hlen {f}2", "1"),
+        (A, "get {b}2; hlen {f}2", "1"),
     ] {
         let trips = trips(&mut stage, node, commands, 8)?;
         expect(
@@ -182,7 +182,7 @@ fn reads_do_not_wait_for_writes_of_other_clients_and_keys(seed: u64) -> Played {
 
 fn a_long_pipeline_over_shards_takes_few_trips(seed: u64) -> Played {
     let mut stage = Stage::punctual(seed)?;
-    for commands in ["get a; get b", "incr a; incr b", "get a; incr b; mget a b"] {
+    for commands in ["get a; get b", "incr a; incr b", "get a; incr b; mget b f"] {
         let trips = trips(&mut stage, COORDINATOR, commands, 60)?;
         expect(
             &(trips <= 12)

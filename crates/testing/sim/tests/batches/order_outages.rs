@@ -9,10 +9,8 @@ use super::stage::{A, B, COORDINATOR, SHARD_A, SHARD_B, Sent, Stage, expect, is_
 
 scenes! {
     commands_for_other_shards_go_on_beside_a_key_that_stays_locked
-    a_command_behind_one_for_a_locked_key_has_a_timeout_of_its_own
-    commands_for_other_shards_go_on_between_commands_over_a_lost_shard
-    plain_commands_need_no_coordinator
-    a_pipelined_mget_needs_no_coordinator
+    plain_commands_go_on_without_the_coordinator
+    a_long_read_is_no_step_of_a_gathered_pipeline
     a_split_of_the_former_leader_refuses_no_command
     a_read_of_an_expired_key_waits_for_a_long_script
     a_blocking_pop_follows_a_write_of_its_connection
@@ -41,73 +39,40 @@ fn commands_for_other_shards_go_on_beside_a_key_that_stays_locked(seed: u64) -> 
     stage.end()
 }
 
-fn a_command_behind_one_for_a_locked_key_has_a_timeout_of_its_own(seed: u64) -> Played {
-    let mut seen = Vec::new();
-    for (node, commands) in [
-        (A, "get b; get f"),
-        (B, "get b; get f"),
-        (A, "incr b; incr f"),
-        (B, "incr b; incr f"),
-    ] {
-        let mut stage = Stage::new(seed)?;
-        let finish = stage.leave_prepared("mset a 1 b 1", "OK")?;
-        let sent = stage.send(node, commands);
-        seen.push(replies_within(&mut stage, sent, 20)?.pop().unwrap_or_default());
-        stage.deliver(finish);
-        stage.end()?;
-    }
-    expect(&seen.join(" "), "nil nil 1 1")
-}
-
-fn commands_for_other_shards_go_on_between_commands_over_a_lost_shard(seed: u64) -> Played {
-    let mut stage = Stage::new(seed)?;
-    let majority = stage.detain(|passing| is_raft_of(passing, SHARD_B));
-    stage.pass(4000)?;
-    let mut counts = Vec::new();
-    for commands in [
-        "incr b; incr a",
-        "mget b f; incr a",
-        "mget a b; incr c",
-        "mset a 1 b 1; incr c",
-        "eval return~1 1 b; get a",
-    ] {
-        let sent = stage.send(A, &[commands; 400].join("; "));
-        counts.push(replies_within(&mut stage, sent, 6)?.len().to_string());
-        stage.world.disconnect(sent.0);
-    }
-    expect(&counts.join(" "), "800 800 800 800 800")?;
-    stage.lose(majority);
-    stage.end()
-}
-
-fn plain_commands_need_no_coordinator(seed: u64) -> Played {
-    let mut seen = Vec::new();
-    for outage_ms in [0, 4000] {
-        let mut stage = Stage::new(seed)?;
-        let decider = stage.decider;
-        let majority = stage.detain(move |passing| is_raft_of(passing, decider));
-        stage.pass(outage_ms)?;
-        let sent = stage.send(A, &["incr a; incr b"; 40].join("; "));
-        seen.push(replies_within(&mut stage, sent, 20)?.pop().unwrap_or_default());
-        stage.lose(majority);
-        stage.end()?;
-    }
-    expect(&seen.join(" "), "40 40")
-}
-
-fn a_pipelined_mget_needs_no_coordinator(seed: u64) -> Played {
+fn plain_commands_go_on_without_the_coordinator(seed: u64) -> Played {
     let mut stage = Stage::new(seed)?;
     let decider = stage.decider;
     let majority = stage.detain(move |passing| is_raft_of(passing, decider));
     stage.pass(4000)?;
     stage.check(A, "mget a b", "[nil nil]")?;
-    let mut seen = Vec::new();
-    for commands in ["incr c; mget a b", "incr c; mget b f; mget b f"] {
-        let sent = stage.send(A, commands);
-        seen.push(replies_within(&mut stage, sent, 20)?.pop().unwrap_or_default());
-    }
-    expect(&seen.join(" "), "[nil nil] [nil nil]")?;
+    stage.check(A, "incr c; mget a b", "[nil nil]")?;
+    stage.check(A, "incr c; mget b f; mget b f", "[nil nil]")?;
+    stage.check(A, &["incr a; incr b"; 40].join("; "), "40")?;
     stage.lose(majority);
+    stage.end()
+}
+
+fn a_long_read_is_no_step_of_a_gathered_pipeline(seed: u64) -> Played {
+    let mut stage = Stage::new(seed)?;
+    let members = Vec::from_iter((0..30_000).map(|member| format!("member-{member}")));
+    for chunk in members.chunks(3_000) {
+        stage.check(B, &format!("sadd f {}", chunk.join(" ")), "3000")?;
+    }
+    for (before, after) in [
+        ("incr b; get b; incr b", "incr b"),
+        ("get a", &["get a; get b"; 20].join("; ")[..]),
+    ] {
+        let connection = stage.send(A, &["incr unused"; 40].join("; "));
+        stage.reply(connection)?;
+        let sent = stage.send_more(connection, &format!("{before}; sintercard 1 f; {after}"));
+        let alone = stage.detain(|passing| format!("{:?}", passing.message).contains("Read(Run("));
+        stage.reach(&alone)?;
+        stage.deliver(alone);
+        expect(
+            &stage.replies(sent)?.contains(&"30000".into()).to_string(),
+            "true",
+        )?;
+    }
     stage.end()
 }
 

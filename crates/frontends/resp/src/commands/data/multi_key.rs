@@ -46,6 +46,15 @@ pub(crate) fn one_slot(ctx: &CommandContext<'_>, args: &Args, step: usize) -> Re
         .ok_or(Failure::cross_slot(ctx.routing().mode))
 }
 
+/// Whether one shard is known to have all keys of a read.
+fn is_in_one_shard(ctx: &CommandContext<'_>, args: &Args) -> bool {
+    let slots = ctx
+        .node
+        .route_of(slot_of(args.get(1)))
+        .map(|route| route.span.slots());
+    slots.is_some_and(|slots| args.iter().skip(2).all(|key| slots.contains(&slot_of(key))))
+}
+
 fn read_part(args: &Args, part: usize, query: fn(Bytes) -> Query) -> Part {
     let body = ForwardBody::Read(query(args.bytes(part + 1)));
     Part::to_slot(slot_of(args.get(part + 1)), body)
@@ -105,8 +114,11 @@ fn read_each(
         ctx.reply(|writer| reply.write(writer));
         return Ok(());
     }
-    // Under the full order, a command with several requests stalls its connection. As one request it can be gathered.
-    if ctx.node.is_atomic && read_from != ReadFrom::Stale && ctx.keeps_full_order() && ctx.follows_others() {
+    // Under the full order, a command with several requests stalls its connection. As one request it can be gathered. Over
+    // several shards that would need the coordinator.
+    let is_pipelined =
+        ctx.node.is_atomic && read_from != ReadFrom::Stale && ctx.keeps_full_order() && ctx.follows_others();
+    if is_pipelined && is_in_one_shard(ctx, args) {
         return data::send_whole(ctx, spec, args);
     }
     // No validation: one key needs none, an old cluster does not support it, and a stale read promises no consistency.

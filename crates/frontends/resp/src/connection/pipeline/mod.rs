@@ -31,7 +31,7 @@ mod known_scripts;
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use quorate_proto::{CoordinatorReason, Feature};
+use quorate_proto::{CoordinatorReason, Delay, Feature};
 use quorate_store::{ClientOutcome, ClientRequest, Refusal, RequestId};
 
 use super::reply_queue::ReplyQueue;
@@ -82,6 +82,9 @@ pub(crate) struct Pipeline {
     /// pipeline. Nothing else is sent meanwhile.
     in_flight: Vec<Held>,
     failures: Failures,
+    /// The shard in which a request has last waited in vain, until one succeeds there. Its requests are not gathered, since
+    /// the other steps would wait with them.
+    stuck_shard: Option<u16>,
     scripts: KnownScripts,
     /// Final outcomes that the store has not reported by themselves: refusals, and those of steps.
     ended: VecDeque<(RequestId, ClientOutcome)>,
@@ -246,7 +249,9 @@ impl Pipeline {
             self.was_gathered &= !footprint.writes;
             return self.send(replies, held, out);
         }
-        (held.waits, held.may_gather) = (self.follows_held(footprint), held.can_be_step(replies));
+        held.waits = self.follows_held(footprint);
+        held.may_gather =
+            held.can_be_step(replies) && (self.stuck_shard.is_none() || self.stuck_shard != footprint.shard);
         self.count(&held, true);
         self.held.push_back(held);
     }
@@ -421,28 +426,31 @@ impl Pipeline {
                 return Completed::Rerouted;
             }
         }
-        if let ClientOutcome::NotApplied(refusal @ (Refusal::NoLeader(_) | Refusal::NoMajority { .. })) =
-            *outcome
+        if let ClientOutcome::NotApplied(refusal) = *outcome
+            && let Some(failed) = replies.footprint(entry_id)
         {
-            self.refuse_shard(replies.footprint(entry_id), refusal);
+            self.refuse_alike(failed, refusal);
         }
         self.end(replies, entry_id, outcome);
         Completed::Final
     }
 
-    /// Marks the held requests for a shard in which a request has waited for a leader in vain. If each of them waited as
-    /// long again in its turn, those for other shards between them would hardly get on.
+    /// Marks the held requests that would wait for the same leader or lock as one that has waited in vain. If each of them
+    /// waited as long again in its turn, the others between them would hardly get on.
     #[cold]
-    fn refuse_shard(&mut self, failed: Option<Footprint>, refusal: Refusal) {
-        let Some(shard) = failed.and_then(|failed| failed.shard) else {
-            return;
+    fn refuse_alike(&mut self, failed: Footprint, refusal: Refusal) {
+        let is_whole_shard = match refusal {
+            _ if failed.shard.is_none() => return,
+            Refusal::NoLeader(_) | Refusal::NoMajority { .. } => true,
+            Refusal::Delayed(Delay::Lock) => false,
+            _ => return,
         };
-        for held in self
-            .held
-            .iter_mut()
-            .filter(|held| held.footprint.shard == Some(shard))
-        {
-            (held.refusal, held.may_gather) = (Some(refusal), false);
+        self.stuck_shard = failed.shard;
+        for held in &mut self.held {
+            if held.footprint.shard == failed.shard && (is_whole_shard || held.footprint.slot == failed.slot)
+            {
+                (held.refusal, held.may_gather) = (Some(refusal), false);
+            }
         }
     }
 
@@ -460,10 +468,12 @@ impl Pipeline {
     /// Records the final outcome of a request.
     #[inline(always)]
     fn end(&mut self, replies: &mut ReplyQueue, entry_id: u32, outcome: &ClientOutcome) {
-        if let Some(footprint) = self.forget(replies, entry_id)
-            && footprint.writes
-            && !matches!(outcome, ClientOutcome::Done(_))
-        {
+        let Some(footprint) = self.forget(replies, entry_id) else {
+            return;
+        };
+        if matches!(outcome, ClientOutcome::Done(_)) {
+            self.stuck_shard.take_if(|shard| footprint.shard == Some(*shard));
+        } else if footprint.writes {
             self.failures.add(entry_id, footprint, outcome);
         }
     }
