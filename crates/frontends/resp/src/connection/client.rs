@@ -77,12 +77,17 @@ impl Client {
     }
 
     /// Shows a command to the hot key sampler and the monitors. Called when it has begun, or was queued for EXEC.
+    /// `is_ordered` says whether it must take effect after an earlier command whose reply the client has yet to get.
     #[inline]
-    pub(super) fn observe(&mut self, args: &Args, ctx: &ClientContext<'_>) {
+    pub(super) fn observe(&mut self, args: &Args, is_ordered: bool, ctx: &ClientContext<'_>) {
         if self.diagnosis.samples_next() {
+            let earlier = self.diagnosis.take_before_sample().filter(|_| is_ordered);
             ctx.node
                 .diagnosis
-                .sample(args, &self.routing, &self.transaction, ctx.wall_ms);
+                .sample(args, &self.routing, &self.transaction, earlier, ctx.wall_ms);
+        }
+        if self.diagnosis.will_sample() {
+            self.diagnosis.note_before_sample(args, &self.routing);
         }
         if ctx.node.diagnosis.is_monitored() {
             let database = ctx.node.numbering.shown(self.routing.database);

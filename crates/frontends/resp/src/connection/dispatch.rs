@@ -14,7 +14,7 @@ use quorate_store::{ClientOutcome, Refusal};
 
 use super::flow_control::accounting::{FEW_ARGUMENTS, parsed_bytes};
 use super::input::Stage;
-use super::pipeline::Footprint;
+use super::pipeline::{Footprint, PipelineOrder};
 use super::reply::muting::drop_reply;
 use super::reply_queue::Entry;
 use super::statistics::{ReplyStart, count_error_at};
@@ -390,7 +390,10 @@ impl ClientSession {
             Some(counters) => {
                 self.statistics
                     .count_call(counters, reply_start, &mut self.replies, &self.output);
-                self.client.observe(args, ctx);
+                let is_ordered = self.client.diagnosis.will_sample()
+                    && self.pipeline_order(ctx) == PipelineOrder::Full
+                    && (reply_start.output > 0 || self.replies.has(reply_start.entry_id.wrapping_sub(1)));
+                self.client.observe(args, is_ordered, ctx);
             }
             None => self.count_not_run(args, reply_start, ctx),
         }
@@ -406,7 +409,7 @@ impl ClientSession {
         if is_refused {
             spec.counters().add(Counter::Rejected, 1);
         } else if !self.order.has_waiting() && self.client.transaction.has_queued_for_shard() {
-            self.client.observe(args, ctx);
+            self.client.observe(args, false, ctx);
         }
     }
 

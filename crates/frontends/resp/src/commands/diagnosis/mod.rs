@@ -17,7 +17,7 @@ use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use parking_lot::Mutex;
-use quorate_proto::{ClientsQuery, HotKey, SAMPLED_ONE_IN, SlowCommand, Subject, Traffic};
+use quorate_proto::{ClientsQuery, CommandSample, HotKey, SAMPLED_ONE_IN, SlowCommand, Subject, Traffic};
 use quorate_random::scatter;
 
 use super::table;
@@ -67,21 +67,23 @@ impl Diagnosis {
         ]
     }
 
-    /// Counts the keys of a sampled command, and notes it for the schedulers.
+    /// Counts the keys of a sampled command, and notes it for the schedulers. `earlier` is the command before it in its
+    /// pipeline, if the two must take effect in their order.
     #[cold]
     pub(crate) fn sample(
         &self,
         args: &Args,
         routing: &Routing,
         transaction: &TransactionState,
+        earlier: Option<CommandSample>,
         wall_ms: u64,
     ) {
         let Ok(spec) = table::resolve(args) else { return };
         if let Some(inner) = redaction::write_of_once(spec, args) {
-            return self.sample(&inner, routing, transaction, wall_ms);
+            return self.sample(&inner, routing, transaction, earlier, wall_ms);
         }
         if let Some(sample) = traffic::describe((spec, args), transaction.last_queued(), routing) {
-            self.traffic.lock().add(sample);
+            self.traffic.lock().add(traffic::after(earlier, sample));
         }
         let mut left = hot_keys::KEYS_PER_SAMPLE_MAX;
         spec.each_key(args, |at, flags| {
@@ -128,6 +130,8 @@ pub(crate) struct DiagnosisState {
     /// Picks the commands to sample. Taking every n-th would miss short connections, and could fall into step with a
     /// client's loop.
     rng_state: u64,
+    /// The last command, if the next one will be sampled.
+    before_sample: Option<CommandSample>,
     is_monitor: bool,
     /// The totals of all workers, for the postponed INFO or CONFIG RESETSTAT that is run again with them.
     totals: Option<Box<totals::Totals>>,
@@ -142,12 +146,31 @@ impl DiagnosisState {
     /// Decides whether the keys of the next command are sampled.
     #[inline]
     pub(crate) fn samples_next(&mut self) -> bool {
+        let is_sampled = self.will_sample();
         // A linear congruential generator with Knuth's multiplier.
         self.rng_state = self
             .rng_state
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1);
+        is_sampled
+    }
+
+    /// What the next call of `samples_next` will say.
+    #[inline]
+    pub(crate) fn will_sample(&self) -> bool {
         self.rng_state <= u64::MAX / SAMPLED_ONE_IN
+    }
+
+    /// Remembers the slots of the command before a sampled one.
+    #[cold]
+    pub(crate) fn note_before_sample(&mut self, args: &Args, routing: &Routing) {
+        let spec = table::resolve(args).ok();
+        self.before_sample =
+            spec.and_then(|spec| traffic::describe((spec, args), std::iter::empty(), routing));
+    }
+
+    pub(crate) fn take_before_sample(&mut self) -> Option<CommandSample> {
+        self.before_sample.take()
     }
 
     pub(crate) fn is_monitor(&self) -> bool {

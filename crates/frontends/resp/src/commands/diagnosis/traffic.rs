@@ -63,6 +63,16 @@ pub(super) fn describe(
     })
 }
 
+/// Extends a sample to the slots of the command that it must follow. A border between the two costs about as much as one
+/// within a command: the command waits, or goes through a coordinator.
+pub(super) fn after(earlier: Option<CommandSample>, mut sample: CommandSample) -> CommandSample {
+    if let Some(earlier) = earlier.filter(|earlier| earlier.database == sample.database) {
+        sample.first_slot = sample.first_slot.min(earlier.first_slot);
+        sample.last_slot = sample.last_slot.max(earlier.last_slot);
+    }
+    sample
+}
+
 /// The slots of a command's first 255 keys.
 fn slots_of(spec: &CommandSpec, args: &Args) -> Vec<u16> {
     let mut slots = Vec::new();
@@ -77,6 +87,19 @@ fn slots_of(spec: &CommandSpec, args: &Args) -> Vec<u16> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_command_in_an_ordered_pipeline_crosses_the_borders_to_the_one_before() {
+        let at = |database, first_slot, last_slot| CommandSample {
+            database,
+            first_slot,
+            last_slot,
+            ..CommandSample::default()
+        };
+        assert_eq!(after(Some(at(0, 9, 9)), at(0, 5, 5)), at(0, 5, 9));
+        assert_eq!(after(Some(at(1, 9, 9)), at(0, 5, 5)), at(0, 5, 5));
+        assert_eq!(after(None, at(0, 5, 5)), at(0, 5, 5));
+    }
 
     #[test]
     fn early_and_late_commands_are_sampled_alike() {
