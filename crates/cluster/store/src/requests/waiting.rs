@@ -71,6 +71,16 @@ impl Requests {
             })
     }
 
+    /// The shards for which requests wait.
+    pub(crate) fn awaited_shards(&self, shards: &Shards) -> Vec<ShardId> {
+        let shard_of = |queue| shards.shard_of(&self.queues.first(queue)?.request);
+        self.queues
+            .waiting_keys()
+            .into_iter()
+            .filter_map(shard_of)
+            .collect()
+    }
+
     /// Why a request was not sent, or a read not answered, in time.
     pub(super) fn timeout_refusal(&self, host: &Host, shards: &Shards, routed: &Routed) -> Refusal {
         match shards.shard_of(&routed.request) {
@@ -203,7 +213,8 @@ impl Requests {
                 let has_majority = shards
                     .reach_elsewhere(host, shard)
                     .is_some_and(|(reachable, of)| 2 * reachable > of);
-                Outage::elsewhere(has_majority, &host.options, times.mono_us)
+                let unknown_start = || Outage::elsewhere(has_majority, &host.options, times.mono_us);
+                shards.outage_elsewhere(shard).unwrap_or_else(unknown_start)
             }),
         }
     }

@@ -48,6 +48,8 @@ pub(crate) struct Shards {
     tombstones: BTreeMap<ShardId, Tombstone>,
     /// The replicas of the other workers.
     neighbors: BTreeMap<ShardId, Neighbor>,
+    /// The shards of other stores that have had no reachable majority since a request first waited for them.
+    outages_elsewhere: BTreeMap<ShardId, Outage>,
 }
 
 impl Index<usize> for Shards {
@@ -77,6 +79,7 @@ impl Shards {
             router: Default::default(),
             tombstones: Default::default(),
             neighbors: Default::default(),
+            outages_elsewhere: Default::default(),
         }
     }
 

@@ -38,6 +38,28 @@ impl Shards {
             .is_quorum(&|id| store_of(id).is_some_and(|store| host.is_reachable(store)))
     }
 
+    /// Follows the outages of shards that only other stores hold. One begins only when its shard is `awaited`, because until
+    /// then the members that this store knows may be long out of date.
+    pub(crate) fn follow_outages_elsewhere(&mut self, host: &Host, times: Times, awaited: Vec<ShardId>) {
+        let mut outages = std::mem::take(&mut self.outages_elsewhere);
+        for shard in awaited {
+            (outages.entry(shard)).or_insert_with(|| Outage::update(None, false, times.mono_us));
+        }
+        outages.retain(|shard, _| {
+            let is_led = self
+                .leader_of(*shard)
+                .is_some_and(|leader| host.is_reachable(leader));
+            let reach = self.reach_elsewhere(host, *shard);
+            !self.is_in_store(*shard) && !is_led && reach.is_some_and(|(reachable, of)| 2 * reachable <= of)
+        });
+        self.outages_elsewhere = outages;
+    }
+
+    /// The outage of a shard that only other stores hold, if it lacks a majority.
+    pub(crate) fn outage_elsewhere(&self, shard: ShardId) -> Option<Outage> {
+        self.outages_elsewhere.get(&shard).copied()
+    }
+
     /// How many members of a shard that only other stores hold can be reached, and how many it has.
     pub(crate) fn reach_elsewhere(&self, host: &Host, shard: ShardId) -> Option<(u32, u32)> {
         let members = &self.reported(shard)?.membership.members;

@@ -90,6 +90,7 @@ impl Store {
             .awaited_key_spaces()
             .for_each(|space| self.control.key_spaces.want(space));
         self.control.key_spaces.tick(host, shards);
+        shards.follow_outages_elsewhere(host, times, self.requests.awaited_shards(shards));
         self.requests.tick(host, shards, times);
         let asked_again = self.control.client.tick(host, self.requests.own_sessions());
         self.survey.tick(host, shards, times)?;

@@ -204,7 +204,7 @@ impl<'a> Replicas<'a> {
     /// Set while a shard is known to have no leader.
     #[must_use]
     pub fn outage_of(self, shard: ShardId) -> Option<Outage> {
-        self.shards.outage_of(shard)
+        (self.shards.outage_of(shard)).or_else(|| self.shards.outage_elsewhere(shard))
     }
 
     /// The unsplittable key spaces that are known to have a shard.

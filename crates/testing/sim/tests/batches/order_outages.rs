@@ -11,6 +11,7 @@ scenes! {
     commands_for_other_shards_go_on_beside_a_key_that_stays_locked
     plain_commands_go_on_without_the_coordinator
     a_long_read_is_no_step_of_a_gathered_pipeline
+    a_lasting_outage_of_other_stores_fails_commands_at_once
     a_split_of_the_former_leader_refuses_no_command
     a_read_of_an_expired_key_waits_for_a_long_script
     a_blocking_pop_follows_a_write_of_its_connection
@@ -73,6 +74,41 @@ fn a_long_read_is_no_step_of_a_gathered_pipeline(seed: u64) -> Played {
             "true",
         )?;
     }
+    stage.end()
+}
+
+fn a_lasting_outage_of_other_stores_fails_commands_at_once(seed: u64) -> Played {
+    let mut setup = quorate_sim::Setup::new(3)
+        .shards(3)
+        .replicas(1)
+        .seed(seed)
+        .ticks(50, 2, 10);
+    setup.plan.transactions.get_or_insert_default();
+    let mut stage = Stage {
+        world: setup.start(),
+        decider: 0,
+    };
+    stage.pass(5000)?;
+    stage.check(A, "mset a 1 b 1 c 1", "OK")?;
+    let store = stage.world.first_worker(A).unwrap();
+    let (routes, coordinator) = (store.routes(), store.unsplittable_routes()[0].leader);
+    // The keys are in the order of their shards. The lost node is neither the client's nor the coordinator's.
+    let node_of = |at: usize| routes[at].leader.unwrap().0 as usize - 1;
+    let lost = (0..3)
+        .find(|at| node_of(*at) != A && routes[*at].leader != coordinator)
+        .unwrap();
+    let (keys, live) = (["b", "c", "a"], (lost + 1) % 3);
+    let (dead, live) = (keys[lost], keys[live]);
+    stage.world.crash(node_of(lost));
+    let pipeline = vec![format!("incr {live}; incr {dead}"); 4].join("; ");
+    stage.check(A, &pipeline, "NOTAPPLIED…")?;
+    stage.pass(3000)?;
+    let sent = stage.send(A, &pipeline);
+    let replies = replies_within(&mut stage, sent, 1)?;
+    expect(
+        &format!("{} {:?}", replies.len(), replies.get(6)),
+        "8 Some(\"9\")",
+    )?;
     stage.end()
 }
 
