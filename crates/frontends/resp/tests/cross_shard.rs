@@ -237,6 +237,21 @@ fn the_full_order_waits_only_between_shards_and_after_reads() {
     expect_sent(&waves(&mut node, succeed), "b abd d");
 }
 
+#[test]
+fn writes_with_long_replies_are_not_gathered_again_for_each() {
+    let mut node = session(PipelineOrder::Full);
+    send(&mut node, &["INCR a; INCR b"; 7].join("; "));
+    let sent = waves(&mut node, |request| match steps(request) {
+        0 => OK,
+        _ => ClientOutcome::Done(Answer::Reply(Reply::of(|reply| {
+            reply.array(2);
+            reply.array(0);
+            reply.bulk(&vec![0; gathered::bytes_max()]);
+        }))),
+    });
+    assert_eq!(sent.matches('*').count(), 2, "{sent}");
+}
+
 #[cfg_attr(test, test)]
 fn steps_wait_for_a_write_that_has_passed_them() {
     let mut node = session(PipelineOrder::Work);

@@ -198,7 +198,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "queue-for-each-slot",
         breaks: "O8: the store orders a connection's requests only within a slot",
         suite: "batches",
-        check: "a command has the reply that the scene expects",
+        check: "transactions are strictly serializable",
         file: "crates/frontends/resp/src/connection/pipeline/footprint.rs",
         original: "Some(_) => `connection | ClientRequest::ACROSS_SLOTS`,",
         replacement: "connection",

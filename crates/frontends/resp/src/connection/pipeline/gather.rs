@@ -33,6 +33,10 @@ const CROSS_SHARD_WAITS_MIN: usize = 2;
 /// How many reads must wait for a request to another shard, before the coordinator's locks are quicker than the waits.
 const READ_WAITS_MIN: usize = 16;
 
+/// So many steps are sent by themselves after one that has filled a gathered pipeline, and twice as many each further time.
+/// They are probably as large, and a coordinator would fetch all their values for each one that it runs.
+const UNGATHERED_MIN: usize = 8;
+
 /// What is to be done with the first held requests.
 pub(super) enum Plan {
     /// The first is sent by itself.
@@ -243,10 +247,24 @@ impl Pipeline {
             self.hold_again(steps);
             return changed;
         };
+        let bytes = if let ClientOutcome::Done(answer) = outcome {
+            answer.bytes()
+        } else {
+            0
+        };
+        let ran = Vec::from_iter(ran);
+        let is_filled = ran.len() == 1 && bytes > gathered::bytes_max();
+        self.ungathered = if is_filled {
+            UNGATHERED_MIN.max(self.ungathered.saturating_mul(2))
+        } else {
+            0
+        };
         // If no step has run, the first is a read that is too long for one.
-        steps[0].may_gather = false;
+        for step in steps.iter_mut().take(self.ungathered.saturating_add(1)) {
+            step.may_gather = false;
+        }
         let mut steps = steps.into_iter();
-        for (reply, step) in ran.zip(&mut steps) {
+        for (reply, step) in ran.into_iter().zip(&mut steps) {
             // The reply is that of the command as the client has sent it, not the answer to a compact operation, the form
             // in which a GET or SET travels alone.
             if let Some(Entry::Single { shape, .. }) = replies.get_mut(step.entry_id()) {

@@ -81,6 +81,8 @@ pub(crate) struct Pipeline {
     /// The requests in flight that may have to be sent again: a script that may leave its slot, or the steps of a gathered
     /// pipeline. Nothing else is sent meanwhile.
     in_flight: Vec<Held>,
+    /// How many steps were sent by themselves after the last gathered pipeline, because its first had filled it.
+    ungathered: usize,
     failures: Failures,
     /// The shard in which a request has last waited in vain, until one succeeds there. Its requests are not gathered, since
     /// the other steps would wait with them.
