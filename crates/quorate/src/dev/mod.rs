@@ -223,7 +223,8 @@ fn print_title(data: &Path, saved: &SavedCluster) {
         3 => "three nodes".to_owned(),
         nodes => format!("{nodes} nodes"),
     };
-    let shards = saved.fixed_shards().map(|shards| format!("{shards} shards, "));
+    // Existing data may have any number by now.
+    let shards = (saved.fixed_shards().filter(|_| !saved.found)).map(|shards| format!("{shards} shards, "));
     println!(
         "Quorate {}: {nodes} on this machine, {}{} data in {}\n",
         env!("CARGO_PKG_VERSION"),
