@@ -4,7 +4,7 @@
 #   from a binary:     docker build -t quorate --target prebuilt --build-arg BINARY=target/release/quorate .
 #
 # A binary that is not static must be built for this Debian.
-FROM debian:bookworm-slim AS runtime
+FROM debian:trixie-slim AS runtime
 # The public authorities, for imports and commands over TLS.
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/*
 RUN useradd --system --uid 10001 --user-group --no-create-home --home-dir /data quorate \
@@ -31,7 +31,7 @@ COPY ${BINARY} /usr/local/bin/quorate
 # The pattern lets a build go on without the notices. Before you hand such an image to others, make them with scripts/notices.
 COPY LICENSE-APACHE LICENSE-MIT THIRD-PARTY-NOTICE[S] /usr/share/doc/quorate/
 
-FROM rust:1-bookworm AS build
+FROM rust:1.100-trixie AS build
 WORKDIR /src
 COPY . .
 # For `--version`: the repository is not copied.

@@ -18,7 +18,7 @@ jobs:
     timeout-minutes: 120
     container:
       # .ci/run installs Debian's packages. Rust is pinned because new lints of clippy would fail unrelated changes.
-      image: rust:1.95-bookworm
+      image: rust:1.100-trixie
       # The tests of name lookup create namespaces, and tests that kill processes leave orphans to be reaped.
       options: --privileged --init
       # Nodes warn of a data directory on the container's overlayfs.

@@ -32,7 +32,7 @@ jobs:
     timeout-minutes: 300
     container:
       # As in ci.yml.
-      image: rust:1.95-bookworm
+      image: rust:1.100-trixie
       options: --privileged --init
       volumes: [/tmp]
     steps:

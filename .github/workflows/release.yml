@@ -29,8 +29,13 @@ jobs:
         run: grep -x "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - run: |
           sudo apt-get update
-          sudo apt-get install -y --no-install-recommends musl-tools binutils redis-tools python3 debootstrap debian-archive-keyring
+          sudo apt-get install -y --no-install-recommends gcc-14 musl-tools binutils redis-tools python3 debootstrap debian-archive-keyring
+          rustup default 1.100
       - run: scripts/package --homepage "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
+        env:
+          # The runner's default compiler does not know C23.
+          HOST_CC: gcc-14
+          REALGCC: gcc-14
       - run: scripts/smoke-test target/dist/quorate
       - run: sudo env "PATH=$PATH" scripts/deploy/package-check --dist target/dist binary deb image script
       - uses: actions/upload-artifact@v6

@@ -2,12 +2,12 @@
 
 use crate::channel::Channel;
 use bytes::Bytes;
-use prost::encoding::{decode_key, message};
 use prost::Message;
+use prost::encoding::{decode_key, message};
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::rc::Rc;
-use std::task::{ready, Context, Poll};
+use std::task::{Context, Poll, ready};
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 

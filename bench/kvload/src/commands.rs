@@ -2,14 +2,14 @@
 //!
 //! Each client stays with one endpoint and follows no redirection.
 
-use crate::resp::{timed_out, Conn, Reply};
+use crate::resp::{Conn, Reply, timed_out};
 use crate::stats::Stats;
-use crate::work::{key_bytes, Ctx, Gen, OpTimer};
+use crate::work::{Ctx, Gen, OpTimer, key_bytes};
 use std::cell::RefCell;
 use std::io::{self, Write};
 use std::rc::Rc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 use tokio::io::AsyncWriteExt;
 
@@ -93,7 +93,7 @@ pub async fn client(ctx: Arc<Ctx>, id: usize, stats: Rc<RefCell<Stats>>) {
 async fn run(ctx: &Ctx, id: usize, stats: &RefCell<Stats>) -> io::Result<()> {
     let args = &ctx.args;
     let mut operations: Vec<_> = args.command.iter().map(|text| Template::new(text)).collect();
-    let (mut gen, mut timer) = (Gen::new(args, id), OpTimer::new(ctx.op_timeout()));
+    let (mut generator, mut timer) = (Gen::new(args, id), OpTimer::new(ctx.op_timeout()));
     let connect = async {
         let mut conn = Conn::open(&args.endpoints[id % args.endpoints.len()]).await?;
         send(&mut conn, &Template::new(&format!("SELECT {}", args.database))).await?;
@@ -104,7 +104,7 @@ async fn run(ctx: &Ctx, id: usize, stats: &RefCell<Stats>) -> io::Result<()> {
     while Instant::now() < ctx.t1 {
         let serial = FIRST_SERIAL + ctx.load_next.fetch_add(1, Relaxed);
         for operation in &mut operations {
-            operation.fill(serial, || gen.any_key());
+            operation.fill(serial, || generator.any_key());
             let start = Instant::now();
             let misses = timer
                 .run(start, send(&mut conn, operation))

@@ -2,8 +2,8 @@
 
 use crate::channel::Channel;
 use crate::stats::Stats;
-use crate::work::{key_bytes, Ctx, Gen, Kind, OpTimer, SCAN_PAIRS};
-use crate::{etcd, tikv, Args, Op, Proto};
+use crate::work::{Ctx, Gen, Kind, OpTimer, SCAN_PAIRS, key_bytes};
+use crate::{Args, Op, Proto, etcd, tikv};
 use bytes::Bytes;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -41,7 +41,13 @@ pub async fn connect(args: &Args, channels: usize) -> Result<Vec<KvClient>, Stat
 
 impl KvClient {
     /// Whether it has found all that it looked for.
-    async fn run(&mut self, args: &Args, gen: &mut Gen, kind: Kind, number: u64) -> Result<bool, Status> {
+    async fn run(
+        &mut self,
+        args: &Args,
+        generator: &mut Gen,
+        kind: Kind,
+        number: u64,
+    ) -> Result<bool, Status> {
         let key = |number| Bytes::copy_from_slice(&key_bytes(number));
         match (args.op, kind) {
             (Op::Scan, _) => {
@@ -55,8 +61,8 @@ impl KvClient {
                 return Ok(found as u64 == end - number);
             }
             (Op::Transfer, _) => {
-                let [from, to] =
-                    [number, gen.other_than(number)].map(|number| format!("account-{number:012}").into());
+                let [from, to] = [number, generator.other_than(number)]
+                    .map(|number| format!("account-{number:012}").into());
                 match self {
                     Self::Etcd(channel) => etcd::transfer(channel, from, to).await?,
                     Self::Tikv(client) => client.transfer(from, to).await?,
@@ -64,7 +70,7 @@ impl KvClient {
             }
             (_, Kind::Put) => {
                 let mut value = vec![0u8; args.value_size];
-                gen.fill_value(&mut value);
+                generator.fill_value(&mut value);
                 match self {
                     Self::Etcd(channel) => etcd::put(channel, key(number), value.into()).await?,
                     Self::Tikv(client) => client.put(key(number), value.into()).await?,
@@ -79,7 +85,7 @@ impl KvClient {
                         )
                     }
                     Self::Tikv(client) => client.get(key(number)).await,
-                }
+                };
             }
         }
         Ok(true)
@@ -87,16 +93,18 @@ impl KvClient {
 }
 
 pub async fn client(ctx: Arc<Ctx>, id: usize, channels: Rc<Vec<KvClient>>, stats: Rc<RefCell<Stats>>) {
-    let mut gen = Gen::new(&ctx.args, id);
+    let mut generator = Gen::new(&ctx.args, id);
     let mut timer = OpTimer::new(ctx.op_timeout());
     let mut channel = id % channels.len();
     let mut kv = channels[channel].clone();
     let mut start = Instant::now();
     while start < ctx.t1 {
-        let Some((kind, key)) = gen.next(&ctx) else {
+        let Some((kind, key)) = generator.next(&ctx) else {
             break;
         };
-        let result = timer.run(start, kv.run(&ctx.args, &mut gen, kind, key)).await;
+        let result = timer
+            .run(start, kv.run(&ctx.args, &mut generator, kind, key))
+            .await;
         let now = Instant::now();
         match result {
             Some(Ok(hit)) => {
@@ -119,7 +127,7 @@ pub async fn client(ctx: Arc<Ctx>, id: usize, channels: Rc<Vec<KvClient>>, stats
                     stats.borrow_mut().error(&text, 1);
                 }
                 if ctx.args.op == Op::Load {
-                    gen.redo.push((kind, key));
+                    generator.redo.push((kind, key));
                 }
                 // The neighbouring channel goes to another endpoint.
                 channel = (channel + 1) % channels.len();

@@ -23,8 +23,8 @@ use serde_json::json;
 use stats::{Gaps, Stats};
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::sync::atomic::AtomicU64;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 use work::Ctx;
 

@@ -3,7 +3,7 @@
 use crate::batch::Batcher;
 use crate::channel::Channel;
 use crate::messages::{kvrpcpb as kv, metapb, pdpb};
-use crate::work::{add, SCAN_PAIRS};
+use crate::work::{SCAN_PAIRS, add};
 use crate::{Args, Op};
 use bytes::Bytes;
 use prost::Message;

@@ -1,11 +1,11 @@
 //! The client for GET and SET. It gathers a pipeline for each node, and follows MOVED and ASK.
 
 use super::codec::{Encoder, Reply};
-use super::connection::{timed_out, Conn};
-use super::slots::{full_address, Cluster};
-use crate::stats::Stats;
-use crate::work::{key_bytes, Ctx, Gen, Kind, OpTimer, Schedule};
+use super::connection::{Conn, timed_out};
+use super::slots::{Cluster, full_address};
 use crate::Op;
+use crate::stats::Stats;
+use crate::work::{Ctx, Gen, Kind, OpTimer, Schedule, key_bytes};
 use std::cell::RefCell;
 use std::io;
 use std::rc::Rc;
@@ -58,7 +58,7 @@ struct RespClient {
     ctx: Arc<Ctx>,
     cluster: Rc<RefCell<Cluster>>,
     stats: Rc<RefCell<Stats>>,
-    gen: Gen,
+    generator: Gen,
     encoder: Encoder,
     timer: OpTimer,
     schedule: Option<Schedule>,
@@ -70,7 +70,7 @@ struct RespClient {
 
 pub async fn client(ctx: Arc<Ctx>, id: usize, cluster: Rc<RefCell<Cluster>>, stats: Rc<RefCell<Stats>>) {
     let mut c = RespClient {
-        gen: Gen::new(&ctx.args, id),
+        generator: Gen::new(&ctx.args, id),
         encoder: Encoder::new(ctx.args.value_size),
         timer: OpTimer::new(ctx.op_timeout()),
         schedule: (ctx.args.rate).map(|rate| Schedule::new(rate, id, ctx.args.clients, Instant::now())),
@@ -89,13 +89,13 @@ impl RespClient {
         let pipeline = self.ctx.args.pipeline;
         while Instant::now() < self.ctx.t1 {
             let full = loop {
-                let Some((kind, key)) = self.gen.next(&self.ctx) else {
+                let Some((kind, key)) = self.generator.next(&self.ctx) else {
                     // A load's last, partial batches.
                     break self.nodes.iter().position(|n| !n.ops.is_empty());
                 };
                 let i = self.route(key);
                 let node = &mut self.nodes[i];
-                self.encoder.put(&mut node.batch, kind, key, &mut self.gen);
+                self.encoder.put(&mut node.batch, kind, key, &mut self.generator);
                 node.ops.push((kind, key));
                 if node.ops.len() >= pipeline {
                     break Some(i);
@@ -229,7 +229,7 @@ impl RespClient {
                 _ => unreachable!("only redirections are followed"),
             }
             self.stats.borrow_mut().redirects += u64::from(self.ctx.in_window(Instant::now()));
-            self.encoder.put(&mut bytes, op.0, op.1, &mut self.gen);
+            self.encoder.put(&mut bytes, op.0, op.1, &mut self.generator);
             let mut outcomes = Vec::with_capacity(replies);
             let sent = self.roundtrip(start, at, &bytes, replies, &mut outcomes).await;
             let now = Instant::now();
@@ -305,7 +305,7 @@ impl RespClient {
             self.stats.borrow_mut().error(text, 1);
         }
         if self.ctx.args.op == Op::Load {
-            self.gen.redo.push(op);
+            self.generator.redo.push(op);
         }
     }
 

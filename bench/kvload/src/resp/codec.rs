@@ -1,6 +1,6 @@
 //! The bytes of RESP2: parses replies, and encodes GET and SET.
 
-use crate::work::{key_bytes, Gen, Kind, KEY_LEN};
+use crate::work::{Gen, KEY_LEN, Kind, key_bytes};
 
 #[derive(Debug, PartialEq)]
 pub enum Reply<'a> {
@@ -119,7 +119,7 @@ impl Encoder {
         }
     }
 
-    pub fn put(&self, out: &mut Vec<u8>, kind: Kind, key: u64, gen: &mut Gen) {
+    pub fn put(&self, out: &mut Vec<u8>, kind: Kind, key: u64, generator: &mut Gen) {
         match kind {
             Kind::Get => {
                 out.extend_from_slice(&self.get_head);
@@ -134,7 +134,7 @@ impl Encoder {
                 out.extend_from_slice(b"\r\n");
                 let from = out.len();
                 out.resize(from + self.value_size, 0);
-                gen.fill_value(&mut out[from..]);
+                generator.fill_value(&mut out[from..]);
                 out.extend_from_slice(b"\r\n");
             }
         }

@@ -1,6 +1,6 @@
 //! A connection to a RESP server, which buffers what it reads and parses it into replies.
 
-use super::codec::{parse, Malformed, Reply};
+use super::codec::{Malformed, Reply, parse};
 use std::io;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;

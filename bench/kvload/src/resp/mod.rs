@@ -10,5 +10,5 @@ mod slots;
 
 pub use client::client;
 pub use codec::Reply;
-pub use connection::{timed_out, Conn};
-pub use slots::{discover, Cluster};
+pub use connection::{Conn, timed_out};
+pub use slots::{Cluster, discover};

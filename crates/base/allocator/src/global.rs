@@ -95,9 +95,10 @@ fn in_file(layout: Layout) -> Option<*mut u8> {
 
 #[cfg(test)]
 mod tests {
-    /// With large pages, this size would be rounded up to a size class of 320 KiB. The call allocates nothing.
+    /// If blocks of 84 to 512 KiB shared pages of 4 MiB, one block that stays would keep its whole page in memory. This size
+    /// would then be rounded up to a size class of 320 KiB. The call allocates nothing.
     #[test]
-    fn the_copy_without_large_pages_is_linked() {
+    fn medium_blocks_do_not_share_large_pages() {
         // SAFETY: it computes a number.
         assert_eq!(unsafe { libmimalloc_sys::mi_good_size(272 << 10) }, 272 << 10);
     }

@@ -1,4 +1,4 @@
-//! The memory allocator of the executable: mimalloc, compiled and driven so that it returns free memory to the system.
+//! The memory allocator of the executable: mimalloc, driven so that it returns free memory to the system.
 //!
 //! Threads that allocate for every request keep a [`BlockCache`] in front of it.
 //!

@@ -15,7 +15,7 @@ typedef byte __attribute__((vector_size(16), aligned(1), may_alias)) word16;
 #define AT(type, place) (*(type *)(place))
 
 // From this length on, `rep movsb` makes up for its start.
-#define STRING_COPY_MIN 1024
+[[maybe_unused]] constexpr size_t STRING_COPY_MIN = 1024;
 
 // Copies 32 to 64 bytes. Like the shorter cases it loads all of them first, so the ranges may overlap.
 static inline void move_64(byte *to, const byte *from, size_t len) {
@@ -27,7 +27,7 @@ static inline void move_64(byte *to, const byte *from, size_t len) {
 
 // Copies more than 64 bytes, in the direction in which no byte is overwritten before it is read.
 static void *move_long(byte *to, const byte *from, size_t len) {
-    int is_forward = (uintptr_t)to - (uintptr_t)from >= len;
+    bool is_forward = (uintptr_t)to - (uintptr_t)from >= len;
 #ifdef __x86_64__
     // The instruction is slow if the ranges overlap.
     if (len >= STRING_COPY_MIN && is_forward && (uintptr_t)from - (uintptr_t)to >= len) {

@@ -19,12 +19,10 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
-use libmimalloc_sys::{mi_collect, mi_option_set, mi_option_t, mi_thread_init};
+use libmimalloc_sys::{mi_collect, mi_option_purge_delay, mi_option_set, mi_thread_init};
 
 use crate::huge::HUGE;
 
-/// `mi_option_purge_delay`, which the crate does not name.
-const PURGE_DELAY: mi_option_t = 15;
 /// Other threads purge only memory that has been free for this long.
 const PURGE_DELAY_MS: c_long = 60_000;
 /// The purger asks this often whether memory is short.
@@ -72,7 +70,7 @@ impl Purger {
     pub fn start(is_short: impl Fn() -> bool + Send + 'static) -> io::Result<Self> {
         let (alive, dropped) = channel();
         // SAFETY: it stores one aligned word, and other threads work with the old delay as well as with the new one.
-        unsafe { mi_option_set(PURGE_DELAY, PURGE_DELAY_MS) };
+        unsafe { mi_option_set(mi_option_purge_delay, PURGE_DELAY_MS) };
         std::thread::Builder::new().name("purge".into()).spawn(move || {
             // SAFETY: any thread may call it at any time. Without a heap of its own, a thread collects nothing.
             unsafe { mi_thread_init() };
@@ -114,7 +112,7 @@ pub(crate) mod tests {
         const SIZES: [usize; 2] = [512, 1 << 20];
         // SAFETY: it reads a number.
         assert_eq!(
-            unsafe { mi_option_get(PURGE_DELAY) },
+            unsafe { mi_option_get(mi_option_purge_delay) },
             1000,
             "another option has this number"
         );

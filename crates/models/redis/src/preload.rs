@@ -14,7 +14,7 @@ const KEYS_MIN: usize = 4;
 /// Preloads the rows of the keys of database 0 that these commands name.
 #[inline]
 pub fn preload(txn: &mut Txn<'_>, space: Space, generations: &Generations, commands: &[Command]) {
-    let mut keys = SmallVec::<[&[u8]; KEYS_MIN]>::new();
+    let mut keys = SmallVec::<&[u8], KEYS_MIN>::new();
     // Until the shard has had a large value, a plain SET reads nothing.
     let are_sets_blind = !generations.are_known_to_exist();
     for command in commands {

@@ -118,7 +118,7 @@ impl Reservation {
         let more = bytes.next_multiple_of(FREE_BYTES) - self.bytes;
         let add = |used: usize| Some(used + more).filter(|&used| used <= self.pool_bytes_max);
         self.pool_bytes
-            .fetch_update(Relaxed, Relaxed, add)
+            .try_update(Relaxed, Relaxed, add)
             .map_err(|_| Failure::Busy)?;
         self.bytes += more;
         Ok(())

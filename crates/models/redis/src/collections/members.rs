@@ -66,7 +66,7 @@ impl Default for Members {
 
 /// An iterator over positions, each with its members.
 pub(super) type Positions<'k> =
-    Box<dyn Iterator<Item = Result<(u64, SmallVec<[Member; 1]>), EngineError>> + 'k>;
+    Box<dyn Iterator<Item = Result<(u64, SmallVec<Member, 1>), EngineError>> + 'k>;
 
 impl Members {
     pub(crate) fn decode(payload: &Bytes, slot: u16) -> Result<Self, EngineError> {

@@ -169,7 +169,7 @@ impl ClientMemory {
     /// Takes memory for an answer, if `fits` agrees when it is told the bytes in use and the replies' part of them.
     fn take(&self, bytes: usize, fits: impl Fn(usize, usize) -> bool) -> bool {
         let add = |used| fits(used, self.replies.load(Relaxed)).then_some(used + bytes);
-        let is_taken = self.used.fetch_update(Relaxed, Relaxed, add).is_ok();
+        let is_taken = self.used.try_update(Relaxed, Relaxed, add).is_ok();
         if is_taken {
             self.replies.fetch_add(bytes, Relaxed);
         }
@@ -253,7 +253,7 @@ impl Account {
     pub(super) fn admit(&mut self, bytes: usize) -> bool {
         let memory = &*self.memory;
         let add = |used: usize| Some(used + bytes).filter(|used| *used <= memory.max / 8 * 7);
-        let fits = memory.used.fetch_update(Relaxed, Relaxed, add).is_ok();
+        let fits = memory.used.try_update(Relaxed, Relaxed, add).is_ok();
         if fits {
             self.used += bytes;
         } else if memory.replies.load(Relaxed) > memory.max / 4 {

@@ -72,7 +72,7 @@ impl Pace {
     pub(super) fn next_pause(&self, is_short_of_space: bool) -> Pause {
         let taken = self
             .sleeps_left
-            .fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1));
+            .try_update(Relaxed, Relaxed, |left| left.checked_sub(1));
         match self.sleep_us.load(Relaxed) {
             _ if is_short_of_space || self.are_writes_slowed.load(Relaxed) => Pause::None,
             us @ 1.. if taken.is_ok() => Pause::Sleep(Duration::from_micros(us)),

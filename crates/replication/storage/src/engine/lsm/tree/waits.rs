@@ -26,9 +26,7 @@ impl Waits {
     /// Begins the next epoch if it can, and returns the current one.
     pub(super) fn progress(&self) -> u64 {
         let next = |epoch| (self.reads_of(epoch + 1).load(Ordering::Relaxed) == 0).then_some(epoch + 1);
-        let before = self
-            .epoch
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+        let before = self.epoch.try_update(Ordering::Relaxed, Ordering::Relaxed, next);
         before.map_or_else(|same| same, |before| before + 1)
     }
 
