@@ -112,7 +112,7 @@ impl Commands {
             Source::Shared => {
                 if self.buffer.is_empty() {
                     let mut buffer = vec![0; 256 * PAYLOAD_BYTES];
-                    for (number, data) in (self.last..).zip(buffer.chunks_exact_mut(PAYLOAD_BYTES)) {
+                    for (number, data) in (self.last..).zip(buffer.as_chunks_mut::<PAYLOAD_BYTES>().0) {
                         data[..8].copy_from_slice(&number.to_le_bytes());
                     }
                     self.buffer = buffer.into();

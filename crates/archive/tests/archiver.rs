@@ -373,7 +373,10 @@ fn a_checkpoint_outlasts_a_merge_that_the_archiver_has_missed() {
         progress.end_round(round, &listed, &[], now_ms + 1);
         archive.append(&mut progress);
     }
-    assert_eq!(Vec::from_iter(archive.times()), [1_001..=2_000]);
+    assert_eq!(
+        Vec::from_iter(archive.times().map(|times| times.into_inner())),
+        [(1_001, 2_000)]
+    );
     let engine = ModelEngine::open(&ModelDisk::new()).unwrap();
     let state = archive.replay(2_000, Box::new(engine)).unwrap();
     assert_eq!(Vec::from_iter(state.shards().shards().map(|of| of.shard)), listed);

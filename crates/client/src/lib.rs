@@ -47,11 +47,6 @@
 //! the session, until it forgets the session. A client that sends one write after the other uses one session. A client
 //! with many writes under way uses up to 64, normally with at most 16 writes each.
 
-#![allow(
-    clippy::result_large_err,
-    reason = "errors are rare, and name the write and the reason"
-)]
-
 pub mod blocking;
 mod client;
 mod command;

@@ -136,8 +136,8 @@ fn unexpected(reply: &Reply) -> Error {
 
 /// The value of the field with this name.
 fn field<'a>(fields: &'a [Reply], name: &str) -> Option<&'a Reply> {
-    let mut pairs = fields.chunks_exact(2);
-    let is_it = |pair: &&[Reply]| matches!(&pair[0], Reply::Bulk(found) if found == name.as_bytes());
+    let mut pairs = fields.as_chunks().0.iter();
+    let is_it = |pair: &&[Reply; 2]| matches!(&pair[0], Reply::Bulk(found) if found == name.as_bytes());
     pairs.find(is_it).map(|pair| &pair[1])
 }
 

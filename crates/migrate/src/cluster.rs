@@ -314,7 +314,13 @@ fn key_spaces(link: &mut Link) -> Result<Vec<(String, bool)>, LinkError> {
     };
     let key_space = |shard: &Reply| {
         let Reply::Array(fields) = shard else { return None };
-        let value = |name| fields.chunks_exact(2).find(|pair| text_of(&pair[0]) == name);
+        let value = |name| {
+            fields
+                .as_chunks::<2>()
+                .0
+                .iter()
+                .find(|pair| text_of(&pair[0]) == name)
+        };
         Some((text_of(&value("key-space")?[1]), value("start-key").is_some()))
     };
     Ok(shards.iter().filter_map(key_space).collect())

@@ -1,8 +1,6 @@
 //! A bank on real nodes with four workers. Money moves by WATCH, by MULTI and by scripts while nodes are killed and paused,
 //! and every sum is right. Accounts are few and the amount is always the same, so balances recur all the time.
 
-#![allow(clippy::result_large_err, reason = "the error of the library")]
-
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 

@@ -1,7 +1,5 @@
 //! The client library's scripts, blocking pops, streams and subscriptions, on real clusters whose nodes are killed or hang.
 
-#![allow(clippy::result_large_err, reason = "the errors of the client")]
-
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;

@@ -52,9 +52,9 @@ fn debug_shows_a_stopped_store_and_leaves_its_log_unchanged() {
     assert_eq!(code, Some(1));
     assert!(err.contains("in use by another process"), "{err}");
 
-    for node in 0..3 {
-        cluster.nodes[node].signal(Signal::TERM);
-        assert_eq!(cluster.nodes[node].wait_exit(END).code(), Some(0));
+    for node in &mut cluster.nodes[..3] {
+        node.signal(Signal::TERM);
+        assert_eq!(node.wait_exit(END).code(), Some(0));
     }
     let before = log_files(&data[0]);
 

@@ -353,10 +353,10 @@ fn run(clients: usize, rest: Duration, calm: Duration, data_bytes: u64) {
     record.check(&cluster.dir.path().join("history.jsonl"));
 
     // The stores that were removed report that themselves.
-    for node in 3..6 {
-        cluster.nodes[node].signal(Signal::TERM);
-        cluster.nodes[node].wait_exit(PATIENCE);
-        let data = &cluster.nodes[node].data;
+    for node in &mut cluster.nodes[3..6] {
+        node.signal(Signal::TERM);
+        node.wait_exit(PATIENCE);
+        let data = &node.data;
         let look = quorate()
             .args(["debug", "shards", "--json", "--data"])
             .arg(data)

@@ -265,7 +265,7 @@ impl File {
                 continue;
             }
             let mut path = vec![self.tokens[at].text.clone()];
-            let rest = self.tokens[at + 1..].chunks_exact(2);
+            let rest = self.tokens[at + 1..].as_chunks::<2>().0.iter();
             path.extend(
                 rest.take_while(|pair| pair[0].text == "::" && is_word(&pair[1]))
                     .map(|pair| pair[1].text.clone()),

@@ -379,9 +379,9 @@ fn events_are_set_for_the_cluster_and_keys_expire_in_order() {
         ask(&mut cluster.client(0), "CONFIG SET notify-keyspace-events Ex"),
         ok()
     );
-    for node in 0..3 {
-        cluster.nodes[node].signal(Signal::TERM);
-        cluster.nodes[node].wait_exit(PATIENCE);
+    for node in &mut cluster.nodes[..3] {
+        node.signal(Signal::TERM);
+        node.wait_exit(PATIENCE);
     }
     cluster.nodes.iter_mut().for_each(crate::support::Node::start);
     cluster.wait_ready();

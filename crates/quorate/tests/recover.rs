@@ -106,8 +106,8 @@ fn x_15_a_cluster_of_three_goes_on_with_one_directory() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.wait_ready();
     set_keys(&cluster);
-    for node in 1..3 {
-        cluster.nodes[node].kill();
+    for node in &mut cluster.nodes[1..3] {
+        node.kill();
     }
     cluster.nodes[0].signal(Signal::TERM);
     cluster.nodes[0].wait_exit(PATIENCE);
@@ -149,11 +149,11 @@ fn x_15_a_cluster_of_three_goes_on_with_one_directory() {
     let said = retry(&cluster, 0, "recover --lost 2,3 --yes --json");
     assert_eq!(said["done"], true);
     // Together they would be a majority of the old members.
-    for node in 1..3 {
-        cluster.nodes[node].start();
+    for node in &mut cluster.nodes[1..3] {
+        node.start();
     }
-    for node in 1..3 {
-        assert_ne!(cluster.nodes[node].wait_exit(PATIENCE).code(), Some(0));
+    for node in &mut cluster.nodes[1..3] {
+        assert_ne!(node.wait_exit(PATIENCE).code(), Some(0));
     }
     let mut client = cluster.client(0);
     assert_eq!(ask(&mut client, "SET more 1"), ok());

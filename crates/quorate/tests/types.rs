@@ -1,7 +1,5 @@
 //! Collections and transactions on real nodes: while leaders die, through the client library, and under `bench`.
 
-#![allow(clippy::result_large_err, reason = "the error of the library")]
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
 use std::time::Duration;

@@ -12,11 +12,11 @@ pub fn row(reply: &Reply) -> Option<Map<String, Value>> {
     if fields.len() % 2 != 0 {
         return None;
     }
-    let field = |pair: &[Reply]| match &pair[0] {
+    let field = |pair: &[Reply; 2]| match &pair[0] {
         Reply::Bulk(name) => Some((String::from_utf8_lossy(name).into_owned(), value(&pair[1]))),
         _ => None,
     };
-    fields.chunks_exact(2).map(field).collect()
+    fields.as_chunks().0.iter().map(field).collect()
 }
 
 /// Converts an array of rows (see [`row`]) to objects. `None` if the reply has another shape.

@@ -34,8 +34,8 @@ impl Tracked {
     fn of(row: &Reply) -> Option<Self> {
         let Reply::Array(fields) = row else { return None };
         let value = |name: &str| {
-            let is_named = |pair: &&[Reply]| pair[0] == Reply::Bulk(name.into());
-            fields.chunks_exact(2).find(is_named).map(|pair| &pair[1])
+            let is_named = |pair: &&[Reply; 2]| pair[0] == Reply::Bulk(name.into());
+            fields.as_chunks().0.iter().find(is_named).map(|pair| &pair[1])
         };
         match (value("id")?, value("destination")?, value("time-ms")?) {
             (Reply::Bulk(id), Reply::Bulk(destination), Reply::Int(time_ms)) => Some(Self {

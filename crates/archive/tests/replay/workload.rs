@@ -383,7 +383,7 @@ impl Workload {
             receipts,
             ..
         } = &self.transfers[number];
-        let commit_ts = Some(commit_ts).filter(|_| !self.rng.one_in(6));
+        let commit_ts = (!self.rng.one_in(6)).then_some(commit_ts);
         let resolve = |key: &String| {
             let keys = vec![key.clone().into()];
             on_key(

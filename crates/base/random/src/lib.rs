@@ -22,14 +22,12 @@ pub fn mix(hash: u64, word: u64) -> u64 {
 /// A hash of bytes.
 #[must_use]
 pub fn hash_bytes(bytes: &[u8]) -> u64 {
-    let mut chunks = bytes.chunks_exact(8);
-    let mut hash = bytes.len() as u64;
-    for chunk in &mut chunks {
-        // A chunk of `chunks_exact(8)` has eight bytes.
-        hash = mix(hash, u64::from_le_bytes(chunk.try_into().unwrap_or_default()));
-    }
+    let (words, rest) = bytes.as_chunks();
+    let hash = (words.iter()).fold(bytes.len() as u64, |hash, word| {
+        mix(hash, u64::from_le_bytes(*word))
+    });
     let mut last = [0; 8];
-    last[..chunks.remainder().len()].copy_from_slice(chunks.remainder());
+    last[..rest.len()].copy_from_slice(rest);
     mix(hash, u64::from_le_bytes(last))
 }
 

@@ -54,7 +54,7 @@ impl FakeNode {
         let script: Script = Arc::new(Mutex::new(script));
         let (port, kept) = (listener.local_addr().unwrap().port(), seen.clone());
         tokio::spawn(async move {
-            for connection in 0.. {
+            for connection in 0..usize::MAX {
                 let (stream, _) = listener.accept().await.unwrap();
                 let (script, seen) = (script.clone(), kept.clone());
                 tokio::spawn(serve(stream, connection, port, script, seen));

@@ -189,7 +189,9 @@ impl Share {
 
     pub(crate) fn take(self: &Arc<Self>) -> Option<Slot> {
         let [own, all] = [&self.used, &self.pool.used].map(|used| used.fetch_add(1, Relaxed) + 1);
-        Some(Slot(Arc::clone(self))).filter(|_| is_fair_share(own, all, self.pool.most))
+        // A slot that is not taken undoes the counts when it is dropped.
+        let slot = Slot(Arc::clone(self));
+        is_fair_share(own, all, self.pool.most).then_some(slot)
     }
 }
 

@@ -57,7 +57,11 @@ fn read(manifest: &Path) -> Result<Vec<PathBuf>, String> {
         }
         let words = split_line(line.as_bytes()).unwrap_or_default();
         let value = |name: &str| {
-            let pair = words.chunks_exact(2).find(|pair| pair[0] == name.as_bytes())?;
+            let pair = words
+                .as_chunks::<2>()
+                .0
+                .iter()
+                .find(|pair| pair[0] == name.as_bytes())?;
             std::str::from_utf8(&pair[1]).ok()
         };
         let name = value("file").filter(|name| !name.contains('/'));

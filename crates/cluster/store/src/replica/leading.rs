@@ -37,7 +37,7 @@ impl Replica {
 
     /// Drops the model's leader if the replica no longer leads in its term, and returns its requests to their nodes.
     fn end_past_term(&mut self, host: &mut Host) {
-        let term = Some(self.raft.term()).filter(|_| self.serves());
+        let term = self.serves().then(|| self.raft.term());
         let past = self
             .leaders
             .as_mut()

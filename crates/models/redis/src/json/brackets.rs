@@ -24,7 +24,7 @@ pub(super) fn measure(text: &[u8]) -> (usize, usize) {
         // The bits at which the text enters or leaves the outermost level.
         let (mut crossings, began_outermost, mut end) = (0, depth == 1, None);
         while brackets != 0 {
-            let (bit, was_outermost) = (brackets & brackets.wrapping_neg(), depth == 1);
+            let (bit, was_outermost) = (brackets.isolate_lowest_one(), depth == 1);
             brackets ^= bit;
             depth += if opening & bit == 0 { -1 } else { 1 };
             crossings |= if was_outermost || depth == 1 { bit } else { 0 };
@@ -83,7 +83,7 @@ impl Context {
             let mut marks = (opening | commas | block.mask(b']') | block.mask(b'}')) & outside;
             while marks != 0 {
                 let (bit, at) = (
-                    marks & marks.wrapping_neg(),
+                    marks.isolate_lowest_one(),
                     nth * BLOCK_BYTES + marks.trailing_zeros() as usize,
                 );
                 marks ^= bit;
@@ -137,7 +137,7 @@ impl Strings {
         let mut escaped = u64::from(std::mem::take(&mut self.is_escaped));
         let mut backslashes = block.mask(b'\\') & !escaped;
         while backslashes != 0 {
-            let bit = backslashes & backslashes.wrapping_neg();
+            let bit = backslashes.isolate_lowest_one();
             (escaped, self.is_escaped) = (escaped | bit << 1, bit == 1 << (bytes - 1));
             backslashes &= !(bit | bit << 1);
         }

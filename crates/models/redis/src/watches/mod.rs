@@ -363,7 +363,6 @@ impl Watches {
     }
 
     /// The names of the watched keys.
-    #[must_use]
     pub fn names(&self) -> impl ExactSizeIterator<Item = &Bytes> {
         self.keys.keys()
     }

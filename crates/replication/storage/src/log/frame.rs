@@ -128,8 +128,10 @@ pub(super) fn parse(bytes: &[u8], sequence: u64, offset: u64) -> Parsed<'_> {
 /// The shards of a table.
 pub(super) fn shards(table: &[u8]) -> impl Iterator<Item = ShardId> + '_ {
     table
-        .chunks_exact(8)
-        .map(|chunk| ShardId(u64::from_le_bytes(chunk.try_into().unwrap_or_default())))
+        .as_chunks()
+        .0
+        .iter()
+        .map(|id| ShardId(u64::from_le_bytes(*id)))
 }
 
 /// Appends a frame header without checksums and the shard table; the body follows.

@@ -123,9 +123,10 @@ impl List {
     /// Checks a read. `floor` is the result of `floor()` when it began.
     pub(crate) fn read(&mut self, floor: usize, content: &[u8]) -> Result<(), Violation> {
         let tokens: Vec<u32> = content
-            .chunks_exact(TOKEN_BYTES)
-            // Chunks have the width of a token.
-            .map(|chunk| u32::from_be_bytes(chunk.try_into().unwrap_or_default()))
+            .as_chunks::<TOKEN_BYTES>()
+            .0
+            .iter()
+            .map(|token| u32::from_be_bytes(*token))
             .collect();
         if tokens.len() * TOKEN_BYTES != content.len() {
             let detail = format!("a read of {} bytes is no list of tokens", content.len());

@@ -60,7 +60,9 @@ impl SortedKeys {
         }
         all.groups = all
             .heads
-            .chunks_exact(Self::GROUP)
+            .as_chunks::<{ Self::GROUP }>()
+            .0
+            .iter()
             .map(|group| group[Self::GROUP - 1])
             .collect();
         all.heads.shrink_to_fit();

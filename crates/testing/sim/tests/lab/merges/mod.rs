@@ -389,7 +389,7 @@ fn a_hundred_emptied_regions_become_one(seed: u64) -> Result<(), Violation> {
     let until_us = world.now_us() + 4 * PATIENCE_US;
     while let regions @ [_, _, ..] = &world.regions(0, KeySpace::Raw)[..] {
         assert!(world.now_us() < until_us, "{} regions are left", regions.len());
-        for pair in regions.chunks_exact(2) {
+        for pair in regions.as_chunks::<2>().0 {
             world.wish(
                 0,
                 pair[0].shard.0,
