@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -21,14 +21,10 @@ struct Group {
 /// Cargo builds the examples of a package before its tests run, beside them.
 fn program() -> PathBuf {
     let test = std::env::current_exe().expect("the test's path");
-    let target = test.parent().and_then(Path::parent).expect("target/PROFILE/deps");
-    let program = target.join("examples").join("kv");
-    assert!(
-        program.exists(),
-        "{}: build it with the tests of the package",
-        program.display()
-    );
-    program
+    test.ancestors()
+        .map(|directory| directory.join("examples").join("kv"))
+        .find(|program| program.exists())
+        .expect("the example `kv` is built with the tests of the package")
 }
 
 fn free_addresses(count: usize) -> Vec<String> {
