@@ -1,4 +1,6 @@
 //! The requests that a leader has set aside until blocked clients are served. `yielding` decides which those are.
+//!
+//! Codes such as O8 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeSet;
 

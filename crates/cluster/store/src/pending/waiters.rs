@@ -10,7 +10,9 @@ use super::cost::Cost;
 use super::deadline::Deadline;
 use super::fair_queue::Client;
 use super::routed::{OrderingQueueKey, Routed, Ticket};
-use crate::workers::division::WORKERS_MAX;
+
+/// The most workers of a store.
+pub const WORKERS_MAX: usize = 32;
 
 /// The id of a forwarded request, modulo this number, tells its sender's worker and ordering queue (O7).
 pub(crate) const FORWARD_ID_STEP: u64 = (1 << 24) * WORKERS_MAX as u64;

@@ -21,8 +21,7 @@ use rustc_hash::{FxBuildHasher, FxHashSet};
 
 use crate::host::Host;
 use crate::pending::routed::OrderingQueueKey;
-use crate::pending::waiters::FORWARD_ID_STEP;
-use crate::workers::division::WORKERS_MAX;
+use crate::pending::waiters::{FORWARD_ID_STEP, WORKERS_MAX};
 
 const QUEUE_HASHES: u64 = FORWARD_ID_STEP / WORKERS_MAX as u64;
 const LEGACY_QUEUE_HASHES: u64 = 1 << 12;

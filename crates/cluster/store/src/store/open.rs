@@ -31,6 +31,7 @@ use crate::model::rsm::{CONTROLLER, StateMachine};
 use crate::model::{Models, Services, shard_rows};
 use crate::options::StoreOptions;
 use crate::pending::saturation::Saturations;
+use crate::pending::waiters::WORKERS_MAX;
 use crate::records::descriptor::{Applied, Descriptor};
 use crate::records::forced::Forced;
 use crate::records::log_end::LogEnd;
@@ -46,7 +47,7 @@ use crate::shared::Shared;
 use crate::snapshots::Snapshots;
 use crate::time::{SteadyClock, Times};
 use crate::users::UserCopy;
-use crate::workers::division::{WORKERS_MAX, Worker};
+use crate::workers::division::Worker;
 use crate::workers::registry::Registry;
 use crate::workers::team::{Common, Team};
 

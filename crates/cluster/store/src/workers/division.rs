@@ -6,9 +6,7 @@ use quorate_proto::{ModelAddressee, Outcome, PeerMessage};
 use quorate_storage::ShardId;
 
 use crate::io::BULK_ANSWER_BYTES_MIN;
-
-/// The most workers of a store.
-pub const WORKERS_MAX: usize = 32;
+use crate::pending::waiters::WORKERS_MAX;
 
 /// The worker that handles everything that concerns the store as a whole.
 pub(crate) const FIRST_WORKER: usize = 0;

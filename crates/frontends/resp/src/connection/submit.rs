@@ -2,6 +2,8 @@
 //!
 //! A request that must follow an earlier one of the connection stays typed in the `pipeline`, which may gather it with others.
 //! A compact operation such as GET or SET names its slot, and becomes a typed request only if it has to wait.
+//!
+//! Codes such as O8 name rules in `docs/internals/rules.md`.
 
 use quorate_model_redis::commands::Form;
 use quorate_model_redis::request::router::{self, Allowed, Conditions};
