@@ -152,6 +152,8 @@ impl Cluster {
         } else {
             link.expect("QUORATE MODE proxy")?;
         }
+        // Copies of different keys need no order. A node that lacks this command has that order by default.
+        link.ask(&[b"QUORATE", b"ORDER", b"work"])?;
         // The remaining information is optional, because the user may lack permission for it.
         match link.info("INFO quorate") {
             Ok(info) => shape.id = field(&info, "cluster_id"),

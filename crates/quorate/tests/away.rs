@@ -90,6 +90,9 @@ fn run(written: u64, value_bytes: usize, retention: u64, segment: u64) {
             // The bounds and counts below are those of the first shards, and the load may last long enough to split them.
             "--split-by-load",
             "off",
+            // A pipeline that kept its order across the shards would go through the coordinator's shard.
+            "--pipeline-order",
+            "slot",
         ],
     );
     let (first, count) = (100, written.div_ceil(value_bytes as u64));

@@ -47,12 +47,14 @@ impl Connection {
         let mut waiting = VecDeque::new();
         if common.database == 0 {
             resp::encode(&mut out, mode_command(route.mode));
-            waiting.push_back(None);
-            if route.mode == Mode::Direct {
-                // Direct mode allows commands over several slots. An older node refuses it, and stays in cluster mode.
-                resp::encode(&mut out, &[&b"QUORATE"[..], b"MODE", b"direct"]);
-                waiting.push_back(None);
-            }
+            let preference: [&[u8]; 3] = match route.mode {
+                // Direct mode allows commands over several slots. A node that lacks it stays in cluster mode.
+                Mode::Direct => [b"QUORATE", b"MODE", b"direct"],
+                // The commands on a connection are independent calls, so none needs to wait for another.
+                Mode::Proxy => [b"QUORATE", b"ORDER", b"slot"],
+            };
+            resp::encode(&mut out, &preference);
+            waiting.extend([Awaited::Refusal, Awaited::Nothing]);
         }
         let (commands, received) = mpsc::unbounded_channel();
         let connection = Self {
@@ -101,10 +103,19 @@ impl Connection {
     }
 }
 
+/// Who needs the reply to a command.
+enum Awaited {
+    Caller(oneshot::Sender<AttemptEnd>),
+    /// Only an error matters, as the reason of a later failure.
+    Refusal,
+    /// An older node may refuse the command, which does no harm.
+    Nothing,
+}
+
 /// The state of the task.
 ///
 /// Invariant: `waiting` has an entry for each command of which a byte may have been written and whose reply has not
-/// come. The entry is `None` if nobody needs the reply.
+/// come.
 struct Driver {
     stream: Socket,
     /// `None` once all handles are dropped.
@@ -113,7 +124,7 @@ struct Driver {
     written: usize,
     input: Vec<u8>,
     filled: usize,
-    waiting: VecDeque<Option<oneshot::Sender<AttemptEnd>>>,
+    waiting: VecDeque<Awaited>,
     /// The first error among the discarded replies since the last reply that a caller received.
     refusal: Option<Reply>,
     begun: Instant,
@@ -163,8 +174,8 @@ impl Driver {
                     } else {
                         self.out.extend_from_slice(&frame.bytes);
                     }
-                    self.waiting.extend((0..frame.queued).map(|_| None));
-                    self.waiting.push_back(Some(reply));
+                    self.waiting.extend((0..frame.queued).map(|_| Awaited::Refusal));
+                    self.waiting.push_back(Awaited::Caller(reply));
                     any = true;
                 }
             }
@@ -226,12 +237,11 @@ impl Driver {
             at += bytes;
             match self.waiting.pop_front() {
                 None => return Err(wrong("the node sent a reply without a command")),
-                // An older node refuses `QUORATE MODE direct` this way. Commands in a transaction get this error only
-                // at EXEC.
-                Some(None) if matches!(&reply, Reply::Error(text) if text == "ERR syntax error") => {}
-                Some(None) if matches!(reply, Reply::Error(_)) => _ = self.refusal.get_or_insert(reply),
-                Some(None) => {}
-                Some(Some(waiting)) => {
+                Some(Awaited::Refusal) if matches!(reply, Reply::Error(_)) => {
+                    _ = self.refusal.get_or_insert(reply)
+                }
+                Some(Awaited::Refusal | Awaited::Nothing) => {}
+                Some(Awaited::Caller(waiting)) => {
                     // EXEC only says that a command was refused, not why.
                     let is_aborted = matches!(&reply, Reply::Error(text) if text.starts_with("EXECABORT"));
                     let reply = self.refusal.take().filter(|_| is_aborted).unwrap_or(reply);
@@ -254,8 +264,10 @@ impl Driver {
             Some(Reply::Error(said)) => &format!("{why}, after it said: {said}"),
             _ => why,
         };
-        for waiting in self.waiting.drain(..).flatten() {
-            let _ = waiting.send(AttemptEnd::Lost(why.to_owned()));
+        for awaited in self.waiting.drain(..) {
+            if let Awaited::Caller(waiting) = awaited {
+                let _ = waiting.send(AttemptEnd::Lost(why.to_owned()));
+            }
         }
         if let Some(commands) = &mut self.commands {
             commands.close();

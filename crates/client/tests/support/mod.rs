@@ -85,7 +85,7 @@ async fn serve(mut stream: TcpStream, connection: usize, port: u16, script: Scri
                 .collect();
             let two: Vec<&str> = words.iter().take(2).map(String::as_str).collect();
             let act = match two[..] {
-                ["QUORATE", "MODE"] => ok(),
+                ["QUORATE", "MODE" | "ORDER"] => ok(),
                 ["CLUSTER", "SLOTS"] => {
                     let slots = format!("*1\r\n*3\r\n:0\r\n:16383\r\n*2\r\n$9\r\n127.0.0.1\r\n:{port}\r\n");
                     Act::Say(slots)

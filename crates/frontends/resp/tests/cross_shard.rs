@@ -210,6 +210,8 @@ fn the_full_order_waits_only_between_shards_and_after_reads() {
         ("GET b; MSET c 1; MSET f 1", "bcf"),
         ("SET b 1; QUORATE MODE cluster; SET b 2", "b b"),
         ("QUORATE READS stale; GET a; GET b; SET b 1", "ab b"),
+        ("SET d 1; QUORATE ORDER slot; SET a 1; SET b 1", "d ab"),
+        ("QUORATE ORDER slot; SET d 1; RESET; SET a 1; SET b 1", "d a b"),
         (&many_reads, "a *17"),
     ] {
         let mut node = session(PipelineOrder::Full);

@@ -41,6 +41,8 @@ fn expect_passes(cluster: &Cluster, batches: f64, passes_max: f64) {
 fn many_large_collections_are_read_at_once() {
     let cluster = start();
     let (line, value) = (&mut open(&cluster, 0), "v".repeat(6000));
+    // Otherwise the coordinator would run these pipelines, and their passes would count.
+    expect(line, "QUORATE ORDER slot", "+OK");
     each(line, 1100, &format!("HSET hash# field {value}"));
     each(line, 300, &format!("RPUSH list#{}", " e".repeat(200)));
     assert!(transaction(line, 1100, "HGETALL hash#") == vec![format!("field {value}"); 1100].join(" "));

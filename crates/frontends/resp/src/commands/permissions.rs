@@ -62,8 +62,9 @@ pub(crate) fn check(user: &User, spec: &CommandSpec, args: &Args) -> Result<(), 
         // Its key specification names channels, not keys.
         "sunsubscribe" => {}
         "quorate" if args.is(1, "help") => return Ok(()),
-        // Quorate's client sets its mode on every connection, so that needs no permission. But `single` selects a
-        // database.
+        // Quorate's client sets its mode and order on every connection, so that needs no permission. But `single` selects
+        // a database.
+        "quorate" if args.is(1, "order") => return Ok(()),
         "quorate" if args.is(1, "mode") && !args.is(2, "single") => return Ok(()),
         "quorate" if args.is(1, "mode") => (request.command, request.first_argument) = ("select", b"1"),
         "quorate" if args.is(1, "reads") => request.command = "readonly",

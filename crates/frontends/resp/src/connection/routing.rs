@@ -6,6 +6,7 @@ use quorate_store::{ReadFrom, RouteMode};
 
 use super::NodeView;
 use super::numbering::Numbering;
+use super::pipeline::PipelineOrder;
 
 #[derive(Debug)]
 pub(crate) struct Routing {
@@ -15,6 +16,8 @@ pub(crate) struct Routing {
     /// Direct mode: commands on one slot are redirected, and commands on several are served.
     pub(crate) is_direct: bool,
     pub(crate) read_from: ReadFrom,
+    /// What QUORATE ORDER has chosen in place of the node's setting.
+    pub(crate) order: Option<PipelineOrder>,
     pub(crate) numbering: Numbering,
     /// The selected database, by the cluster's database numbers, which may differ from the clients'.
     pub(crate) database: u8,
@@ -29,6 +32,7 @@ impl Routing {
             has_chosen_mode: false,
             is_direct: false,
             read_from: ReadFrom::Leader,
+            order: None,
             numbering: Numbering::default(),
             database: 0,
             knows_leaders_ms: wall_ms,
@@ -48,6 +52,16 @@ impl Routing {
             self.reset(mode, numbering);
         }
         (self.mode, self.has_chosen_mode, self.is_direct) = (mode, true, false);
+    }
+
+    /// How strictly the connection's pipelines are ordered. A cluster client divides its pipelines among the nodes, so
+    /// no node could order them across slots.
+    #[inline]
+    pub(crate) fn pipeline_order(&self, node: &NodeView) -> PipelineOrder {
+        match self.mode {
+            RouteMode::Proxy => self.order.unwrap_or(node.config.pipeline_order),
+            RouteMode::Redirect => PipelineOrder::Slot,
+        }
     }
 
     /// Whether the client has learned the leaders at this time or later.

@@ -9,7 +9,7 @@
 use std::ops::Range;
 
 use quorate_proto::Session;
-use quorate_store::{ClientOutcome, ReadFrom, RequestId, RouteMode};
+use quorate_store::{ClientOutcome, ReadFrom, RequestId};
 
 use super::envelope::Envelope;
 use super::part::MakePart;
@@ -48,14 +48,9 @@ impl Unsent {
 }
 
 impl ClientSession {
-    /// How strictly this connection's pipelines are ordered. A cluster client divides its pipelines among the nodes, so
-    /// no node could order them across slots.
     #[inline]
     pub(crate) fn pipeline_order(&self, ctx: &ClientContext<'_>) -> PipelineOrder {
-        match self.client.routing.mode {
-            RouteMode::Proxy => ctx.node.config.pipeline_order,
-            RouteMode::Redirect => PipelineOrder::Slot,
-        }
+        self.client.routing.pipeline_order(ctx.node)
     }
 
     /// What the connection's pipeline goes by.

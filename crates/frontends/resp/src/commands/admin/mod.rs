@@ -19,6 +19,7 @@ use quorate_store::{ReadFrom, RouteMode};
 
 use super::server::acl;
 use super::{Handler, commands, diagnosis};
+use crate::PipelineOrder;
 use crate::connection::CommandContext;
 use crate::connection::numbering::Numbering;
 use crate::connection::reply::listing::write_field;
@@ -97,6 +98,10 @@ pub const SUBCOMMANDS: &[(&str, &str)] = &[
     (
         "MOVES [RECENT]",
         "List the shards that are not where they are to be, or the scheduler's recent operations.",
+    ),
+    (
+        "ORDER [slot|work|full]",
+        "Show or set how far this connection's pipelines keep their order across slots.",
     ),
     (
         "PLACE JOIN|LEAVE|MOVE|GROUP|REBALANCE [arg...]",
@@ -209,6 +214,7 @@ fn quorate(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
             diagnosis::survey(ctx, args, Subject::Stop { reserves })
         }
         b"mode" => mode(ctx, args),
+        b"order" => order(ctx, args),
         b"reads" => reads(ctx, args),
         b"shards" => shards(ctx, args),
         b"stores" => shards::stores(ctx, args),
@@ -261,6 +267,33 @@ fn mode(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     if args.is(2, "direct") {
         ctx.client_mut().routing.is_direct = true;
     }
+    ctx.reply_ok()
+}
+
+/// `QUORATE ORDER [slot | work | full]`
+fn order(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
+    match args.len() {
+        2 => {
+            let name: &[u8] = match ctx.routing().pipeline_order(ctx.node) {
+                PipelineOrder::Slot => b"slot",
+                PipelineOrder::Work => b"work",
+                PipelineOrder::Full => b"full",
+            };
+            ctx.reply(|writer| writer.bulk(name));
+            return Ok(());
+        }
+        3 => {}
+        _ => return Err(Failure::Arity("quorate|order")),
+    }
+    let order = match args.get(2).to_ascii_lowercase().as_slice() {
+        b"slot" => PipelineOrder::Slot,
+        b"work" => PipelineOrder::Work,
+        b"full" => PipelineOrder::Full,
+        _ => return Err(Failure::Syntax),
+    };
+    // Requests that were sent under different orders must not be in flight together.
+    ctx.finish_pipeline();
+    ctx.client_mut().routing.order = Some(order);
     ctx.reply_ok()
 }
 

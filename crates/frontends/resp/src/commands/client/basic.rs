@@ -225,13 +225,14 @@ fn reset(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
     pubsub::unsubscribe_all(ctx);
     tracking::end(ctx);
     ctx.muting().switch_on();
-    if ctx.routing().mode != ctx.node.mode_default {
+    if ctx.routing().mode != ctx.node.mode_default || ctx.routing().order.is_some() {
         ctx.finish_pipeline();
     }
     let (node, client) = (ctx.node, ctx.client_mut());
     client.protocol = Protocol::Resp2;
     client.routing.reset(node.mode_default, node.numbering);
     client.routing.read_from = ReadFrom::Leader;
+    client.routing.order = None;
     client.transaction.end();
     client.diagnosis.stop_monitoring();
     client.identity.set_label(Label::Name, b"");
