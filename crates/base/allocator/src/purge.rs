@@ -30,7 +30,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 /// While memory is not short, it purges after this many checks. Memory that is used again in between needs no page fault.
 const CHECKS_PER_PURGE: u64 = 10;
 /// A heap keeps an empty page for up to this many unforced collections. A forced collection would also purge.
-const COLLECTIONS: usize = 16;
+const COLLECTIONS: usize = 32;
 
 /// How often a [`Purger`] has run.
 static PURGES: AtomicU64 = AtomicU64::new(0);
