@@ -46,7 +46,11 @@ impl Node {
                 routes: Vec::new(),
                 stores: Vec::new(),
                 stats: NodeStats::default(),
-                config: limits,
+                // The view has no shards, so with full order no two slots would have requests in flight together.
+                config: ClientLimits {
+                    pipeline_order: quorate_resp::PipelineOrder::Slot,
+                    ..limits
+                },
                 key_events: Default::default(),
                 is_atomic: false,
                 scripts: Default::default(),
