@@ -4,7 +4,7 @@ cd "$(dirname "$0")/.."
 # CI builds once, so it optimizes each crate as a whole, which gives faster tests. A developer's builds stay incremental.
 [ -z "${CI:-}" ] || export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=1 CARGO_TERM_COLOR=never
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
-tools=$target/tools
+tools=$(realpath -m "$target/tools")
 QUORATE_SHARED=$(realpath -m "${QUORATE_SHARED:-../shared}")
 export QUORATE_SHARED PYTHONDONTWRITEBYTECODE=1
 # Each step's last result is kept here, as a line "RESULT SECONDS COMMIT". STEP.not-run lists the checks that it had to leave out.
@@ -12,9 +12,8 @@ results=$target/ci/${0##*/}
 # A script may change these before it calls `main`. Without a limit a step may take any time.
 goes_on_after_failure=false
 declare -A minutes_max=()
-# Debian's Go and Node are too old for the libraries under test. Every machine takes these, so that a step which passes on a
-# developer's does not rely on what happens to be installed there.
-go_version=1.26.3 node_version=20.20.2
+# The oldest versions that the steps accept. They install none of these; for GitHub, .github/actions/languages does.
+python_version=$(<.python-version) go_version=1.27 node_version=26 java_version=25 maven_version=3.10
 
 fail() { echo "$*" >&2; exit 1; }
 
@@ -161,23 +160,53 @@ debian() {
   $sudo apt-get install -y -qq --no-install-recommends "${missing[@]}"
 }
 
-python_libraries() {
-  if ! cmp -s .ci/requirements.txt "$tools/python/requirements.txt"; then
-    python3 -c 'import ensurepip' 2>/dev/null || debian python3-venv
-    python3 -m venv --clear "$tools/python"
-    "$tools/python/bin/pip" install --quiet --disable-pip-version-check --no-deps --requirement .ci/requirements.txt
-    cp .ci/requirements.txt "$tools/python/"
+# at_least VERSION PROGRAM ARGUMENT...: fails unless the first number that the command prints is that version or a later one.
+at_least() {
+  local said
+  said=$("${@:2}") && [[ $said =~ [0-9]+(\.[0-9]+)* ]] || fail "please install $2 $1 or later"
+  sort --version-sort --check=quiet <<<"$1"$'\n'"${BASH_REMATCH[0]}" || fail "please install $2 $1 or later; PATH has ${BASH_REMATCH[0]}"
+}
+
+python_program() { at_least "$python_version" python3 --version; }
+go_program() { at_least "$go_version" go version; }
+
+java_programs() {
+  at_least "$java_version" javac --version
+  at_least "$java_version" java --version
+  at_least "$maven_version" mvn --batch-mode --version
+}
+
+# python_environment NAME INTERPRETER PIP_ARGUMENT...: makes $tools/NAME, and again when the interpreter or a pin has changed.
+python_environment() {
+  local folder=$tools/$1 wanted
+  wanted=$("$2" -VV && echo "${@:3}" && cat .ci/requirements.txt)
+  if ! cmp -s - "$folder/installed" <<<"$wanted"; then
+    "$2" -m venv --clear "$folder"
+    "$folder/bin/pip" install --quiet --disable-pip-version-check "${@:3}"
+    echo "$wanted" >"$folder/installed"
   fi
+}
+
+python_libraries() {
+  python_program
+  python_environment python python3 --no-deps --requirement .ci/requirements.txt
   export PATH=$tools/python/bin:$PATH
 }
 
+# The latest tikv-client has builds only for Python 3.11, and no source package. So `python3.11` gets it, beside `python3`.
+tikv_python_libraries() {
+  conda_forge QUORATE_PYTHON_3_11 python 3.11.17 python3.11
+  python_environment python-tikv "$QUORATE_PYTHON_3_11" --constraint .ci/requirements.txt tikv-client==0.0.4 grpcio-tools redis
+  python_libraries
+  export PATH=$tools/python/bin:$tools/python-tikv/bin:$PATH
+}
+
 node_libraries() {
-  conda_forge NODE nodejs "$node_version" node
-  first_on_path "$NODE" "${NODE%/*}/npm"
+  at_least "$node_version" node --version
   if ! cmp -s .ci/package-lock.json "$tools/node/installed.json"; then
     mkdir -p "$tools/node"
     cp .ci/package.json .ci/package-lock.json "$tools/node/"
-    npm ci --engine-strict --prefix "$tools/node" --no-audit --no-fund --loglevel=error
+    npm ci --engine-strict --ignore-scripts --prefix "$tools/node" --no-audit --no-fund --loglevel=error
     cp .ci/package-lock.json "$tools/node/installed.json"
   fi
   export NODE_PATH=$tools/node/node_modules
@@ -195,16 +224,3 @@ conda_forge() {
 }
 
 helm_program() { conda_forge HELM kubernetes-helm 4.2.0 helm; }
-
-# Without cgo, because conda-forge's other build calls a C compiler that it does not install.
-go_program() {
-  conda_forge GO go-nocgo "$go_version" go
-  first_on_path "$GO"
-}
-
-# first_on_path FILE...: only these, since their folder may also have programs that would hide Debian's.
-first_on_path() {
-  mkdir -p "$tools/path"
-  ln -sf "$@" "$tools/path/"
-  export PATH=$tools/path:$PATH
-}

@@ -48,7 +48,7 @@ PARTS = {
     "keys": Part("millions of keys, in their steady state", strings.measure_many_keys, "kvload"),
     "trips": Part("round trips between nodes; needs bullmq and ioredis in NODE_PATH", trips.measure),
     "simulated": Part("3, 9 and 27 simulated nodes", simulated.measure),
-    "waits": Part("round trips beside slow requests and far nodes; needs tikv-client", trips.measure_waits, is_in_manual=False),
+    "waits": Part("round trips beside slow requests and far nodes; needs tikv-client, and so Python 3.11", trips.measure_waits, is_in_manual=False),
     "values": Part("commands that copy or change one large value", values.measure, "valkey load", is_in_manual=False),
     "latency": Part("latency at a fixed rate, with warm and cold caches", disk.measure_latency, "valkey kvrocks kvload", is_in_manual=False),
     "beyond": Part("five times as much data as memory; needs the right to make cgroups", disk.measure_beyond_memory, "kvrocks kvload", is_in_manual=False),

@@ -31,9 +31,7 @@ jobs:
           persist-credentials: false
       - name: Let git use a checkout that the runner's user owns
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - uses: mamba-org/setup-micromamba@v3
-        with:
-          init-shell: none
+      - uses: ./.github/actions/languages
       - run: .ci/run
 
   macos:

@@ -42,9 +42,9 @@ jobs:
           persist-credentials: false
       - name: Let git use a checkout that the runner's user owns
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - uses: mamba-org/setup-micromamba@v3
+      - uses: ./.github/actions/languages
         with:
-          init-shell: none
+          full: true
       - run: .ci/full "$STEP"
         env:
           STEP: ${{ matrix.step }}

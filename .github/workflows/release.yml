@@ -24,6 +24,9 @@ jobs:
           # scripts/package tells a release from other commits by its tag.
           fetch-depth: 0
           persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - name: The tag has the version of the sources
         if: github.event_name == 'push'
         run: grep -x "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml

@@ -46,7 +46,7 @@ async def median_of_eight_callers(cluster: DelayedCluster, operation: Operation,
 
 async def measure(cluster: DelayedCluster) -> None:
     # Imported here, so that the other parts run without this library.
-    from tikv_client.asynchronous import TransactionClient  # type: ignore[import-untyped]
+    from tikv_client.asynchronous import TransactionClient  # type: ignore[import-not-found]
 
     clients = [await TransactionClient.connect([cluster.address(node, "grpc-txn")]) for node in cluster.numbers]
     # The first transaction creates the key space's shard.

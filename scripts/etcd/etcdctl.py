@@ -23,7 +23,7 @@ class Etcdctl:
     def words(self, command: str) -> list[str]:
         return [self.program, f"--endpoints={self.nodes.addresses()}", *command.split()]
 
-    def run(self, command: str, given: str = "") -> "subprocess.CompletedProcess[str]":
+    def run(self, command: str, given: str = "") -> subprocess.CompletedProcess[str]:
         return subprocess.run(self.words(command), input=given, capture_output=True, text=True, timeout=60, check=False)
 
     def json(self, command: str) -> Any:

@@ -15,7 +15,7 @@ fn run(mut python: Command, arguments: &[&str]) {
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/grpc"))
         .env("PYTHONPATH", SCRIPTS)
         .output()
-        .expect("python3");
+        .unwrap_or_else(|error| panic!("{python:?}: {error}"));
     println!("{}", String::from_utf8_lossy(&output.stdout));
     assert!(
         output.status.success(),
@@ -25,9 +25,19 @@ fn run(mut python: Command, arguments: &[&str]) {
 }
 
 fn with_nodes(script: &str, more: &[&str]) {
+    with_nodes_under("python3", script, more);
+}
+
+/// tikv-client has builds only for Python 3.11.
+fn with_tikv_client(script: &str, more: &[&str]) {
+    with_nodes_under("python3.11", script, more);
+}
+
+fn with_nodes_under(interpreter: &str, script: &str, more: &[&str]) {
     quorate_testing::turn::beside_others();
     let base = quorate_testing::ports::block().start.to_string();
-    python(&[&[script, env!("CARGO_BIN_EXE_quorate"), &base], more].concat());
+    let arguments = [&[script, env!("CARGO_BIN_EXE_quorate"), &base], more].concat();
+    run(Command::new(interpreter), &arguments);
 }
 
 #[test]
@@ -82,19 +92,19 @@ fn the_coprocessor_evaluates_plans_on_a_regions_rows() {
 }
 
 #[test]
-#[ignore = "needs tikv-client, grpcio-tools, redis-py"]
+#[ignore = "needs Python 3.11 with tikv-client, grpcio-tools, redis-py"]
 fn tikvs_python_client_keeps_a_bank_through_faults() {
-    with_nodes("bank.py", &["1"]);
+    with_tikv_client("bank.py", &["1"]);
 }
 
 #[test]
-#[ignore = "needs tikv-client, grpcio-tools, redis-py"]
+#[ignore = "needs Python 3.11 with tikv-client, grpcio-tools, redis-py"]
 fn large_responses_large_batches_and_stale_routes_lose_no_row() {
-    with_nodes("scans.py", &[]);
+    with_tikv_client("scans.py", &[]);
 }
 
 #[test]
 #[ignore = "takes minutes"]
 fn a_long_bank_keeps_its_sum() {
-    with_nodes("bank.py", &["10"]);
+    with_tikv_client("bank.py", &["10"]);
 }

@@ -56,7 +56,7 @@ pages! {
     operations: "docs/operations.md", "needs curl";
     backup: "docs/backup.md", "needs redis-cli";
     archive: "docs/archive.md", "needs redis-cli";
-    grpc: "docs/grpc.md", "needs tikv-client";
+    grpc: "docs/grpc.md", "needs Python 3.11 with tikv-client";
     http: "docs/http.md", "needs curl";
     monitoring: "docs/monitoring.md", "needs curl";
     placement: "docs/placement.md";
