@@ -3,7 +3,12 @@
 // Two web servers, each with a node of its own, serve the same visitors. A request reads the session that the request before
 // it has left, on either server. It passes against Redis, too, which is how the expectations were checked.
 
+// The package exports itself only to `import`, which does not look in NODE_PATH.
+const hooks = require("node:module").registerHooks({
+  resolve: (name, context, next) => next(name, { ...context, conditions: [...context.conditions, "import"] }),
+});
 const { RedisStore } = require("connect-redis");
+hooks.deregister();
 const { createClient } = require("redis");
 
 const VISITORS = 16;
