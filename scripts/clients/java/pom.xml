@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- The Java libraries that are tested. Spring Boot's version also fixes those of Lettuce and Jedis. -->
+<!-- The Java libraries that are tested. Spring Boot's version also fixes that of Jedis. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <parent>
@@ -11,6 +11,10 @@
   <groupId>quorate</groupId>
   <artifactId>clients</artifactId>
   <version>0</version>
+  <properties>
+    <java.version>25</java.version>
+    <lettuce.version>7.9.0.RELEASE</lettuce.version>
+  </properties>
   <dependencies>
     <dependency>
       <groupId>org.springframework.boot</groupId>
@@ -35,7 +39,7 @@
     <dependency>
       <groupId>org.redisson</groupId>
       <artifactId>redisson</artifactId>
-      <version>4.8.0</version>
+      <version>4.9.0</version>
     </dependency>
   </dependencies>
 </project>
