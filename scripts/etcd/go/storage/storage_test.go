@@ -47,7 +47,7 @@ const valuePrefix = "test!"
 
 var pods = schema.GroupResource{Resource: "pods"}
 
-// A fixture is a store whose transformer and codec a test can change while it runs.
+// A fixture is a store whose transformer, codec and parser of keys a test can change while it runs.
 type fixture struct {
 	storage.Interface
 	client      *kubernetes.Client
@@ -56,6 +56,7 @@ type fixture struct {
 	prefixer    *suite.PrefixTransformer
 	transformer replaceable
 	codec       breakable
+	identify    storage.ReverseKeyFunc
 }
 
 type replaceable struct {
@@ -85,6 +86,8 @@ func (b *breakable) Decode(data []byte, kind *schema.GroupVersionKind, into runt
 	}
 	return b.Codec.Decode(data, kind, into)
 }
+
+func (f *fixture) UnderlyingStorage() storage.Interface { return f.Interface }
 
 func (f *fixture) UpdateTransformer(change suite.TransformerModifier) (undo func()) {
 	before := f.transformer.current.Load()
@@ -118,7 +121,7 @@ func newFixture(t *testing.T, flags string) *fixture {
 	client, err := kubernetes.New(clientv3.Config{Endpoints: startCluster(t, flags), Logger: zap.NewNop()})
 	require.NoError(t, err)
 	t.Cleanup(func() { client.Close() })
-	f := &fixture{client: client, lists: suite.NewKubernetesRecorder(client.Kubernetes)}
+	f := &fixture{client: client, lists: suite.NewKubernetesRecorder(client.Kubernetes), identify: suite.PodReverseKeyFunc("/pods", true)}
 	f.reads = suite.NewKVRecorder(client.KV, f.lists)
 	client.KV, client.Kubernetes = f.reads, f.lists
 
@@ -138,6 +141,7 @@ func newFixture(t *testing.T, flags string) *fixture {
 	leases.ReuseDurationSeconds = 1
 	store, err := etcd3.New(client, compactor, &f.codec,
 		func() runtime.Object { return &example.Pod{} }, func() runtime.Object { return &example.PodList{} },
+		func(key string) (string, string, error) { return f.identify(key) },
 		"", "/pods/", pods, &f.transformer, leases, etcd3.NewDefaultDecoder(&f.codec, versioner), versioner)
 	require.NoError(t, err)
 	t.Cleanup(store.Close)
@@ -232,10 +236,11 @@ func TestStorage(t *testing.T) {
 	compaction := func(f *fixture) suite.Compaction { return f.compact }
 	calls := func(f *fixture) suite.CallsValidation { return f.readsNoMore }
 	corrupt := func(*fixture) error { return corruption() }
+	revision := func(f *fixture) suite.IncreaseRVFunc { return f.addRevision }
 
 	run("CreateWithTTL", on(suite.RunTestCreateWithTTL))
 	run("CreateWithKeyExist", on(suite.RunTestCreateWithKeyExist))
-	run("Get", on(suite.RunTestGet))
+	run("Get", with(suite.RunTestGet, revision))
 	run("UnconditionalDelete", on(suite.RunTestUnconditionalDelete))
 	run("ConditionalDelete", on(suite.RunTestConditionalDelete))
 	run("DeleteWithSuggestion", on(suite.RunTestDeleteWithSuggestion))
@@ -265,7 +270,6 @@ func TestStorage(t *testing.T) {
 	run("WatchError", on(suite.RunTestWatchError))
 	run("WatchContextCancel", on(suite.RunTestWatchContextCancel))
 	run("WatcherTimeout", on(suite.RunTestWatcherTimeout))
-	run("WatchDeleteEventObjectHaveLatestRV", on(suite.RunTestWatchDeleteEventObjectHaveLatestRV))
 	run("WatchInitializationSignal", on(suite.RunTestWatchInitializationSignal))
 	run("SendInitialEventsBackwardCompatibility", on(suite.RunSendInitialEventsBackwardCompatibility))
 	run("WatchErrorIsBlockingFurtherEvents", on(suite.RunWatchErrorIsBlockingFurtherEvents))
@@ -282,7 +286,21 @@ func TestStorage(t *testing.T) {
 	run("CompactRevision", func(ctx context.Context, t *testing.T, f *fixture) {
 		suite.RunTestCompactRevision(ctx, t, f, f.addRevision, f.compact)
 	})
-	runWith("ProgressNotify", nil, "--progress-ms=1000", with(suite.RunOptionalTestProgressNotify, func(f *fixture) suite.IncreaseRVFunc { return f.addRevision }))
+	run("OptimisticConcurrency", func(ctx context.Context, t *testing.T, f *fixture) {
+		suite.RunTestOptimisticConcurrency(ctx, t, f, false, f.lists)
+	})
+	run("DeleteOnce", func(ctx context.Context, t *testing.T, f *fixture) { suite.RunTestDeleteOnce(ctx, t, f, "", &f.codec) })
+	run("UpdateOnce", func(ctx context.Context, t *testing.T, f *fixture) { suite.RunTestUpdateOnce(ctx, t, f, "", &f.codec) })
+	run("WatchMultiKeyTransaction", with(suite.RunTestWatchMultiKeyTransaction, func(f *fixture) *clientv3.Client { return f.client.Client }))
+	run("WatchResync", func(ctx context.Context, t *testing.T, f *fixture) {
+		suite.RunTestWatchResync(ctx, t, f, false, false, f.compact, nil, nil)
+	})
+	run("WatchWithoutPrevKVReverseError", with(suite.RunTestWatchWithoutPrevKVReverseError, func(f *fixture) error {
+		broken := errors.New("the parser of keys is broken")
+		f.identify = func(string) (string, string, error) { return "", "", broken }
+		return broken
+	}))
+	runWith("ProgressNotify", nil, "--progress-ms=1000", with(suite.RunOptionalTestProgressNotify, revision))
 	runWith("WatchDispatchBookmarkEvents", nil, "--progress-ms=1000", with(suite.RunTestWatchDispatchBookmarkEvents, func(*fixture) bool { return false }))
 
 	for _, enabled := range []bool{false, true} {
@@ -292,6 +310,13 @@ func TestStorage(t *testing.T) {
 			}
 			suite.RunTestStats(ctx, t, f, &f.codec, &f.transformer, enabled)
 		})
+		for _, namespaced := range []bool{false, true} {
+			run(fmt.Sprint("WatchDeleteEventObjectHaveLatestRV,namespaced=", namespaced, ",withoutPrevKV=", enabled), func(ctx context.Context, t *testing.T, f *fixture) {
+				watches := suite.NewWatchRecorder(f.client.Watcher)
+				f.client.Watcher, f.identify = watches, suite.PodReverseKeyFunc("/pods", namespaced)
+				suite.RunTestWatchDeleteEventObjectHaveLatestRV(ctx, t, f, namespaced, enabled, watches)
+			})
+		}
 		suffix, streaming := fmt.Sprint(",RangeStream=", enabled), gates{features.EtcdRangeStream: enabled}
 		runWith("List"+suffix, streaming, "", func(ctx context.Context, t *testing.T, f *fixture) {
 			suite.RunTestList(ctx, t, f, f.compact, false, f.lists)
