@@ -101,13 +101,15 @@ fn a_lasting_outage_of_other_stores_fails_commands_at_once(seed: u64) -> Played 
     let (dead, live) = (keys[lost], keys[live]);
     stage.world.crash(node_of(lost));
     let pipeline = vec![format!("incr {live}; incr {dead}"); 4].join("; ");
-    stage.check(A, &pipeline, "NOTAPPLIED…")?;
+    // Each worker learns of the outage by itself, so the connection stays the same.
+    let first = stage.send(A, &pipeline);
+    expect(&stage.reply(first)?, "NOTAPPLIED…")?;
     stage.pass(3000)?;
-    let sent = stage.send(A, &pipeline);
-    let replies = replies_within(&mut stage, sent, 1)?;
+    let again = stage.send_more(first, &pipeline);
+    let replies = replies_within(&mut stage, again, 1)?;
     expect(
-        &format!("{} {:?}", replies.len(), replies.get(6)),
-        "8 Some(\"9\")",
+        &format!("{} {:?}", replies.len(), replies.get(14)),
+        "16 Some(\"9\")",
     )?;
     stage.end()
 }
