@@ -1,5 +1,6 @@
 //! A gRPC connection to one member of etcd.
 
+use std::cell::RefCell;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +33,8 @@ pub(super) struct Connection {
     sender: SendRequest<Full<Bytes>>,
     /// The scheme and the address.
     origin: String,
-    token: Option<String>,
+    login: Option<AuthenticateRequest>,
+    token: RefCell<Option<String>>,
 }
 
 /// The responses of a call.
@@ -52,28 +54,55 @@ impl Connection {
             .map_err(|error| broken(&error))?;
         tokio::spawn(driver);
         let scheme = endpoint.credentials.tls.as_ref().map_or("http", |_| "https");
-        let mut connection = Self {
-            sender,
-            origin: format!("{scheme}://{}", endpoint.addr),
-            token: None,
-        };
-        if let Some(login) = &endpoint.credentials.login {
+        let login = endpoint.credentials.login.as_ref().map(|login| {
             let [name, password] =
                 [&login.user, &login.password].map(|text| String::from_utf8_lossy(text).into_owned());
-            let response: AuthenticateResponse = connection
-                .call("Auth/Authenticate", &AuthenticateRequest { name, password })
-                .await?;
-            connection.token = Some(response.token);
-        }
+            AuthenticateRequest { name, password }
+        });
+        let connection = Self {
+            sender,
+            origin: format!("{scheme}://{}", endpoint.addr),
+            login,
+            token: RefCell::default(),
+        };
+        connection.log_in().await?;
         Ok(connection)
     }
 
+    async fn log_in(&self) -> Result<(), Status> {
+        if let Some(login) = &self.login {
+            let response: AuthenticateResponse = self.call_with(None, "Auth/Authenticate", login).await?;
+            self.token.replace(Some(response.token));
+        }
+        Ok(())
+    }
+
+    fn token(&self) -> Option<String> {
+        self.token.borrow().clone()
+    }
+
+    /// Makes a call with one response. It logs in again if the token has ended, as JSON web tokens do even while they are used.
     pub(super) async fn call<M: Message + Default>(
         &self,
         method: &str,
         request: &impl Message,
     ) -> Result<M, Status> {
-        let mut responses = self.stream(method, request).await?;
+        match self.call_with(self.token(), method, request).await {
+            Err(status) if status.code() == Code::Unauthenticated && self.login.is_some() => {
+                self.log_in().await?;
+                self.call_with(self.token(), method, request).await
+            }
+            response => response,
+        }
+    }
+
+    async fn call_with<M: Message + Default>(
+        &self,
+        token: Option<String>,
+        method: &str,
+        request: &impl Message,
+    ) -> Result<M, Status> {
+        let mut responses = self.begin(token, method, request).await?;
         let response = responses.next().await?;
         within(TIMEOUT, responses.0.trailers()).await??;
         Ok(response)
@@ -81,6 +110,15 @@ impl Connection {
 
     /// Makes a call with one request.
     pub(super) async fn stream(&self, method: &str, request: &impl Message) -> Result<Responses, Status> {
+        self.begin(self.token(), method, request).await
+    }
+
+    async fn begin(
+        &self,
+        token: Option<String>,
+        method: &str,
+        request: &impl Message,
+    ) -> Result<Responses, Status> {
         let message = request.encode_to_vec();
         let frame = [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat();
         let mut request = hyper::Request::post(format!("{}/etcdserverpb.{method}", self.origin))
@@ -88,7 +126,7 @@ impl Connection {
             .header("te", "trailers")
             // A member that is cut off ends the call, instead of staying silent.
             .header("hasleader", "true");
-        if let Some(token) = &self.token {
+        if let Some(token) = token {
             request = request.header("token", token);
         }
         let request = request

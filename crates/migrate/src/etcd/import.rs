@@ -1,8 +1,8 @@
 //! Copies an etcd at one revision, follows its events, and hands the key space to clients.
 //!
 //! The key space keeps the position, so a new connection or a new process goes on from there. But the source may have been
-//! restored from a snapshot meanwhile, and have other keys under the same revisions. So all keys are compared once on each
-//! connection, as soon as it has caught up. The cutover then needs only the last events and the leases.
+//! restored from a snapshot meanwhile, and have other keys under the same revisions. So all keys are compared after each
+//! new connection, as soon as it has caught up. A comparison that is interrupted goes on where it was. The cutover then needs only the last events and the leases.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -49,6 +49,8 @@ struct Importer<'a> {
     stop: Option<&'a AtomicBool>,
     /// When the last put has arrived.
     last_put: Option<Instant>,
+    /// The comparison that is under way.
+    comparison: Option<Walk<'a>>,
 }
 
 /// The source's events from the key space's position on.
@@ -71,6 +73,7 @@ impl Sides<'_> {
             target: Target::connect(self)?,
             stop,
             last_put: None,
+            comparison: None,
         };
         let mut has_begun = false;
         loop {
@@ -157,8 +160,18 @@ impl Importer<'_> {
             applied,
         };
         loop {
-            self.catch_up(&mut events)?;
-            match Walk::new(self.sides, [self.revision(); 2]).next(&mut self.source, &mut self.target) {
+            // The key space keeps only so much history, and a comparison needs the revision at which it began.
+            if self.comparison.is_none() {
+                self.catch_up(&mut events)?;
+            }
+            let (sides, revision) = (self.sides, self.revision());
+            let comparison = self
+                .comparison
+                .get_or_insert_with(|| Walk::new(sides, [revision; 2]));
+            let compared = comparison.next(&mut self.source, &mut self.target);
+            self.comparison
+                .take_if(|_| !matches!(compared, Err(Stop::Broken(_))));
+            match compared {
                 Ok(None) => break,
                 Ok(Some((key, _))) => {
                     return Err(needs_copy(format!(

@@ -1,5 +1,6 @@
 //! Reads the keys, events and leases of an etcd, through any of its members. It never writes.
 
+use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -22,7 +23,10 @@ use crate::pace::Pace;
 /// etcd limits a page only by its number of keys, so that follows the size of the last page.
 const PAGE_BYTES: usize = 4 << 20;
 const PAGE_KEYS_MIN: i64 = 8;
-const PAGE_KEYS_MAX: i64 = 2_000;
+/// The next values may be of any size, and etcd holds a whole page in memory. But it also counts all remaining keys for each
+/// page. So a page has more keys than the first of these only if there would be more than `PAGES_MAX` pages.
+const PAGE_KEYS_MAX: RangeInclusive<i64> = 64..=2_000;
+const PAGES_MAX: i64 = 1_000;
 const LEASES_AT_ONCE: usize = 64;
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
@@ -69,6 +73,8 @@ pub(super) struct Source<'a> {
     /// Since when all connections have broken without any progress.
     failing_since: Option<Instant>,
     page_keys: i64,
+    /// Whether a response of the watch has been too large. etcd's work for fragments is quadratic in their events.
+    needs_fragments: bool,
     pace: Pace,
 }
 
@@ -108,6 +114,7 @@ impl<'a> Source<'a> {
                         cluster_id,
                         failing_since: None,
                         page_keys: PAGE_KEYS_MIN,
+                        needs_fragments: false,
                         pace,
                     });
                 }
@@ -180,9 +187,9 @@ impl<'a> Source<'a> {
             return Err(Failure::new("the source answers with other keys than were asked for").into());
         }
         let fitting = (PAGE_BYTES * page.kvs.len() / page.encoded_len().max(1)) as i64;
-        self.page_keys = fitting
-            .min(4 * self.page_keys)
-            .clamp(PAGE_KEYS_MIN, PAGE_KEYS_MAX);
+        let most = (page.count / PAGES_MAX).clamp(*PAGE_KEYS_MAX.start(), *PAGE_KEYS_MAX.end());
+        self.page_keys = fitting.min(4 * self.page_keys).clamp(PAGE_KEYS_MIN, most);
+        self.note_progress();
         self.pace.wait(page.kvs.len());
         Ok(page)
     }
@@ -193,7 +200,7 @@ impl<'a> Source<'a> {
             key: ZERO,
             range_end: ZERO,
             start_revision,
-            fragment: true,
+            fragment: self.needs_fragments,
             ..WatchCreateRequest::default()
         };
         let request = WatchRequest {
@@ -206,8 +213,12 @@ impl<'a> Source<'a> {
     }
 
     /// The next response of a watch, which must be behind the source's revision.
-    pub(super) fn events(&self, watch: &mut Responses) -> Result<WatchResponse, Stop> {
-        match self.runtime.block_on(watch.next())? {
+    pub(super) fn events(&mut self, watch: &mut Responses) -> Result<WatchResponse, Stop> {
+        let is_too_large =
+            |status: &Status| matches!(status.code(), Code::OutOfRange | Code::ResourceExhausted);
+        let response = self.runtime.block_on(watch.next());
+        self.needs_fragments |= response.as_ref().is_err_and(is_too_large);
+        match response? {
             WatchResponse {
                 compact_revision: 1..,
                 ..
