@@ -1,20 +1,22 @@
 //! What the leader of an etcd key space keeps in memory: the clock and the timers of its leases, and whether compacted
 //! or deleted rows await removal. It has at most one request of its own under way for each kind of work.
 
+use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
 
 use quorate_model_etcd::messages::etcd::Empty;
 use quorate_model_etcd::messages::inner::{
-    Expire, ImportStep, LeaderTime, LeaseCall, LeasesPage, LeasesQuery, State,
+    Expire, ImportStep, LeaderTime, LeaseCall, LeasesPage, LeasesQuery, Recoveries, State,
 };
-use quorate_model_etcd::{Error, Read, TTL_MIN, Write, decode_answer, id_of, is_for_leader};
-use quorate_proto::OpaqueCall;
+use quorate_model_etcd::{Error, GRACE_MS, Read, TTL_MIN, Write, decode_answer, id_of, is_for_leader};
+use quorate_proto::{Call, Feature};
 use quorate_store::models::{Leader, LeaderAction, LeaderEvent, LeaderState, OwnRequest, Request};
 use quorate_store::{ClientOutcome, Target};
 use siphasher::sip::SipHasher13;
 
 use crate::creations::Creations;
 use crate::timers::Timers;
+use crate::unapplied::Unapplied;
 
 const TIMEOUT_MS: u32 = 2_000;
 /// The most leases that one log entry looks at.
@@ -31,6 +33,11 @@ pub(crate) struct EtcdLeader {
     /// The wall clock in milliseconds and the monotonic clock in microseconds, at the last tick.
     tick: (u64, u64),
     timers: Timers,
+    unapplied: Unapplied,
+    /// Whether the key space is known to have taken account of its shard's forced recoveries.
+    is_recovered: bool,
+    /// The requests that wait for that.
+    held: VecDeque<Request>,
     phase: Phase,
     /// The next lease to list.
     next_id: u64,
@@ -39,6 +46,7 @@ pub(crate) struct EtcdLeader {
     sweep_us: Option<u64>,
     /// When the last compaction passed.
     compacted_us: u64,
+    recovering: Task,
     listing: Task,
     expiring: Task,
     sweeping: Task,
@@ -87,7 +95,25 @@ impl Task {
     }
 }
 
+fn raises_revisions(shard: &LeaderState<'_>) -> bool {
+    shard.cluster_version >= Feature::RaisedRevisions.since()
+}
+
+fn is_recover(request: &Request) -> bool {
+    matches!(request.call(), Some(Call::Opaque(call)) if matches!(Write::decode(call), Some(Write::Recover(_))))
+}
+
 impl EtcdLeader {
+    /// Whether clients must wait, because they could see a revision that has had another meaning before a forced recovery.
+    fn awaits_recovery(&self, shard: &LeaderState<'_>) -> bool {
+        shard.recoveries > 0 && raises_revisions(shard) && !self.is_recovered
+    }
+
+    /// The time by which leases expire, at a reading of the clock. It lags by their grace.
+    fn expiry_us(&self, now_us: u64) -> u64 {
+        now_us.saturating_sub(GRACE_MS * 1000).max(self.start_us)
+    }
+
     fn read_clock(&mut self, now_us: u64) {
         self.now_us = self.now_us.max(now_us).max(1);
         if self.start_us == 0 {
@@ -121,9 +147,9 @@ impl EtcdLeader {
         self.stamp(call);
     }
 
-    /// Returns the write as it goes into the log, if that differs.
-    fn complete(&mut self, shard: &LeaderState<'_>, mut write: Write) -> Option<Write> {
-        match &mut write {
+    /// Takes note of a write, and adds what only the leader knows. Returns whether it has added anything.
+    fn complete(&mut self, shard: &LeaderState<'_>, write: &mut Write) -> bool {
+        match write {
             Write::Grant(call) => {
                 self.timers.note_grant(call.id, call.ttl, self.now_us);
                 self.stamp(call);
@@ -131,29 +157,37 @@ impl EtcdLeader {
             Write::Renew(call) => self.renew(call),
             // The request may be a deposed leader's. Only this one knows the renewals since.
             Write::Expire(expire) => {
-                (expire.now, expire.leases) = (self.now(), self.timers.due(self.now_us, EXPIRED_MAX))
+                let (start_us, now_us) = (self.start_us, self.expiry_us(self.now_us));
+                expire.now = Some(LeaderTime { start_us, now_us });
+                expire.leases = self.timers.due(now_us, EXPIRED_MAX);
             }
             Write::Compact(_) => {
                 self.sweep_us.get_or_insert(self.now_us + SWEEP_DELAY_US);
                 self.compacted_us = self.now_us;
-                return None;
+                return false;
             }
-            // The restored leases get their whole TTL, as under a new leader. Answers to earlier requests are ignored.
-            Write::Open(_) | Write::Import(ImportStep { ends: true, .. }) => {
-                (self.start_us, self.timers) = (self.now_us, Timers::default());
-                (self.expiring, self.sweeping) = Default::default();
-                self.list_again();
-                return None;
+            Write::Open(step) => {
+                step.keeps_revision_short = raises_revisions(shard);
+                self.begin_anew();
+            }
+            Write::Import(ImportStep { ends: true, .. }) => {
+                self.begin_anew();
+                return false;
             }
             Write::Create(create) => {
                 let mut id = SipHasher13::new();
                 (shard.span.start_key(), shard.last_taken.0, self.tick, self.now_us).hash(&mut id);
                 create.id = id.finish();
+                create.recoveries = if raises_revisions(shard) {
+                    shard.recoveries
+                } else {
+                    0
+                };
                 self.list_again();
             }
-            Write::Delete(_) => {
+            Write::Delete(_) | Write::Recover(_) => {
                 self.list_again();
-                return None;
+                return false;
             }
             Write::Txn(_)
             | Write::Sweep(_)
@@ -162,39 +196,61 @@ impl EtcdLeader {
             | Write::Load(_)
             | Write::Import(_)
             | Write::Purge(_)
-            | Write::SetQuota(_) => {
-                return None;
-            }
+            | Write::SetQuota(_) => return false,
         }
-        Some(write)
+        true
     }
 
-    fn see(&mut self, shard: &LeaderState<'_>, call: &mut OpaqueCall) {
-        let id = id_of(call.kind, &call.data);
+    /// Restored leases get their whole TTL, as under a new leader. Answers to earlier requests are ignored.
+    fn begin_anew(&mut self) {
+        (self.start_us, self.timers) = (self.now_us, Timers::default());
+        (self.expiring, self.sweeping) = Default::default();
+        self.list_again();
+    }
+
+    /// Takes note of a request, and completes it. Returns it unless it has to wait for a shard.
+    fn see(&mut self, shard: &LeaderState<'_>, mut request: Request) -> Option<Request> {
+        let Some(call) = request.opaque_mut().filter(|call| is_for_leader(call)) else {
+            return Some(request);
+        };
+        let (id, write) = (id_of(call.kind, &call.data), Write::decode(call));
+        let (is_creation, mut may_pass) = (matches!(write, Some(Write::Create(_))), false);
         // The model will refuse a call for another key space, which must not renew a lease of this one.
         let is_for_other_id = matches!((self.phase, id), (Phase::Serving(own), Some(id)) if id != own);
-        if is_for_other_id || call.at != *shard.span.start() {
-            return;
-        }
-        let encoded = match (Write::decode(call), Read::decode(call)) {
-            (Some(write), _) => self.complete(shard, write).map(|write| write.encode(id)),
+        match (write, Read::decode(call)) {
+            _ if is_for_other_id || call.at != *shard.span.start() => {}
+            (Some(mut write), _) => {
+                if self.complete(shard, &mut write) {
+                    call.data = write.encode(id).1;
+                }
+                self.unapplied.add(&write);
+            }
             (_, Some(Read::KeepAlive(mut lease))) => {
                 self.renew(&mut lease);
-                Some(Read::KeepAlive(lease).encode(id))
+                may_pass =
+                    matches!(self.phase, Phase::Serving(_)) && !self.unapplied.may_change(shard, lease.id);
+                call.data = Read::KeepAlive(lease).encode(id).1;
             }
             (_, Some(Read::Lease(mut lease))) => {
                 self.stamp(&mut lease);
-                Some(Read::Lease(lease).encode(id))
+                call.data = Read::Lease(lease).encode(id).1;
             }
-            _ => None,
-        };
-        if let Some((_, data)) = encoded {
-            call.data = data;
+            _ => {}
         }
+        if is_creation {
+            self.creations.add(request);
+            return None;
+        } else if may_pass {
+            request.pass_earlier_writes();
+        } else {
+            request.follow_earlier_writes();
+        }
+        Some(request)
     }
 
     fn answered(&mut self, number: u64, outcome: &ClientOutcome) -> Result<(), Error> {
         self.splitting.end(number);
+        let recovered = self.recovering.end(number);
         let (purged, listed, expired, swept) = (
             self.purging.end(number),
             self.listing.end(number),
@@ -204,7 +260,9 @@ impl EtcdLeader {
         let ClientOutcome::Done(answer) = outcome else {
             return Ok(());
         };
-        if purged.is_some() {
+        if recovered.is_some() {
+            self.is_recovered = true;
+        } else if purged.is_some() {
             match decode_answer::<State>(answer.clone()) {
                 Err(Error::UnknownKeySpace) => self.phase = Phase::Purged,
                 Ok(state) if state.is_deleted => {}
@@ -226,7 +284,7 @@ impl EtcdLeader {
             // The rows do not count the time since this leader's start, and no renewal can make a timer due sooner.
             page.leases
                 .iter()
-                .for_each(|lease| self.timers.learn(lease, self.start_us));
+                .for_each(|lease| self.timers.learn(lease, self.start_us, self.start_us));
             self.next_id = page
                 .leases
                 .last()
@@ -241,9 +299,10 @@ impl EtcdLeader {
             }
         } else if let Some(asked_us) = expired {
             let page: LeasesPage = decode_answer(answer.clone())?;
+            let as_of_us = self.expiry_us(asked_us);
             page.leases
                 .iter()
-                .for_each(|lease| self.timers.learn(lease, asked_us));
+                .for_each(|lease| self.timers.learn(lease, as_of_us, self.start_us));
             self.expiring.may_begin |= page.leases.iter().any(|lease| lease.ttl == 0);
         } else if let Some(asked_us) = swept {
             let state: State = decode_answer(answer.clone())?;
@@ -258,30 +317,29 @@ impl EtcdLeader {
 }
 
 impl Leader for EtcdLeader {
-    fn intercept(&mut self, shard: &mut LeaderState<'_>, mut request: Request) -> Option<Request> {
+    fn intercept(&mut self, shard: &mut LeaderState<'_>, request: Request) -> Option<Request> {
         self.read_clock(request.since_us());
-        if let Some(call) = request.opaque_mut().filter(|call| is_for_leader(call)) {
-            self.see(shard, call);
-            if matches!(Write::decode(call), Some(Write::Create(_))) {
-                self.creations.add(request);
-                return None;
-            }
-            // A renewal must fail if the expiry of its lease is in the log already, and must notice a checkpoint there.
-            request.follow_earlier_writes();
+        if self.awaits_recovery(shard) && !is_recover(&request) {
+            self.held.push_back(request);
+            return None;
         }
-        Some(request)
+        self.see(shard, request)
     }
 
     fn take_back(&mut self, which: &dyn Fn(&Request) -> bool) -> Vec<Request> {
-        self.creations.take_back(which)
+        let taken: VecDeque<_>;
+        (taken, self.held) = std::mem::take(&mut self.held).into_iter().partition(which);
+        taken.into_iter().chain(self.creations.take_back(which)).collect()
     }
 
-    fn on(&mut self, _shard: &mut LeaderState<'_>, event: LeaderEvent<'_>) {
+    fn on(&mut self, shard: &mut LeaderState<'_>, event: LeaderEvent<'_>) {
         match event {
             LeaderEvent::Tick { steady_ms, mono_us } => {
                 self.read_clock(mono_us);
                 self.tick = (steady_ms, mono_us);
+                self.unapplied.forget_applied(shard);
                 for task in [
+                    &mut self.recovering,
                     &mut self.listing,
                     &mut self.expiring,
                     &mut self.sweeping,
@@ -301,8 +359,23 @@ impl Leader for EtcdLeader {
     }
 
     fn poll(&mut self, shard: &mut LeaderState<'_>) -> Option<LeaderAction> {
-        let (name, now_us) = (shard.span.start_key(), self.now_us);
-        let (task, body) = if let Some(action) = self.creations.poll(shard.span) {
+        self.unapplied.note_entry(shard);
+        while !self.awaits_recovery(shard)
+            && let Some(held) = self.held.pop_front()
+        {
+            if let Some(request) = self.see(shard, held) {
+                return Some(LeaderAction::Release(request));
+            }
+        }
+        let (name, now_us, expiry_us) = (shard.span.start_key(), self.now_us, self.expiry_us(self.now_us));
+        let (task, body) = if self.awaits_recovery(shard) {
+            let recover = Write::Recover(Recoveries {
+                count: shard.recoveries,
+            });
+            self.recovering
+                .is_ready()
+                .then(|| (&mut self.recovering, recover.body(name)))?
+        } else if let Some(action) = self.creations.poll(shard.span) {
             return Some(action);
         } else if self.phase == Phase::Purged {
             (self.phase, self.timers) = (Phase::Vacant, Timers::default());
@@ -323,7 +396,7 @@ impl Leader for EtcdLeader {
                 })
                 .body(name),
             )
-        } else if self.expiring.is_ready() && !self.timers.due(now_us, 1).is_empty() {
+        } else if self.expiring.is_ready() && !self.timers.due(expiry_us, 1).is_empty() {
             (&mut self.expiring, Write::Expire(Expire::default()).body(name))
         } else if self.sweeping.is_ready() && self.sweep_us.is_some_and(|due_us| due_us <= now_us) {
             (&mut self.sweeping, Write::Sweep(Empty {}).body(name))
@@ -341,14 +414,16 @@ impl Leader for EtcdLeader {
     }
 
     fn next_work_ms(&self) -> Option<u64> {
-        if matches!(self.phase, Phase::Restoring | Phase::Vacant) {
+        if self.recovering.open.is_some() {
+            return None;
+        } else if matches!(self.phase, Phase::Restoring | Phase::Vacant) {
             return Some(u64::MAX);
         }
         let is_idle = matches!(self.phase, Phase::Serving(_))
             && self.sweep_us.is_none()
             && self.expiring.open.is_none();
         let (steady_ms, mono_us) = self.tick;
-        let due_ms = |due_us: u64| steady_ms + due_us.saturating_sub(mono_us) / 1000;
+        let due_ms = |due_us: u64| steady_ms + due_us.saturating_sub(mono_us) / 1000 + GRACE_MS;
         is_idle.then(|| self.timers.next_us().map_or(u64::MAX, due_ms))
     }
 }

@@ -14,5 +14,6 @@ mod creations;
 mod data_model;
 mod leader;
 mod timers;
+mod unapplied;
 
 pub use data_model::{Etcd, offline_pieces};

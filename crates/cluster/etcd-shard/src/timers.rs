@@ -11,6 +11,9 @@ use quorate_model_etcd::messages::inner::{Lease, Renewed};
 
 /// After so long without a renewal, the used time of a lease is recorded. A change of leader prolongs it by no more.
 const CHECKPOINT_US: u64 = 30_000_000;
+/// A new leader makes its first checkpoints this early, and then doubles the interval. Otherwise a lease would never expire
+/// under leaders that each last for less than its TTL.
+const FIRST_CHECKPOINT_US: u64 = 1_000_000;
 
 #[derive(Default)]
 pub(crate) struct Timers {
@@ -80,10 +83,17 @@ impl Timers {
     }
 
     /// Takes a lease as it was at `as_of_us`, with the TTL 0 if it was gone. A later grant may have replaced it.
-    pub(crate) fn learn(&mut self, lease: &Lease, as_of_us: u64) {
+    /// `start_us` is when this leader began.
+    pub(crate) fn learn(&mut self, lease: &Lease, as_of_us: u64, start_us: u64) {
+        let is_granted_here =
+            lease.used_ms == 0 && lease.at.as_ref().is_some_and(|at| at.start_us == start_us);
+        let checkpoint_us = match is_granted_here {
+            true => CHECKPOINT_US,
+            false => (as_of_us - start_us).clamp(FIRST_CHECKPOINT_US, CHECKPOINT_US),
+        };
         let old = self.remove(lease.id).unwrap_or_default();
         let known = (lease.ttl > 0).then(|| Timer {
-            due_us: as_of_us + lease.left_ms().saturating_mul(1000).min(CHECKPOINT_US),
+            due_us: as_of_us + lease.left_ms().saturating_mul(1000).min(checkpoint_us),
             period_us: period_us(lease.ttl),
             ..old
         });

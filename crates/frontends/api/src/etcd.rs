@@ -156,6 +156,7 @@ impl Call {
                 | Write::Create(_)
                 | Write::Delete(_)
                 | Write::Purge(_)
+                | Write::Recover(_)
                 | Write::SetQuota(_),
             ) => Admin::Delete.authorize(user),
         }

@@ -1,8 +1,7 @@
 //! Backups have the leases and the present keys, with their revisions and versions, but no history.
 //!
 //! A restore clears the key space, loads the pages, and opens it again. Clients are refused meanwhile. It then has a
-//! revision that no client can have seen, and all earlier ones count as compacted. So every watcher learns that it must
-//! list again, and no cache keeps changes that the restore has undone.
+//! revision that no client can have seen.
 
 use bytes::{Buf, Bytes};
 use prost::Message;
@@ -19,16 +18,12 @@ use crate::messages::etcd::{Empty, KeyValue};
 use crate::messages::inner::{BackupPage, Lease, RestoreStep, State};
 use crate::name::Name;
 use crate::range::{live, page_bytes};
+use crate::revisions::{self, REVISION_MAX};
 use crate::rows::{EventId, Record, Rows};
 
 /// The first byte of a cursor says what follows: the next lease's id, or the next key.
 const LEASES: u8 = 0;
 const KEYS: u8 = 1;
-
-/// The least by which a restore raises the revision.
-const REVISION_GAP: i64 = 1_000_000_000;
-/// A backup with a higher revision is refused, so that counting on from it cannot overflow.
-const REVISION_MAX: i64 = i64::MAX / 2;
 
 /// Reads a page of a backup, and the cursor of the next one. The first cursor is empty. If the key space does not exist,
 /// its only page is empty too.
@@ -181,8 +176,6 @@ pub(crate) fn load_pairs(
     Ok(())
 }
 
-/// The lost cluster may have counted on after the backup, and so may an earlier restore of it. But none has made a million
-/// revisions a second. So the time in microseconds is above them all. It is exact as a JSON number until the year 2255.
 pub(crate) fn open(state: &mut State, step: &RestoreStep, stamp_ms: u64) -> Result<State, Stop> {
     if !state.is_restoring
         || state.import.is_some()
@@ -191,8 +184,10 @@ pub(crate) fn open(state: &mut State, step: &RestoreStep, stamp_ms: u64) -> Resu
     {
         return Ok(state.clone());
     }
-    let by_time = stamp_ms.saturating_mul(1000).min(REVISION_MAX.cast_unsigned());
-    let revision = (state.revision + REVISION_GAP).max(by_time.cast_signed());
+    let revision = match step.keeps_revision_short {
+        true => revisions::unseen(state.revision, stamp_ms),
+        false => revisions::long(state.revision, stamp_ms),
+    };
     *state = State {
         revision,
         compacted: revision,
@@ -200,7 +195,7 @@ pub(crate) fn open(state: &mut State, step: &RestoreStep, stamp_ms: u64) -> Resu
         bytes: state.bytes,
         leases: state.leases,
         restore: state.restore,
-        ..State::new(state.id, state.quota_bytes)
+        ..state.emptied()
     };
     Ok(state.clone())
 }

@@ -13,7 +13,7 @@ use crate::error::{Error, Stop};
 use crate::messages::etcd::{CompactionRequest, Empty, TxnRequest};
 use crate::messages::inner::{
     BackupPage, Create, EventsQuery, Expire, ImportStep, LeaseCall, LeasesQuery, Quota, RangeQuery,
-    RestoreStep, Revoke,
+    Recoveries, RestoreStep, Revoke,
 };
 use crate::txn::Operation;
 
@@ -88,11 +88,11 @@ calls! {
         /// Renews a lease that has a checkpoint. `LeaseStatus`.
         Renew(LeaseCall) = 5 by leader,
         /// `State`.
-        Revoke(Revoke) = 6,
+        Revoke(Revoke) = 6 by leader,
         /// `LeasesPage`.
         Expire(Expire) = 7 by leader,
         /// Begins a restore, and deletes some of the old rows. `State`.
-        Clear(RestoreStep) = 8,
+        Clear(RestoreStep) = 8 by leader,
         /// Adds a page of the backup. `Empty`.
         Load(BackupPage) = 9,
         /// Ends the restore. `State`.
@@ -107,6 +107,8 @@ calls! {
         SetQuota(Quota) = 14,
         /// `State`.
         Import(ImportStep) = 15 by leader,
+        /// Raises the revision if the shard has been through a further forced recovery. `State`.
+        Recover(Recoveries) = 16 by leader,
     }
 }
 

@@ -114,7 +114,7 @@ fn begin(state: &mut State, from: &BeginImport) -> Result<Import, Error> {
         swept_revision: from.revision.saturating_add(1),
         clear_from: FIRST_ROW,
         restore: state.restore,
-        ..State::new(state.id, state.quota_bytes)
+        ..state.emptied()
     };
     Ok(Import {
         source: from.source,

@@ -16,6 +16,9 @@ use crate::writer::{DELETES_PER_STEP, Writer, successor};
 
 /// The shortest TTL in seconds, as in etcd. A holder needs time to find a new leader.
 pub const TTL_MIN: i64 = 2;
+/// A lease lasts this much longer than its TTL, because its holder counts that from the answer to a grant or a renewal. The
+/// front end makes up for an answer that takes longer.
+pub const GRACE_MS: u64 = 250;
 pub(crate) const TTL_MAX: i64 = 9_000_000_000;
 
 /// One log entry begins no further revocation after it has deleted this many keys.

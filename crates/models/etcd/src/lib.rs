@@ -15,6 +15,7 @@
 //! | `compaction` | forgetting history, and removing its rows in small steps |
 //! | `leases` | granting, renewing and expiring leases |
 //! | `backup` | the pages of a backup, and restoring them |
+//! | `revisions` | raising the revision after a restore or a forced recovery |
 //! | `import` | taking over the keys, events and leases of a running etcd |
 
 mod backup;
@@ -31,6 +32,7 @@ pub mod messages;
 mod name;
 mod quota;
 mod range;
+mod revisions;
 mod rows;
 mod txn;
 mod writer;
@@ -46,7 +48,7 @@ pub use self::check::{check_range, check_txn};
 pub use self::error::Error;
 use self::error::Stop;
 pub use self::keys::Keys;
-pub use self::leases::{TTL_MIN, granted_ttl};
+pub use self::leases::{GRACE_MS, TTL_MIN, granted_ttl};
 use self::messages::inner::State;
 pub use self::name::Name;
 pub use self::rows::{Rows, name_of_row};
@@ -96,6 +98,7 @@ fn change(
             state.quota_bytes = quota.bytes;
             Ok(answer(state.clone()))
         }
+        Write::Recover(recoveries) => Ok(answer(revisions::recover(&mut state, recoveries, stamp_ms))),
         Write::Import(step) => import::step(txn, rows, &mut state, step).map(answer),
         Write::Clear(step) => backup::clear(txn, rows, &mut state, step).map(answer),
         Write::Load(page) => backup::load(txn, rows, &mut state, page).map(answer),

@@ -29,6 +29,14 @@ impl State {
         }
     }
 
+    /// The same key space, as if it had never been written.
+    pub(crate) fn emptied(&self) -> Self {
+        Self {
+            recoveries: self.recoveries,
+            ..Self::new(self.id, self.quota_bytes)
+        }
+    }
+
     /// Whether the key space has never had a key, and has no lease.
     #[must_use]
     pub fn is_unused(&self) -> bool {
@@ -44,6 +52,7 @@ pub(crate) fn create(txn: &mut Txn<'_>, rows: &Rows, create: &Create) -> Result<
         None => {
             let state = State {
                 is_restoring: create.is_for_restore,
+                recoveries: create.recoveries,
                 ..State::new(create.id, create.quota_bytes)
             };
             rows.put_state(txn, &state);
@@ -62,7 +71,14 @@ pub(crate) fn delete(txn: &mut Txn<'_>, rows: &Rows, mut state: State) -> Result
         rows.put_state(txn, &state);
     } else if rows.name().is_empty() {
         // The default key space always exists, so it begins anew.
-        rows.put_state(txn, &State::new(state.id.wrapping_add(1), state.quota_bytes));
+        let id = state.id.wrapping_add(1);
+        rows.put_state(
+            txn,
+            &State {
+                id,
+                ..state.emptied()
+            },
+        );
     } else {
         rows.delete_state(txn);
     }

@@ -345,6 +345,18 @@ impl Rows {
         Ok(record.filter(Record::is_live))
     }
 
+    /// The versions of a key from `start` on, the newest first.
+    pub(crate) fn records_since<'a>(
+        &self,
+        view: &'a dyn View,
+        key: &[u8],
+        start: EventId,
+    ) -> impl Iterator<Item = Result<Record, EngineError>> + use<'a> {
+        let newest = EventId::first_of(i64::MAX);
+        let end = [&self.version_row(key, start)[..], &[0]].concat();
+        scan(view, &self.version_row(key, newest), &end, false).map(|pair| Record::take(&mut pair?.1))
+    }
+
     /// Stores a version, and makes it the key's head.
     pub(crate) fn put_version(&self, txn: &mut Txn<'_>, key: &[u8], record: &Record, value: &[u8]) {
         txn.put(self.version_row(key, record.id), record.encode(value));
@@ -383,6 +395,13 @@ impl Rows {
             };
             Ok((EventId { revision, position }, Change::decode(change)?))
         })
+    }
+
+    /// `None` for a version that was restored or imported without its event.
+    pub(crate) fn event(&self, view: &dyn View, id: EventId) -> Result<Option<Change>, EngineError> {
+        view.get(&self.row(EVENT, &id.bytes()))?
+            .map(Change::decode)
+            .transpose()
     }
 
     pub(crate) fn put_event(&self, txn: &mut Txn<'_>, id: EventId, change: &Change) {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_model_common::Txn;
 use quorate_model_etcd::messages::etcd::{
-    CompactionRequest, DeleteRangeRequest, Empty, PutRequest, RangeRequest, SortTarget, TxnRequest,
+    CompactionRequest, DeleteRangeRequest, Empty, Event, PutRequest, RangeRequest, SortTarget, TxnRequest,
     TxnResponse,
 };
 use quorate_model_etcd::messages::inner::{
@@ -231,7 +231,10 @@ fn the_sweep_changes_no_read_and_leaves_only_what_a_restore_would_write() {
 
 fn restore(map: &mut Map, restore: u64, pages: &[BackupPage]) {
     while !map
-        .write::<State>(Write::Clear(RestoreStep { restore }))
+        .write::<State>(Write::Clear(RestoreStep {
+            restore,
+            ..RestoreStep::default()
+        }))
         .clear_from
         .is_empty()
     {}
@@ -239,7 +242,10 @@ fn restore(map: &mut Map, restore: u64, pages: &[BackupPage]) {
         assert_eq!(map.range(all_at(0)), Err(Error::Restoring));
         map.write::<Empty>(Write::Load(page.clone()));
     }
-    map.write::<State>(Write::Open(RestoreStep { restore }));
+    map.write::<State>(Write::Open(RestoreStep {
+        restore,
+        keeps_revision_short: restore > 1,
+    }));
 }
 
 #[test]
@@ -254,7 +260,12 @@ fn a_restore_replaces_everything_and_repeats_no_revision() {
         let lost = map.state().revision;
         restore(&mut map, number, &pages);
         // Steps that arrive late do nothing.
-        (0..=number).for_each(|restore| _ = map.apply(&Write::Clear(RestoreStep { restore })));
+        (0..=number).for_each(|restore| {
+            _ = map.apply(&Write::Clear(RestoreStep {
+                restore,
+                ..RestoreStep::default()
+            }))
+        });
         assert_eq!(map.range(all_at(0)).unwrap().response.unwrap().kvs, pairs);
         assert_eq!(map.range(all_at(lost)), Err(Error::Compacted));
         assert!(map.state().revision >= STAMP_MS as i64 * 1000);
@@ -264,6 +275,79 @@ fn a_restore_replaces_everything_and_repeats_no_revision() {
         ..Revoke::default()
     }));
     assert_eq!(map.range(all_at(0)).unwrap().response.unwrap().count, 1_500);
+}
+
+#[test]
+fn a_restore_keeps_the_revision_below_fifteen_digits() {
+    let mut map = Map::default();
+    map.apply(&put("kept", "", 0));
+    let pages = map.backup();
+    map.write::<State>(Write::Clear(RestoreStep {
+        restore: 1,
+        ..RestoreStep::default()
+    }));
+    restore(&mut map, 2, &pages);
+    assert!((10i64.pow(12)..10i64.pow(14)).contains(&map.state().revision));
+}
+
+/// Watches of few keys find their events by the keys' versions, and a node's poll goes through all events.
+#[test]
+fn pages_of_any_keys_have_whole_revisions_and_the_events_of_the_poll() {
+    let revision_of = |event: &Event| event.kv.as_ref().unwrap().mod_revision;
+    for seed in 0..40 {
+        let (mut rng, mut map) = (Rng::new(seed), Map::default());
+        for _ in 0..rng.range(1, 200) {
+            map.apply(&random_write(&mut rng));
+            if rng.one_in(20) {
+                let long = |key: u8| PutRequest {
+                    key: vec![1, key].into(),
+                    value: vec![0; 400_000].into(),
+                    ..PutRequest::default()
+                };
+                let success = (0..rng.range(1, 5) as u8).map(|key| long(key).into()).collect();
+                map.apply(&Write::Txn(TxnRequest {
+                    success,
+                    ..TxnRequest::default()
+                }));
+            }
+        }
+        let newest = map.state().revision;
+        let read_all = |mut query: EventsQuery| {
+            let mut events = Vec::new();
+            while query.revision <= newest {
+                let page: EventsPage = map.read(Read::Events(query.clone())).unwrap();
+                let is_part = query.position > 0 || page.next_position > 0;
+                assert!(
+                    !is_part
+                        || page
+                            .events
+                            .iter()
+                            .all(|event| revision_of(event) == query.revision),
+                    "seed {seed}"
+                );
+                (query.revision, query.position) = (page.next_revision, page.next_position);
+                events.extend(page.events);
+            }
+            events
+        };
+        for _ in 0..20 {
+            let mut key =
+                |least| Vec::from_iter((0..rng.range(least, 3)).map(|_| *rng.pick(&[0, 1, 255]))).into();
+            let (key, range_end, revision) = (key(1), key(0), rng.range(1, newest as u64) as i64);
+            let query = EventsQuery {
+                key,
+                range_end,
+                revision,
+                prev_kv: true,
+                ..EventsQuery::default()
+            };
+            let polled = read_all(EventsQuery {
+                follows: true,
+                ..query.clone()
+            });
+            assert!(read_all(query) == polled, "seed {seed}");
+        }
+    }
 }
 
 #[test]

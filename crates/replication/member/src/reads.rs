@@ -55,6 +55,8 @@ pub struct Reads<R> {
 struct Unconfirmed<R> {
     read: R,
     after: Index,
+    /// Whether it waits for the index that its round returns, too.
+    follows_commit: bool,
     /// The newest round when the read came.
     came_after: ReadContext,
 }
@@ -75,9 +77,21 @@ impl<R> Reads<R> {
     /// both applied.
     #[inline(always)]
     pub fn ask(&mut self, read: R, after: Index) {
+        self.add(read, after, true);
+    }
+
+    /// Adds a read that waits only until a quorum has confirmed the leadership. The host must know that no unapplied entry
+    /// changes its answer.
+    pub fn ask_for_leadership(&mut self, read: R) {
+        self.add(read, Index(0), false);
+    }
+
+    #[inline(always)]
+    fn add(&mut self, read: R, after: Index, follows_commit: bool) {
         self.new.push(Unconfirmed {
             read,
             after,
+            follows_commit,
             came_after: self.last_round,
         });
     }
@@ -186,7 +200,11 @@ impl<R> Reads<R> {
                 state.context,
                 waiting.came_after
             );
-            self.wait_for(state.index.max(waiting.after), waiting.read);
+            let index = match waiting.follows_commit {
+                true => state.index.max(waiting.after),
+                false => waiting.after,
+            };
+            self.wait_for(index, waiting.read);
         }
     }
 }

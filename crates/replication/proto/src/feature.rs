@@ -173,6 +173,8 @@ pub enum Feature {
     Grants,
     /// A leader keeps the order of a connection's requests across all slots of its shard. It changes no format.
     OrderInShards,
+    /// etcd's key spaces raise their revision after a forced recovery, and keep it short after a restore.
+    RaisedRevisions,
 }
 
 impl Feature {
@@ -251,7 +253,7 @@ impl Feature {
             | Feature::ConfirmedMerges
             | Feature::PostponedReceipts
             | Feature::CancelledReads => 20,
-            Feature::Grants | Feature::OrderInShards => 21,
+            Feature::Grants | Feature::OrderInShards | Feature::RaisedRevisions => 21,
         }
     }
 }

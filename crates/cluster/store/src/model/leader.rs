@@ -1,4 +1,6 @@
 //! [`Leader`]: what a model keeps in memory at a shard's leader.
+//!
+//! Codes such as R10 name rules in `docs/internals/rules.md`.
 
 use quorate_model_common::metrics::Counters;
 use quorate_proto::{Call, Op, OpaqueCall, Query};
@@ -42,6 +44,10 @@ pub struct LeaderState<'a> {
     pub applied: Index,
     /// The entry of the last write that has gone on. The next write joins it, or gets the next one.
     pub last_taken: Index,
+    /// How many forced recoveries the shard has been through. Each may have lost committed entries.
+    pub recoveries: u64,
+    /// The cluster's version.
+    pub cluster_version: u16,
     /// The cluster's election timeout, as a measure for other waits.
     pub election_timeout_us: u64,
     /// The worker's metrics.
@@ -81,7 +87,18 @@ pub enum LeaderAction {
 #[derive(Debug)]
 pub struct Request {
     pub(crate) waiting: Waiting,
-    pub(crate) follows_log: bool,
+    pub(crate) awaits: Awaits,
+}
+
+/// The writes that a read waits for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Awaits {
+    /// Only those of earlier terms (R10).
+    EarlierTerms,
+    /// Those that are committed.
+    Committed,
+    /// All that have gone on.
+    All,
 }
 
 impl Request {
@@ -142,6 +159,14 @@ impl Request {
 
     /// Makes a read wait for the writes that have gone on before it, even for those that are not committed yet.
     pub fn follow_earlier_writes(&mut self) {
-        self.follows_log = true;
+        self.awaits = Awaits::All;
+    }
+
+    /// Lets a read pass the writes of this term, even committed ones that are slow to apply. The leader must know that none
+    /// of them changes its answer. A read that [is in order](Self::is_in_order) still waits.
+    pub fn pass_earlier_writes(&mut self) {
+        if !self.is_in_order() {
+            self.awaits = Awaits::EarlierTerms;
+        }
     }
 }

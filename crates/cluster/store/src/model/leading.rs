@@ -6,7 +6,7 @@ use quorate_raft::Term;
 use quorate_request::Span;
 
 use super::key_space_model::Model;
-use super::leader::{Leader, LeaderAction, LeaderEvent, LeaderState, Request};
+use super::leader::{Awaits, Leader, LeaderAction, LeaderEvent, LeaderState, Request};
 use super::models::Models;
 use crate::pending::waiting::Waiting;
 
@@ -92,9 +92,11 @@ impl Leading {
     pub(crate) fn intercept(&mut self, shard: &mut LeaderState<'_>, waiting: Waiting) -> Option<Request> {
         let mut request = Request {
             waiting,
-            follows_log: false,
+            awaits: Awaits::Committed,
         };
-        request.follows_log = request.is_in_order();
+        if request.is_in_order() {
+            request.follow_earlier_writes();
+        }
         let rows = rows_of(&request);
         let passed = self.leader.intercept(shard, request);
         if passed.is_none() {

@@ -1,5 +1,7 @@
 //! Connects a replica to the [`Leader`](crate::models::Leader) of its model, which lives for one term.
 
+use quorate_proto::RECOVERY_STRIDE;
+
 use super::Replica;
 use crate::host::Host;
 use crate::model::Leading;
@@ -29,6 +31,8 @@ impl Replica {
             span: &self.descriptor.span,
             applied: self.applied.index,
             last_taken,
+            recoveries: self.raft.term().0 / RECOVERY_STRIDE,
+            cluster_version: host.version.in_force(),
             election_timeout_us: host.options.election_timeout_us(),
             counters: &mut host.counters,
         };

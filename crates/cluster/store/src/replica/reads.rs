@@ -202,6 +202,19 @@ impl Replica {
         None
     }
 
+    /// R10: takes a read whose answer no write of this term can change that is not applied yet. Returns it if earlier
+    /// terms may have left such writes.
+    pub(crate) fn take_unaffected_read(&mut self, host: &mut Host, read: PendingRead) -> Option<PendingRead> {
+        if self.applied.term != self.raft.term() {
+            return Some(read);
+        }
+        host.counters.reads_by_round += 1;
+        self.count_read(&read.query);
+        self.raft.reads_mut().ask_for_leadership(read);
+        self.mark_dirty(host);
+        None
+    }
+
     /// Takes an archiver's read. It waits for nothing in the model. It is no load, so an idle shard hibernates all the same,
     /// and then confirms the read by a round of heartbeats without waking (Z1).
     pub(crate) fn take_archive_read(&mut self, host: &mut Host, times: Times, read: PendingRead) {

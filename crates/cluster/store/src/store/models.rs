@@ -8,7 +8,7 @@ use super::model_requests::Sender;
 use super::model_services::{ModelServices, ThisNode};
 use crate::api::{ClientOutcome, ClientRequest, OwnRequest, RequestId};
 use crate::error::StoreError;
-use crate::model::leader::{LeaderAction, LeaderEvent};
+use crate::model::leader::{Awaits, LeaderAction, LeaderEvent};
 use crate::pending::waiters::QueuedWrite;
 use crate::pending::waiting::{Interruption, Waiting};
 use crate::replica::reads::Follows;
@@ -31,12 +31,15 @@ impl Store {
             return Ok(());
         }
         let Some((leading, mut state)) = replica.leading(&mut self.host) else {
-            let in_order = matches!(&request, Waiting::Read(read) if read.in_order);
-            return self.go_on(times, replica_index, request, in_order);
+            let awaits = match &request {
+                Waiting::Read(read) if read.in_order => Awaits::All,
+                _ => Awaits::Committed,
+            };
+            return self.go_on(times, replica_index, request, awaits);
         };
         let rows_before = leading.kept_rows();
         match leading.intercept(&mut state, request) {
-            Some(passed) => self.go_on(times, replica_index, passed.waiting, passed.follows_log)?,
+            Some(passed) => self.go_on(times, replica_index, passed.waiting, passed.awaits)?,
             None => {
                 let rows = leading.kept_rows() - rows_before;
                 replica.admission.held.add_rows_ahead(rows);
@@ -80,7 +83,9 @@ impl Store {
         {
             let term = leading.term();
             match action {
-                LeaderAction::Release(request) => self.go_on(times, replica_index, request.waiting, true)?,
+                LeaderAction::Release(request) => {
+                    self.go_on(times, replica_index, request.waiting, Awaits::All)?
+                }
                 LeaderAction::Retry(request) => self.host.interrupt(request.waiting, Interruption::Busy),
                 LeaderAction::KeepStart => self.change_start(times, replica_index, MergeStep::KeepStart),
                 LeaderAction::ReleaseStart => {
@@ -99,16 +104,25 @@ impl Store {
         self.shards[replica_index].take_own_write(&mut self.host, times, Op::Merge(step));
     }
 
-    /// Proposes a write, or confirms a read. With `follows_log` the read waits for all writes that were taken before.
+    /// Proposes a write, or confirms a read.
     fn go_on(
         &mut self,
         times: Times,
         replica_index: usize,
         request: Waiting,
-        follows_log: bool,
+        awaits: Awaits,
     ) -> Result<(), StoreError> {
         match request {
-            Waiting::Read(read) => self.lead_read(times, replica_index, Follows::log_if(follows_log), read),
+            Waiting::Read(read) => {
+                let left = match awaits {
+                    Awaits::EarlierTerms => {
+                        self.shards[replica_index].take_unaffected_read(&mut self.host, read)
+                    }
+                    _ => Some(read),
+                };
+                let follows = Follows::log_if(awaits == Awaits::All);
+                left.map_or(Ok(()), |read| self.lead_read(times, replica_index, follows, read))
+            }
             Waiting::Write(QueuedWrite {
                 op, session, write, ..
             }) => {

@@ -34,6 +34,10 @@ pub struct State {
     pub replaced_at: i64,
     #[prost(uint64, tag = "16")]
     pub replaced_bytes: u64,
+    #[prost(uint64, tag = "17")]
+    pub recoveries: u64,
+    #[prost(int64, tag = "18")]
+    pub recovered_at: i64,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -44,6 +48,14 @@ pub struct Create {
     pub quota_bytes: u64,
     #[prost(bool, tag = "3")]
     pub is_for_restore: bool,
+    #[prost(uint64, tag = "4")]
+    pub recoveries: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Recoveries {
+    #[prost(uint64, tag = "1")]
+    pub count: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -210,6 +222,8 @@ pub struct BackupPage {
 pub struct RestoreStep {
     #[prost(uint64, tag = "1")]
     pub restore: u64,
+    #[prost(bool, tag = "2")]
+    pub keeps_revision_short: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]

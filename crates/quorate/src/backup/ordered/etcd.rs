@@ -93,7 +93,17 @@ async fn write<M: Message + Default>(cluster: &Cluster, name: &Name, write: &Wri
 
 /// No restore has the number 0, so this step only reads. `None` if the key space does not exist.
 async fn state(cluster: &Cluster, name: &Name) -> Result<Option<State>, Failure> {
-    match try_write(cluster, name, None, &Write::Clear(RestoreStep { restore: 0 })).await? {
+    match try_write(
+        cluster,
+        name,
+        None,
+        &Write::Clear(RestoreStep {
+            restore: 0,
+            ..RestoreStep::default()
+        }),
+    )
+    .await?
+    {
         Err(Error::UnknownKeySpace) => Ok(None),
         state => state.map(Some).map_err(|error| refused(name, error)),
     }
@@ -146,7 +156,15 @@ pub(super) async fn clear(cluster: &Cluster, name: &Name) -> Result<(), Failure>
         }
     };
     loop {
-        let state: State = write(cluster, name, &Write::Clear(RestoreStep { restore })).await?;
+        let state: State = write(
+            cluster,
+            name,
+            &Write::Clear(RestoreStep {
+                restore,
+                ..RestoreStep::default()
+            }),
+        )
+        .await?;
         if state.restore != restore {
             return Err(refused(name, Error::OtherImport));
         } else if state.clear_from.is_empty() {
@@ -163,7 +181,16 @@ pub(super) async fn load(cluster: &Cluster, page: &Bytes) -> Result<(), Failure>
 /// Lets clients use the key space again, at a revision that none of them has seen.
 pub(super) async fn open(cluster: &Cluster, name: &Name) -> Result<(), Failure> {
     let restore = state(cluster, name).await?.unwrap_or_default().restore;
-    match write(cluster, name, &Write::Open(RestoreStep { restore })).await? {
+    match write(
+        cluster,
+        name,
+        &Write::Open(RestoreStep {
+            restore,
+            ..RestoreStep::default()
+        }),
+    )
+    .await?
+    {
         State {
             is_restoring: true, ..
         } => Err(refused(name, Error::OtherImport)),

@@ -211,7 +211,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "everything",
         check: "a connection's requests take effect in order",
         file: "crates/replication/member/src/reads.rs",
-        original: "self.wait_for(`state.index.max(waiting.after)`, waiting.read)",
+        original: "true => `state.index.max(waiting.after)`,",
         replacement: "Index(0)",
     },
     Mutant {

@@ -30,8 +30,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "one-phase",
         check: "a snapshot has exactly the commits up to its timestamp",
         file: "crates/cluster/store/src/store/models.rs",
-        original: "self.go_on(times, replica_index, request.waiting, `true`)?",
-        replacement: "false",
+        original: "self.go_on(times, replica_index, request.waiting, `Awaits::All`)?",
+        replacement: "Awaits::Committed",
     },
     Mutant {
         area: "ordered keys",

@@ -312,10 +312,11 @@ pub(super) async fn holder(link: SimLink, id: i64) -> Result<(), Violation> {
                 } else {
                     Read::Lease(call(id))
                 };
-                let status = read::<LeaseStatus>(&link, asked)
-                    .await
-                    .transpose()
-                    .or_else(unexpected)?;
+                let mut told = read::<LeaseStatus>(&link, asked).await;
+                if renews && matches!(&told, Some(Ok(status)) if status.has_checkpoint) {
+                    told = write(&link, Write::Renew(call(id))).await;
+                }
+                let status = told.transpose().or_else(unexpected)?;
                 if renews && status.as_ref().is_some_and(|status| status.ttl > 0) {
                     renewed_us = sent_us;
                 }

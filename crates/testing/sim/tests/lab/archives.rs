@@ -9,7 +9,7 @@ use quorate_sim::{Call, Fault, Options, Plan, Profile, SECOND, Setup, UpgradePla
 use quorate_storage::ShardId;
 
 use super::key_spaces::{ask, put, scene_tests, split};
-use super::support::{CLUSTER_SEEDS, change, close, row};
+use super::support::{CLUSTER_SEEDS, close, move_to, row};
 
 type Played = Result<(), Violation>;
 
@@ -292,15 +292,6 @@ fn restart(world: &mut World) -> Played {
     (0..world.node_count()).for_each(|node| world.crash_power(node));
     world.start_all();
     world.run_for(2 * SECOND)
-}
-
-fn move_to(world: &mut World, shard: u64, nodes: [usize; 3]) -> Played {
-    world.await_leader(shard)?;
-    let held = Vec::from_iter(world.holders(shard).iter().map(|store| store.0 as usize - 1));
-    let add = Vec::from_iter(nodes.into_iter().filter(|node| !held.contains(node)));
-    let remove = Vec::from_iter(held.into_iter().filter(|node| !nodes.contains(node)));
-    change(world, shard, &add, &remove)?;
-    world.await_held_by(shard, &nodes, PATIENCE_US).map(drop)
 }
 
 fn merge(world: &mut World, left: u64, right: u64) -> Played {

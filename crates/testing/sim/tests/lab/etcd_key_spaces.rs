@@ -1,20 +1,21 @@
-//! Scripted tests of the creation and deletion of etcd's key spaces, and of what becomes of their shards.
+//! Scripted tests of the creation, deletion and recovery of etcd's key spaces, and of what becomes of their shards.
 
 use prost::Message;
 use quorate_model_etcd::messages::etcd::{Empty, PutRequest, TxnRequest, TxnResponse};
-use quorate_model_etcd::messages::inner::{Create, LeaseCall, LeaseStatus, State};
+use quorate_model_etcd::messages::inner::{Create, EventsPage, EventsQuery, LeaseCall, LeaseStatus, State};
 use quorate_model_etcd::{Error, Read, Write, decode_answer};
 use quorate_proto::{Answer, CommandError, Feature, ForwardBody, KeySpace, Manage};
 use quorate_sim::{SECOND, Setup, Violation, World};
 use quorate_store::Target;
 
 use super::key_spaces::{ask, outcome, scene_tests};
-use super::support::{CLUSTER_SEEDS, close, row};
+use super::support::{CLUSTER_SEEDS, close, move_to, row};
 
 scene_tests!(
     only_the_shards_of_deleted_key_spaces_are_merged,
     a_new_leader_finishes_a_purge,
     no_other_key_space_renews_a_lease,
+    a_forced_recovery_repeats_no_revision,
 );
 
 fn start(seed: u64) -> Result<World, Violation> {
@@ -131,4 +132,65 @@ fn no_other_key_space_renews_a_lease(seed: u64) -> Result<(), Violation> {
     let status: LeaseStatus = told(&mut world, Read::Lease(lease()).body(b"a"))?.unwrap();
     assert_eq!(status.ttl, 0, "a lease expires");
     close(world)
+}
+
+fn a_forced_recovery_repeats_no_revision(seed: u64) -> Result<(), Violation> {
+    const RULE: &str = "a revision has one meaning";
+    let (mut world, survivor, lost) = (Setup::new(5).replicas(3).seed(seed).start(), 2, [3, 4]);
+    world.wait_until("the version rises", 60 * SECOND, |world| {
+        (0..5).all(|node| world.knows(node, Feature::RaisedRevisions))
+    })?;
+    let put = |world: &mut World| {
+        let put = TxnRequest::of(PutRequest {
+            key: "k".into(),
+            ..PutRequest::default()
+        });
+        let response = told::<TxnResponse>(world, Write::Txn(put).body(b""))?;
+        Ok::<_, Violation>(response.unwrap().header.unwrap().revision)
+    };
+    let kept = put(&mut world)?;
+    let shard = world.regions(0, KeySpace::Etcd)[0].shard.0;
+    move_to(&mut world, shard, [survivor, lost[0], lost[1]])?;
+    world.run_for(SECOND)?;
+    world.crash(survivor);
+    put(&mut world)?;
+    let seen = put(&mut world)?;
+    for node in lost {
+        world.crash(node);
+        world.lose(node);
+    }
+    world.start_node(survivor);
+    world.wait_until("the losses are known", 60 * SECOND, |world| {
+        matches!(world.losses(&lost), Some(Ok(_)))
+    })?;
+    let losses = world.losses(&lost).and_then(Result::ok).unwrap_or_default();
+    assert_ne!(world.give_up(shard, survivor), [], "the survivor lacks writes");
+    let (operator, recoveries) = (
+        world.client("operator"),
+        losses.into_iter().filter_map(|loss| loss.recovery),
+    );
+    assert!(world.recover(operator, &lost, recoveries.collect())?.is_done());
+
+    let state = |world: &mut World| told::<State>(world, Read::State(Empty {}).body(b"")).map(Result::unwrap);
+    let raised = state(&mut world)?.revision;
+    assert!(raised > seen, "{RULE}");
+    assert_eq!(put(&mut world)?, raised + 1);
+    for revision in [kept, seen + 1] {
+        let query = EventsQuery {
+            key: "k".into(),
+            revision,
+            follows: true,
+            ..EventsQuery::default()
+        };
+        let page: EventsPage = told(&mut world, Read::Events(query).body(b""))?.unwrap();
+        assert_eq!(page.next_revision, 0, "{RULE}");
+    }
+    world.crash(survivor);
+    world.start_node(survivor);
+    assert_eq!(
+        state(&mut world)?.revision,
+        raised + 1,
+        "a further leader raises nothing"
+    );
+    Ok(())
 }

@@ -1,18 +1,21 @@
 //! Scripted tests of etcd's leases, whose time only the leader knows, while the leadership changes.
 
 use prost::Message;
-use quorate_model_etcd::messages::inner::{LeaseCall, LeaseStatus};
+use quorate_model_etcd::messages::etcd::{DeleteRangeRequest, PutRequest, TxnRequest};
+use quorate_model_etcd::messages::inner::{LeaseCall, LeaseStatus, Revoke};
 use quorate_model_etcd::{Error, Read, Write, decode_answer};
 use quorate_proto::{Feature, ForwardBody, KeySpace};
 use quorate_sim::script::MILLISECOND;
 use quorate_sim::{SECOND, Setup, Violation, World};
 
-use super::key_spaces::{ask, scene_tests};
+use super::key_spaces::{ask, scene_tests, send};
 use super::support::{CLUSTER_SEEDS, close, row};
 
 scene_tests!(
     a_renewed_lease_lasts_and_a_failover_takes_no_time_from_it,
     a_long_lease_expires_although_its_leader_keeps_moving,
+    a_lease_expires_although_no_leader_lasts_for_its_ttl,
+    a_renewal_passes_a_slow_write_but_no_revocation,
     a_refused_grant_renews_nothing_and_a_new_one_begins_anew,
     a_hibernating_shard_wakes_for_an_expiry,
 );
@@ -106,6 +109,55 @@ fn a_long_lease_expires_although_its_leader_keeps_moving(seed: u64) -> Result<()
     assert!(exists(&mut world)?, "a lease lasts for its TTL");
     world.run_for(9 * SECOND)?;
     assert!(!exists(&mut world)?, "a lease expires");
+    close(world)
+}
+
+fn a_lease_expires_although_no_leader_lasts_for_its_ttl(seed: u64) -> Result<(), Violation> {
+    let (mut world, shard) = start(Setup::new(3).seed(seed), 6)?;
+    let granted_us = world.now_us();
+    while exists(&mut world)? {
+        assert!(world.now_us() < granted_us + 20 * SECOND, "a lease expires");
+        move_leader(&mut world, shard)?;
+        world.run_for(2500 * MILLISECOND)?;
+    }
+    assert!(
+        world.now_us() > granted_us + 6 * SECOND,
+        "a lease lasts for its TTL"
+    );
+    close(world)
+}
+
+fn a_renewal_passes_a_slow_write_but_no_revocation(seed: u64) -> Result<(), Violation> {
+    let (mut world, shard) = start(Setup::new(3).seed(seed).work_rows(100), 20)?;
+    for nth in 0..200 {
+        let put = TxnRequest::of(PutRequest {
+            key: format!("{nth}").into(),
+            ..PutRequest::default()
+        });
+        ask(&mut world, 0, Write::Txn(put).body(b""))?;
+    }
+    renew(&mut world)?;
+    let leader = world.await_leader(shard)?;
+    let all = TxnRequest::of(DeleteRangeRequest {
+        key: "\0".into(),
+        range_end: "\0".into(),
+        prev_kv: false,
+    });
+    world.set_job_us(2 * SECOND);
+    let delete = send(&mut world, leader, Write::Txn(all).body(b""));
+    world.run_for(200 * MILLISECOND)?;
+    world.set_job_us(100);
+    renew(&mut world)?;
+    assert!(world.told(delete).is_none(), "a renewal waits for no write");
+
+    let revoke = Revoke {
+        id: ID,
+        ..Revoke::default()
+    };
+    send(&mut world, leader, Write::Revoke(revoke).body(b""));
+    world.run_for(200 * MILLISECOND)?;
+    let status: LeaseStatus = told(&mut world, Read::KeepAlive(call(0)).body(b""))?.unwrap();
+    assert_eq!(status.ttl, 0, "a lease whose end is in the log is not renewed");
     close(world)
 }
 

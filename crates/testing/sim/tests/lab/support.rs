@@ -112,3 +112,13 @@ pub(crate) fn change(
 pub(crate) fn close(mut world: World) -> Result<(), Violation> {
     world.heal_and_check().map(|_| ())
 }
+
+/// Moves the replicas of a shard to these nodes.
+pub(crate) fn move_to(world: &mut World, shard: u64, nodes: [usize; 3]) -> Result<(), Violation> {
+    world.await_leader(shard)?;
+    let held = Vec::from_iter(world.holders(shard).iter().map(|store| store.0 as usize - 1));
+    let add = Vec::from_iter(nodes.into_iter().filter(|node| !held.contains(node)));
+    let remove = Vec::from_iter(held.into_iter().filter(|node| !nodes.contains(node)));
+    change(world, shard, &add, &remove)?;
+    world.await_held_by(shard, &nodes, 60 * SECOND).map(drop)
+}

@@ -1,0 +1,51 @@
+//! Which leases the writes may change that a leader has taken and not yet applied.
+//!
+//! A renewal of such a lease must wait: it has to fail after an expiry, and to notice a checkpoint. All other renewals pass the
+//! log, so that no slow write can make a lease expire (R10).
+//!
+//! Codes such as R10 name rules in `docs/internals/rules.md`.
+
+use std::collections::BTreeMap;
+
+use quorate_model_etcd::Write;
+use quorate_store::models::LeaderState;
+
+/// A lease, or `None` for all.
+type Changed = Option<i64>;
+
+#[derive(Default)]
+pub(crate) struct Unapplied {
+    /// The index of the last entry that changes each.
+    indexes: BTreeMap<Changed, u64>,
+    /// Those of the write that is about to get its entry.
+    next: Vec<Changed>,
+}
+
+impl Unapplied {
+    /// Takes a write that goes on now.
+    pub(crate) fn add(&mut self, write: &Write) {
+        match write {
+            Write::Grant(call) | Write::Renew(call) => self.next.push(Some(call.id)),
+            Write::Revoke(revoke) => self.next.push(Some(revoke.id)),
+            Write::Expire(expire) => self.next.extend(expire.leases.iter().map(|lease| Some(lease.id))),
+            Write::Txn(_) | Write::Compact(_) | Write::Sweep(_) | Write::SetQuota(_) => {}
+            _ => self.next.push(None),
+        }
+    }
+
+    /// Notes the entry that the last write has got.
+    pub(crate) fn note_entry(&mut self, shard: &LeaderState<'_>) {
+        (self.indexes).extend(self.next.drain(..).map(|changed| (changed, shard.last_taken.0)));
+    }
+
+    pub(crate) fn forget_applied(&mut self, shard: &LeaderState<'_>) {
+        self.indexes.retain(|_, index| *index > shard.applied.0);
+    }
+
+    pub(crate) fn may_change(&self, shard: &LeaderState<'_>, id: i64) -> bool {
+        let mut indexes = [None, Some(id)]
+            .into_iter()
+            .filter_map(|changed| self.indexes.get(&changed));
+        indexes.any(|index| *index > shard.applied.0)
+    }
+}
