@@ -1,7 +1,10 @@
 //! etcd's API on real nodes, through the JSON gateway. `scripts/etcd/check` has the tests with etcd's own clients.
 
+mod clients;
 mod import;
 mod key_spaces;
+mod locks;
+mod outages;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -33,6 +36,16 @@ struct Etcd(u16, String);
 struct Responses(BufReader<TcpStream>);
 
 impl Responses {
+    /// Skips the head of the HTTP response.
+    fn of(stream: TcpStream) -> Self {
+        let mut reader = BufReader::new(stream);
+        reader
+            .by_ref()
+            .lines()
+            .find(|line| line.as_ref().unwrap().is_empty());
+        Self(reader)
+    }
+
     fn next(&mut self) -> Value {
         let mut line = String::new();
         self.0.read_line(&mut line).unwrap();
@@ -87,12 +100,17 @@ impl Etcd {
     }
 
     fn open(&self, path: &str, body: &Value) -> Responses {
-        let mut reader = BufReader::new(self.open_unread(path, body));
-        reader
-            .by_ref()
-            .lines()
-            .find(|line| line.as_ref().unwrap().is_empty());
-        Responses(reader)
+        Responses::of(self.open_unread(path, body))
+    }
+
+    /// The HTTP status for a request without a body.
+    fn status_of(&self, verb: &str, path: &str) -> u16 {
+        let (mut stream, mut response) = (TcpStream::connect(("127.0.0.1", self.0)).unwrap(), String::new());
+        stream
+            .write_all(format!("{verb} {path} HTTP/1.0\r\n\r\n").as_bytes())
+            .unwrap();
+        stream.read_to_string(&mut response).unwrap();
+        response.split(' ').nth(1).unwrap().parse().unwrap()
     }
 
     fn call(&self, path: &str, body: Value) -> Value {
@@ -288,26 +306,6 @@ fn the_keys_of_watches_are_charged_while_they_are_open() {
 }
 
 #[test]
-fn a_lock_passes_to_the_next_contender() {
-    let (_cluster, [etcd]) = start::<1>();
-    let [first, second] = [1, 2].map(|id| {
-        etcd.call("lease/grant", json!({ "ID": id, "TTL": 600 }));
-        json!({ "name": base64("lock"), "lease": id })
-    });
-    assert_eq!(etcd.call("lock/lock", first)["key"], base64("lock/1"));
-    std::thread::scope(|scope| {
-        let waiter = scope.spawn(|| etcd.call("lock/lock", second));
-        until("the second contender has joined", || etcd.all()["count"] == "2");
-        let released = etcd.call("lease/revoke", json!({ "ID": 1 }));
-        let locked = waiter.join().unwrap();
-        assert_eq!(
-            (&locked["key"], revision(&locked)),
-            (&json!(base64("lock/2")), revision(&released))
-        );
-    });
-}
-
-#[test]
 fn users_reach_only_their_prefix_with_a_token_from_any_node() {
     let (cluster, [one, other]) = start::<2>();
     let log_in = |password: &str| {
@@ -395,7 +393,10 @@ fn a_restore_from_a_backup_or_an_archive_repeats_no_revision() {
         run(words, path);
         let restored = etcd.all();
         assert_eq!(restored["kvs"], saved["kvs"], "{words}");
-        assert!(revision(&restored) >= lost + 1_000_000_000, "{restored}");
+        assert!(
+            (lost + 1..10i64.pow(14)).contains(&revision(&restored)),
+            "{restored}"
+        );
         assert!(number(&watch.next()["compact_revision"]) > lost);
         assert_eq!(
             etcd.call("lease/timetolive", json!({ "ID": 1, "keys": true }))["keys"],

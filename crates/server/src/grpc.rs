@@ -11,7 +11,7 @@ mod metrics;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -72,6 +72,7 @@ struct Server {
     open_clients: bool,
     tikv_permits: Semaphore,
     etcd_permits: Semaphore,
+    handshakes_failed: AtomicU64,
 }
 
 /// What a port speaks.
@@ -110,6 +111,7 @@ pub(crate) fn spawn(
         open_clients: config.open_clients,
         tikv_permits: Semaphore::new(connections_max),
         etcd_permits: Semaphore::new(etcd_connections_max),
+        handshakes_failed: AtomicU64::new(0),
     });
     shared.grpc.memory.overflow_to(Disk {
         directory: config.data.clone(),
@@ -179,6 +181,17 @@ impl Server {
         }
     }
 
+    /// Logs why a TLS handshake has failed, because gRPC's clients mostly report only a timeout. Probes that just connect and
+    /// leave are not worth it.
+    fn note_handshake(&self, client: SocketAddr, error: &io::Error) {
+        if error.kind() == io::ErrorKind::InvalidData {
+            let times = self.handshakes_failed.fetch_add(1, Relaxed) + 1;
+            if crate::should_log(times) {
+                tracing::warn!(%client, times, "gRPC connection refused: {error}");
+            }
+        }
+    }
+
     /// Waits until the node closes its ports.
     async fn closing(&self) {
         let mut is_closing = self.shared.is_closing.subscribe();
@@ -235,10 +248,13 @@ async fn serve_connection(
     let socket: Box<dyn Socket> = match tls {
         None => Box::new(socket),
         Some(mut config) => {
-            // gRPC clients offer only HTTP/2. Those that offer both want etcd's JSON gateway.
+            // HTTP/2 comes first, because a proxy offers both, and can pass gRPC on only with that.
             let json = matches!(protocol, Protocol::Etcd(_)).then(|| b"http/1.1".to_vec());
-            Arc::make_mut(&mut config).alpn_protocols = json.into_iter().chain([b"h2".to_vec()]).collect();
-            let socket = timeout(HANDSHAKE_MAX, TlsAcceptor::from(config).accept(socket)).await??;
+            Arc::make_mut(&mut config).alpn_protocols = [b"h2".to_vec()].into_iter().chain(json).collect();
+            let socket = timeout(HANDSHAKE_MAX, TlsAcceptor::from(config).accept(socket)).await?;
+            let socket = socket
+                .map_err(quorate_tls::explain)
+                .inspect_err(|error| server.note_handshake(address, error))?;
             origin = exposure::certified_origin(socket.get_ref().1).unwrap_or(origin);
             Box::new(socket)
         }

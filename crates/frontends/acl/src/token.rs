@@ -34,10 +34,10 @@ impl User {
 }
 
 impl Table {
-    /// The name and the password in a token, which are yet to be checked. `None` if it has ended, or if the user's
-    /// first password has changed.
+    /// The name and the password in a token, which are yet to be checked, and its end. `None` if the user's first password
+    /// has changed.
     #[must_use]
-    pub fn open_token(&self, token: &str, now_ms: u64) -> Option<(Vec<u8>, Digest)> {
+    pub fn open_token(&self, token: &str) -> Option<(Vec<u8>, Digest, u64)> {
         let mut parts = token.split('.');
         let (name, end_ms) = (parts.next()?, parts.next()?.parse().ok()?);
         let byte = |digits| u8::from_str_radix(str::from_utf8(digits).ok()?, 16).ok();
@@ -45,9 +45,9 @@ impl Table {
         // A user who logs in only by certificate has no secret, so anybody could compute its tag.
         let user = self.get(&name).filter(|user| user.passwords() != Some(0))?;
         let (pad, tag) = pad_and_tag(user, end_ms);
-        let is_valid = now_ms < end_ms && parts.next()? == tag;
+        let is_valid = parts.next()? == tag;
         let sealed = from_hex(parts.next()?.as_bytes()).filter(|_| is_valid)?;
-        Some((name, Digest(xor(sealed, pad))))
+        Some((name, Digest(xor(sealed, pad)), end_ms))
     }
 }
 
@@ -56,14 +56,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_opens_until_its_end_and_only_unchanged() {
+    fn a_token_opens_only_unchanged() {
         let table = Table::default();
         let token = table.get(b"default").unwrap().token(Digest::of(b"secret"), 10);
         assert_eq!(
-            table.open_token(&token, 9),
-            Some((b"default".to_vec(), Digest([0; 32])))
+            table.open_token(&token),
+            Some((b"default".to_vec(), Digest([0; 32]), 10))
         );
-        assert_eq!(table.open_token(&token, 10), None);
         for wrong in [
             &token.replace(".10.", ".11.")[..],
             &token[1..],
@@ -72,7 +71,7 @@ mod tests {
             "é.1..",
             "...",
         ] {
-            assert_eq!(table.open_token(wrong, 0), None, "{wrong}");
+            assert_eq!(table.open_token(wrong), None, "{wrong}");
         }
     }
 }

@@ -1,6 +1,5 @@
 //! What clients ask at their start and for health: members, status, alarms, versions and logins.
 
-use http::StatusCode;
 use quorate_acl::Digest;
 use quorate_api::etcd::{Call, Destination};
 use quorate_api::ordered::ReadFrom;
@@ -11,32 +10,36 @@ use quorate_model_etcd::messages::etcd::{
     StatusResponse,
 };
 use quorate_model_etcd::messages::inner::State;
-use serde_json::json;
 use tonic::{Code, Status};
 
 use crate::node::Login;
 use crate::session::{Session, wall_ms};
+use crate::tokens::TOKEN_MS;
 
 /// The version of etcd whose API is served. Clients choose their calls by it, and some parse it as three plain numbers.
-const VERSION: &str = "3.7.0";
-/// Clients log in again when a token has ended. A stream that is open goes on.
-const TOKEN_MS: u64 = 3_600_000;
+pub(crate) const VERSION: &str = "3.7.0";
 
 /// The state as the local replica has it, so that a node without a leader can still say how it is.
 async fn state(session: &Session) -> Result<State, Status> {
     session
-        .read_serializable(Read::State(Empty {}), |state: &State| state.revision)
+        .read_serializable(Read::State(Empty {}), ReadFrom::Stale, |state: &State| {
+            state.revision
+        })
         .await
 }
 
 pub(crate) async fn members(session: &Session, _: Empty) -> Result<MemberListResponse, Status> {
     session.call(Call::MayRead(Vec::new())).await?;
     let scheme = if session.is_encrypted { "https" } else { "http" };
-    let member = |(id, address)| Member {
-        id,
-        name: format!("store-{id}"),
-        peer_urls: Vec::new(),
-        client_urls: vec![format!("{scheme}://{address}")],
+    let member = |(id, address)| {
+        let urls = vec![format!("{scheme}://{address}")];
+        Member {
+            id,
+            name: format!("store-{id}"),
+            // Clients expect one, and take only the host from it.
+            peer_urls: urls.clone(),
+            client_urls: urls,
+        }
     };
     let members = session.server.node.members().into_iter().map(member).collect();
     Ok(MemberListResponse {
@@ -52,16 +55,18 @@ pub(crate) async fn status(session: &Session, _: Empty) -> Result<StatusResponse
         (facts.leader == 0).then(|| "etcdserver: no leader".to_owned()),
         (facts.is_disk_full || state.is_full()).then(|| format!("memberID:{member_id} alarm:NOSPACE")),
     ];
+    // etcd's is never 0, and etcdctl divides by it.
+    let db_size = state.used_bytes().max(1).cast_signed();
     Ok(StatusResponse {
         header: session.header(state.revision),
         version: VERSION.into(),
-        db_size: state.used_bytes().cast_signed(),
+        db_size,
         leader: facts.leader,
         raft_index: facts.commit,
         raft_term: facts.term,
         raft_applied_index: facts.applied,
         errors: errors.into_iter().flatten().collect(),
-        db_size_in_use: state.used_bytes().cast_signed(),
+        db_size_in_use: db_size,
         db_size_quota: state.quota_bytes.try_into().unwrap_or(i64::MAX),
         storage_version: VERSION.into(),
         downgrade_info: Some(Empty {}),
@@ -147,35 +152,4 @@ pub(crate) async fn health(session: &Session, _: Empty) -> Result<HealthCheckRes
             NOT_SERVING
         },
     })
-}
-
-/// The pages for probes, which need no login. A node is healthy if a linearizable read succeeds.
-pub(crate) async fn page(session: &Session, path: &str) -> Option<(StatusCode, String)> {
-    let read = match path {
-        "/version" => {
-            let versions = json!({ "etcdserver": VERSION, "etcdcluster": VERSION, "storage": VERSION });
-            return Some((StatusCode::OK, versions.to_string()));
-        }
-        "/livez" => Ok(State::default()),
-        "/health" | "/readyz" => {
-            session
-                .as_node()
-                .read(Read::State(Empty {}), ReadFrom::Follower)
-                .await
-        }
-        _ => return None,
-    };
-    let reason = read.as_ref().err().map_or("", Status::message);
-    let text = match path {
-        "/health" => json!({ "health": read.is_ok().to_string(), "reason": reason }).to_string(),
-        _ => format!("{}\n", if read.is_ok() { "ok" } else { reason }),
-    };
-    Some((
-        if read.is_ok() {
-            StatusCode::OK
-        } else {
-            StatusCode::SERVICE_UNAVAILABLE
-        },
-        text,
-    ))
 }

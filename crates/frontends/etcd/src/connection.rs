@@ -1,10 +1,13 @@
-//! Serves a client's connection, by gRPC if it begins like HTTP/2, and otherwise through the JSON gateway.
+//! Serves a client's connection, by HTTP/2 or HTTP/1.1. A call's content type tells gRPC from the JSON gateway.
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::stream;
 use h2::RecvStream;
+use http_body::Frame;
+use http_body_util::{BodyExt, StreamBody};
 use quorate_grpc::Socket;
 use quorate_grpc::transport::{Budget, Inbox, Metered, Outbox, Service, only_request, serve_connection};
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -55,6 +58,10 @@ impl Service for Session {
     const HAS_BURSTS: bool = true;
 
     async fn call(&self, request: http::Request<RecvStream>, outbox: &mut Outbox) -> Result<(), Status> {
+        let content_type = request.headers().get(http::header::CONTENT_TYPE);
+        if !content_type.is_some_and(|text| text.as_bytes().starts_with(b"application/grpc")) {
+            return Box::pin(serve_json(self, request, outbox)).await;
+        }
         let method = methods::by_path(request.uri().path())?;
         let (session, bytes_max) = method.admit(self, request.headers()).await?;
         let request = request.map(|stream| Metered::new(stream, Arc::clone(&session.budget), bytes_max));
@@ -88,6 +95,33 @@ impl Service for Session {
     async fn is_unwanted(&self) -> bool {
         matches!(self.slot.get(), Some(None))
     }
+}
+
+/// Serves a call of the gateway that has come by HTTP/2.
+async fn serve_json(
+    session: &Session,
+    request: http::Request<RecvStream>,
+    outbox: &mut Outbox,
+) -> Result<(), Status> {
+    let wants_body = request.method() != http::Method::HEAD;
+    let request = request.map(|mut body| {
+        StreamBody::new(stream::poll_fn(move |context| {
+            body.poll_data(context).map_ok(|data| {
+                // The gateway charges what it has read.
+                let _ = body.flow_control().release_capacity(data.len());
+                Frame::data(data)
+            })
+        }))
+    });
+    let response = outbox
+        .unless_cancelled(pin!(gateway::answer(session, request)))
+        .await?;
+    let (head, mut body) = response.into_parts();
+    outbox.open_with(http::Response::from_parts(head, ()))?;
+    while wants_body && let Some(Ok(frame)) = outbox.unless_cancelled(pin!(body.frame())).await? {
+        outbox.write(frame.into_data().unwrap_or_default()).await?;
+    }
+    outbox.end_body()
 }
 
 /// For a message that is too long, tonic has another code and text than Go's gRPC. Both name its length, then the limit.

@@ -7,6 +7,7 @@ use tonic::{Code, Status};
 
 use crate::node::{Facts, Login};
 
+/// Only for a call with `hasleader`. Go's client ends a watch for good after it.
 pub(crate) fn no_leader() -> Status {
     Status::unavailable("etcdserver: no leader")
 }
@@ -29,6 +30,11 @@ pub(crate) fn too_many_requests() -> Status {
 
 pub(crate) fn timed_out() -> Status {
     Status::unavailable("etcdserver: request timed out")
+}
+
+/// Whether a call has failed because no majority has answered in time.
+pub(crate) fn is_outage(status: &Status) -> bool {
+    status.message() == timed_out().message()
 }
 
 pub(crate) fn invalid_token() -> Status {
@@ -69,7 +75,7 @@ pub(crate) fn refusal(error: Error) -> Status {
 }
 
 /// The status for a call that has not reached the model, or whose outcome is unknown.
-pub(crate) fn failure(failed: Failed, login: &Login, facts: Facts) -> Status {
+pub(crate) fn failure(failed: Failed, login: &Login, facts: Facts, needs_leader: bool) -> Status {
     match failed.fault {
         Fault::Unauthenticated if matches!(login, Login::Password(..)) => invalid_token(),
         Fault::Unauthenticated => no_login(),
@@ -77,7 +83,7 @@ pub(crate) fn failure(failed: Failed, login: &Login, facts: Facts) -> Status {
         Fault::Refused => Status::invalid_argument(failed.text),
         Fault::Unavailable if is_disk_full(&failed) => refusal(Error::NoSpace),
         Fault::Unavailable if !facts.is_supported => Status::unavailable(failed.text),
-        Fault::Unavailable if facts.leader == 0 => no_leader(),
+        Fault::Unavailable if needs_leader && facts.leader == 0 => no_leader(),
         Fault::Unavailable | Fault::Unknown => timed_out(),
     }
 }

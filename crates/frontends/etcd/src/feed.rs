@@ -6,6 +6,7 @@
 //! So a slow client costs no memory, and misses nothing.
 
 use std::collections::{HashMap, VecDeque};
+use std::ops::Range;
 
 use bytes::Bytes;
 use prost::Message;
@@ -37,6 +38,8 @@ pub(crate) struct Feed {
     recent: VecDeque<Event>,
     recent_from: i64,
     recent_bytes: usize,
+    /// How many events have been polled, which numbers them.
+    polled: usize,
     watches: HashMap<u64, Watch>,
     index: Index,
     added: u64,
@@ -48,6 +51,8 @@ struct Watch {
     is_behind: bool,
     /// The revision at its creation. Older events come from the shard, which knows what is compacted.
     created_at: i64,
+    /// The numbers of polled events. It has had all its events outside this range, so it need not search them.
+    unread: Range<usize>,
     waker: Waker,
 }
 
@@ -100,6 +105,7 @@ impl Feed {
             query,
             is_behind: true,
             created_at: revision,
+            unread: 0..self.polled,
             waker,
         };
         watch.fall_behind(self.added, 0);
@@ -133,11 +139,13 @@ impl Feed {
         if position > 0 || self.has_seen(from) && !(is_recent && from < end) {
             return Some(Backlog::Stored(watch.query.clone()));
         }
+        let position_of = |number: usize| number.saturating_sub(self.polled - self.recent.len());
         let first = self.recent.partition_point(|event| revision_of(event) < from);
+        let first = first.max(position_of(watch.unread.start));
         let (mut events, mut bytes, mut next) = (Vec::<Event>::new(), 0, end.max(from));
         for event in self
             .recent
-            .range(first..)
+            .range(first..position_of(watch.unread.end).max(first))
             .take_while(|event| revision_of(event) < end)
         {
             if bytes >= BATCH_BYTES && events.last().map(revision_of) != Some(revision_of(event)) {
@@ -221,10 +229,15 @@ impl Feed {
                     .watches
                     .get_mut(&id)
                     .expect("the index has only watches that exist");
-                if !watch.is_behind && watch.query.revision <= revision && watch.keys().contains(key) {
-                    watch.fall_behind(id, revision);
+                if watch.query.revision <= revision && watch.keys().contains(key) {
+                    watch.unread.end = self.polled + 1;
+                    if !watch.is_behind {
+                        watch.unread.start = self.polled;
+                        watch.fall_behind(id, revision);
+                    }
                 }
             }
+            self.polled += 1;
             self.recent_bytes += bytes_of(&event);
             self.recent.push_back(event);
         }

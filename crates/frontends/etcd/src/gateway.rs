@@ -1,9 +1,10 @@
-//! The JSON gateway: the same methods as POST requests of HTTP/1.1, and etcd's pages for its version and health.
+//! The JSON gateway: the same methods as POST requests, by HTTP/1.1 or HTTP/2.
 //!
 //! Requests are translated to protocol buffers and responses back, so the handlers know nothing of JSON. A stream sends a
 //! line for each response.
 
 use std::convert::Infallible;
+use std::fmt::Display;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -12,7 +13,6 @@ use bytes::Bytes;
 use http::{Method as Verb, Request, Response, StatusCode, header};
 use http_body::Frame;
 use http_body_util::{BodyExt, Either, Full};
-use hyper::body::Incoming;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use quorate_grpc::Socket;
 use quorate_grpc::transport::{Charge, Reply, Service as _, refuse_web_pages};
@@ -24,22 +24,20 @@ use tonic::{Code, Status};
 use crate::exchange::{Requests, Responses};
 use crate::methods::{self, Handler, Method};
 use crate::session::Session;
-use crate::{cluster, json};
+use crate::{json, probes};
 
 /// How long a connection may be idle, or take for a request's head or body.
 const WAIT_MAX: Duration = Duration::from_secs(120);
 const HEAD_BYTES_MAX: usize = 64 << 10;
 
-type Body = Either<Full<Bytes>, Lines>;
+pub(crate) type Body = Either<Full<Bytes>, Lines>;
 
-/// Serves a connection until it ends. `session` gets a flag that rises when the node shuts down.
+/// Serves a connection of HTTP/1.1 until it ends. `session` gets a flag that rises when the node shuts down.
 pub(crate) async fn serve(socket: Box<dyn Socket>, session: impl FnOnce(watch::Receiver<bool>) -> Session) {
     let (close_streams, is_closing) = watch::channel(false);
     let session = &session(is_closing);
     let service = hyper::service::service_fn(|request| async move {
-        let mut response = answer(session, request)
-            .await
-            .unwrap_or_else(|status| failure(&status));
+        let mut response = answer(session, request).await;
         if session.is_unwanted().await {
             response
                 .headers_mut()
@@ -61,16 +59,30 @@ pub(crate) async fn serve(socket: Box<dyn Socket>, session: impl FnOnce(watch::R
     let _ = connection.await;
 }
 
-async fn answer(connection: &Session, request: Request<Incoming>) -> Result<Response<Body>, Status> {
-    let path = request.uri().path();
-    if matches!(*request.method(), Verb::GET | Verb::HEAD) {
-        let (status, text) = cluster::page(connection, path)
-            .await
-            .ok_or_else(|| Status::not_found("Not Found"))?;
-        return Ok(response(status, Either::Left(text.into())));
+/// The body of a request.
+pub(crate) trait Incoming: http_body::Body<Data = Bytes, Error: Display> + Unpin {}
+
+impl<B: http_body::Body<Data = Bytes, Error: Display> + Unpin> Incoming for B {}
+
+/// The response to a request.
+pub(crate) async fn answer(connection: &Session, request: Request<impl Incoming>) -> Response<Body> {
+    let verb = request.method();
+    if matches!(*verb, Verb::GET | Verb::HEAD)
+        && let Some((status, text)) = probes::page(connection, request.uri()).await
+    {
+        return response(status, Either::Left(text.into()));
+    }
+    call(connection, request)
+        .await
+        .unwrap_or_else(|status| failure(&status))
+}
+
+async fn call(connection: &Session, request: Request<impl Incoming>) -> Result<Response<Body>, Status> {
+    let method = methods::by_json_path(request.uri().path())?;
+    if request.method() != Verb::POST {
+        return Err(Status::unimplemented("Method Not Allowed"));
     }
     refuse_web_pages(request.headers())?;
-    let method = methods::by_json_path(path)?;
     let (session, bytes_max) = method.admit(connection, request.headers()).await?;
     // Base64 takes four bytes for three.
     let text = timeout(
@@ -126,7 +138,7 @@ async fn answer(connection: &Session, request: Request<Incoming>) -> Result<Resp
 /// Reads a request's body, and charges it to the connection's memory while it arrives.
 async fn read_body(
     session: &Session,
-    mut body: Incoming,
+    mut body: impl Incoming,
     bytes_max: usize,
 ) -> Result<(Vec<u8>, Option<Charge>), Status> {
     let (mut text, mut charge) = (Vec::new(), None);
@@ -207,7 +219,7 @@ fn failure(status: &Status) -> Response<Body> {
 }
 
 /// A body that a task sends piece by piece.
-struct Lines(mpsc::Receiver<Bytes>);
+pub(crate) struct Lines(mpsc::Receiver<Bytes>);
 
 impl http_body::Body for Lines {
     type Data = Bytes;

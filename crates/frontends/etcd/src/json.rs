@@ -11,7 +11,7 @@ use prost::Message;
 use prost::encoding::{WireType, decode_key, decode_varint};
 use prost_reflect::{
     DescriptorPool, DeserializeOptions, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor,
-    SerializeOptions,
+    ReflectMessage, SerializeOptions, Value,
 };
 use quorate_grpc::transport::{Budget, Reply, Spool};
 use quorate_model_etcd::messages::DESCRIPTOR;
@@ -68,10 +68,33 @@ pub(crate) fn requests(
         let message = value
             .and_then(|value| DynamicMessage::deserialize_with_options(descriptor.clone(), value, &options))
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
+        check_oneofs(&message)?;
         message.encode_length_delimited(&mut encoded).map_err(internal)?;
     }
     drop(copies);
     budget.hold(encoded.into_boxed_slice().into()).map(Encoded)
+}
+
+/// Refuses a message that has several fields of what is a `oneof` in etcd. All but one would be ignored.
+fn check_oneofs(message: &DynamicMessage) -> Result<(), Status> {
+    let numbers = match message.descriptor().name() {
+        "RequestOp" | "WatchRequest" => 1..5,
+        "Compare" => 4..9,
+        _ => 0..0,
+    };
+    let mut chosen = message
+        .fields()
+        .filter(|(field, _)| numbers.contains(&field.number()));
+    if let (Some((one, _)), Some((other, _))) = (chosen.next(), chosen.next()) {
+        let (one, other) = (one.name(), other.name());
+        return Err(Status::invalid_argument(format!(
+            "an object may have either {one} or {other}, not both"
+        )));
+    }
+    (message.fields())
+        .flat_map(|(_, value)| value.as_list().unwrap_or(std::slice::from_ref(value)))
+        .filter_map(Value::as_message)
+        .try_for_each(check_oneofs)
 }
 
 /// Translates a response, and puts it between two texts. A long one waits for one of the `places`.

@@ -30,7 +30,9 @@ pub(crate) async fn txn(session: &Session, request: TxnRequest) -> Result<TxnRes
         match may_be_stale {
             true => {
                 session
-                    .read_serializable(Read::Txn(request), |txn: &TxnResponse| revision_of(&txn.header))
+                    .read_serializable(Read::Txn(request), session.nearest(), |txn: &TxnResponse| {
+                        revision_of(&txn.header)
+                    })
                     .await?
             }
             false => session.read(Read::Txn(request), ReadFrom::Follower).await?,

@@ -1,6 +1,12 @@
 //! Grants, renews, lists and revokes leases. The shard's leader keeps their time, so it answers all reads here.
+//!
+//! The leader counts a TTL from the arrival of a grant or a renewal, and the client from the answer. So an answer that has
+//! taken longer than the lease's grace is obtained again, and if it is still late, it names a shorter TTL.
 
-use futures_util::stream::{FuturesOrdered, StreamExt};
+use std::time::Instant;
+
+use futures_util::future::try_join_all;
+use futures_util::stream::{FuturesOrdered, StreamExt, TryStreamExt};
 use quorate_api::etcd::Call;
 use quorate_api::ordered::ReadFrom;
 use quorate_grpc::transport::{Reply, Spool};
@@ -9,7 +15,7 @@ use quorate_model_etcd::messages::etcd::{
     LeaseTimeToLiveResponse,
 };
 use quorate_model_etcd::messages::inner::{LeaseCall, LeaseStatus, LeasesPage, LeasesQuery, Revoke, State};
-use quorate_model_etcd::{Error, Read, Write, granted_ttl};
+use quorate_model_etcd::{Error, GRACE_MS, Read, Write, granted_ttl};
 use ring::rand::{SecureRandom, SystemRandom};
 use tonic::Status;
 
@@ -44,14 +50,20 @@ pub(crate) async fn grant(
 ) -> Result<LeaseGrantResponse, Status> {
     let ttl = granted_ttl(request.ttl).map_err(refusal)?;
     let id = if request.id == 0 { random_id()? } else { request.id };
-    let status: LeaseStatus = session
-        .write(Write::Grant(LeaseCall { ttl, ..call_on(id) }))
-        .await?;
-    Ok(LeaseGrantResponse {
-        header: session.header(status.revision),
-        id,
-        ttl,
-    })
+    let (sent, status) = (
+        Instant::now(),
+        session
+            .write(Write::Grant(LeaseCall { ttl, ..call_on(id) }))
+            .await?,
+    );
+    let response = Renewal { id, sent, status }
+        .unless_late(session)
+        .await?
+        .response(session)?;
+    // The lease may have expired before its grant could be answered.
+    Some(response)
+        .filter(|response| response.ttl > 0)
+        .ok_or_else(errors::timed_out)
 }
 
 /// Answers the renewals in their order. Several are under way at once, because one client may have thousands of leases.
@@ -70,9 +82,11 @@ pub(crate) async fn keep_alive(
             },
             Some(first) = renewals.next() => {
                 // Calls under way hold the node's permits, so they must end before a client that does not read can stall them.
-                let rest: Vec<_> = renewals.by_ref().collect().await;
-                for response in [first].into_iter().chain(rest) {
-                    responses.send(session, response?).await?;
+                let first = first?;
+                let rest: Vec<_> = renewals.by_ref().try_collect().await?;
+                let all = [first].into_iter().chain(rest).map(|renewal| renewal.unless_late(session));
+                for renewal in try_join_all(all).await? {
+                    responses.send(session, renewal.response(session)?).await?;
                 }
             }
             else => return Ok(()),
@@ -80,19 +94,51 @@ pub(crate) async fn keep_alive(
     }
 }
 
-/// An unknown lease gets the TTL 0.
-async fn renew(session: &Session, id: i64) -> Result<LeaseGrantResponse, Status> {
+async fn renew(session: &Session, id: i64) -> Result<Renewal, Status> {
+    let sent = Instant::now();
     let mut status: LeaseStatus = session
         .read(Read::KeepAlive(call_on(id)), ReadFrom::Leader)
         .await?;
     if status.has_checkpoint {
         status = session.write(Write::Renew(call_on(id))).await?;
     }
-    Ok(LeaseGrantResponse {
-        header: session.header(status.revision),
-        id,
-        ttl: status.ttl,
-    })
+    Ok(Renewal { id, sent, status })
+}
+
+/// A grant or a renewal that the leader has answered. An unknown lease has the TTL 0.
+struct Renewal {
+    id: i64,
+    sent: Instant,
+    status: LeaseStatus,
+}
+
+impl Renewal {
+    /// The seconds of the TTL that may have passed by now, rounded up.
+    fn lost_s(&self) -> i64 {
+        let late_ms = (self.sent.elapsed().as_millis() as u64).saturating_sub(GRACE_MS);
+        late_ms.div_ceil(1000).cast_signed().min(self.status.ttl)
+    }
+
+    /// This one, or a new one if it is late.
+    async fn unless_late(self, session: &Session) -> Result<Self, Status> {
+        match self.lost_s() {
+            0 => Ok(self),
+            _ => Box::pin(renew(session, self.id)).await,
+        }
+    }
+
+    fn response(&self, session: &Session) -> Result<LeaseGrantResponse, Status> {
+        let ttl = self.status.ttl - self.lost_s();
+        // The TTL 0 would say that the lease is gone.
+        if ttl == 0 && self.status.ttl > 0 {
+            return Err(errors::timed_out());
+        }
+        Ok(LeaseGrantResponse {
+            header: session.header(self.status.revision),
+            id: self.id,
+            ttl,
+        })
+    }
 }
 
 /// Reads a lease with its keys. The caller must check the client's permissions for them.
@@ -168,7 +214,7 @@ pub(crate) async fn list(session: &Session, _: Empty) -> Result<Reply, Status> {
     let (mut spool, mut from_id) = (Spool::new(&session.budget), 0);
     loop {
         let page: LeasesPage = session
-            .read(Read::Leases(LeasesQuery { from_id }), ReadFrom::Follower)
+            .read_in_any_case(Read::Leases(LeasesQuery { from_id }))
             .await?;
         for lease in &page.leases {
             spool.field(LEASES, &LeaseId { id: lease.id }).await?;

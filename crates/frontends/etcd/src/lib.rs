@@ -5,7 +5,7 @@
 //!
 //! | module | subject |
 //! | --- | --- |
-//! | `connection`, `gateway` | tell gRPC from HTTP/1.1, and serve each |
+//! | `connection`, `gateway` | tell gRPC from JSON, and serve each |
 //! | `json` | translates between JSON and protocol buffers, in bounded memory |
 //! | `exchange` | the messages of a streaming call, on either |
 //! | `methods` | the table of calls |
@@ -17,7 +17,8 @@
 //! | `subscription`, `feed`, `index` | cursors into the events; a key space's one poll for new events; which watches they concern |
 //! | `leases` | grants, renewals and revocations |
 //! | `recipes` | locks and elections, built from the calls above |
-//! | `cluster` | members, status and logins |
+//! | `cluster`, `tokens` | members, status and logins; how long a login lasts |
+//! | `probes` | the pages for version and health |
 
 mod cluster;
 mod connection;
@@ -31,12 +32,14 @@ mod kv;
 mod leases;
 mod methods;
 mod node;
+mod probes;
 mod range;
 mod recipes;
 mod server;
 mod session;
 mod subscription;
 mod tenant;
+mod tokens;
 mod watch;
 
 pub use connection::serve;

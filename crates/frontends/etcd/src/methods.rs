@@ -173,8 +173,12 @@ impl Method {
         }
         let mut session = connection.logged_in(headers).await?;
         // A stream cannot be repeated if its key space turns out to have been replaced.
-        if matches!(self.handler, Handler::Stream(_)) {
-            Box::pin(session.find_tenant(ReadFrom::Follower)).await?;
+        if matches!(self.handler, Handler::Stream(_))
+            && !session.is_leaderless()
+            && let Err(status) = Box::pin(session.find_tenant(ReadFrom::Follower)).await
+            && !session.outlasts(&status)
+        {
+            return Err(status);
         }
         Ok((
             session,

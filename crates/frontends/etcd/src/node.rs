@@ -65,6 +65,8 @@ pub struct Facts {
     pub is_serving: bool,
     /// Whether its disk is full.
     pub is_disk_full: bool,
+    /// Whether the local replica has not reached its leader since the node's start, or that is not known yet.
+    pub is_catching_up: bool,
     /// The store that leads the shard; 0 if none is known.
     pub leader: u64,
     /// The term of the local replica; 0 if there is none.

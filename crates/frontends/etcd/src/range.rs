@@ -2,13 +2,14 @@
 //! the first.
 //!
 //! etcd's responses count all keys of the range, however few they return. Kubernetes lists in pages, each of which would
-//! count the rest again. So the node remembers how many keys it has left for the request that it expects next.
+//! count the rest again. So the node remembers how many keys it has left for the request that it expects next. If other
+//! nodes have served some pages meanwhile, it counts only their keys.
 
 use quorate_api::ordered::ReadFrom;
 use quorate_grpc::transport::{Reply, Spool};
 use quorate_model_etcd::messages::etcd::{KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget};
 use quorate_model_etcd::messages::inner::{RangePage, RangeQuery};
-use quorate_model_etcd::{Error, Read, check_range};
+use quorate_model_etcd::{Error, Keys, Read, check_range};
 use tonic::Status;
 
 use crate::errors::{self, refusal};
@@ -55,9 +56,10 @@ impl<'a> Pages<'a> {
             request.sort_target == SortTarget::KEY && !request.has_filters() && !request.count_only;
         let returns_all = is_plain && request.limit <= 0;
         let is_paged = is_plain && request.limit > 0 && request.sort_order != SortOrder::DESCEND;
-        let remembered = (is_first && is_paged && request.revision > 0)
-            .then(|| self.session.tenant.counts().remove(&name_of(&request)))
-            .flatten();
+        let remembered = match is_first && is_paged && request.revision > 0 {
+            true => Box::pin(self.recall(&request)).await,
+            false => None,
+        };
         let skips_count = !is_first || returns_all || remembered.is_some();
         let read = Read::Range(RangeQuery {
             request: Some(request.clone()),
@@ -70,7 +72,9 @@ impl<'a> Pages<'a> {
                     .as_ref()
                     .map_or(0, |range| revision_of(&range.header))
             };
-            self.session.read_serializable(read, revision).await?
+            self.session
+                .read_serializable(read, self.session.nearest(), revision)
+                .await?
         } else {
             self.session.read(read, ReadFrom::Follower).await?
         };
@@ -107,6 +111,41 @@ impl<'a> Pages<'a> {
         Ok(kvs)
     }
 
+    /// The count for a page, from what an earlier page of the same list has left.
+    async fn recall(&self, request: &RangeRequest) -> Option<i64> {
+        let (revision, range_end, key) = name_of(request);
+        let (earlier, left) = {
+            let mut counts = self.session.tenant.counts();
+            let of_list = (revision, range_end.clone(), Vec::new())..=(revision, range_end, key);
+            let nearest = counts.range(of_list).next_back()?.0.clone();
+            let left = counts.remove(&nearest)?;
+            (nearest.2, left)
+        };
+        if earlier == request.key {
+            return Some(left);
+        } else if !Keys::of(&earlier, &request.range_end).contains(&request.key) {
+            return None;
+        }
+        let passed = RangeQuery {
+            request: Some(RangeRequest {
+                key: earlier.into(),
+                range_end: request.key.clone(),
+                revision,
+                count_only: true,
+                ..RangeRequest::default()
+            }),
+            ..RangeQuery::default()
+        };
+        // The keys of a past revision are the same on every replica that has it. They need not be the client's.
+        let passed: RangePage = self
+            .session
+            .as_node()
+            .read(Read::Range(passed), ReadFrom::Stale)
+            .await
+            .ok()?;
+        Some(left - passed.response?.count)
+    }
+
     fn remember(&self, next: &RangeRequest) {
         let mut counts = self.session.tenant.counts();
         if counts.len() >= COUNTS_MAX {
@@ -130,7 +169,7 @@ impl<'a> Pages<'a> {
 }
 
 fn name_of(request: &RangeRequest) -> RangeAt {
-    (request.revision, request.key.to_vec(), request.range_end.to_vec())
+    (request.revision, request.range_end.to_vec(), request.key.to_vec())
 }
 
 pub(crate) async fn unary(session: &Session, request: RangeRequest) -> Result<Reply, Status> {

@@ -3,21 +3,27 @@
 //!
 //! Each contender puts a key `NAME/LEASE`, with its lease. The oldest of these keys holds the lock, or leads. Every other
 //! contender waits for the deletion of the key before its own.
+//!
+//! A contender whose call ends early is withdrawn, so that the others need not wait for its lease. That can take effect at any
+//! later time, when the client may have repeated its call with the same key. So a withdrawal requires that an older contender
+//! still exists, and never removes a holder. If it removes the key of a repeated call that waits, that call joins again.
 
 use bytes::Bytes;
+use quorate_model_etcd::Error;
 use quorate_model_etcd::messages::etcd::{
     CampaignRequest, CampaignResponse, Compare, CompareTarget, DeleteRangeRequest, Done, KeyValue, LeaderKey,
     LeaderRequest, LeaderResponse, LeaseGrantRequest, LockRequest, LockResponse, ProclaimRequest, PutRequest,
-    RangeRequest, RangeResponse, RequestOp, ResignRequest, ResponseHeader, SortOrder, SortTarget, TxnRequest,
-    TxnResponse, UnlockRequest,
+    RangeRequest, RequestOp, ResignRequest, ResponseHeader, SortOrder, SortTarget, TxnRequest, TxnResponse,
+    UnlockRequest,
 };
 use quorate_model_etcd::messages::inner::EventsQuery;
-use tonic::Status;
+use tokio::time::sleep;
+use tonic::{Code, Status};
 
 use crate::exchange::{Requests, Responses};
 use crate::session::{Session, revision_of};
-use crate::subscription::{Batch, Subscription};
-use crate::{feed, kv, leases, range};
+use crate::subscription::{Batch, RETRY_PAUSE, Subscription};
+use crate::{errors, feed, kv, leases, range};
 
 /// The TTL of the lease that a contender without one gets.
 const DEFAULT_TTL: i64 = 60;
@@ -57,34 +63,118 @@ fn put(holder: &LeaderKey, value: Bytes) -> PutRequest {
     }
 }
 
-/// Runs an operation if the key was created at the holder's revision, or is missing if that is 0. Otherwise reads the key.
+/// Holds if the key was created at this revision, or is missing if that is 0.
+fn created(key: &Bytes, create_revision: i64) -> Compare {
+    Compare {
+        target: CompareTarget::CREATE,
+        key: key.clone(),
+        create_revision,
+        ..Compare::default()
+    }
+}
+
+/// Runs an operation if the key is still the holder's.
 async fn if_held(
     session: &Session,
     holder: &LeaderKey,
     operation: impl Into<RequestOp>,
 ) -> Result<TxnResponse, Status> {
-    let compare = Compare {
-        target: CompareTarget::CREATE,
-        key: holder.key.clone(),
-        create_revision: holder.rev,
-        ..Compare::default()
-    };
     let txn = TxnRequest {
-        compare: vec![compare],
-        failure: vec![get(&holder.key).into()],
+        compare: vec![created(&holder.key, holder.rev)],
         ..TxnRequest::of(operation)
     };
     kv::txn(session, txn).await
 }
 
-/// Withdraws a contender whose call ends before it has won, so that the others need not wait for its lease.
+/// Runs a transaction whose branches end with two reads, and returns the first pair of each.
+async fn read_two(
+    session: &Session,
+    txn: TxnRequest,
+) -> Result<(Option<ResponseHeader>, [Option<KeyValue>; 2]), Status> {
+    let mut response = kv::txn(session, txn).await?;
+    let mut last = || response.responses.pop()?.response_range?.kvs.pop();
+    let (second, first) = (last(), last());
+    Ok((response.header, [first, second]))
+}
+
+/// Where a contender is in the line.
+enum Place {
+    /// Its key is gone.
+    Out,
+    First(Option<ResponseHeader>),
+    /// This is the key before its own, at this revision.
+    Behind(KeyValue, i64),
+}
+
+async fn place_of(session: &Session, holder: &LeaderKey) -> Result<Place, Status> {
+    let before = RangeRequest {
+        sort_order: SortOrder::DESCEND,
+        max_create_revision: holder.rev - 1,
+        keys_only: true,
+        ..oldest(&holder.name)
+    };
+    let txn = TxnRequest {
+        success: vec![get(&holder.key).into(), before.into()],
+        ..TxnRequest::default()
+    };
+    let (header, [own, before]) = read_two(session, txn).await?;
+    Ok(
+        match (own.filter(|own| own.create_revision == holder.rev), before) {
+            (None, _) => Place::Out,
+            (_, None) => Place::First(header),
+            (_, Some(before)) => Place::Behind(before, revision_of(&header)),
+        },
+    )
+}
+
+/// Waits until a contender is first or out. As on etcd, it waits through an outage, and only the node's shutdown ends that.
+async fn await_turn(session: &Session, holder: &LeaderKey) -> Result<Place, Status> {
+    let session = &Session {
+        needs_leader: false,
+        ..session.clone()
+    };
+    loop {
+        let waited = match place_of(session, holder).await {
+            Ok(Place::Behind(before, revision)) => Changes::after(session, &get(&before.key), revision)?
+                .next()
+                .await
+                .map(drop),
+            Ok(place) => return Ok(place),
+            Err(status) => Err(status),
+        };
+        match waited {
+            Err(status) if session.outlasts(&status) && !*session.is_closing.borrow() => {
+                sleep(RETRY_PAUSE).await
+            }
+            waited => waited?,
+        }
+    }
+}
+
+/// Removes a contender's key, unless it has won.
+async fn withdraw(session: Session, holder: LeaderKey) -> Result<(), Status> {
+    while let Place::Behind(before, _) = place_of(&session, &holder).await? {
+        let txn = TxnRequest {
+            compare: vec![
+                created(&holder.key, holder.rev),
+                created(&before.key, before.create_revision),
+            ],
+            ..TxnRequest::of(delete(&holder.key))
+        };
+        if kv::txn(&session, txn).await?.succeeded {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Withdraws a contender when it is dropped.
 struct Contender<'a>(&'a Session, Option<LeaderKey>);
 
 impl Drop for Contender<'_> {
     fn drop(&mut self) {
         if let (Some(holder), Ok(runtime)) = (self.1.take(), tokio::runtime::Handle::try_current()) {
-            let session = self.0.clone();
-            runtime.spawn(async move { if_held(&session, &holder, delete(&holder.key)).await });
+            runtime.spawn(withdraw(self.0.clone(), holder));
         }
     }
 }
@@ -123,39 +213,46 @@ async fn contend(
         rev: 0,
         lease,
     };
-    let mut joined = if_held(session, &holder, put(&holder, value.clone())).await?;
-    let existing = joined
-        .responses
-        .pop()
-        .and_then(|response| response.response_range?.kvs.pop());
-    holder.rev = existing
-        .as_ref()
-        .map_or(revision_of(&joined.header), |pair| pair.create_revision);
-    let mut contender = Contender(session, Some(holder.clone()));
-    if existing.is_some_and(|pair| pair.value != value) {
-        if_held(session, &holder, put(&holder, value)).await?;
+    let (expired, mut is_again) = (|| Status::unknown("mutex: session is expired"), false);
+    loop {
+        let first = RangeRequest {
+            keys_only: true,
+            ..oldest(name)
+        };
+        let join = TxnRequest {
+            compare: vec![created(&holder.key, 0)],
+            success: vec![put(&holder, value.clone()).into(), first.clone().into()],
+            failure: vec![get(&holder.key).into(), first.into()],
+        };
+        let (joined, [existing, first]) = match read_two(session, join).await {
+            Err(status) if is_again && errors::is(&status, Error::LeaseNotFound) => return Err(expired()),
+            joined => joined?,
+        };
+        holder.rev = existing
+            .as_ref()
+            .map_or(revision_of(&joined), |pair| pair.create_revision);
+        let mut contender = Contender(session, Some(holder.clone()));
+        let must_proclaim = existing.as_ref().is_some_and(|pair| pair.value != value);
+        if must_proclaim {
+            if_held(session, &holder, put(&holder, value.clone())).await?;
+        }
+        let place = match !must_proclaim && first.is_some_and(|first| first.key == holder.key) {
+            true => Ok(Place::First(joined.clone())),
+            false => await_turn(session, &holder).await,
+        };
+        // After `Unavailable` the client repeats its call at another node, and should keep its place.
+        (contender.1).take_if(|_| {
+            place
+                .as_ref()
+                .err()
+                .is_none_or(|status| status.code() == Code::Unavailable)
+        });
+        match place? {
+            Place::First(won) => return Ok(([joined, won], holder)),
+            _ if existing.is_some() => is_again = true,
+            _ => return Err(expired()),
+        }
     }
-    let before = RangeRequest {
-        sort_order: SortOrder::DESCEND,
-        max_create_revision: holder.rev - 1,
-        ..oldest(name)
-    };
-    while let RangeResponse { header, kvs, .. } = range::first_page(session, before.clone()).await?
-        && let [KeyValue { key, .. }] = &kvs[..]
-    {
-        let mut changes = Changes::after(session, &get(key), revision_of(&header))?;
-        changes.next().await?;
-    }
-    let own = range::first_page(session, get(&holder.key)).await?;
-    if own
-        .kvs
-        .first()
-        .is_none_or(|pair| pair.create_revision != holder.rev)
-    {
-        return Err(Status::unknown("mutex: session is expired"));
-    }
-    contender.1 = None;
-    Ok(([joined.header, own.header], holder))
 }
 
 /// The changes of some keys.

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
-use parking_lot::{RwLock, RwLockReadGuard};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use quorate_api::etcd::Destination;
 use quorate_grpc::Memory;
 use quorate_model_etcd::Name;
 
 use crate::node::{Facts, Node, Options};
 use crate::tenant::{Resources, Tenant};
+use crate::tokens::Prolonged;
 
 /// The front end of one node.
 pub struct Server {
@@ -21,6 +22,7 @@ pub struct Server {
     pub(crate) anonymous: Arc<Tenant>,
     /// How many key spaces are polled for events.
     pub(crate) polls: AtomicUsize,
+    pub(crate) tokens: Mutex<Prolonged>,
     resources: Resources,
     /// The key spaces that clients have used. Their ids may be out of date, which the shard then tells.
     tenants: RwLock<BTreeMap<Name, Arc<Tenant>>>,
@@ -36,6 +38,7 @@ impl Server {
             memory,
             anonymous: Tenant::new(Destination::default(), &resources),
             polls: AtomicUsize::new(0),
+            tokens: Mutex::default(),
             resources,
             tenants: RwLock::default(),
         })

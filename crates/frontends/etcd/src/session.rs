@@ -22,6 +22,7 @@ use crate::errors::{self, refusal};
 use crate::node::{Caller, Facts, Login};
 use crate::server::Server;
 use crate::tenant::{Slot, Tenant};
+use crate::tokens;
 
 /// A connection's state. Each call has a copy, with what the call's headers say.
 #[derive(Clone)]
@@ -52,13 +53,22 @@ impl Session {
         session.needs_leader = ["hasleader", "grpc-metadata-hasleader"]
             .iter()
             .any(|name| headers.get(*name).is_some_and(|value| value == "true"));
-        let token = headers.get("token").or(headers.get(http::header::AUTHORIZATION));
+        let token = [
+            "token",
+            "authorization",
+            "grpc-metadata-token",
+            "grpc-metadata-authorization",
+        ]
+        .iter()
+        .find_map(|name| headers.get(*name));
         if let Some(token) = token.filter(|_| self.has_users()) {
             let users = self.server.node.users();
             let token = token.to_str().unwrap_or_default().trim_start_matches("Bearer ");
-            let (name, password) = users
-                .open_token(token, wall_ms())
-                .ok_or_else(errors::invalid_token)?;
+            let (name, password, end_ms) = users.open_token(token).ok_or_else(errors::invalid_token)?;
+            let now_ms = wall_ms();
+            if tokens::is_ending(end_ms, now_ms) && !self.server.tokens.lock().accept(&name, end_ms, now_ms) {
+                return Err(errors::invalid_token());
+            }
             session.caller.login = Login::Password(name, password);
         }
         let user = session.user()?;
@@ -193,24 +203,57 @@ impl Session {
         let permit = timeout(self.server.options.wait_max, self.tenant.permit(&call)).await;
         let permit = permit.map_err(|_| errors::timed_out())?;
         let outcome = self.server.node.call(&self.caller, to, call, permit).await;
-        outcome.map_err(|failed| errors::failure(failed, &self.caller.login, self.facts()))
+        outcome.map_err(|failed| errors::failure(failed, &self.caller.login, self.facts(), self.needs_leader))
     }
 
     pub(crate) async fn read<M: Message + Default>(&self, read: Read, from: ReadFrom) -> Result<M, Status> {
         decode(self.call(Call::Read(read, from)).await?)
     }
 
-    /// A read that need not be linearizable. `revision` finds the key space's revision in its answer.
+    /// The nearest replica, unless the local one may lack what it had shown before the node's restart.
+    pub(crate) fn nearest(&self) -> ReadFrom {
+        if !self.tenant.has_caught_up.load(Relaxed) {
+            if self.facts().is_catching_up {
+                return ReadFrom::Follower;
+            }
+            self.tenant.has_caught_up.store(true, Relaxed);
+        }
+        ReadFrom::Stale
+    }
+
+    /// Whether a call that etcd serves without a majority is to go on after this failure.
+    pub(crate) fn outlasts(&self, status: &Status) -> bool {
+        !self.needs_leader && errors::is_outage(status)
+    }
+
+    /// Whether such a call need not even try to reach a leader.
+    pub(crate) fn is_leaderless(&self) -> bool {
+        !self.needs_leader && self.facts().leader == 0
+    }
+
+    /// A read that etcd serves without a majority. It is linearizable while there is one.
+    pub(crate) async fn read_in_any_case<M: Message + Default>(&self, read: Read) -> Result<M, Status> {
+        if !self.is_leaderless() {
+            match self.read(read.clone(), ReadFrom::Follower).await {
+                Err(status) if self.outlasts(&status) => {}
+                answered => return answered,
+            }
+        }
+        self.read(read, self.nearest()).await
+    }
+
+    /// A read that need not be linearizable, and goes to `from` first. `revision` finds the key space's revision in its answer.
     ///
     /// Clients expect that a member of etcd has applied what it has answered, but the local replica may not have heard of
     /// the commit yet. So the read is repeated as a linearizable one if it turns out to be behind, unless that fails.
     pub(crate) async fn read_serializable<M: Message + Default>(
         &self,
         read: Read,
+        from: ReadFrom,
         revision: fn(&M) -> i64,
     ) -> Result<M, Status> {
         let told = self.tenant.told_revision.load(Relaxed);
-        let stale = self.read(read.clone(), ReadFrom::Stale).await;
+        let stale = self.read(read.clone(), from).await;
         let is_behind = match &stale {
             Ok(answer) => revision(answer) < told,
             Err(status) => [Error::FutureRevision, Error::UnknownKeySpace]

@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use bytes::Bytes;
 use quorate_api::ordered::ReadFrom;
 use quorate_grpc::transport::Kept;
 use quorate_model_etcd::messages::etcd::Event;
-use quorate_model_etcd::messages::inner::{EventsPage, EventsQuery, State};
+use quorate_model_etcd::messages::inner::{EventsPage, EventsQuery};
 use quorate_model_etcd::{Error, Read};
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
@@ -19,7 +18,7 @@ use crate::feed::{Backlog, Waker};
 use crate::session::Session;
 use crate::tenant::Slot;
 
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Some watches. Dropping this removes them.
 pub(crate) struct Subscription<'a> {
@@ -58,16 +57,18 @@ impl<'a> Subscription<'a> {
         }
     }
 
-    /// Checks that the client may watch these keys, and returns the state of the key space by a linearizable read.
-    pub(crate) async fn prepare(&self, key: &Bytes, range_end: &Bytes) -> Result<State, Status> {
+    /// The key space's present revision. This fails while the key space refuses clients.
+    pub(crate) async fn read_revision(&self) -> Result<i64, Status> {
         let query = EventsQuery {
-            key: key.clone(),
-            range_end: range_end.clone(),
             revision: i64::MAX,
             ..EventsQuery::default()
         };
-        let page: EventsPage = self.session.read(Read::Events(query), ReadFrom::Follower).await?;
-        Ok(page.state.unwrap_or_default())
+        let page: EventsPage = self
+            .session
+            .as_node()
+            .read_in_any_case(Read::Events(query))
+            .await?;
+        Ok(page.state.unwrap_or_default().revision)
     }
 
     /// Adds a watch, and returns its id. `revision` is what a read of its keys has just shown.
@@ -133,10 +134,14 @@ impl<'a> Subscription<'a> {
             }
             Backlog::Stored(query) => query,
         };
-        let page: EventsPage = self.session.read(Read::Events(query), ReadFrom::Follower).await?;
+        let wanted = query.revision;
+        let page: EventsPage = self.session.read_in_any_case(Read::Events(query)).await?;
         let state = page.state.unwrap_or_default();
         if page.next_revision == 0 {
             return Ok(Batch::Compacted(state.first_event()));
+        } else if state.revision < wanted {
+            // The feed has seen events that the local replica lacks, and no majority answers.
+            sleep(RETRY_PAUSE).await;
         }
         self.session
             .tenant

@@ -3,9 +3,9 @@
 //! Memory, watches and connections are divided by one rule, [`is_fair_share`]. Calls wait instead of failing, so each
 //! tenant has a few places of its own for them, and competes for the others with a bounded number of calls.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicI64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize};
 use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, MutexGuard};
@@ -35,7 +35,7 @@ const SHARING_WEIGHT: usize = 8;
 /// So many long responses of a tenant are translated to JSON at a time. Each has buffers of its own.
 const TRANSLATIONS: usize = 4;
 
-/// Names a range at a revision: the revision, its key and its range end.
+/// Names a range at a revision: the revision, its range end and its key.
 pub(crate) type RangeAt = (i64, Vec<u8>, Vec<u8>);
 
 /// What the tenants of a node share.
@@ -68,11 +68,13 @@ pub(crate) struct Tenant {
     pub(crate) key_space: Destination,
     /// The highest revision that this node has told a client.
     pub(crate) told_revision: AtomicI64,
+    /// Whether the local replica has reached its leader since the node's start.
+    pub(crate) has_caught_up: AtomicBool,
     /// The users that the node had when the leader last confirmed the key space's id.
     confirmed_for: Mutex<Weak<Table>>,
     feed: Mutex<Feed>,
     /// How many keys are left for the clients that are reading a range in pages.
-    counts: Mutex<HashMap<RangeAt, i64>>,
+    counts: Mutex<BTreeMap<RangeAt, i64>>,
     pub(crate) memory: Arc<Usage>,
     pub(crate) translations: Semaphore,
     pub(crate) watches: Arc<Share>,
@@ -96,6 +98,7 @@ impl Tenant {
         Arc::new(Self {
             key_space,
             told_revision: AtomicI64::new(0),
+            has_caught_up: AtomicBool::new(false),
             confirmed_for: Mutex::default(),
             feed: Mutex::default(),
             counts: Mutex::default(),
@@ -162,7 +165,7 @@ impl Tenant {
         self.feed.lock()
     }
 
-    pub(crate) fn counts(&self) -> MutexGuard<'_, HashMap<RangeAt, i64>> {
+    pub(crate) fn counts(&self) -> MutexGuard<'_, BTreeMap<RangeAt, i64>> {
         self.counts.lock()
     }
 }

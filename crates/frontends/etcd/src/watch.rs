@@ -5,17 +5,19 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
+use bytes::Bytes;
+use futures_util::FutureExt;
 use prost::Message;
 use quorate_acl::Table;
 use quorate_api::etcd::Call;
-use quorate_api::ordered::ReadFrom;
 use quorate_grpc::transport::Spool;
 use quorate_model_etcd::messages::etcd::{
-    Empty, EventType, FilterType, WatchCreateRequest, WatchRequest, WatchResponse,
+    EventType, FilterType, WatchCreateRequest, WatchRequest, WatchResponse,
 };
-use quorate_model_etcd::messages::inner::{EventsQuery, State};
-use quorate_model_etcd::{Error, Keys, Read};
+use quorate_model_etcd::messages::inner::EventsQuery;
+use quorate_model_etcd::{Error, Keys};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tonic::{Code, Status};
 
@@ -29,6 +31,8 @@ const NO_WATCH: i64 = -1;
 const EVENTS: u32 = 11;
 /// The most watches of a stream that have ended, and that the client has not cancelled.
 const ENDED_MAX: usize = 100_000;
+/// Requests that have arrived together share a read of the revision, up to about this size.
+const TOGETHER_BYTES: usize = 16 << 10;
 
 struct Stream<'a> {
     session: &'a Session,
@@ -77,10 +81,16 @@ pub(crate) async fn serve<'a>(
     loop {
         tokio::select! {
             // The watches live on when the client closes its side.
-            request = requests.next(), if has_requests => match request? {
-                Some(request) => stream.take(request).await?,
-                None => has_requests = false,
-            },
+            request = requests.next(), if has_requests => {
+                let (mut together, mut bytes, mut next) = (Vec::new(), 0, Some(request));
+                while let Some(request) = next.transpose()? {
+                    has_requests = request.is_some();
+                    bytes += request.as_ref().map_or(0, WatchRequest::encoded_len) + 1;
+                    together.extend(request);
+                    next = (has_requests && bytes < TOGETHER_BYTES).then(|| requests.next().now_or_never()).flatten();
+                }
+                stream.take_all(together).await?;
+            }
             id = stream.subscription.ready() => stream.deliver(id?).await?,
             _ = ticks.tick() => stream.report_quiet_watches().await?,
             _ = feed_revision.changed(), if stream.awaited.is_some() => {}
@@ -101,6 +111,10 @@ fn reason(status: Status) -> Result<String, Status> {
     }
 }
 
+fn keys_of(request: &WatchCreateRequest) -> (Bytes, Bytes) {
+    (request.key.clone(), request.range_end.clone())
+}
+
 impl Stream<'_> {
     fn response(&mut self, watch_id: i64, revision: i64) -> WatchResponse {
         self.revision = self.revision.max(revision);
@@ -115,20 +129,33 @@ impl Stream<'_> {
         self.responses.send(self.session, response).await
     }
 
-    /// The present revision, by a linearizable read.
-    async fn read_revision(&self) -> Result<i64, Status> {
-        let state: State = self
-            .session
-            .as_node()
-            .read(Read::State(Empty {}), ReadFrom::Follower)
-            .await?;
-        Ok(state.revision)
+    async fn take_all(&mut self, mut requests: Vec<WatchRequest>) -> Result<(), Status> {
+        let mut keys = Vec::new();
+        for create in requests
+            .iter_mut()
+            .filter_map(|request| request.create_request.as_mut())
+        {
+            if create.key.is_empty() {
+                create.key = vec![0].into();
+            }
+            keys.push(keys_of(create));
+        }
+        let revision =
+            match requests.iter().all(|request| request.cancel_request.is_some()) && keys.is_empty() {
+                true => self.session.tenant.told_revision.load(Relaxed),
+                false => self.subscription.read_revision().await?,
+            };
+        let are_allowed = keys.is_empty() || self.session.call(Call::MayRead(keys)).await.is_ok();
+        for request in requests {
+            self.take(request, revision, are_allowed).await?;
+        }
+        Ok(())
     }
 
-    async fn take(&mut self, request: WatchRequest) -> Result<(), Status> {
+    /// `revision` was read after the request had arrived. Unless `is_allowed`, its permissions are yet to be checked.
+    async fn take(&mut self, request: WatchRequest, revision: i64, is_allowed: bool) -> Result<(), Status> {
         if let Some(create) = request.create_request {
-            if let Err(cancel_reason) = self.create(create).await? {
-                let revision = self.read_revision().await?;
+            if let Err(cancel_reason) = self.create(create, revision, is_allowed).await? {
                 let response = self.response(NO_WATCH, revision);
                 self.send(WatchResponse {
                     created: true,
@@ -140,7 +167,6 @@ impl Stream<'_> {
             }
         } else if let Some(cancel) = request.cancel_request {
             if let Some(id) = self.by_watch_id.remove(&cancel.watch_id) {
-                let revision = self.read_revision().await?;
                 let response = WatchResponse {
                     watch_id: cancel.watch_id,
                     ..self.end(id, revision)
@@ -148,7 +174,6 @@ impl Stream<'_> {
                 self.send(response).await?;
             }
         } else if request.progress_request.is_some() && !self.watches.is_empty() {
-            let revision = self.read_revision().await?;
             // A report would make the client resume a watch before its start.
             if self
                 .watches
@@ -162,22 +187,23 @@ impl Stream<'_> {
     }
 
     /// The inner error is why the watch is refused. The stream goes on after that.
-    async fn create(&mut self, mut request: WatchCreateRequest) -> Result<Result<(), String>, Status> {
+    async fn create(
+        &mut self,
+        mut request: WatchCreateRequest,
+        revision: i64,
+        is_allowed: bool,
+    ) -> Result<Result<(), String>, Status> {
         if request.start_revision < 0 {
             return Ok(Err(Error::Compacted.to_string()));
-        }
-        if request.key.is_empty() {
-            request.key = vec![0].into();
         }
         // The list may repeat them any number of times.
         let filters = [FilterType::NOPUT, FilterType::NODELETE].into_iter();
         request.filters = filters
             .filter(|filter| request.filters.contains(filter))
             .collect();
-        let state = match self.subscription.prepare(&request.key, &request.range_end).await {
-            Ok(state) => state,
-            Err(status) => return Ok(Err(reason(status)?)),
-        };
+        if !is_allowed && let Err(status) = self.session.call(Call::MayRead(vec![keys_of(&request)])).await {
+            return Ok(Err(reason(status)?));
+        }
         if matches!(Keys::of(&request.key, &request.range_end), Keys::Between(start, end) if end <= start) {
             return Ok(Err("mvcc: watcher range is empty".into()));
         } else if self.by_watch_id.len() - self.watches.len() >= ENDED_MAX {
@@ -201,16 +227,16 @@ impl Stream<'_> {
             revision: if request.start_revision > 0 {
                 request.start_revision
             } else {
-                state.revision + 1
+                revision + 1
             },
             prev_kv: request.prev_kv,
             ..EventsQuery::default()
         };
-        let id = match self.subscription.add(query, state.revision) {
+        let id = match self.subscription.add(query, revision) {
             Ok(id) => id,
             Err(status) => return Ok(Err(reason(status)?)),
         };
-        let response = self.response(request.watch_id, state.revision);
+        let response = self.response(request.watch_id, revision);
         self.by_watch_id.insert(request.watch_id, id);
         self.watches.insert(
             id,
@@ -247,8 +273,7 @@ impl Stream<'_> {
             return Ok(());
         }
         for id in Vec::from_iter(self.watches.keys().copied()) {
-            let request = &self.watches[&id].request;
-            let keys = vec![(request.key.clone(), request.range_end.clone())];
+            let keys = vec![keys_of(&self.watches[&id].request)];
             if let Err(status) = self.session.call(Call::MayRead(keys)).await {
                 let response = WatchResponse {
                     cancel_reason: reason(status)?,

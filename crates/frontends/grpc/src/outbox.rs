@@ -48,9 +48,19 @@ impl Outbox {
         }
         let mut head = Response::new(());
         head.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
+        self.open_with(head)
+    }
+
+    /// Sends these headers in place of gRPC's, for a response of plain HTTP.
+    pub fn open_with(&mut self, head: Response<()>) -> Result<&mut SendStream<Bytes>, Status> {
         Ok(self
             .stream
             .insert(self.respond.send_response(head, false).map_err(broken)?))
+    }
+
+    /// Ends a response of plain HTTP.
+    pub fn end_body(&mut self) -> Result<(), Status> {
+        self.open()?.send_data(Bytes::new(), true).map_err(broken)
     }
 
     /// Sends an encoded response.
@@ -87,7 +97,7 @@ impl Outbox {
     }
 
     /// Hands data to HTTP/2, as soon as the client has taken nearly all earlier data.
-    async fn write(&mut self, data: Bytes) -> Result<(), Status> {
+    pub async fn write(&mut self, data: Bytes) -> Result<(), Status> {
         let stream = self.open()?;
         stream.reserve_capacity(1);
         while stream.capacity() == 0 {

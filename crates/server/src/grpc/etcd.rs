@@ -97,6 +97,9 @@ impl Node for ThisNode {
             is_supported: status.is_some_and(|status| status.cluster_version >= Feature::Etcd.since()),
             is_serving: self.0.shared.serving().is_ok(),
             is_disk_full: status.is_some_and(|status| status.disk_full),
+            is_catching_up: status.is_none()
+                || region.is_none()
+                || replica.is_some_and(|row| row.catching_up),
             leader: region.and_then(|region| region.leader).map_or(0, |store| store.0),
             term,
             commit,
