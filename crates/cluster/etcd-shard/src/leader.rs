@@ -172,6 +172,7 @@ impl EtcdLeader {
             }
             Write::Import(ImportStep { ends: true, .. }) => {
                 self.begin_anew();
+                self.is_recovered = false;
                 return false;
             }
             Write::Create(create) => {
@@ -303,7 +304,8 @@ impl EtcdLeader {
             page.leases
                 .iter()
                 .for_each(|lease| self.timers.learn(lease, as_of_us, self.start_us));
-            self.expiring.may_begin |= page.leases.iter().any(|lease| lease.ttl == 0);
+            self.expiring.may_begin |=
+                page.leases.len() == EXPIRED_MAX || page.leases.iter().any(|lease| lease.ttl == 0);
         } else if let Some(asked_us) = swept {
             let state: State = decode_answer(answer.clone())?;
             // Without writers the sweep need not hold back.

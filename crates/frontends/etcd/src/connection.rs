@@ -9,7 +9,9 @@ use h2::RecvStream;
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use quorate_grpc::Socket;
-use quorate_grpc::transport::{Budget, Inbox, Metered, Outbox, Service, only_request, serve_connection};
+use quorate_grpc::transport::{
+    Budget, Inbox, Metered, Outbox, Service, only_request, refuse_web_pages, serve_connection,
+};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
 use tonic::{Code, Status};
@@ -62,6 +64,7 @@ impl Service for Session {
         if !content_type.is_some_and(|text| text.as_bytes().starts_with(b"application/grpc")) {
             return Box::pin(serve_json(self, request, outbox)).await;
         }
+        refuse_web_pages(request.headers())?;
         let method = methods::by_path(request.uri().path())?;
         let (session, bytes_max) = method.admit(self, request.headers()).await?;
         let request = request.map(|stream| Metered::new(stream, Arc::clone(&session.budget), bytes_max));

@@ -3,10 +3,11 @@
 //! The leader counts a TTL from the arrival of a grant or a renewal, and the client from the answer. So an answer that has
 //! taken longer than the lease's grace is obtained again, and if it is still late, it names a shorter TTL.
 
+use std::collections::VecDeque;
+use std::pin::pin;
 use std::time::Instant;
 
-use futures_util::future::try_join_all;
-use futures_util::stream::{FuturesOrdered, StreamExt, TryStreamExt};
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use quorate_api::etcd::Call;
 use quorate_api::ordered::ReadFrom;
 use quorate_grpc::transport::{Reply, Spool};
@@ -66,30 +67,34 @@ pub(crate) async fn grant(
         .ok_or_else(errors::timed_out)
 }
 
-/// Answers the renewals in their order. Several are under way at once, because one client may have thousands of leases.
+/// Answers each renewal as soon as it can, because one that has to wait for the log must not delay those of other leases.
+/// Several are under way at once, because one client may have thousands of leases.
 pub(crate) async fn keep_alive(
     session: &Session,
     mut requests: Requests,
     mut responses: Responses<'_>,
 ) -> Result<(), Status> {
-    let (mut renewals, mut has_requests) = (FuturesOrdered::new(), true);
+    let (mut renewals, mut done, mut has_requests) = (FuturesUnordered::new(), VecDeque::new(), true);
     loop {
         tokio::select! {
             biased;
             request = requests.next(), if has_requests && renewals.len() < RENEWALS_MAX => match request? {
-                Some(LeaseId { id }) => renewals.push_back(renew(session, id)),
+                Some(LeaseId { id }) => renewals.push(async move { renew(session, id).await?.unless_late(session).await }),
                 None => has_requests = false,
             },
-            Some(first) = renewals.next() => {
-                // Calls under way hold the node's permits, so they must end before a client that does not read can stall them.
-                let first = first?;
-                let rest: Vec<_> = renewals.by_ref().try_collect().await?;
-                let all = [first].into_iter().chain(rest).map(|renewal| renewal.unless_late(session));
-                for renewal in try_join_all(all).await? {
-                    responses.send(session, renewal.response(session)?).await?;
+            Some(renewal) = renewals.next() => done.push_back(renewal?),
+            else => return Ok(()),
+        }
+        while let Some(renewal) = done.pop_front() {
+            let mut send = pin!(responses.send(session, renewal.response(session)?));
+            // Calls under way hold the node's permits, so they must go on while the client does not read.
+            loop {
+                tokio::select! {
+                    biased;
+                    sent = &mut send => break sent?,
+                    Some(renewal) = renewals.next() => done.push_back(renewal?),
                 }
             }
-            else => return Ok(()),
         }
     }
 }

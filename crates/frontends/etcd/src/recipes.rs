@@ -99,61 +99,72 @@ async fn read_two(
 
 /// Where a contender is in the line.
 enum Place {
-    /// Its key is gone.
-    Out,
+    /// Its key is gone. The flag says whether an older contender exists.
+    Out(bool),
     First(Option<ResponseHeader>),
     /// This is the key before its own, at this revision.
     Behind(KeyValue, i64),
 }
 
-async fn place_of(session: &Session, holder: &LeaderKey) -> Result<Place, Status> {
+/// Its place at a revision, or now if that is 0.
+async fn place_of(session: &Session, holder: &LeaderKey, revision: i64) -> Result<Place, Status> {
+    let own = RangeRequest {
+        revision,
+        ..get(&holder.key)
+    };
     let before = RangeRequest {
+        revision,
         sort_order: SortOrder::DESCEND,
         max_create_revision: holder.rev - 1,
         keys_only: true,
         ..oldest(&holder.name)
     };
     let txn = TxnRequest {
-        success: vec![get(&holder.key).into(), before.into()],
+        success: vec![own.into(), before.into()],
         ..TxnRequest::default()
     };
     let (header, [own, before]) = read_two(session, txn).await?;
     Ok(
         match (own.filter(|own| own.create_revision == holder.rev), before) {
-            (None, _) => Place::Out,
+            (None, before) => Place::Out(before.is_some()),
             (_, None) => Place::First(header),
             (_, Some(before)) => Place::Behind(before, revision_of(&header)),
         },
     )
 }
 
-/// Waits until a contender is first or out. As on etcd, it waits through an outage, and only the node's shutdown ends that.
-async fn await_turn(session: &Session, holder: &LeaderKey) -> Result<Place, Status> {
-    let session = &Session {
-        needs_leader: false,
-        ..session.clone()
-    };
+/// Repeats some work for as long as an outage makes it fail, or until the node shuts down.
+async fn through_outages<T, F: Future<Output = Result<T, Status>>>(
+    session: &Session,
+    work: impl Fn() -> F,
+) -> Result<T, Status> {
     loop {
-        let waited = match place_of(session, holder).await {
-            Ok(Place::Behind(before, revision)) => Changes::after(session, &get(&before.key), revision)?
-                .next()
-                .await
-                .map(drop),
-            Ok(place) => return Ok(place),
-            Err(status) => Err(status),
-        };
-        match waited {
-            Err(status) if session.outlasts(&status) && !*session.is_closing.borrow() => {
+        match work().await {
+            Err(status) if errors::is_outage(&status) && !*session.is_closing.borrow() => {
                 sleep(RETRY_PAUSE).await
             }
-            waited => waited?,
+            done => return done,
         }
     }
 }
 
+/// Waits until a contender is first or out.
+async fn await_turn(session: &Session, holder: &LeaderKey) -> Result<Place, Status> {
+    loop {
+        match place_of(session, holder, 0).await? {
+            Place::Behind(before, revision) => {
+                Changes::after(session, &get(&before.key), revision)?
+                    .next()
+                    .await?
+            }
+            place => return Ok(place),
+        };
+    }
+}
+
 /// Removes a contender's key, unless it has won.
-async fn withdraw(session: Session, holder: LeaderKey) -> Result<(), Status> {
-    while let Place::Behind(before, _) = place_of(&session, &holder).await? {
+async fn withdraw(session: &Session, holder: &LeaderKey) -> Result<(), Status> {
+    while let Place::Behind(before, _) = place_of(session, holder, 0).await? {
         let txn = TxnRequest {
             compare: vec![
                 created(&holder.key, holder.rev),
@@ -161,11 +172,25 @@ async fn withdraw(session: Session, holder: LeaderKey) -> Result<(), Status> {
             ],
             ..TxnRequest::of(delete(&holder.key))
         };
-        if kv::txn(&session, txn).await?.succeeded {
+        if kv::txn(session, txn).await?.succeeded {
             break;
         }
     }
     Ok(())
+}
+
+/// Whether a key that existed at `revision`, and is gone, was deleted while it waited. Otherwise its client has had the lock by
+/// another call.
+async fn was_withdrawn(session: &Session, holder: &LeaderKey, revision: i64) -> Result<bool, Status> {
+    let mut changes = Changes::after(session, &get(&holder.key), revision)?;
+    while let Some(revisions) = changes.next().await? {
+        for revision in revisions {
+            if let Place::Out(was_behind) = place_of(session, holder, revision).await? {
+                return Ok(was_behind);
+            }
+        }
+    }
+    Ok(false)
 }
 
 /// Withdraws a contender when it is dropped.
@@ -174,7 +199,8 @@ struct Contender<'a>(&'a Session, Option<LeaderKey>);
 impl Drop for Contender<'_> {
     fn drop(&mut self) {
         if let (Some(holder), Ok(runtime)) = (self.1.take(), tokio::runtime::Handle::try_current()) {
-            runtime.spawn(withdraw(self.0.clone(), holder));
+            let session = self.0.clone();
+            runtime.spawn(async move { through_outages(&session, || withdraw(&session, &holder)).await });
         }
     }
 }
@@ -213,6 +239,11 @@ async fn contend(
         rev: 0,
         lease,
     };
+    // As on etcd, a contender waits through an outage, even with `hasleader`.
+    let patient = &Session {
+        needs_leader: false,
+        ..session.clone()
+    };
     let (expired, mut is_again) = (|| Status::unknown("mutex: session is expired"), false);
     loop {
         let first = RangeRequest {
@@ -231,14 +262,14 @@ async fn contend(
         holder.rev = existing
             .as_ref()
             .map_or(revision_of(&joined), |pair| pair.create_revision);
-        let mut contender = Contender(session, Some(holder.clone()));
+        let mut contender = Contender(patient, Some(holder.clone()));
         let must_proclaim = existing.as_ref().is_some_and(|pair| pair.value != value);
         if must_proclaim {
             if_held(session, &holder, put(&holder, value.clone())).await?;
         }
         let place = match !must_proclaim && first.is_some_and(|first| first.key == holder.key) {
             true => Ok(Place::First(joined.clone())),
-            false => await_turn(session, &holder).await,
+            false => through_outages(patient, || await_turn(patient, &holder)).await,
         };
         // After `Unavailable` the client repeats its call at another node, and should keep its place.
         (contender.1).take_if(|_| {
@@ -249,7 +280,9 @@ async fn contend(
         });
         match place? {
             Place::First(won) => return Ok(([joined, won], holder)),
-            _ if existing.is_some() => is_again = true,
+            _ if existing.is_some() && was_withdrawn(patient, &holder, revision_of(&joined)).await? => {
+                is_again = true
+            }
             _ => return Err(expired()),
         }
     }

@@ -9,7 +9,7 @@ use tonic::{Code, Status};
 
 use crate::budget::Memory;
 use crate::codec::only_request;
-use crate::http2::{Service, Socket, serve_connection};
+use crate::http2::{Service, Socket, refuse_web_pages, serve_connection};
 use crate::inbox::{Inbox, Metered};
 use crate::methods::{self, Route};
 use crate::outbox::Outbox;
@@ -33,6 +33,7 @@ impl Service for Session {
     const HAS_BURSTS: bool = false;
 
     async fn call(&self, request: http::Request<RecvStream>, outbox: &mut Outbox) -> Result<(), Status> {
+        refuse_web_pages(request.headers())?;
         call(&self.for_call(request.headers()), request, outbox).await
     }
 

@@ -42,7 +42,7 @@ pub trait Service: Send + Sync + 'static {
     /// Whether clients may send thousands of messages of a few bytes on a stream, without waiting for responses.
     const HAS_BURSTS: bool;
 
-    /// Serves a call, and ends it unless it fails.
+    /// Serves a call, and ends it unless it fails. It must [refuse web pages](refuse_web_pages).
     fn call(
         &self,
         request: http::Request<RecvStream>,
@@ -139,7 +139,6 @@ async fn call_within_deadline(
     request: http::Request<RecvStream>,
     outbox: &mut Outbox,
 ) -> Result<(), Status> {
-    refuse_web_pages(request.headers())?;
     let limit = request.headers().get("grpc-timeout").map(|text| {
         parse_timeout(text.as_bytes())
             .ok_or_else(|| Status::invalid_argument("grpc-timeout must be up to eight digits and a unit"))

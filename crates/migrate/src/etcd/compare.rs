@@ -111,6 +111,8 @@ pub(super) struct Walk<'a> {
     theirs: Pages,
     /// The keys so far that either side has.
     keys: u64,
+    /// Whether it only repeats one that has led to nothing since, so that its pages are no progress.
+    pub(super) is_repeated: bool,
 }
 
 struct Pages {
@@ -148,6 +150,7 @@ impl<'a> Walk<'a> {
             ours,
             theirs,
             keys: 0,
+            is_repeated: false,
         }
     }
 
@@ -162,6 +165,9 @@ impl<'a> Walk<'a> {
                 .fill(|key, revision| target.range(range_from(key, revision)))?;
             self.theirs.fill(|key, revision| {
                 source.page(key, revision).inspect(|page| {
+                    if !self.is_repeated {
+                        source.note_progress();
+                    }
                     let (done, all) = (self.keys, self.keys.checked_add_signed(page.count));
                     self.sides
                         .observer

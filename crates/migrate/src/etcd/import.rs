@@ -2,7 +2,9 @@
 //!
 //! The key space keeps the position, so a new connection or a new process goes on from there. But the source may have been
 //! restored from a snapshot meanwhile, and have other keys under the same revisions. So all keys are compared after each
-//! new connection, as soon as it has caught up. A comparison that is interrupted goes on where it was. The cutover then needs only the last events and the leases.
+//! new connection, as soon as it has caught up. A comparison that is interrupted goes on where it was: a source that is restored
+//! in the short time of those retries shows by its lower revision, or by a compaction.
+//! The cutover then needs only the last events and the leases.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -51,6 +53,8 @@ struct Importer<'a> {
     last_put: Option<Instant>,
     /// The comparison that is under way.
     comparison: Option<Walk<'a>>,
+    /// Whether one has ended, and the import has not followed the source since.
+    has_compared: bool,
 }
 
 /// The source's events from the key space's position on.
@@ -74,6 +78,7 @@ impl Sides<'_> {
             stop,
             last_put: None,
             comparison: None,
+            has_compared: false,
         };
         let mut has_begun = false;
         loop {
@@ -168,6 +173,7 @@ impl Importer<'_> {
             let comparison = self
                 .comparison
                 .get_or_insert_with(|| Walk::new(sides, [revision; 2]));
+            comparison.is_repeated = self.has_compared;
             let compared = comparison.next(&mut self.source, &mut self.target);
             self.comparison
                 .take_if(|_| !matches!(compared, Err(Stop::Broken(_))));
@@ -188,6 +194,7 @@ impl Importer<'_> {
                 Err(stop) => return Err(stop),
             }
         }
+        self.has_compared = true;
         if let Some(stop) = self.stop {
             self.catch_up(&mut events)?;
             self.sides.observer.note(&format!(
@@ -198,6 +205,7 @@ impl Importer<'_> {
                 std::thread::sleep(POLL_PAUSE);
                 self.catch_up(&mut events)?;
                 self.source.note_progress();
+                self.has_compared = false;
             }
         }
         self.cut_over(&mut events)

@@ -189,7 +189,6 @@ impl<'a> Source<'a> {
         let fitting = (PAGE_BYTES * page.kvs.len() / page.encoded_len().max(1)) as i64;
         let most = (page.count / PAGES_MAX).clamp(*PAGE_KEYS_MAX.start(), *PAGE_KEYS_MAX.end());
         self.page_keys = fitting.min(4 * self.page_keys).clamp(PAGE_KEYS_MIN, most);
-        self.note_progress();
         self.pace.wait(page.kvs.len());
         Ok(page)
     }

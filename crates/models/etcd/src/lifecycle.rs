@@ -37,6 +37,12 @@ impl State {
         }
     }
 
+    /// Whether a forced recovery has left the key space without keys and leases, and nobody has written to it since.
+    #[must_use]
+    pub fn is_lost(&self) -> bool {
+        self.revision == self.recovered_at && self.used_bytes() == 0
+    }
+
     /// Whether the key space has never had a key, and has no lease.
     #[must_use]
     pub fn is_unused(&self) -> bool {

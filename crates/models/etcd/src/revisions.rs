@@ -40,8 +40,10 @@ pub(crate) fn long(known: i64, stamp_ms: u64) -> i64 {
 }
 
 pub(crate) fn recover(state: &mut State, recoveries: &Recoveries, stamp_ms: u64) -> State {
-    // A restore raises the revision when it ends, and no client has seen those of an unfinished import.
-    if state.recoveries < recoveries.count && !state.is_restoring {
+    // The lost entries may have ended the import, so its revisions are raised when it ends again. A restore does that anyway.
+    if state.import.is_some() {
+        return state.clone();
+    } else if state.recoveries < recoveries.count && !state.is_restoring {
         let revision = unseen(state.revision, stamp_ms);
         (state.revision, state.compacted, state.recovered_at) = (revision, revision, revision);
     }

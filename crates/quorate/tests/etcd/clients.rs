@@ -49,6 +49,10 @@ fn the_gateway_also_speaks_http_2() {
         assert!(output.status.success(), "{output:?}");
         serde_json::from_slice::<serde_json::Value>(&output.stdout).unwrap()
     };
+    assert_eq!(
+        curl("/v3/kv/put", &["--data", "{}", "--header", "Origin: null"])["code"],
+        7
+    );
     assert_eq!(curl("/health", &[])["health"], "true");
     assert!(curl("/v3/kv/range", &["--data", r#"{"key": "aw=="}"#])["kvs"][0]["value"] == base64(&value));
     assert_eq!(

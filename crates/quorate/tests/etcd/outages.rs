@@ -8,13 +8,15 @@ use crate::support::until;
 #[test]
 fn watches_locks_and_liveness_outlast_the_loss_of_the_majority() {
     let (mut cluster, [etcd, other, _]) = start::<3>();
-    let [first, second] = [1, 2].map(|id| {
+    let [first, second, impatient] = [1, 2, 3].map(|id| {
         etcd.call("lease/grant", json!({ "ID": id, "TTL": 600 }));
         json!({ "name": base64("lock"), "lease": id })
     });
     etcd.call("lock/lock", first);
     let waiter = etcd.open_unread("lock/lock", &second);
     until("the second contender has joined", || etcd.all()["count"] == "2");
+    let impatient = etcd.open_unread("lock/lock", &impatient);
+    until("the third contender has joined", || etcd.all()["count"] == "3");
     let written = revision(&etcd.put("/a", "1", 0));
     let serializable = json!({ "key": base64("/a"), "serializable": true });
     assert_eq!(etcd.call("kv/range", serializable.clone())["count"], "1");
@@ -39,16 +41,19 @@ fn watches_locks_and_liveness_outlast_the_loss_of_the_majority() {
             .as_array()
             .unwrap()
             .len(),
-        2
+        3
     );
+    drop(impatient);
     let mut watch = etcd.watch("", written);
     assert_eq!(watch.events(1), [format!("{written} /a")]);
 
     cluster.nodes[1..].iter_mut().for_each(|node| node.start());
     cluster.wait_ready();
-    until("the key space serves", || revision(&other.all()) == written);
+    until("the third contender is withdrawn", || {
+        revision(&other.all()) == written + 1
+    });
     other.put("/b", "1", 0);
-    assert_eq!(watch.events(1), [format!("{} /b", written + 1)]);
+    assert_eq!(watch.events(1), [format!("{} /b", written + 2)]);
     other.call("lock/unlock", json!({ "key": base64("lock/1") }));
     assert_eq!(super::Responses::of(waiter).next()["key"], base64("lock/2"));
 

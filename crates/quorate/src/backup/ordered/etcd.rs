@@ -113,7 +113,9 @@ async fn state(cluster: &Cluster, name: &Name) -> Result<Option<State>, Failure>
 pub(super) async fn check_unused(cluster: &Cluster, name: &Name) -> Result<(), Failure> {
     match state(cluster, name).await? {
         // What an interrupted restore has left may be replaced.
-        Some(state) if state.import.is_some() || !state.is_unused() && !state.is_restoring => {
+        Some(state)
+            if state.import.is_some() || !(state.is_unused() || state.is_lost() || state.is_restoring) =>
+        {
             Err(Failure::new(format!(
                 "etcd's key space {name} is in use; nothing was written. --replace-ordered replaces it, and --as restores under another name"
             )))
