@@ -99,6 +99,10 @@ fn raises_revisions(shard: &LeaderState<'_>) -> bool {
     shard.cluster_version >= Feature::RaisedRevisions.since()
 }
 
+fn counts_overhead(shard: &LeaderState<'_>) -> bool {
+    shard.cluster_version >= Feature::VersionOverhead.since()
+}
+
 fn is_recover(request: &Request) -> bool {
     matches!(request.call(), Some(Call::Opaque(call)) if matches!(Write::decode(call), Some(Write::Recover(_))))
 }
@@ -184,8 +188,10 @@ impl EtcdLeader {
                 } else {
                     0
                 };
+                create.counts_overhead = counts_overhead(shard);
                 self.list_again();
             }
+            Write::SetQuota(quota) => quota.counts_overhead = counts_overhead(shard),
             Write::Delete(_) | Write::Recover(_) => {
                 self.list_again();
                 return false;
@@ -196,8 +202,7 @@ impl EtcdLeader {
             | Write::Clear(_)
             | Write::Load(_)
             | Write::Import(_)
-            | Write::Purge(_)
-            | Write::SetQuota(_) => return false,
+            | Write::Purge(_) => return false,
         }
         true
     }

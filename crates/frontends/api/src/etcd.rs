@@ -65,7 +65,10 @@ impl Admin {
                 quota_bytes,
                 ..Create::default()
             }),
-            Self::SetQuota(bytes) => Write::SetQuota(Quota { bytes }),
+            Self::SetQuota(bytes) => Write::SetQuota(Quota {
+                bytes,
+                ..Quota::default()
+            }),
             Self::Delete => Write::Delete(Empty {}),
         };
         write.body(name.address())

@@ -195,6 +195,7 @@ pub(crate) fn open(state: &mut State, step: &RestoreStep, stamp_ms: u64) -> Resu
         bytes: state.bytes,
         leases: state.leases,
         restore: state.restore,
+        overhead_from: state.overhead_after(revision),
         ..state.emptied()
     };
     Ok(state.clone())

@@ -104,7 +104,7 @@ calls! {
         /// Removes further rows if the key space is deleted. `State`.
         Purge(Empty) = 13,
         /// `State`.
-        SetQuota(Quota) = 14,
+        SetQuota(Quota) = 14 by leader,
         /// `State`.
         Import(ImportStep) = 15 by leader,
         /// Raises the revision if the shard has been through a further forced recovery. `State`.

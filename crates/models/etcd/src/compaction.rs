@@ -60,9 +60,9 @@ pub(crate) fn sweep(txn: &mut Txn<'_>, rows: &Rows, state: &mut State) -> Result
     for (id, change) in old {
         let key = &change.key;
         rows.delete_event(txn, id);
-        state.bytes -= change.garbage_bytes();
+        state.bytes -= change.garbage_bytes(state);
         if id.revision == state.replaced_at {
-            state.replaced_bytes -= change.garbage_bytes();
+            state.replaced_bytes -= change.garbage_bytes(state);
         }
         if let Some((replaced, _)) = change.replaced {
             rows.delete_version(txn, key, replaced);
@@ -82,7 +82,7 @@ pub(crate) fn sweep(txn: &mut Txn<'_>, rows: &Rows, state: &mut State) -> Result
     {
         state.replaced_bytes = 0;
         for found in rows.events(txn, end, EventId::first_of(end.revision + 1)) {
-            state.replaced_bytes += found?.1.garbage_bytes();
+            state.replaced_bytes += found?.1.garbage_bytes(state);
         }
     }
     (state.swept_revision, state.swept_position) = (next.revision, next.position);

@@ -114,6 +114,7 @@ fn begin(state: &mut State, from: &BeginImport) -> Result<Import, Error> {
         swept_revision: from.revision.saturating_add(1),
         clear_from: FIRST_ROW,
         restore: state.restore,
+        overhead_from: state.overhead_after(from.revision),
         ..state.emptied()
     };
     Ok(Import {

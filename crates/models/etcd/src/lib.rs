@@ -95,7 +95,7 @@ fn change(
         Write::Delete(_) | Write::Purge(_) => return lifecycle::delete(txn, rows, state).map(answer),
         _ if state.is_deleted => Err(Error::UnknownKeySpace.into()),
         Write::SetQuota(quota) => {
-            state.quota_bytes = quota.bytes;
+            state.set_quota(quota);
             Ok(answer(state.clone()))
         }
         Write::Recover(recoveries) => Ok(answer(revisions::recover(&mut state, recoveries, stamp_ms))),

@@ -33,6 +33,7 @@ impl State {
     pub(crate) fn emptied(&self) -> Self {
         Self {
             recoveries: self.recoveries,
+            overhead_from: self.overhead_after(0),
             ..Self::new(self.id, self.quota_bytes)
         }
     }
@@ -59,6 +60,7 @@ pub(crate) fn create(txn: &mut Txn<'_>, rows: &Rows, create: &Create) -> Result<
             let state = State {
                 is_restoring: create.is_for_restore,
                 recoveries: create.recoveries,
+                overhead_from: create.counts_overhead.into(),
                 ..State::new(create.id, create.quota_bytes)
             };
             rows.put_state(txn, &state);

@@ -3,10 +3,12 @@
 
 use crate::error::Error;
 use crate::messages::etcd::PutRequest;
-use crate::messages::inner::State;
+use crate::messages::inner::{Quota, State};
 
 /// What a lease counts: about its row, and its timer at the leader.
 const LEASE_BYTES: u64 = 128;
+/// What a version counts besides its key and value: about the rest of its row, and its event.
+const VERSION_BYTES: u64 = 64;
 
 /// Kubernetes writes a revision to this key before each compaction, and does not compact if that fails.
 const COMPACTION_KEY: &[u8] = b"compact_rev_key";
@@ -25,6 +27,32 @@ impl State {
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.quota_bytes > 0 && self.used_bytes() >= self.quota_bytes
+    }
+
+    /// What the put of this revision counts besides its key and value. Versions that were stored under another rule count
+    /// nothing more, so that no upgrade and no restore fills a key space.
+    pub(crate) fn overhead_at(&self, revision: i64) -> u64 {
+        if (1..=revision).contains(&self.overhead_from) {
+            VERSION_BYTES
+        } else {
+            0
+        }
+    }
+
+    /// The `overhead_from` that leaves out the versions up to this revision.
+    pub(crate) fn overhead_after(&self, revision: i64) -> i64 {
+        if self.overhead_from > 0 {
+            revision.saturating_add(1)
+        } else {
+            0
+        }
+    }
+
+    pub(crate) fn set_quota(&mut self, quota: &Quota) {
+        self.quota_bytes = quota.bytes;
+        if quota.counts_overhead && self.overhead_from == 0 {
+            self.overhead_from = self.revision + 1;
+        }
     }
 
     pub(crate) fn check_room_for(&self, put: &PutRequest) -> Result<(), Error> {

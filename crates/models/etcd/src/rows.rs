@@ -130,11 +130,11 @@ pub(crate) struct Change {
 
 impl Change {
     /// The size of the versions that go with this event: the replaced one, and the tombstone of a delete.
-    pub(crate) fn garbage_bytes(&self) -> u64 {
+    pub(crate) fn garbage_bytes(&self, state: &State) -> u64 {
         let key_bytes = self.key.len() as u64;
-        let replaced = self
-            .replaced
-            .map_or(0, |(_, value_bytes)| key_bytes + u64::from(value_bytes));
+        let replaced = self.replaced.map_or(0, |(id, value_bytes)| {
+            key_bytes + u64::from(value_bytes) + state.overhead_at(id.revision)
+        });
         replaced + u64::from(self.is_delete) * key_bytes
     }
 

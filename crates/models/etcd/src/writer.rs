@@ -87,6 +87,9 @@ impl<'a, 'b> Writer<'a, 'b> {
         self.state.revision = new.id.revision;
         self.state.new_events += 1;
         self.state.bytes += (key.len() + value.len()) as u64;
+        if new.is_live() {
+            self.state.bytes += self.state.overhead_at(new.id.revision);
+        }
     }
 }
 

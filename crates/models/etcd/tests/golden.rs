@@ -290,6 +290,34 @@ fn a_restore_keeps_the_revision_below_fifteen_digits() {
     assert!((10i64.pow(12)..10i64.pow(14)).contains(&map.state().revision));
 }
 
+#[test]
+fn only_later_versions_count_an_overhead_and_the_sweep_gives_it_back() {
+    for seed in 0..30 {
+        let (mut rng, mut map) = (Rng::new(seed), Map::default());
+        (0..100).for_each(|_| _ = map.apply(&random_write(&mut rng)));
+        let before = map.state().used_bytes();
+        map.write::<State>(Write::SetQuota(Quota {
+            bytes: 0,
+            counts_overhead: true,
+        }));
+        map.apply(&put("k", "", 0));
+        assert_eq!(map.state().used_bytes(), before + 1 + 64);
+        if seed % 2 == 0 {
+            let pages = map.backup();
+            restore(&mut map, 1, &pages);
+        }
+        (0..100).for_each(|_| _ = map.apply(&random_write(&mut rng)));
+        map.apply(&delete("\0", "\0", false));
+        let revision = map.write::<TxnResponse>(put("k", "", 0)).header.unwrap().revision;
+        map.write::<State>(Write::Compact(CompactionRequest {
+            revision,
+            physical: false,
+        }));
+        while map.write::<State>(Write::Sweep(Empty {})).has_garbage() {}
+        assert_eq!(map.state().bytes, 1 + 64, "seed {seed}");
+    }
+}
+
 /// Watches of few keys find their events by the keys' versions, and a node's poll goes through all events.
 #[test]
 fn pages_of_any_keys_have_whole_revisions_and_the_events_of_the_poll() {
@@ -437,7 +465,10 @@ fn no_call_panics_or_damages_the_rows() {
 #[test]
 fn a_full_key_space_takes_only_what_leads_to_room() {
     let mut map = Map::default();
-    map.write::<State>(Write::SetQuota(Quota { bytes: 1_000 }));
+    map.write::<State>(Write::SetQuota(Quota {
+        bytes: 1_000,
+        counts_overhead: false,
+    }));
     map.write::<LeaseStatus>(grant(1));
     map.write::<TxnResponse>(put("large", vec![0; 900], 0));
     for write in [put("a", "", 0), grant(2), put("compact_rev_key", vec![0; 21], 0)] {

@@ -175,6 +175,8 @@ pub enum Feature {
     OrderInShards,
     /// etcd's key spaces raise their revision after a forced recovery, and keep it short after a restore.
     RaisedRevisions,
+    /// The quotas of etcd's key spaces count an overhead for each version.
+    VersionOverhead,
 }
 
 impl Feature {
@@ -253,7 +255,10 @@ impl Feature {
             | Feature::ConfirmedMerges
             | Feature::PostponedReceipts
             | Feature::CancelledReads => 20,
-            Feature::Grants | Feature::OrderInShards | Feature::RaisedRevisions => 21,
+            Feature::Grants
+            | Feature::OrderInShards
+            | Feature::RaisedRevisions
+            | Feature::VersionOverhead => 21,
         }
     }
 }

@@ -38,6 +38,8 @@ pub struct State {
     pub recoveries: u64,
     #[prost(int64, tag = "18")]
     pub recovered_at: i64,
+    #[prost(int64, tag = "19")]
+    pub overhead_from: i64,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -50,6 +52,8 @@ pub struct Create {
     pub is_for_restore: bool,
     #[prost(uint64, tag = "4")]
     pub recoveries: u64,
+    #[prost(bool, tag = "5")]
+    pub counts_overhead: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -62,6 +66,8 @@ pub struct Recoveries {
 pub struct Quota {
     #[prost(uint64, tag = "1")]
     pub bytes: u64,
+    #[prost(bool, tag = "2")]
+    pub counts_overhead: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
