@@ -5,11 +5,13 @@
 
 use std::collections::VecDeque;
 use std::pin::pin;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use futures_util::stream::{FuturesUnordered, StreamExt};
+use futures_util::future::Either;
+use futures_util::stream::{FuturesOrdered, FuturesUnordered, StreamExt};
 use quorate_api::etcd::Call;
 use quorate_api::ordered::ReadFrom;
+use quorate_grpc::Pending;
 use quorate_grpc::transport::{Reply, Spool};
 use quorate_model_etcd::messages::etcd::{
     Done, Empty, LeaseGrantRequest, LeaseGrantResponse, LeaseId, LeaseTimeToLiveRequest,
@@ -18,6 +20,7 @@ use quorate_model_etcd::messages::etcd::{
 use quorate_model_etcd::messages::inner::{LeaseCall, LeaseStatus, LeasesPage, LeasesQuery, Revoke, State};
 use quorate_model_etcd::{Error, GRACE_MS, Read, Write, granted_ttl};
 use ring::rand::{SecureRandom, SystemRandom};
+use tokio::time::timeout;
 use tonic::Status;
 
 use crate::errors::{self, refusal};
@@ -29,6 +32,8 @@ const HEADER: u32 = 1;
 const LEASES: u32 = 2;
 /// The most renewals of a stream that are under way.
 const RENEWALS_MAX: usize = 64;
+/// A renewal delays the later ones of its stream by less than their grace.
+const PASSED_AFTER: Duration = Duration::from_millis(GRACE_MS * 4 / 5);
 
 fn call_on(id: i64) -> LeaseCall {
     LeaseCall {
@@ -67,19 +72,18 @@ pub(crate) async fn grant(
         .ok_or_else(errors::timed_out)
 }
 
-/// Answers each renewal as soon as it can, because one that has to wait for the log must not delay those of other leases.
-/// Several are under way at once, because one client may have thousands of leases.
+/// Answers the renewals of a stream. Several are under way at once, because one client may have thousands of leases.
 pub(crate) async fn keep_alive(
     session: &Session,
     mut requests: Requests,
     mut responses: Responses<'_>,
 ) -> Result<(), Status> {
-    let (mut renewals, mut done, mut has_requests) = (FuturesUnordered::new(), VecDeque::new(), true);
+    let (mut renewals, mut done, mut has_requests) = (Renewals::default(), VecDeque::new(), true);
     loop {
         tokio::select! {
             biased;
             request = requests.next(), if has_requests && renewals.len() < RENEWALS_MAX => match request? {
-                Some(LeaseId { id }) => renewals.push(async move { renew(session, id).await?.unless_late(session).await }),
+                Some(LeaseId { id }) => renewals.begin(session, id),
                 None => has_requests = false,
             },
             Some(renewal) = renewals.next() => done.push_back(renewal?),
@@ -94,6 +98,49 @@ pub(crate) async fn keep_alive(
                     sent = &mut send => break sent?,
                     Some(renewal) = renewals.next() => done.push_back(renewal?),
                 }
+            }
+        }
+    }
+}
+
+type Renewing<'a> = Pending<'a, Result<Renewal, Status>>;
+
+/// The renewals of a stream that are under way. They end in their order, as on etcd. But one that has to wait for the log is
+/// passed, or it would make the stream's other leases expire.
+#[derive(Default)]
+struct Renewals<'a> {
+    /// Each ends with its result, or with itself if it is slow.
+    ordered: FuturesOrdered<Pending<'a, Either<Result<Renewal, Status>, Renewing<'a>>>>,
+    slow: FuturesUnordered<Renewing<'a>>,
+}
+
+impl<'a> Renewals<'a> {
+    fn len(&self) -> usize {
+        self.ordered.len() + self.slow.len()
+    }
+
+    fn begin(&mut self, session: &'a Session, id: i64) {
+        let mut renewing: Renewing<'a> =
+            Box::pin(async move { renew(session, id).await?.unless_late(session).await });
+        self.ordered.push_back(Box::pin(async move {
+            match timeout(PASSED_AFTER, &mut renewing).await {
+                Ok(renewal) => Either::Left(renewal),
+                Err(_) => Either::Right(renewing),
+            }
+        }));
+    }
+
+    /// This is cancel-safe.
+    async fn next(&mut self) -> Option<Result<Renewal, Status>> {
+        loop {
+            tokio::select! {
+                biased;
+                Some(renewal) = self.slow.next() => return Some(renewal),
+                Some(first) = self.ordered.next() => match first {
+                    Either::Left(renewal) => return Some(renewal),
+                    Either::Right(renewing) => self.slow.push(renewing),
+                },
+                else => return None,
             }
         }
     }
