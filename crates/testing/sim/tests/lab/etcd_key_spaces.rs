@@ -183,7 +183,7 @@ fn a_forced_recovery_repeats_no_revision(seed: u64) -> Result<(), Violation> {
             ..EventsQuery::default()
         };
         let page: EventsPage = told(&mut world, Read::Events(query).body(b""))?.unwrap();
-        assert_eq!(page.next_revision, 0, "{RULE}");
+        assert!(page.next_revision == 0, "{RULE}");
     }
     world.crash(survivor);
     world.start_node(survivor);

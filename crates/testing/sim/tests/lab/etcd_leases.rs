@@ -157,7 +157,7 @@ fn a_renewal_passes_a_slow_write_but_no_revocation(seed: u64) -> Result<(), Viol
     send(&mut world, leader, Write::Revoke(revoke).body(b""));
     world.run_for(200 * MILLISECOND)?;
     let status: LeaseStatus = told(&mut world, Read::KeepAlive(call(0)).body(b""))?.unwrap();
-    assert_eq!(status.ttl, 0, "a lease whose end is in the log is not renewed");
+    assert!(status.ttl == 0, "a lease whose end is in the log is not renewed");
     close(world)
 }
 
