@@ -1,9 +1,10 @@
 //! Locks whose calls end early, and are repeated.
 
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::{Etcd, base64, revision, start};
-use crate::support::until;
+use super::{Etcd, base64, number, revision, start};
+use crate::support::{page, until};
 
 /// Grants a lease, and returns the request for the lock under it.
 fn contender(etcd: &Etcd, id: i64) -> Value {
@@ -51,8 +52,7 @@ fn a_waiter_that_hangs_up_is_withdrawn_and_its_repeated_call_joins_again() {
     std::thread::scope(|scope| {
         let repeated = scope.spawn(|| etcd.call("lock/lock", second));
         until("both calls wait", || {
-            crate::support::page(&cluster.nodes[0], "/metrics")
-                .contains("\netcd_debugging_mvcc_watcher_total 2\n")
+            page(&cluster.nodes[0], "/metrics").contains("\netcd_debugging_mvcc_watcher_total 2\n")
         });
         drop(abandoned);
         until("the key is withdrawn", || etcd.all()["count"] == "1");
@@ -60,4 +60,31 @@ fn a_waiter_that_hangs_up_is_withdrawn_and_its_repeated_call_joins_again() {
         assert_eq!(repeated.join().unwrap()["key"], base64("lock/2"));
     });
     assert_eq!(etcd.all()["kvs"][0]["key"], base64("lock/2"));
+}
+
+#[test]
+fn a_late_withdrawal_leaves_the_lock_to_the_repeated_call_that_has_won() {
+    let (cluster, etcd) = start::<3>();
+    let leader = number(&etcd[0].call("maintenance/status", json!({}))["leader"]) as usize - 1;
+    let follower = (leader + 1) % 3;
+    let (near, far, node) = (&etcd[leader], &etcd[follower], &cluster.nodes[follower]);
+    let has_waiters =
+        |count| page(node, "/metrics").contains(&format!("\netcd_debugging_mvcc_watcher_total {count}\n"));
+    let [first, second] = [1, 2].map(|id| contender(near, id));
+    near.call("lock/lock", first);
+    let abandoned = far.open_unread("lock/lock", &second);
+    until("the first call waits", || has_waiters(1));
+
+    // The node learns only after its pause that the client has hung up.
+    node.signal(Signal::STOP);
+    drop(abandoned);
+    near.call("lock/unlock", json!({ "key": base64("lock/1") }));
+    assert_eq!(near.call("lock/lock", second)["key"], base64("lock/2"));
+    node.signal(Signal::CONT);
+    until("the first call has ended", || has_waiters(0));
+    // These writes take the same way as the withdrawal, which began before them.
+    for _ in 0..5 {
+        assert!(revision(&far.put("other", "", 0)) > 0);
+    }
+    assert_eq!(near.all()["kvs"][0]["key"], base64("lock/2"));
 }
