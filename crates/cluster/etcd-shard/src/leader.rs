@@ -36,7 +36,7 @@ pub(crate) struct EtcdLeader {
     unapplied: Unapplied,
     /// Whether the key space is known to have taken account of its shard's forced recoveries.
     is_recovered: bool,
-    /// The requests that wait for that.
+    /// The requests that wait until the revision has been raised after a forced recovery.
     held: VecDeque<Request>,
     phase: Phase,
     /// The next lease to list.

@@ -1,4 +1,4 @@
-//! Which leases the writes may change that a leader has taken and not yet applied.
+//! Tracks the leases that are affected by log entries which the leader has proposed but not yet applied.
 //!
 //! A renewal of such a lease must wait: it has to fail after an expiry, and to notice a checkpoint. All other renewals pass the
 //! log, so that no slow write can make a lease expire (R10).
@@ -15,14 +15,14 @@ type Changed = Option<i64>;
 
 #[derive(Default)]
 pub(crate) struct Unapplied {
-    /// The index of the last entry that changes each.
+    /// For each lease, the index of the last log entry that changes it.
     indexes: BTreeMap<Changed, u64>,
-    /// Those of the write that is about to get its entry.
+    /// The leases that the newest write changes, until its log index is known.
     next: Vec<Changed>,
 }
 
 impl Unapplied {
-    /// Takes a write that goes on now.
+    /// Records a write that is about to be proposed.
     pub(crate) fn add(&mut self, write: &Write) {
         match write {
             Write::Grant(call) | Write::Renew(call) => self.next.push(Some(call.id)),
@@ -33,7 +33,7 @@ impl Unapplied {
         }
     }
 
-    /// Notes the entry that the last write has got.
+    /// Records the log index of the write that was added last.
     pub(crate) fn note_entry(&mut self, shard: &LeaderState<'_>) {
         (self.indexes).extend(self.next.drain(..).map(|changed| (changed, shard.last_taken.0)));
     }

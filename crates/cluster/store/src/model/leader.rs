@@ -93,11 +93,11 @@ pub struct Request {
 /// The writes that a read waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Awaits {
-    /// Only those of earlier terms (R10).
+    /// Only the writes of earlier terms (R10).
     EarlierTerms,
-    /// Those that are committed.
+    /// The committed writes, as for any linearizable read.
     Committed,
-    /// All that have gone on.
+    /// All proposed writes, even if they are not committed yet.
     All,
 }
 

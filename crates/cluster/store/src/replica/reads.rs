@@ -202,8 +202,8 @@ impl Replica {
         None
     }
 
-    /// R10: takes a read whose answer no write of this term can change that is not applied yet. Returns it if earlier
-    /// terms may have left such writes.
+    /// R10: takes a read that this term's unapplied writes cannot affect, so it waits only for a quorum's confirmation.
+    /// Returns the read instead if entries of earlier terms may still be unapplied.
     pub(crate) fn take_unaffected_read(&mut self, host: &mut Host, read: PendingRead) -> Option<PendingRead> {
         if self.applied.term != self.raft.term() {
             return Some(read);
