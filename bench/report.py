@@ -43,7 +43,7 @@ def ratio(factor: float) -> str:
 
 
 def page_of(part: str) -> pathlib.Path:
-    return MANUAL.parent / "reference/round-trips.md" if part == "trips" else MANUAL
+    return MANUAL.parent / "internals/round-trips.md" if part == "trips" else MANUAL
 
 
 def find_section(part: str) -> re.Match[str]:

@@ -21,7 +21,7 @@ const UNKNOWN: u8 = 2;
 #[command(
     after_help = "Prints one line for each file: `FILE: linearizable`, `FILE: not linearizable` or `FILE: unknown: \
                   REASON`. The explanation of a violation goes to standard error.\n\nReads Quorate's own format \
-                  (docs/reference/formats-history.md), porcupine's test data, and Jepsen's logs of an etcd register. `quorate bench \
+                  (docs/internals/formats-history.md), porcupine's test data, and Jepsen's logs of an etcd register. `quorate bench \
                   --history` and `quorate sim --history` record histories.\n\n\
 Exit codes (the highest that applies):
   0  all histories are linearizable

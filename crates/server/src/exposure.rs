@@ -114,7 +114,7 @@ pub(crate) fn check_grants(
 ) -> Result<(), ConfigError> {
     match missing_grants(stores, users).filter(|_| !config.hold_upgrades) {
         Some(missing) => Err(ConfigError::Unusable(format!(
-            "upgrade all nodes with QUORATE_HOLD_UPGRADES=on: {missing} (docs/reference/releases.md)"
+            "upgrade all nodes with QUORATE_HOLD_UPGRADES=on: {missing} (CHANGELOG.md)"
         ))),
         None => Ok(()),
     }

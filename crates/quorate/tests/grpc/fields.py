@@ -2,7 +2,7 @@
 
 A case sends a request, and then variants that differ from it in one field. Each variant must get another response, or leave
 other data behind. The script fails if a served field, or a served value of a field, has no such variant. It reads them from
-docs/reference/grpc-fields.md, which a unit test keeps equal to the table that the nodes enforce.
+docs/internals/grpc-fields.md, which a unit test keeps equal to the table that the nodes enforce.
 """
 
 import copy
@@ -18,7 +18,7 @@ from nodes import until
 from regions import Cluster, Service
 
 BINARY, BASE = sys.argv[1], int(sys.argv[2])
-PAGE = pathlib.Path(__file__).resolve().parents[4] / "docs/reference/grpc-fields.md"
+PAGE = pathlib.Path(__file__).resolve().parents[4] / "docs/internals/grpc-fields.md"
 NEWEST, LATE, NO_KEYSPACE = 2**64 - 1, 2**50, 2**32 - 1
 RC = {"isolation_level": 1}
 # Served values that mean the same as another one, so that no result can tell them apart.

@@ -56,11 +56,10 @@ pages! {
     operations: "docs/operations.md", "needs curl";
     backup: "docs/backup.md", "needs redis-cli";
     archive: "docs/archive.md", "needs redis-cli";
-    grpc: "docs/grpc.md", "needs Python 3.11 with tikv-client";
     http: "docs/http.md", "needs curl";
     monitoring: "docs/monitoring.md", "needs curl";
     placement: "docs/placement.md";
-    ordered: "docs/ordered.md";
+    ordered: "docs/ordered.md", "needs Python 3.11 with tikv-client";
     repair: "docs/repair.md";
     migrate: "docs/migrate.md", "needs redis-server, redis-cli";
     cutover: "docs/cutover.md", "needs redis-server, redis-cli";

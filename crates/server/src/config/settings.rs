@@ -140,7 +140,7 @@ settings! {
         /// Required if `--http` is `0.0.0.0`, unless the node is alone.
         #[arg(hide_short_help = true)]
         advertise_http: Address = "`--http`";
-        /// Address for clients with Sentinel settings; see [failover.md](../failover.md#sentinel-settings).
+        /// Address for clients with Sentinel settings; see [clients.md](../clients.md#sentinel-settings).
         sentinel_listen: Address;
         /// Sentinel address that is reported to clients. If `--sentinel-listen` is `0.0.0.0`, the default has the host of
         /// `--advertise-listen`.
@@ -149,7 +149,7 @@ settings! {
     }
 
     "gRPC" {
-        /// Address for the raw clients of TiKV and TinyKV; see [grpc.md](../grpc.md).
+        /// Address for the raw clients of TiKV and TinyKV; see [ordered.md](../ordered.md#tikvs-clients).
         grpc_raw: Address;
         /// Address for the transactional clients of TiKV and TinyKV.
         grpc_txn: Address;
@@ -160,7 +160,7 @@ settings! {
         advertise_grpc_txn: Address = "`--grpc-txn`";
         /// Demand the right to `FLUSHALL` for range deletes and raising the safe point even below cluster version 21.
         ///
-        /// From that version on it is [always needed](../grpc.md#security), and this setting does nothing.
+        /// From that version on it is [always needed](../ordered.md#securing-the-grpc-ports), and this setting does nothing.
         #[arg(hide_short_help = true, num_args = 0..=1, default_missing_value = "on")]
         grpc_guard_dangerous: Switch as bool = Switch::Off;
     }
@@ -240,7 +240,7 @@ settings! {
         cluster_probes: Choice<Switch> as bool = Switch::On;
         /// Name of the master for clients with Sentinel settings.
         ///
-        /// It has 1 to 64 letters, digits and `-_.:`. See [failover.md](../failover.md#sentinel-settings).
+        /// It has 1 to 64 letters, digits and `-_.:`. See [clients.md](../clients.md#sentinel-settings).
         sentinel_name: Text as String = String::from("mymaster");
         /// Maximum size of a command.
         frame_bytes_max: Size as usize = ByteSize(VALUE_BYTES_MAX), in ByteSize::kib(64)..=ByteSize(VALUE_BYTES_MAX);

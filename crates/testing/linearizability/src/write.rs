@@ -1,4 +1,4 @@
-//! Writes a history in Quorate's own file format, which `docs/reference/formats-history.md` describes.
+//! Writes a history in Quorate's own file format, which `docs/internals/formats-history.md` describes.
 
 use std::io::{self, Write};
 

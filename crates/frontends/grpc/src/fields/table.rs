@@ -1,7 +1,7 @@
 //! The verdict on every field of every request that Quorate serves, and on the headers.
 //!
 //! The fields are those of TiKV's kvproto of August 2026, and of TinyKV. Where TinyKV numbers a message like TiKV, it
-//! has a subset of TiKV's fields. `docs/reference/grpc-fields.md` is generated from this file.
+//! has a subset of TiKV's fields. `docs/internals/grpc-fields.md` is generated from this file.
 //!
 //! A served field needs a case in `crates/quorate/tests/grpc/fields.py`, in which it changes the result.
 

@@ -13,7 +13,7 @@ use crate::messages::kvrpcpb::{PrewriteRequest, RawBatchPutRequest, RawGetReques
 const CLUSTER: u64 = 77;
 const PAGE: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
-    "/../../../docs/reference/grpc-fields.md"
+    "/../../../docs/internals/grpc-fields.md"
 );
 
 fn number(field: u32, value: u64) -> Vec<u8> {
@@ -264,7 +264,7 @@ fn the_page_has_what_is_declared() {
     }
     assert!(
         page == wanted,
-        "docs/reference/grpc-fields.md differs from the table; this renews it:\n\
+        "docs/internals/grpc-fields.md differs from the table; this renews it:\n\
          QUORATE_GOLDEN=write cargo test -p quorate-grpc --lib the_page_has_what_is_declared"
     );
 }

@@ -1,4 +1,4 @@
-//! Reads Quorate's own format, version 1: JSON lines, as described in `docs/reference/formats-history.md`. A file has a header, a
+//! Reads Quorate's own format, version 1: JSON lines, as described in `docs/internals/formats-history.md`. A file has a header, a
 //! line for each operation in any order, and a last line with their count. The count detects a truncated file, which
 //! would lack writes and get a wrong verdict.
 

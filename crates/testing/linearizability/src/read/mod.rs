@@ -2,7 +2,7 @@
 //!
 //! | it begins with | format |
 //! | --- | --- |
-//! | `{"` | Quorate's own, version 1: `docs/reference/formats-history.md` |
+//! | `{"` | Quorate's own, version 1: `docs/internals/formats-history.md` |
 //! | `{:` | porcupine's test data: a key-value map, an event a line |
 //! | `INFO  jepsen.util` | Jepsen's log of one etcd register |
 

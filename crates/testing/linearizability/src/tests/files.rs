@@ -107,7 +107,7 @@ fn what_is_written_is_read_back() {
 fn the_documented_example_is_read() {
     let page = concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/../../../docs/reference/formats-history.md"
+        "/../../../docs/internals/formats-history.md"
     );
     let page = std::fs::read_to_string(page).unwrap();
     let example = page
