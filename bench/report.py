@@ -43,7 +43,12 @@ def ratio(factor: float) -> str:
 
 
 def page_of(part: str) -> pathlib.Path:
-    return MANUAL.parent / "internals/round-trips.md" if part == "trips" else MANUAL
+    pages = {
+        "trips": "internals/round-trips.md",
+        "pipelines": "internals/benchmarks.md",
+        "backlogs": "internals/benchmarks.md",
+    }
+    return MANUAL.parent / pages.get(part, MANUAL.name)
 
 
 def find_section(part: str) -> re.Match[str]:
