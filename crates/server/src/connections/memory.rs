@@ -77,8 +77,8 @@ impl Connections {
         }
     }
 
-    /// Whether the node's queue for memory has stood still for [`STARVED_US`], or unsent replies have just caused a command
-    /// to be refused. Called every tick.
+    /// Whether the node's queue for memory has stood still for [`STARVED_US`], unsent replies have just caused a command
+    /// to be refused, or huge replies overdraw the budget. Called every tick.
     pub(super) fn is_starved(&mut self, now_us: u64) -> bool {
         // The node's shortage may have ended, or the command have been refused.
         self.woken_at = None;
@@ -93,7 +93,9 @@ impl Connections {
             self.first_ticket = (first, now_us);
         }
         let before = std::mem::replace(&mut self.crowded_out, self.memory.crowded_out());
-        before != self.crowded_out || now_us.saturating_sub(self.first_ticket.1) >= STARVED_US
+        before != self.crowded_out
+            || now_us.saturating_sub(self.first_ticket.1) >= STARVED_US
+            || self.memory.is_overdrawn()
     }
 
     /// Accounts for a message that a session has just taken. One message is copied for each of its receivers, so the

@@ -158,6 +158,10 @@ impl Node {
 
     /// Answers each request with its position in the list.
     fn answer_all(&mut self) {
+        self.answer_all_with(|n| n.to_string().into());
+    }
+
+    fn answer_all_with(&mut self, value: impl Fn(usize) -> Bytes) {
         for (n, request) in std::mem::take(&mut self.requests).into_iter().enumerate() {
             let at = self
                 .connections
@@ -170,7 +174,7 @@ impl Node {
                 requests: &mut self.requests,
                 node_commands: &mut self.node_commands,
             };
-            let outcome = ClientOutcome::Done(Answer::Bulk(Bytes::from(n.to_string())));
+            let outcome = ClientOutcome::Done(Answer::Bulk(value(n)));
             self.connections
                 .get(at)
                 .unwrap()
@@ -384,6 +388,50 @@ fn the_connection_that_holds_the_most_is_closed_if_all_hold_too_much() {
     }
     node.turns_until(|node| node.connections.open() == 0);
     assert_eq!((node.connections.held, node.connections.memory.used()), (0, 0));
+}
+
+/// Lets `count` clients each take a value that is three quarters of the budget.
+fn overdraw(node: &mut Node, count: usize) -> (Vec<Client>, usize) {
+    let value = Bytes::from(vec![b'v'; 24 << 20]);
+    node.connections.memory = ClientMemory::new(32 << 20);
+    let mut clients: Vec<Client> = (0..count).map(|_| node.connect()).collect();
+    for client in &mut clients {
+        client.write_all(b"GETDEL k\r\n").unwrap();
+    }
+    node.turns_until(|node| node.requests.len() == count);
+    node.answer_all_with(|_| value.clone());
+    (clients, format!("${}\r\n\r\n", value.len()).len() + value.len())
+}
+
+#[test]
+fn huge_replies_that_overdraw_the_budget_reach_the_clients_that_read_them() {
+    let mut node = Node::new(ClientLimits::default());
+    let (mut clients, reply_bytes) = overdraw(&mut node, 4);
+    assert!(node.connections.memory.is_overdrawn());
+    let _silent = clients.split_off(2);
+    let reading = std::thread::spawn(move || {
+        for client in &mut clients {
+            client.read_exact(&mut vec![0; reply_bytes]).unwrap();
+        }
+        clients
+    });
+    while !reading.is_finished() {
+        node.turn(Duration::from_millis(20));
+    }
+    let _readers = reading.join().unwrap();
+    node.settle();
+    assert_eq!(node.connections.open(), 4);
+    node.pass(1);
+    node.pass(2_000);
+    assert_eq!(node.connections.open(), 2, "the others have read nothing");
+    assert!(!node.connections.memory.is_overdrawn());
+}
+
+#[test]
+fn the_overdraft_for_huge_replies_has_a_limit() {
+    let mut node = Node::new(ClientLimits::default());
+    let _clients = overdraw(&mut node, 20);
+    assert_eq!(node.connections.open(), 11);
 }
 
 /// The client goes on sending long after the byte that is an error, and reads only then.

@@ -108,8 +108,14 @@ impl ClientSession {
         } else {
             0
         };
+        // A subscriber's memory may be that of many short messages.
+        let longest = if used < UNIT_BYTES || !self.client.subscriptions.is_empty() {
+            0
+        } else {
+            reserved.max(usize::from(self.flow.is_reply_size_known) * self.flow.reply_bytes)
+        };
         let account = self.flow.account.as_mut();
-        account.map_or(used, |account| account.report(used, replies, lasting))
+        account.map_or(used, |account| account.report(used, replies, lasting, longest))
     }
 
     /// Reports the memory after commands have run, unless they and their replies are too small to matter before the

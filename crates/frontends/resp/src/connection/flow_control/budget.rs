@@ -12,6 +12,10 @@
 //! | all | The server closes the connection that holds the most. |
 //!
 //! The gaps keep one kind of load from starving another. Small commands with short replies always run.
+//!
+//! A *huge* reply may overdraw the budget without closing a connection. The reply to a write cannot wait for memory, and a
+//! client that reads it has done nothing wrong. The allocator can keep such a block in a file, and other large work waits
+//! until it is sent.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,6 +28,10 @@ use parking_lot::{Mutex, MutexGuard};
 pub(super) const UNIT_BYTES: usize = 2 << 10;
 /// What a connection may have in flight, and unsent, however full the budget is.
 const ALLOWANCE_MIN: usize = 16 << 10;
+/// A reply is huge if it takes more than this part (1/n) of the budget.
+const HUGE_PART: usize = 16;
+/// Huge replies may overdraw the budget by so many times its size.
+const OVERDRAFT_TIMES: usize = 8;
 
 /// The memory budget of a node's client connections.
 #[derive(Debug)]
@@ -33,6 +41,8 @@ pub struct ClientMemory {
     used: AtomicUsize,
     /// The part of `used` that is freed as soon as clients read their replies.
     replies: AtomicUsize,
+    /// The part of `used` that belongs to connections with a huge reply, or with a reservation for one.
+    huge: AtomicUsize,
     crowded_out: AtomicUsize,
     queue: Mutex<Queue>,
     /// The part of `used` that only clients can free: their open transactions.
@@ -75,6 +85,7 @@ impl ClientMemory {
             max,
             used: AtomicUsize::new(0),
             replies: AtomicUsize::new(0),
+            huge: AtomicUsize::new(0),
             crowded_out: AtomicUsize::new(0),
             queue: Mutex::default(),
             lasting: AtomicUsize::new(0),
@@ -108,11 +119,24 @@ impl ClientMemory {
         self.used() >= self.max / 4 * 3
     }
 
-    /// Whether connections must be closed.
+    /// Whether more than the budget is in use, so that no client may leave its replies unread.
+    #[must_use]
+    #[inline]
+    pub fn is_overdrawn(&self) -> bool {
+        self.used() > self.max
+    }
+
+    /// Whether connections must be closed at once.
     #[must_use]
     #[inline]
     pub fn is_exceeded(&self) -> bool {
-        self.used() > self.max
+        let overdraft = || (self.huge.load(Relaxed)).min(self.max.saturating_mul(OVERDRAFT_TIMES));
+        self.is_overdrawn() && self.used().saturating_sub(overdraft()) > self.max
+    }
+
+    #[inline]
+    fn is_huge(&self, reply_bytes: usize) -> bool {
+        reply_bytes > self.max / HUGE_PART
     }
 
     /// Tells how many bytes of large commands the node as a whole has room for. Further ones wait. Returns what was left of the last figure.
@@ -169,9 +193,15 @@ impl ClientMemory {
     /// Takes memory for an answer, if `fits` agrees when it is told the bytes in use and the replies' part of them.
     fn take(&self, bytes: usize, fits: impl Fn(usize, usize) -> bool) -> bool {
         let add = |used| fits(used, self.replies.load(Relaxed)).then_some(used + bytes);
+        // Counted first, or another worker could find the budget exceeded.
+        if self.is_huge(bytes) {
+            self.huge.fetch_add(bytes, Relaxed);
+        }
         let is_taken = self.used.try_update(Relaxed, Relaxed, add).is_ok();
         if is_taken {
             self.replies.fetch_add(bytes, Relaxed);
+        } else if self.is_huge(bytes) {
+            self.huge.fetch_sub(bytes, Relaxed);
         }
         is_taken
     }
@@ -209,6 +239,7 @@ pub(super) struct Account {
     /// What this account has added to the counters of the same names.
     used: usize,
     replies: usize,
+    huge: usize,
     /// The ticket and the bytes of a reservation in the queue.
     waiting: Option<(u64, usize)>,
     /// The bytes that the queue has granted, until reads take them.
@@ -224,6 +255,7 @@ impl Account {
             memory,
             used: 0,
             replies: 0,
+            huge: 0,
             waiting: None,
             granted: 0,
             lasting: 0,
@@ -231,9 +263,10 @@ impl Account {
         }
     }
 
-    /// Replaces the account's balance. Returns the bytes that now count against the budget.
+    /// Replaces the account's balance. `longest` is the length of the longest reply that the connection has or expects.
+    /// Returns the bytes that now count against the budget.
     #[inline]
-    pub(super) fn report(&mut self, used: usize, replies: usize, lasting: usize) -> usize {
+    pub(super) fn report(&mut self, used: usize, replies: usize, lasting: usize, longest: usize) -> usize {
         debug_assert!(replies <= used, "replies take {replies} of {used} bytes");
         let set = |counter: &AtomicUsize, own: &mut usize, bytes: usize| {
             let bytes = bytes / UNIT_BYTES * UNIT_BYTES;
@@ -243,7 +276,14 @@ impl Account {
                 *own = bytes;
             }
         };
-        set(&self.memory.used, &mut self.used, used + self.granted);
+        if self.memory.is_huge(longest.max(self.granted)) {
+            set(&self.memory.huge, &mut self.huge, used + self.granted);
+            set(&self.memory.used, &mut self.used, used + self.granted);
+        } else {
+            // In this order, other workers never find the budget exceeded in between.
+            set(&self.memory.used, &mut self.used, used + self.granted);
+            set(&self.memory.huge, &mut self.huge, 0);
+        }
         set(&self.memory.replies, &mut self.replies, replies + self.granted);
         set(&self.memory.lasting, &mut self.lasting, lasting);
         self.used
@@ -317,10 +357,19 @@ impl Account {
         let fits = |used, replies| self.memory.is_low(used + bytes, replies + bytes);
         let is_reserved = self.memory.take(bytes, fits);
         if is_reserved {
-            self.used += bytes;
-            self.replies += bytes;
+            self.collect(bytes);
         }
         is_reserved
+    }
+
+    /// Makes memory that was [taken](ClientMemory::take) a part of this account.
+    #[inline]
+    fn collect(&mut self, bytes: usize) {
+        self.used += bytes;
+        self.replies += bytes;
+        if self.memory.is_huge(bytes) {
+            self.huge += bytes;
+        }
     }
 
     /// Puts a reservation into the queue. What is left of an earlier grant is given up, because others may wait for it.
@@ -344,8 +393,7 @@ impl Account {
         if let Some((ticket, bytes)) = self.waiting.take()
             && self.memory.queue().waiting.remove(&ticket).is_none()
         {
-            self.used += bytes;
-            self.replies += bytes;
+            self.collect(bytes);
             self.granted = bytes;
         }
     }
@@ -377,6 +425,6 @@ impl Drop for Account {
     fn drop(&mut self) {
         self.cancel();
         self.leave_commands();
-        self.report(0, 0, 0);
+        self.report(0, 0, 0, 0);
     }
 }
