@@ -88,17 +88,6 @@ pub(crate) fn for_cache(usable_bytes: u64) -> u64 {
         .max(8 << 20)
 }
 
-/// The memory limit for all running scripts together.
-pub(crate) fn for_scripts() -> u64 {
-    usable_bytes() / 8
-}
-
-/// The memory limit for the effects of all scripts: what they write, publish and reply. Effects are copied once more on
-/// their way into the log.
-pub(crate) fn for_effects() -> u64 {
-    usable_bytes() / 16
-}
-
 /// The memory budget that this node can afford for one write or read.
 pub(crate) fn for_one_write() -> u64 {
     (usable_bytes() / 8).max(limits::DEFAULT.budget_min as u64)

@@ -341,7 +341,6 @@ impl Reactor {
         }
         self.follow_users()?;
         self.send();
-        self.scripts.release_applied(&self.store);
         while let Some(message) = self.store.effects().panics.pop() {
             tracing::error!(panic = %message, "a request has met a bug, and fails or runs again; the node keeps running; please report this");
         }

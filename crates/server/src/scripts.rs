@@ -2,7 +2,7 @@
 //!
 //! The store hands out a *round*: a snapshot of one shard, and a batch of its writes that contains scripts. A thread runs
 //! the round in its own interpreter and returns the scripts' effects, which the leader then replicates. This module
-//! enforces the limits on a script's time and memory. The coordinator of cross-shard transactions runs its passes as
+//! enforces the limits on a script's time and memory, and claims that memory from the node's account. The coordinator of cross-shard transactions runs its passes as
 //! rounds too. Read-only scripts come one by one, and have threads of their own, so that they never delay a write.
 
 use std::cell::{Cell, OnceCell, RefCell};
@@ -12,12 +12,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use quorate_acl::Table;
-use quorate_lua::{CutOff, Flags, Interpreter, MemoryPool, Script, Share};
+use quorate_lua::{CutOff, Flags, Interpreter, Script};
 use quorate_model_redis::scripts::{Runner, ScriptCall, ScriptMode, Shard};
 use quorate_proto::{Library, RedisVersion, Reply};
 use quorate_redis_shard::{RedisStore as _, Round, RoundResult};
 use quorate_resp::{Caller, ScriptNode};
-use quorate_storage::ShardId;
+use quorate_storage::claims;
 use quorate_store::{Store, StoreError, Times};
 
 use crate::config::ServerConfig;
@@ -35,15 +35,11 @@ const STACK_BYTES: usize = 16 << 20;
 /// A round starts no further script after this long.
 const ROUND: Duration = Duration::from_millis(10);
 
-/// This much of a round's effects is not charged to the node's limit, so that large scripts cannot starve small ones.
-const FREE_EFFECTS_BYTES: usize = 2 << 20;
+/// So many bytes of a round's messages and replies need no claim, so that small scripts never wait for large ones.
+const FREE_SENT_BYTES: usize = 2 << 20;
 
-const EFFECTS_TOO_LARGE: &[u8] =
-    b"ERR what the scripts on this node write, publish and reply needs too much memory together, \
-    so this one was cut off; it has changed nothing";
-
-/// The result of a round, and the memory that its effects have reserved.
-type Ended = ((RoundResult, Share), Option<Claim>);
+/// The result of a round, and the memory that it has claimed.
+type Ended = (RoundResult, Option<Claim>);
 
 #[derive(Clone)]
 struct Limits {
@@ -51,10 +47,6 @@ struct Limits {
     memory_bytes: usize,
     /// See [`Runner::bytes_max`].
     data_bytes: usize,
-    /// The memory for all running scripts of the node.
-    pool: MemoryPool,
-    /// The memory for all effects that are not applied yet.
-    effects: MemoryPool,
 }
 
 /// The script threads of a node, which all workers share.
@@ -67,7 +59,6 @@ pub(crate) struct ScriptPool {
 
 impl ScriptPool {
     pub(crate) fn new(config: &ServerConfig, account: Arc<Account>) -> Arc<Self> {
-        let share = usize::try_from(memory::for_scripts()).unwrap_or(usize::MAX);
         let threads = |name| {
             Pool::new(Options {
                 stack_bytes: Some(STACK_BYTES),
@@ -79,19 +70,11 @@ impl ScriptPool {
                 time: Duration::from_millis(config.script_timeout_ms.into()),
                 memory_bytes: config.script_memory_bytes,
                 data_bytes: memory::for_one_script(),
-                pool: MemoryPool::new(share.max(config.script_memory_bytes)),
-                effects: MemoryPool::new(usize::try_from(memory::for_effects()).unwrap_or(usize::MAX)),
             },
             threads: threads("scripts"),
             read_threads: threads("scripts-read"),
             account,
         })
-    }
-
-    /// Tells how much memory the Lua interpreters are using.
-    pub(crate) fn gauge(&self) -> impl Fn() -> usize + use<> {
-        let pool = self.limits.pool.clone();
-        move || pool.used()
     }
 }
 
@@ -99,8 +82,6 @@ impl ScriptPool {
 pub(crate) struct Scripts {
     pool: Arc<ScriptPool>,
     inbox: Arc<Inbox<Ended>>,
-    /// The memory reserved for effects that are proposed but not applied, each with the index of its last entry.
-    unapplied: Vec<(ShardId, u64, Share)>,
 }
 
 impl Scripts {
@@ -109,7 +90,6 @@ impl Scripts {
         Self {
             pool,
             inbox: Inbox::new(wake),
-            unapplied: Vec::new(),
         }
     }
 
@@ -135,29 +115,10 @@ impl Scripts {
 
     /// Hands the finished rounds to the store.
     pub(crate) fn take_completed(&mut self, store: &mut Store, times: Times) -> Result<(), StoreError> {
-        for ((rounded, share), _claim) in self.inbox.take() {
-            let shard = rounded.shard();
+        for (rounded, _claim) in self.inbox.take() {
             store.round_ended(times, rounded)?;
-            if !share.is_empty()
-                && let Some(shard) = shard
-                && let Some((_, taken)) = store.applied_and_taken(shard)
-            {
-                self.unapplied.push((shard, taken.0, share));
-            }
         }
         Ok(())
-    }
-
-    /// Releases the memory of effects that have been applied, or truncated from the log.
-    #[inline]
-    pub(crate) fn release_applied(&mut self, store: &Store) {
-        if !self.unapplied.is_empty() {
-            self.unapplied.retain(|(shard, last, _)| {
-                store
-                    .applied_and_taken(*shard)
-                    .is_some_and(|(applied, taken)| applied.0 < taken.0.min(*last))
-            });
-        }
     }
 }
 
@@ -195,6 +156,25 @@ impl Stop {
     }
 }
 
+/// What a round holds besides its rows, which its transaction claims.
+#[derive(Default)]
+struct RoundMemory {
+    /// What the current script has claimed for Lua's heap.
+    heap_bytes: Cell<usize>,
+    /// The messages and replies of the scripts that have ended.
+    sent_bytes: Cell<usize>,
+}
+
+impl RoundMemory {
+    /// Returns once the node has room, also for so many bytes of the current script's messages.
+    fn claim(&self, published_bytes: usize) {
+        let sent_bytes = (self.sent_bytes.get() + published_bytes).saturating_sub(FREE_SENT_BYTES);
+        if let bytes @ 1.. = self.heap_bytes.get() + sent_bytes {
+            claims::besides(bytes as u64);
+        }
+    }
+}
+
 /// The interpreter of one thread, and the state of its current round.
 struct ScriptRunner {
     interpreter: Interpreter,
@@ -204,9 +184,7 @@ struct ScriptRunner {
     /// `None` between rounds.
     node: Option<ScriptNode>,
     round_began: Instant,
-    /// The size of what the round's scripts have written, published and replied so far.
-    effects_bytes: usize,
-    share: Share,
+    memory: Rc<RoundMemory>,
 }
 
 impl ScriptRunner {
@@ -217,12 +195,16 @@ impl ScriptRunner {
             is_killed: RefCell::default(),
         });
         let (asked, began) = (Rc::clone(&stop), Instant::now());
+        let memory = Rc::<RoundMemory>::default();
+        let for_heap = Rc::clone(&memory);
         Self {
             interpreter: Interpreter::new(limits.memory_bytes, Rc::new(move || asked.is_due()))
                 .with_clock(Rc::new(move || began.elapsed()))
-                .sharing(limits.pool.clone()),
-            effects_bytes: 0,
-            share: Share::of(&limits.effects),
+                .claiming(Rc::new(move |bytes| {
+                    for_heap.heap_bytes.set(bytes);
+                    for_heap.claim(0);
+                })),
+            memory,
             limits,
             stop,
             users: Arc::default(),
@@ -232,18 +214,17 @@ impl ScriptRunner {
     }
 
     /// A panic in one request is contained by the round. Any other panic reaches the pool, which aborts the process.
-    fn run_round(&mut self, round: Round, users: Arc<Table>, node: ScriptNode) -> (RoundResult, Share) {
+    fn run_round(&mut self, round: Round, users: Arc<Table>, node: ScriptNode) -> RoundResult {
         (self.users, self.node) = (users, Some(node));
         self.stop.is_killed.replace(round.is_killed());
         self.start_clock();
         self.interpreter
             .report_version(RedisVersion::of(round.cluster_version()));
-        (round.run(self), self.end_round())
-    }
-
-    fn end_round(&mut self) -> Share {
-        (self.effects_bytes, self.node) = (0, None);
-        std::mem::replace(&mut self.share, Share::of(&self.limits.effects))
+        let result = round.run(self);
+        self.node = None;
+        self.memory.heap_bytes.set(0);
+        self.memory.sent_bytes.set(0);
+        result
     }
 
     fn error_of(&self, cut_off: CutOff) -> Vec<u8> {
@@ -252,10 +233,7 @@ impl ScriptRunner {
 
     fn why(&self, cut_off: CutOff) -> String {
         let Limits {
-            time,
-            memory_bytes,
-            pool,
-            ..
+            time, memory_bytes, ..
         } = &self.limits;
         match cut_off {
             CutOff::Stopped | CutOff::ByHost if self.stop.is_killed() => {
@@ -270,10 +248,6 @@ impl ScriptRunner {
             CutOff::Memory => {
                 format!("the script needed more than {memory_bytes} bytes (script_memory_bytes)")
             }
-            CutOff::PoolEmpty => format!(
-                "the scripts that run on this node needed more than {} bytes together, so this one was cut off",
-                pool.bytes()
-            ),
             CutOff::ReplyTooLong => {
                 format!(
                     "the script's reply would be longer than {} MiB",
@@ -328,15 +302,7 @@ impl Runner for ScriptRunner {
             args: call.args,
             seed: shard.seed,
         };
-        let stop = &self.stop;
-        let has_capacity = Cell::new(true);
-        let mut afford = |bytes: usize| {
-            has_capacity.set(
-                self.share
-                    .grow_to((self.effects_bytes + bytes).saturating_sub(FREE_EFFECTS_BYTES)),
-            );
-            has_capacity.get()
-        };
+        let (stop, memory) = (&self.stop, &self.memory);
         // The interpreter checks the time only every so many instructions, and each of them may be a slow command.
         let mut command = |args| {
             let began = Instant::now();
@@ -348,7 +314,8 @@ impl Runner for ScriptRunner {
             if shard.spilled_bytes() != spilled_bytes {
                 stop.note_spill(began.elapsed());
             }
-            reply.filter(|_| afford(shard.bytes()))
+            memory.claim(shard.published_bytes());
+            reply
         };
         let ran = match call.function {
             Some(name) => self.interpreter.run_function(&script, name, admit, &mut command),
@@ -360,13 +327,11 @@ impl Runner for ScriptRunner {
         if allows_oom.get() {
             shard.allow_on_full_disk();
         }
-        let bytes = ran
-            .as_ref()
-            .map_or(0, |reply| shard.bytes() + reply.as_bytes().len());
-        if !has_capacity.get() || !afford(bytes) {
-            return Err(EFFECTS_TOO_LARGE.to_vec());
+        if let Ok(reply) = &ran {
+            let bytes = shard.published_bytes() + reply.as_bytes().len();
+            memory.sent_bytes.update(|before| before + bytes);
+            memory.claim(0);
         }
-        self.effects_bytes += bytes;
         ran.map_err(|cut_off| self.error_of(cut_off))
     }
 
@@ -398,19 +363,30 @@ mod tests {
     use quorate_model_redis::Space;
     use quorate_model_redis::Txn;
     use quorate_model_redis::scripts;
-    use quorate_proto::{CLUSTER_VERSION_MAX, KeyEvents, Run};
+    use quorate_proto::{CLUSTER_VERSION_MAX, KeyEvents, Run, Token};
     use quorate_storage::engine::{ModelDisk, ModelEngine};
 
     use super::*;
 
-    /// Runs a round of one script. Returns its reservation, or `None` if it exceeded the memory for effects.
-    fn run(effects: &MemoryPool, source: &'static str) -> Option<Share> {
+    /// Notes the highest claim.
+    struct Claimed(Rc<Cell<u64>>);
+
+    impl claims::Claimant for Claimed {
+        fn read_bytes_max(&self) -> u64 {
+            u64::MAX
+        }
+
+        fn grow_to(&mut self, bytes: u64, _: Option<&dyn Fn() -> String>) {
+            self.0.update(|most| most.max(bytes));
+        }
+    }
+
+    /// Runs a round of one script. Returns how many bytes it has claimed.
+    fn run(source: &'static str) -> u64 {
         let mut runner = ScriptRunner::new(Limits {
             time: Duration::from_secs(600),
             memory_bytes: 64 << 20,
             data_bytes: 64 << 20,
-            pool: MemoryPool::new(64 << 20),
-            effects: effects.clone(),
         });
         runner.stop.deadline.set(Instant::now() + runner.limits.time);
         let call = ScriptCall {
@@ -440,27 +416,31 @@ mod tests {
             time: 1u64.into(),
             key_events: KeyEvents::default(),
             cluster_version: CLUSTER_VERSION_MAX,
-            receivers: &|_, _| 0,
+            receivers: &|_, _| 1,
         };
         let engine = ModelEngine::open(&ModelDisk::new()).unwrap();
-        let ran = scripts::run(
-            &Txn::new(&engine),
-            setting,
-            (1, 0, &Default::default()),
-            &run,
-            &mut runner,
-        )
-        .unwrap();
-        (ran != Some(scripts::nothing(0, EFFECTS_TOO_LARGE))).then(|| runner.end_round())
+        let (txn, claimed) = (Txn::new(&engine), Rc::new(Cell::new(0)));
+        let ran = claims::under(Claimed(Rc::clone(&claimed)), 1 << 20, || {
+            scripts::run(&txn, setting, (1, 0, &Default::default()), &run, &mut runner)
+        });
+        let reply = ran.unwrap().unwrap().reply;
+        assert!(
+            !reply.tokens().any(|token| matches!(token, Token::Error(_))),
+            "{reply:?}"
+        );
+        claimed.get()
     }
 
     #[test]
-    fn the_effects_of_all_scripts_share_one_limit() {
-        let pool = MemoryPool::new(1 << 20);
-        for large in ["redis.call('setrange', 'k', 4e6, 'x')", "return ('x'):rep(4e6)"] {
-            let _held = run(&pool, large).expect("a script that is alone has room");
-            assert!(run(&pool, large).is_none(), "{large}");
-            assert!(run(&pool, "redis.call('set', 'k', 'x')").is_some());
+    fn a_script_claims_its_heap_its_rows_its_messages_and_its_reply() {
+        for large in [
+            "local t = {} for i = 1, 100 do t[i] = ('x'):rep(1e5) .. i end",
+            "local x = ('x'):rep(1e5) for i = 1, 100 do redis.call('set', i, x) end",
+            "local x = ('x'):rep(1e5) for i = 1, 100 do redis.call('publish', 'c', x) end",
+            "local x, t = ('x'):rep(1e5), {} for i = 1, 100 do t[i] = x end return t",
+        ] {
+            assert!(run(large) > 8 << 20, "{large}");
         }
+        assert_eq!(run("return redis.call('set', 'k', 'x')"), 0);
     }
 }

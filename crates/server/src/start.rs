@@ -133,7 +133,6 @@ impl Node {
         account.count(vec![
             Box::new(move || clients.used()),
             Box::new(move || grpc.used_bytes() + grpc.coprocessor.memory_bytes()),
-            Box::new(script_pool.gauge()),
         ]);
         let mut workers = Vec::new();
         let inputs = polls.into_iter().zip(wakers).zip(calls);

@@ -8,7 +8,6 @@ use std::sync::atomic::AtomicBool;
 
 use quorate_model_redis::scripts::Runner;
 use quorate_proto::Feature;
-use quorate_storage::ShardId;
 use quorate_storage::engine::EngineError;
 use quorate_store::slot_model::{Found, Task, TaskRead};
 
@@ -56,18 +55,6 @@ impl From<Task> for Round {
             task.work.downcast().expect("only this model has tasks"),
             task.read,
         )
-    }
-}
-
-impl RoundResult {
-    /// The shard that proposes the round's effects. A read has none.
-    #[must_use]
-    pub fn shard(&self) -> Option<ShardId> {
-        match &self.0 {
-            RoundEnd::Shard(result) => Some(result.shard),
-            RoundEnd::Read(..) => None,
-            RoundEnd::Batch(passed) => Some(passed.batch.coordinator),
-        }
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Work is counted in *steps*. Lua's instruction hook and every loop in a Rust function spend steps, and every
 //! [`STEPS_PER_POLL`] of them the caller is asked whether to stop. Memory is counted in Lua's allocator and in the
-//! buffers of Rust functions, against both a per-script limit and a pool that all running scripts share. A script that
+//! buffers of Rust functions, against a limit for each script, and is claimed from the caller. A script that
 //! exceeds a limit is *cut off*: it is aborted, and cannot catch that.
 
 use std::cell::Cell;
@@ -10,14 +10,13 @@ use std::ops::Deref;
 use std::rc::Rc;
 
 use crate::raise::{Done, Raise};
-use crate::{CutOff, MemoryPool};
+use crate::{ClaimMemory, CutOff};
 
 /// Steps between two calls of `must_stop`. A step is about the work of one Lua instruction.
 pub(crate) const STEPS_PER_POLL: usize = 1024;
 /// How many bytes are copied or compared in a step.
 const BYTES_PER_STEP: usize = 64;
-/// Memory is drawn from the pool in portions of this size. The first is free, so large scripts cannot starve small
-/// ones.
+/// Memory is claimed in portions of this size. The first is free, so small scripts never wait for large ones.
 const PORTION_BYTES: usize = 1 << 20;
 
 /// The time and memory accounting of one interpreter.
@@ -31,9 +30,9 @@ pub(crate) struct Budget {
     /// The bytes allocated by Lua, plus those counted by a [`MemoryCharge`].
     used: Cell<usize>,
     ceiling: Cell<usize>,
-    pub(crate) pool: MemoryPool,
-    /// The bytes that this script has drawn from the pool. `covered` is how far `used` may grow without drawing more.
-    drawn: Cell<usize>,
+    claim_memory: ClaimMemory,
+    /// The bytes that this script has claimed. `covered` is how far `used` may grow without claiming more.
+    claimed: Cell<usize>,
     covered: Cell<usize>,
     collect_at: Cell<usize>,
     /// The largest allocation that this script has seen. It bounds the work of a single instruction.
@@ -42,7 +41,7 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    pub(crate) fn new(allowance: usize, pool: MemoryPool, must_stop: Rc<dyn Fn() -> bool>) -> Self {
+    pub(crate) fn new(allowance: usize, claim_memory: ClaimMemory, must_stop: Rc<dyn Fn() -> bool>) -> Self {
         Self {
             must_stop,
             allowance,
@@ -50,8 +49,8 @@ impl Budget {
             steps: Cell::new(0),
             used: Cell::new(0),
             ceiling: Cell::new(usize::MAX),
-            pool,
-            drawn: Cell::new(0),
+            claim_memory,
+            claimed: Cell::new(0),
             covered: Cell::new(usize::MAX),
             collect_at: Cell::new(usize::MAX),
             largest: Cell::new(0),
@@ -64,16 +63,10 @@ impl Budget {
         self.has_begun.set(true);
         self.steps.set(0);
         self.largest.set(0);
+        self.claimed.set(0);
         self.ceiling.set(self.used().saturating_add(self.allowance));
         self.covered.set(self.used() + PORTION_BYTES);
         self.collected();
-    }
-
-    /// Gives back what the script has drawn from the pool.
-    pub(crate) fn end(&self) {
-        if self.drawn.get() > 0 {
-            self.pool.give_back(self.drawn.take());
-        }
     }
 
     pub(crate) fn used(&self) -> usize {
@@ -111,7 +104,7 @@ impl Budget {
         self.spend(1 + bytes / BYTES_PER_STEP)
     }
 
-    /// Checks that `bytes` more fit the script's limit and the pool, and cuts the script off otherwise.
+    /// Checks that `bytes` more fit the script's limit, and cuts the script off otherwise. Then claims them.
     pub(crate) fn afford(&self, bytes: usize) -> Done {
         let needed = self.used().saturating_add(bytes);
         if needed > self.ceiling.get() {
@@ -119,11 +112,9 @@ impl Budget {
         }
         if needed > self.covered.get() {
             let more = (needed - self.covered.get()).next_multiple_of(PORTION_BYTES);
-            if !self.pool.take(more) {
-                return Err(self.cut(CutOff::PoolEmpty));
-            }
-            self.drawn.set(self.drawn.get() + more);
+            self.claimed.set(self.claimed.get() + more);
             self.covered.set(self.covered.get() + more);
+            (self.claim_memory)(self.claimed.get());
         }
         self.check()
     }
@@ -146,12 +137,6 @@ impl Budget {
         let free = self.ceiling.get().saturating_sub(self.used());
         let growth = (free / 3).max(self.allowance / 32);
         self.collect_at.set(self.used().saturating_add(growth));
-    }
-}
-
-impl Drop for Budget {
-    fn drop(&mut self) {
-        self.end();
     }
 }
 

@@ -11,11 +11,11 @@ use crate::budget::Budget;
 use crate::raise::{Done, Raise};
 use crate::text::{one_line, trimmed};
 use crate::vm::{Host, Kind, Slot, Stack, Vm};
-use crate::{Clock, CutOff, Flags, MemoryPool, Script, convert, functions, library, sandbox, shebang};
+use crate::{ClaimMemory, Clock, CutOff, Flags, Script, convert, functions, library, sandbox, shebang};
 
 /// The highest memory limit. Less than Lua's largest table needs, so that no table overflows while Rust fills it.
 const MEMORY_BYTES_MAX: usize = 1 << 30;
-/// When the compiled scripts reach this size, or a 32nd of the pool if that is less, the whole cache is dropped.
+/// When the compiled scripts reach this size, or a 32nd of a script's memory if that is less, the whole cache is dropped.
 const CACHE_BYTES_MAX: usize = 16 << 20;
 /// The minimum size that is counted for a compiled script.
 const SCRIPT_BYTES_MIN: usize = 2 << 10;
@@ -36,7 +36,7 @@ const SEEDED_WHILE_LOADING: &[u8] =
 /// Runs scripts, one at a time. Its thread needs a stack of 8 MiB.
 pub struct Interpreter {
     memory_bytes: usize,
-    pool: MemoryPool,
+    claim_memory: ClaimMemory,
     version: RedisVersion,
     must_stop: Rc<dyn Fn() -> bool>,
     clock: Option<Clock>,
@@ -68,17 +68,17 @@ impl Interpreter {
             memory_bytes: memory_bytes.min(MEMORY_BYTES_MAX),
             must_stop,
             clock: None,
-            pool: MemoryPool::new(usize::MAX),
+            claim_memory: Rc::new(|_| {}),
             version: RedisVersion::of(CLUSTER_VERSION_MIN),
             state: None,
         }
     }
 
-    /// Makes this interpreter's scripts draw their memory from `pool`.
+    /// Makes large scripts claim their memory before they use it.
     #[must_use]
-    pub fn sharing(self, pool: MemoryPool) -> Self {
+    pub fn claiming(self, claim_memory: ClaimMemory) -> Self {
         Self {
-            pool,
+            claim_memory,
             state: None,
             ..self
         }
@@ -112,7 +112,7 @@ impl Interpreter {
         });
         match outcome {
             Ok(compiled) => compiled.map(|()| flags),
-            Err(CutOff::Memory | CutOff::PoolEmpty) => Err(compile_error(SCRIPT, b"not enough memory")),
+            Err(CutOff::Memory) => Err(compile_error(SCRIPT, b"not enough memory")),
             Err(_) => Err(compile_error(SCRIPT, b"it takes too long")),
         }
     }
@@ -223,7 +223,6 @@ impl Interpreter {
         });
         match (state.vm.budget().cut_off(), outcome) {
             (None, Ok(outcome)) => {
-                state.vm.budget().end();
                 self.state = Some(state);
                 Ok(outcome)
             }
@@ -235,7 +234,7 @@ impl Interpreter {
     fn new_state(&self) -> State {
         let mut vm = Vm::new(Budget::new(
             self.memory_bytes,
-            self.pool.clone(),
+            Rc::clone(&self.claim_memory),
             Rc::clone(&self.must_stop),
         ));
         vm.enter(&mut |_| None, |stack| {
@@ -273,7 +272,7 @@ fn push_compiled(
     if stack.get(scripts) == Kind::Function {
         return Ok(Ok(()));
     }
-    if *cached_bytes >= CACHE_BYTES_MAX.min(stack.budget().pool.bytes() / 32) {
+    if *cached_bytes >= CACHE_BYTES_MAX.min(stack.budget().allowance / 32) {
         scripts = stack.push_table()?;
         stack.push_copy(scripts)?;
         stack.set_slot(Slot::Scripts);

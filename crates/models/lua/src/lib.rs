@@ -11,7 +11,6 @@ mod convert;
 mod functions;
 mod interpreter;
 mod library;
-mod pool;
 mod raise;
 mod sandbox;
 mod shebang;
@@ -24,7 +23,6 @@ use std::time::Duration;
 use bytes::Bytes;
 
 pub use crate::interpreter::Interpreter;
-pub use crate::pool::{MemoryPool, Share};
 
 /// `redis.acl_check_cmd` passes a command to the callback with this word prepended. The reply must be 1 if the script's
 /// user may run the command, and otherwise 0.
@@ -32,6 +30,9 @@ pub const MAY_RUN: &str = "may run";
 
 /// The source of `os.clock`: the time since any fixed moment.
 pub type Clock = Rc<dyn Fn() -> Duration>;
+
+/// Is told how many bytes a script is about to use beyond its first MiB, and returns once there is room for them.
+pub type ClaimMemory = Rc<dyn Fn(usize)>;
 
 /// SHA-1 as 40 lower-case hex digits. Stored scripts are found by it.
 ///
@@ -82,8 +83,6 @@ pub enum CutOff {
     Stopped,
     /// The script exceeded its memory limit.
     Memory,
-    /// The shared [`MemoryPool`] was exhausted.
-    PoolEmpty,
     /// The callback for commands returned no reply.
     ByHost,
     /// The script's reply would exceed both 64 MiB and half of the memory limit.

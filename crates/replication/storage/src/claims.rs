@@ -30,6 +30,8 @@ struct Claim {
     /// The last figure of [`held`], and the sum of those of [`retain`].
     held: u64,
     retained: u64,
+    /// What is granted for [`besides`].
+    besides: u64,
     entry: Option<Box<dyn Fn() -> String>>,
 }
 
@@ -53,6 +55,7 @@ pub fn under<T>(claimant: impl Claimant + 'static, free_bytes: u64, job: impl Fn
         granted: free_bytes,
         held: 0,
         retained: 0,
+        besides: 0,
         entry: None,
     })));
     job()
@@ -86,6 +89,16 @@ pub fn block(bytes: u64) {
     CLAIM.with_borrow_mut(|claim| claim.as_mut().map(|claim| claim.cover(claim.held + bytes)));
 }
 
+/// Reports that the job needs `bytes` in all for something else than rows, such as Lua's heap. The highest figure counts.
+pub fn besides(bytes: u64) {
+    CLAIM.with_borrow_mut(|claim| {
+        if let Some(claim) = claim.as_mut().filter(|claim| bytes > claim.besides) {
+            claim.besides = with_step(bytes);
+            claim.grow();
+        }
+    });
+}
+
 /// Names the log entry that the job is about to apply. The claimant hears of it if that needs more than the free bytes.
 pub fn applying(entry: impl Fn() -> String + 'static) {
     CLAIM.with_borrow_mut(|claim| {
@@ -99,9 +112,18 @@ pub fn applying(entry: impl Fn() -> String + 'static) {
 impl Claim {
     fn cover(&mut self, bytes: u64) -> u64 {
         if bytes > self.granted {
-            self.granted = bytes.saturating_add(bytes / STEP_PART);
-            (self.claimant).grow_to(self.granted.saturating_add(self.retained), self.entry.as_deref());
+            self.granted = with_step(bytes);
+            self.grow();
         }
         self.granted
     }
+
+    fn grow(&mut self) {
+        let bytes = self.granted.saturating_add(self.retained + self.besides);
+        self.claimant.grow_to(bytes, self.entry.as_deref());
+    }
+}
+
+fn with_step(bytes: u64) -> u64 {
+    bytes.saturating_add(bytes / STEP_PART)
 }

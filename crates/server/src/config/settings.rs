@@ -279,9 +279,8 @@ settings! {
         script_timeout_ms: Milliseconds as u32 = 3000, in 10..=600_000;
         /// Memory that a script may use; if it needs more, it is aborted.
         ///
-        /// A node runs the scripts of up to 16 shards at once. Together they get an eighth of the machine's or the container's
-        /// memory, or this if it is more.
-        script_memory_bytes: Size as usize = ByteSize::mib((memory::for_scripts() >> 20).clamp(16, 512))
+        /// A node runs the scripts of up to 16 shards at once. Large ones wait while its [working memory](node.md#memory) is used up.
+        script_memory_bytes: Size as usize = ByteSize::mib(((memory::usable_bytes() / 8) >> 20).clamp(16, 512))
             => "an eighth of the memory, at most 512MiB",
             in ByteSize::mib(16)..=ByteSize::gib(1);
     }
@@ -393,7 +392,7 @@ settings! {
         merge_after_s: Seconds as u32 = 300, in 0..=2_592_000;
         /// Whether a busy database gets a [shard of its own](../placement.md#a-shard-for-one-database).
         ///
-        /// `MOVE`, `COPY` and `SWAPDB` between it and another database then copy the keys, at most 64 MiB.
+        /// `MOVE`, `COPY` and `SWAPDB` between it and another database then copy the keys, `SWAPDB` at most 64 MiB.
         move_busy_databases: Switch as bool = Switch::Off;
     }
 
@@ -402,7 +401,7 @@ settings! {
         /// `quorate ctl finish-upgrade`.
         ///
         /// One node with it holds the whole cluster. It can stay set for later upgrades, and does not delay a new cluster.
-        /// 0.1.2 refuses the flag and the key, but ignores the variable. See [upgrading.md](../upgrading.md#upgrading-with-a-way-back).
+        /// See [upgrading.md](../upgrading.md#upgrading-with-a-way-back).
         #[arg(num_args = 0..=1, default_missing_value = "on", hide_short_help = true)]
         hold_upgrades: Switch as bool = Switch::Off;
     }

@@ -137,7 +137,7 @@ impl Store {
         self.archived_logs.hold.ended_bytes()
     }
 
-    /// The last entry that a shard has applied, and the last that it has taken.
+    /// The last entry that a shard has applied, and the last that it has taken, for tests.
     #[must_use]
     pub fn applied_and_taken(&self, shard: ShardId) -> Option<(Index, Index)> {
         let replica = self.shards.get(shard)?;

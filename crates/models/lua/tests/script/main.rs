@@ -3,12 +3,12 @@
 #![allow(clippy::unwrap_used, reason = "in tests an unwrap is an assertion")]
 #![allow(clippy::disallowed_methods, reason = "a test chooses the size of its stack")]
 
+mod claims;
 mod generated;
 mod limits;
 mod parity;
 mod patches;
 mod peer;
-mod pool;
 mod replies;
 mod sandbox;
 

@@ -111,7 +111,7 @@ impl SizeLimit {
     }
 }
 
-pub(super) fn held_bytes(txn: &Txn<'_>) -> usize {
+fn held_bytes(txn: &Txn<'_>) -> usize {
     txn.bytes() + txn.len() * ROW_BYTES
 }
 

@@ -11,7 +11,7 @@ use quorate_storage::engine::{EngineError, Temporaries};
 
 use super::awaited::Awaited;
 use super::calls::{Recording, engine_error};
-use super::effects::{self, SizeLimit};
+use super::effects::SizeLimit;
 use super::misses::MissedCommands;
 use super::scope::Scope;
 use crate::commands::{self, Receivers};
@@ -303,10 +303,10 @@ impl Shard<'_, '_> {
         self.keys.now_ms()
     }
 
-    /// The memory of what the script has written and published.
+    /// The memory of what the script has published.
     #[must_use]
-    pub fn bytes(&self) -> usize {
-        effects::held_bytes(self.keys.txn) + self.published_bytes
+    pub fn published_bytes(&self) -> usize {
+        self.published_bytes
     }
 }
 
