@@ -19,6 +19,7 @@ pub mod dev;
 mod flags;
 pub mod kv;
 mod log_level;
+mod malformed_calls;
 mod manuals;
 pub mod migrate;
 mod replies;

@@ -10,8 +10,11 @@ use quorate_server::RunError;
 use quorate_server::config::{ConfigLayer, LogFormat, ServerConfig};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::util::SubscriberInitExt as _;
 
 use crate::cli::{self, Failure};
+use crate::malformed_calls::MalformedCalls;
 use crate::{log_level, variables};
 
 mod check;
@@ -99,14 +102,17 @@ fn log_filter(given: &str) -> Result<EnvFilter, Failure> {
 
 pub(crate) fn init_logs(level: &str, format: LogFormat) -> Result<(), Failure> {
     let logs = tracing_subscriber::fmt()
-        .with_env_filter(log_filter(level)?)
+        .with_env_filter(log_filter(level)?.add_directive(MalformedCalls::directive()))
         .with_writer(std::io::stderr);
+    let malformed = MalformedCalls::default();
     match format {
         LogFormat::Text => {
             logs.with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr()))
+                .finish()
+                .with(malformed)
                 .init();
         }
-        LogFormat::Json => logs.json().init(),
+        LogFormat::Json => logs.json().finish().with(malformed).init(),
     }
     Ok(())
 }

@@ -62,6 +62,26 @@ fn the_gateway_also_speaks_http_2() {
 }
 
 #[test]
+#[ignore = "needs curl"]
+fn the_log_says_why_a_list_of_addresses_is_no_authority() {
+    let (cluster, [etcd]) = start::<1>();
+    for _ in 0..2 {
+        let status = std::process::Command::new("curl")
+            .args(["--silent", "--noproxy", "*", "--http2-prior-knowledge"])
+            .args(["--max-time", "60", "--header", "Host: 127.0.0.1:1,127.0.0.1:2"])
+            .arg(format!("http://127.0.0.1:{}/health", etcd.0))
+            .status();
+        assert!(!status.unwrap().success());
+    }
+    let log = std::fs::read_to_string(cluster.nodes[0].log()).unwrap();
+    let lines = Vec::from_iter(
+        log.lines()
+            .filter(|line| line.contains("127.0.0.1:1,127.0.0.1:2")),
+    );
+    assert!(matches!(lines[..], [line] if line.contains("WARN")), "{log}");
+}
+
+#[test]
 fn the_pages_of_a_list_have_their_counts_whichever_node_serves_them() {
     let (_cluster, etcd) = start::<3>();
     let put = |nth| json!({ "request_put": { "key": base64(format!("{nth:03}")) } });
