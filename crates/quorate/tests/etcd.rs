@@ -81,6 +81,11 @@ impl Responses {
 impl Etcd {
     /// HTTP/1.0 has no chunks, so each response of a stream is just a line.
     fn open_unread(&self, path: &str, body: &Value) -> TcpStream {
+        self.open_with("", path, body)
+    }
+
+    /// Each of the further `headers` ends with a line break.
+    fn open_with(&self, headers: &str, path: &str, body: &Value) -> TcpStream {
         let (mut stream, body) = (
             TcpStream::connect(("127.0.0.1", self.0)).unwrap(),
             body.to_string(),
@@ -92,7 +97,7 @@ impl Etcd {
             format!("Authorization: {}\r\n", self.1)
         };
         let request = format!(
-            "POST /v3/{path} HTTP/1.0\r\n{token}Content-Length: {}\r\n\r\n{body}",
+            "POST /v3/{path} HTTP/1.0\r\n{token}{headers}Content-Length: {}\r\n\r\n{body}",
             body.len()
         );
         stream.write_all(request.as_bytes()).unwrap();
@@ -349,6 +354,17 @@ fn users_reach_only_their_prefix_with_a_token_from_any_node() {
     ] {
         assert_eq!(refused["message"], "etcdserver: permission denied", "{refused}");
     }
+    app.call("lease/grant", json!({ "ID": 2, "TTL": 600 }));
+    app.put("app/leased", "1", 2);
+    assert_eq!(watch.events(1), ["4 app/leased"]);
+    assert_eq!(app.call("lease/keepalive", json!({ "ID": 2 }))["TTL"], "600");
+    let mut refused = String::new();
+    let renewal = app.open_unread("lease/keepalive", &json!({ "ID": 1 }));
+    BufReader::new(renewal).read_to_string(&mut refused).unwrap();
+    assert!(
+        refused.starts_with("HTTP/1.0 403") && refused.contains("permission denied"),
+        "{refused}"
+    );
 
     assert_eq!(ask(&mut admin, "ACL SETUSER app resetkeys"), ok());
     one.put("app/b", "1", 0);
@@ -361,6 +377,10 @@ fn users_reach_only_their_prefix_with_a_token_from_any_node() {
     assert_eq!(
         app.put("app/a", "2", 0)["message"],
         "etcdserver: invalid auth token"
+    );
+    assert_eq!(
+        app.call("watch", json!({ "create_request": { "key": base64("app/a") } }))["cancel_reason"],
+        "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token"
     );
     assert_eq!(ask(&mut admin, "ACL SETUSER default resetpass >admin"), ok());
     assert_eq!(other.all()["message"], "etcdserver: user name is empty");

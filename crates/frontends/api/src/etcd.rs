@@ -115,6 +115,8 @@ pub fn describe(answer: Answer) -> Result<Option<Row>, Failed> {
 pub enum Call {
     /// Only checks that the caller may read these keys, each given as a key and a range end.
     MayRead(Vec<(Bytes, Bytes)>),
+    /// The same for writing them.
+    MayWrite(Vec<(Bytes, Bytes)>),
     /// Reads, at the replicas that may answer.
     Read(Read, ReadFrom),
     /// Writes.
@@ -132,6 +134,9 @@ impl Call {
                     .iter()
                     .try_for_each(|(key, end)| may_use(user, name, "get", key, end))?;
                 may_look_up()
+            }
+            Self::MayWrite(ranges) => {
+                (ranges.iter()).try_for_each(|(key, end)| may_use(user, name, "set", key, end))
             }
             Self::Read(Read::Txn(txn), _) | Self::Write(Write::Txn(txn)) => authorize_txn(user, name, txn),
             Self::Read(Read::Range(query), _) => (query.request.iter())
@@ -168,11 +173,17 @@ impl Call {
     /// The request for the store. `None` if the store is not involved.
     pub(crate) fn body(&self, to: &Destination) -> Option<ForwardBody> {
         match self {
-            Self::MayRead(_) => None,
+            Self::MayRead(_) | Self::MayWrite(_) => None,
             Self::Read(read, _) => Some(read.body_with_id(to.name.address(), to.id)),
             Self::Write(write) => Some(write.body_with_id(to.name.address(), to.id)),
         }
     }
+}
+
+/// Whether a user may put any key of a key space.
+#[must_use]
+pub fn may_write_all(user: &User, name: &Name) -> bool {
+    may_in(user, Space::Etcd(name), "set", [], Some(&KeyRange::default())).is_ok()
 }
 
 /// Both branches are checked, whichever will run.

@@ -140,16 +140,16 @@ pub(crate) async fn authenticate(
     })
 }
 
-/// gRPC's standard health check.
+/// gRPC's standard health check. It asks about this node alone, because an outage must not get the survivors restarted.
 #[allow(clippy::unused_async, reason = "all methods have one form")]
 pub(crate) async fn health(session: &Session, _: Empty) -> Result<HealthCheckResponse, Status> {
     const SERVING: i32 = 1;
     const NOT_SERVING: i32 = 2;
     Ok(HealthCheckResponse {
-        status: if session.facts().is_serving {
-            SERVING
-        } else {
+        status: if *session.is_closing.borrow() {
             NOT_SERVING
+        } else {
+            SERVING
         },
     })
 }

@@ -41,6 +41,7 @@ pub async fn serve(socket: Box<dyn Socket>, server: Arc<Server>, caller: Caller,
         budget,
         is_encrypted,
         needs_leader: false,
+        failed_login: None,
         is_closing,
     };
     if is_http2 {

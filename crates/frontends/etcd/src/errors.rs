@@ -41,6 +41,13 @@ pub(crate) fn invalid_token() -> Status {
     Status::unauthenticated("etcdserver: invalid auth token")
 }
 
+/// Whether a client has sent no token, or one that is not valid.
+pub(crate) fn needs_login(status: &Status) -> bool {
+    [no_login(), invalid_token()]
+        .iter()
+        .any(|known| known.message() == status.message())
+}
+
 pub(crate) fn is(status: &Status, error: Error) -> bool {
     status.message() == error.to_string()
 }

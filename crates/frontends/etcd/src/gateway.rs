@@ -17,7 +17,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use quorate_grpc::Socket;
 use quorate_grpc::transport::{Charge, Reply, Service as _, refuse_web_pages};
 use serde_json::json;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
@@ -72,13 +72,22 @@ pub(crate) async fn answer(connection: &Session, request: Request<impl Incoming>
     {
         return response(status, Either::Left(text.into()));
     }
-    call(connection, request)
-        .await
-        .unwrap_or_else(|status| failure(&status))
+    let method = match methods::by_json_path(request.uri().path()) {
+        Ok(method) => method,
+        Err(status) => return failure(&status, error_of_call),
+    };
+    let called = call(connection, method, request).await;
+    called.unwrap_or_else(|status| match method.handler {
+        Handler::Unary(_) => failure(&status, error_of_call),
+        Handler::Stream(_) => failure(&status, error_of_stream),
+    })
 }
 
-async fn call(connection: &Session, request: Request<impl Incoming>) -> Result<Response<Body>, Status> {
-    let method = methods::by_json_path(request.uri().path())?;
+async fn call(
+    connection: &Session,
+    method: &'static Method,
+    request: Request<impl Incoming>,
+) -> Result<Response<Body>, Status> {
     if request.method() != Verb::POST {
         return Err(Status::unimplemented("Method Not Allowed"));
     }
@@ -102,12 +111,16 @@ async fn call(connection: &Session, request: Request<impl Incoming>) -> Result<R
         }
         Handler::Stream(handler) => {
             let ((replies, mut replied), (lines, receiver)) = (mpsc::channel(1), mpsc::channel(1));
+            // A failure before the first response decides the HTTP status.
+            let (fail_early, failed_early) = oneshot::channel();
             tokio::spawn(async move {
+                let mut fail_early = Some(fail_early);
                 let translate = async {
                     while let Some(reply) = replied.recv().await {
                         let line = to_json(&session, method, reply, ["{\"result\":", "}\n"]).await?;
                         // Some clients take each chunk of HTTP for one response.
                         let line = line.into_bytes(&session.budget).await?;
+                        fail_early = None;
                         let _ = timeout(WAIT_MAX, lines.send(line))
                             .await
                             .map_err(|_| Status::unavailable("the client does not read"))?;
@@ -121,14 +134,15 @@ async fn call(connection: &Session, request: Request<impl Incoming>) -> Result<R
                     () = lines.closed() => return,
                 };
                 if let Err(status) = ended.and_then(|(handled, ())| handled) {
-                    let error = json!({ "code": status.code() as i32, "grpc_code": status.code() as i32, "message": status.message() });
-                    let _ = timeout(
-                        WAIT_MAX,
-                        lines.send(format!("{}\n", json!({ "error": error })).into()),
-                    )
-                    .await;
+                    match fail_early {
+                        Some(fail_early) => _ = fail_early.send(status),
+                        None => _ = timeout(WAIT_MAX, lines.send(error_of_stream(&status).into())).await,
+                    }
                 }
             });
+            if let Ok(status) = failed_early.await {
+                return Err(status);
+            }
             Either::Right(Lines(receiver))
         }
     };
@@ -200,7 +214,19 @@ fn response(status: StatusCode, body: Body) -> Response<Body> {
 }
 
 /// Clients of older versions of etcd look for the text under `error`.
-fn failure(status: &Status) -> Response<Body> {
+fn error_of_call(status: &Status) -> String {
+    json!({ "error": status.message(), "code": status.code() as i32, "message": status.message() })
+        .to_string()
+}
+
+/// The last line of a stream.
+fn error_of_stream(status: &Status) -> String {
+    let code = status.code() as i32;
+    let error = json!({ "code": code, "grpc_code": code, "message": status.message() });
+    format!("{}\n", json!({ "error": error }))
+}
+
+fn failure(status: &Status, text: fn(&Status) -> String) -> Response<Body> {
     let http_status = match status.code() {
         Code::InvalidArgument | Code::OutOfRange | Code::FailedPrecondition => StatusCode::BAD_REQUEST,
         Code::Unauthenticated => StatusCode::UNAUTHORIZED,
@@ -213,9 +239,7 @@ fn failure(status: &Status) -> Response<Body> {
         Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     };
-    let text =
-        json!({ "error": status.message(), "code": status.code() as i32, "message": status.message() });
-    response(http_status, Either::Left(text.to_string().into()))
+    response(http_status, Either::Left(text(status).into()))
 }
 
 /// A body that a task sends piece by piece.

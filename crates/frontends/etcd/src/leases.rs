@@ -5,11 +5,11 @@
 
 use std::collections::VecDeque;
 use std::pin::pin;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::future::Either;
 use futures_util::stream::{FuturesOrdered, FuturesUnordered, StreamExt};
-use quorate_api::etcd::Call;
+use quorate_api::etcd::{Call, may_write_all};
 use quorate_api::ordered::ReadFrom;
 use quorate_grpc::Pending;
 use quorate_grpc::transport::{Reply, Spool};
@@ -20,7 +20,7 @@ use quorate_model_etcd::messages::etcd::{
 use quorate_model_etcd::messages::inner::{LeaseCall, LeaseStatus, LeasesPage, LeasesQuery, Revoke, State};
 use quorate_model_etcd::{Error, GRACE_MS, Read, Write, granted_ttl};
 use ring::rand::{SecureRandom, SystemRandom};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tonic::Status;
 
 use crate::errors::{self, refusal};
@@ -79,15 +79,16 @@ pub(crate) async fn keep_alive(
     mut responses: Responses<'_>,
 ) -> Result<(), Status> {
     let (mut renewals, mut done, mut has_requests) = (Renewals::default(), VecDeque::new(), true);
-    loop {
+    let mut leader_lost = pin!(session.leader_lost());
+    while has_requests || renewals.len() > 0 {
         tokio::select! {
             biased;
+            status = &mut leader_lost => return Err(status),
             request = requests.next(), if has_requests && renewals.len() < RENEWALS_MAX => match request? {
                 Some(LeaseId { id }) => renewals.begin(session, id),
                 None => has_requests = false,
             },
             Some(renewal) = renewals.next() => done.push_back(renewal?),
-            else => return Ok(()),
         }
         while let Some(renewal) = done.pop_front() {
             let mut send = pin!(responses.send(session, renewal.response(session)?));
@@ -101,6 +102,7 @@ pub(crate) async fn keep_alive(
             }
         }
     }
+    Ok(())
 }
 
 type Renewing<'a> = Pending<'a, Result<Renewal, Status>>;
@@ -120,8 +122,10 @@ impl<'a> Renewals<'a> {
     }
 
     fn begin(&mut self, session: &'a Session, id: i64) {
-        let mut renewing: Renewing<'a> =
-            Box::pin(async move { renew(session, id).await?.unless_late(session).await });
+        let mut renewing: Renewing<'a> = Box::pin(async move {
+            check_keys(session, id).await?;
+            renew(session, id).await?.unless_late(session).await
+        });
         self.ordered.push_back(Box::pin(async move {
             match timeout(PASSED_AFTER, &mut renewing).await {
                 Ok(renewal) => Either::Left(renewal),
@@ -144,6 +148,20 @@ impl<'a> Renewals<'a> {
             }
         }
     }
+}
+
+/// Fails unless the client may write all keys of a lease. Otherwise it could keep another user's lock alive.
+async fn check_keys(session: &Session, id: i64) -> Result<(), Status> {
+    if may_write_all(&*session.user()?, &session.tenant.key_space.name) {
+        return Ok(());
+    }
+    // As in etcd, the local replica's keys count, however old they are. A renewal must wait for no write.
+    let (node, any_revision) = (session.as_node(), |_: &LeaseStatus| i64::MAX);
+    let status = Box::pin(node.read_serializable(listing(id), session.nearest(), any_revision)).await?;
+    let keys = status.keys.into_iter().map(|key| (key, Default::default()));
+    Box::pin(session.call(Call::MayWrite(keys.collect())))
+        .await
+        .map(drop)
 }
 
 async fn renew(session: &Session, id: i64) -> Result<Renewal, Status> {
@@ -193,13 +211,17 @@ impl Renewal {
     }
 }
 
-/// Reads a lease with its keys. The caller must check the client's permissions for them.
-async fn with_keys(session: &Session, id: i64) -> Result<LeaseStatus, Status> {
-    let call = LeaseCall {
+/// The read of a lease with its keys.
+fn listing(id: i64) -> Read {
+    Read::Lease(LeaseCall {
         lists_keys: true,
         ..call_on(id)
-    };
-    session.as_node().read(Read::Lease(call), ReadFrom::Leader).await
+    })
+}
+
+/// The caller must check the client's permissions for the keys.
+async fn with_keys(session: &Session, id: i64) -> Result<LeaseStatus, Status> {
+    session.as_node().read(listing(id), ReadFrom::Leader).await
 }
 
 pub(crate) async fn time_to_live(

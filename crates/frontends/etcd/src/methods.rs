@@ -166,12 +166,27 @@ impl Method {
     ) -> Result<(Session, usize), Status> {
         // Enough for a name and a password.
         const WITHOUT_LOGIN_BYTES_MAX: usize = 1 << 10;
+        // Enough for a range of the longest keys.
+        const REFUSED_WATCH_BYTES_MAX: usize = 24 << 10;
         // As in etcd, a request that is a little too large is read, and gets an error that its client recognizes.
         const EXCESS_BYTES: usize = 512 << 10;
         if self.name.starts_with("Auth/") || self.name.starts_with("Health/") {
-            return Ok((connection.clone(), WITHOUT_LOGIN_BYTES_MAX));
+            let session = connection.anonymous(headers);
+            session.check_leader().await?;
+            return Ok((session, WITHOUT_LOGIN_BYTES_MAX));
         }
-        let mut session = connection.logged_in(headers).await?;
+        let mut session = match connection.logged_in(headers).await {
+            // Clients log in again when a watch is refused, but not when its stream fails.
+            Err(status) if self.name == "Watch/Watch" && errors::needs_login(&status) => {
+                let session = Session {
+                    failed_login: Some(status),
+                    ..connection.anonymous(headers)
+                };
+                return Ok((session, REFUSED_WATCH_BYTES_MAX));
+            }
+            session => session?,
+        };
+        session.check_leader().await?;
         // A stream cannot be repeated if its key space turns out to have been replaced.
         if matches!(self.handler, Handler::Stream(_))
             && !session.is_leaderless()

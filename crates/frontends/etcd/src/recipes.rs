@@ -422,8 +422,9 @@ pub(crate) async fn observe(
         }
         let watch = changes.as_mut().expect("a read has begun the watch");
         let changed = tokio::select! {
-            changed = watch.next() => changed?,
+            biased;
             status = responses.cancelled() => return Err(status),
+            changed = watch.next() => changed?,
         };
         changes.take_if(|_| changed.is_none());
         revisions = changed.unwrap_or(vec![0]);

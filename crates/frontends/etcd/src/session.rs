@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use http::HeaderMap;
 use prost::Message;
@@ -15,7 +15,7 @@ use quorate_model_etcd::messages::etcd::{Empty, ResponseHeader};
 use quorate_model_etcd::messages::inner::State;
 use quorate_model_etcd::{Error, Name, Read, Write, decode_answer};
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 
 use crate::errors::{self, refusal};
@@ -23,6 +23,9 @@ use crate::node::{Caller, Facts, Login};
 use crate::server::Server;
 use crate::tenant::{Slot, Tenant};
 use crate::tokens;
+
+/// How often a stream with `hasleader` checks that there is one.
+const LEADER_CHECK: Duration = Duration::from_secs(1);
 
 /// A connection's state. Each call has a copy, with what the call's headers say.
 #[derive(Clone)]
@@ -34,8 +37,10 @@ pub(crate) struct Session {
     pub(crate) slot: Arc<OnceLock<Option<Slot>>>,
     pub(crate) budget: Arc<Budget>,
     pub(crate) is_encrypted: bool,
-    /// The client wants its streams to end when the node loses the leader, so that it can go elsewhere.
+    /// The client wants its calls to fail when the node has no leader, so that it can go elsewhere.
     pub(crate) needs_leader: bool,
+    /// Why the client has no user. Only a watch stream is admitted so, and then refuses each watch.
+    pub(crate) failed_login: Option<Status>,
     /// Rises when the node shuts down, and streams are to end.
     pub(crate) is_closing: watch::Receiver<bool>,
 }
@@ -45,14 +50,25 @@ pub(crate) fn wall_ms() -> u64 {
     since.map_or(0, |since| since.as_millis() as u64)
 }
 
+fn needs_leader(headers: &HeaderMap) -> bool {
+    ["hasleader", "grpc-metadata-hasleader"]
+        .iter()
+        .any(|name| headers.get(*name).is_some_and(|value| value == "true"))
+}
+
 impl Session {
+    /// The session of a call with these headers, whoever its client is.
+    pub(crate) fn anonymous(&self, headers: &HeaderMap) -> Self {
+        Self {
+            needs_leader: needs_leader(headers),
+            ..self.clone()
+        }
+    }
+
     /// The session of a call with these headers. It fails if the client cannot have a user, so that such a client gets no
     /// memory for its request.
     pub(crate) async fn logged_in(&self, headers: &HeaderMap) -> Result<Self, Status> {
-        let mut session = self.clone();
-        session.needs_leader = ["hasleader", "grpc-metadata-hasleader"]
-            .iter()
-            .any(|name| headers.get(*name).is_some_and(|value| value == "true"));
+        let mut session = self.anonymous(headers);
         let token = [
             "token",
             "authorization",
@@ -219,6 +235,31 @@ impl Session {
             self.tenant.has_caught_up.store(true, Relaxed);
         }
         ReadFrom::Stale
+    }
+
+    /// Fails if the client needs a leader, and the node finds none. It waits for an election first.
+    pub(crate) async fn check_leader(&self) -> Result<(), Status> {
+        if !self.needs_leader || self.facts().leader != 0 {
+            return Ok(());
+        }
+        let node = self.as_node();
+        match Box::pin(node.read::<State>(Read::State(Empty {}), ReadFrom::Follower)).await {
+            Err(status) if status.code() == Code::Unavailable => Err(status),
+            _ => Ok(()),
+        }
+    }
+
+    /// Waits until [`Self::check_leader`] fails, which ends even an idle stream.
+    pub(crate) async fn leader_lost(&self) -> Status {
+        if !self.needs_leader {
+            return std::future::pending().await;
+        }
+        loop {
+            sleep(LEADER_CHECK).await;
+            if let Err(status) = self.check_leader().await {
+                return status;
+            }
+        }
     }
 
     /// Whether a call that etcd serves without a majority is to go on after this failure.

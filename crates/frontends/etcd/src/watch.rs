@@ -4,6 +4,7 @@
 //! overtake any.
 
 use std::collections::{BTreeMap, HashMap};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -63,6 +64,10 @@ pub(crate) async fn serve<'a>(
     mut requests: Requests,
     responses: Responses<'a>,
 ) -> Result<(), Status> {
+    if let Some(status) = &session.failed_login {
+        return refuse_all(session, requests, responses, reason(status.clone())?).await;
+    }
+    let mut leader_lost = pin!(session.leader_lost());
     let mut stream = Stream {
         session,
         responses,
@@ -79,7 +84,11 @@ pub(crate) async fn serve<'a>(
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut feed_revision, mut has_requests) = (session.tenant.feed().revision.subscribe(), true);
     loop {
+        // A random choice would keep the simulator from replaying a seed.
         tokio::select! {
+            biased;
+            status = stream.responses.cancelled() => return Err(status),
+            status = &mut leader_lost => return Err(status),
             // The watches live on when the client closes its side.
             request = requests.next(), if has_requests => {
                 let (mut together, mut bytes, mut next) = (Vec::new(), 0, Some(request));
@@ -90,13 +99,45 @@ pub(crate) async fn serve<'a>(
                     next = (has_requests && bytes < TOGETHER_BYTES).then(|| requests.next().now_or_never()).flatten();
                 }
                 stream.take_all(together).await?;
+                // Endless requests must not starve the events.
+                if let Some(id) = stream.subscription.ready().now_or_never() {
+                    stream.deliver(id?).await?;
+                }
             }
-            id = stream.subscription.ready() => stream.deliver(id?).await?,
             _ = ticks.tick() => stream.report_quiet_watches().await?,
+            id = stream.subscription.ready() => stream.deliver(id?).await?,
             _ = feed_revision.changed(), if stream.awaited.is_some() => {}
-            status = stream.responses.cancelled() => return Err(status),
         }
         stream.report_progress().await?;
+    }
+}
+
+/// Serves the stream of a client that has no user.
+async fn refuse_all(
+    session: &Session,
+    mut requests: Requests,
+    mut responses: Responses<'_>,
+    reason: String,
+) -> Result<(), Status> {
+    while let Some(WatchRequest { create_request, .. }) = requests.next().await? {
+        if create_request.is_some() {
+            responses
+                .send(session, refusal(session, 0, reason.clone()))
+                .await?;
+        }
+    }
+    Ok(())
+}
+
+/// The response for a watch that is not created.
+fn refusal(session: &Session, revision: i64, cancel_reason: String) -> WatchResponse {
+    WatchResponse {
+        header: session.header(revision),
+        watch_id: NO_WATCH,
+        created: true,
+        canceled: true,
+        cancel_reason,
+        ..WatchResponse::default()
     }
 }
 
@@ -156,14 +197,7 @@ impl Stream<'_> {
     async fn take(&mut self, request: WatchRequest, revision: i64, is_allowed: bool) -> Result<(), Status> {
         if let Some(create) = request.create_request {
             if let Err(cancel_reason) = self.create(create, revision, is_allowed).await? {
-                let response = self.response(NO_WATCH, revision);
-                self.send(WatchResponse {
-                    created: true,
-                    canceled: true,
-                    cancel_reason,
-                    ..response
-                })
-                .await?;
+                self.send(refusal(self.session, revision, cancel_reason)).await?;
             }
         } else if let Some(cancel) = request.cancel_request {
             if let Some(id) = self.by_watch_id.remove(&cancel.watch_id) {

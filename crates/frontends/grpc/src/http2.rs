@@ -87,8 +87,9 @@ pub async fn serve_connection<S: Service>(
     let pings = connection.ping_pong().expect("nobody else takes the pings");
     let calls = async {
         tokio::select! {
-            () = accept_calls(&mut connection, &service, &budget) => return,
+            biased;
             () = service.closing() => {}
+            () = accept_calls(&mut connection, &service, &budget) => return,
         }
         connection.graceful_shutdown();
         if timeout(STREAM_GRACE, accept_calls(&mut connection, &service, &budget))
@@ -100,8 +101,9 @@ pub async fn serve_connection<S: Service>(
         }
     };
     tokio::select! {
-        () = calls => {}
+        biased;
         () = until_unwanted(&*service, pings) => {}
+        () = calls => {}
     }
 }
 

@@ -36,6 +36,10 @@ fn watches_locks_and_liveness_outlast_the_loss_of_the_majority() {
     // Go's client would take `no leader` as final.
     assert_eq!(etcd.all()["message"], "etcdserver: request timed out");
     assert_eq!(etcd.call("kv/range", serializable.clone())["count"], "1");
+    for (path, body) in [("kv/range", &serializable), ("auth/status", &json!({}))] {
+        let refused = super::Responses::of(etcd.open_with("hasleader: true\r\n", path, body)).next();
+        assert_eq!(refused["message"], "etcdserver: no leader", "{path}");
+    }
     assert_eq!(
         etcd.call("lease/leases", json!({}))["leases"]
             .as_array()

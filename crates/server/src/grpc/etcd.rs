@@ -95,7 +95,6 @@ impl Node for ThisNode {
         let [term, commit, applied] = replica.map_or([0; 3], |row| [row.term, row.commit, row.applied]);
         Facts {
             is_supported: status.is_some_and(|status| status.cluster_version >= Feature::Etcd.since()),
-            is_serving: self.0.shared.serving().is_ok(),
             is_disk_full: status.is_some_and(|status| status.disk_full),
             is_catching_up: status.is_none()
                 || region.is_none()
