@@ -60,6 +60,8 @@ mod cross_shard;
 #[path = "../../../sim/tests/lab/databases.rs"]
 #[allow(dead_code, unused_imports, reason = "its tests are not compiled here")]
 mod databases;
+#[path = "../../../sim/tests/lab/etcd_clients/mod.rs"]
+mod etcd_clients;
 #[path = "../../../sim/tests/lab/etcd_key_spaces.rs"]
 #[allow(dead_code, unused_imports, reason = "its tests are not compiled here")]
 mod etcd_key_spaces;
@@ -276,9 +278,10 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
             7 => log_losses::cut_earlier_segment_at_each_byte(),
             _ => log_set::crash_at_each_step(),
         }),
-        "admission" | "archives" | "bad-disks" | "batches" | "databases" | "etcd-key-spaces"
-        | "etcd-leases" | "example" | "key-spaces" | "locks" | "merges" | "one-phase" | "recovery"
-        | "repairs" | "routes" | "scenes" | "schedulers" | "sizes" | "slow-links" | "timing" | "zones" => {
+        "admission" | "archives" | "bad-disks" | "batches" | "databases" | "etcd-clients"
+        | "etcd-key-spaces" | "etcd-leases" | "example" | "key-spaces" | "locks" | "merges" | "one-phase"
+        | "recovery" | "repairs" | "routes" | "scenes" | "schedulers" | "sizes" | "slow-links" | "timing"
+        | "zones" => {
             let mut result = Ok(());
             component(&mut || {
                 result = match seed % 4 {
@@ -295,6 +298,7 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
                     _ if suite == "slow-links" => play_in_turn(slow_links::SCENES, seed),
                     _ if suite == "timing" => timing::cut_off_a_patient_leader(seed),
                     _ if suite == "key-spaces" => key_spaces::run(seed),
+                    _ if suite == "etcd-clients" => etcd_clients::run(seed),
                     _ if suite == "etcd-key-spaces" => etcd_key_spaces::run(seed),
                     _ if suite == "etcd-leases" => etcd_leases::run(seed),
                     _ if suite == "example" => example_model::run(seed),
@@ -372,6 +376,7 @@ fn seeds(options: &Options, suite: &str) -> u64 {
         "batches" => 2 * batches::all().len() as u64,
         "holds" => store_scenes().len() as u64,
         "key-spaces" => 64,
+        "etcd-clients" => 60,
         "etcd-key-spaces" => 8,
         "etcd-leases" => 12,
         "locks" => 12,

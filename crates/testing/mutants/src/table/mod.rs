@@ -68,6 +68,7 @@ mod zones;
 /// - `health`: which replicas count as current, and whether a node may stop, `crates/cluster/models/tests/store/health.rs`
 /// - `holds`: the scenes of holds, jobs and the fast path, `crates/cluster/models/tests/store`
 /// - `databases`: a database gets a shard of its own, `crates/testing/sim/tests/lab/databases.rs`
+/// - `etcd-clients`: etcd's front end, with clients that hold locks and watch, `crates/testing/sim/tests/lab/etcd_clients`
 /// - `etcd-key-spaces`: creations and deletions, `crates/testing/sim/tests/lab/etcd_key_spaces.rs`
 /// - `etcd-leases`: leases while the leadership changes, `crates/testing/sim/tests/lab/etcd_leases.rs`
 /// - `example`: the example model, with its long polls and its expiry, `crates/testing/sim/tests/lab/example_model.rs`
@@ -90,7 +91,7 @@ mod zones;
 /// - `usage`: loads, sizes and disks on a model of a cluster, `crates/cluster/controller/tests/usage`
 /// - `workers`: a store's workers and their logs, `crates/testing/sim/tests/workers.rs` and `crates/replication/storage/tests/log_set.rs`
 /// - `zones`: stores in zones join, drain and die, `crates/testing/sim/tests/lab/zones.rs`
-pub const COMPONENT_SUITES: [&str; 34] = [
+pub const COMPONENT_SUITES: [&str; 35] = [
     "admission",
     "bad-disks",
     "archiver",
@@ -99,6 +100,7 @@ pub const COMPONENT_SUITES: [&str; 34] = [
     "controller",
     "core",
     "databases",
+    "etcd-clients",
     "etcd-key-spaces",
     "etcd-leases",
     "example",

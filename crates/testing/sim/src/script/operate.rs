@@ -5,7 +5,7 @@ use quorate_proto::{
     Answer, Config, ControlQuery, ForwardBody, KeySpace, Manage, Region, Service, Session, ShardRow,
     StoreRow, decode_store_rows,
 };
-use quorate_store::{ClientOutcome, RequestId, Target};
+use quorate_store::{ClientOutcome, ReadFrom, RequestId, Target};
 
 use crate::operators::Intent;
 use crate::world::World;
@@ -29,12 +29,17 @@ impl World {
             .send(&mut self.cluster, node, target, body, None)
     }
 
-    /// As [`World::request`], for a read that the node's own replica may answer.
-    pub fn request_follower(&mut self, node: usize, target: Target, body: ForwardBody) -> RequestId {
-        let via = (node, quorate_store::ReadFrom::Follower);
+    /// As [`World::request`], and says which replicas may answer a read.
+    pub fn request_from(
+        &mut self,
+        node: usize,
+        from: ReadFrom,
+        target: Target,
+        body: ForwardBody,
+    ) -> RequestId {
         self.operators
             .shards
-            .send_to(&mut self.cluster, via, target, body, None)
+            .send_to(&mut self.cluster, (node, from), target, body, None)
     }
 
     /// As [`World::request`], for a write under a session.

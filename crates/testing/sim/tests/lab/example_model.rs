@@ -9,7 +9,7 @@ use quorate_request::Address;
 use quorate_sim::script::MILLISECOND;
 use quorate_sim::{SECOND, Setup, Violation, World};
 use quorate_storage::StoreId;
-use quorate_store::{ClientOutcome, RequestId, Target};
+use quorate_store::{ClientOutcome, ReadFrom, RequestId, Target};
 
 use super::key_spaces::{ask, five, key, outcome, scene_tests, send, split};
 use super::support::{CLUSTER_SEEDS, Chance, close, row, split_in_two};
@@ -94,7 +94,7 @@ impl History {
             None => registry::get(&key(n)),
         };
         let id = match chance.percent(50) {
-            true => world.request_follower(node, Target::of_ordered(&body), body),
+            true => world.request_from(node, ReadFrom::Follower, Target::of_ordered(&body), body),
             false => send(world, node, body),
         };
         self.open.push(Open {
@@ -200,11 +200,12 @@ fn a_watch_waits_for_a_change(seed: u64) -> Result<(), Violation> {
     let revision = put(&mut world, 0, None)?;
     world.run_for(SECOND / 2)?;
     let body = registry::watch(&key(0), revision);
-    let watch_everywhere = |world: &mut World, body: &ForwardBody| {
-        Vec::from_iter(
-            (0..5).map(|node| world.request_follower(node, Target::of_ordered(body), body.clone())),
-        )
-    };
+    let watch_everywhere =
+        |world: &mut World, body: &ForwardBody| {
+            Vec::from_iter((0..5).map(|node| {
+                world.request_from(node, ReadFrom::Follower, Target::of_ordered(body), body.clone())
+            }))
+        };
     let watches = watch_everywhere(&mut world, &body);
     world.run_for(SECOND)?;
     assert!(
@@ -237,7 +238,7 @@ fn a_hibernating_shard_keeps_watches_and_wakes_for_expiry(seed: u64) -> Result<(
     let sleeps = |world: &World| world.replica(leader, shard).is_some_and(|replica| replica.asleep);
     world.wait_until("the shard hibernates", 5 * SECOND, sleeps)?;
     let body = registry::watch(&key(1), revision);
-    let watch = world.request_follower(follower, Target::of_ordered(&body), body);
+    let watch = world.request_from(follower, ReadFrom::Follower, Target::of_ordered(&body), body);
     world.run_for(100 * MILLISECOND)?;
     world.wait_until("the shard hibernates again", SECOND + SECOND / 2, sleeps)?;
     assert_eq!(world.told(watch), None);

@@ -25,6 +25,7 @@ mod bugs;
 mod controller;
 mod controllers;
 mod databases;
+mod etcd_clients;
 mod etcd_key_spaces;
 mod etcd_leases;
 mod example_model;
