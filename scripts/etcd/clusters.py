@@ -4,16 +4,20 @@ import json
 import os
 import random
 import signal
+import socket
 import subprocess
 import time
+import urllib.error
 import urllib.request
 from concurrent.futures import Future, wait
 from typing import Any, Self
 
 from nodes import Nodes, free_base, until
 
-API_OFFSET, PEER_OFFSET = 10, 100
+API_OFFSET, PEER_OFFSET, HTTP_OFFSET = 10, 100, 200
 GROUP_BASE = 7000
+REQUEST_LIMIT_MIN = 1024
+PASSWORD = "sesame"
 
 
 def iptables(rule: str) -> None:
@@ -33,6 +37,8 @@ class Cluster(Nodes):
         super().__init__(free_base(count), count)
         self.binary, self.progress_ms, self.cuttable = binary, progress_ms, cuttable
         self.more_flags: list[str] = []
+        self.killed: list[int] = []
+        self.cut_links: set[frozenset[int]] = set()
 
     def __enter__(self) -> Self:
         try:
@@ -69,6 +75,17 @@ class Cluster(Nodes):
         self.flags = ["--etcd-listen", self.address(number), "--etcd-progress-ms", str(self.progress_ms), *self.more_flags]
         self.start(*self.launcher(number), self.binary, only=number)
 
+    def configure(self, tick_ms: int, election_ticks: int, txn_ops: int, request_bytes: int) -> None:
+        """For the nodes that start from now on. Each has a replica, as each member of etcd does."""
+        self.more_flags = [f"--tick-ms={tick_ms}", f"--election-ticks={election_ticks}", f"--replicas={len(self.numbers)}"]
+        self.more_flags += [f"--etcd-txn-ops-max={txn_ops}", f"--etcd-request-bytes-max={max(request_bytes, REQUEST_LIMIT_MIN)}"]
+
+    def set_quota(self, size: int) -> None:
+        self.run("ctl", "etcd", "quota", "default", str(size))
+
+    def metrics_url(self, number: int) -> str:
+        return f"http://127.0.0.1:{self.port(number) + HTTP_OFFSET}"
+
     def command(self, *words: str) -> list[str]:
         return [self.binary, *words, "--endpoints", self.endpoints()]
 
@@ -78,6 +95,21 @@ class Cluster(Nodes):
     def bind(self, name: str, *rules: str) -> None:
         """Makes a user for the key space of the same name."""
         self.run("shell", "ACL", "SETUSER", name, "on", f"etcd={name}", "~*", "+@all", *rules)
+
+    def add_users(self) -> None:
+        """Demands a login. `root` may do anything, `writer` may read and write the keys that begin with `a`, and `reader` read them."""
+        for name, rules in {"root": "~* +@all", "writer": "~a* +get +set +del", "reader": "~a* +get"}.items():
+            self.run("shell", "ACL", "SETUSER", name, "on", f">{PASSWORD}", "etcd=default", *rules.split())
+        self.run("shell", "ACL", "SETUSER", "default", "resetpass", f">{PASSWORD}")
+
+        def refuses(number: int) -> bool:
+            try:
+                post(f"http://{self.address(number)}/v3/kv/range", {"key": "AA=="})
+            except urllib.error.HTTPError:
+                return True
+            return False
+
+        until("all nodes demand a login", lambda: all(map(refuses, self.numbers)), 60)
 
     def check_alive(self) -> None:
         for number, process in self.processes.items():
@@ -96,6 +128,24 @@ class Cluster(Nodes):
             return True
 
         until("all nodes serve", lambda: all(map(serves, self.numbers)), 60)
+
+    def wait_listening(self, number: int) -> None:
+        def listens() -> bool:
+            if self.processes[number].poll() is not None:
+                raise SystemExit(f"node {number} has ended: {self.log(number)[-2000:]}")
+            with socket.socket() as probe:
+                return probe.connect_ex(("127.0.0.1", self.port(number) + API_OFFSET)) == 0
+
+        until(f"node {number} listens", listens, 60)
+
+    def set_link(self, one: int, other: int, is_cut: bool) -> None:
+        """Drops all packets between two nodes, or stops that."""
+        link = frozenset((one, other))
+        if is_cut != (link in self.cut_links):
+            self.cut_links ^= {link}
+            for caller, called in ((one, other), (other, one)):
+                match = f"-p tcp -m connmark --mark {caller} -m multiport --ports {self.port(called) + PEER_OFFSET}"
+                iptables(f"{'-A' if is_cut else '-D'} INPUT {match} -j DROP")
 
     def strike(self, fault: str, number: int, seconds: float) -> None:
         """A kill, a pause or a partition, and the recovery from it. A node that is cut off still hears its clients."""
@@ -117,6 +167,22 @@ class Cluster(Nodes):
             iptables("--flush INPUT")
         self.wait_serving()
 
+    def lose_majority(self, fault: str, survivor: int) -> None:
+        """Kills or pauses the other nodes, until `recover`."""
+        for number, process in self.processes.items():
+            if number != survivor:
+                process.send_signal(signal.SIGKILL if fault == "kill" else signal.SIGSTOP)
+                if fault == "kill":
+                    process.wait()
+                    self.killed.append(number)
+
+    def recover(self) -> None:
+        while self.killed:
+            self.launch(self.killed.pop())
+        for process in self.processes.values():
+            process.send_signal(signal.SIGCONT)
+        self.wait_serving()
+
     def strike_until(self, end: Future[str], faults: list[str], chance: random.Random, rest: float) -> int:
         """Each fault strikes every node in turn, and so the leader too. Returns their number."""
         count, first = 0, chance.randrange(len(self.numbers))
@@ -132,12 +198,37 @@ class Cluster(Nodes):
 class Etcd(Cluster):
     """The same of a real etcd."""
 
+    def configure(self, tick_ms: int, election_ticks: int, txn_ops: int, request_bytes: int) -> None:
+        self.more_flags = [f"--heartbeat-interval={tick_ms}", f"--election-timeout={tick_ms * election_ticks}"]
+        self.more_flags += [f"--max-txn-ops={txn_ops}", f"--max-request-bytes={request_bytes}"]
+
+    def set_quota(self, size: int) -> None:
+        """etcd takes it only at its start."""
+        self.more_flags.append(f"--quota-backend-bytes={size}")
+        self.kill()
+        for number in self.numbers:
+            self.launch(number)
+        self.wait_serving()
+
+    def metrics_url(self, number: int) -> str:
+        return f"http://{self.address(number)}"
+
+    def add_users(self) -> None:
+        url = f"http://{self.address(1)}/v3/auth"
+        for name, access in {"root": "", "writer": "READWRITE", "reader": "READ"}.items():
+            post(f"{url}/user/add", {"name": name, "password": PASSWORD})
+            post(f"{url}/role/add", {"name": name})
+            post(f"{url}/user/grant", {"user": name, "role": name})
+            if access:
+                post(f"{url}/role/grant", {"name": name, "perm": {"permType": access, "key": "YQ==", "range_end": "Yg=="}})
+        post(f"{url}/enable", {})
+
     def launch(self, number: int) -> None:
         peers = {one: f"http://127.0.0.1:{self.port(one) + PEER_OFFSET}" for one in self.numbers}
         words = [*self.launcher(number), self.binary, f"--name={number}", f"--data-dir={self.directory}/{number}", "--log-level=warn"]
         words += [f"--{flag}-client-urls=http://{self.address(number)}" for flag in ("listen", "advertise")]
         words += [f"--{flag}-peer-urls={peers[number]}" for flag in ("listen", "initial-advertise")]
         words += ["--initial-cluster=" + ",".join(f"{one}={url}" for one, url in peers.items())]
-        words += [f"--watch-progress-notify-interval={self.progress_ms}ms"]
+        words += [f"--watch-progress-notify-interval={self.progress_ms}ms", *self.more_flags]
         with open(self.directory / f"{number}.log", "a") as log:
             self.processes[number] = subprocess.Popen(words, stdout=log, stderr=log, env={"PATH": os.environ["PATH"]})
