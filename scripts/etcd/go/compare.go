@@ -21,6 +21,7 @@ import (
 
 var (
 	programs  = flag.Int("programs", 40, "how many random programs to compare")
+	mode      = flag.String("mode", "plain", "of the comparison: plain, spread, tokens or outage")
 	testsEtcd = flag.Bool("on-etcd", false, "the cluster under test is etcd too")
 )
 
@@ -35,8 +36,10 @@ var everything = &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}
 
 type comparer struct {
 	generator
+	clusters          [2][]*server // the reference comes second
 	tested, reference *server
-	diverged          bool // the two stores no longer hold the same
+	user              string // who sends the next calls, if not root
+	diverged          bool   // the two stores no longer hold the same
 	counted           map[string]int
 	differences       map[string]int    // by their kind
 	examples          map[string]string // the shortest of each kind
@@ -46,18 +49,26 @@ type comparer struct {
 
 func compare() {
 	fmt.Println("seed", *seed)
-	var nodes []*server
-	for _, address := range endpoints() {
-		nodes = append(nodes, dial(address))
-	}
 	c := &comparer{
 		generator: generator{Rand: rand.New(rand.NewPCG(*seed, 0)), revision: 1},
-		tested:    nodes[0], reference: dial(*referenceList),
-		counted: map[string]int{}, differences: map[string]int{}, examples: map[string]string{}, fragile: map[int64]bool{},
+		counted:   map[string]int{}, differences: map[string]int{}, examples: map[string]string{}, fragile: map[int64]bool{},
 	}
-	parts := []func(){c.emptyStore, c.badInput, c.ownLimits, c.gateway, c.longRanges, c.expiry, c.locks, c.elections, func() { c.ownWrites(nodes) }}
-	for _, part := range append(parts, slices.Repeat([]func(){c.program}, *programs)...) {
-		c.tested = pick(&c.generator, nodes...)
+	for i, list := range []string{*endpointList, *referenceList} {
+		for address := range strings.SplitSeq(list, ",") {
+			c.clusters[i] = append(c.clusters[i], dial(address))
+		}
+	}
+	parts := []func(){c.emptyStore, c.badInput, c.ownLimits, c.gateway, c.longRanges, c.expiry, c.locks, c.elections, c.ownWrites}
+	parts = append(parts, slices.Repeat([]func(){c.program}, *programs)...)
+	switch *mode {
+	case "tokens":
+		c.logIn()
+		parts = slices.Insert(parts, 1, c.refusals)
+	case "outage":
+		parts = c.outages()
+	}
+	for _, part := range parts {
+		c.chooseNodes()
 		// From here on, not even its serializable reads may be stale.
 		revisionOf(c.tested)
 		part()
@@ -73,6 +84,26 @@ func compare() {
 	}
 	want(len(c.differences) == 0, "%d kinds of difference, with the seed %d", len(c.differences), *seed)
 	fmt.Println("no difference")
+}
+
+// chooseNodes takes any node of each side. That of etcd is made to catch up, so that its answer is the only right one.
+func (c *comparer) chooseNodes() {
+	c.tested, c.reference = pick(&c.generator, c.clusters[0]...), pick(&c.generator, c.clusters[1]...)
+	revisionOf(c.reference)
+}
+
+// mayBeStale tells the requests that a member of etcd answers from its own state. A body of JSON alone counts as one.
+func mayBeStale(request proto.Message) bool {
+	switch r := request.(type) {
+	case *pb.RangeRequest:
+		return r.Serializable
+	case *pb.TxnRequest:
+		return !slices.ContainsFunc(slices.Concat(r.Success, r.Failure), func(op *pb.RequestOp) bool { return !op.GetRequestRange().GetSerializable() })
+	case *pb.LeaseLeasesRequest, *pb.LeaseKeepAliveRequest, *pb.LeaseTimeToLiveRequest, *pb.AlarmRequest, nil:
+		// Of some, only the header is local.
+		return true
+	}
+	return false
 }
 
 // judge reports whether the answers are equal, and records them if not.
@@ -105,8 +136,19 @@ func (c *comparer) bothByJSON(m method, request proto.Message) answer {
 }
 
 func (c *comparer) exchange(m method, what, text string, request proto.Message, send func(*server) answer) answer {
-	c.counted[what]++
-	reference, tested := send(c.reference), send(c.tested)
+	if *mode == "spread" {
+		if c.chooseNodes(); mayBeStale(request) {
+			revisionOf(c.tested)
+		}
+	}
+	servers := c.servers()
+	if c.user == "" {
+		c.counted[what]++
+	} else {
+		c.counted["calls of "+c.user]++
+		servers, what = [2]*server{c.tested.as(c.user), c.reference.as(c.user)}, what+" by "+c.user
+	}
+	reference, tested := send(servers[1]), send(servers[0])
 	want(!strings.HasPrefix(reference.text, "Unavailable") && !strings.HasPrefix(reference.text, "Unknown: Post"),
 		"etcd has failed with %s: %s\n  the tested cluster has answered: %s", text, reference.text, tested.text)
 	failed := reference.message == nil && reference.tree.(map[string]any)["status"] != 200
@@ -168,7 +210,11 @@ func (c *comparer) program() {
 			send = c.bothByJSON
 		}
 		lease := pick(&c.generator, leaseIDs...)
-		switch choice := c.IntN(100); {
+		choice := c.IntN(100)
+		if *mode == "tokens" && choice < 80 {
+			c.user = pick(&c.generator, "", "", "", writer, writer, reader)
+		}
+		switch {
 		case choice < 22:
 			send(kvPut, c.putRequest())
 		case choice < 44:
@@ -208,6 +254,7 @@ func (c *comparer) program() {
 		default:
 			w.cancel(c.Int64N(6))
 		}
+		c.user = ""
 	}
 	w.settle()
 }
@@ -354,13 +401,13 @@ func (c *comparer) longRanges() {
 }
 
 // ownWrites checks that no node is behind what it has answered itself. The transactions of Go's concurrency package rely on that.
-func (c *comparer) ownWrites(nodes []*server) {
+func (c *comparer) ownWrites() {
 	put, read := &pb.PutRequest{Key: []byte("a")}, &pb.RangeRequest{Key: []byte("a"), Serializable: true}
 	writeAndRead := func(s *server) answer {
 		s.call(kvPut, put)
 		return s.call(kvRange, read)
 	}
-	for _, node := range slices.Repeat(nodes, 20) {
+	for _, node := range slices.Repeat(c.clusters[0], 20) {
 		c.counted["serializable read after a write"]++
 		c.judge("serializable read after a write", show(read), writeAndRead(node), writeAndRead(c.reference))
 	}

@@ -17,6 +17,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/encoding/prototext"
@@ -50,11 +51,20 @@ var (
 type server struct {
 	address string
 	conn    *grpc.ClientConn
+	token   string            // that its calls have, if any
+	tokens  map[string]string // by user
 }
 
 func dial(address string) *server {
-	return &server{address, get(grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()),
+	return &server{address: address, conn: get(grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithNoProxy(), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<30))))}
+}
+
+func (s *server) signed(ctx context.Context) context.Context {
+	if s.token == "" {
+		return ctx
+	}
+	return metadata.AppendToOutgoingContext(ctx, "token", s.token)
 }
 
 // An answer is compared by its tree, which is decoded JSON, and shown by its text.
@@ -78,12 +88,14 @@ func answerOf(message proto.Message, err error) answer {
 }
 
 func (s *server) call(m method, request proto.Message) answer {
-	return s.callUntil(context.Background(), m, request)
+	ctx, cancel := context.WithTimeout(context.Background(), callLimit)
+	defer cancel()
+	return s.callUntil(ctx, m, request)
 }
 
 // callUntil joins the parts of a stream, since each server may cut them as it likes.
 func (s *server) callUntil(ctx context.Context, m method, request proto.Message) answer {
-	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	ctx, cancel := context.WithCancel(s.signed(ctx))
 	defer cancel()
 	name, whole := "/"+m.name, m.response.ProtoReflect().New().Interface()
 	if m != kvRangeStream && m != leaseKeepAlive {
@@ -116,7 +128,16 @@ var web = &http.Client{Timeout: callLimit, Transport: &http.Transport{}}
 
 // post reads so many JSON values from the response.
 func (s *server) post(path, contentType, body string, values int) answer {
-	response, err := web.Post("http://"+s.address+path, contentType, strings.NewReader(body))
+	return s.postUntil(context.Background(), path, contentType, body, values)
+}
+
+func (s *server) postUntil(ctx context.Context, path, contentType, body string, values int) answer {
+	request := get(http.NewRequestWithContext(ctx, http.MethodPost, "http://"+s.address+path, strings.NewReader(body)))
+	request.Header.Set("Content-Type", contentType)
+	if s.token != "" {
+		request.Header.Set("Authorization", s.token)
+	}
+	response, err := web.Do(request)
 	if err != nil {
 		return answerOf(nil, err)
 	}
@@ -148,6 +169,8 @@ func normalize(tree any) any {
 		delete(node, "cluster_id")
 		delete(node, "member_id")
 		delete(node, "raft_term")
+		// Quorate's gateway has this for clients of etcd 3.4.
+		delete(node, "grpc_code")
 		if ttl, ok := node["TTL"].(string); ok && node["grantedTTL"] != nil && !strings.HasPrefix(ttl, "-") {
 			node["TTL"] = "remaining"
 		}

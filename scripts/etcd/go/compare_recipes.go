@@ -40,8 +40,12 @@ func (c *comparer) awaitRevision() {
 
 // enqueue returns when the call has put its key.
 func (c *comparer) enqueue(m method, request proto.Message) *waiter {
-	ctx, cancel := context.WithCancel(context.Background())
-	w := &waiter{what: m.name + " that waits", request: show(request), hangUp: cancel}
+	return c.enqueueUntil(context.Background(), m, request)
+}
+
+func (c *comparer) enqueueUntil(ctx context.Context, m method, request proto.Message) *waiter {
+	ctx, cancel := context.WithCancel(ctx)
+	w := &waiter{what: m.name + manner(ctx) + " that waits", request: show(request), hangUp: cancel}
 	for i, s := range c.servers() {
 		w.answers[i] = make(chan answer, 1)
 		go func() { w.answers[i] <- s.callUntil(ctx, m, request) }()
@@ -53,9 +57,23 @@ func (c *comparer) enqueue(m method, request proto.Message) *waiter {
 	return w
 }
 
+// enqueueImpatient adds a caller that will give up, and so leave the queue.
+func (c *comparer) enqueueImpatient(m method, request proto.Message) (giveUp func()) {
+	if *mode == "tokens" {
+		// Once it demands logins, etcd 3.7.5 leaves such a caller's key in the queue.
+		return func() {}
+	}
+	w := c.enqueue(m, request)
+	return func() {
+		w.hangUp()
+		c.awaitRevision()
+	}
+}
+
 func (c *comparer) finish(w *waiter) {
 	defer w.hangUp()
 	c.counted[w.what]++
+	defer time.AfterFunc(callLimit, w.hangUp).Stop()
 	tested, reference := <-w.answers[0], <-w.answers[1]
 	c.judge(w.what, w.request, tested, reference)
 }
@@ -85,11 +103,9 @@ func (c *comparer) locks() {
 		send(unlock, &lockpb.UnlockRequest{Key: []byte("mutex/-7")})
 	}
 	c.both(lock, by(1))
-	impatient := c.enqueue(lock, by(-7))
+	giveUp := c.enqueueImpatient(lock, by(-7))
 	second, expired := c.enqueue(lock, by(256)), c.enqueue(lock, by(2))
-	// A caller that gives up leaves the queue.
-	impatient.hangUp()
-	c.awaitRevision()
+	giveUp()
 	c.both(leaseRevoke, &pb.LeaseRevokeRequest{ID: 2})
 	c.both(leaseRevoke, &pb.LeaseRevokeRequest{ID: 1})
 	c.finish(second)
@@ -126,7 +142,7 @@ func (c *comparer) elections() {
 	first := c.both(campaign, by(1, "first")).message.(*electionpb.CampaignResponse).Leader
 	var observers [2]electionpb.Election_ObserveClient
 	for i, s := range c.servers() {
-		observers[i] = get(electionpb.NewElectionClient(s.conn).Observe(ctx, who))
+		observers[i] = get(electionpb.NewElectionClient(s.conn).Observe(s.signed(ctx), who))
 	}
 	observe := func(when string) {
 		c.counted["v3electionpb.Election/Observe"]++
@@ -135,10 +151,9 @@ func (c *comparer) elections() {
 	observe("at the start")
 	c.both(proclaim, &electionpb.ProclaimRequest{Leader: first, Value: []byte("proclaimed")})
 	observe("after a proclamation")
-	impatient := c.enqueue(campaign, by(-7, "impatient"))
+	giveUp := c.enqueueImpatient(campaign, by(-7, "impatient"))
 	second := c.enqueue(campaign, by(2, "second"))
-	impatient.hangUp()
-	c.awaitRevision()
+	giveUp()
 	c.both(resign, &electionpb.ResignRequest{Leader: first})
 	c.finish(second)
 	observe("after a resignation")

@@ -20,6 +20,7 @@ const watchLimit = 5 * time.Second
 type watchStream struct {
 	pb.Watch_WatchClient
 	sync.Mutex
+	server    *server
 	received  map[int64][]answer // by watch id, since the last comparison
 	delivered map[int64]int64    // the last revision that each watch has received in full
 	largest   map[int64]int      // the bytes of its largest response
@@ -30,7 +31,8 @@ type watchStream struct {
 
 func openWatchStream(ctx context.Context, s *server) *watchStream {
 	w := &watchStream{
-		Watch_WatchClient: get(pb.NewWatchClient(s.conn).Watch(ctx)),
+		Watch_WatchClient: get(pb.NewWatchClient(s.conn).Watch(s.signed(ctx))),
+		server:            s,
 		received:          map[int64][]answer{},
 		delivered:         map[int64]int64{},
 		largest:           map[int64]int{},
@@ -136,6 +138,12 @@ func (w *watches) counts() (created, cancels int) {
 
 func (w *watches) create(request *pb.WatchCreateRequest) {
 	w.counted["Watch"]++
+	if *mode == "spread" {
+		// A watch begins at the revision of its own node.
+		for _, stream := range w.streams {
+			revisionOf(stream.server)
+		}
+	}
 	created, cancels := w.counts()
 	w.send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: request}})
 	var response *pb.WatchResponse
