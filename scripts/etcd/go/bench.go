@@ -123,17 +123,22 @@ func (p pool) fill(prefix string, versions, keys int, value string) int64 {
 	return get(p[0].Get(context.Background(), prefix)).Header.Revision
 }
 
+// list asks the nodes in turn for the pages, as Go's client does.
+func (p pool) list(revision int64) {
+	count := 0
+	for turn, next, more := 0, "list/", true; more; turn++ {
+		page := get(p.of(turn).Get(context.Background(), next, clientv3.WithRange("list0"), clientv3.WithLimit(500), clientv3.WithRev(revision)))
+		count += len(page.Kvs)
+		next, more = string(page.Kvs[len(page.Kvs)-1].Key)+"\x00", page.More
+	}
+	want(count == *listedKeys, "a list has %d keys", count)
+}
+
 func pagedLists(p pool) float64 {
 	revision := p.fill("list/", *listedKeys, *listedKeys, payload)
 	began, lists := time.Now(), 0
 	for ; time.Since(began) < *duration; lists++ {
-		count := 0
-		for next, more := "list/", true; more; {
-			page := get(p.of(lists).Get(context.Background(), next, clientv3.WithRange("list0"), clientv3.WithLimit(500), clientv3.WithRev(revision)))
-			count += len(page.Kvs)
-			next, more = string(page.Kvs[len(page.Kvs)-1].Key)+"\x00", page.More
-		}
-		want(count == *listedKeys, "a list has %d keys", count)
+		pool{p.of(lists)}.list(revision)
 	}
 	return float64(lists**listedKeys) / time.Since(began).Seconds()
 }

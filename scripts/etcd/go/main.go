@@ -1,6 +1,6 @@
 // Checks of etcd's v3 API, against servers that scripts/etcd/check has started. Each needs a new cluster.
 //
-//	etcd-check compare|apiserver|validator|bursts|floods|connections|bench FLAGS
+//	etcd-check compare|apiserver|validator|bursts|floods|connections|bench|costs FLAGS
 package main
 
 import (
@@ -20,12 +20,12 @@ var (
 
 var checks = map[string]func(){
 	"compare": compare, "apiserver": apiserver, "validator": validator, "bursts": bursts,
-	"floods": floods, "neighbor": neighbor, "connections": connections, "bench": bench,
+	"floods": floods, "neighbor": neighbor, "connections": connections, "bench": bench, "costs": costs,
 }
 
 func main() {
 	if len(os.Args) < 2 || checks[os.Args[1]] == nil {
-		fail("usage: etcd-check compare|apiserver|validator|bursts|floods|connections|bench FLAGS")
+		fail("usage: etcd-check compare|apiserver|validator|bursts|floods|connections|bench|costs FLAGS")
 	}
 	must(flag.CommandLine.Parse(os.Args[2:]))
 	checks[os.Args[1]]()
