@@ -20,7 +20,7 @@ LOADS = {
     "get, 300 clients": (22_000, f"range key {MANY}"),
     "serializable get, 300 clients": (28_000, f"range key --consistency=s {MANY}"),
     "lease renewals": (20_000, f"lease-keepalive {SOME}"),
-    "transactions by STM": (2500, f"stm --keys=10000 --keys-per-txn=2 --isolation=s {SOME}"),
+    "transactions by STM": (2500, f"stm --keys=10000 --keys-per-txn=2 {SOME}"),
 }
 
 
