@@ -92,7 +92,12 @@ func (c *comparer) refusals() {
 				stream := get(pb.NewWatchClient(s.conn).Watch(s.signed(ctx)))
 				// A failure to send shows when receiving.
 				_ = stream.Send(&pb.WatchRequest{RequestUnion: create})
-				return answerOf(stream.Recv())
+				response, err := stream.Recv()
+				if response.GetCanceled() && c.user != reader && c.user != writer {
+					// Without a login Quorate knows no key space, and so no revision.
+					response.Header = nil
+				}
+				return answerOf(response, err)
 			})
 			cancel()
 		}
