@@ -131,7 +131,8 @@ impl Node {
             quorate_resp::ClientMemory::new(usize::try_from(config.clients_bytes_max).unwrap_or(usize::MAX));
         let (clients, grpc) = (Arc::clone(&client_memory), Arc::clone(&shared.grpc.memory));
         account.count(vec![
-            Box::new(move || clients.used()),
+            // What overdraws the budget can be in files. If it is not, the resident memory shows it.
+            Box::new(move || clients.used().min(clients.bytes_max())),
             Box::new(move || grpc.used_bytes() + grpc.coprocessor.memory_bytes()),
         ]);
         let mut workers = Vec::new();

@@ -375,6 +375,11 @@ fn the_connection_that_holds_the_most_is_closed_if_all_hold_too_much() {
     let mut node = Node::new(ClientLimits::default());
     node.connections.memory = ClientMemory::new(100_000);
     let mut clients: Vec<Client> = (0..3).map(|_| node.connect()).collect();
+    // A huge reply that has been sent excuses nothing.
+    (clients.iter_mut()).for_each(|client| client.write_all(b"GETDEL k\r\n").unwrap());
+    node.turns_until(|node| node.requests.len() == 3);
+    node.answer_all_with(|_| vec![b'v'; 10_000].into());
+    (clients.iter_mut()).for_each(|client| client.read_exact(&mut [0; 10_010]).unwrap());
     // These commands are too small to be refused.
     for (client, bytes) in clients.iter_mut().zip([40_000, 50_000, 30_000]) {
         write!(client, "*2\r\n$4\r\nECHO\r\n${}\r\n", bytes + 1).unwrap();
@@ -425,6 +430,18 @@ fn huge_replies_that_overdraw_the_budget_reach_the_clients_that_read_them() {
     node.pass(2_000);
     assert_eq!(node.connections.open(), 2, "the others have read nothing");
     assert!(!node.connections.memory.is_overdrawn());
+}
+
+#[test]
+fn huge_replies_leave_room_for_other_large_commands() {
+    let mut node = Node::new(ClientLimits::default());
+    let _readers = overdraw(&mut node, 4);
+    let mut writer = node.connect();
+    let value = "v".repeat(100_000);
+    let command = format!("*3\r\n$3\r\nSET\r\n$1\r\ny\r\n$100000\r\n{value}\r\n");
+    writer.write_all(command.as_bytes()).unwrap();
+    node.turns_until(|node| node.requests.len() == 1);
+    assert!(node.connections.memory.is_overdrawn());
 }
 
 #[test]

@@ -328,8 +328,7 @@ impl ClientSession {
         let (Some(remainder), Some(entry)) = (&mut self.remainder, self.replies.get_mut(entry_id)) else {
             return false;
         };
-        remainder.add_memory(answer.bytes());
-        remainder.take_replies(elements);
+        remainder.take_replies(elements, answer.bytes());
         *entry = Entry::Vacant;
         true
     }

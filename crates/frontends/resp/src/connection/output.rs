@@ -139,6 +139,12 @@ impl Output {
         self.front_sent + self.tail.capacity() - self.tail.len()
     }
 
+    /// The memory of each finished chunk and large value.
+    pub(crate) fn sizes(&self) -> impl Iterator<Item = usize> {
+        let sent = std::iter::once(self.front_sent).chain(std::iter::repeat(0));
+        self.parts.iter().zip(sent).map(|(part, sent)| part.len() + sent)
+    }
+
     /// Whether values of this length are written with [`Output::bulk`].
     pub(crate) fn shares(bytes: usize) -> bool {
         bytes >= SHARED_BYTES_MIN

@@ -131,6 +131,13 @@ impl ReplyQueue {
         self.bytes + self.parsed
     }
 
+    /// What each entry holds or has reserved.
+    pub(crate) fn sizes(&self) -> impl Iterator<Item = usize> {
+        self.entries
+            .iter()
+            .map(|item| item.bytes + item.reserved as usize)
+    }
+
     /// The memory of the queue itself.
     pub(crate) fn overhead(&self) -> usize {
         self.entries.capacity() * size_of::<Item>()

@@ -23,8 +23,9 @@ pub(crate) struct Remainder {
     steps: VecDeque<Step>,
     /// The shards' replies that are not written yet. `None` until they arrive, and if the transaction has not run.
     replies: Option<Elements>,
-    /// The memory of the transaction's commands, and of `replies`.
+    /// The memory of the transaction's commands, and that of `replies`.
     memory: usize,
+    replies_bytes: usize,
     has_header: bool,
     /// A CLIENT REPLY SKIP has run, which applies to the command after EXEC.
     skips_next: bool,
@@ -64,6 +65,7 @@ impl Remainder {
             steps: all.iter().map(step).collect(),
             replies: None,
             memory: 0,
+            replies_bytes: 0,
             has_header: false,
             skips_next: false,
             has_untracked_reads: after_tracking.any(|queued| queued.prepared.is_some()),
@@ -77,8 +79,12 @@ impl Remainder {
     }
 
     /// Takes the shards' replies.
-    pub(crate) fn take_replies(&mut self, replies: Elements) {
-        self.replies = Some(replies);
+    pub(crate) fn take_replies(&mut self, replies: Elements, bytes: usize) {
+        (self.replies, self.replies_bytes) = (Some(replies), bytes);
+    }
+
+    pub(crate) fn replies_bytes(&self) -> usize {
+        self.replies_bytes
     }
 
     /// Whether the shards have run their commands, so that the reply is being written.
@@ -118,7 +124,7 @@ impl Remainder {
     }
 
     pub(crate) fn memory(&self) -> usize {
-        self.memory
+        self.memory + self.replies_bytes
     }
 
     pub(crate) fn add_memory(&mut self, bytes: usize) {

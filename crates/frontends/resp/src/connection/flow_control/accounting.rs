@@ -108,14 +108,20 @@ impl ClientSession {
         } else {
             0
         };
-        // A subscriber's memory may be that of many short messages.
-        let longest = if used < UNIT_BYTES || !self.client.subscriptions.is_empty() {
-            0
-        } else {
-            reserved.max(usize::from(self.flow.is_reply_size_known) * self.flow.reply_bytes)
-        };
+        let huge = self
+            .memory()
+            .filter(|memory| memory.is_huge(used))
+            .map_or(0, |memory| self.huge_bytes(memory));
         let account = self.flow.account.as_mut();
-        account.map_or(used, |account| account.report(used, replies, lasting, longest))
+        account.map_or(used, |account| account.report(used, replies, lasting, huge))
+    }
+
+    /// The memory of the huge replies that the connection holds or has reserved.
+    #[cold]
+    fn huge_bytes(&self, memory: &ClientMemory) -> usize {
+        let of_exec = self.remainder.as_ref().map(|remainder| remainder.replies_bytes());
+        let sizes = self.replies.sizes().chain(self.output.sizes()).chain(of_exec);
+        sizes.filter(|bytes| memory.is_huge(*bytes)).sum()
     }
 
     /// Reports the memory after commands have run, unless they and their replies are too small to matter before the

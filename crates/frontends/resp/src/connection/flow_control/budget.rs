@@ -14,8 +14,8 @@
 //! The gaps keep one kind of load from starving another. Small commands with short replies always run.
 //!
 //! A *huge* reply may overdraw the budget without closing a connection. The reply to a write cannot wait for memory, and a
-//! client that reads it has done nothing wrong. The allocator can keep such a block in a file, and other large work waits
-//! until it is sent.
+//! client that reads it has done nothing wrong. The allocator can keep such a block in a file. Other huge commands and
+//! answers wait until it is sent. For shorter ones, all huge replies together count as at most a quarter of the budget.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ pub struct ClientMemory {
     used: AtomicUsize,
     /// The part of `used` that is freed as soon as clients read their replies.
     replies: AtomicUsize,
-    /// The part of `used` that belongs to connections with a huge reply, or with a reservation for one.
+    /// The part of `used` that is huge replies, or reservations for them.
     huge: AtomicUsize,
     crowded_out: AtomicUsize,
     queue: Mutex<Queue>,
@@ -135,8 +135,16 @@ impl ClientMemory {
     }
 
     #[inline]
-    fn is_huge(&self, reply_bytes: usize) -> bool {
+    pub(super) fn is_huge(&self, reply_bytes: usize) -> bool {
         reply_bytes > self.max / HUGE_PART
+    }
+
+    /// The bytes in use that a command or an answer of this length need not reckon with.
+    fn disregarded_by(&self, bytes: usize) -> usize {
+        match self.is_huge(bytes) {
+            true => 0,
+            false => self.huge.load(Relaxed).saturating_sub(self.max / 4),
+        }
     }
 
     /// Tells how many bytes of large commands the node as a whole has room for. Further ones wait. Returns what was left of the last figure.
@@ -192,7 +200,10 @@ impl ClientMemory {
 
     /// Takes memory for an answer, if `fits` agrees when it is told the bytes in use and the replies' part of them.
     fn take(&self, bytes: usize, fits: impl Fn(usize, usize) -> bool) -> bool {
-        let add = |used| fits(used, self.replies.load(Relaxed)).then_some(used + bytes);
+        let add = |used: usize| {
+            let counted = used.saturating_sub(self.disregarded_by(bytes));
+            fits(counted, self.replies.load(Relaxed)).then_some(used + bytes)
+        };
         // Counted first, or another worker could find the budget exceeded.
         if self.is_huge(bytes) {
             self.huge.fetch_add(bytes, Relaxed);
@@ -263,10 +274,9 @@ impl Account {
         }
     }
 
-    /// Replaces the account's balance. `longest` is the length of the longest reply that the connection has or expects.
-    /// Returns the bytes that now count against the budget.
+    /// Replaces the account's balance. Returns the bytes that now count against the budget.
     #[inline]
-    pub(super) fn report(&mut self, used: usize, replies: usize, lasting: usize, longest: usize) -> usize {
+    pub(super) fn report(&mut self, used: usize, replies: usize, lasting: usize, huge: usize) -> usize {
         debug_assert!(replies <= used, "replies take {replies} of {used} bytes");
         let set = |counter: &AtomicUsize, own: &mut usize, bytes: usize| {
             let bytes = bytes / UNIT_BYTES * UNIT_BYTES;
@@ -276,14 +286,18 @@ impl Account {
                 *own = bytes;
             }
         };
-        if self.memory.is_huge(longest.max(self.granted)) {
-            set(&self.memory.huge, &mut self.huge, used + self.granted);
-            set(&self.memory.used, &mut self.used, used + self.granted);
-        } else {
-            // In this order, other workers never find the budget exceeded in between.
-            set(&self.memory.used, &mut self.used, used + self.granted);
-            set(&self.memory.huge, &mut self.huge, 0);
+        let huge = huge
+            + if self.memory.is_huge(self.granted) {
+                self.granted
+            } else {
+                0
+            };
+        // `huge` rises before `used` and falls after it, so that other workers never find the budget exceeded in between.
+        if huge > self.huge {
+            set(&self.memory.huge, &mut self.huge, huge);
         }
+        set(&self.memory.used, &mut self.used, used + self.granted);
+        set(&self.memory.huge, &mut self.huge, huge);
         set(&self.memory.replies, &mut self.replies, replies + self.granted);
         set(&self.memory.lasting, &mut self.lasting, lasting);
         self.used
@@ -292,7 +306,8 @@ impl Account {
     /// Reserves memory for a large command, if it fits. The caller includes it in its further reports.
     pub(super) fn admit(&mut self, bytes: usize) -> bool {
         let memory = &*self.memory;
-        let add = |used: usize| Some(used + bytes).filter(|used| *used <= memory.max / 8 * 7);
+        let used_max = memory.max / 8 * 7 + memory.disregarded_by(bytes);
+        let add = |used: usize| Some(used + bytes).filter(|used| *used <= used_max);
         let fits = memory.used.try_update(Relaxed, Relaxed, add).is_ok();
         if fits {
             self.used += bytes;
