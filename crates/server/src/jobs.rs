@@ -15,7 +15,7 @@ use quorate_storage::engine::EngineError;
 use quorate_store::{Job, JobDone, JobKind, RequestId, StoreError};
 use rustix::process::getpriority_process;
 
-use crate::memory::{Account, Claim};
+use crate::memory::{Account, Claim, Claimer};
 use crate::pool::{Inbox, Options, Pool};
 
 /// Enough for 32,000 reads per second from a disk that takes 2 ms for each.
@@ -111,7 +111,7 @@ impl Jobs {
             let tasks = of_kind.map(|job| {
                 let account = Arc::clone(&self.pools.account);
                 move |_: &mut ()| {
-                    let (done, claim) = account.run(|_| {}, || job.run());
+                    let (done, claim) = account.run(Claimer::Store, |_| {}, || job.run());
                     Ended::Job(done, claim)
                 }
             });

@@ -12,7 +12,7 @@ use quorate_allocator::HugeBlocks;
 use quorate_proto::limits;
 use quorate_storage::engine::LsmOptions;
 
-pub(crate) use self::account::{Account, Claim};
+pub(crate) use self::account::{Account, Claim, Claimer};
 use self::applying::Applying;
 use crate::platform;
 

@@ -2,8 +2,9 @@
 //!
 //! The store hands out a *round*: a snapshot of one shard, and a batch of its writes that contains scripts. A thread runs
 //! the round in its own interpreter and returns the scripts' effects, which the leader then replicates. This module
-//! enforces the limits on a script's time and memory, and claims that memory from the node's account. The coordinator of cross-shard transactions runs its passes as
-//! rounds too. Read-only scripts come one by one, and have threads of their own, so that they never delay a write.
+//! enforces the limits on a script's time and memory, and claims that memory from the node's account. The coordinator of
+//! cross-shard transactions runs its passes as rounds too. Read-only scripts come one by one, and have threads of their own, so
+//! that no write waits for their threads.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
@@ -22,7 +23,7 @@ use quorate_store::{Store, StoreError, Times};
 
 use crate::config::ServerConfig;
 use crate::memory;
-use crate::memory::{Account, Claim};
+use crate::memory::{Account, Claim, Claimer};
 use crate::pool::{Inbox, Options, Pool};
 
 /// How many shards of a node can run scripts at once, and how many read-only scripts can run. The threads never time out,
@@ -96,16 +97,17 @@ impl Scripts {
     /// Starts a round, whose commands are checked against `users`. Fails only if there is no thread and none can be started.
     pub(crate) fn begin(&self, round: Round, users: Arc<Table>, node: ScriptNode) -> std::io::Result<()> {
         let limits = self.pool.limits.clone();
-        let threads = if round.is_read() {
-            &self.pool.read_threads
+        let (threads, claimer) = if round.is_read() {
+            (&self.pool.read_threads, Claimer::ReadOnlyScript)
         } else {
-            &self.pool.threads
+            (&self.pool.threads, Claimer::Script)
         };
         let account = Arc::clone(&self.pool.account);
         let task = move |runner: &mut Option<ScriptRunner>| {
             let runner = runner.get_or_insert_with(|| ScriptRunner::new(limits));
             let stop = Rc::clone(&runner.stop);
             account.run(
+                claimer,
                 move |waited| stop.postpone(waited),
                 || runner.run_round(round, users, node),
             )
@@ -159,7 +161,7 @@ impl Stop {
 /// What a round holds besides its rows, which its transaction claims.
 #[derive(Default)]
 struct RoundMemory {
-    /// What the current script has claimed for Lua's heap.
+    /// What the current script has claimed for Lua's heap and its unfinished reply.
     heap_bytes: Cell<usize>,
     /// The messages and replies of the scripts that have ended.
     sent_bytes: Cell<usize>,
@@ -169,8 +171,9 @@ impl RoundMemory {
     /// Returns once the node has room, also for so many bytes of the current script's messages.
     fn claim(&self, published_bytes: usize) {
         let sent_bytes = (self.sent_bytes.get() + published_bytes).saturating_sub(FREE_SENT_BYTES);
-        if let bytes @ 1.. = self.heap_bytes.get() + sent_bytes {
-            claims::besides(bytes as u64);
+        // A claim covers copies too, and the heap has none.
+        if let bytes @ 1.. = self.heap_bytes.get() as u64 / claims::COPIES + sent_bytes as u64 {
+            claims::besides(bytes);
         }
     }
 }
@@ -330,6 +333,8 @@ impl Runner for ScriptRunner {
         if let Ok(reply) = &ran {
             let bytes = shard.published_bytes() + reply.as_bytes().len();
             memory.sent_bytes.update(|before| before + bytes);
+            // The interpreter has claimed the reply while it grew.
+            (memory.heap_bytes).update(|claimed| claimed.saturating_sub(reply.as_bytes().len()));
             memory.claim(0);
         }
         ran.map_err(|cut_off| self.error_of(cut_off))
@@ -439,7 +444,7 @@ mod tests {
             "local x = ('x'):rep(1e5) for i = 1, 100 do redis.call('publish', 'c', x) end",
             "local x, t = ('x'):rep(1e5), {} for i = 1, 100 do t[i] = x end return t",
         ] {
-            assert!(run(large) > 8 << 20, "{large}");
+            assert!(run(large) > 4 << 20, "{large}");
         }
         assert_eq!(run("return redis.call('set', 'k', 'x')"), 0);
     }

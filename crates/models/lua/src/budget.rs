@@ -110,6 +110,12 @@ impl Budget {
         if needed > self.ceiling.get() {
             return Err(self.cut(CutOff::Memory));
         }
+        self.claim(bytes)
+    }
+
+    /// Returns once the node has room for `bytes` besides the heap.
+    pub(crate) fn claim(&self, bytes: usize) -> Done {
+        let needed = self.used().saturating_add(bytes);
         if needed > self.covered.get() {
             let more = (needed - self.covered.get()).next_multiple_of(PORTION_BYTES);
             self.claimed.set(self.claimed.get() + more);

@@ -114,6 +114,7 @@ fn check_size(stack: &Stack<'_>, out: &ReplyWriter, bytes: usize) -> Done {
     if out.len() + bytes > REPLY_BYTES.max(stack.budget().allowance / 2) {
         return Err(stack.budget().cut(CutOff::ReplyTooLong));
     }
+    stack.budget().claim(out.len() + bytes)?;
     stack.budget().spend_bytes(bytes)
 }
 

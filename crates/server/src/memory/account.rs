@@ -1,6 +1,6 @@
 //! The node's one account of working memory: all that comes and goes with its clients' requests.
 //!
-//! Clients' buffers, gRPC messages, SQL, Lua, jobs and unapplied log entries each have a limit of their own, and those add up to
+//! Clients' buffers, gRPC messages, SQL, jobs and unapplied log entries each have a limit of their own, and those add up to
 //! more than a small node has. So they also share this account. Once it is used up the node is *short* of memory, and work waits:
 //!
 //! | what | waits for |
@@ -12,6 +12,9 @@
 //!
 //! Jobs claim memory as they grow, so two of them could wait for each other. Therefore they share only a quarter of the account.
 //! One at a time may take more, and that one waits only as long as others are giving memory back.
+//!
+//! A script may keep its memory for seconds while it computes. So scripts leave some of the shared part to other jobs,
+//! read-only ones most, and a job that must wait passes all but one of the scripts before it.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -57,9 +60,38 @@ pub(crate) struct Account {
 struct Jobs {
     /// The claims of all jobs but the first of `large`.
     shared_bytes: u64,
-    /// The jobs that have outgrown the shared part, in that order. Only the first one runs.
-    large: VecDeque<u64>,
+    /// The jobs that have outgrown the shared part, in the order of their turns. Only the first one runs.
+    large: VecDeque<(u64, Claimer)>,
     last_id: u64,
+}
+
+/// What kind of job has a claim.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Claimer {
+    /// One that applies entries or reads.
+    Store,
+    /// Its shard's writes wait for it.
+    Script,
+    ReadOnlyScript,
+}
+
+impl Jobs {
+    /// The place in `large` of the last job that is no script.
+    fn last_of_store(&self) -> Option<usize> {
+        (self.large.iter()).rposition(|(_, claimer)| *claimer == Claimer::Store)
+    }
+
+    /// Gives a job a turn at outgrowing the shared part, unless it has one.
+    fn queue(&mut self, job: (u64, Claimer)) {
+        if self.large.contains(&job) {
+            return;
+        }
+        let at = match job.1 {
+            Claimer::Store => self.last_of_store().map_or(1, |last| last + 2),
+            Claimer::Script | Claimer::ReadOnlyScript => usize::MAX,
+        };
+        self.large.insert(at.min(self.large.len()), job);
+    }
 }
 
 impl Account {
@@ -131,12 +163,14 @@ impl Account {
     /// memory stays claimed until the [`Claim`] is dropped.
     pub(crate) fn run<T>(
         self: &Arc<Self>,
+        claimer: Claimer,
         waited: impl FnMut(Duration) + 'static,
         job: impl FnOnce() -> T,
     ) -> (T, Option<Claim>) {
         let claim = std::rc::Rc::default();
         let claimant = RunningJob {
             account: Arc::clone(self),
+            claimer,
             claim: std::rc::Rc::clone(&claim),
             waited,
         };
@@ -153,6 +187,7 @@ impl std::fmt::Debug for Account {
 
 struct RunningJob<F> {
     account: Arc<Account>,
+    claimer: Claimer,
     claim: std::rc::Rc<std::cell::RefCell<Option<Claim>>>,
     waited: F,
 }
@@ -164,7 +199,7 @@ impl<F: FnMut(Duration)> Claimant for RunningJob<F> {
 
     fn grow_to(&mut self, bytes: u64, entry: Option<&dyn Fn() -> String>) {
         let (began, mut claim) = (Instant::now(), self.claim.borrow_mut());
-        let claim = claim.get_or_insert_with(|| Claim::new(&self.account));
+        let claim = claim.get_or_insert_with(|| Claim::new(&self.account, self.claimer));
         claim.grow_to(bytes.saturating_mul(COPIES));
         if let Some(entry) = entry {
             self.account.applying.note(claim.id, entry, claim.bytes);
@@ -177,20 +212,25 @@ impl<F: FnMut(Duration)> Claimant for RunningJob<F> {
 pub(crate) struct Claim {
     account: Arc<Account>,
     id: u64,
+    claimer: Claimer,
     bytes: u64,
     /// Whether it is the first of [`Jobs::large`].
     is_large: bool,
+    /// Whether it has once waited for [`PATIENCE`] in vain. It does not wait again at each further step.
+    is_out_of_patience: bool,
 }
 
 impl Claim {
-    fn new(account: &Arc<Account>) -> Self {
+    fn new(account: &Arc<Account>, claimer: Claimer) -> Self {
         let mut jobs = account.jobs.lock();
         jobs.last_id += 1;
         Self {
             account: Arc::clone(account),
             id: jobs.last_id,
+            claimer,
             bytes: 0,
             is_large: false,
+            is_out_of_patience: false,
         }
     }
 
@@ -199,18 +239,21 @@ impl Claim {
         if more == 0 {
             return;
         }
-        let mut jobs = account.jobs.lock();
+        let quarters = match self.claimer {
+            Claimer::Store => 4,
+            Claimer::Script => 3,
+            Claimer::ReadOnlyScript => 2,
+        };
+        let shared_max = account.bytes_max / SHARED_PART / 4 * quarters;
+        let (job, mut jobs) = ((self.id, self.claimer), account.jobs.lock());
         while !self.is_large {
-            let fits_shared = jobs.shared_bytes + more <= account.bytes_max / SHARED_PART;
-            if fits_shared && account.used() + more <= account.bytes_max {
-                jobs.large.retain(|id| *id != self.id);
+            if jobs.shared_bytes + more <= shared_max && account.used() + more <= account.bytes_max {
+                jobs.large.retain(|other| *other != job);
                 jobs.shared_bytes += more;
                 break;
             }
-            if !jobs.large.contains(&self.id) {
-                jobs.large.push_back(self.id);
-            }
-            self.is_large = jobs.large.front() == Some(&self.id);
+            jobs.queue(job);
+            self.is_large = jobs.large.front() == Some(&job);
             if self.is_large {
                 jobs.shared_bytes -= self.bytes;
             } else {
@@ -221,8 +264,11 @@ impl Claim {
         account.job_bytes.fetch_add(more, Relaxed);
         self.bytes = bytes;
         let (mut least, mut since) = (u64::MAX, Instant::now());
-        while self.is_large && since.elapsed() < PATIENCE {
-            let used = account.used();
+        while self.is_large && !self.is_out_of_patience {
+            // The stores keep the entries of earlier scripts until the jobs that apply them have had their turn.
+            let is_in_the_way = self.claimer != Claimer::Store && jobs.last_of_store().is_some();
+            let kept = u64::from(is_in_the_way) * account.store_bytes.load(Relaxed);
+            let used = account.used().saturating_sub(kept);
             // Jobs that wait for this one give nothing back.
             if used <= account.bytes_max || used - account.job_bytes.load(Relaxed).min(used) <= FREE_BYTES {
                 break;
@@ -231,6 +277,7 @@ impl Claim {
                 (least, since) = (used, Instant::now());
             }
             account.given_back.wait_for(&mut jobs, LOOK_EVERY);
+            self.is_out_of_patience = since.elapsed() >= PATIENCE;
         }
     }
 }
@@ -277,7 +324,7 @@ mod tests {
         };
         std::thread::scope(|scope| {
             for _ in 0..16 {
-                scope.spawn(|| account.run(|_| {}, grow));
+                scope.spawn(|| account.run(Claimer::Store, |_| {}, grow));
             }
         });
         assert!((160 * MIB..=256 * MIB).contains(&peak.into_inner()));
@@ -287,7 +334,7 @@ mod tests {
     #[test]
     fn a_job_is_seen_to_wait_for_the_largest_although_memory_is_left() {
         let (account, _dir) = account();
-        let grow = || account.run(|_| {}, || claims::held(40 * MIB));
+        let grow = || account.run(Claimer::Store, |_| {}, || claims::held(40 * MIB));
         let largest = grow();
         assert!(!account.do_jobs_wait());
         std::thread::scope(|scope| {
@@ -303,13 +350,71 @@ mod tests {
     }
 
     #[test]
+    fn read_only_scripts_leave_room_for_other_scripts_and_jobs() {
+        let (account, _dir) = account();
+        let script = || {
+            account.run(
+                Claimer::ReadOnlyScript,
+                |_| {},
+                || (1..=40).for_each(|mib| claims::besides(mib * MIB)),
+            )
+        };
+        let largest = script();
+        std::thread::scope(|scope| {
+            (0..4).for_each(|_| _ = scope.spawn(|| drop(script())));
+            while account.jobs.lock().large.len() < 5 {
+                std::thread::yield_now();
+            }
+            let others = [Claimer::Script, Claimer::Store]
+                .map(|claimer| account.run(claimer, |_| {}, || claims::held(6 * MIB)).1);
+            assert!(others.iter().all(|claim| !claim.as_ref().unwrap().is_large));
+            drop(largest);
+        });
+    }
+
+    #[test]
+    fn a_script_does_not_wait_for_entries_whose_job_waits_for_it() {
+        let (account, _dir) = account();
+        let mut script = Claim::new(&account, Claimer::Script);
+        script.grow_to(100 * MIB);
+        account.report_store(&mut 0, 200 * MIB);
+        account.jobs.lock().queue((u64::MAX, Claimer::Store));
+        script.grow_to(120 * MIB);
+        assert!(!script.is_out_of_patience);
+    }
+
+    #[test]
+    fn a_job_waits_in_vain_only_once() {
+        let (account, _dir) = account();
+        let looks = Arc::new(AtomicUsize::new(0));
+        let counted = Arc::clone(&looks);
+        account.count(vec![Box::new(move || {
+            counted.fetch_add(1, Relaxed);
+            200 << 20
+        })]);
+        let mut claim = Claim::new(&account, Claimer::Store);
+        claim.grow_to(100 * MIB);
+        assert!(looks.swap(0, Relaxed) > 0);
+        claim.grow_to(120 * MIB);
+        assert_eq!(looks.load(Relaxed), 0);
+    }
+
+    #[test]
+    fn large_jobs_and_large_scripts_take_turns() {
+        let mut jobs = Jobs::default();
+        (0..3).for_each(|id| jobs.queue((id, Claimer::Script)));
+        (10..14).for_each(|id| jobs.queue((id, Claimer::Store)));
+        assert!(jobs.large.iter().map(|(id, _)| *id).eq([0, 10, 1, 11, 2, 12, 13]));
+    }
+
+    #[test]
     fn a_large_job_waits_while_other_parts_give_memory_back() {
         let (account, _dir) = account();
         let clients = Arc::new(AtomicUsize::new(200 << 20));
         let gauge = Arc::clone(&clients);
         // Each look finds less.
         account.count(vec![Box::new(move || gauge.fetch_sub(1 << 20, Relaxed))]);
-        let (_, claim) = account.run(|_| {}, || claims::held(64 * MIB));
+        let (_, claim) = account.run(Claimer::Store, |_| {}, || claims::held(64 * MIB));
         assert!(clients.load(Relaxed) as u64 + claim.unwrap().bytes <= 256 * MIB);
     }
 }
