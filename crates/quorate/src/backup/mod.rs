@@ -66,7 +66,7 @@ use walk::Timing;
     subcommand_negates_reqs = true,
     after_help = "Reads all databases as they are at one moment, while the cluster serves. Every write that was \
                   acknowledged before the backup began is in it, and so are the users.\n\nExit codes: 0 backed up; 1 there is \
-                  no new backup; 5 it has all keys, but the users could not be read."
+                  no new backup; 5 it lacks the users, or one of etcd's key spaces whose restore or import has not ended."
 )]
 pub struct BackupArgs {
     #[command(subcommand)]
@@ -250,17 +250,22 @@ pub fn backup(args: BackupArgs) -> Result<(), Failure> {
     } else {
         println!("{text}");
     }
-    without_users.map_or(Ok(()), |why| {
+    let without_users = without_users.map(|why| {
         let advice = if why.contains("NOPERM") {
             USERS_ADVICE
         } else {
             "--no-users accepts that"
         };
-        Err(
-            Failure::new(format!("the backup has all keys, but no users: {why}; {advice}"))
-                .with_code(INCOMPLETE),
-        )
-    })
+        format!("the backup has no users: {why}; {advice}")
+    });
+    let left_out = (report.ordered.iter().flat_map(|tally| &tally.left_out)).map(|name| {
+        format!("etcd's key space {name} is left out, because its restore or import has not ended")
+    });
+    let gaps: Vec<_> = left_out.chain(without_users).collect();
+    match gaps[..] {
+        [] => Ok(()),
+        _ => Err(Failure::new(gaps.join("; ")).with_code(INCOMPLETE)),
+    }
 }
 
 /// Restores a backup into an empty cluster, or a part of it into any.

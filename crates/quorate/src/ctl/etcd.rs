@@ -86,7 +86,8 @@ pub(super) fn run(target: &Target, command: Etcd, format: Format) -> Result<(), 
             } else {
                 "; its name is free once `quorate ctl etcd list` no longer shows it"
             };
-            (name, "deleted", advice.to_owned())
+            let users = "; any users that are bound to it are off, until ACL SETUSER USER on";
+            (name, "deleted", format!("{users}{advice}"))
         }
     };
     match format {

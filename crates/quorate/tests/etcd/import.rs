@@ -81,7 +81,7 @@ fn an_import_resumes_and_keeps_revisions_versions_and_leases() {
         target.all()["message"],
         "quorate: the key space is being restored or imported"
     );
-    expect(&cluster, "backup unfinished", 0, "new is left out");
+    expect(&cluster, "backup unfinished", 5, "new is left out");
     expect(
         &cluster,
         &import.replace("old:pw@", ""),

@@ -133,9 +133,13 @@ pub(super) async fn clear_all(cluster: &Cluster, kept: &BTreeSet<Name>) -> Resul
             // It goes on serving, so its revisions must not begin anew.
             clear(cluster, &name).await?;
             open(cluster, &name).await?;
+            eprintln!("quorate: etcd's key space {name} is empty, because the backup lacks it");
         } else if let Some(state) = state(cluster, &name).await? {
             // The only refusal says that it is deleted already.
             let _ = try_write::<State>(cluster, &name, Some(state.id), &Write::Delete(Empty {})).await?;
+            eprintln!(
+                "quorate: etcd's key space {name} is deleted, because the backup lacks it; its users are off"
+            );
         }
     }
     Ok(())

@@ -105,9 +105,7 @@ async fn read_view(reading: &mut Reading<'_>, step: &dyn Fn(&str) -> Command) ->
             if first.revision == 0 {
                 return Ok(true);
             } else if first.is_unfinished && !matches!(reading.etcd, EtcdChoice::Restored(_)) {
-                eprintln!(
-                    "quorate: etcd's key space {name} is left out, because its restore or import has not ended"
-                );
+                reading.tally.left_out.push(name);
                 return Ok(true);
             }
         }

@@ -34,6 +34,8 @@ pub(in crate::backup) struct Tally {
     /// The column family and the key of the last pair of the shard or snapshot.
     last: Option<(u64, Bytes)>,
     pub(in crate::backup) has_ended: bool,
+    /// etcd's key spaces that were not read, because their restore or import had not ended.
+    pub(in crate::backup) left_out: Vec<Name>,
 }
 
 /// One of etcd's key spaces.
