@@ -177,7 +177,11 @@ fn bound(cluster: &Cluster, port: &Etcd, name: &str) -> Etcd {
 }
 
 fn start<const NODES: usize>() -> (Cluster, [Etcd; NODES]) {
-    let (mut cluster, ports) = (Cluster::prepare(NODES as u16, &[]), free_ports::<NODES>());
+    start_with(&[])
+}
+
+fn start_with<const NODES: usize>(flags: &[&str]) -> (Cluster, [Etcd; NODES]) {
+    let (mut cluster, ports) = (Cluster::prepare(NODES as u16, flags), free_ports::<NODES>());
     for (node, port) in cluster.nodes.iter_mut().zip(ports) {
         node.args
             .extend(["--etcd-listen".to_owned(), format!("127.0.0.1:{port}")]);
@@ -346,6 +350,7 @@ fn users_reach_only_their_prefix_with_a_token_from_any_node() {
     let nested = json!({ "failure": [{ "request_txn": { "compare": [{ "key": base64("secret") }] } }] });
     for refused in [
         app.put("secret", "2", 0),
+        app.put("app/beside", "2", 1),
         app.all(),
         app.call("kv/txn", nested),
         app.call("kv/compaction", json!({ "revision": 2 })),
@@ -366,6 +371,9 @@ fn users_reach_only_their_prefix_with_a_token_from_any_node() {
         "{refused}"
     );
 
+    assert_eq!(ask(&mut admin, "ACL SETUSER app resetpass >other"), ok());
+    one.put("app/c", "1", 0);
+    assert_eq!(watch.events(1), ["5 app/c"]);
     assert_eq!(ask(&mut admin, "ACL SETUSER app resetkeys"), ok());
     one.put("app/b", "1", 0);
     let cancelled = watch.next();

@@ -45,6 +45,8 @@ pub(crate) enum Proof {
     Password(Credentials),
     /// The name in a client certificate that TLS has verified against the clients' CA.
     Certificate(Arc<str>),
+    /// An earlier login. It survives a change of the user's passwords, but not the user's deletion or `off`.
+    Earlier(quorate_acl::Login),
     /// The node itself, which needs no permission.
     ThisNode,
 }

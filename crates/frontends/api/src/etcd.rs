@@ -124,6 +124,20 @@ pub enum Call {
 }
 
 impl Call {
+    /// Whether a node that is cut off makes the call by the users that it last knew (U1). etcd serves local reads so. Renewals
+    /// must go on, because the key space may still have its majority, and then expires leases.
+    #[must_use]
+    pub fn accepts_stale_users(&self) -> bool {
+        matches!(
+            self,
+            Self::MayRead(_)
+                | Self::MayWrite(_)
+                | Self::Read(_, ReadFrom::Stale)
+                | Self::Read(Read::KeepAlive(_), _)
+                | Self::Write(Write::Renew(_))
+        )
+    }
+
     pub(crate) fn authorize(&self, user: &User, name: &Name) -> Result<(), Forbidden> {
         let may_run = |command| may_in(user, Space::Etcd(name), command, [], None);
         let may_look_up = || may_run("set").or_else(|_| may_run("get"));

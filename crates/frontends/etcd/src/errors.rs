@@ -84,7 +84,7 @@ pub(crate) fn refusal(error: Error) -> Status {
 /// The status for a call that has not reached the model, or whose outcome is unknown.
 pub(crate) fn failure(failed: Failed, login: &Login, facts: Facts, needs_leader: bool) -> Status {
     match failed.fault {
-        Fault::Unauthenticated if matches!(login, Login::Password(..)) => invalid_token(),
+        Fault::Unauthenticated if matches!(login, Login::Password(..) | Login::Earlier(_)) => invalid_token(),
         Fault::Unauthenticated => no_login(),
         Fault::Forbidden => Status::permission_denied("etcdserver: permission denied"),
         Fault::Refused => Status::invalid_argument(failed.text),

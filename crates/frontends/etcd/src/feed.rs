@@ -32,7 +32,7 @@ pub(crate) struct Feed {
     cursor: Option<(i64, u32)>,
     /// All events up to this revision have been seen.
     pub(crate) revision: watch::Sender<i64>,
-    /// Sent after each poll that fails: whether the reason is that the key space is gone.
+    /// Sent after each poll that finds no leader, or no key space: whether it is the latter.
     pub(crate) is_deleted: watch::Sender<bool>,
     /// All events from the revision `recent_from` up to the cursor.
     recent: VecDeque<Event>,

@@ -1,9 +1,10 @@
 //! Puts, deletes, transactions and compaction. A put or a delete runs as a transaction with one operation.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use prost::Message;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
-use quorate_api::ordered::ReadFrom;
 use quorate_grpc::transport::decode;
 use quorate_model_etcd::messages::etcd::{
     CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, Done, PutRequest, PutResponse, RequestOp,
@@ -14,6 +15,7 @@ use quorate_model_etcd::{Error, Operation, Read, Write, check_txn};
 use tonic::Status;
 
 use crate::errors::refusal;
+use crate::leases;
 use crate::session::{Session, revision_of};
 
 /// The most comparisons and operations at all depths of a transaction, unless one list may have more.
@@ -35,15 +37,36 @@ pub(crate) async fn txn(session: &Session, request: TxnRequest) -> Result<TxnRes
                     })
                     .await?
             }
-            false => session.read(Read::Txn(request), ReadFrom::Follower).await?,
+            false => session.read_linearizable(Read::Txn(request)).await?,
         }
     } else if request.encoded_len() <= options.request_bytes_max {
+        let mut attached = BTreeSet::new();
+        add_leases(&request, &mut attached);
+        for lease in attached {
+            leases::check_keys(session, lease).await?;
+        }
         session.write(Write::Txn(request)).await?
     } else {
         return Err(refusal(Error::RequestTooLarge));
     };
     session.complete(&mut response.header);
     Ok(response)
+}
+
+/// Adds the leases that the puts of a transaction name.
+fn add_leases(txn: &TxnRequest, leases: &mut BTreeSet<i64>) {
+    for operation in txn
+        .success
+        .iter()
+        .chain(&txn.failure)
+        .flat_map(RequestOp::operation)
+    {
+        match operation {
+            Operation::Put(put) if put.lease != 0 => _ = leases.insert(put.lease),
+            Operation::Txn(nested) => add_leases(nested, leases),
+            _ => {}
+        }
+    }
 }
 
 /// Counts the operations before it decodes them, because one of two bytes takes hundreds in memory.

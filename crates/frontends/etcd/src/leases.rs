@@ -150,8 +150,9 @@ impl<'a> Renewals<'a> {
     }
 }
 
-/// Fails unless the client may write all keys of a lease. Otherwise it could keep another user's lock alive.
-async fn check_keys(session: &Session, id: i64) -> Result<(), Status> {
+/// Fails unless the client may write all keys of a lease. Otherwise it could keep another user's lock alive, or add a key that
+/// keeps that user from renewing and revoking its lease.
+pub(crate) async fn check_keys(session: &Session, id: i64) -> Result<(), Status> {
     if may_write_all(&*session.user()?, &session.tenant.key_space.name) {
         return Ok(());
     }

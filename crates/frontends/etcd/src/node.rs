@@ -52,6 +52,8 @@ pub enum Login {
     Certificate(Arc<str>),
     /// A name and a password.
     Password(Vec<u8>, Digest),
+    /// A login that was checked earlier. It survives a change of the user's password.
+    Earlier(quorate_acl::Login),
     /// The call is the front end's own, and needs no permission.
     ThisNode,
 }

@@ -76,7 +76,7 @@ impl<'a> Pages<'a> {
                 .read_serializable(read, self.session.nearest(), revision)
                 .await?
         } else {
-            self.session.read(read, ReadFrom::Follower).await?
+            self.session.read_linearizable(read).await?
         };
         let RangeResponse {
             header,

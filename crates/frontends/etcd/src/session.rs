@@ -7,15 +7,15 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use http::HeaderMap;
 use prost::Message;
 use quorate_acl::User;
-use quorate_api::Done;
 use quorate_api::etcd::{Call, Destination};
 use quorate_api::ordered::ReadFrom;
+use quorate_api::{Done, Failed, Fault};
 use quorate_grpc::transport::Budget;
 use quorate_model_etcd::messages::etcd::{Empty, ResponseHeader};
 use quorate_model_etcd::messages::inner::State;
 use quorate_model_etcd::{Error, Name, Read, Write, decode_answer};
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
 
 use crate::errors::{self, refusal};
@@ -26,6 +26,8 @@ use crate::tokens;
 
 /// How often a stream with `hasleader` checks that there is one.
 const LEADER_CHECK: Duration = Duration::from_secs(1);
+/// How soon a call that has found no majority is made again.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// A connection's state. Each call has a copy, with what the call's headers say.
 #[derive(Clone)]
@@ -120,6 +122,7 @@ impl Session {
         let users = self.server.node.users();
         let user = match &self.caller.login {
             Login::Password(name, _) => users.get(name).ok_or_else(errors::invalid_token),
+            Login::Earlier(login) => users.get(login.user().name()).ok_or_else(errors::invalid_token),
             // As the default user, a tenant with a wrong certificate would silently get another key space.
             Login::Certificate(name) => users.get(name.as_bytes()).filter(|user| user.accepts_certificate()).ok_or_else(|| {
                 Status::permission_denied(format!("quorate: the client certificate is for {name:?}, which is no enabled user; see ACL SETUSER"))
@@ -187,6 +190,16 @@ impl Session {
         quorate_acl::Login::matters(&self.server.node.users())
     }
 
+    /// The same session, for calls that go on when the user's password changes. The caller must have its password checked
+    /// by another call first.
+    pub(crate) fn lasting(&self) -> Result<Self, Status> {
+        let mut session = self.clone();
+        if let Login::Password(..) = self.caller.login {
+            session.caller.login = Login::Earlier(quorate_acl::Login::new(&self.user()?));
+        }
+        Ok(session)
+    }
+
     /// The same session, for calls that need no permission.
     pub(crate) fn as_node(&self) -> Self {
         let mut session = self.clone();
@@ -216,10 +229,42 @@ impl Session {
     }
 
     pub(crate) async fn call_on(&self, to: Destination, call: Call) -> Result<Done, Status> {
+        self.attempt(to, call).await.map_err(|failed| self.status(failed))
+    }
+
+    async fn attempt(&self, to: Destination, call: Call) -> Result<Done, Failed> {
         let permit = timeout(self.server.options.wait_max, self.tenant.permit(&call)).await;
-        let permit = permit.map_err(|_| errors::timed_out())?;
-        let outcome = self.server.node.call(&self.caller, to, call, permit).await;
-        outcome.map_err(|failed| errors::failure(failed, &self.caller.login, self.facts(), self.needs_leader))
+        let permit = permit.map_err(|_| Fault::Unavailable.because("too many calls are under way"))?;
+        self.server.node.call(&self.caller, to, call, permit).await
+    }
+
+    fn status(&self, failed: Failed) -> Status {
+        errors::failure(failed, &self.caller.login, self.facts(), self.needs_leader)
+    }
+
+    /// A call that needs a majority. The store refuses it at once while there is none, but etcd's clients expect it to wait
+    /// for a short outage to end. So it is repeated, as long as it certainly has had no effect.
+    async fn call_majority(&self, call: Call) -> Result<Done, Status> {
+        let until = Instant::now() + self.server.options.wait_max / 2;
+        loop {
+            let failed = match self.attempt(self.tenant.key_space.clone(), call.clone()).await {
+                Ok(done) => return Ok(done),
+                Err(failed) => failed,
+            };
+            let (had_no_effect, status) = (failed.fault == Fault::Unavailable, self.status(failed));
+            if !had_no_effect
+                || !self.outlasts(&status)
+                || Instant::now() >= until
+                || *self.is_closing.borrow()
+            {
+                return Err(status);
+            }
+            Box::pin(sleep(RETRY_AFTER)).await;
+        }
+    }
+
+    pub(crate) async fn read_linearizable<M: Message + Default>(&self, read: Read) -> Result<M, Status> {
+        decode(self.call_majority(Call::Read(read, ReadFrom::Follower)).await?)
     }
 
     pub(crate) async fn read<M: Message + Default>(&self, read: Read, from: ReadFrom) -> Result<M, Status> {
@@ -311,7 +356,7 @@ impl Session {
     }
 
     pub(crate) async fn write<M: Message + Default>(&self, write: Write) -> Result<M, Status> {
-        decode(self.call(Call::Write(write)).await?)
+        decode(self.call_majority(Call::Write(write)).await?)
     }
 
     /// Waits until the node shuts down, and returns the status that makes the client go elsewhere.

@@ -27,7 +27,7 @@ pub(crate) struct Subscription<'a> {
     ids: BTreeMap<u64, (Slot, Kept)>,
     waker: Waker,
     behind: mpsc::UnboundedReceiver<u64>,
-    /// Changes with each poll that fails.
+    /// Changes with each poll that finds no leader, or no key space.
     is_deleted: watch::Receiver<bool>,
 }
 
@@ -92,6 +92,7 @@ impl<'a> Subscription<'a> {
             // The poll may outlive this connection.
             tokio::spawn(poll(Session {
                 slot: Default::default(),
+                needs_leader: false,
                 ..self.session.as_node()
             }));
         }
@@ -181,7 +182,9 @@ async fn poll(session: Session) {
             Ok(page) => session.tenant.feed().polled(page, polls.load(Relaxed)),
             Err(status) => {
                 let is_deleted = errors::is(&status, Error::UnknownKeySpace);
-                session.tenant.feed().is_deleted.send_replace(is_deleted);
+                if is_deleted || errors::is_outage(&status) {
+                    session.tenant.feed().is_deleted.send_replace(is_deleted);
+                }
                 sleep(RETRY_PAUSE).await;
             }
         }

@@ -35,9 +35,11 @@ const ENDED_MAX: usize = 100_000;
 /// Requests that have arrived together share a read of the revision, up to about this size.
 const TOGETHER_BYTES: usize = 16 << 10;
 
-struct Stream<'a> {
+struct Stream<'a, 'b> {
     session: &'a Session,
-    responses: Responses<'a>,
+    /// For the watches that `session` was allowed to create. As on etcd, they outlast a change of the password.
+    lasting: &'a Session,
+    responses: Responses<'b>,
     subscription: Subscription<'a>,
     /// The watches by their ids in the subscription, and those ids by the client's. As in etcd, a watch that a
     /// compaction has ended keeps the client's id until the client cancels it too.
@@ -67,11 +69,12 @@ pub(crate) async fn serve<'a>(
     if let Some(status) = &session.failed_login {
         return refuse_all(session, requests, responses, reason(status.clone())?).await;
     }
-    let mut leader_lost = pin!(session.leader_lost());
+    let (lasting, mut leader_lost) = (&session.lasting()?, pin!(session.leader_lost()));
     let mut stream = Stream {
         session,
+        lasting,
         responses,
-        subscription: Subscription::new(session),
+        subscription: Subscription::new(lasting),
         watches: HashMap::new(),
         by_watch_id: BTreeMap::new(),
         next_watch_id: 0,
@@ -156,7 +159,7 @@ fn keys_of(request: &WatchCreateRequest) -> (Bytes, Bytes) {
     (request.key.clone(), request.range_end.clone())
 }
 
-impl Stream<'_> {
+impl Stream<'_, '_> {
     fn response(&mut self, watch_id: i64, revision: i64) -> WatchResponse {
         self.revision = self.revision.max(revision);
         WatchResponse {
@@ -308,7 +311,7 @@ impl Stream<'_> {
         }
         for id in Vec::from_iter(self.watches.keys().copied()) {
             let keys = vec![keys_of(&self.watches[&id].request)];
-            if let Err(status) = self.session.call(Call::MayRead(keys)).await {
+            if let Err(status) = self.lasting.call(Call::MayRead(keys)).await {
                 let response = WatchResponse {
                     cancel_reason: reason(status)?,
                     ..self.end(id, self.revision)

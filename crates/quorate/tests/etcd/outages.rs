@@ -1,9 +1,60 @@
 //! What a node does for etcd's clients while it has no majority.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::{base64, number, revision, start};
+use super::{base64, bound, number, revision, start, start_with};
+use crate::support::control::{ctl, done};
 use crate::support::until;
+
+#[test]
+fn users_keep_their_local_reads_and_their_writes_wait_for_the_majority() {
+    let (mut cluster, [port, ..]) = start::<3>();
+    let written = revision(&port.put("/a", "1", 0));
+    let user = bound(&cluster, &port, "default");
+    assert_eq!(user.all()["count"], "1");
+
+    cluster.nodes[1..].iter_mut().for_each(|node| node.kill());
+    assert_eq!(user.all()["message"], "etcdserver: request timed out");
+    let serializable = json!({ "key": base64("/a"), "serializable": true });
+    assert_eq!(user.call("kv/range", serializable.clone())["count"], "1");
+    assert_eq!(
+        port.call("kv/range", serializable)["message"],
+        "etcdserver: user name is empty"
+    );
+    assert_eq!(user.watch("", written).events(1), [format!("{written} /a")]);
+
+    let put = user.open_unread("kv/put", &json!({ "key": base64("/b") }));
+    put.set_read_timeout(Some(std::time::Duration::from_millis(500)))
+        .unwrap();
+    assert!(put.peek(&mut [0]).is_err(), "the write fails at once");
+}
+
+/// The node cannot confirm its users, but the key space has its majority, and would let the lease expire.
+#[test]
+fn a_node_that_is_cut_off_from_the_controller_passes_on_renewals() {
+    let (mut cluster, [.., port]) = start_with::<5>(&["--schedule", "off"]);
+    let rows = |words| serde_json::from_str::<Vec<Value>>(&ctl(&cluster, 0, words).1).unwrap();
+    until("the key space is listed", || !rows("etcd list --json").is_empty());
+    let shard = rows("etcd list --json")[0]["shard"].clone();
+    let row = rows("shards --json")
+        .into_iter()
+        .find(|row| row["shard"] == shard);
+    let stores: Vec<u64> = serde_json::from_value(row.unwrap()["stores"].take()).unwrap();
+    let missing = [4, 5].into_iter().filter(|store| !stores.contains(store));
+    for (to, from) in missing.zip(stores.iter().filter(|store| **store < 4)) {
+        done(&cluster, 0, &format!("replica move {shard} {from} {to}"));
+    }
+    let user = bound(&cluster, &port, "default");
+    user.call("lease/grant", json!({ "ID": 1, "TTL": 600 }));
+
+    cluster.nodes[..3].iter_mut().for_each(|node| node.kill());
+    until("the node is cut off", || {
+        user.all()["message"] == "etcdserver: request timed out"
+    });
+    until("the lease is renewed", || {
+        user.call("lease/keepalive", json!({ "ID": 1 }))["TTL"] == "600"
+    });
+}
 
 #[test]
 fn watches_locks_and_liveness_outlast_the_loss_of_the_majority() {

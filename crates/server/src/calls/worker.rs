@@ -400,21 +400,27 @@ enum Verdict {
 }
 
 impl ActiveCall {
-    /// Authenticates the caller and authorizes the request. No login is kept between requests, so none survives a
-    /// password change or the moment when an open cluster gets users (U3).
+    /// Authenticates the caller and authorizes the request. Unless the caller brings one, no login is kept between requests,
+    /// so none survives a password change or the moment when an open cluster gets users (U3).
     fn authorize(
         &self,
         request: &Request,
         context: &CallContext<'_>,
         steps: &mut Vec<Step>,
     ) -> Result<Verdict, Denied> {
-        if context.access.admission()? == Admission::Later {
-            return Ok(Verdict::Waits);
+        match context.access.admission() {
+            Ok(Admission::Now) => {}
+            Ok(Admission::Later) => return Ok(Verdict::Waits),
+            Err(_) if matches!(request, Request::Etcd(_, call) if call.accepts_stale_users()) => {}
+            Err(denied) => return Err(denied),
         }
         let origin = &self.call.caller.origin;
         let login = match &self.call.caller.login {
             None => context.access.log_in_without_password(origin)?,
             Some(Proof::ThisNode) => return Ok(Verdict::Allowed(None)),
+            Some(Proof::Earlier(login)) => (login.under(&context.access.users))
+                .filter(|login| login.user().accepts_certificate())
+                .ok_or(Denied::WrongPassword)?,
             Some(Proof::Certificate(name)) => context
                 .access
                 .log_in_by_certificate(name.as_bytes(), origin)

@@ -55,6 +55,7 @@ impl Node for ThisNode {
             Login::None => None,
             Login::Certificate(name) => Some(Proof::Certificate(Arc::clone(name))),
             Login::Password(name, password) => Some(Proof::Password((name.clone(), *password))),
+            Login::Earlier(login) => Some(Proof::Earlier(login.clone())),
             Login::ThisNode => Some(Proof::ThisNode),
         };
         let caller = Caller {
