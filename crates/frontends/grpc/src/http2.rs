@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 use crate::budget::{Budget, Memory};
+use crate::coalescing::{Coalescing, coalescing};
 use crate::outbox::Outbox;
 
 /// `h2` closes a connection whose unread frames exceed a budget, in which each counts as 256 bytes. With this window, flow
@@ -59,6 +60,14 @@ pub trait Service: Send + Sync + 'static {
 /// Serves a connection until it ends. `service` gets the connection's memory, and a flag that rises when streams are to end.
 pub async fn serve_connection<S: Service>(
     socket: Box<dyn Socket>,
+    memory: Arc<Memory>,
+    service: impl FnOnce(Arc<Budget>, watch::Receiver<bool>) -> S,
+) {
+    coalescing(socket, |socket| serve(socket, memory, service)).await;
+}
+
+async fn serve<S: Service>(
+    socket: Coalescing,
     memory: Arc<Memory>,
     service: impl FnOnce(Arc<Budget>, watch::Receiver<bool>) -> S,
 ) {
@@ -109,7 +118,7 @@ pub async fn serve_connection<S: Service>(
 
 /// Drives the connection until it ends. This is cancel-safe.
 async fn accept_calls(
-    connection: &mut Connection<Box<dyn Socket>, Bytes>,
+    connection: &mut Connection<Coalescing, Bytes>,
     service: &Arc<impl Service>,
     budget: &Arc<Budget>,
 ) {

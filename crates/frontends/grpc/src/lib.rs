@@ -5,7 +5,7 @@
 //!
 //! | module | subject |
 //! | --- | --- |
-//! | `http2` | a task for each call, cancellation, dead clients |
+//! | `http2`, `coalescing` | a task for each call, cancellation, dead clients; sends responses together |
 //! | `connection` | logins, and the way from a call to its method |
 //! | `inbox`, `outbox`, `codec` | connect tonic to HTTP/2 and to prost |
 //! | `budget`, `timer` | memory limits for messages; metrics |
@@ -25,6 +25,7 @@
 
 mod batch;
 mod budget;
+mod coalescing;
 mod codec;
 mod connection;
 mod coprocessor;
