@@ -1,5 +1,7 @@
 //! Calls on etcd's key spaces, and the permissions that they need. As for ordered keys, each is checked as `get`, `set` or
 //! `del` on its keys.
+//!
+//! Codes such as U1 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_acl::{Space, User};

@@ -395,9 +395,9 @@ fn the_connection_that_holds_the_most_is_closed_if_all_hold_too_much() {
     assert_eq!((node.connections.held, node.connections.memory.used()), (0, 0));
 }
 
-/// Lets `count` clients each take a value that is three quarters of the budget.
+/// Lets `count` clients each take a value that fills most of the budget.
 fn overdraw(node: &mut Node, count: usize) -> (Vec<Client>, usize) {
-    let value = Bytes::from(vec![b'v'; 24 << 20]);
+    let value = Bytes::from(vec![b'v'; 25 << 20]);
     node.connections.memory = ClientMemory::new(32 << 20);
     let mut clients: Vec<Client> = (0..count).map(|_| node.connect()).collect();
     for client in &mut clients {
