@@ -438,13 +438,15 @@ mod tests {
 
     #[test]
     fn a_script_claims_its_heap_its_rows_its_messages_and_its_reply() {
+        // The heap is not copied, so it claims less than the others.
+        let heap = "local t = {} for i = 1, 100 do t[i] = ('x'):rep(1e5) .. i end";
+        assert!(run(heap) * claims::COPIES > 8 << 20);
         for large in [
-            "local t = {} for i = 1, 100 do t[i] = ('x'):rep(1e5) .. i end",
             "local x = ('x'):rep(1e5) for i = 1, 100 do redis.call('set', i, x) end",
             "local x = ('x'):rep(1e5) for i = 1, 100 do redis.call('publish', 'c', x) end",
             "local x, t = ('x'):rep(1e5), {} for i = 1, 100 do t[i] = x end return t",
         ] {
-            assert!(run(large) > 4 << 20, "{large}");
+            assert!(run(large) > 8 << 20, "{large}");
         }
         assert_eq!(run("return redis.call('set', 'k', 'x')"), 0);
     }

@@ -365,10 +365,15 @@ mod tests {
             while account.jobs.lock().large.len() < 5 {
                 std::thread::yield_now();
             }
-            let others = [Claimer::Script, Claimer::Store]
-                .map(|claimer| account.run(claimer, |_| {}, || claims::held(6 * MIB)).1);
-            assert!(others.iter().all(|claim| !claim.as_ref().unwrap().is_large));
+            let small = |claimer| account.run(claimer, |_| {}, || claims::held(6 * MIB));
+            let others = scope.spawn(move || drop([Claimer::Script, Claimer::Store].map(small)));
+            let do_others_wait = || account.jobs.lock().large.len() > 5;
+            while !others.is_finished() && !do_others_wait() {
+                std::thread::yield_now();
+            }
+            let had_to_wait = do_others_wait();
             drop(largest);
+            assert!(!had_to_wait);
         });
     }
 

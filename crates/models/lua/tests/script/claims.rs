@@ -19,3 +19,13 @@ fn each_large_script_claims_its_memory_and_a_small_one_claims_none() {
         assert_eq!(claimed.get(), 0);
     }
 }
+
+#[test]
+fn a_long_reply_is_claimed_although_the_heap_is_small() {
+    let (claimed, mut bench) = (Rc::new(Cell::new(0)), Bench::new(16 << 20, u64::MAX));
+    let noted = Rc::clone(&claimed);
+    bench.interpreter = bench.interpreter.claiming(Rc::new(move |bytes| noted.set(bytes)));
+    let script = "local x, t = ('x'):rep(1e5), {} for i = 1, 100 do t[i] = x end return t";
+    assert!(bench.run(script).is_ok());
+    assert!(claimed.get() > 8 << 20, "{claimed:?}");
+}
