@@ -365,8 +365,8 @@ mod tests {
             while account.jobs.lock().large.len() < 5 {
                 std::thread::yield_now();
             }
-            let small = |claimer| account.run(claimer, |_| {}, || claims::held(6 * MIB));
-            let others = scope.spawn(move || drop([Claimer::Script, Claimer::Store].map(small)));
+            let small = |claimer| drop(account.run(claimer, |_| {}, || claims::held(6 * MIB)));
+            let others = scope.spawn(move || [Claimer::Script, Claimer::Store].into_iter().for_each(small));
             let do_others_wait = || account.jobs.lock().large.len() > 5;
             while !others.is_finished() && !do_others_wait() {
                 std::thread::yield_now();
