@@ -4,14 +4,13 @@
 //! older versions of Redis differ in some of those, and newer ones have a larger language of paths.
 
 use bytes::Bytes;
-use quorate_proto::Feature;
 
 use crate::link::field;
 
 /// Whether the server with this INFO, a Redis or a node of a cluster, runs JSON commands as Redis 8.8 does.
 pub(crate) fn has_reference_json(info: &[(String, String)]) -> bool {
     match field(info, "quorate_cluster_version").parse::<u64>() {
-        Ok(version) => version >= Feature::Redis88Results.since().into(),
+        Ok(version) => version >= 19,
         // Valkey reports Redis 7.2.
         Err(_) => field(info, "redis_version").starts_with("8.8."),
     }

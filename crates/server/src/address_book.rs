@@ -21,18 +21,18 @@ pub(crate) struct AddressBook {
     peers: BTreeMap<StoreId, String>,
 }
 
+/// The addresses of `--bootstrap`.
+pub(crate) fn given(config: &ServerConfig) -> BTreeMap<StoreId, String> {
+    let members = config.bootstrap.iter().flat_map(|bootstrap| &bootstrap.members);
+    members
+        .map(|member| (StoreId(member.store), member.peer.to_string()))
+        .collect()
+}
+
 impl AddressBook {
     /// Reads the saved addresses, and adds those of `--bootstrap`.
     pub(crate) fn open(dir: DataDir, own: StoreId, config: &ServerConfig) -> Result<Self, DataDirError> {
-        let given: BTreeMap<StoreId, String> = match &config.bootstrap {
-            Some(bootstrap) => {
-                let members = bootstrap.members.iter();
-                members
-                    .map(|member| (StoreId(member.store), member.peer.to_string()))
-                    .collect()
-            }
-            None => BTreeMap::new(),
-        };
+        let given = given(config);
         let mut peers = dir.saved_peers()?;
         peers.extend(given.clone());
         peers.remove(&own);

@@ -85,13 +85,9 @@ impl AnnouncedSettings {
         self.get("hold_upgrades") == Some("on")
     }
 
-    /// The peer's release. Those that announce none are recognized by the protocol version of their connection.
-    pub(crate) fn release(&self, version: u16) -> &str {
-        self.get(RELEASE).unwrap_or(match version {
-            ..=1 => "0.1.0",
-            2..=7 => "0.1.1",
-            8.. => "0.1.2",
-        })
+    /// The peer's release.
+    pub(crate) fn release(&self) -> &str {
+        self.get(RELEASE).unwrap_or_default()
     }
 
     pub(crate) fn timing(&self) -> Option<LeaseTiming> {

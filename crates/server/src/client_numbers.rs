@@ -20,18 +20,17 @@ pub(crate) fn of_caller(address: SocketAddr) -> u64 {
 }
 
 /// A Redis connection as `id=17`, and a caller as `addr=10.0.0.5:4321`, like the fields of `CLIENT LIST`.
-pub(crate) fn name(number: Option<u64>) -> String {
+pub(crate) fn name(number: u64) -> String {
     match number {
-        None => "all".to_owned(),
-        Some(id) if id & CALLER == 0 => format!("id={id}"),
-        Some(number) if number & HASHED == 0 => {
+        id if id & CALLER == 0 => format!("id={id}"),
+        number if number & HASHED == 0 => {
             format!(
                 "addr={}:{}",
                 Ipv4Addr::from_bits((number >> 16) as u32),
                 number as u16
             )
         }
-        Some(number) => format!("addr=[IPv6]:{}", number as u16),
+        number => format!("addr=[IPv6]:{}", number as u16),
     }
 }
 
@@ -42,9 +41,9 @@ mod tests {
     #[test]
     fn a_number_names_its_client() {
         let of = |address: &str| of_caller(address.parse().unwrap());
-        assert_eq!(name(Some(17)), "id=17");
-        assert_eq!(name(Some(of("[::ffff:250.0.0.5]:65000"))), "addr=250.0.0.5:65000");
-        assert_eq!(name(Some(of("[fd00::1]:80"))), "addr=[IPv6]:80");
+        assert_eq!(name(17), "id=17");
+        assert_eq!(name(of("[::ffff:250.0.0.5]:65000")), "addr=250.0.0.5:65000");
+        assert_eq!(name(of("[fd00::1]:80")), "addr=[IPv6]:80");
         assert_ne!(of("[fd00::1]:80"), of("[fd00::2]:80"));
     }
 }

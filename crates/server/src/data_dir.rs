@@ -187,7 +187,7 @@ impl DataDir {
     }
 
     pub(crate) fn engine(&self) -> PathBuf {
-        self.path.join("engine")
+        engine_in(&self.path)
     }
 
     /// The identity. `None` if the directory is empty, or if its formatting was interrupted.
@@ -350,6 +350,16 @@ pub(crate) fn identity_in(path: &Path) -> Result<Option<Identity>, DataDirError>
         }
         Err(source) => Err(DataDirError::Io { path: file, source }),
     }
+}
+
+/// [`DataDir::engine`] without the lock.
+pub(crate) fn engine_in(path: &Path) -> PathBuf {
+    path.join("engine")
+}
+
+/// Whether the first release has formatted the directory, and no later one has opened it.
+pub(crate) fn has_first_format(path: &Path, identity: &Identity) -> bool {
+    fs::read(path.join("STORE")).is_ok_and(|found| found == encode(identity, 1))
 }
 
 /// [`DataDir::saved_peers`] without the lock.

@@ -82,14 +82,12 @@ pub(crate) fn check(config: &ServerConfig, is_open: bool) -> Result<(), ConfigEr
 
 /// Names the users from which the switch to [`Feature::Grants`] might take keys away, and what to do about it.
 pub(crate) fn missing_grants(stores: &[Store], users: &Table) -> Option<String> {
-    // A new store has the first version until it learns the cluster's.
-    let is_upgrading = stores[0].knows(Feature::OrderedKeys) && !stores[0].knows(Feature::Grants);
     let has_ordered_keys = |store: &Store| {
         KeySpace::ALL
             .iter()
             .any(|space| !store.regions(*space).is_empty())
     };
-    if !is_upgrading || !stores.iter().any(has_ordered_keys) {
+    if stores[0].knows(Feature::Grants) || !stores.iter().any(has_ordered_keys) {
         return None;
     }
     let names = users

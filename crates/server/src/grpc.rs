@@ -364,11 +364,6 @@ impl Node for Client {
         Arc::clone(&self.server.map.borrow())
     }
 
-    fn cluster_version(&self) -> u16 {
-        let status = self.server.shared.status();
-        status.map_or(0, |status| status.cluster_version)
-    }
-
     fn is_serving(&self) -> bool {
         self.server.shared.serving().is_ok()
     }

@@ -60,6 +60,7 @@ mod calls;
 mod certificates;
 mod client_numbers;
 mod clock;
+mod cluster_version;
 mod connections;
 mod data_dir;
 mod descriptors;

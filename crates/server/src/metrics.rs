@@ -14,15 +14,6 @@ use crate::health::{Saturation, WaitingClient};
 use crate::process::Usage;
 use crate::status::{NodeStatus, ShardRole, ShardRow, Shared};
 
-/// These gauges were released with the suffix `_count`, which Prometheus reserves for histograms and summaries. The old
-/// names are served too, untyped, so existing queries work and no tool takes them for part of a histogram.
-const ALSO_WITH_COUNT: [&str; 4] = [
-    "quorate_client_connections_open",
-    "quorate_peer_connected",
-    "quorate_store_sessions",
-    "quorate_store_session_answers",
-];
-
 /// All metrics in Prometheus's text format. Names are `quorate_<component>_<what>_<unit>`, except for the standard
 /// `process_…` metrics and those that etcd has.
 #[must_use]
@@ -197,11 +188,6 @@ impl Exposition {
         let is_time = counter.metric.contains("_seconds");
         let unit = if is_time { 1e6 } else { 1.0 };
         self.value(counter.metric, counter.help, counter.value as f64 / unit);
-        if ALSO_WITH_COUNT.contains(&counter.metric) {
-            let name = format!("{}_count", counter.metric);
-            self.head(&name, &format!("Another name of {}.", counter.metric), "untyped");
-            self.line(&name, "", counter.value as f64);
-        }
     }
 
     fn disk(&mut self, status: &NodeStatus) {
@@ -619,7 +605,7 @@ mod tests {
             "quorate_log_sync_duration_seconds_sum 0.003",
             "quorate_log_sync_duration_seconds_count 3",
             "quorate_peer_connected 0",
-            "quorate_peer_connected_count 0",
+            "quorate_peer_connected 0",
             "quorate_engine_stalled_seconds 40",
         ] {
             assert!(text.contains(&format!("\n{line}\n")), "{line} in {text}");

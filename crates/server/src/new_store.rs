@@ -11,28 +11,44 @@ use bytes::Bytes;
 use quorate_client::plain::{Client, ClientError, resolved_first};
 use quorate_client::resp::Reply;
 use quorate_controller::Controller;
-use quorate_proto::{Admission, decode_admission};
-use quorate_resolver::{Lookup, SLOW};
-use quorate_storage::engine::Engine;
+use quorate_proto::{Admission, CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, decode_admission};
+use quorate_resolver::SLOW;
 use quorate_storage::{ClusterId, Identity, Incarnation, StoreId};
 use quorate_store::{Bootstrap, Store};
 use quorate_tls::PeerTls;
-use quorate_transport::{Inquiry, await_dialer, inquire_with};
+use quorate_transport::await_dialer;
 
-use crate::config::{self, FirstShards, Member, ServerConfig};
+use crate::address_book;
+use crate::cluster_version::{self, inquire};
+use crate::config::{self, FirstShards, ServerConfig};
 use crate::data_dir::{self, DataDir, DataDirError};
 use crate::held_store::HeldStore;
 use crate::remembered::{Inherited, Remembered};
 use crate::run::{Opened, RunError, open, random_u128};
 
-/// How long a peer may take to say whether it knows the store that is about to be formatted.
-const INQUIRY_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How long a new store keeps asking for an id. The cluster may be starting, too.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long one node may take to answer a join request.
 const JOIN_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(6);
 /// Pause between two rounds of requests.
 const JOIN_PAUSE: Duration = Duration::from_millis(500);
+
+/// How a cluster begins. Founders that were formatted first have decided that, perhaps with other settings.
+#[derive(Clone, Copy)]
+pub(crate) struct Founding {
+    shards: FirstShards,
+    version: u16,
+}
+
+impl Founding {
+    /// What the first founder decides.
+    pub(crate) fn of(config: &ServerConfig) -> Self {
+        Self {
+            shards: config.first_shards(),
+            version: CLUSTER_VERSION_MAX,
+        }
+    }
+}
 
 /// Checks that these settings can make a store of an empty directory.
 pub(crate) fn check(config: &ServerConfig) -> Result<(), RunError> {
@@ -51,12 +67,17 @@ pub(crate) fn check(config: &ServerConfig) -> Result<(), RunError> {
 /// Formats an empty directory, after [`check`] and [`ask_peers`]. Writes the initial state to the engine and then to
 /// the log, makes both durable, and writes the identity last (P4). Until then the node sends nothing but questions
 /// about its id.
-pub(crate) fn format(dir: &DataDir, config: &ServerConfig, shards: FirstShards) -> Result<Opened, RunError> {
+pub(crate) fn format(
+    dir: &DataDir,
+    config: &ServerConfig,
+    founding: Founding,
+    tls: Option<&PeerTls>,
+) -> Result<Opened, RunError> {
     let incarnation = Incarnation(random_u128()?);
     if !config.join.is_empty() {
-        return join(dir, config, dir.joining_incarnation(incarnation)?);
+        return join(dir, config, dir.joining_incarnation(incarnation)?, tls);
     }
-    let (first, store) = first_member(config, shards)?;
+    let (first, store) = first_member(config, founding.shards)?;
     if config.bootstrap.is_none() {
         tracing::info!("no --bootstrap and no --join: this store begins a cluster of its own");
     }
@@ -74,7 +95,7 @@ pub(crate) fn format(dir: &DataDir, config: &ServerConfig, shards: FirstShards) 
     } else {
         Inherited::Proxy
     };
-    format_as(dir, config, identity, Some(&first), numbering)
+    format_as(dir, config, identity, Some(&first), numbering, founding.version)
 }
 
 /// The initial state of the cluster that this store bootstraps, alone or with others, and the store's id.
@@ -123,6 +144,7 @@ fn format_as(
     identity: Identity,
     first: Option<&Bootstrap>,
     numbering: Inherited,
+    version: u16,
 ) -> Result<Opened, RunError> {
     dir.begin_format()?;
     // An explicit `redis_mode` is not remembered: it applies only as long as it is given.
@@ -144,7 +166,7 @@ fn format_as(
             .map_err(engine_failed)?,
         None => Store::format(&mut opened.engine)?,
     }
-    opened.engine.durability().make_durable().map_err(engine_failed)?;
+    cluster_version::record(config, &mut opened.engine, version)?;
     if let Some(first) = first {
         let (log, _) = &mut opened.logs[0];
         log.write(&first.log_batch(identity.store))?;
@@ -169,7 +191,12 @@ pub(crate) fn first_state(bootstrap: &config::Bootstrap, shards: FirstShards) ->
 }
 
 /// Asks the cluster for an id, and formats the directory for that store.
-fn join(dir: &DataDir, config: &ServerConfig, incarnation: Incarnation) -> Result<Opened, RunError> {
+fn join(
+    dir: &DataDir,
+    config: &ServerConfig,
+    incarnation: Incarnation,
+    tls: Option<&PeerTls>,
+) -> Result<Opened, RunError> {
     let began = Instant::now();
     let nodes: Vec<String> = config.join.iter().map(ToString::to_string).collect();
     let mut reasons = Vec::new();
@@ -191,13 +218,25 @@ fn join(dir: &DataDir, config: &ServerConfig, incarnation: Incarnation) -> Resul
                         let address = String::from_utf8_lossy(&store.peer).into_owned();
                         (store.store, address)
                     });
-                    dir.save_peers(&peers.collect())?;
+                    let (peers, cluster, store) = (peers.collect(), admission.cluster, admission.store);
+                    let version = cluster_version::of_peers(cluster, &inquire(&peers, (cluster, store), tls)).map_err(|older| RunError::Join {
+dir: config.data.clone(),
+reason: format!("{older}. Then start this node again, or remove store {store}, which the cluster now expects"),
+})?;
+                    dir.save_peers(&peers)?;
                     let identity = Identity {
-                        cluster: admission.cluster,
-                        store: admission.store,
+                        cluster,
+                        store,
                         incarnation,
                     };
-                    return format_as(dir, config, identity, None, numbering);
+                    return format_as(
+                        dir,
+                        config,
+                        identity,
+                        None,
+                        numbering,
+                        version.unwrap_or(CLUSTER_VERSION_MIN),
+                    );
                 }
                 // Asking again would not help.
                 Err(reason)
@@ -294,66 +333,41 @@ pub(crate) fn await_former_peers(config: &ServerConfig) -> Result<(), RunError> 
 }
 
 /// Fails if a listed peer already knows the store that is about to be formatted, because that store has then lost its
-/// data (P7). Unreachable peers are ignored, or no cluster could ever start. If one of them does know the store, it
-/// refuses the connection later.
-///
-/// Returns how the cluster's shards begin. Peers that were formatted first have decided that, perhaps with other
-/// settings or an earlier release.
-pub(crate) fn ask_peers(config: &ServerConfig, tls: Option<&PeerTls>) -> Result<FirstShards, RunError> {
-    let mut shards = config.first_shards();
+/// data (P7). If an unreachable one knows the store, it refuses the connection later.
+pub(crate) fn ask_peers(config: &ServerConfig, tls: Option<&PeerTls>) -> Result<Founding, RunError> {
+    let mut founding = Founding::of(config);
     let (Some(bootstrap), Some(own)) = (&config.bootstrap, config.store_id) else {
-        return Ok(shards);
+        return Ok(founding);
     };
-    let ask = |shards| inquire(bootstrap, bootstrap.cluster_id(shards), own, tls);
-    let is_foreign = |(_, answer): &(_, Inquiry)| matches!(answer, Inquiry::OtherCluster(_));
-    let mut answers = ask(shards);
-    if !answers.is_empty() && answers.iter().all(is_foreign) {
-        let again = ask(shards.other());
-        if !again.iter().all(is_foreign) {
-            (shards, answers) = (shards.other(), again);
-        }
+    let ask = |shards| {
+        inquire(
+            &address_book::given(config),
+            (bootstrap.cluster_id(shards), own),
+            tls,
+        )
+    };
+    let mut answers = ask(founding.shards);
+    let are_of = |shards| {
+        answers
+            .iter()
+            .any(|answer| answer.said.cluster == bootstrap.cluster_id(shards))
+    };
+    if !are_of(founding.shards) && are_of(founding.shards.other()) {
+        founding.shards = founding.shards.other();
+        answers = ask(founding.shards);
     }
-    for (member, answer) in answers {
-        if let Inquiry::OtherCluster(reason) | Inquiry::Refused(reason) = answer {
+    let version = cluster_version::of_peers(bootstrap.cluster_id(founding.shards), &answers)
+        .map_err(RunError::older_peer(config))?;
+    for answer in answers {
+        if let Some(reason) = answer.said.refusal {
             return Err(RunError::Bootstrap {
                 dir: config.data.clone(),
-                peer: StoreId(member.store),
-                addr: member.peer.to_string(),
+                peer: answer.peer,
+                addr: answer.address,
                 reason,
             });
         }
     }
-    Ok(shards)
-}
-
-/// Asks all other members whether they know store `own` of `cluster`. Returns the answers of those that gave one.
-fn inquire<'a>(
-    bootstrap: &'a config::Bootstrap,
-    cluster: ClusterId,
-    own: StoreId,
-    tls: Option<&PeerTls>,
-) -> Vec<(&'a Member, Inquiry)> {
-    let others = bootstrap.members.iter().filter(|member| member.store != own.0);
-    let asked = Vec::from_iter(others.map(|member| {
-        let (peer, address, tls) = (StoreId(member.store), member.peer.to_string(), tls.cloned());
-        let answer = thread::spawn(move || {
-            let addresses = Lookup::begin(&address).wait(INQUIRY_TIMEOUT)?;
-            inquire_with(tls.as_ref(), &addresses, cluster, own, peer, INQUIRY_TIMEOUT)
-        });
-        (member, answer)
-    }));
-    let mut answers = Vec::new();
-    for (member, answer) in asked {
-        let (peer, address) = (StoreId(member.store), &member.peer);
-        let answer = answer
-            .join()
-            .unwrap_or_else(|_| Err(io::Error::other("the inquiry panicked")));
-        match answer {
-            Ok(answer) => answers.push((member, answer)),
-            Err(error) => {
-                tracing::info!(%peer, %address, %error, "cannot ask peer whether it already knows this store; formatting anyway")
-            }
-        }
-    }
-    answers
+    founding.version = version.unwrap_or(founding.version);
+    Ok(founding)
 }

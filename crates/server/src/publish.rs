@@ -33,10 +33,7 @@ const EVERY_US_PER_REPLICA: u64 = 100;
 /// route changes.
 const EVERY_US_PER_HIBERNATING: u64 = 150;
 const HIBERNATING_US_MAX: u64 = 1_500_000;
-/// How long a new store that knows all leaders waits for an absent store, without which the cluster version cannot
-/// rise.
-const VERSION_WAIT_US: u64 = 5_000_000;
-/// How long it then waits for its cluster's coordinator, so that the first cross-shard command need not.
+/// How long a starting node that knows all leaders waits for its cluster's coordinator, so that the first cross-shard command need not.
 const COORDINATOR_WAIT_US: u64 = 2_000_000;
 
 /// Builds a worker's reports. On the first worker it also publishes the node's status.
@@ -47,9 +44,8 @@ pub(crate) struct Publisher {
     serving: Serving,
     failovers: Option<Failovers>,
     dependents: Dependents,
-    /// Set while a new store waits for the newest version before it is ready.
-    awaits_version_since_us: Option<u64>,
-    awaits_coordinator_until_us: u64,
+    /// `None` once the node has stopped waiting for the coordinator.
+    awaits_coordinator_until_us: Option<u64>,
     next_us: u64,
     /// How much the next report may be delayed while `changes` stays the same.
     slack_us: u64,
@@ -116,8 +112,7 @@ impl Publisher {
             serving: Serving::default(),
             failovers: None,
             dependents: Dependents::default(),
-            awaits_version_since_us: Some(now_us),
-            awaits_coordinator_until_us: 0,
+            awaits_coordinator_until_us: Some(now_us + COORDINATOR_WAIT_US),
             next_us: 0,
             slack_us: 0,
             changes: (0, 0),
@@ -223,14 +218,9 @@ impl Publisher {
 
     fn publish(&mut self, from: &Sources<'_>, report: Report, replicas: &[ReplicaStatus]) {
         let health = from.store.health();
-        let awaits_version = self.awaits_version(from);
-        if awaits_version {
-            self.awaits_coordinator_until_us = from.times.mono_us + COORDINATOR_WAIT_US;
-        }
+        let awaits_coordinator = self.awaits_coordinator(from);
         let (view, config) = (from.view.view(), from.config);
-        let (not_serving_because, failovers) =
-            self.serving
-                .check(view, config, from.times.mono_us, awaits_version);
+        let (not_serving_because, failovers) = self.serving.check(view, config, from.times.mono_us);
         self.failovers = failovers;
         let copies = from.store.copies();
         let age_s = |time_ms: u64| from.times.wall_ms.saturating_sub(time_ms) / 1000;
@@ -250,9 +240,7 @@ impl Publisher {
             .concat(),
             cluster_version: from.store.version(),
             upgrade_held: from.store.is_upgrade_held(),
-            awaits_version,
-            awaits_coordinator: from.times.mono_us < self.awaits_coordinator_until_us
-                && from.store.awaits_coordinator(),
+            awaits_coordinator,
             archive_age_s: copies.archive.map(|archive| age_s(archive.time_ms)),
             backup_age_s: copies.backup_ms.map(age_s),
             not_serving_because,
@@ -284,22 +272,17 @@ impl Publisher {
         });
     }
 
-    /// Whether readiness must wait for the cluster version. A new store starts at the oldest version, which has only
-    /// strings, but applications that connect as soon as it is ready must get all commands. Only a cluster that lacks
-    /// one of its initial nodes becomes ready without them.
-    fn awaits_version(&mut self, from: &Sources<'_>) -> bool {
+    /// Whether readiness must wait for the coordinator of a new cluster.
+    fn awaits_coordinator(&mut self, from: &Sources<'_>) -> bool {
         let now_us = from.times.mono_us;
-        let Some(since_us) = &mut self.awaits_version_since_us else {
-            return false;
-        };
-        let are_all_connected = from.view.view().stores.iter().all(|store| store.up);
-        if are_all_connected || from.view.slots_without_leader() > 0 {
-            *since_us = now_us;
+        if let Some(until_us) = &mut self.awaits_coordinator_until_us
+            && from.view.slots_without_leader() > 0
+        {
+            *until_us = now_us + COORDINATOR_WAIT_US;
         }
-        if !from.store.awaits_version() || now_us >= *since_us + VERSION_WAIT_US {
-            self.awaits_version_since_us = None;
-        }
-        self.awaits_version_since_us.is_some()
+        self.awaits_coordinator_until_us
+            .take_if(|until_us| now_us >= *until_us || !from.store.awaits_coordinator());
+        self.awaits_coordinator_until_us.is_some()
     }
 }
 

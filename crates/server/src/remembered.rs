@@ -30,10 +30,13 @@ pub(crate) struct Remembered {
     pub(crate) numbering: Inherited,
     /// How long the previous process refused to vote after hearing from a leader, which that leader's lease relies on
     /// (L2).
-    promise_ms: u64,
+    pub(crate) promise_ms: u64,
     /// Whether the node has founded its cluster without `--shards`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) automatic_first_borders: bool,
+    /// A cluster version that the store is known to have reached, so that its engine need not be opened to find out.
+    #[serde(default)]
+    pub(crate) cluster_version_min: u16,
 }
 
 impl Remembered {
@@ -42,6 +45,7 @@ impl Remembered {
         numbering: Inherited::Proxy,
         promise_ms: 500,
         automatic_first_borders: false,
+        cluster_version_min: 0,
     };
 
     pub(crate) fn new(config: &ServerConfig, numbering: Inherited, automatic_first_borders: bool) -> Self {
@@ -50,6 +54,7 @@ impl Remembered {
             numbering,
             promise_ms: if config.leases { timeout_ms } else { 0 },
             automatic_first_borders,
+            cluster_version_min: 0,
         }
     }
 
@@ -88,7 +93,10 @@ impl Remembered {
             tracing::info!("redis_mode is single, as this node has learned from its cluster");
             config.settings.redis_mode = RedisMode::Single;
         }
-        let now = Self::new(config, numbering, before.automatic_first_borders);
+        let now = Self {
+            cluster_version_min: before.cluster_version_min,
+            ..Self::new(config, numbering, before.automatic_first_borders)
+        };
         if now.promise_ms < before.promise_ms {
             // The store itself refuses votes only for its current, shorter election timeout (L6).
             tracing::info!(

@@ -11,17 +11,21 @@ use std::thread::ScopedJoinHandle;
 
 use quorate_allocator::Purger;
 use quorate_controller::Controller;
+use quorate_proto::CLUSTER_VERSION_MIN;
 use quorate_storage::disk::RealDisk;
-use quorate_storage::engine::{Engine, EngineError, LsmEngine, LsmOptions};
+use quorate_storage::engine::{EngineError, LsmEngine, LsmOptions};
 use quorate_storage::log::{LogError, LogOptions, LogSet, OpenError, OpenLog};
 use quorate_storage::{Identity, StoreId};
 use quorate_store::{Store, StoreError, worker_of};
+use quorate_tls::PeerTls;
 
 use crate::address_book::AddressBook;
 use crate::certificates::Certificates;
+use crate::cluster_version::{self, OlderPeer, PREVIOUS_RELEASE};
 use crate::config::{ConfigError, ServerConfig};
 use crate::data_dir::{DataDir, DataDirError};
 use crate::held_store::HeldStore;
+use crate::new_store::Founding;
 use crate::remembered::{Inherited, Remembered};
 use crate::{clock, data_dir, descriptors, exposure, memory, new_store, platform, start};
 
@@ -91,6 +95,23 @@ pub enum RunError {
         /// Its reason.
         reason: String,
     },
+    /// A peer is too old for this release (G4).
+    #[error("{dir}: nothing was written: {source}")]
+    OlderPeer {
+        /// The directory.
+        dir: PathBuf,
+        /// The peer, and what to do.
+        source: OlderPeer,
+    },
+    /// The upgrade is to be held, but the store's release could not run again.
+    #[error(
+        "{dir}: its cluster version is below {CLUSTER_VERSION_MIN}, so this upgrade has no way back and cannot be held: either \
+first finish an upgrade to {PREVIOUS_RELEASE}, or stop all nodes and start them without hold_upgrades"
+    )]
+    NoWayBack {
+        /// The directory.
+        dir: PathBuf,
+    },
     /// A running cluster expects one of its stores at the address of a node that was about to found a cluster.
     #[error(
         "{dir}: empty, but a node at {dialer} expects a store of its cluster at {addr}; nothing was written. Is the disk \
@@ -144,6 +165,13 @@ impl RunError {
         move |source| Self::Os { what, source }
     }
 
+    pub(crate) fn older_peer(config: &ServerConfig) -> impl FnOnce(OlderPeer) -> Self {
+        move |source| Self::OlderPeer {
+            dir: config.data.clone(),
+            source,
+        }
+    }
+
     pub(crate) fn bind(what: &'static str, addr: SocketAddr) -> impl FnOnce(io::Error) -> Self {
         move |source| Self::Bind { addr, what, source }
     }
@@ -184,10 +212,14 @@ pub fn run_and_notify(
         tracing::warn!("{warning}");
     }
     exposure::check(&config, begins_open(&config, expected.is_some()))?;
-    let mut first_shards = config.first_shards();
-    if expected.is_none() {
-        first_shards = new_store::ask_peers(&config, certificates.get().peers.as_ref())?;
-        new_store::await_former_peers(&config)?;
+    let tls = certificates.get().peers.clone();
+    let mut founding = Founding::of(&config);
+    match expected {
+        Some(own) => cluster_version::check_before_opening(&config, own, tls.as_ref())?,
+        None => {
+            founding = new_store::ask_peers(&config, tls.as_ref())?;
+            new_store::await_former_peers(&config)?;
+        }
     }
     let dir = DataDir::open(&config.data)?;
     let locked_us = clock::mono_us();
@@ -202,16 +234,20 @@ pub fn run_and_notify(
         .install(&config.data)
         .map_err(RunError::os("opening the data directory"))?;
     let account = memory::account(&config.data);
+    let mut knows_users = found.is_some();
     let opened = match found {
         Some(identity) => {
             let mut opened = open(&dir, identity, &config, config.workers)?;
             for note in opened.logs.iter().flat_map(|(_, recovered)| &recovered.notes) {
                 tracing::warn!(note = note.as_str(), "raft log recovered");
             }
-            restore_engine(&mut opened, &dir, &config)?;
+            if Store::is_unformatted(&opened.engine)? {
+                restore_engine(&mut opened, &dir, &config, tls.as_ref())?;
+                knows_users = false;
+            }
             opened
         }
-        None => new_store::format(&dir, &config, first_shards)?,
+        None => new_store::format(&dir, &config, founding, tls.as_ref())?,
     };
     if let Some(warning) = crate::file_system::warning(&dir.engine()) {
         tracing::warn!("{warning}");
@@ -229,6 +265,7 @@ pub fn run_and_notify(
         shutdown,
         book,
         locked_us,
+        knows_users,
         awaits_numbering: remembered.numbering == Inherited::Pending,
     };
     node.run(opened, started)
@@ -403,12 +440,14 @@ fn open_engine(dir: &DataDir, config: &ServerConfig) -> Result<LsmEngine, RunErr
     })
 }
 
-/// Rewrites the cluster's initial state if a formatted store has lost its engine. Later changes are replayed from the
+/// Rewrites the cluster's initial state for a formatted store that has lost its engine. Later changes are replayed from the
 /// log, or come from the peers if the log does not reach back far enough (P3).
-fn restore_engine(opened: &mut Opened, dir: &DataDir, config: &ServerConfig) -> Result<(), RunError> {
-    if !Store::is_unformatted(&opened.engine)? {
-        return Ok(());
-    }
+fn restore_engine(
+    opened: &mut Opened,
+    dir: &DataDir,
+    config: &ServerConfig,
+    tls: Option<&PeerTls>,
+) -> Result<(), RunError> {
     let first = config.bootstrap.as_ref().and_then(|bootstrap| {
         let shards = bootstrap.first_shards_of(opened.identity.cluster)?;
         Some(new_store::first_state(bootstrap, shards))
@@ -416,14 +455,11 @@ fn restore_engine(opened: &mut Opened, dir: &DataDir, config: &ServerConfig) -> 
     let Some(first) = first else {
         return Err(RunError::EngineLost { dir: dir.engine() });
     };
-    let engine_failed = |source| RunError::Engine {
-        dir: dir.engine(),
-        source,
-    };
+    let version = cluster_version::ask_peers(config, opened.identity, tls)?.unwrap_or(CLUSTER_VERSION_MIN);
     let logs: Vec<_> = opened.logs.iter().map(|(_, recovered)| recovered).collect();
     let store = opened.identity.store;
     first.restore(&mut opened.engine, store, &mut Controller::default(), &logs)?;
-    opened.engine.durability().make_durable().map_err(engine_failed)?;
+    cluster_version::record(config, &mut opened.engine, version)?;
     tracing::warn!(dir = %dir.engine().display(), "state engine lost: rebuilt from the log and from the peers");
     Ok(())
 }

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use quorate_acl::Table;
 use quorate_lua::{CutOff, Flags, Interpreter, Script};
 use quorate_model_redis::scripts::{Runner, ScriptCall, ScriptMode, Shard};
-use quorate_proto::{Library, RedisVersion, Reply};
+use quorate_proto::{Library, Reply};
 use quorate_redis_shard::{RedisStore as _, Round, RoundResult};
 use quorate_resp::{Caller, ScriptNode};
 use quorate_storage::claims;
@@ -221,8 +221,6 @@ impl ScriptRunner {
         (self.users, self.node) = (users, Some(node));
         self.stop.is_killed.replace(round.is_killed());
         self.start_clock();
-        self.interpreter
-            .report_version(RedisVersion::of(round.cluster_version()));
         let result = round.run(self);
         self.node = None;
         self.memory.heap_bytes.set(0);

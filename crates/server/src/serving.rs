@@ -40,7 +40,6 @@ impl Serving {
         node: &NodeView,
         settings: &Settings,
         now_us: u64,
-        awaits_version: bool,
     ) -> (Option<&'static str>, Option<Failovers>) {
         let timeout_us = u64::from(settings.election_ticks) * u64::from(settings.tick_ms) * 1000;
         let mut lost = self.observe(&node.routes, &node.stores, now_us, GRACE_TIMEOUTS * timeout_us);
@@ -52,8 +51,7 @@ impl Serving {
             // Its copy of the ACL users may be stale, so the node refuses commands.
             Some("neither the controller nor half of the stores confirm the users")
         } else {
-            // A store that has just joined does not know yet which features the cluster has enabled.
-            awaits_version.then_some("the new store waits for its cluster's version")
+            None
         };
         if obstacle.is_some() {
             // The lost stores are announced later, once this node serves again.

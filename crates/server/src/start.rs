@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicBool;
 
 use mio::{Poll, Waker};
 use quorate_controller::Controller;
-use quorate_proto::{CLUSTER_VERSION_MIN, Feature};
+use quorate_proto::Feature;
 use quorate_storage::Identity;
 use quorate_store::Store;
 use quorate_store::rsm::StateMachine;
@@ -29,7 +29,7 @@ use crate::status::Shared;
 use crate::users::Users;
 use crate::users::changes::Changes;
 use crate::view::ViewKeeper;
-use crate::{clock, exposure, grpc, http};
+use crate::{clock, cluster_version, exposure, grpc, http};
 
 /// The state of a node before its workers exist.
 pub(crate) struct Node {
@@ -40,6 +40,8 @@ pub(crate) struct Node {
     pub(crate) book: AddressBook,
     /// When the node locked its directory.
     pub(crate) locked_us: u64,
+    /// False for a store with an empty engine, which has yet to learn the cluster's users.
+    pub(crate) knows_users: bool,
     /// Whether the node has yet to learn from a peer which database number is the sharded one.
     pub(crate) awaits_numbering: bool,
 }
@@ -49,11 +51,11 @@ impl Node {
     pub(crate) fn run(self, opened: Opened, started: impl FnOnce()) -> Result<(), RunError> {
         let Opened {
             identity,
-            engine,
+            mut engine,
             logs,
         } = opened;
         let (logs, recovered): (Vec<_>, Vec<_>) = logs.into_iter().unzip();
-        let parts = recovered.into_iter().map(move |recovered| {
+        let parts = recovered.into_iter().map(|recovered| {
             let machine: Box<dyn StateMachine> = Box::new(Controller::default());
             (engine.clone(), recovered, machine)
         });
@@ -72,12 +74,16 @@ impl Node {
         // Nothing has been sent yet, so the previous release can still be started in place of a node that refuses here.
         let users = changes.for_another_worker().adopt(stores[0].users().get());
         let users = users.ok_or(RunError::Users)?;
-        // A store that has yet to learn the cluster's version has yet to learn its users, too. An upgraded one starts in any case,
-        // because its copy of them may be out of date, and refuses other hosts for as long as there is no password.
-        let is_upgrading = stores[0].version() > CLUSTER_VERSION_MIN && !stores[0].knows(Feature::Grants);
+        // A store whose upgrade is finished starts in any case, because its copy of the users may be out of date. It refuses
+        // other hosts for as long as there is no password.
+        let is_upgrading = self.knows_users && !stores[0].knows(Feature::Grants);
         let is_open = is_upgrading && users.default_user().is_open() && !config.reset_default_user;
         exposure::check(config, is_open)?;
         exposure::check_grants(config, &stores, &users)?;
+        // That check demands a hold while grants are missing, even where there is no way back.
+        let expects_way_back = config.hold_upgrades && exposure::missing_grants(&stores, &users).is_none();
+        cluster_version::raise(config, &mut engine, expects_way_back)?;
+        drop(engine);
 
         let polls = stores
             .iter()

@@ -247,8 +247,6 @@ pub struct NodeStatus {
     pub cluster_version: u16,
     /// Whether the node supports a newer cluster version, which waits for an operator to finish the upgrade.
     pub upgrade_held: bool,
-    /// Whether the store is new, and waits until its cluster takes all commands.
-    pub awaits_version: bool,
     /// Whether the cluster is new, and has yet to create its coordinator.
     #[serde(skip)]
     pub awaits_coordinator: bool,
@@ -415,7 +413,6 @@ impl Shared {
             return Err(format!("the node is catching up in {shards}"));
         }
         match status.slots_without_leader {
-            0 if status.awaits_version => Err("the new store waits for its cluster's version".into()),
             0 if status.awaits_coordinator => Err("the new cluster is creating its coordinator".into()),
             0 if status.awaits_users => {
                 Err("neither the controller nor half of the stores have confirmed the users".into())

@@ -106,7 +106,6 @@ impl ViewKeeper {
             disks: BTreeMap::new(),
             stats: NodeStats {
                 replicas_wanted: store.replicas(),
-                awaits_version: store.awaits_version(),
                 ..NodeStats::default()
             },
             routes,
@@ -140,7 +139,6 @@ impl ViewKeeper {
                 ..Access::default()
             },
             key_events: store.key_events(),
-            is_atomic: store.is_atomic(),
             scripts: store.code_cache().clone(),
             sentinel: Sentinel::new(&config.sentinel_name).into(),
             cluster_version: store.version(),
@@ -305,11 +303,9 @@ impl ViewKeeper {
     pub(crate) fn update_routes(&mut self, store: &Store) {
         self.view.stats.replicas_wanted = store.replicas();
         self.view.cluster_version = store.version();
-        self.view.stats.awaits_version = store.awaits_version();
         self.view.stats.is_upgrade_held = store.is_upgrade_held();
         self.view.stats.copies = store.copies();
         self.view.key_events = store.key_events();
-        self.view.is_atomic = store.is_atomic();
         if store.routes_version() != self.routes_version {
             self.take_routes(store);
         }

@@ -5,9 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_proto::{
-    CommandError, Delta, Feature, GROUP, GroupId, Groups, PlacementCommand, Service, StoreRecord,
-};
+use quorate_proto::{CommandError, Delta, GROUP, GroupId, Groups, PlacementCommand, Service, StoreRecord};
 use quorate_storage::StoreId;
 use quorate_store::rsm::StateMachine as _;
 
@@ -15,11 +13,12 @@ use crate::placement;
 use crate::state::Controller;
 
 impl Controller {
+    /// Entries that were logged before the switch to version 9 must still ignore the label.
     fn knows_named_groups(&self) -> bool {
-        self.version() >= Feature::NamedGroups.since()
+        self.version() >= 9
     }
 
-    /// Refuses to admit a store that names a group until the cluster version supports that, because it would end up in
+    /// Refuses to admit a store that names a group until a new cluster's version is in the log, because it would end up in
     /// the wrong group.
     pub(crate) fn precheck_named_group(&self, record: &StoreRecord) -> Result<(), CommandError> {
         if record.labels.contains_key(GROUP) && !self.knows_named_groups() {

@@ -247,12 +247,10 @@ impl Overview {
                 self.journal.note_ended(now_us, row);
             }
         }
-        if cluster.has_usage {
-            self.trends.describe(now_us, &mut view, &self.map, &self.liveness);
-            self.merge_requests
-                .retain(|_, asked_us| now_us < *asked_us + END_US);
-            view.merge_requests = self.merge_requests.keys().cloned().collect();
-        }
+        self.trends.describe(now_us, &mut view, &self.map, &self.liveness);
+        self.merge_requests
+            .retain(|_, asked_us| now_us < *asked_us + END_US);
+        view.merge_requests = self.merge_requests.keys().cloned().collect();
         let policy = view.policy;
         let findings = self.operators.round(now_us, view, &policy.limits, counters);
         self.trends.note_findings(now_us, &findings);
@@ -262,11 +260,7 @@ impl Overview {
         self.journal.set_blocked(findings.blocked, counters);
         let has_load = self.trends.has_load() && cluster.schedule.is_some();
         self.idle_inputs = inputs.filter(|_| self.operators.is_idle(now_us) && !has_load);
-        self.idle_until_us = if cluster.has_usage {
-            now_us + policy.load_window_us
-        } else {
-            u64::MAX
-        };
+        self.idle_until_us = now_us + policy.load_window_us;
     }
 
     /// The orders for the shards that a store leads.

@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_proto::{
-    CommandError, Config, Delta, Feature, Groups, MERGE_BYTES_MAX, MemberRole, MoveRow, OnDemand,
-    PlacementCommand, PlannedMove, Reason, Service, ShardHeartbeat, Task,
+    CommandError, Config, Delta, Groups, MemberRole, MoveRow, OnDemand, PlacementCommand, PlannedMove,
+    Reason, Service, ShardHeartbeat, Task,
 };
 use quorate_request::{Address, Span};
 use quorate_storage::{ShardId, StoreId};
-use quorate_store::rsm::{CONTROLLER, Leadership, StateMachine as _};
+use quorate_store::rsm::{CONTROLLER, Leadership};
 
 use crate::overview::Overview;
 use crate::placement;
@@ -121,12 +121,6 @@ impl Controller {
         if group(left.shard)? != group(right.shard)? {
             return Err(CommandError::DifferentGroups);
         }
-        let are_large = [left, right]
-            .iter()
-            .all(|last| last.bytes > Some(MERGE_BYTES_MAX));
-        if are_large && self.version() < Feature::LargeMerges.since() {
-            return Err(CommandError::TooLargeToMerge);
-        }
         Ok(None)
     }
 
@@ -139,16 +133,11 @@ impl Controller {
         let reasons: BTreeMap<ShardId, Reason> = ordered
             .map(|operator| (operator.shard, operator.reason))
             .collect();
-        let has_reasons = self.version() >= Feature::UsageReports.since();
         shards
             .map(|last| move_of(self.history.newest(), last, is_draining))
             .filter(|row| !row.from.is_empty() || !row.to.is_empty())
             .map(|row| MoveRow {
-                reason: reasons
-                    .get(&row.shard)
-                    .copied()
-                    .or(row.reason)
-                    .filter(|_| has_reasons),
+                reason: reasons.get(&row.shard).copied().or(row.reason),
                 ..row
             })
             .collect()

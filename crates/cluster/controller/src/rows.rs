@@ -1,7 +1,7 @@
 //! The rows in which the controller's state is stored.
 //!
 //! ```text
-//! 'a'  ->  whether writes over several slots are atomic: version:u8 is_on:u8
+//! 'a'  ->  a setting of releases up to 0.1.5, whether writes over several slots are atomic: version:u8 is_on:u8
 //! 'b'  ->  what the cluster began with: version:u8, FirstState
 //! 'c' num:u64 BE  ->  what the config of that number changed: version:u8, Delta. Configs 0 and 1 have no row, since they
 //!         follow from what the cluster began with
@@ -25,7 +25,7 @@ use std::fmt::Display;
 
 use bytes::{Buf, Bytes};
 use quorate_proto::{
-    CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Copies, Delta, FirstRegion, FirstState, Recovery, SafePoint,
+    CLUSTER_VERSION_FIRST, CLUSTER_VERSION_MAX, Copies, Delta, FirstRegion, FirstState, Recovery, SafePoint,
     Service, StoreRecord, TrackedArchives, Users, decode_copies, decode_delta, decode_first_region,
     decode_first_state, decode_recovery, decode_safe_point, decode_service, decode_store_record,
     decode_tracked_archives, decode_users, encode_copies, encode_delta, encode_first_region,
@@ -202,9 +202,9 @@ pub(crate) fn read_cluster(value: &Bytes) -> Result<u16, String> {
         ));
     }
     match from.get_u16_le() {
-        known @ CLUSTER_VERSION_MIN..=CLUSTER_VERSION_MAX => Ok(known),
+        known @ CLUSTER_VERSION_FIRST..=CLUSTER_VERSION_MAX => Ok(known),
         version => Err(format!(
-            "the cluster has switched to version {version}, and this program knows {CLUSTER_VERSION_MIN} to \
+            "the cluster has switched to version {version}, and this program knows {CLUSTER_VERSION_FIRST} to \
              {CLUSTER_VERSION_MAX}: start a newer one"
         )),
     }

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_proto::ordered::LockWait;
 use quorate_proto::{
-    Answer, ArchiveAnswer, CLUSTER_VERSION_MIN, CommandError, ControlCommand, ControlQuery, Copies, Delta,
-    Epoch, Feature, FirstRegion, FirstState, Heartbeat, IDS_MAX, OnDemand, Order, PlacementCommand, Recovery,
+    Answer, ArchiveAnswer, CLUSTER_VERSION_FIRST, CommandError, ControlCommand, ControlQuery, Copies, Delta,
+    Epoch, FirstRegion, FirstState, Heartbeat, IDS_MAX, OnDemand, Order, PlacementCommand, Recovery,
     SafePoint, SafePointCommand, Service, StoreRecord, Survivor, TIMESTAMP_COUNT_BITS, UnsplittableSet,
     Users, encode_config, encode_losses, encode_moves, encode_operations, encode_plan, encode_shards,
     encode_store_rows,
@@ -50,8 +50,8 @@ pub struct Controller {
     /// The version that the cluster has switched to; 0 before the first switch.
     pub(crate) switched_to: u16,
     pub(crate) users: Users,
-    /// Whether writes over several slots are atomic, once that is recorded.
-    atomic: Option<bool>,
+    /// A setting of releases up to 0.1.5. Only the entries that change it read it.
+    pub(crate) atomic: Option<bool>,
     /// The borders that the scheduler has removed because commands cross them, each by the slot after it.
     removed_borders: BTreeSet<u16>,
     copies: CopyTracker,
@@ -391,7 +391,6 @@ impl StateMachine for Controller {
                 stores: self.store_infos(first),
                 schedule,
                 split_bytes,
-                has_usage: self.version() >= Feature::UsageReports.since(),
                 first_shards: first.shards,
                 removed_borders: &self.removed_borders,
             };
@@ -447,7 +446,6 @@ impl StateMachine for Controller {
         let is_recovered = |shard| self.recoveries.contains_key(&shard);
         let merges = self
             .heard_in(leadership)
-            .filter(|_| self.version() >= Feature::Merges.since())
             .map(|overview| placement::unrecorded_merges(self.history.newest(), &overview.map, is_recovered));
         let splits = splits.into_iter().chain(merges).flatten();
         let spaces = self
@@ -461,15 +459,11 @@ impl StateMachine for Controller {
     }
 
     fn version(&self) -> u16 {
-        self.switched_to.max(CLUSTER_VERSION_MIN)
+        self.switched_to.max(CLUSTER_VERSION_FIRST)
     }
 
     fn copies(&self) -> Option<Copies> {
         self.copies.summary
-    }
-
-    fn atomic(&self) -> Option<bool> {
-        self.atomic
     }
 
     fn users(&self) -> Option<&Users> {

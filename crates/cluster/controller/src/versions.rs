@@ -5,7 +5,7 @@
 //! connected to the controller's leader and supports the new version. Then the log records the switch, and older nodes
 //! are refused from then on. An operator can postpone the switch; see `control/switching.rs` of the store.
 
-use quorate_proto::{Answer, CLUSTER_VERSION_MIN, CommandError};
+use quorate_proto::{Answer, CLUSTER_VERSION_FIRST, CommandError};
 use quorate_storage::StoreId;
 use quorate_store::rsm::{RowChanges, StateMachine as _};
 
@@ -26,7 +26,7 @@ impl Controller {
         if self.first.is_none() {
             return Err(CommandError::NotBootstrapped);
         }
-        if version < CLUSTER_VERSION_MIN {
+        if version < CLUSTER_VERSION_FIRST {
             return Err(CommandError::OutOfRange);
         }
         if version > self.version() {
@@ -123,7 +123,7 @@ mod tests {
         let mut hosted = Hosted::begun();
         for (is_on, is_default, kept) in [(true, true, true), (false, false, false), (true, true, false)] {
             hosted.run(&ControlCommand::SetAtomic { is_on, is_default });
-            assert_eq!(hosted.reopened().unwrap().atomic(), Some(kept));
+            assert_eq!(hosted.reopened().unwrap().atomic, Some(kept));
         }
     }
 

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use quorate_controller::{Controller, DEFAULT_GROUP, SETTLE_US};
 use quorate_proto::{
-    ADDRESS_BYTES_MAX, Admission, Answer, CommandError, ControlCommand, ControlQuery, Feature, GROUP,
-    GroupId, Groups, Heartbeat, Labels, PlacementCommand, Service, ShardHeartbeat, StoreRecord,
-    decode_admission, decode_store_rows, decode_stores,
+    ADDRESS_BYTES_MAX, Admission, Answer, CommandError, ControlCommand, ControlQuery, GROUP, GroupId, Groups,
+    Heartbeat, Labels, PlacementCommand, Service, ShardHeartbeat, StoreRecord, decode_admission,
+    decode_store_rows, decode_stores,
 };
 use quorate_raft::{ReplicaId, Term};
 use quorate_storage::{ClusterId, Incarnation, StoreId};
@@ -91,9 +91,7 @@ fn stores_that_name_a_group_form_it_once_they_are_enough() {
     let mut hosted = Hosted::begun(4);
     admit(&mut hosted, for_group(60, "2")).unwrap();
     assert_eq!(group(&hosted), [1, 2, 5, 6], "older replicas know no such label");
-    hosted.apply(&ControlCommand::Switch {
-        version: Feature::NamedGroups.since(),
-    });
+    hosted.apply(&ControlCommand::Switch { version: 9 });
     let before = hosted.newest().clone();
     for (incarnation, group) in [(70, "2"), (80, "2"), (90, "22")] {
         admit(&mut hosted, for_group(incarnation, group)).unwrap();

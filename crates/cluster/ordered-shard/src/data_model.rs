@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_model_common::Txn;
 use quorate_model_common::layout::HEADER_BYTES;
 use quorate_model_ordered::{self as ordered, BackupCursor, Shard};
-use quorate_proto::{Answer, Call, Feature};
+use quorate_proto::{Answer, Call};
 use quorate_storage::engine::{EngineError, View};
 use quorate_store::models::{DataModel, KeyRanges, Leader, ReadAnswer, ShardData};
 
@@ -54,10 +54,6 @@ impl DataModel for Ordered {
 
     fn key_of_row(&self, row: &[u8]) -> Option<Vec<u8>> {
         ordered::is_row_body(row.get(HEADER_BYTES..)?).then(|| ordered::key_of_row(row))?
-    }
-
-    fn feature_of_row(&self, row: &[u8], value: &[u8]) -> Option<Feature> {
-        ordered::feature_of_pair(row, value)
     }
 
     fn split(&self, txn: &mut Txn<'_>, left: ShardData<'_>, right: ShardData<'_>) -> Result<(), EngineError> {

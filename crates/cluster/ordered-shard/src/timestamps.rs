@@ -13,7 +13,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_proto::{Answer, Feature, ForwardBody, OracleAnswer, OracleQuery, Query, TIMESTAMPS_MAX};
+use quorate_proto::{Answer, ForwardBody, OracleAnswer, OracleQuery, Query, TIMESTAMPS_MAX};
 use quorate_raft::{ReplicaId, Term};
 use quorate_storage::StoreId;
 use quorate_store::models::{Node, OwnRequest, Service, ServiceAction, ServiceEvent};
@@ -83,9 +83,8 @@ impl Service for Timestamps {
             return Some(request);
         };
         // The request must not overtake an earlier one of its connection that has taken the ordinary way.
-        let may_share = request.target == Target::Shard(CONTROLLER)
-            && node.knows(Feature::TimestampOffers)
-            && !node.has_routed(request.stream, request.target);
+        let may_share =
+            request.target == Target::Shard(CONTROLLER) && !node.has_routed(request.stream, request.target);
         if !may_share || !(1..=ROUND_MAX).contains(&count) || self.waiting >= node.options().requests_max {
             return Some(request);
         }

@@ -44,9 +44,6 @@ impl Redis {
                     .map(Answer::from);
             }
             Op::Prepare(prepare) => {
-                if prepare.batch.lane > 0 {
-                    batch.needs(Feature::Coordinators);
-                }
                 return prepared::put(batch, descriptor, shard.applied(), prepare).map(Answer::from);
             }
             Op::Overdue(store) => {
@@ -141,8 +138,8 @@ impl Redis {
             .notes()
             .list
             .extend(Hidden::of_effects(ran).map(Note::Hidden));
-        if let Some(feature) = kv::feature_of_changes(&ran.changes) {
-            batch.needs(feature);
+        if kv::scripts::calls_among(&ran.changes).is_some() {
+            batch.needs(Feature::Budgets);
         }
         if !ran.publications.is_empty() {
             batch.publish(ran.publications.clone());

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use quorate_model_redis::DATABASES_SLOT;
 use quorate_model_redis::commands::cached_code::{CodeKind, Confirmed, NAME_BYTES_MAX};
 use quorate_model_redis::commands::functions::Code;
-use quorate_proto::{Answer, Feature};
+use quorate_proto::Answer;
 use quorate_store::slot_model::Shared;
 use quorate_store::{ClientOutcome, ClientRequest, RequestId, Target};
 
@@ -100,7 +100,7 @@ impl CodeCache {
 
     /// Returns the renewals that are due. Only one worker calls this. `drift_max` bounds how far two clocks drift apart, and
     /// is `None` if leases must not be used.
-    pub(crate) fn tick(&self, drift_max: Option<f64>, version: u16, now_us: u64) -> Vec<ClientRequest> {
+    pub(crate) fn tick(&self, drift_max: Option<f64>, now_us: u64) -> Vec<ClientRequest> {
         let renewal = |kind: CodeKind| {
             let lasts_us = match kind {
                 CodeKind::Script => SCRIPT_US,
@@ -112,7 +112,7 @@ impl CodeCache {
             }
             let names = table.prune(now_us);
             table.next_renewal_us = now_us + SCRIPT_US;
-            if names.is_empty() || lasts_us == 0 || version < Feature::ReadOnlyScripts.since() {
+            if names.is_empty() || lasts_us == 0 {
                 return None;
             }
             // Two thirds of a confirmation are left for the tick and the round trip.

@@ -4,7 +4,7 @@
 use quorate_model_common::Txn;
 use quorate_model_redis::encodings::Stage;
 use quorate_model_redis::{Generations, encodings};
-use quorate_proto::{Feature, Op};
+use quorate_proto::Op;
 use quorate_raft::Index;
 use quorate_storage::engine::EngineError;
 use quorate_store::slot_model::{Search, Searcher, ShardState, Tick};
@@ -35,8 +35,7 @@ impl Conversion {
         }
         self.has_ended |= shard.descriptor.span.is_empty();
         // A converted key takes twice its space until the engine has compacted.
-        let may_go_on = tick.version >= Feature::LargeKeys.since() && !tick.is_out_of_space;
-        if self.has_ended || !may_go_on || shard.applied.index < self.proposed_until {
+        if self.has_ended || tick.is_out_of_space || shard.applied.index < self.proposed_until {
             return Ok(Vec::new());
         }
         let spaces = shard.descriptor.spaces();

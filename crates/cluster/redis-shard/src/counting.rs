@@ -2,10 +2,10 @@
 //! keys are counted.
 
 use quorate_model_redis::key_stats;
-use quorate_proto::{Feature, Op};
+use quorate_proto::Op;
 use quorate_raft::{Index, Term};
 use quorate_storage::engine::EngineError;
-use quorate_store::slot_model::{Search, Searcher, ShardState, Tick};
+use quorate_store::slot_model::{Search, Searcher, ShardState};
 
 #[derive(Debug, Default)]
 pub(crate) struct Counting {
@@ -20,11 +20,10 @@ impl Counting {
         &mut self,
         searcher: &mut dyn Searcher,
         shard: &ShardState<'_>,
-        tick: Tick,
     ) -> Result<Option<Op>, EngineError> {
         let term = shard.raft.term();
         let is_behind = shard.applied.term < term || (term, shard.applied.index) < self.proposed;
-        if self.is_complete || is_behind || tick.version < Feature::LargeKeys.since() {
+        if self.is_complete || is_behind {
             return Ok(None);
         }
         // The controller's shard has no keys.

@@ -1,12 +1,10 @@
 //! [`HashSlots`]: what the store asks of the Redis model without a replica.
 
-use bytes::Bytes;
 use quorate_model_common::{Exported, Space, Spaces, Txn};
-use quorate_model_redis::request::wire;
 use quorate_model_redis::{self as kv, dedicated};
 use quorate_proto::{
-    CommandError, CoordinatorReason, CrossShard, Destination, Feature, ForwardBody, Op, Query, Run,
-    Unsplittable, UnsplittableSet,
+    CommandError, CoordinatorReason, CrossShard, Destination, ForwardBody, Op, Query, Run, Unsplittable,
+    UnsplittableSet,
 };
 use quorate_request::{Address, Span};
 use quorate_storage::engine::{EngineError, View};
@@ -71,10 +69,6 @@ impl Model for HashSlots {
         kv::import_key(space, exported)
     }
 
-    fn feature_of_row(&self, row: &[u8], value: &Bytes) -> Option<Feature> {
-        kv::feature_of_pair(row, value)
-    }
-
     fn digest(&self, view: &dyn View, of: &Descriptor) -> Result<u64, EngineError> {
         kv::digest(view, of.spaces())
     }
@@ -102,10 +96,6 @@ impl Model for HashSlots {
 }
 
 impl SlotModel for HashSlots {
-    fn feature_of(&self, run: &Run) -> Feature {
-        kv::commands::feature_of(run)
-    }
-
     fn frees_space(&self, run: &Run) -> bool {
         kv::commands::frees_space(&run.commands)
     }
@@ -142,21 +132,12 @@ impl SlotModel for HashSlots {
         routing::route(body, attempt)
     }
 
-    fn route_again(
-        &self,
-        request: &ClientRequest,
-        reason: CoordinatorReason,
-        cluster_version: u16,
-    ) -> Option<Destination> {
-        routing::after_refusal(request, reason, cluster_version)
+    fn route_again(&self, request: &ClientRequest, reason: CoordinatorReason) -> Option<Destination> {
+        routing::after_refusal(request, reason)
     }
 
     fn readdress(&self, request: &mut ClientRequest, destination: Destination) {
         routing::readdress(request, destination);
-    }
-
-    fn legacy_reason(&self, body: &ForwardBody) -> CoordinatorReason {
-        wire::legacy_reason(body)
     }
 
     fn unsplittable_of_op(&self, op: &Op) -> Option<Unsplittable> {

@@ -196,23 +196,17 @@ impl PubSub {
     ) -> Result<(), EngineError> {
         let (now_us, timeout_us) = (local.now_us, io.election_timeout_us());
         match message {
-            PubSubMessage::Published(published) => {
-                self.listening
-                    .check_unchained(io, published.shard, (published.term, published.index));
-                self.deliver(io, now_us, published, None);
-            }
             PubSubMessage::Subscribers { topic, count } => {
                 Arc::make_mut(&mut self.audience).set(from, &topic, count)
             }
             PubSubMessage::KeyEvents(setting) => self.adopt(io, setting)?,
-            PubSubMessage::Chained { after, published } => self.take_link(io, now_us, after, published, None),
             PubSubMessage::Ordered {
                 after,
                 published,
                 sent_in: term,
                 is_awaited,
             } => {
-                self.take_link(io, now_us, after, published, Some(Sending { term, is_awaited }));
+                self.take_link(io, now_us, after, published, Sending { term, is_awaited });
             }
             PubSubMessage::ReceiptRequest(request) => self.answer_request(io, now_us, from, &request),
             PubSubMessage::ReceiptPostponed(receipt) => {
@@ -271,8 +265,9 @@ impl PubSub {
             Receiver::Store(from)
         };
         self.directions.report_to(io, asker);
-        let grants_lease = io.is_in_force(Feature::MessageOrder)
-            && (self.receipts).grants_lease(from, local.now_us, io.election_timeout_us());
+        let grants_lease = self
+            .receipts
+            .grants_lease(from, local.now_us, io.election_timeout_us());
         self.listening
             .take_probe(io, local, from, (probe, prefixes), grants_lease);
     }
@@ -284,7 +279,6 @@ impl PubSub {
         store: StoreId,
         leads: impl Fn(ShardId) -> bool,
     ) {
-        self.listening.peer_up(io, store);
         self.receipts.peer_up(store);
         self.directions.forget(store);
         if io.is_first() {
@@ -310,7 +304,7 @@ impl PubSub {
             Arc::make_mut(&mut self.audience).set(store, &topic, 0);
             absent.set(store, &topic, count);
         }
-        if !absent.is_empty() && io.is_in_force(Feature::MessageOrder) {
+        if !absent.is_empty() {
             self.absent.push((None, absent));
             self.receipts.subscriber_down(store);
         }
@@ -341,7 +335,7 @@ impl PubSub {
 
     /// Handles an applied entry that publishes: sends its messages if this replica must, and keeps them for resending.
     pub(crate) fn applied(&mut self, io: &mut impl WorkerIo, now_us: u64, mut link: Link, role: SenderRole) {
-        if role == SenderRole::Leader || role == SenderRole::FormerLeader && self.keeps_order(io) {
+        if role == SenderRole::Leader || role == SenderRole::FormerLeader && self.keeps_order() {
             self.spread(io, now_us, &mut link, role);
         }
         if let [Publication::Overdue(store)] = link.published.publications[..]
@@ -382,7 +376,7 @@ impl PubSub {
     fn spread(&mut self, io: &mut impl WorkerIo, now_us: u64, link: &mut Link, role: SenderRole) {
         link.awaited.clear();
         let stores = self.subscriber_stores(io, &link.published.publications);
-        if self.keeps_order(io) {
+        if self.keeps_order() {
             let published = &link.published;
             link.awaited
                 .extend(stores.iter().filter(|store| !self.receipts.is_overdue(**store)));
@@ -396,14 +390,14 @@ impl PubSub {
         }
         self.send_to_stores(io, link, &stores);
         if io.has_other_workers() {
-            let message = link.clone().message_for(io, io.id());
+            let message = link.clone().message_for(io.id());
             self.share(io, &message);
         }
         // This worker gets the messages before any answer is sent, even if the rest of its store is overdue.
-        let sending = io.is_in_force(Feature::MessageOrder).then_some(Sending {
+        let sending = Sending {
             term: link.sent_in,
             is_awaited: true,
-        });
+        };
         self.take_link(io, now_us, link.after, link.published.clone(), sending);
     }
 
@@ -413,21 +407,11 @@ impl PubSub {
         now_us: u64,
         after: EntryMark,
         published: Published,
-        sending: Option<Sending>,
+        sending: Sending,
     ) {
         self.listening
             .check_gap(io, published.shard, after, (published.term, published.index));
-        self.deliver(io, now_us, published, sending);
-    }
-
-    /// Passes a shard's messages on in log order, dropping duplicates (E3).
-    fn deliver(
-        &mut self,
-        io: &mut impl WorkerIo,
-        now_us: u64,
-        published: Published,
-        sending: Option<Sending>,
-    ) {
+        // A shard's messages are passed on in log order, without duplicates (E3).
         let last = self.delivered.entry(published.shard).or_default();
         if *last < (published.term, published.index) {
             *last = (published.term, published.index);
@@ -443,8 +427,8 @@ fn is_for_this_worker(io: &impl WorkerIo, to: StoreId, receipt: &Receipt) -> boo
 /// Receipts (E9).
 impl PubSub {
     /// Whether answers wait for receipts. Without subscribers they do not.
-    pub(crate) fn keeps_order(&self, io: &impl WorkerIo) -> bool {
-        !(self.audience.is_empty() && self.absent.is_empty()) && io.is_in_force(Feature::MessageOrder)
+    pub(crate) fn keeps_order(&self) -> bool {
+        !(self.audience.is_empty() && self.absent.is_empty())
     }
 
     /// Whether the store must probe, propose or answer for publish/subscribe.
@@ -502,7 +486,7 @@ impl PubSub {
             self.receipts
                 .postponed(from, &receipt, now_us, io.election_timeout_us());
         } else {
-            io.send_back(
+            io.send(
                 from,
                 PeerMessage::PubSub(Box::new(PubSubMessage::ReceiptPostponed(receipt))),
             );
@@ -523,7 +507,7 @@ impl PubSub {
             self.receipts
                 .received(to, &receipt, now_us, io.election_timeout_us());
         } else {
-            io.send_back(to, PeerMessage::PubSub(Box::new(PubSubMessage::Receipt(receipt))));
+            io.send(to, PeerMessage::PubSub(Box::new(PubSubMessage::Receipt(receipt))));
         }
     }
 
@@ -548,7 +532,7 @@ impl PubSub {
         let kept_us = 2 * REMEMBERED_TIMEOUTS * timeout_us;
         self.absent
             .retain_mut(|(since_us, _)| *since_us.get_or_insert(now_us) + kept_us > now_us);
-        let is_connected = |store| store == io.id() || io.peer_knows(store, Feature::MessageOrder);
+        let is_connected = |store| store == io.id() || io.is_connected(store);
         self.receipts.tick(now_us, timeout_us, is_connected);
         self.ask_for_receipts(io, now_us);
     }

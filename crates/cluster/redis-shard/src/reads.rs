@@ -208,7 +208,7 @@ impl Redis {
             time,
             database,
             slot: kv::slot_of_query(query).unwrap_or_default(),
-            free_slots: (self.sequencer.locks).free_slots(&context.shard, context.cluster_version),
+            free_slots: (self.sequencer.locks).free_slots(&context.shard),
             run: run.clone(),
             audience: Arc::clone(Worker::in_use(context.worker).pubsub.audience()),
             cluster_version: context.cluster_version,

@@ -231,7 +231,7 @@ impl Sequencer {
                 .then(|| io.engine_and_budget().0.temporaries()))
             .flatten(),
             audience: Arc::clone(pubsub.audience()),
-            free_slots: self.locks.free_slots(shard, io.cluster_version()),
+            free_slots: self.locks.free_slots(shard),
             awaited: Arc::clone(&self.waits.awaited),
             ready: self.waits.ready.since_us.keys().cloned().collect(),
             has_only_pushed: true.into(),

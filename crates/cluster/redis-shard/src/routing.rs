@@ -22,7 +22,7 @@ pub(crate) fn route(body: &ForwardBody, attempt: &Attempt<'_>) -> Option<Destina
     };
     let conditions = Conditions {
         coordinator: attempt.required_coordinator,
-        ..Conditions::new(attempt.cluster_version, allowed)
+        ..Conditions::new(allowed)
     };
     router::route(&BodyView::of(body)?, &KnownShards(attempt), conditions).ok()
 }
@@ -43,11 +43,7 @@ impl ShardMap for KnownShards<'_> {
 ///
 /// A connection that has foreseen the refusal reroutes the request itself, because it must reorder its pipeline (Q3). It
 /// cannot foresee that the store tries a shard in place of a coordinator, or that a database moves.
-pub(crate) fn after_refusal(
-    request: &ClientRequest,
-    reason: CoordinatorReason,
-    cluster_version: u16,
-) -> Option<Destination> {
+pub(crate) fn after_refusal(request: &ClientRequest, reason: CoordinatorReason) -> Option<Destination> {
     let is_unforeseen = request.target == Target::Slot(COORDINATOR_SLOT)
         || reason == CoordinatorReason::StoredCode
         || expects_one_shard(&request.body);
@@ -58,7 +54,7 @@ pub(crate) fn after_refusal(
     };
     let conditions = Conditions {
         last_refusal: Some(reason),
-        ..Conditions::new(cluster_version, allowed)
+        ..Conditions::new(allowed)
     };
     router::route(&BodyView::of(&request.body)?, &NoShardMap, conditions).ok()
 }

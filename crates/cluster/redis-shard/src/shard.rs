@@ -248,8 +248,7 @@ impl ShardModel for Redis {
                 }
                 // T8: sweeps that have fallen behind do not wait for the next tick.
                 if shard.takes_requests() && (!is_applied || self.has_sweep_backlog()) {
-                    let version = io.cluster_version();
-                    output.writes = self.further_sweeps(io, shard, times.wall_ms, version)?;
+                    output.writes = self.further_sweeps(io, shard, times.wall_ms)?;
                 }
             }
             Occasion::Tick(tick) => output.writes = self.sweeps(io, shard, tick)?,

@@ -13,7 +13,7 @@
 
 use quorate_model_common::{Spaces, Txn};
 use quorate_model_redis::{self as kv, SweepQuota};
-use quorate_proto::{Feature, Op};
+use quorate_proto::Op;
 use quorate_storage::engine::EngineError;
 use quorate_store::slot_model::{JobKind, NothingDue, Rows, Searcher, ShardState, Tick, Wake};
 
@@ -34,16 +34,21 @@ impl Redis {
         tick: Tick,
     ) -> Result<Vec<Op>, EngineError> {
         let (generations, locks) = (&mut self.generations, &self.sequencer.locks);
-        let mut sweeps = self.conversion.next(generations, locks, searcher, shard, tick)?;
+        let mut sweeps = Vec::new();
+        if tick.converts_old_data {
+            sweeps = self.conversion.next(generations, locks, searcher, shard, tick)?;
+        }
         self.expiry.pace.tick(tick.window_rows);
         self.expiry.steady_ms = tick.steady_ms;
         self.expiry.wants_keys |= tick.number.is_multiple_of(SWEEP_TICKS);
         self.take_searches(shard)?;
         if !self.expiry.is_in_cycle() {
-            self.begin_cycle(searcher, shard, tick.version)?;
+            self.begin_cycle(searcher, shard)?;
         }
         sweeps.extend(self.next_slice());
-        sweeps.extend(self.counting.next_step(searcher, shard, tick)?);
+        if tick.converts_old_data {
+            sweeps.extend(self.counting.next_step(searcher, shard)?);
+        }
         sweeps.extend(self.moving.next_step(searcher, shard, tick)?);
         Ok(sweeps)
     }
@@ -54,13 +59,12 @@ impl Redis {
         searcher: &mut dyn Searcher,
         shard: &ShardState<'_>,
         wall_ms: u64,
-        version: u16,
     ) -> Result<Vec<Op>, EngineError> {
         // If the clock was set back since the tick, sweeps would leave their keys, and be proposed again and again.
         self.expiry.steady_ms = self.expiry.steady_ms.min(wall_ms);
         self.take_searches(shard)?;
         if !self.expiry.is_in_cycle() && self.expiry.pace.is_urgent() {
-            self.begin_cycle(searcher, shard, version)?;
+            self.begin_cycle(searcher, shard)?;
         }
         Ok(self.next_slice())
     }
@@ -78,7 +82,6 @@ impl Redis {
         &mut self,
         searcher: &mut dyn Searcher,
         shard: &ShardState<'_>,
-        version: u16,
     ) -> Result<(), EngineError> {
         let quota = self.expiry.pace.begin_cycle(shard.last_taken());
         // Background threads have a low priority, so on a busy node they could fall behind the writers.
@@ -90,7 +93,7 @@ impl Redis {
         if std::mem::take(&mut self.expiry.wants_keys) {
             self.search_keys(searcher, shard, quota, kind)?;
         }
-        self.search_rows(searcher, shard, quota, kind, version)
+        self.search_rows(searcher, shard, quota, kind)
     }
 
     /// The next sweeps to propose, without the slots that a slow cross-shard batch has locked (C1).
@@ -187,11 +190,9 @@ impl Redis {
         shard: &ShardState<'_>,
         quota: SweepQuota,
         kind: JobKind,
-        version: u16,
     ) -> Result<(), EngineError> {
         let of_elements = searcher.try_here(|rows| self.generations.any(&Txn::new(rows)))? != Some(false);
-        let of_databases =
-            shard.descriptor.has_slot(kv::DATABASES_SLOT) && version >= Feature::Databases.since();
+        let of_databases = shard.descriptor.has_slot(kv::DATABASES_SLOT);
         let (spaces, now_ms) = (shard.descriptor.spaces(), self.expiry.steady_ms);
         let search = move |rows: &Rows<'_>, [marks, database_marks, deadlines]: [&mut kv::SweepCursor; 3]| {
             let mut sweeps = kv::Sweeps::default();

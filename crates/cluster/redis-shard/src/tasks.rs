@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use quorate_model_redis::scripts::Runner;
-use quorate_proto::Feature;
 use quorate_storage::engine::EngineError;
 use quorate_store::slot_model::{Found, Task, TaskRead};
 
@@ -59,20 +58,6 @@ impl From<Task> for Round {
 }
 
 impl Round {
-    /// The feature that the cluster needs before script effects are proposed. Only with it do entries carry the wall
-    /// clock (X3).
-    pub(crate) const FEATURE: Feature = Feature::Queues;
-
-    /// The version of the cluster that is in force.
-    #[must_use]
-    pub fn cluster_version(&self) -> u16 {
-        match &*self.0 {
-            RoundOf::Shard(round, _) => round.cluster_version,
-            RoundOf::Read(read) => read.cluster_version,
-            RoundOf::Batch(pass) => pass.cluster_version,
-        }
-    }
-
     /// Whether this is a read-only script, for which no write waits.
     #[must_use]
     pub fn is_read(&self) -> bool {

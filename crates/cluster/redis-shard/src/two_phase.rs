@@ -1,18 +1,16 @@
 //! The answers that the coordinator of a cross-shard batch and its participants give each other, in two-phase locking and
 //! two-phase commit.
 //!
-//! They travel as an [`Answer`], like the replies to clients, and only this file converts them. Nodes of earlier releases
-//! read the same values, so the encoding must not change.
+//! They travel as an [`Answer`], like the replies to clients, and only this file converts them. Nodes of the previous
+//! release read the same values, so a change of the encoding needs a cluster version.
 
-use quorate_proto::{Answer, CommandError, LockSlots, LockedSlots, TimedLockedSlots};
+use quorate_proto::{Answer, CommandError, LockSlots, TimedLockedSlots};
 
 /// A participant's answer to `LockSlots`.
 #[derive(PartialEq, Debug)]
 pub(crate) enum LockResult {
     /// The batch has the locks that the answer does not list as refused, and gets their rows.
     Granted(TimedLockedSlots),
-    /// The form of `Granted` in cluster versions whose leaders do not report their clocks.
-    GrantedWithoutClock(LockedSlots),
     /// Other batches stand in the way of all requested locks. The batch keeps its earlier ones.
     Busy,
     /// The batch has lost its locks in this shard, for example by a timeout or an election, and must abort.
@@ -43,7 +41,6 @@ impl From<LockResult> for Answer {
     fn from(result: LockResult) -> Self {
         match result {
             LockResult::Granted(locked) => locked.to_answer(),
-            LockResult::GrantedWithoutClock(locked) => locked.to_answer(),
             LockResult::Busy => LockSlots::BUSY,
             LockResult::Lost => Self::Nil,
             LockResult::Panicked => Self::Error(CommandError::Internal),
@@ -56,10 +53,7 @@ impl From<&Answer> for LockResult {
         match answer {
             Answer::Error(CommandError::Internal) => Self::Panicked,
             _ if *answer == LockSlots::BUSY => Self::Busy,
-            _ => TimedLockedSlots::of(answer)
-                .map(Self::Granted)
-                .or_else(|| LockedSlots::of(answer).map(Self::GrantedWithoutClock))
-                .unwrap_or(Self::Lost),
+            _ => TimedLockedSlots::of(answer).map_or(Self::Lost, Self::Granted),
         }
     }
 }

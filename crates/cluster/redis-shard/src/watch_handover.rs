@@ -8,7 +8,7 @@
 
 use quorate_model_redis::slot_of;
 use quorate_model_redis::watches::Watches;
-use quorate_proto::{Feature, IntactWatch, PeerMessage, WatchTable};
+use quorate_proto::{IntactWatch, PeerMessage, WatchTable};
 use quorate_raft::Index;
 use quorate_request::Span;
 use quorate_storage::StoreId;
@@ -43,7 +43,7 @@ impl Sequencer {
             term: shard.applied.term,
             watches: self.intact_watches(shard, &shard.descriptor.span),
         };
-        if !table.watches.is_empty() && to != io.id() && io.knows(Feature::WatchHandover) {
+        if !table.watches.is_empty() && to != io.id() {
             io.send(to, PeerMessage::Watches(Box::new(table)));
         }
     }

@@ -68,6 +68,8 @@ pub struct StoreOptions {
     /// Whether this store has founded the cluster, and the user has not chosen the number of shards. The scheduler may then
     /// remove their borders.
     pub automatic_first_borders: bool,
+    /// Whether leaders convert and count the keys that old releases have stored. Only the simulator turns this off, to get such keys.
+    pub converts_old_data: bool,
     /// Whether the cluster keeps its version after an upgrade, until [`Input::FinishUpgrade`](crate::Input::FinishUpgrade). One store is enough.
     pub hold_upgrades: bool,
     /// Whether to move leaderships to each shard's preferred store. Ignored if the schedulers are on, since they move
@@ -114,6 +116,7 @@ impl Default for StoreOptions {
             read_jobs_min: 8,
             schedule: Some(Policy::default()),
             automatic_first_borders: false,
+            converts_old_data: true,
             hold_upgrades: false,
             spread_leaders: true,
             coordinators_min: 1,

@@ -1,7 +1,7 @@
 //! [`Service`]: what a model does at a node, apart from any one shard.
 
 use quorate_model_common::metrics::Counters;
-use quorate_proto::{Answer, ControlQuery, Feature};
+use quorate_proto::{Answer, ControlQuery};
 use quorate_request::KeySpace;
 use quorate_storage::{ShardId, StoreId};
 
@@ -62,8 +62,6 @@ pub trait Node {
     fn id(&self) -> StoreId;
     /// Its settings.
     fn options(&self) -> &StoreOptions;
-    /// Whether the cluster has switched to a version with this feature.
-    fn knows(&self, feature: Feature) -> bool;
     /// Whether another store is connected.
     fn is_up(&self, store: StoreId) -> bool;
     /// Whether this store has a replica of the shard that can answer reads.

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_proto::{
-    Answer, Asked, ControlQuery, Edition, Feature, ForwardBody, PeerMessage, Query, UnknownReason, Users,
+    Answer, Asked, ControlQuery, Edition, ForwardBody, PeerMessage, Query, UnknownReason, Users,
     UsersMessage, decode_users, encode_users,
 };
 use quorate_storage::StoreId;
@@ -323,7 +323,6 @@ impl UserCopy {
         let row = Bytes::from(row);
         // Decode from the copy, since slices of the message would keep its whole buffer alive.
         self.users = decode(&row)?;
-        host.note_version(Feature::Users.since())?;
         let batch = host.write(vec![(Bytes::from_static(ROW), Some(row))])?;
         host.durability
             .after_batch(batch, CONTROLLER, Next::TellOfUsers(users.edition));
@@ -472,7 +471,7 @@ fn decode(bytes: &Bytes) -> Result<Users, EngineError> {
 }
 
 fn send(host: &mut Host, to: StoreId, message: UsersMessage) {
-    if host.peers.version(to) >= Some(Feature::Users.since()) {
+    if host.peers.is_up(to) {
         host.send((to, PeerMessage::Users(Box::new(message))));
     }
 }

@@ -1,9 +1,7 @@
 //! Dumps users into a backup and restores them. A dump uses the table's stored encoding, with every user's salt given
 //! explicitly.
 
-use quorate_proto::Feature;
-
-use crate::rule::{ChangeError, feature_of, has_spaces};
+use crate::rule::{ChangeError, has_spaces};
 use crate::table::{BYTES_MAX, DEFAULT, Table};
 use crate::user::User;
 
@@ -78,16 +76,6 @@ impl Restored {
     #[must_use]
     pub fn names(&self) -> &[Vec<u8>] {
         &self.names
-    }
-
-    /// The feature that all nodes must support before these users are stored, because of the commands that their rules
-    /// name.
-    #[must_use]
-    pub fn feature(&self) -> Feature {
-        let selectors = self.users.iter().flat_map(User::selectors);
-        let rules = Vec::from_iter(selectors.map(|selector| selector.describe("~")));
-        let binds = self.users.iter().any(|user| user.etcd_key_space().is_some());
-        feature_of(rules.iter().map(Vec::as_slice), binds)
     }
 
     /// Adds the users to the table, as change `number`. The table may have changed since the dump was read.

@@ -8,8 +8,8 @@
 
 use std::sync::LazyLock;
 
+use quorate_model_redis::commands::spec::Addition;
 use quorate_model_redis::commands::{self, Spec};
-use quorate_proto::Feature;
 
 /// The categories, in Redis's order.
 pub const CATEGORIES: [&str; 21] = [
@@ -128,8 +128,6 @@ pub(crate) static COMMANDS: LazyLock<Vec<Command>> = LazyLock::new(|| {
 /// category rules treat it as Redis does, and it never bypasses a rule that forbids a similar command.
 pub(crate) struct Later {
     pub(crate) command: Command,
-    /// Nodes without this feature cannot decode a rule that names the command.
-    pub(crate) feature: Feature,
     /// The indexes in [`COMMANDS`] of the commands with exactly the same categories. For a module's command, those
     /// of all data types whose other categories are the same: `+@read` allows JSON.GET, and `+@string` does not.
     pub(crate) peers: Vec<usize>,
@@ -138,7 +136,7 @@ pub(crate) struct Later {
 }
 
 fn is_later(spec: &Spec) -> bool {
-    spec.feature.since() > Feature::Queues.since()
+    spec.added.version() > Addition::Queues.version()
 }
 
 pub(crate) static LATER: LazyLock<Vec<Later>> = LazyLock::new(|| {
@@ -155,7 +153,6 @@ pub(crate) static LATER: LazyLock<Vec<Later>> = LazyLock::new(|| {
         assert!(!peers.is_empty(), "no rule would forbid {}", spec.name);
         Later {
             command,
-            feature: spec.feature,
             peers,
             module,
         }
@@ -184,21 +181,6 @@ pub(crate) fn of_module(category: &[u8]) -> Option<impl Iterator<Item = &'static
             .filter(move |later| later.module == Some(category))
             .map(|later| later.command.name),
     )
-}
-
-/// The feature that nodes need to decode a rule with this name of a command or category, if users alone are not enough.
-pub(crate) fn feature_of(name: &[u8]) -> Option<Feature> {
-    if name.eq_ignore_ascii_case(SENTINEL_FAILOVER.as_bytes()) {
-        return Some(Feature::SentinelProbes);
-    }
-    if name.strip_prefix(b"@").and_then(of_module).is_some() {
-        return Some(Feature::ModuleTypes);
-    }
-    let container = name.split(|byte| *byte == b'|').next()?;
-    if container.eq_ignore_ascii_case(b"sentinel") {
-        return Some(Feature::SentinelMaster);
-    }
-    later(name).map(|later| later.feature)
 }
 
 pub(crate) fn category(name: &str) -> Option<usize> {

@@ -2,9 +2,6 @@
 
 use std::fmt;
 
-use quorate_proto::Feature;
-
-use crate::catalog;
 use crate::password::{Digest, SlowHash};
 
 /// Limits of one command. Rules are applied on a thread that serves clients, and each password needs a slow hash.
@@ -139,20 +136,6 @@ impl Rules {
         })
     }
 
-    /// The feature that all nodes must support before these rules are stored, because of the commands that they name.
-    #[must_use]
-    pub fn feature(&self) -> Feature {
-        let rules = self
-            .rules
-            .iter()
-            .filter(|rule| matches!(rule.text[..], [b'+' | b'-' | b'(', ..]));
-        let binds = self
-            .rules
-            .iter()
-            .any(|rule| rule.text.to_ascii_lowercase().starts_with(BINDING.as_bytes()));
-        feature_of(rules.map(|rule| &rule.text[..]), binds)
-    }
-
     /// Hashes the passwords with a function of the user's name and the digest. Must be called before the rules are
     /// applied.
     pub fn hash(&mut self, mut hash: impl FnMut(&[u8], Digest) -> SlowHash) {
@@ -164,15 +147,4 @@ impl Rules {
 
 pub(crate) fn has_spaces(text: &[u8]) -> bool {
     text.iter().any(|byte| matches!(byte, 0 | b'\t'..=b'\r' | b' '))
-}
-
-/// The newest feature among the commands that these rules name, and the binding to a key space if there is one.
-pub(crate) fn feature_of<'a>(rules: impl Iterator<Item = &'a [u8]>, binds: bool) -> Feature {
-    let words = rules.flat_map(|rule| rule.split(|byte| b"()".contains(byte) || has_spaces(&[*byte])));
-    let named =
-        words.filter_map(|word| catalog::feature_of(word.strip_prefix(b"+").or(word.strip_prefix(b"-"))?));
-    let newest = named
-        .chain(binds.then_some(Feature::Etcd))
-        .max_by_key(|feature| feature.since());
-    newest.unwrap_or(Feature::Users)
 }

@@ -89,7 +89,6 @@ pub(crate) fn failure(failed: Failed, login: &Login, facts: Facts, needs_leader:
         Fault::Forbidden => Status::permission_denied("etcdserver: permission denied"),
         Fault::Refused => Status::invalid_argument(failed.text),
         Fault::Unavailable if is_disk_full(&failed) => refusal(Error::NoSpace),
-        Fault::Unavailable if !facts.is_supported => Status::unavailable(failed.text),
         Fault::Unavailable if needs_leader && facts.leader == 0 => no_leader(),
         Fault::Unavailable | Fault::Unknown => timed_out(),
     }

@@ -61,8 +61,6 @@ pub enum Login {
 /// What a node knows without asking others.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Facts {
-    /// Whether the cluster's version has etcd's key space.
-    pub is_supported: bool,
     /// Whether its disk is full.
     pub is_disk_full: bool,
     /// Whether the local replica has not reached its leader since the node's start, or that is not known yet.

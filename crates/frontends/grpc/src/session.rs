@@ -44,8 +44,6 @@ pub trait Node: Send + Sync {
     fn closing(&self) -> Pending<'_, ()>;
     /// The newest map.
     fn map(&self) -> Arc<Map>;
-    /// The cluster's version, as far as this node knows. The cluster may have switched to a higher one already.
-    fn cluster_version(&self) -> u16;
     /// Whether clients should use this node.
     fn is_serving(&self) -> bool;
     /// Whether the client uses TLS.

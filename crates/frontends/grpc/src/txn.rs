@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use quorate_proto::Feature;
 use quorate_proto::KeySpace::Txn;
 use quorate_proto::ordered::{
     Assertion, BATCH_KEYS_MAX, Change, CheckStatus, Guard, KeyRange, LockOptions, Mutation, OnePhase,
@@ -116,10 +115,6 @@ pub(crate) async fn prewrite_keys(
     };
     let scope = Scope::new(session, Txn, request.context)?;
     let mut response = pb::PrewriteResponse::default();
-    if may_have_committed && session.node.cluster_version() < Feature::OnePhaseCommit.since() {
-        prewrite_before_switch(&scope, prewrite).await?;
-        return Ok(response);
-    }
     // A call with more keys is divided among several entries.
     let call = if may_have_committed && prewrite.mutations.len() <= BATCH_KEYS_MAX {
         let max_commit_ts = nonzero(request.max_commit_ts).unwrap_or(u64::MAX);
@@ -136,35 +131,6 @@ pub(crate) async fn prewrite_keys(
         response.one_pc_commit_ts = commit_ts;
     }
     Ok(response)
-}
-
-/// Prewrites through a node that does not know one-phase commits yet. Another node may have heard of the switch sooner, and
-/// have committed the transaction. So a refusal stands only if a key has no record of that.
-async fn prewrite_before_switch(scope: &Scope<'_>, prewrite: Prewrite) -> Result<(), Error> {
-    let start_ts = prewrite.start_ts;
-    let written = prewrite
-        .mutations
-        .iter()
-        .find(|mutation| mutation.change != Change::CheckAbsent)
-        .map(|mutation| mutation.key.clone());
-    let (errors, key) = match (scope.write(OrderedWrite::Prewrite(prewrite)).await, written) {
-        (Err(Error::Keys(errors)), Some(key)) => (errors, key),
-        (result, _) => return result.map(drop),
-    };
-    // This changes nothing: no lock has expired at timestamp 0.
-    let question = OrderedWrite::CheckStatus(CheckStatus {
-        primary: key,
-        start_ts,
-        current_ts: 0,
-        reader_ts: 0,
-        rolls_back_missing: false,
-        met_pessimistic_lock: false,
-    });
-    match scope.write(question).await {
-        Ok(OrderedAnswer::Status(TxnStatus::Committed(_))) => Ok(()),
-        Ok(_) | Err(Error::Keys(_)) => Err(Error::Keys(errors)),
-        Err(error) => Err(error),
-    }
 }
 
 pub(crate) async fn commit(session: &Session, request: pb::CommitRequest) -> Result<(), Error> {

@@ -34,8 +34,6 @@ pub(crate) enum Failure {
         "CROSSSLOT Keys in request don't hash to the same slot; nothing was run. Give them a common {{tag}}, or {USE_DATABASE_1}"
     )]
     CrossSlotExplained,
-    #[error("LOADING the cluster is new, and accepts this command once all its initial nodes have connected")]
-    Loading,
     /// Any other error: the whole text, including the code.
     #[error("{0}")]
     Fixed(&'static str),

@@ -316,8 +316,7 @@ fn random_rules_judge_random_commands_as_in_redis() {
 
 /// An administrator, and a client that is logged in as a user with these rules.
 fn logged_in(rules: &str) -> (Harness, Harness, FakeStore) {
-    let mut view = view(&[0]);
-    view.cluster_version = quorate_proto::CLUSTER_VERSION_MAX;
+    let view = view(&[0]);
     let mut store = FakeStore::new(view.routes.clone());
     let [mut admin, mut client] = [1, 2].map(|id| Harness::new(view.clone(), id));
     assert_eq!(

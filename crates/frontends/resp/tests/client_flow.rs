@@ -2,7 +2,7 @@
 //! encoded in slices.
 
 use quorate_proto::ordered::{Found, OrderedAnswer, ScanPage, Stop};
-use quorate_proto::{Answer, CLUSTER_VERSION_MAX, Reply};
+use quorate_proto::{Answer, Reply};
 use quorate_store::ClientOutcome;
 
 use crate::client_support::{Harness, view};
@@ -10,7 +10,6 @@ use crate::client_support::{Harness, view};
 /// A session whose last commands were all answered with this.
 fn used_to(answer: &Answer) -> Harness {
     let mut harness = Harness::new(view(&[0]), 1);
-    harness.view.cluster_version = CLUSTER_VERSION_MAX;
     for _ in 0..20 {
         harness.line("HGET h f");
         let request = harness.take().remove(0);
@@ -110,8 +109,9 @@ fn values_of_many_keys_are_encoded_in_slices() {
     assert!(
         in_slices(&mut harness, &OrderedAnswer::Page(page).into()) == format!("*2\r\n$-1\r\n*8\r\n{pairs}")
     );
-    // There it is a plain read of each key.
-    harness.view.cluster_version = 9;
+    // A stale read is a plain read of each key.
+    harness.line("QUORATE READS stale");
+    harness.output();
     harness.line("MGET a b c d e f g h");
     assert!(in_slices(&mut harness, &Answer::Bulk(value.into())) == format!("*8\r\n{}", bulk.repeat(8)));
 }

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_proto::{Answer, CLUSTER_VERSION_MAX};
+use quorate_proto::Answer;
 use quorate_resp::{ClientMemory, ClientSession};
 use quorate_store::{ClientOutcome, ClientRequest, Deferred};
 use quorate_testing::resp::encode;
@@ -17,7 +17,6 @@ const REFUSED: &str = "-NOTAPPLIED the node has too little memory";
 
 fn connect(memory: &Arc<ClientMemory>) -> Harness {
     let mut client = Harness::new(view(&[0]), 1);
-    client.view.cluster_version = CLUSTER_VERSION_MAX;
     client.session = client.session.with_memory(Arc::clone(memory));
     client
 }
@@ -169,8 +168,9 @@ fn reads_of_several_keys_do_not_fill_the_budget_with_unfinished_replies() {
     let memory = ClientMemory::new(MAX);
     let mut readers = Vec::from_iter((0..60).map(|_| {
         let mut client = connect(&memory);
-        // In this version, MGET is a plain read of each key.
-        client.view.cluster_version = 9;
+        // A stale MGET is a plain read of each key.
+        client.line("QUORATE READS stale");
+        client.output();
         Reader::of(client, 100_000, b"MGET a b c d e f g h\r\n")
     }));
     let mut values = 0;

@@ -7,7 +7,7 @@ use quorate_model_redis::commands::spec::PipelineRole;
 use quorate_model_redis::scripts::gathered;
 use quorate_model_redis::{commands, slot_of};
 use quorate_proto::{
-    Answer, CLUSTER_VERSION_MAX, COORDINATOR_SLOT, CoordinatorReason, Feature, ForwardBody, Op, Query, Reply,
+    Answer, CLUSTER_VERSION_MAX, COORDINATOR_SLOT, CoordinatorReason, ForwardBody, Op, Query, Reply,
     UnknownReason, Work,
 };
 use quorate_resp::PipelineOrder;
@@ -158,7 +158,6 @@ fn a_pipeline_waits_where_its_order_asks_for_it() {
         let orders = [PipelineOrder::Slot, PipelineOrder::Work, PipelineOrder::Full];
         for (order, expected) in orders.into_iter().zip(expected) {
             let mut node = session(order);
-            node.view.cluster_version = Feature::GatheredPipelines.since() - 1;
             send(&mut node, pipeline);
             expect_sent(&waves(&mut node, |_| OK), expected);
             assert!(node.session.has_answered());
@@ -231,12 +230,6 @@ fn the_full_order_waits_only_between_shards_and_after_reads() {
         send(&mut node, pipeline);
         expect_sent(&waves(&mut node, succeed), expected);
     }
-
-    // The parts of one command do not wait for each other.
-    let mut node = session(PipelineOrder::Full);
-    node.view.is_atomic = false;
-    send(&mut node, "SET b 1; MSET a 1 b 1 d 1; SET d 1");
-    expect_sent(&waves(&mut node, succeed), "b abd d");
 }
 
 #[test]
@@ -505,10 +498,6 @@ fn a_pop_waits_at_each_shard_and_leaves_them_all() {
     assert_eq!(node.output(), "+OK\r\n");
 
     let keys = String::from_iter((0..2000).map(|key| format!("{key} ")));
-    node.view.cluster_version = Feature::WaitsByShard.since() - 1;
-    send(&mut node, &format!("BLPOP {keys}0"));
-    assert!(node.output().contains("at most 1024 slots"));
-    node.view.cluster_version = CLUSTER_VERSION_MAX;
     send(&mut node, &format!("BLPOP {keys}0"));
     assert_eq!(node.take().len(), 2, "one wait for each shard");
     node.session.hang_up();
@@ -517,7 +506,7 @@ fn a_pop_waits_at_each_shard_and_leaves_them_all() {
 }
 
 #[test]
-fn slots_are_crossed_from_version_10_on_and_never_in_cluster_mode() {
+fn slots_are_crossed_except_in_cluster_mode() {
     for command in [
         "RENAME a b",
         "MSETNX a 1 b 1",
@@ -526,14 +515,8 @@ fn slots_are_crossed_from_version_10_on_and_never_in_cluster_mode() {
         "EVAL x 2 a b",
         "MULTI; GET a; GET b; EXEC",
     ] {
-        for (version, mode, crosses) in [
-            (9, "proxy", false),
-            (10, "cluster", false),
-            (10, "proxy", true),
-            (10, "direct", true),
-        ] {
+        for (mode, crosses) in [("cluster", false), ("proxy", true), ("direct", true)] {
             let mut node = session(PipelineOrder::Work);
-            node.view.cluster_version = version;
             node.view
                 .routes
                 .iter_mut()
@@ -555,18 +538,11 @@ fn slots_are_crossed_from_version_10_on_and_never_in_cluster_mode() {
 }
 
 #[test]
-fn the_setting_makes_writes_over_slots_one_request() {
-    for (command, apart, atomic) in [
-        ("MSET a 1 b 1", "ab", "*"),
-        ("UNLINK a {a}2", "aa", "a"),
-        ("FLUSHDB", "??", "*"),
-    ] {
-        for (is_atomic, expected) in [(false, apart), (true, atomic)] {
-            let mut node = session(PipelineOrder::Work);
-            node.view.is_atomic = is_atomic;
-            send(&mut node, command);
-            assert_eq!(waves(&mut node, |_| OK), expected, "{command}");
-        }
+fn a_write_over_slots_is_one_request() {
+    for (command, expected) in [("MSET a 1 b 1", "*"), ("UNLINK a {a}2", "a"), ("FLUSHDB", "*")] {
+        let mut node = session(PipelineOrder::Work);
+        send(&mut node, command);
+        assert_eq!(waves(&mut node, |_| OK), expected, "{command}");
     }
 }
 
@@ -594,7 +570,6 @@ fn no_two_commands_of_a_connection_draw_the_same_random_numbers() {
 fn a_write_over_slots_invalidates_the_cache_of_its_own_client_with_the_reply() {
     for options in ["", "NOLOOP"] {
         let mut node = session(PipelineOrder::Work);
-        node.view.is_atomic = true;
         let mut store = FakeStore::new(node.view.routes.clone());
         node.ask(&mut store, "HELLO 3");
         node.ask(&mut store, &format!("CLIENT TRACKING ON {options}"));
@@ -638,27 +613,20 @@ fn a_gathered_pipeline_invalidates_only_the_keys_that_it_has_changed() {
 }
 
 #[test]
-fn an_mget_that_is_too_long_for_a_transaction_goes_key_by_key_unless_the_cluster_is_atomic() {
-    for (is_atomic, expected) in [
-        (false, "*2\r\n$1\r\n1\r\n$1\r\n2\r\n"),
-        (true, "-ERR too long\r\n"),
-    ] {
-        let mut node = session(PipelineOrder::Work);
-        let mut store = FakeStore::new(node.view.routes.clone());
-        node.ask(&mut store, "MSET a 1 b 2");
-        node.view.is_atomic = is_atomic;
-        send(&mut node, "MGET a b");
-        waves(&mut node, |request| {
-            ClientOutcome::Done(match request.body {
-                ForwardBody::Read(Query::ValidateRead(_)) => Answer::Nil,
-                ForwardBody::Read(Query::CrossShard(_)) => {
-                    Answer::Reply(Reply::of(|reply| reply.error(b"ERR too long")))
-                }
-                _ => store.answer(request, 0),
-            })
-        });
-        assert_eq!(node.output(), expected);
-    }
+fn an_mget_that_is_too_long_for_a_transaction_is_refused() {
+    let mut node = session(PipelineOrder::Work);
+    let mut store = FakeStore::new(node.view.routes.clone());
+    send(&mut node, "MGET a b");
+    waves(&mut node, |request| {
+        ClientOutcome::Done(match request.body {
+            ForwardBody::Read(Query::ValidateRead(_)) => Answer::Nil,
+            ForwardBody::Read(Query::CrossShard(_)) => {
+                Answer::Reply(Reply::of(|reply| reply.error(b"ERR too long")))
+            }
+            _ => store.answer(request, 0),
+        })
+    });
+    assert_eq!(node.output(), "-ERR too long\r\n");
 }
 
 /// Seed 726 of the profile `transactions`. The last push needs only the transaction, whose refusal counted for nothing.

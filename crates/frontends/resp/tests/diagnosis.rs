@@ -1,6 +1,6 @@
 //! SLOWLOG, LATENCY, MONITOR, MEMORY USAGE, CLIENT REPLY and hot keys, by a clock that the tests set.
 
-use quorate_proto::{CLUSTER_VERSION_MAX, SAMPLED_ONE_IN};
+use quorate_proto::SAMPLED_ONE_IN;
 use quorate_resp::latency::{Latencies, Throttle};
 use quorate_resp::{ClientSession, LatencyEvent, SUBSCRIBER_BYTES_MAX};
 use quorate_store::{ClientOutcome, RouteMode};
@@ -16,8 +16,7 @@ struct Node {
 
 impl Node {
     fn new() -> Self {
-        let mut view = view(&[0]);
-        view.cluster_version = CLUSTER_VERSION_MAX;
+        let view = view(&[0]);
         Self {
             store: FakeStore::new(view.routes.clone()),
             client: Harness::new(view, 1),

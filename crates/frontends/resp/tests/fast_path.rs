@@ -1,6 +1,6 @@
 //! Which commands a session offers to the store's fast path, and that their replies stay in order.
 
-use quorate_proto::{Answer, CLUSTER_VERSION_MAX, CommandError, ForwardBody, Query};
+use quorate_proto::{Answer, CommandError, ForwardBody, Query};
 use quorate_resp::ClientContext;
 use quorate_store::{ClientOutcome, FastPath, RequestId, Times};
 
@@ -37,7 +37,6 @@ impl FastPath for Open {
 /// Sends `first` the ordinary way, and then the lines of `pipeline` at once.
 fn offer(first: &str, pipeline: &str) -> (Harness, Open) {
     let (mut client, mut store) = (Harness::new(view(&[0]), 1), Open::default());
-    client.view.cluster_version = CLUSTER_VERSION_MAX;
     for line in first.lines() {
         client.line(line);
     }

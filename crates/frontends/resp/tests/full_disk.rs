@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use quorate_model_redis::commands::{correct, frees_space};
-use quorate_proto::{CLUSTER_VERSION_MAX, ForwardBody, Op};
+use quorate_proto::{ForwardBody, Op};
 
 use crate::client_support::{FakeStore, Harness, view};
 
@@ -12,14 +12,13 @@ fn frees(line: &str) -> bool {
         .split([' ', '|'])
         .map(|word| word.to_owned().into())
         .collect();
-    correct(&mut words, CLUSTER_VERSION_MAX);
+    correct(&mut words);
     frees_space(&[words])
 }
 
 /// These reach the shard under other names.
 fn function_frees(subcommand: &str) -> bool {
     let mut node = Harness::new(view(&[0]), 1);
-    node.view.cluster_version = CLUSTER_VERSION_MAX;
     node.line(&format!("FUNCTION {subcommand} sync"));
     let ForwardBody::Write(Op::RunIn(sent)) = node.take().remove(0).body else {
         panic!("FUNCTION {subcommand} is a write")

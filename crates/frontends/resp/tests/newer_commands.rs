@@ -1,4 +1,4 @@
-//! Commands and options that Redis 7.0 lacks, before and after the cluster has switched to their version.
+//! Commands and options that Redis 7.0 lacks.
 
 use quorate_proto::{Answer, ForwardBody, Op, Reply};
 use quorate_store::ClientOutcome;
@@ -34,10 +34,6 @@ const CASES: &[(&str, &str, &str)] = &[
     ("SET k 1", "DELEX k IFEQ 1", ":1\r\n"),
     ("SET k 1", "DELIFEQ k 2", ":0\r\n"),
     ("SET k 1", "DIGEST k", "$16\r\n65cd25028f98f158\r\n"),
-];
-
-/// The same for what came with version 13.
-const LATER_CASES: &[(&str, &str, &str)] = &[
     ("PING", "MSETEX 1 k 1 EX 9", ":1\r\n"),
     ("SET k 1", "INCREX k BYINT 2", "*2\r\n:3\r\n:2\r\n"),
     ("SET k 1", "BITOP ONE k k", ":1\r\n"),
@@ -46,9 +42,6 @@ const LATER_CASES: &[(&str, &str, &str)] = &[
     ("PING", "XADD k NOMKSTREAM IDMP p m * f v", "$-1\r\n"),
     (GROUP, "XNACK k g FAIL IDS 1 1", ":0\r\n"),
     (GROUP, "XREADGROUP GROUP g c CLAIM 0 STREAMS k >", "*-1\r\n"),
-];
-/// The same for version 17.
-const EXTENDED_CASES: &[(&str, &str, &str)] = &[
     ("PING", "JSON.SET k $ 1", "+OK\r\n"),
     ("PING", "JSON.DEBUG MEMORY k", ":0\r\n"),
     ("PING", "BF.ADD k 1", ":1\r\n"),
@@ -67,80 +60,22 @@ const EXTENDED_CASES: &[(&str, &str, &str)] = &[
 ];
 const GROUP: &str = "XGROUP CREATE k g 0 MKSTREAM";
 
-const REFUSAL: &str = "needs version 8 of the cluster; upgrade all nodes\r\n";
-
 fn connect() -> (Harness, FakeStore) {
-    let mut view = view(&[0]);
-    view.cluster_version = 7;
+    let view = view(&[0]);
     let store = FakeStore::new(view.routes.clone());
     (Harness::new(view, 1), store)
 }
 
 #[test]
-fn a_new_node_that_expects_the_newest_version_says_loading_to_what_the_first_one_lacks() {
-    for (command, with_older_nodes) in [
-        ("HSET k a 1", "-ERR unknown command"),
-        ("HGETDEL k FIELDS 1 a", "-ERR HGETDEL needs version 8"),
-        ("SET k 2 IFEQ 1", "-ERR"),
-        ("EVAL return 0", "-ERR unknown command"),
-        ("SUBSCRIBE news", "-ERR unknown command"),
-        ("WATCH k", "-ERR unknown command"),
-        ("SELECT 1", "-ERR DB index is out of range"),
-        ("MSETNX a 1 b 2", "-CROSSSLOT"),
-        ("ACL SETUSER ann", "-ERR the cluster cannot keep users yet"),
-        ("MULTI\r\nSET k 1", "+OK\r\n-ERR"),
-    ] {
-        let ask = |awaits_version| {
-            let (mut client, mut store) = connect();
-            client.view.cluster_version = quorate_proto::CLUSTER_VERSION_MIN;
-            client.view.stats.awaits_version = awaits_version;
-            assert_eq!(client.ask(&mut store, "SET k 1"), "+OK\r\n");
-            client.ask(&mut store, command)
-        };
-        let (early, late) = (ask(true), ask(false));
-        assert!(
-            early.trim_start_matches("+OK\r\n").starts_with("-LOADING "),
-            "{command}: {early}"
-        );
-        assert!(late.starts_with(with_older_nodes), "{command}: {late}");
-    }
-}
-
-#[test]
-fn a_new_node_also_says_loading_to_newer_options() {
-    for command in ["CONFIG SET notify-keyspace-events KS", "CLIENT LIST NOT-ID 1"] {
-        let (mut client, mut store) = connect();
-        client.view.cluster_version = 12;
-        client.view.stats.awaits_version = true;
-        let reply = client.ask(&mut store, command);
-        assert!(reply.starts_with("-LOADING "), "{command}: {reply}");
-    }
-}
-
-#[test]
-fn they_reach_no_shard_until_the_cluster_has_switched() {
-    check_switch(8, CASES);
-    check_switch(13, LATER_CASES);
-    check_switch(17, EXTENDED_CASES);
-}
-
-fn check_switch(version: u16, cases: &[(&str, &str, &str)]) {
-    let refusal = format!("needs version {version} of the cluster; upgrade all nodes\r\n");
-    for (before, command, expected) in cases {
+fn they_run_in_every_database_and_in_transactions() {
+    for (before, command, expected) in CASES {
         for database in [0, 1] {
             for (lines, begin) in [
                 ((*command).to_owned(), ""),
                 (format!("MULTI\r\n{command}\r\nEXEC"), "+OK\r\n+QUEUED\r\n*1\r\n"),
             ] {
                 let (mut client, mut store) = connect();
-                client.view.cluster_version = version - 1;
                 client.ask(&mut store, &format!("SELECT {database}\r\n{before}"));
-                client.line(&lines);
-                assert!(client.take().is_empty(), "{lines}");
-                let reply = client.output();
-                assert!(reply.contains(&refusal), "{lines}: {reply}");
-                assert_eq!(reply.contains("EXECABORT"), !begin.is_empty(), "{lines}");
-                client.view.cluster_version = version;
                 assert_eq!(
                     client.ask(&mut store, &lines),
                     format!("{begin}{expected}"),
@@ -151,40 +86,18 @@ fn check_switch(version: u16, cases: &[(&str, &str, &str)]) {
     }
 }
 
-/// An older node could not read the table of users any more.
 #[test]
-fn no_rule_names_them_until_the_cluster_has_switched() {
-    for rule in ["+hgetdel", "-HGETDEL", "(+hgetdel ~a)", "(~a -hgetdel)"] {
-        let (mut client, mut store) = connect();
-        let line = format!("ACL SETUSER u {rule}");
-        assert!(client.ask(&mut store, &line).ends_with(REFUSAL), "{rule}");
-        assert_eq!(client.ask(&mut store, "ACL SETUSER u +@hash -hdel"), "+OK\r\n");
-        assert!(!client.ask(&mut store, "ACL LIST").contains("hgetdel"));
-        client.view.cluster_version = 8;
-        assert_eq!(client.ask(&mut store, &line), "+OK\r\n");
-        assert!(client.ask(&mut store, "ACL LIST").contains("hgetdel"));
-    }
-}
-
-#[test]
-fn modules_and_their_categories_appear_with_their_commands() {
+fn modules_and_their_categories_are_listed() {
     let (mut client, mut store) = connect();
-    for version in [16, 17] {
-        client.view.cluster_version = version;
-        for (line, sign) in [
-            ("MODULE LIST", "ReJSON"),
-            ("HELLO 2", "ReJSON"),
-            ("INFO", "module:name=bf,"),
-            ("ACL CAT", "bloom"),
-            ("ACL SETUSER u +@json", "+OK"),
-            ("ACL LIST", "+json.get"),
-        ] {
-            assert_eq!(
-                client.ask(&mut store, line).contains(sign),
-                version == 17,
-                "{line}"
-            );
-        }
+    for (line, sign) in [
+        ("MODULE LIST", "ReJSON"),
+        ("HELLO 2", "ReJSON"),
+        ("INFO", "module:name=bf,"),
+        ("ACL CAT", "bloom"),
+        ("ACL SETUSER u +@json", "+OK"),
+        ("ACL LIST", "+json.get"),
+    ] {
+        assert!(client.ask(&mut store, line).contains(sign), "{line}");
     }
 }
 
@@ -204,17 +117,6 @@ fn a_comparison_in_an_old_log_is_still_refused() {
     assert_eq!(client.ask(&mut store, "GET k"), "$1\r\n1\r\n");
 }
 
-#[test]
-fn the_reported_version_follows_that_of_the_cluster() {
-    let (mut client, mut store) = connect();
-    assert!(client.ask(&mut store, "FCALL f 0").ends_with(REFUSAL));
-    for (cluster_version, reported) in [(7, "7.0.15\r\n"), (8, "7.4.0\r\n")] {
-        client.view.cluster_version = cluster_version;
-        assert!(client.ask(&mut store, "HELLO").contains(reported));
-        assert!(client.ask(&mut store, "INFO server").contains(reported));
-    }
-}
-
 /// X5
 #[test]
 fn only_calls_that_have_arrived_share_a_read_of_their_library() {
@@ -231,7 +133,6 @@ fn only_calls_that_have_arrived_share_a_read_of_their_library() {
         ("FCALL f 0\r\nFUNCTION FLUSH\r\nFCALL f 0", "", "write write read"),
     ] {
         let (mut client, _) = connect();
-        client.view.cluster_version = 8;
         client.line(before);
         let read = client.take().remove(0);
         if !during.is_empty() {

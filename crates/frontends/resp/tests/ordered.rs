@@ -1,7 +1,6 @@
 //! The requests that RAW and TXN send: none before the cluster is upgraded, and no redirected or stale reads, whatever
 //! the connection's mode.
 
-use quorate_proto::CLUSTER_VERSION_MAX;
 use quorate_store::{ReadFrom, RouteMode};
 
 use crate::client_support::{Harness, view};
@@ -24,7 +23,6 @@ fn reads_are_never_redirected_and_snapshots_never_stale() {
         ("TXN GET 1 k", ReadFrom::Follower),
     ] {
         let mut node = Harness::new(view(&[0]), 1);
-        node.view.cluster_version = CLUSTER_VERSION_MAX;
         node.line("QUORATE MODE cluster");
         node.line("QUORATE READS stale");
         node.line(line);
@@ -36,8 +34,7 @@ fn reads_are_never_redirected_and_snapshots_never_stale() {
 #[test]
 fn the_options_of_a_raw_scan_come_in_any_order() {
     let request = |command: &str| {
-        let mut view = view(&[0]);
-        view.cluster_version = quorate_proto::CLUSTER_VERSION_MAX;
+        let view = view(&[0]);
         let mut client = Harness::new(view, 1);
         client.line(command);
         client.take().pop().map(|request| request.body)

@@ -1,9 +1,7 @@
 //! A user never gets another user's stored reply, nor a reply that the user has lost the permission for (S7, W4).
 
 use quorate_model_redis::{self as kv, Space, Txn, sessions};
-use quorate_proto::{
-    Answer, CLUSTER_VERSION_MAX, Feature, ForwardBody, Outcome, Query, SessionTotals, SessionWrite,
-};
+use quorate_proto::{Answer, CLUSTER_VERSION_MAX, ForwardBody, Outcome, Query, SessionTotals, SessionWrite};
 use quorate_storage::engine::{Engine as _, ModelDisk, ModelEngine};
 use quorate_store::{ClientOutcome, ClientRequest, Refusal, Standing};
 
@@ -122,25 +120,6 @@ fn another_user_tries_the_id(seed: u64) {
     }
 }
 
-/// The three lowest bits of the seed say whether the node knows of the switch at OPEN, at the write and at its repeat.
-fn a_write_is_repeated_across_the_switch(seed: u64) {
-    let mut shard = Shard::new();
-    let [_, mut client] = users(&mut shard, seed);
-    let version = |step: u64| Feature::SessionOwners.since() - (seed >> step & 1) as u16;
-    shard.ask(&mut client, "ZADD carts 1 first 2 second");
-    client.view.cluster_version = version(0);
-    let id = shard.open(&mut client);
-    for step in [1, 2] {
-        client.view.cluster_version = version(step);
-        let count = shard.ask(&mut client, &format!("ONCE {id} 1 INCR cart"));
-        let popped = shard.ask(&mut client, &format!("ONCE {id} 2 ZPOPMIN carts"));
-        assert!(
-            count == ":1\r\n" && popped.contains("first"),
-            "a repeat gets the first answer: {count}{popped}"
-        );
-    }
-}
-
 fn a_waiter_is_woken(seed: u64) {
     let mut shard = Shard::new();
     let [mut admin, mut shop] = users(&mut shard, seed);
@@ -232,7 +211,6 @@ fn the_owner_loses_a_key_and_then_its_name(seed: u64) {
 }
 
 pub(crate) fn run(seed: u64) {
-    a_write_is_repeated_across_the_switch(seed);
     another_user_tries_the_id(seed);
     a_waiter_is_woken(seed);
     the_owner_loses_a_key_and_then_its_name(seed);

@@ -1,6 +1,6 @@
 //! The place of pub/sub messages among the replies of a RESP3 client.
 
-use quorate_proto::{Answer, CLUSTER_VERSION_MAX, Reply, Topic, TopicKind};
+use quorate_proto::{Answer, Reply, Topic, TopicKind};
 use quorate_resp::{ClientSession, Message, PendingAction};
 use quorate_storage::StoreId;
 use quorate_store::ClientOutcome;
@@ -10,8 +10,7 @@ use crate::client_support::{FakeStore, Harness, view};
 const MESSAGE: &str = ">3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\nm\r\n";
 
 fn subscribe() -> (Harness, FakeStore) {
-    let mut view = view(&[0]);
-    view.cluster_version = CLUSTER_VERSION_MAX;
+    let view = view(&[0]);
     let (mut store, mut client) = (FakeStore::new(view.routes.clone()), Harness::new(view, 1));
     client.ask(&mut store, "HELLO 3\r\nSUBSCRIBE c");
     (client, store)
@@ -124,8 +123,7 @@ fn in_cluster_mode_a_sharded_subscription_ends_when_its_slot_gets_another_leader
 }
 
 pub(crate) fn a_sharded_subscription_follows_its_slot() {
-    let mut view = view(&[0, 1_000, 8_000, 12_000]);
-    view.cluster_version = CLUSTER_VERSION_MAX;
+    let view = view(&[0, 1_000, 8_000, 12_000]);
     let (mut store, mut client) = (FakeStore::new(view.routes.clone()), Harness::new(view, 1));
     let lead = |client: &mut Harness, shard: usize, leader: Option<u64>| {
         client.view.routes[shard].leader = leader.map(StoreId);

@@ -1,6 +1,6 @@
 //! Commands with the flag `write` whose arguments let them change nothing. They are sent as reads by every route.
 
-use quorate_proto::{Answer, CLUSTER_VERSION_MAX, Feature, ForwardBody, Reply};
+use quorate_proto::{Answer, ForwardBody, Reply};
 use quorate_store::{ClientOutcome, ClientRequest, ReadFrom};
 
 use crate::client_support::{Harness, view};
@@ -33,9 +33,8 @@ const WRITES: [&str; 11] = [
 ];
 
 /// The last request that these commands make.
-fn request(version: u16, lines: &str) -> ClientRequest {
+fn request(lines: &str) -> ClientRequest {
     let mut client = Harness::new(view(&[0, 8192]), 1);
-    (client.view.cluster_version, client.view.is_atomic) = (version, true);
     client.line("ONCE OPEN");
     let session = client.output().lines().nth(1).unwrap().to_owned();
     client.line(
@@ -52,8 +51,8 @@ fn request(version: u16, lines: &str) -> ClientRequest {
     client.take().pop().unwrap_or_else(|| panic!("{lines}: {output}"))
 }
 
-fn is_read(version: u16, lines: &str) -> bool {
-    matches!(request(version, lines).body, ForwardBody::Read(_))
+fn is_read(lines: &str) -> bool {
+    matches!(request(lines).body, ForwardBody::Read(_))
 }
 
 #[test]
@@ -68,29 +67,21 @@ fn only_the_forms_that_change_nothing_are_reads() {
     ] {
         for (lines, expected) in [(&READS[..], true), (&WRITES, false)] {
             for line in lines.iter().map(|line| route.replace('?', line)) {
-                assert_eq!(is_read(CLUSTER_VERSION_MAX, &line), expected, "{line}");
+                assert_eq!(is_read(&line), expected, "{line}");
             }
         }
     }
-    assert!(!is_read(CLUSTER_VERSION_MAX, "MULTI; SORT k; SET k 1; EXEC"));
+    assert!(!is_read("MULTI; SORT k; SET k 1; EXEC"));
 }
 
 #[test]
 fn followers_may_serve_them_and_once_gives_them_no_session() {
     for line in ["SORT k", "ONCE SORT k"] {
-        let sent = request(CLUSTER_VERSION_MAX, &format!("READONLY; {line}"));
+        let sent = request(&format!("READONLY; {line}"));
         assert_eq!(
             (sent.read_from, sent.session),
             (ReadFrom::Follower, None),
             "{line}"
         );
-    }
-}
-
-#[test]
-fn they_stay_writes_until_all_nodes_are_upgraded() {
-    for line in READS {
-        let line = format!("MULTI; {line}; EXEC");
-        assert!(!is_read(Feature::ReadOnlyForms.since() - 1, &line), "{line}");
     }
 }

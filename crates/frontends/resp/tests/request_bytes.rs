@@ -1,10 +1,10 @@
 //! Pins the requests that a connection makes of each kind of command: their targets, modes, sessions, bytes and
-//! fingerprints. Nodes of older releases must understand them, and a write that a client retries on such a node must be
+//! fingerprints. Nodes of the previous release must understand them, and a write that a client retries on such a node must be
 //! recognized. So a line of `golden/requests.txt` changes only if its command gets another reply, or is served by other
-//! reads that those releases know too. New lines may be added.
+//! reads that this release knows too. New lines may be added.
 //!
-//! A line has three digests, for database 0, a shared database and a dedicated one. Each covers all client modes and
-//! several cluster versions. Then come the commands, and their targets in database 0 through a proxy, where `*` is the
+//! A line has three digests, for database 0, a shared database and a dedicated one. Each covers all client modes.
+//! Then come the commands, and their targets in database 0 through a proxy, where `*` is the
 //! coordinator. To see what has changed, set `QUORATE_TRANSCRIPT` to a file in both builds, and compare the files.
 
 use std::fmt::Write as _;
@@ -23,7 +23,8 @@ use siphasher::sip::SipHasher13;
 use crate::client_support::{FakeStore, Harness, view};
 
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/requests.txt");
-const VERSIONS: [u16; 10] = [1, 3, 4, 7, 8, 10, 13, 14, 16, 17];
+/// The cluster version of release 0.1.5.
+const VERSION: u16 = 19;
 const DEDICATED: u8 = 2;
 
 /// How the client has set up its connection.
@@ -33,31 +34,22 @@ const MODES: [&str; 4] = ["proxy", "cluster", "direct", "single"];
 struct Setup {
     database: u8,
     mode: &'static str,
-    version: u16,
-    is_atomic: bool,
     has_dedicated_shard: bool,
 }
 
-/// The setups of a database. The last is a proxy of the newest version.
+/// The setups of a database. The last is a proxy without dedicated shards.
 fn setups(database: u8) -> Vec<Setup> {
     let mut all = Vec::new();
     // Cluster clients cannot select a database.
     let modes = MODES.into_iter().rev();
     for mode in modes.filter(|mode| database == 0 || !matches!(*mode, "cluster" | "direct")) {
-        for version in VERSIONS {
-            for (is_atomic, has_dedicated_shard) in
-                [(false, false), (false, true), (true, true), (true, false)]
-            {
-                let is_possible = version >= 10 || !is_atomic && !has_dedicated_shard;
-                if is_possible && (database != DEDICATED || has_dedicated_shard) {
-                    all.push(Setup {
-                        database,
-                        mode,
-                        version,
-                        is_atomic,
-                        has_dedicated_shard,
-                    });
-                }
+        for has_dedicated_shard in [true, false] {
+            if database != DEDICATED || has_dedicated_shard {
+                all.push(Setup {
+                    database,
+                    mode,
+                    has_dedicated_shard,
+                });
             }
         }
     }
@@ -66,8 +58,8 @@ fn setups(database: u8) -> Vec<Setup> {
 
 fn connect(setup: Setup) -> (Harness, FakeStore) {
     let mut node = Harness::new(view(&[0, 8192]), 1);
-    (node.view.cluster_version, node.view.is_atomic) = (setup.version, setup.is_atomic);
-    // The order of the releases that these versions belong to.
+    node.view.cluster_version = VERSION;
+    // The order of that release.
     node.view.config.pipeline_order = PipelineOrder::Work;
     for route in &mut node.view.routes {
         route.leader = Some(node.view.store);

@@ -1,17 +1,13 @@
 //! The steps of a restore may be longer than `frame_bytes_max`, but only for a user who may restore.
 
 use quorate_proto::limits::{self, SHRUNK};
-use quorate_proto::{CLUSTER_VERSION_MAX, Feature};
 
 use crate::client_support::{FakeStore, Harness, view};
 
 /// Whether a command that ends with an argument of this length is read, under the lowest setting and these rules.
-fn is_taken(version: u16, rules: &str, words: &str, bytes: usize) -> bool {
+fn is_taken(rules: &str, words: &str, bytes: usize) -> bool {
     let (mut client, mut store) = (Harness::new(view(&[0]), 1), FakeStore::new(view(&[0]).routes));
-    (
-        client.view.cluster_version,
-        client.view.config.wire.frame_bytes_max,
-    ) = (version, 1_000);
+    client.view.config.wire.frame_bytes_max = 1_000;
     assert_eq!(
         client.ask(&mut store, &format!("ACL SETUSER u on nopass ~* {rules}")),
         "+OK\r\n"
@@ -35,20 +31,18 @@ fn is_taken(version: u16, rules: &str, words: &str, bytes: usize) -> bool {
 
 #[test]
 fn only_a_permitted_restore_exceeds_the_limit_on_commands() {
-    let (limits, new, load) = (&SHRUNK[0], CLUSTER_VERSION_MAX, "QUORATE RESTORE LOAD 0");
+    let (limits, load) = (&SHRUNK[0], "QUORATE RESTORE LOAD 0");
     limits::with(limits, || {
         for words in [load, "once ? 1 ack 1 quorate restore load 16383"] {
-            assert!(is_taken(new, "+@all", words, limits.backup_page));
+            assert!(is_taken("+@all", words, limits.backup_page));
             assert!(!is_taken(
-                new,
                 "+@all",
                 words,
                 limits.backup_page + limits.command_excess
             ));
-            assert!(!is_taken(new, "+@all -quorate|restore", words, 2_000));
+            assert!(!is_taken("+@all -quorate|restore", words, 2_000));
         }
-        assert!(!is_taken(new, "+@all", "SET k", 2_000));
-        assert!(!is_taken(new, "+@all", "MSET quorate restore load", 2_000));
-        assert!(!is_taken(Feature::LargeEffects.since() - 1, "+@all", load, 2_000));
+        assert!(!is_taken("+@all", "SET k", 2_000));
+        assert!(!is_taken("+@all", "MSET quorate restore load", 2_000));
     });
 }

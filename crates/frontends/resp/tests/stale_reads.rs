@@ -1,14 +1,12 @@
 //! Reads that must be up to date even on a connection that accepts stale data: those under WATCH, and lookups of Lua
 //! code.
 
-use quorate_proto::CLUSTER_VERSION_MAX;
 use quorate_store::ReadFrom;
 
 use crate::client_support::{FakeStore, Harness, view};
 
 fn stale() -> Harness {
     let mut client = Harness::new(view(&[0]), 1);
-    client.view.cluster_version = CLUSTER_VERSION_MAX;
     client.line("QUORATE READS stale");
     assert_eq!(client.output(), "+OK\r\n");
     client

@@ -1,7 +1,7 @@
 //! CLIENT TRACKING in a session: its options, and the order of invalidations among the replies (E8).
 
 use bytes::Bytes;
-use quorate_proto::{Answer, Feature, Topic, TopicKind};
+use quorate_proto::{Answer, Topic, TopicKind};
 use quorate_resp::{ClientSession, Message};
 use quorate_store::ClientOutcome;
 
@@ -12,8 +12,7 @@ const OF_K: &str = ">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n";
 const OF_ALL: &str = ">2\r\n$10\r\ninvalidate\r\n_\r\n";
 
 fn connect() -> (Harness, FakeStore) {
-    let mut view = view(&[0]);
-    view.cluster_version = Feature::Probes.since();
+    let view = view(&[0]);
     let mut store = FakeStore::new(view.routes.clone());
     let mut client = Harness::new(view, 1);
     client.ask(&mut store, "HELLO 3");
@@ -69,17 +68,11 @@ fn invalidations_take_bounded_memory() {
 }
 
 #[test]
-fn tracking_is_refused_in_an_older_cluster_and_with_too_many_prefixes() {
+fn tracking_is_refused_with_too_many_prefixes() {
     let (mut client, mut store) = connect();
     client.ask(&mut store, "CLIENT TRACKING OFF");
     let many = format!("CLIENT TRACKING ON BCAST{}", " PREFIX p".repeat(1025));
     assert!(client.ask(&mut store, &many).contains("at most 1024 prefixes"));
-    client.view.cluster_version = 7;
-    assert!(
-        client
-            .ask(&mut store, "CLIENT TRACKING ON")
-            .contains("needs version 8")
-    );
     assert_eq!(client.ask(&mut store, "CLIENT GETREDIR"), ":-1\r\n");
 }
 

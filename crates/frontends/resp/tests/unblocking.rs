@@ -6,7 +6,7 @@
 //!
 //! Codes such as W2 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{Answer, CLUSTER_VERSION_MAX, ClientsQuery, ForwardBody, Op, Query, UnknownReason, Wait};
+use quorate_proto::{Answer, ClientsQuery, ForwardBody, Op, Query, UnknownReason, Wait};
 use quorate_store::{ClientOutcome, ClientRequest};
 
 use crate::client_support::{FakeStore, Harness, view};
@@ -75,8 +75,7 @@ fn may_take(request: &ClientRequest) -> bool {
 impl Scene {
     /// Sends a command, and answers its first `phase` requests.
     fn new(command: &str, form: Form, phase: usize) -> Self {
-        let mut view = view(&[0]);
-        view.cluster_version = CLUSTER_VERSION_MAX;
+        let view = view(&[0]);
         let (mut store, mut client) = (FakeStore::new(view.routes.clone()), Harness::new(view, 1));
         if command.starts_with('X') {
             client.ask(&mut store, "XGROUP CREATE a g 0 MKSTREAM");

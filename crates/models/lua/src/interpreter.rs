@@ -5,7 +5,7 @@ use std::fmt;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use quorate_proto::{CLUSTER_VERSION_MIN, Library, LibraryFunction, RedisVersion, Reply};
+use quorate_proto::{Library, LibraryFunction, Reply};
 
 use crate::budget::Budget;
 use crate::raise::{Done, Raise};
@@ -37,7 +37,6 @@ const SEEDED_WHILE_LOADING: &[u8] =
 pub struct Interpreter {
     memory_bytes: usize,
     claim_memory: ClaimMemory,
-    version: RedisVersion,
     must_stop: Rc<dyn Fn() -> bool>,
     clock: Option<Clock>,
     /// Created on demand, and dropped after a cut-off, so that nothing depends on where a script was aborted.
@@ -69,7 +68,6 @@ impl Interpreter {
             must_stop,
             clock: None,
             claim_memory: Rc::new(|_| {}),
-            version: RedisVersion::of(CLUSTER_VERSION_MIN),
             state: None,
         }
     }
@@ -91,13 +89,6 @@ impl Interpreter {
             clock: Some(clock),
             state: None,
             ..self
-        }
-    }
-
-    /// Sets `redis.REDIS_VERSION`.
-    pub fn report_version(&mut self, version: RedisVersion) {
-        if self.version != version {
-            (self.version, self.state) = (version, None);
         }
     }
 
@@ -242,7 +233,7 @@ impl Interpreter {
                 stack.session().clock.get_or_init(|| Rc::clone(clock));
             }
             sandbox::build(stack)?;
-            library::set_version(stack, self.version)?;
+            library::set_version(stack)?;
             clear_lists(stack)
         })
         .expect("no limit holds before the first script");

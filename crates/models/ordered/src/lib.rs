@@ -27,7 +27,7 @@ use failure::{Failure, Outcome};
 pub use percolator::safe_point::{merge, safe_point, split};
 use percolator::{collect, commit, get, locks, one_phase, pessimistic, prewrite, resolve, rollback, status};
 pub use rows::key::{decode_key, encode_key};
-pub use rows::layout::{KIND, feature_of_pair, is_row_body, key_of_row, ranges};
+pub use rows::layout::{KIND, is_row_body, key_of_row, ranges};
 pub use shard::Shard;
 
 /// Applies a write. A refused write changes nothing.

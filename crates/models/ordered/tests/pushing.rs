@@ -1,8 +1,5 @@
 //! Readers that pass a live transaction by pushing its commit timestamp, and the options of locks.
 
-use quorate_model_ordered::feature_of_pair;
-use quorate_proto::Feature;
-
 use crate::harness::*;
 
 const OPTIONS: LockOptions = LockOptions {
@@ -94,20 +91,4 @@ fn a_reader_passes_a_transaction_that_has_not_prewritten_its_primary_key() {
     region.ok(pushable("oak=B"));
     assert!(push(&mut region, 20, 30).lets_pass(20));
     assert!(!region.locks()[1].lets_pass(NEWEST));
-}
-
-#[test]
-fn only_a_lock_with_options_needs_the_newer_cluster_version() {
-    let features = |region: &Region| {
-        Vec::from_iter(
-            region
-                .rows
-                .iter()
-                .filter_map(|(key, value)| feature_of_pair(key, value)),
-        )
-    };
-    let mut region = prewritten().lock("yew=A", 12);
-    assert_eq!(features(&region), [Feature::TikvTransactions; 2]);
-    region.ok(commit("elm oak", 10, 20));
-    assert_eq!(features(&region), []);
 }

@@ -107,7 +107,6 @@ pub use changed_keys::changed_keys;
 pub use collections::check_tree;
 pub use commands::{Part, part};
 pub use counts::KeyCounts;
-pub use encodings::features::{feature_of_changes, feature_of_pair};
 pub use gc::cursor::SweepCursor;
 pub use gc::databases::{database_sweeps, first_database_deadline};
 pub use gc::elements::element_sweeps;

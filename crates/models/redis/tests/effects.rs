@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use quorate_model_redis::scripts::{self, Runner, ScriptCall, Setting, Shard};
 use quorate_model_redis::{KeyEvents, Space, Spaces, Txn};
-use quorate_proto::{Answer, Feature, ForwardBody, Library, Op, Ran, Reply, Run, Token};
+use quorate_proto::{Answer, ForwardBody, Library, Op, Ran, Reply, Run, Token};
 use quorate_random::Rng;
 
 use crate::model::{MapView, SPACE};
@@ -60,7 +60,6 @@ fn run_of(commands: Vec<Vec<Bytes>>) -> Run {
 struct Subject {
     view: MapView,
     database: u8,
-    is_new: bool,
 }
 
 impl Subject {
@@ -69,11 +68,7 @@ impl Subject {
         if is_new {
             view.run(1, &Op::ConversionProgress { pass: 0, next: None });
         }
-        let mut subject = Self {
-            view,
-            database,
-            is_new,
-        };
+        let mut subject = Self { view, database };
         subject.run(lines);
         subject
     }
@@ -103,7 +98,7 @@ impl Subject {
             spaces: SPACES,
             time: 1u64.into(),
             key_events: KeyEvents::default(),
-            cluster_version: Feature::LargeKeys.since() - u16::from(!self.is_new),
+            cluster_version: quorate_proto::CLUSTER_VERSION_MIN,
             receivers: &|_, _| 0,
         };
         let set = vec!["set".into(), "ballast".into(), vec![0; ballast].into()];

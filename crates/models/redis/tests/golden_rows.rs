@@ -46,7 +46,7 @@ fn digest_of(templates: &[&str]) -> u64 {
         for seed in 0..300 {
             let template = templates[rng.below(templates.len() as u64) as usize];
             let mut words = words_of(template, &mut rng, members);
-            commands::correct(&mut words, VERSION);
+            commands::correct_as_of(&mut words, VERSION);
             let op = Op::Run(Box::new(Run {
                 keys: Vec::new(),
                 commands: vec![words],

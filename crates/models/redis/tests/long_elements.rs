@@ -4,12 +4,12 @@
 use bytes::Bytes;
 use quorate_model_redis::commands::{self, dump};
 use quorate_proto::limits::{self, SHRUNK, SizeLimits};
-use quorate_proto::{Answer, Content, Feature, Record, Token};
+use quorate_proto::{Answer, Content, Record, Token};
 
 use crate::stream_backups::Shard;
 
 const LIMITS: &SizeLimits = &SHRUNK[0];
-const NEW: u16 = Feature::LongElements.since();
+const NEW: u16 = quorate_model_redis::commands::spec::Addition::LongElements.version();
 const RELEASED: u16 = NEW - 1;
 
 fn repeated(byte: u8, count: usize) -> Bytes {
@@ -18,7 +18,7 @@ fn repeated(byte: u8, count: usize) -> Bytes {
 
 /// The reply, or the text of the error.
 fn ask(shard: &mut Shard, version: u16, mut words: Vec<Bytes>) -> Result<Vec<Token>, Bytes> {
-    commands::correct(&mut words, version);
+    commands::correct_as_of(&mut words, version);
     let reply = shard.ask(&words);
     match &reply[0] {
         Token::Error(text) => Err(text.clone()),

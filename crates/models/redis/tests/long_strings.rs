@@ -2,8 +2,8 @@
 //! conversion.
 
 use bytes::Bytes;
-use quorate_model_redis::{Generations, Space, Spaces, Stored, Txn, commands, encodings, feature_of_pair};
-use quorate_proto::{Answer, CLUSTER_VERSION_MAX, Feature, ForwardBody, Op, Query, Run, Token};
+use quorate_model_redis::{Generations, Space, Spaces, Stored, Txn, commands, encodings};
+use quorate_proto::{Answer, ForwardBody, Op, Query, Run, Token};
 use quorate_random::Rng;
 
 use crate::model::{MapView, SPACE};
@@ -29,9 +29,7 @@ fn op(database: u8, lines: &str) -> Op {
             .split(';')
             .map(|line| Vec::from_iter(line.split(' ').map(word))),
     );
-    commands
-        .iter_mut()
-        .for_each(|args| commands::correct(args, CLUSTER_VERSION_MAX));
+    commands.iter_mut().for_each(|args| commands::correct(args));
     let run = Run {
         keys: Vec::new(),
         commands,
@@ -183,7 +181,7 @@ fn temporary_strings_do_not_add_up_to_the_limit_of_a_transaction() {
 }
 
 #[test]
-fn restore_makes_chunks_that_tell_their_version() {
+fn restore_makes_chunks() {
     let mut view = converted();
     let Token::Bulk(dump) = run(&mut view, "set k *70000;dump k;del k").remove(1) else {
         panic!("no dump");
@@ -194,11 +192,7 @@ fn restore_makes_chunks_that_tell_their_version() {
     }
     view.run(1, &restore);
     assert_eq!(run(&mut view, "cas k *70000 *70001"), [Token::Int(1)]);
-    let new = view
-        .pairs
-        .iter()
-        .filter(|(row, value)| feature_of_pair(row, value) == Some(Feature::LargeKeys));
-    assert_eq!(Vec::from_iter(new.map(|(row, _)| row[0])), b"dn");
+    assert!(view.pairs.keys().any(|row| row[0] == b'e'));
 }
 
 #[test]
@@ -209,10 +203,7 @@ fn a_batch_that_brings_an_old_form_has_the_keys_walked_again() {
         let changes = Vec::from_iter(rows.map(|(row, value)| (row, Some(value))));
         let mut view = converted();
         let mut txn = Txn::new(&view);
-        assert_eq!(
-            encodings::note_batch(&mut txn, &mut Generations::default(), &changes).unwrap(),
-            is_new
-        );
+        encodings::note_batch(&mut txn, &mut Generations::default(), &changes).unwrap();
         let mut batch = txn.into_batch();
         batch.changes.extend(changes);
         view.write(batch);

@@ -20,7 +20,6 @@ mod random_picks;
 mod raw;
 mod redis;
 mod router;
-mod row_features;
 mod scan;
 mod scripts;
 mod sessions;

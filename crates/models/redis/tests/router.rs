@@ -1,14 +1,13 @@
 //! Where the router sends each kind of request, and that a request stays the same write on every route.
 
 use bytes::Bytes;
-use quorate_model_redis::request::router::{Allowed, Conditions, NoShardMap, ShardMap, Unroutable, route};
+use quorate_model_redis::request::router::{Allowed, Conditions, CrossSlot, NoShardMap, ShardMap, route};
 use quorate_model_redis::request::wire::{self, BodyView};
 use quorate_model_redis::request::{
     Access, GatheredStep, Internal, Request, ScriptCall, ScriptMode, Step, View, Watches, Work,
 };
 use quorate_proto::{
-    CLUSTER_VERSION_MAX, CoordinatorReason, Destination, ForwardBody, Session, SessionWrite, Unsplittable,
-    UnsplittableSet,
+    CoordinatorReason, Destination, ForwardBody, Session, SessionWrite, Unsplittable, UnsplittableSet,
 };
 
 /// Two shards: one has the key `a` (slot 15495), the other `b` (3300) and `c` (7365). Database 2 has a dedicated shard, and
@@ -87,68 +86,66 @@ fn routed(request: &impl View, shards: &impl ShardMap, conditions: Conditions) -
     match route(request, shards, conditions) {
         Ok(Destination::Shard(slot)) => slot.to_string(),
         Ok(Destination::Coordinator(number)) => format!("*{number}"),
-        Err(Unroutable::CrossSlot) => "cross".into(),
-        Err(Unroutable::DedicatedShard) => "dedicated".into(),
+        Err(CrossSlot) => "cross".into(),
     }
 }
 
-fn newest(allowed: Allowed) -> Conditions {
-    Conditions::new(CLUSTER_VERSION_MAX, allowed)
-}
-
 fn encoded(request: Request, destination: Destination) -> ForwardBody {
-    wire::encode(request, destination, 1, CLUSTER_VERSION_MAX).0
+    wire::encode(request, destination, 1).0
 }
 
 #[test]
 fn a_new_request_goes_to_a_shard_if_one_is_known_to_be_enough() {
-    // The routes for a cluster client, without a map, with the map, and with the map in cluster version 13.
+    // The routes for a cluster client, without a map, and with the map.
     for (database, line, expected) in [
-        (0, "hset a f 1", "15495 15495 15495 15495"),
-        (0, "eval a", "15495 15495 15495 15495"),
-        (0, "publish news 1", "0 0 0 0"),
-        (0, "time", "0 0 0 0"),
-        (0, "script flush", "0 0 0 0"),
-        (0, "rename a b", "cross *0 *0 *0"),
-        (0, "rename a c", "cross *0 *5 *5"),
-        (0, "rename c b", "cross *0 7365 *0"),
-        (0, "watch b; get c", "cross *0 7365 *5"),
-        (0, "watch b; ping", "3300 3300 3300 3300"),
-        (0, "each b c", "*0 *0 3300 *0"),
-        (0, "each a c", "*0 *0 *5 *5"),
-        (0, "snapshot", "*0 *0 *0 *0"),
-        (0, "sort a by {a}* get #", "15495 15495 15495 15495"),
-        (0, "sort a get w*", "15495 *0 *5 *5"),
-        (0, "sort b store c by w*", "cross *0 *0 *0"),
-        (0, "KEYS *", "0 *0 *0 *0"),
-        (0, "flushdb", "0 *0 *0 *0"),
-        (0, "select 1", "0 *0 *0 *0"),
-        (0, "move b 2", "3300 *0 *0 *0"),
-        (0, "move b 16", "3300 3300 3300 3300"),
-        (0, "copy b b db 0", "3300 3300 3300 3300"),
-        (1, "rename a b", "0 0 0 0"),
-        (1, "sort a get w*", "0 0 0 0"),
-        (1, "KEYS *; flushdb", "0 0 0 0"),
-        (1, "move a 3", "0 0 0 0"),
-        (1, "move a 2", "0 0 *0 0"),
-        (1, "move a 2; eval", "0 0 0 0"),
-        (1, "copy a a db 0", "0 *0 *0 *0"),
-        (1, "flushall", "0 *0 *0 *0"),
-        (1, "watch a; get a", "0 *0 *0 *0"),
-        (2, "get a", "0 0 0 0"),
+        (0, "hset a f 1", "15495 15495 15495"),
+        (0, "eval a", "15495 15495 15495"),
+        (0, "publish news 1", "0 0 0"),
+        (0, "time", "0 0 0"),
+        (0, "script flush", "0 0 0"),
+        (0, "rename a b", "cross *0 *0"),
+        (0, "rename a c", "cross *0 *5"),
+        (0, "rename c b", "cross *0 7365"),
+        (0, "watch b; get c", "cross *0 7365"),
+        (0, "watch b; ping", "3300 3300 3300"),
+        (0, "each b c", "*0 *0 3300"),
+        (0, "each a c", "*0 *0 *5"),
+        (0, "snapshot", "*0 *0 *0"),
+        (0, "sort a by {a}* get #", "15495 15495 15495"),
+        (0, "sort a get w*", "15495 *0 *5"),
+        (0, "sort b store c by w*", "cross *0 *0"),
+        (0, "KEYS *", "0 *0 *0"),
+        (0, "flushdb", "0 *0 *0"),
+        (0, "select 1", "0 *0 *0"),
+        (0, "move b 2", "3300 *0 *0"),
+        (0, "move b 16", "3300 3300 3300"),
+        (0, "copy b b db 0", "3300 3300 3300"),
+        (1, "rename a b", "0 0 0"),
+        (1, "sort a get w*", "0 0 0"),
+        (1, "KEYS *; flushdb", "0 0 0"),
+        (1, "move a 3", "0 0 0"),
+        (1, "move a 2", "0 0 *0"),
+        (1, "move a 2; eval", "0 0 0"),
+        (1, "copy a a db 0", "0 *0 *0"),
+        (1, "flushall", "0 *0 *0"),
+        (1, "watch a; get a", "0 *0 *0"),
+        (2, "get a", "0 0 0"),
     ] {
         let request = request(database, line);
         let found = [
-            routed(&request, &NoShardMap, newest(Allowed::OneSlot)),
-            routed(&request, &NoShardMap, newest(Allowed::Any)),
-            routed(&request, &Shards, newest(Allowed::Any)),
-            routed(&request, &Shards, Conditions::new(13, Allowed::Any)),
+            routed(&request, &NoShardMap, Conditions::new(Allowed::OneSlot)),
+            routed(&request, &NoShardMap, Conditions::new(Allowed::Any)),
+            routed(&request, &Shards, Conditions::new(Allowed::Any)),
         ];
         assert_eq!(found.join(" "), expected, "{line} in database {database}");
         if found[1] == "*0" {
             let body = encoded(request, Destination::Coordinator(0));
             assert_eq!(
-                routed(&BodyView::of(&body).unwrap(), &Shards, newest(Allowed::Any)),
+                routed(
+                    &BodyView::of(&body).unwrap(),
+                    &Shards,
+                    Conditions::new(Allowed::Any)
+                ),
                 found[2],
                 "{line}, encoded"
             );
@@ -159,20 +156,18 @@ fn a_new_request_goes_to_a_shard_if_one_is_known_to_be_enough() {
 #[test]
 fn a_refusal_or_the_order_of_a_connection_overrides_the_keys() {
     use CoordinatorReason::{Conflict, DatabaseMoved, DiskFull, StoredCode, UndeclaredData};
-    for (cluster_version, allowed, last_refusal, coordinator, expected) in [
-        (17, Allowed::Any, None, Some(3), "15495"),
-        (17, Allowed::Coordinator, None, None, "*5"),
-        (17, Allowed::Coordinator, None, Some(3), "*3"),
-        (17, Allowed::Any, Some(UndeclaredData), None, "*5"),
-        (17, Allowed::OneSlot, Some(UndeclaredData), None, "cross"),
-        (17, Allowed::Any, Some(DatabaseMoved), None, "*5"),
-        (17, Allowed::Any, Some(DiskFull), None, "*5"),
-        (17, Allowed::Any, Some(Conflict), Some(3), "*0"),
-        (16, Allowed::Any, Some(StoredCode), None, "*5"),
-        (15, Allowed::Any, Some(StoredCode), None, "dedicated"),
+    for (allowed, last_refusal, coordinator, expected) in [
+        (Allowed::Any, None, Some(3), "15495"),
+        (Allowed::Coordinator, None, None, "*5"),
+        (Allowed::Coordinator, None, Some(3), "*3"),
+        (Allowed::Any, Some(UndeclaredData), None, "*5"),
+        (Allowed::OneSlot, Some(UndeclaredData), None, "cross"),
+        (Allowed::Any, Some(DatabaseMoved), None, "*5"),
+        (Allowed::Any, Some(DiskFull), None, "*5"),
+        (Allowed::Any, Some(Conflict), Some(3), "*0"),
+        (Allowed::Any, Some(StoredCode), None, "*5"),
     ] {
         let conditions = Conditions {
-            cluster_version,
             allowed,
             last_refusal,
             coordinator,
@@ -189,7 +184,11 @@ fn a_refusal_or_the_order_of_a_connection_overrides_the_keys() {
 fn a_script_that_its_shard_has_returned_is_not_tried_there_again() {
     let body = encoded(request(0, "eval a"), Destination::Coordinator(0));
     assert_eq!(
-        routed(&BodyView::of(&body).unwrap(), &Shards, newest(Allowed::Any)),
+        routed(
+            &BodyView::of(&body).unwrap(),
+            &Shards,
+            Conditions::new(Allowed::Any)
+        ),
         "*5"
     );
 }
@@ -217,7 +216,8 @@ fn a_shard_runs_a_gathered_pipeline_only_without_exactly_once_steps() {
         ("incr b", once, ["*0", "*0"]),
         ("incr c", once, ["*0", "*0"]),
     ] {
-        let destination_of = |request: &Request| route(request, &NoShardMap, newest(Allowed::Any)).unwrap();
+        let destination_of =
+            |request: &Request| route(request, &NoShardMap, Conditions::new(Allowed::Any)).unwrap();
         let steps = ["incr b", second]
             .map(|line| request(0, line))
             .map(|request| GatheredStep {
@@ -228,26 +228,25 @@ fn a_shard_runs_a_gathered_pipeline_only_without_exactly_once_steps() {
         let gathered = Request::gathered(steps.into(), false);
         let body = encoded(gathered.clone(), destination_of(&gathered));
         let found = [
-            routed(&gathered, &NoShardMap, newest(Allowed::Any)),
-            routed(&BodyView::of(&body).unwrap(), &Shards, newest(Allowed::Any)),
+            routed(&gathered, &NoShardMap, Conditions::new(Allowed::Any)),
+            routed(
+                &BodyView::of(&body).unwrap(),
+                &Shards,
+                Conditions::new(Allowed::Any),
+            ),
         ];
         assert_eq!(found, expected, "{second} {once:?}");
     }
 }
 
 #[test]
-fn readdressing_gives_the_same_body_as_encoding_and_tells_why_an_old_node_has_refused() {
-    for (database, line, reason) in [
-        (0, "eval b c", CoordinatorReason::UndeclaredData),
-        (0, "each b c", CoordinatorReason::DiskFull),
-        (1, "move b 2", CoordinatorReason::DatabaseMoved),
-    ] {
+fn readdressing_gives_the_same_body_as_encoding() {
+    for (database, line) in [(0, "eval b c"), (0, "each b c"), (1, "move b 2")] {
         let (shard, coordinator) = (Destination::Shard(0), Destination::Coordinator(5));
         let mut body = encoded(request(database, line), shard);
-        for (destination, reason) in [(coordinator, CoordinatorReason::Conflict), (shard, reason)] {
+        for destination in [coordinator, shard] {
             wire::readdress(&mut body, destination, 1);
             assert_eq!(body, encoded(request(database, line), destination));
-            assert_eq!(wire::legacy_reason(&body), reason);
         }
     }
 }

@@ -23,7 +23,7 @@ impl Runner for Caller {
         shard: &mut Shard<'_, '_>,
     ) -> Result<Reply, Vec<u8>> {
         let mut args = call.args.to_vec();
-        commands::correct(&mut args, CLUSTER_VERSION_MAX);
+        commands::correct(&mut args);
         Ok(shard.call(args).unwrap())
     }
 
@@ -90,20 +90,10 @@ fn error_of(command: &str, cluster_version: u16) -> Option<Bytes> {
 }
 
 #[test]
-fn a_script_calls_a_newer_command_once_the_cluster_has_switched() {
+fn a_script_calls_commands_and_options_that_are_newer_than_redis_7() {
     for command in NEWER {
-        let error = error_of(command, 7).unwrap();
-        assert!(
-            error.ends_with(b"needs version 8 of the cluster; upgrade all nodes"),
-            "{error:?}"
-        );
-        assert_eq!(error_of(command, 8), None, "{command}");
+        assert_eq!(error_of(command, CLUSTER_VERSION_MAX), None, "{command}");
     }
-    assert_eq!(
-        error_of("zrank k a", 7),
-        None,
-        "a correction needs no switch here"
-    );
 }
 
 const NEWER: &[&str] = &["hgetdel k fields 1 a", "zrank k a withscore", "set k 1 ifeq 2"];

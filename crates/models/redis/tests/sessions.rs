@@ -5,11 +5,9 @@ use quorate_model_redis::sessions::{
     FUTURE_MS_MAX, Standing, count, drop_answers, expire, fingerprint, oldest, oversized, put_totals, record,
     standing, totals,
 };
-use quorate_model_redis::{
-    Exported, Generations, Space, Txn, apply, digest, export, feature_of_pair, import_key, resolve,
-};
+use quorate_model_redis::{Exported, Generations, Space, Txn, apply, digest, export, import_key, resolve};
 use quorate_proto::{
-    Answer, Expiry, Feature, Op, Outcome, Run, RunIn, Session, SessionRefusal, SessionTotals, SessionWrite,
+    Answer, Expiry, Op, Outcome, Run, RunIn, Session, SessionRefusal, SessionTotals, SessionWrite,
     SetCondition, SetExpiry, UnknownReason,
 };
 use quorate_request::{HELD_MAX, opened_ms, session_id};
@@ -392,7 +390,6 @@ fn damaged_rows_are_errors_not_answers() {
 
 #[test]
 fn an_oversized_answer_is_dropped_alone_and_its_write_never_runs_again() {
-    use quorate_storage::engine::View as _;
     let (mut shard, node, other) = (Shard::new(), id(2), id(1));
     let get_delete = || Op::GetDelete { key: "k".into() };
     let mut answer = |client, seq: u64, bytes: usize| {
@@ -431,7 +428,4 @@ fn an_oversized_answer_is_dropped_alone_and_its_write_never_runs_again() {
     for (client, seq, answer) in kept {
         assert_eq!(shard.run(session(client, seq, 0), get_delete()), answer);
     }
-    let rows = shard.view.scan(&[0], &[255]).map(Result::unwrap);
-    let needing = rows.filter(|(key, value)| feature_of_pair(key, value) == Some(Feature::DroppedAnswers));
-    assert_eq!(needing.count(), 1, "older releases must refuse the node's row");
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_model_redis::{
     Generations, Space, Stored, Txn, apply, check_tree, commands, data_key, element_range,
 };
-use quorate_proto::{Answer, CLUSTER_VERSION_MAX, Op, Run, Token};
+use quorate_proto::{Answer, Op, Run, Token};
 use quorate_random::Rng;
 use quorate_storage::engine::{Engine, EngineError, ModelDisk, ModelEngine, Pair, View, WriteBatch};
 
@@ -93,7 +93,7 @@ impl Shard {
 
 fn op_of(line: &str) -> Op {
     let mut args = Vec::from_iter(line.split(' ').map(|word| Bytes::from(word.to_owned())));
-    commands::correct(&mut args, CLUSTER_VERSION_MAX);
+    commands::correct(&mut args);
     Op::Run(Box::new(Run {
         keys: Vec::new(),
         commands: vec![args],

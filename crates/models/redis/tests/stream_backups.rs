@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_model_redis::backup::{self, Cursor, DryRun};
 use quorate_model_redis::commands::{self, dump};
-use quorate_model_redis::{Generations, Keys, ReadTime, Space, Txn, feature_of_pair};
+use quorate_model_redis::{Generations, Keys, ReadTime, Space, Txn};
 use quorate_proto::{
-    Answer, CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Command, CommandError, Content, Feature, Op, Record,
-    ReplyWriter, Token,
+    Answer, CLUSTER_VERSION_MAX, Command, CommandError, Content, Format, Op, Record, ReplyWriter, Token,
 };
 use quorate_storage::engine::{EngineError, Pairs, View};
 
@@ -56,12 +55,12 @@ impl Shard {
 
     /// Runs the first revision of a command.
     pub(crate) fn run(&mut self, line: &str) -> Vec<Token> {
-        self.run_in(CLUSTER_VERSION_MIN, line)
+        self.run_in(quorate_proto::CLUSTER_VERSION_FIRST, line)
     }
 
     fn run_in(&mut self, cluster_version: u16, line: &str) -> Vec<Token> {
         let mut args = Vec::from_iter(line.split(' ').map(|word| word.to_owned().into()));
-        commands::correct(&mut args, cluster_version);
+        commands::correct_as_of(&mut args, cluster_version);
         let reply = self.ask(&args);
         assert!(!matches!(reply[0], Token::Error(_)), "{line}: {reply:?}");
         reply
@@ -117,7 +116,7 @@ fn a_backup_has_all_of_a_stream() {
             slot: 0,
             records: page.clone(),
         };
-        assert_eq!(load.feature(), Some(Feature::Queues));
+        assert_eq!(load.format(), Some(Format::Scripts));
     }
     for key in ["empty", "short", "long"] {
         for line in [
@@ -129,10 +128,6 @@ fn a_backup_has_all_of_a_stream() {
     }
     assert!(to.pages() == pages);
     assert_eq!(dry_run(&pages), Ok(()));
-    let heads =
-        to.0.iter()
-            .filter(|(key, value)| feature_of_pair(key, value) == Some(Feature::Queues));
-    assert_eq!(heads.count(), 3);
 }
 
 /// A shard whose stream has all that Redis 8 has added.
@@ -174,9 +169,9 @@ fn newer_pieces_that_an_older_release_has_logged_are_refused_as_by_its_replicas(
         slot: 0,
         records: with_newer_state().pages().remove(0),
     };
-    assert_eq!(load.feature(), Some(Feature::Redis8Behavior));
+    assert_eq!(load.format(), Some(Format::TikvTransactions));
     let mut entry = Command::new(1000, None, load).encode_to_bytes().to_vec();
-    entry[0] = Feature::Queues.since() as u8;
+    entry[0] = Format::Scripts as u8;
     let Op::Load { records, .. } = Command::decode(&entry.into()).unwrap().op else {
         panic!("another operation")
     };
@@ -225,7 +220,7 @@ fn pieces_that_do_not_fit_are_refused() {
 }
 
 #[test]
-fn restore_takes_a_stream_only_under_a_name_that_needs_the_feature() {
+fn restore_takes_a_stream_only_under_the_name_that_came_with_streams() {
     let mut shard = Shard::default();
     shard.run("xadd s 1 f v");
     let Token::Bulk(payload) = shard.run("dump s").remove(0) else {
@@ -234,7 +229,10 @@ fn restore_takes_a_stream_only_under_a_name_that_needs_the_feature() {
     let mut args = ["RESTORE".into(), "t".into(), "0".into(), payload];
     assert_eq!(shard.ask(&args), [Token::Error("ERR Bad data format".into())]);
     dump::name_restore(&mut args);
-    assert_eq!(commands::find(&args[0]).unwrap().feature, Feature::Queues);
+    assert_eq!(
+        commands::find(&args[0]).unwrap().added,
+        commands::spec::Addition::Queues
+    );
     assert_eq!(shard.ask(&args), [Token::Status("OK".into())]);
 }
 

@@ -1,7 +1,7 @@
 //! `sim throughput`: measures the throughput of simulated clusters. See docs/performance.md.
 
 use clap::{Args, value_parser};
-use quorate_proto::{CLUSTER_VERSION_MAX, Feature};
+use quorate_proto::CLUSTER_VERSION_MAX;
 use quorate_sim::{Benchmark, BenchmarkLoad, Throughput};
 use serde_json::{Map, Value, json};
 
@@ -49,9 +49,8 @@ pub(super) struct ThroughputArgs {
     json: bool,
 }
 
-/// The versions that can run all loads but `etcd`.
 fn versions() -> std::ops::RangeInclusive<i64> {
-    Feature::CrossShard.since().into()..=CLUSTER_VERSION_MAX.into()
+    quorate_proto::CLUSTER_VERSION_MIN.into()..=CLUSTER_VERSION_MAX.into()
 }
 
 /// Measures each load at each size, and prints the results as they come.
@@ -67,10 +66,6 @@ pub(super) fn run(args: &ThroughputArgs) -> Result<(), Failure> {
         );
     }
     for &load in loads {
-        if load == BenchmarkLoad::Etcd && args.cluster_version < Feature::Etcd.since() {
-            eprintln!("quorate: the load etcd is left out, because this cluster version lacks it");
-            continue;
-        }
         for &nodes in &args.nodes {
             let benchmark = Benchmark {
                 workers: args.workers.into(),

@@ -51,11 +51,7 @@ pub fn address_of_body(body: &ForwardBody) -> Option<Address> {
 pub fn named_store(body: &ForwardBody) -> Option<StoreId> {
     match body {
         ForwardBody::Read(
-            Query::Archive(
-                ArchiveQuery::LogAt { store, .. }
-                | ArchiveQuery::KeptLog { store, .. }
-                | ArchiveQuery::EndedLog { store, .. },
-            )
+            Query::Archive(ArchiveQuery::KeptLog { store, .. } | ArchiveQuery::EndedLog { store, .. })
             | Query::Oracle(OracleQuery::Term(store)),
         ) => Some(*store),
         _ => None,

@@ -241,10 +241,6 @@ wire! {
         /// A merge of the shard is under way.
         #[error("BUSY a merge of the shard is under way")]
         MergeUnderWay = 214,
-        /// Both shards to merge are larger than [`MERGE_BYTES_MAX`](crate::MERGE_BYTES_MAX), in a cluster without
-        /// [`LargeMerges`](crate::Feature::LargeMerges).
-        #[error("ERR two shards can be merged only if one of them has at most 16 MiB, until all nodes are upgraded")]
-        TooLargeToMerge = 215,
         /// The shard's data model needs the border at its start.
         #[error("ERR the shard of a key space is merged only after that is deleted, and then automatically")]
         BorderInUse = 219,
@@ -269,8 +265,7 @@ wire! {
         /// A restore has sent malformed records.
         #[error("ERR the records are malformed")]
         BadRecords = 9,
-        /// Before [`Feature::MovableKeySpaces`](crate::Feature::MovableKeySpaces), only an empty database can get a dedicated
-        /// shard.
+        /// A plain split cannot give a dedicated shard to a database that has keys.
         #[error("ERR the database has keys, and only an empty one can get a shard of its own")]
         DatabaseNotEmpty = 88,
         /// The move of a large database to a dedicated shard has begun, and goes on without the client.

@@ -100,17 +100,8 @@ wire! {
         } = 1,
         /// Reads a base from a view, like a backup. Opening answers an [`ArchiveAnswer::Opened`], and a page holds rows.
         Base(BackupStep) = 2,
-        /// Like [`ArchiveQuery::Log`], but answered at once by one store's replica, whether or not it leads. A leader that
-        /// has begun with a snapshot lacks entries that older replicas have.
-        LogAt {
-            /// The store.
-            store: StoreId,
-            /// The index of the last entry that the archive has.
-            index: Index,
-            /// Its term.
-            term: Term,
-        } = 3,
-        /// Like [`ArchiveQuery::LogAt`], for any store: it may also answer from the log of a replica that it has removed.
+        /// Like [`ArchiveQuery::Log`], but answered at once by one store, also from the log of a replica that it has removed. A
+/// leader that has begun with a snapshot lacks entries that older replicas have.
         /// If the shard no longer exists, the request is addressed to any other. A page has at least one entry.
         KeptLog {
             /// The store.
@@ -122,7 +113,7 @@ wire! {
             /// Its term.
             term: Term,
         } = 4,
-        /// Like [`ArchiveQuery::LogAt`], for a shard that a merge has ended. It is sent to any other shard on the store.
+        /// Like [`ArchiveQuery::KeptLog`], for a shard that a merge has ended. It is sent to any other shard on the store.
         /// Answers an [`ArchiveAnswer::EndedLog`], or Nil if the store does not have these entries.
         EndedLog {
             /// The store.

@@ -11,7 +11,7 @@ use quorate_request::Span;
 use quorate_storage::{ClusterId, ShardId};
 
 use crate::codec::{AtMost, DecodeError, Fixed, Wire, wire};
-use crate::feature::Feature;
+use crate::format::Format;
 use crate::messages::Sequence;
 
 /// The first bytes of a backup.
@@ -151,26 +151,24 @@ impl Record {
         std::iter::from_fn(move || row.next("record"))
     }
 
-    /// The newest feature that a cluster needs to load these records.
-    pub(crate) fn feature_of_all(source: &Bytes) -> Feature {
+    /// The format of the entry that loads these records.
+    pub(crate) fn format_of_all(source: &Bytes) -> Format {
         let records = Self::decode_all(source.clone()).map_while(Result::ok);
-        let features = records.map(|record| match record.content {
-            Content::TimedHash(_) => Feature::FieldDeadlines,
-            Content::Json(_) | Content::Bloom(_) => Feature::ModuleTypes,
+        let formats = records.map(|record| match record.content {
+            Content::TimedHash(_) => Format::FieldDeadlines,
+            Content::Json(_) | Content::Bloom(_) => Format::Modules,
             // The kinds of pieces that hold what Redis 8 has added to streams are capital letters.
             Content::Stream(pieces)
                 if pieces
                     .iter()
                     .any(|piece| piece.first().is_some_and(u8::is_ascii_uppercase)) =>
             {
-                Feature::Redis8Behavior
+                Format::TikvTransactions
             }
-            Content::Stream(_) => Feature::Queues,
-            _ => Feature::Backups,
+            Content::Stream(_) => Format::Scripts,
+            _ => Format::Backups,
         });
-        features
-            .max_by_key(|feature| feature.since())
-            .unwrap_or(Feature::Backups)
+        formats.max().unwrap_or(Format::Backups)
     }
 }
 

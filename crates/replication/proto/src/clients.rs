@@ -39,8 +39,7 @@ wire! {
         Monitor = 4,
         /// Asks for a [`ClientsMessage::Report`].
         Survey(Subject) = 5,
-        /// Holds back the commands of all clients, for `CLIENT PAUSE`. This and the following queries need
-        /// [`Redis8Behavior`](crate::Feature::Redis8Behavior).
+        /// Holds back the commands of all clients, for `CLIENT PAUSE`.
         Pause {
             /// For how long, from the arrival of the query.
             ms: u64,
@@ -51,7 +50,7 @@ wire! {
         Unpause = 7,
         /// Asks for a line that describes the node's longest-running function, for `FUNCTION STATS`.
         RunningFunction = 8,
-        /// `CLIENT LIST` or `CLIENT KILL` with the filters of [`ValkeyOptions`](crate::Feature::ValkeyOptions).
+        /// `CLIENT LIST` or `CLIENT KILL` with the filters of Valkey.
         Matching {
             /// A client must meet all of them.
             conditions: Vec<ClientCondition>,
@@ -128,15 +127,14 @@ wire! {
         SlowCommands = 1,
         /// The keys that were used most in the last minute.
         HotKeys = 2,
-        /// Whether the asking node may stop. Only for nodes that know [`Feature::ReplicaHealth`](crate::Feature::ReplicaHealth).
+        /// Whether the asking node may stop.
         Stop {
             /// If the answer is yes, the node counts the asker as stopped when others ask.
             reserves: bool,
         } = 150,
-        /// What the verdict on the cluster's health needs of a node. Only for nodes that know
-        /// [`Feature::HealthReports`](crate::Feature::HealthReports).
+        /// What the verdict on the cluster's health needs of a node.
         Health = 220,
-        /// The watches of etcd's clients. Only for nodes that know [`Feature::Etcd`](crate::Feature::Etcd).
+        /// The watches of etcd's clients.
         EtcdWatches = 221,
     }
 

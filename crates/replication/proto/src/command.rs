@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::codec::{DecodeError, Reader, Wire, bytes_len, only, put_varint, varint_len};
 use crate::op::TAG_SPLIT;
-use crate::{Feature, Op, Publication, Run, SessionWrite, SetExpiry, Work};
+use crate::{Format, Op, Publication, Run, SessionWrite, SetExpiry, Work};
 
 /// What a log entry carries: one write, and the times that applying it needs, so that every replica gets the same
 /// result.
@@ -51,30 +51,13 @@ impl Command {
 }
 
 /// The newest version of a command's bytes that this build reads.
-pub const COMMAND_VERSION: u8 = WITH_BUDGETS;
+pub const COMMAND_VERSION: u8 = Format::NEWEST as u8;
 
-/// The versions of an entry's encoding. An entry has the cluster version that introduced its operation, and that also
-/// decides how it is applied. Version 1 lacks the wall clock.
-const FIRST_VERSION: u8 = 1;
-pub(crate) const WITH_WALL_CLOCK: u8 = 2;
-const WITH_COMMANDS: u8 = 3;
-const WITH_DATABASES: u8 = 4;
-const WITH_USERS: u8 = 5;
-const WITH_BACKUPS: u8 = 6;
-const WITH_QUEUES: u8 = 7;
-const WITH_WATCHES: u8 = 8;
-const WITH_ORDERED_KEYS: u8 = 9;
-const WITH_BATCHES: u8 = 10;
-pub(crate) const WITH_LARGE_KEYS: u8 = 11;
-const WITH_MESSAGE_ORDER: u8 = 12;
-const WITH_TIKV_TRANSACTIONS: u8 = 13;
-pub(crate) const WITH_SHARED_ENTRIES: u8 = 14;
-const WITH_ARCHIVES: u8 = 15;
-const WITH_MERGES: u8 = 16;
-const WITH_ARCHIVE_TRACKING: u8 = 17;
-const WITH_DROPPED_ANSWERS: u8 = 18;
-const WITH_OPAQUE_CALLS: u8 = 19;
-pub(crate) const WITH_BUDGETS: u8 = 20;
+/// The formats that change the header, or what may follow it.
+const FIRST_VERSION: u8 = Format::First as u8;
+pub(crate) const WITH_WALL_CLOCK: u8 = Format::WallClock as u8;
+pub(crate) const WITH_SHARED_ENTRIES: u8 = Format::SharedEntries as u8;
+pub(crate) const WITH_BUDGETS: u8 = Format::Budgets as u8;
 
 /// Set in the flags byte when a session follows the time.
 pub(crate) const FLAG_SESSION: u8 = 1;
@@ -158,9 +141,11 @@ impl Command {
         let needed = version_of(&op).max(budget_bytes.and(Some(WITH_BUDGETS)));
         if needed != Some(version).filter(|version| *version > WITH_WALL_CLOCK) {
             match &mut op {
-                // An older release logs the page of a newer backup, and its replicas refuse that as malformed. With the
-                // page cut off, this replica does the same.
-                Op::Load { records, .. } if needed >= Some(WITH_TIKV_TRANSACTIONS) => records.truncate(1),
+                // Old logs may hold the page of a backup that was too new for their release, whose replicas refused it as
+                // malformed. With the page cut off, this replica does the same.
+                Op::Load { records, .. } if needed >= Some(Format::TikvTransactions as u8) => {
+                    records.truncate(1)
+                }
                 _ => return Err(Reader::new(source).unknown_tag("command version", version)),
             }
         }
@@ -185,34 +170,7 @@ pub(crate) fn take_budget(reader: &mut Reader<'_>, flags: u8) -> Result<Option<u
 /// The entry version that this operation requires, if any: the cluster version that introduced it.
 #[inline]
 pub(crate) fn version_of(op: &Op) -> Option<u8> {
-    op.feature().map(|feature| feature.since() as u8)
-}
-
-/// The feature that a store needs in order to decode this [`Command`].
-#[must_use]
-pub fn feature_of(source: &[u8]) -> Option<Feature> {
-    match source.first() {
-        Some(&WITH_WALL_CLOCK) => Some(Feature::WallClockDeadlines),
-        Some(&WITH_COMMANDS) => Some(Feature::DataTypes),
-        Some(&WITH_DATABASES) => Some(Feature::Databases),
-        Some(&WITH_USERS) => Some(Feature::Users),
-        Some(&WITH_BACKUPS) => Some(Feature::Backups),
-        Some(&WITH_QUEUES) => Some(Feature::Queues),
-        Some(&WITH_WATCHES) => Some(Feature::Watches),
-        Some(&WITH_ORDERED_KEYS) => Some(Feature::OrderedKeys),
-        Some(&WITH_BATCHES) => Some(Feature::CrossShard),
-        Some(&WITH_LARGE_KEYS) => Some(Feature::LargeKeys),
-        Some(&WITH_MESSAGE_ORDER) => Some(Feature::MessageOrder),
-        Some(&WITH_TIKV_TRANSACTIONS) => Some(Feature::TikvTransactions),
-        Some(&WITH_SHARED_ENTRIES) => Some(Feature::SharedEntries),
-        Some(&WITH_ARCHIVES) => Some(Feature::Archives),
-        Some(&WITH_MERGES) => Some(Feature::Merges),
-        Some(&WITH_ARCHIVE_TRACKING) => Some(Feature::ArchiveTracking),
-        Some(&WITH_DROPPED_ANSWERS) => Some(Feature::DroppedAnswers),
-        Some(&WITH_OPAQUE_CALLS) => Some(Feature::OpaqueCalls),
-        Some(&WITH_BUDGETS) => Some(Feature::Budgets),
-        _ => None,
-    }
+    op.format().map(|format| format as u8)
 }
 
 /// The stamp of an entry's commands, without decoding them. `None` for the empty entry that begins a term.

@@ -32,10 +32,6 @@ pub fn needs_its_snapshot(body: &ForwardBody) -> bool {
 pub fn after_response(body: &ForwardBody, outcome: &Outcome) -> Option<(SnapshotName, bool)> {
     match (outcome, body) {
         (Outcome::Done(Answer::Part { rest: Some(rest), .. }), _) => Some(((rest.slot, rest.number), true)),
-        // Releases up to 0.1.3 serve parts only while they lead.
-        (Outcome::NotLeader { leader: Some(_) }, ForwardBody::Read(Query::Rest(rest))) => {
-            Some(((rest.slot, rest.number), false))
-        }
         (_, ForwardBody::Read(Query::Listing { number, page })) if page.database == 0 => {
             let goes_on = matches!(outcome, Outcome::Done(Answer::Page { next: Some(next), .. }) if next.slot < page.end_slot);
             Some(((page.end_slot, *number), goes_on))

@@ -12,7 +12,7 @@ use quorate_storage::{ClusterId, ShardId, StoreId};
 
 use crate::codec::wire;
 use crate::{
-    ArchiveReport, CopyReport, Edition, Epoch, Feature, FirstRegion, OnDemand, PlacementCommand, Recovery,
+    ArchiveReport, CopyReport, Edition, Epoch, FirstRegion, Format, OnDemand, PlacementCommand, Recovery,
     SafePointCommand, Service, StoreRecord,
 };
 
@@ -213,28 +213,28 @@ wire! {
 }
 
 impl ControlCommand {
-    /// The feature that the cluster needs before this command may be proposed.
+    /// See [`Op::format`](crate::Op::format).
     #[must_use]
-    pub fn feature(&self) -> Option<Feature> {
+    pub(crate) fn format(&self) -> Option<Format> {
         match self {
-            Self::SetUsers { .. } => Some(Feature::Users),
-            Self::SetRemovedBorders(_) => Some(Feature::TrafficReports),
-            Self::Copied(_) => Some(Feature::Archives),
-            Self::TrackArchive(_) | Self::ForgetArchive(_) => Some(Feature::ArchiveTracking),
-            Self::Place(PlacementCommand::Merge { .. }) => Some(Feature::Merges),
-            Self::SetAtomic { .. } => Some(Feature::CrossShard),
+            Self::SetUsers { .. } => Some(Format::Users),
+            Self::SetRemovedBorders(_) => Some(Format::Modules),
+            Self::Copied(_) => Some(Format::Archives),
+            Self::TrackArchive(_) | Self::ForgetArchive(_) => Some(Format::Modules),
+            Self::Place(PlacementCommand::Merge { .. }) => Some(Format::Merges),
+            Self::SetAtomic { .. } => Some(Format::CrossShard),
             Self::MakeKeySpace { space, .. } | Self::RecordKeySpace(FirstRegion { space, .. }) => {
-                Some(Feature::of_key_space(*space))
+                Some(Format::of_key_space(*space))
             }
-            Self::SafePoint(_) | Self::RaiseTimestamps { .. } => Some(Feature::OrderedKeys),
+            Self::SafePoint(_) | Self::RaiseTimestamps { .. } => Some(Format::OrderedKeys),
             Self::Place(PlacementCommand::Split { border, .. }) => {
-                border.key_space().map(|_| Feature::OrderedKeys)
+                border.key_space().map(|_| Format::OrderedKeys)
             }
             Self::Recover { shards, .. } => shards
                 .iter()
                 .filter_map(|of| OnDemand::of(&of.span))
-                .map(Feature::of_key_space)
-                .max_by_key(|feature| feature.since()),
+                .map(Format::of_key_space)
+                .max(),
             _ => None,
         }
     }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::codec::{DecodeError, Reader, Usual, Wire, only, put_list, put_varint};
 use crate::stored::META_VERSION;
 use crate::{
-    CLUSTER_VERSION_MIN, LossRow, MoveRow, OperationRow, PlannedMove, Registered, ShardRow, StoreRecord,
+    CLUSTER_VERSION_FIRST, LossRow, MoveRow, OperationRow, PlannedMove, Registered, ShardRow, StoreRecord,
     StoreRow,
 };
 
@@ -55,11 +55,11 @@ pub fn encode_stores(stores: &[StoreRecord]) -> Bytes {
     encode_list(stores)
 }
 
-/// Encodes an answer to [`ControlCommand::Register`](crate::ControlCommand::Register). While the cluster has version 1
-/// it may contain stores that know no other, so the encoding of [`encode_stores`] is used.
+/// Encodes an answer to [`ControlCommand::Register`](crate::ControlCommand::Register). Sessions store it, so
+/// before the first switch it keeps the encoding of [`encode_stores`].
 #[must_use]
 pub fn encode_registered(registered: &Registered) -> Bytes {
-    if registered.version <= CLUSTER_VERSION_MIN {
+    if registered.version <= CLUSTER_VERSION_FIRST {
         return encode_stores(&registered.stores);
     }
     let mut out = vec![STORES_AND_VERSION];
@@ -81,7 +81,7 @@ pub fn decode_registered(source: &Bytes) -> Result<Registered, DecodeError> {
             let replicas: u8 = reader.varint("replicas")?;
             (version, Some(replicas).filter(|replicas| *replicas > 0))
         }
-        _ => (CLUSTER_VERSION_MIN, None),
+        _ => (CLUSTER_VERSION_FIRST, None),
     };
     Ok(Registered {
         version,

@@ -25,7 +25,7 @@ wire! {
     /// Sent periodically by every store to the controller's leader.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct Heartbeat {
-        /// The commands of the store's clients. Empty before [`Feature::TrafficReports`](crate::Feature::TrafficReports).
+        /// The commands of the store's clients.
         pub traffic: Traffic as Added,
         /// A sequence number per sending process, from 1.
         pub seq: u64,
@@ -58,7 +58,7 @@ wire! {
         /// A replica on this store reports itself as a [`Survivor`](crate::Survivor) after this many milliseconds
         /// without a leader.
         pub tells_after_ms: u64,
-        /// Its disk, workers and distances. None before [`Feature::UsageReports`](crate::Feature::UsageReports).
+        /// Its disk, workers and distances.
         pub usage: Option<StoreUsage> as Added,
     }
 
@@ -81,7 +81,7 @@ wire! {
         pub bytes: Option<u64>,
         /// Reads and writes per second, lately. None until the leader has led for long enough to know.
         pub load: Option<u64>,
-        /// Its load as work, and its borders. None before [`Feature::UsageReports`](crate::Feature::UsageReports).
+        /// Its load as work, and its borders.
         pub usage: Option<ShardUsage> as Added,
     }
 
@@ -142,8 +142,7 @@ wire! {
         pub shard: ShardId,
         /// The epoch that the shard must have.
         pub epoch: Epoch,
-        /// The change. Before [`Feature::ScheduledSplits`](crate::Feature::ScheduledSplits) it is a [`Manage::Change`]
-        /// or a [`Manage::Transfer`].
+        /// The change.
         pub wish: Manage,
     }
 

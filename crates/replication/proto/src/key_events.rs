@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use crate::{Feature, Publication};
+use crate::Publication;
 
 /// The flag letters, in the order in which Redis lists them. `A` stands for the first ten.
 const LETTERS: &[u8; 16] = b"g$lshzxetdnKEmST";
@@ -51,16 +51,6 @@ impl KeyEvents {
     #[must_use]
     pub fn has_fields(self) -> bool {
         self.0 & (FIELDS_BY_KEY | FIELDS_BY_EVENT) != 0
-    }
-
-    /// The feature that a cluster needs for this setting.
-    #[must_use]
-    pub fn feature(self) -> Feature {
-        if self.has_fields() {
-            Feature::Redis8Behavior
-        } else {
-            Feature::Queues
-        }
     }
 }
 

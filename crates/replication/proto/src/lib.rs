@@ -10,7 +10,8 @@
 //! | [`ControlCommand`], [`ControlQuery`] | writes and reads of the controller (shard 0), the counterpart of TiKV's PD |
 //! | [`ordered`] | requests on the ordered key spaces, modelled on TiKV's raw and transactional APIs |
 //! | [`Call`] | what a store knows of a request for the model of an ordered key space |
-//! | [`Feature`] | from which cluster version on a format may be written |
+//! | [`Feature`] | what must wait until a rolling upgrade is finished |
+//! | [`Format`] | the versions of log entries |
 //! | [`limits`] | how long keys, values, replies, entries and messages may be |
 //!
 //! The types are plain data. Most are declared with `wire!` (in `codec`), which also generates their encoding: the
@@ -37,6 +38,7 @@ mod cross_shard;
 mod disk;
 mod double;
 mod feature;
+mod format;
 mod heartbeat;
 mod key_events;
 mod library;
@@ -88,7 +90,7 @@ pub use clients::{
 };
 pub use coalesced_heartbeat::CoalescedHeartbeat;
 pub use codec::{DecodeError, DecodeProblem, LeftOut};
-pub use command::{COMMAND_VERSION, Command, feature_of, is_split, stamp_of};
+pub use command::{COMMAND_VERSION, Command, is_split, stamp_of};
 pub use control::{
     ControlCommand, ControlQuery, FirstState, IDS_MAX, ShardLookup, TIMESTAMP_COUNT_BITS, TIMESTAMPS_MAX,
 };
@@ -100,7 +102,8 @@ pub use controller_answers::{
 pub use cross_shard::{CrossShard, Decide, Destination, Work};
 pub use disk::{DiskReport, DiskState};
 pub use double::double;
-pub use feature::{CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Feature, RedisVersion};
+pub use feature::{CLUSTER_VERSION_FIRST, CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Feature};
+pub use format::{Format, version_of_entry};
 pub use heartbeat::{
     HEARTBEAT_SHARDS_MAX, Heartbeat, HeartbeatAnswer, ORDERS_MAX, Order, ShardHeartbeat, ShardRow,
     StopReport, StoreCounts, StoreHeartbeat, StoreRow, StoreState,
@@ -170,3 +173,6 @@ pub use traffic::{CommandSample, ProcessorUse, TRAFFIC_SAMPLES_MAX, Traffic};
 pub use usage::{ShardUsage, ShardWork, StoreUsage};
 pub use users::{Asked, Edition, Users, UsersMessage};
 pub use watches::{IntactWatch, WatchTable};
+
+/// The version of Redis that is reported to clients and scripts, which choose their commands by it.
+pub const REDIS_VERSION: &str = "7.4.0";

@@ -30,7 +30,7 @@ wire! {
         /// The shard whose leader coordinates it, and whose log decides it.
         pub coordinator: ShardId,
         /// A coordinator runs one batch at a time in each of its lanes, so a shard needs one prepared row for each.
-        /// Before [`Feature::Coordinators`](crate::Feature::Coordinators) there is only lane 0.
+        /// Lanes count from 1. Only old logs have lane 0.
         pub lane: u8 as Added,
         /// The term of that leader.
         pub term: Term,
@@ -152,13 +152,12 @@ wire! {
         pub view: Option<Answer>,
     }
 
-    /// The answer to a [`LockSlots`] from [`Feature::ShardClocks`](crate::Feature::ShardClocks) on.
+    /// The answer to a [`LockSlots`] that has granted locks.
     #[derive(Clone, PartialEq, Debug)]
     pub struct TimedLockedSlots {
-        /// Empty before [`Feature::BlockedClientReports`](crate::Feature::BlockedClientReports).
+        /// The clients that are blocked on the locked keys.
         pub blocked: BlockedClients as Added,
-        /// The answer of earlier versions. Neither type decodes with bytes missing or left over, so the two cannot be
-        /// confused.
+        /// The locks, with their rows.
         pub held: LockedSlots,
         /// The leader's wall clock when the slots were locked and all their earlier writes applied.
         pub wall_ms: u64 as Fixed,

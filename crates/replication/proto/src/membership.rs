@@ -104,7 +104,7 @@ wire! {
         SplitAt(Address) = 56,
         /// Splits the shard at the border that divides its requests, if the leader knows one (see
         /// [`ShardUsage::has_load_border`](crate::ShardUsage::has_load_border)). Only sent as an
-        /// [`Order`](crate::Order), and only under [`Feature::ScheduledSplits`](crate::Feature::ScheduledSplits).
+        /// [`Order`](crate::Order).
         SplitByLoad = 200,
         /// Merges the shard with its right neighbor, whose replicas must be on the same stores. Answers Ok once this
         /// shard is frozen; the merge itself takes a moment, and may still be rolled back.

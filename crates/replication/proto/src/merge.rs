@@ -10,8 +10,7 @@ use quorate_storage::{ShardId, StoreId};
 use crate::Epoch;
 use crate::codec::{Fixed, wire};
 
-/// The most bytes of rows that the smaller shard of a merge may have, unless they are copied before the shards freeze
-/// ([`LargeMerges`](crate::Feature::LargeMerges)).
+/// The most bytes of rows that the smaller shard of a merge may have, unless they are copied before the shards freeze.
 pub const MERGE_BYTES_MAX: u64 = 16 << 20;
 
 wire! {

@@ -17,8 +17,8 @@ use crate::ordered::OrderedWrite;
 use crate::set::{self, compare_and_set};
 use crate::sets::{self, Sets};
 use crate::{
-    AnswerId, ControlCommand, CrossShard, Decide, Epoch, Expiry, Feature, ForwardBody, MergeStep,
-    Publication, Query, Reply, SetCondition, SetExpiry,
+    AnswerId, ControlCommand, CrossShard, Decide, Epoch, Expiry, Format, ForwardBody, MergeStep, Publication,
+    Query, Reply, SetCondition, SetExpiry,
 };
 
 /// The tag byte of [`Op::Split`].
@@ -277,8 +277,7 @@ wire! {
     /// Redis commands as the client sent them, which run in order and atomically.
     #[derive(Clone, PartialEq, Eq, Debug, Default)]
     pub struct Run {
-        /// The keys that the commands name. In a request to a shard they have the same slot, or with
-        /// [`Feature::OneShardCommands`] any slots of that shard. The first one routes the request.
+        /// The keys that the commands name. In a request to a shard, that shard has all of them. The first one routes the request.
         pub keys: Vec<Bytes>,
         /// Each command with its arguments.
         pub commands: Vec<Vec<Bytes>>,
@@ -430,35 +429,35 @@ impl Op {
         }
     }
 
-    /// The feature that the cluster needs before this operation may be proposed.
+    /// The format of the entries with this operation, if the first release did not have it.
     #[must_use]
     #[inline]
-    pub fn feature(&self) -> Option<Feature> {
+    pub fn format(&self) -> Option<Format> {
         match self {
-            Op::CountKeys => Some(Feature::LargeKeys),
-            Op::DropAnswers(_) => Some(Feature::DroppedAnswers),
-            Op::MoveDatabase { .. } => Some(Feature::MovableKeySpaces),
-            Op::Ordered(write) => Some(write.feature()),
-            Op::Opaque(_) => Some(Feature::OpaqueCalls),
-            Op::Run(_) | Op::SweepElements { .. } => Some(Feature::DataTypes),
-            Op::RunIn(_) | Op::FlushDatabases | Op::SweepDatabases { .. } => Some(Feature::Databases),
-            Op::Load { records, .. } => Some(crate::Record::feature_of_all(records)),
-            Op::ForgetSessions { .. } => Some(Feature::Backups),
-            Op::Sets { .. } => Some(Feature::LargeKeys),
-            Op::Ran(_) => Some(Feature::Queues),
-            Op::Each(_) => Some(Feature::OneShardCommands),
-            Op::ConversionProgress { .. } | Op::Convert { .. } => Some(Feature::LargeKeys),
-            Op::Stage(_) => Some(Feature::Budgets),
-            Op::Prepare(_) | Op::Finish(_) | Op::CrossShard(_) | Op::Decide(_) => Some(Feature::CrossShard),
-            Op::Overdue(_) | Op::DecideAndPublish { .. } => Some(Feature::MessageOrder),
-            Op::Control(command) => command.feature(),
-            Op::Merge(MergeStep::ReleaseStart) => Some(Feature::TrafficReports),
-            Op::Merge(_) => Some(Feature::Merges),
-            Op::Split(split) if split.is_automatic => Some(Feature::ScheduledSplits),
-            Op::Split(split) if Unsplittable::at(split.border.slot()).is_some() => Some(Feature::CrossShard),
-            Op::SettleAt(address) if Unsplittable::at(address.slot()).is_some() => Some(Feature::CrossShard),
-            Op::Split(split) => split.border.key_space().map(|_| Feature::OrderedKeys),
-            Op::SettleAt(_) | Op::ForgetSessionsAt(_) => Some(Feature::OrderedKeys),
+            Op::CountKeys => Some(Format::LargeKeys),
+            Op::DropAnswers(_) => Some(Format::DroppedAnswers),
+            Op::MoveDatabase { .. } => Some(Format::Merges),
+            Op::Ordered(write) => Some(write.format()),
+            Op::Opaque(_) => Some(Format::OpaqueCalls),
+            Op::Run(_) | Op::SweepElements { .. } => Some(Format::Commands),
+            Op::RunIn(_) | Op::FlushDatabases | Op::SweepDatabases { .. } => Some(Format::Databases),
+            Op::Load { records, .. } => Some(crate::Record::format_of_all(records)),
+            Op::ForgetSessions { .. } => Some(Format::Backups),
+            Op::Sets { .. } => Some(Format::LargeKeys),
+            Op::Ran(_) => Some(Format::Scripts),
+            Op::Each(_) => Some(Format::SharedEntries),
+            Op::ConversionProgress { .. } | Op::Convert { .. } => Some(Format::LargeKeys),
+            Op::Stage(_) => Some(Format::Budgets),
+            Op::Prepare(_) | Op::Finish(_) | Op::CrossShard(_) | Op::Decide(_) => Some(Format::CrossShard),
+            Op::Overdue(_) | Op::DecideAndPublish { .. } => Some(Format::MessageOrder),
+            Op::Control(command) => command.format(),
+            Op::Merge(MergeStep::ReleaseStart) => Some(Format::Modules),
+            Op::Merge(_) => Some(Format::Merges),
+            Op::Split(split) if split.is_automatic => Some(Format::Merges),
+            Op::Split(split) if Unsplittable::at(split.border.slot()).is_some() => Some(Format::CrossShard),
+            Op::SettleAt(address) if Unsplittable::at(address.slot()).is_some() => Some(Format::CrossShard),
+            Op::Split(split) => split.border.key_space().map(|_| Format::OrderedKeys),
+            Op::SettleAt(_) | Op::ForgetSessionsAt(_) => Some(Format::OrderedKeys),
             _ => None,
         }
     }

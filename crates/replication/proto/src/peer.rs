@@ -13,8 +13,8 @@ use crate::codec::{Added, AtMost, Fixed, wire};
 use crate::relay::CircuitMessage;
 use crate::{
     Answer, CoalescedHeartbeat, DiskReport, Epoch, FirstRegion, Heartbeat, HeartbeatAnswer, Manage,
-    Membership, MergeMessage, MergeState, Op, PubSubMessage, Query, Recovery, SURVIVORS_MAX, SentinelHello,
-    Session, ShardInfo, Survivor, UsersMessage,
+    Membership, MergeMessage, MergeState, Op, PubSubMessage, Query, Recovery, SURVIVORS_MAX, Session,
+    ShardInfo, Survivor, UsersMessage,
 };
 
 /// Answers of at least this size travel on the bulk connection, where they may overtake any other message.
@@ -114,9 +114,8 @@ dedicated: u16,
         } = 140,
         /// The controller's leader tells the receiver to create its replica of a new key space.
         FirstRegion(Box<FirstRegion>) = 56,
-        /// Spreads the setting of [`ControlCommand::SetAtomic`](crate::ControlCommand::SetAtomic), as the sender knows
-        /// it.
-        Atomic(bool) = 88,
+        /// Tells a store without [`AlwaysAtomic`](crate::Feature::AlwaysAtomic) whether writes over several slots are atomic.
+Atomic(bool) = 88,
         /// The controller's leader says how recent the cluster's archive and last backup are.
         Copies(crate::Copies) = 96,
         /// Distributes the ACL users among the stores.
@@ -137,8 +136,6 @@ dedicated: u16,
         /// Traffic that is relayed through a third store. The transport handles it; it never reaches the store.
         Circuit(Box<CircuitMessage>) = 160,
         /// The state of the sender's Sentinel port. The server handles it; it never reaches the store.
-        Sentinel(Box<SentinelHello>) = 180,
-        /// Replaces [`PeerMessage::Sentinel`] for peers that know [`SentinelProbes`](crate::Feature::SentinelProbes).
         SentinelReport(Box<crate::SentinelReport>) = 181,
         /// Coordinates the merge of two shards.
         Merge(Box<MergeMessage>) = 212,
@@ -178,7 +175,7 @@ dedicated: u16,
         pub in_order: bool,
         /// A write's identity for exactly-once execution, which makes it safe to resend.
         pub session: Option<Session>,
-        /// Who asks. Told to peers that know [`Admission`](crate::Feature::Admission).
+        /// Who asks.
         pub sender: Option<Sender> as Added,
         /// What is asked.
         pub body: ForwardBody,
@@ -257,15 +254,12 @@ dedicated: u16,
         TooLong(u32) = 9,
         /// The request must be resent to a coordinator. Not applied, and not recorded in its session.
         NeedsCoordinator(CoordinatorReason) = 74,
-        /// Sent in place of [`Outcome::NeedsCoordinator`] before [`RefusalReasons`](crate::Feature::RefusalReasons). The
-        /// receiver infers the reason from its request.
-        LegacyNeedsCoordinator = 72,
         /// The leader or the coordinator could not run it before its deadline. Not applied.
         Late {
             /// The shard that it was waiting for, if that shard does not answer.
             silent: Option<ShardId>,
         } = 73,
-        /// Like [`Outcome::Late`], when the cause is known. Sent from [`RefusalReasons`](crate::Feature::RefusalReasons) on.
+        /// Like [`Outcome::Late`], when the cause is known.
         Delayed(Delay) = 75,
         /// Not final: what the request waits for makes progress, and another response follows. The request has this
         /// many milliseconds left from now on (O5).

@@ -144,8 +144,7 @@ wire! {
         pub shard: ShardId,
         /// The group that is to hold it; none for the controller's shard.
         pub group: Option<GroupId>,
-        /// Why it moves. None for a change that was made by hand or ordered by an earlier leader of the controller,
-        /// and before [`Feature::UsageReports`](crate::Feature::UsageReports).
+        /// Why it moves. None for a change that was made by hand or ordered by an earlier leader of the controller.
         pub reason: Option<Reason> as Added,
         /// Stores that hold it and should not, in ascending order.
         pub from: Vec<StoreId>,

@@ -5,7 +5,7 @@
 use bytes::Bytes;
 
 use crate::addressing::longest_key;
-use crate::{Call, Command, Feature, ForwardBody, Manage, Op, Query, Run, limits};
+use crate::{Call, Command, ForwardBody, Op, Query, Run, limits};
 
 /// Whether a read needs a quorum even under a leader lease. Transactions and MVCC garbage collection write data based
 /// on these answers, and stored data must never depend on clocks.
@@ -62,28 +62,9 @@ pub fn is_changed_by_leader(body: &ForwardBody) -> bool {
     matches!(body, ForwardBody::Write(op) if !op.watched().is_empty())
 }
 
-/// The feature that the cluster version must have before this request is accepted. `of_commands` says it for
-/// commands that travel as their words, which only their model can read.
-#[inline]
-pub fn feature_of(body: &ForwardBody, of_commands: impl Fn(&Run) -> Feature) -> Option<Feature> {
-    let in_database = |run| std::cmp::max_by_key(of_commands(run), Feature::Databases, |of| of.since());
-    match body {
-        ForwardBody::Write(Op::Run(run)) => Some(of_commands(run)),
-        ForwardBody::Read(Query::Run(run)) => Some(of_commands(run)),
-        ForwardBody::Write(Op::RunIn(run_in)) => Some(in_database(&run_in.run)),
-        ForwardBody::Read(Query::RunIn(run_in)) => Some(in_database(&run_in.run)),
-        ForwardBody::Write(op) => op.feature(),
-        ForwardBody::Read(query) => query.feature(),
-        ForwardBody::Manage(Manage::SplitAt(_)) => Some(Feature::OrderedKeys),
-        ForwardBody::Manage(Manage::SplitByLoad) => Some(Feature::ScheduledSplits),
-        ForwardBody::Manage(Manage::ReleaseStart) => Some(Feature::TrafficReports),
-        ForwardBody::Manage(Manage::Merge { .. }) => Some(Feature::Merges),
-        ForwardBody::Manage(_) => None,
-    }
-}
-
 /// Whether a full store accepts this write. After log GC, such writes leave the disk hardly fuller than it was.
-/// Scripts pass, and are checked again once they have run. `of_commands` is as for [`feature_of`].
+/// Scripts pass, and are checked again once they have run. `of_commands` says it for commands that travel as
+/// their words, which only their model can read.
 pub fn frees_space(op: &Op, of_commands: impl Fn(&Run) -> bool) -> bool {
     match op {
         Op::Delete { .. }

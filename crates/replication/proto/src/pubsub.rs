@@ -47,8 +47,7 @@ wire! {
         /// The store is too slow to send receipts. From this entry on, the shard's leader may answer writes without
         /// waiting for them (E10).
         Overdue(StoreId) = 180,
-        /// A keyspace notification that names fields of a hash. Only from
-        /// [`Feature::Redis8Behavior`](crate::Feature::Redis8Behavior) on can clients ask for these.
+        /// A keyspace notification that names fields of a hash.
         FieldEvent {
             /// The key's database.
             database: u8,
@@ -146,8 +145,6 @@ wire! {
     /// A publish/subscribe message between stores.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum PubSubMessage {
-        /// A leader has applied an entry that publishes, and sends the result to every store (E1).
-        Published(Published) = 1,
         /// A store's number of subscribers to a topic. Sent to all stores when it changes, and to a store that
         /// connects.
         Subscribers {
@@ -158,14 +155,6 @@ wire! {
         } = 2,
         /// Spreads the newest value of `notify-keyspace-events` that the sender knows.
         KeyEvents(KeyEventsSetting) = 3,
-        /// Replaces `Published` for a store that supports [`Feature::Probes`](crate::Feature::Probes). It links to the
-        /// previous entry that published, so the receiver can detect a gap (E5).
-        Chained {
-            /// Nothing was published between that entry and this one.
-            after: EntryMark,
-            /// What this entry publishes.
-            published: Published,
-        } = 4,
         /// A worker with subscribers or tracking clients checks whether it has missed anything.
         Probe(Probe) = 5,
         /// One worker's answer to a `Probe`.
@@ -183,7 +172,8 @@ wire! {
             /// The keys that each entry has changed. `None`: any key may have changed.
             entries: Option<Vec<ChangedKeys>>,
         } = 8,
-        /// Replaces `Chained` from [`Feature::MessageOrder`](crate::Feature::MessageOrder) on.
+        /// A leader has applied an entry that publishes (E1). The message links to the previous such entry, so the receiver
+/// can detect a gap (E5).
         Ordered {
             /// Nothing was published between that entry and this one.
             after: EntryMark,

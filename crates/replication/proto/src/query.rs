@@ -7,7 +7,7 @@ use quorate_request::Address;
 use crate::codec::{Fixed, wire};
 use crate::locks::{BatchId, LockSlots, OptimisticRead, Release, ValidateRead};
 use crate::ordered::{LockWait, OrderedRead};
-use crate::{ArchiveQuery, BackupQuery, BackupStep, ControlQuery, CrossShard, Feature, Run, RunIn, Session};
+use crate::{ArchiveQuery, BackupQuery, BackupStep, ControlQuery, CrossShard, Run, RunIn, Session};
 
 wire! {
     /// A request that is answered without a log entry.
@@ -210,48 +210,7 @@ impl Wait {
     pub const GRACE_MS: u32 = 2_000;
 }
 
-impl Query {
-    /// The feature that the cluster needs before this query may be sent.
-    #[must_use]
-    pub fn feature(&self) -> Option<Feature> {
-        match self {
-            Query::Ordered(read) => Some(read.feature()),
-            Query::Opaque(_) => Some(Feature::OpaqueCalls),
-            Query::LockWait(_) => Some(Feature::TikvTransactions),
-            Query::Oracle(_) => Some(Feature::TimestampOffers),
-            Query::RawBackup { start, .. } => Some(match start.key_space() {
-                Some(space) => Feature::of_key_space(space.into()),
-                None => Feature::OrderedKeys,
-            }),
-            Query::Run(_) => Some(Feature::DataTypes),
-            Query::TxnTimestamps { .. } => Some(Feature::OrderedKeys),
-            Query::RunIn(_) | Query::ScanIn(_) | Query::Rest(_) => Some(Feature::Databases),
-            Query::Control(ControlQuery::Users { .. }) => Some(Feature::Users),
-            Query::Control(ControlQuery::SafePoint) => Some(Feature::OrderedKeys),
-            Query::Control(ControlQuery::Operations) => Some(Feature::UsageReports),
-            Query::Control(ControlQuery::Merge(_)) => Some(Feature::Merges),
-            Query::Control(ControlQuery::Archives) => Some(Feature::ArchiveTracking),
-            Query::Control(ControlQuery::Holds) => Some(Feature::HealthReports),
-            Query::Listing { .. } => Some(Feature::Corrections),
-            Query::ReadIndex => Some(Feature::FollowerReads),
-            Query::ConfirmMerge(_) => Some(Feature::ConfirmedMerges),
-            Query::Archive(ArchiveQuery::KeptLog { .. }) => Some(Feature::ArchiveTracking),
-            Query::Archive(ArchiveQuery::EndedLog { .. }) => Some(Feature::Merges),
-            Query::Archive(_) | Query::Control(ControlQuery::ForArchiver) => Some(Feature::Archives),
-            Query::Backup(_) => Some(Feature::Backups),
-            Query::LockSlots(_)
-            | Query::Release(_)
-            | Query::Decision(_)
-            | Query::CrossShard(_)
-            | Query::OptimisticRead(_)
-            | Query::ValidateRead(_) => Some(Feature::CrossShard),
-            Query::Wait(_) | Query::Leave { .. } | Query::Replicas { .. } | Query::KillScript => {
-                Some(Feature::Queues)
-            }
-            _ => None,
-        }
-    }
-}
+impl Query {}
 
 /// Expiry statistics of the keys that a scan has counted.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]

@@ -51,7 +51,7 @@ wire! {
         /// Three letters for a format, a colon, and a text. In RESP2 the text alone.
         Verbatim(Bytes) = 16,
         /// The tokens of two whole replies, the first for RESP2 and the second for RESP3. Only the commands of
-        /// [`ModuleTypes`](crate::Feature::ModuleTypes) have replies that differ so much.
+        /// JSON and Bloom filters have replies that differ so much.
         Versioned(Bytes) = 17,
     }
 }

@@ -7,8 +7,8 @@ use bytes::Bytes;
 
 use crate::codec::{DecodeError, Reader, Wire, put_bytes, put_varint, varint_len};
 use crate::command::{
-    COMMAND_VERSION, FLAG_BUDGET, FLAG_SESSION, FLAG_SHARED, HEADER_BYTES, WITH_BUDGETS, WITH_LARGE_KEYS,
-    WITH_SHARED_ENTRIES, WITH_WALL_CLOCK, fields_at, flags_of, put_header, take_budget, version_of,
+    COMMAND_VERSION, FLAG_BUDGET, FLAG_SESSION, FLAG_SHARED, HEADER_BYTES, WITH_BUDGETS, WITH_SHARED_ENTRIES,
+    WITH_WALL_CLOCK, fields_at, flags_of, put_header, take_budget, version_of,
 };
 use crate::op::TAG_SETS;
 use crate::{BlindWrite, Command, Op, SessionWrite, sets};
@@ -168,7 +168,7 @@ impl EntryWriter {
             put_bytes(&mut self.writes, &self.sets);
             self.sets.clear();
             self.count += 1;
-            self.version = self.version.max(Some(WITH_LARGE_KEYS));
+            self.version = self.version.max(Some(crate::Format::LargeKeys as u8));
         }
     }
 
@@ -224,7 +224,7 @@ impl EntryWriter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Expiry, Feature, Run, Session, feature_of, is_split};
+    use crate::{Expiry, Run, Session, is_split};
 
     const ENTRY: &[u8] = b"\x0e\x02\x09\0\0\0\0\0\0\0\x02\
         \0\x08\x01a\
@@ -266,7 +266,7 @@ mod tests {
     fn a_shared_entry_keeps_its_bytes() {
         assert_eq!(encode(&mut EntryWriter::default(), &commands()), ENTRY);
         assert_eq!(decode(ENTRY).unwrap(), commands());
-        assert_eq!(feature_of(ENTRY), Some(Feature::SharedEntries));
+        assert_eq!(ENTRY[0], WITH_SHARED_ENTRIES);
         assert!(has_several_writes(&ENTRY.into()));
         assert!(!is_split(ENTRY) && Command::decode(&ENTRY.into()).is_err());
     }
@@ -314,7 +314,7 @@ mod tests {
         assert_eq!(decode(&entry).unwrap(), both);
         assert!(has_several_writes(&entry));
         for entry in [ALONE, &entry] {
-            assert_eq!(feature_of(entry), Some(Feature::Budgets));
+            assert_eq!(entry[0], WITH_BUDGETS);
             assert!(decode(&[&[19], &entry[1..]].concat()).is_err());
         }
         assert_eq!(encode(&mut writer, &commands()), ENTRY);

@@ -1,6 +1,5 @@
 //! What a store reports about its own clients and processors, so that the schedulers can bring leaders to the clients and
-//! remove the borders that commands cross. None of it is sent before
-//! [`Feature::TrafficReports`](crate::Feature::TrafficReports).
+//! remove the borders that commands cross.
 
 use crate::codec::{AtMost, Fixed, wire};
 

@@ -1,5 +1,5 @@
 //! What heartbeats report about the use of stores and shards, so that the schedulers can place shards by bytes, free
-//! space, load and distance. None of it is sent before [`Feature::UsageReports`](crate::Feature::UsageReports).
+//! space, load and distance.
 
 use std::collections::BTreeMap;
 

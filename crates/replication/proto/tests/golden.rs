@@ -168,7 +168,7 @@ fn order_of_messages() {
             ..Command::new(g.u64(), None, op)
         };
         let bytes = command.encode_to_bytes().to_vec();
-        assert_eq!(feature_of(&bytes), Some(Feature::MessageOrder));
+        assert_eq!(bytes[0], Format::MessageOrder as u8);
         Case {
             name: "entry".into(),
             bytes,
@@ -473,14 +473,11 @@ fn hello_of_a_sentinel() {
         sees_master: true,
     };
     let report = quorate_proto::SentinelReport {
-        hello: hello.clone(),
+        hello,
         uptime_ms: 100,
         probes: [(quorate_storage::StoreId(3), false)].into(),
     };
-    let messages = [
-        ("hello".to_owned(), PeerMessage::Sentinel(Box::new(hello))),
-        ("report".to_owned(), PeerMessage::SentinelReport(Box::new(report))),
-    ];
+    let messages = [("report".to_owned(), PeerMessage::SentinelReport(Box::new(report)))];
     let cases = peer_cases(messages.into_iter());
     check("sentinel.hex", &cases, decode_peer);
 }

@@ -22,7 +22,7 @@ fn commands_of_every_kind() {
     for kind in (0..OPS).cycle().take((OPS * ROUNDS) as usize) {
         let mut command = g.command(kind);
         // Only the first version lacks the wall clock, and a split at an unsplittable key space needs a later one.
-        command.behind_ms = command.op.feature().map(|_| 0);
+        command.behind_ms = command.op.format().map(|_| 0);
         assert_eq!(Command::decode(&command.encode_to_bytes()), Ok(command));
     }
 }
@@ -44,7 +44,7 @@ fn a_split_is_found_in_entries_of_every_version() {
             let bytes = command.encode_to_bytes();
             assert_eq!(is_split(&bytes), matches!(op, Op::Split(_)), "{command:?}");
             let is_first_version = behind_ms.is_none() && !ops_on_data_types().contains(op);
-            assert_eq!(feature_of(&bytes).is_none(), is_first_version, "{command:?}");
+            assert_eq!(bytes[0] == Format::First as u8, is_first_version, "{command:?}");
         }
     }
 }
@@ -134,7 +134,6 @@ fn ps_10_every_kind_of_failure_survives_the_wire() {
         Outcome::Superseded,
         Outcome::DiskFull,
         Outcome::TooLong(u32::MAX),
-        Outcome::LegacyNeedsCoordinator,
         Outcome::Working(4_000),
         Outcome::Late {
             silent: Some(ShardId(3)),
@@ -164,14 +163,13 @@ fn ps_10_every_kind_of_failure_survives_the_wire() {
         Outcome::Session(_) => 6,
         Outcome::Unknown(_) => 7,
         Outcome::TooLong(_) => 8,
-        Outcome::LegacyNeedsCoordinator => 9,
         Outcome::Late { .. } => 10,
         Outcome::Working(_) => 11,
         Outcome::NeedsCoordinator(_) => 12,
         Outcome::Delayed(_) => 13,
     };
     let kinds: std::collections::BTreeSet<_> = outcomes.iter().map(kind).collect();
-    assert_eq!(kinds.len(), 14, "each kind of outcome");
+    assert_eq!(kinds.len(), 13, "each kind of outcome");
     let mut forms = std::collections::BTreeSet::new();
     for outcome in outcomes {
         let message = PeerMessage::Response(Response { id: 1, outcome });
@@ -326,7 +324,6 @@ fn commands_of_a_restore_have_a_version_of_their_own() {
         command.behind_ms = Some(0);
         let bytes = command.encode_to_bytes();
         assert_eq!((bytes[0], &bytes[11..]), (6, end));
-        assert_eq!(feature_of(&bytes), Some(Feature::Backups));
         assert_eq!(Command::decode(&bytes).unwrap(), command);
     }
 }
@@ -355,7 +352,6 @@ fn conversions_need_version_11() {
         command.behind_ms = Some(0);
         let bytes = command.encode_to_bytes();
         assert_eq!((bytes[0], &bytes[11..]), (11, end));
-        assert_eq!(feature_of(&bytes), Some(Feature::LargeKeys));
         assert_eq!(Command::decode(&bytes).unwrap(), command);
     }
 }
@@ -372,15 +368,13 @@ fn a_write_with_an_answer_for_each_key_needs_version_14() {
 }
 
 #[test]
-fn scripts_and_waits_need_version_7() {
+fn scripts_need_version_7() {
     let mut g = Gen::new(9);
-    for kind in 0..ROUNDS {
-        assert_eq!(g.queue_query(kind).feature(), Some(Feature::Queues));
+    for _ in 0..ROUNDS {
         let mut command = Command::new(5, None, g.ran());
         command.behind_ms = Some(0);
         let bytes = command.encode_to_bytes();
         assert_eq!((bytes[0], bytes[11]), (7, 26));
-        assert_eq!(feature_of(&bytes).map(Feature::since), Some(7));
         assert_eq!(Command::decode(&bytes), Ok(command));
         let mut older = bytes.to_vec();
         older[0] = 6;
@@ -394,7 +388,7 @@ fn commands_on_data_types_survive() {
         let mut command = Command::new(5, None, op);
         command.behind_ms = Some(0);
         let bytes = command.encode_to_bytes();
-        assert_eq!(feature_of(&bytes), Some(Feature::DataTypes));
+        assert_eq!(bytes[0], Format::Commands as u8);
         assert_eq!(Command::decode(&bytes).unwrap(), command);
         // What was written for an older version is no such command.
         let mut older = bytes.to_vec();
@@ -512,10 +506,10 @@ fn an_event_with_fields_keeps_its_bytes() {
         is_late: false,
         publications: vec![event],
     };
-    let message = PeerMessage::PubSub(Box::new(PubSubMessage::Published(published)));
+    let message = PeerMessage::PubSub(Box::new(crate::common::queues::ordered(published)));
     let mut out = Vec::new();
     message.encode(&mut out);
-    assert!(out.ends_with(b"\x03\x01\x04hdel\x01k\x02\x01a\x02bc"));
+    assert!(out.ends_with(b"\x03\x01\x04hdel\x01k\x02\x01a\x02bc\x01\x00"));
     peer_round_trip(&message);
 }
 

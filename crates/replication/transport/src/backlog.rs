@@ -229,14 +229,10 @@ impl Backlog {
         queues.flat_map(|queue| queue.messages.iter().map(|message| &message.handling))
     }
 
-    /// Adds a message, or drops it and returns false. A peer without pieces gets all messages whole and in order.
-    pub(crate) fn push(&mut self, handling: Handling, bytes: Encoded, has_pieces: bool) -> bool {
+    /// Adds a message, or drops it and returns false.
+    pub(crate) fn push(&mut self, handling: Handling, bytes: Encoded) -> bool {
         let length = bytes.left();
-        let place = if has_pieces {
-            self.place_of(&handling, length)
-        } else {
-            Place::Stream(StreamKey::Ordered(0))
-        };
+        let place = self.place_of(&handling, length);
         if self.drops(&place, &handling) {
             return false;
         }
@@ -246,7 +242,7 @@ impl Backlog {
             handling,
             bytes,
             weight: (length + OVERHEAD_BYTES).min(self.limits.backlog_bytes / 4),
-            is_in_pieces: has_pieces && length >= self.limits.long_bytes_min(),
+            is_in_pieces: length >= self.limits.long_bytes_min(),
         };
         let queue = match place {
             Place::Control => &mut self.control,

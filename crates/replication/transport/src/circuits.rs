@@ -22,7 +22,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_proto::{CircuitBody, CircuitHello, CircuitMessage, Feature, PeerMessage};
+use quorate_proto::{CircuitBody, CircuitHello, CircuitMessage, PeerMessage};
 use quorate_random::SplitMix64;
 use quorate_storage::StoreId;
 
@@ -99,11 +99,7 @@ struct Search {
     opening: Option<Route>,
 }
 
-impl Direct {
-    fn knows_circuits(&self) -> bool {
-        self.version >= Feature::Relays.since()
-    }
-}
+impl Direct {}
 
 impl Circuits {
     /// Creates the state. `process` must be random for each start, so that circuit ids differ from those of earlier
@@ -245,7 +241,7 @@ impl Circuits {
         if let Some(unanswered) = search.opening.take() {
             self.send(store, unanswered, CircuitBody::Close);
         }
-        let relays = self.direct.iter().filter(|(_, direct)| direct.knows_circuits());
+        let relays = self.direct.iter();
         // Different pairs begin with different relays, which spreads the load of several cuts.
         let turn = ((self.own.0 ^ store.0) as usize).wrapping_add(search.attempts);
         let Some((&relay, _)) = relays.clone().nth(turn % relays.count().max(1)) else {
@@ -290,8 +286,7 @@ impl Circuits {
         let ends = (from.max(to), from.min(to));
         let is_usable = |store| {
             let direct = self.direct.get(&store);
-            direct
-                .is_some_and(|direct| direct.knows_circuits() && direct.since_us + SETTLED_US <= self.now_us)
+            direct.is_some_and(|direct| direct.since_us + SETTLED_US <= self.now_us)
         };
         if matches!(message.body, CircuitBody::Open(_)) && from > to && is_usable(from) && is_usable(to) {
             self.relayed.insert(ends, circuit);

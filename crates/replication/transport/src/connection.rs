@@ -17,7 +17,6 @@ use crate::close::Close;
 use crate::greeting::{Greeting, Hello};
 use crate::inbox::{Inbox, ReadEnd};
 use crate::outbox::{Outbox, Pushed};
-use crate::pieces::PIECES_FROM;
 use crate::{Channel, PeerCodec, PeerStats, QueueLimits};
 
 /// After reading this many bytes from one connection, the event loop moves on to the others.
@@ -60,8 +59,6 @@ pub(crate) enum Phase {
         channel: Channel,
         /// Since when.
         since_us: u64,
-        /// The newest protocol version that both sides speak.
-        version: u16,
     },
     /// This side has sent its last message (a refusal, or the answer to a new store that asks whether its id is known),
     /// and reads until the other side closes. Closing with unread input would reset the connection, and the other side
@@ -168,7 +165,7 @@ impl Connection {
     /// Reads from the socket once.
     pub(crate) fn read(&mut self, frame_bytes_max: usize, stats: &mut PeerStats) -> io::Result<ReadEnd> {
         let wanted = if matches!(self.phase, Phase::Up { .. }) {
-            self.inbox.frame_wanted(frame_bytes_max, self.takes_pieces())
+            self.inbox.frame_wanted(frame_bytes_max)
         } else {
             0
         };
@@ -177,11 +174,6 @@ impl Connection {
             stats.bytes_in += n as u64;
         }
         Ok(end)
-    }
-
-    /// Whether long messages travel in pieces.
-    pub(crate) fn takes_pieces(&self) -> bool {
-        matches!(self.phase, Phase::Up { version, .. } if version >= PIECES_FROM)
     }
 
     /// Writes what is pending, unless the socket is known to be full.
@@ -233,7 +225,7 @@ impl Connection {
 
     /// Queues a message. Returns false if it is too long for a frame.
     pub(crate) fn push(&mut self, to: StoreId, message: &impl PeerCodec, stats: &mut PeerStats) -> bool {
-        match self.outbox.push(message, self.takes_pieces()) {
+        match self.outbox.push(message) {
             Pushed::Framed | Pushed::Queued => stats.messages_out += 1,
             Pushed::Dropped => stats.messages_shed += 1,
             Pushed::TooLong(bytes) => {
@@ -316,8 +308,7 @@ impl Connection {
         stats: &mut PeerStats,
         take: impl FnMut(M),
     ) -> Result<(), Close> {
-        let pieces = self.takes_pieces();
-        Ok(self.inbox.take_messages(length_max, pieces, stats, take)?)
+        Ok(self.inbox.take_messages(length_max, stats, take)?)
     }
 
     /// Takes the next handshake message.

@@ -11,8 +11,7 @@ use crate::pieces::PIECE_BYTES_MAX;
 /// Length, the payload's checksum, the checksum of those two; each a `u32`, little-endian.
 pub(crate) const HEADER_BYTES: usize = 12;
 
-/// A flag in the length field: the frame is a piece of a long message. Only from protocol version 2 on, where no frame
-/// is that long.
+/// A flag in the length field: the frame is a piece of a long message. No frame is that long.
 const PIECE: u32 = 1 << 31;
 
 /// A decoded frame header.
@@ -76,9 +75,8 @@ impl Header {
         bytes
     }
 
-    /// Reads the header at the beginning of `data`, or returns `None` if not all of it has arrived. `pieces` says
-    /// whether the protocol version has pieces.
-    pub(crate) fn parse(data: &[u8], length_max: usize, pieces: bool) -> Result<Option<Header>, FrameError> {
+    /// Reads the header at the beginning of `data`, or returns `None` if not all of it has arrived.
+    pub(crate) fn parse(data: &[u8], length_max: usize) -> Result<Option<Header>, FrameError> {
         let Some(&[a, b, c, d, e, f, g, h, i, j, k, l]) = data.first_chunk::<HEADER_BYTES>() else {
             return Ok(None);
         };
@@ -86,7 +84,7 @@ impl Header {
             return Err(FrameError::HeaderChecksum);
         }
         let length = u32::from_le_bytes([a, b, c, d]);
-        let is_piece = pieces && length & PIECE != 0;
+        let is_piece = length & PIECE != 0;
         let (length, max) = if is_piece {
             ((length & !PIECE) as usize, PIECE_BYTES_MAX)
         } else {
@@ -120,17 +118,17 @@ mod tests {
     fn every_flipped_bit_of_a_header_is_found() {
         let header = Header::of(b"payload");
         let bytes = header.encode();
-        assert_eq!(Header::parse(&bytes, 7, true), Ok(Some(header)));
-        assert_eq!(Header::parse(&bytes[..11], 7, true), Ok(None));
+        assert_eq!(Header::parse(&bytes, 7), Ok(Some(header)));
+        assert_eq!(Header::parse(&bytes[..11], 7), Ok(None));
         assert_eq!(
-            Header::parse(&bytes, 6, true),
+            Header::parse(&bytes, 6),
             Err(FrameError::TooLong { length: 7, max: 6 })
         );
         for bit in 0..HEADER_BYTES * 8 {
             let mut flipped = bytes;
             flipped[bit / 8] ^= 1 << (bit % 8);
             assert_eq!(
-                Header::parse(&flipped, usize::MAX, true),
+                Header::parse(&flipped, usize::MAX),
                 Err(FrameError::HeaderChecksum),
                 "bit {bit}"
             );
@@ -140,29 +138,9 @@ mod tests {
     #[test]
     fn zeros_are_not_a_ping() {
         assert_eq!(
-            Header::parse(&[0; HEADER_BYTES], usize::MAX, false),
+            Header::parse(&[0; HEADER_BYTES], usize::MAX),
             Err(FrameError::HeaderChecksum)
         );
-    }
-
-    #[test]
-    fn a_piece_is_none_for_version_1() {
-        let header = Header::of_piece(b"payload");
-        let bytes = header.encode();
-        assert_eq!(Header::parse(&bytes, 6, true), Ok(Some(header)));
-        let (length, max) = ((1 << 31) + 7, 64 << 20);
-        assert_eq!(
-            Header::parse(&bytes, max, false),
-            Err(FrameError::TooLong { length, max })
-        );
-        let long = Header {
-            length: PIECE_BYTES_MAX + 1,
-            ..header
-        };
-        assert!(matches!(
-            Header::parse(&long.encode(), usize::MAX, true),
-            Err(FrameError::TooLong { .. })
-        ));
     }
 
     #[test]

@@ -12,7 +12,7 @@ use crate::Channel;
 
 /// The oldest protocol version that this build speaks. A cluster that has switched to a newer one refuses it
 /// ([`Peers::speak_from`](crate::Peers::speak_from)).
-pub const PROTOCOL_VERSION_MIN: u16 = 1;
+pub const PROTOCOL_VERSION_MIN: u16 = quorate_proto::CLUSTER_VERSION_MIN;
 /// The newest protocol version that this build speaks. It also tells other nodes which cluster versions this build
 /// supports.
 pub const PROTOCOL_VERSION_MAX: u16 = quorate_proto::CLUSTER_VERSION_MAX;
@@ -64,7 +64,7 @@ pub(crate) struct Hello {
     pub(crate) channel: Channel,
     pub(crate) client_address: String,
     pub(crate) http_address: String,
-    /// The address on which the sender listens for peers. Empty if it advertises none, as the first versions never do.
+    /// The address on which the sender listens for peers. Empty if it advertises none.
     pub(crate) peer_address: String,
     /// See [`Peers::tell_settings`](crate::Peers::tell_settings). Versions before 8 send none.
     pub(crate) settings: String,
@@ -302,7 +302,7 @@ fn put_text(out: &mut Vec<u8>, text: &str) {
     out.put_slice(text.as_bytes());
 }
 
-/// Reads a text that older versions do not send.
+/// Reads a text that the first releases do not send. Their hello must parse, so that it can be refused with a reason.
 fn get_appended_text(body: &mut &[u8]) -> Result<String, GreetingError> {
     if body.is_empty() {
         Ok(String::new())

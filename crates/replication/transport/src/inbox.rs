@@ -89,19 +89,17 @@ impl Inbox {
         }
     }
 
-    /// Decodes the messages of all complete frames, and passes them to `take`. `pieces` says whether the protocol version
-    /// has pieces.
+    /// Decodes the messages of all complete frames, and passes them to `take`.
     ///
     /// # Errors
     /// The bytes are damaged, or a message is longer than `length_max`.
     pub fn take_messages<M: PeerCodec>(
         &mut self,
         length_max: usize,
-        pieces: bool,
         stats: &mut PeerStats,
         mut take: impl FnMut(M),
     ) -> Result<(), FrameError> {
-        while let Some((mut frame, is_piece)) = self.take_frame(length_max, pieces)? {
+        while let Some((mut frame, is_piece)) = self.take_frame(length_max)? {
             stats.frames_in += 1;
             if is_piece {
                 stats.pieces_in += 1;
@@ -119,8 +117,8 @@ impl Inbox {
     }
 
     /// Takes the payload of the next frame, and says whether it is a piece. `None` if the frame is not complete.
-    fn take_frame(&mut self, length_max: usize, pieces: bool) -> Result<Option<(Bytes, bool)>, FrameError> {
-        let Some(header) = Header::parse(self.data(), length_max, pieces)? else {
+    fn take_frame(&mut self, length_max: usize) -> Result<Option<(Bytes, bool)>, FrameError> {
+        let Some(header) = Header::parse(self.data(), length_max)? else {
             return Ok(None);
         };
         if self.filled < HEADER_BYTES + header.length {
@@ -133,8 +131,8 @@ impl Inbox {
     }
 
     /// How many bytes the next frame takes, header included, as far as is known.
-    pub(crate) fn frame_wanted(&self, length_max: usize, pieces: bool) -> usize {
-        match Header::parse(self.data(), length_max, pieces) {
+    pub(crate) fn frame_wanted(&self, length_max: usize) -> usize {
+        match Header::parse(self.data(), length_max) {
             Ok(Some(header)) => HEADER_BYTES + header.length,
             // The error is found when the frame is taken.
             Ok(None) | Err(_) => HEADER_BYTES,
@@ -194,11 +192,11 @@ mod tests {
             let mut source = Pieces(stream, piece);
             let (mut inbox, mut kept) = (Inbox::default(), vec![]);
             loop {
-                let wanted = inbox.frame_wanted(1 << 20, false);
+                let wanted = inbox.frame_wanted(1 << 20);
                 if inbox.read_from(&mut source, wanted).unwrap() == ReadEnd::WouldBlock {
                     break;
                 }
-                while let Some((frame, _)) = inbox.take_frame(1 << 20, false).unwrap() {
+                while let Some((frame, _)) = inbox.take_frame(1 << 20).unwrap() {
                     kept.push(frame);
                 }
             }

@@ -1,5 +1,5 @@
 //! Before a store is formatted, asks a peer whether it already knows a store with this id. That keeps a node with a
-//! wiped disk from rejoining under its old id (P7).
+//! wiped disk from rejoining under its old id (P7). The answer also shows the peer's cluster version.
 //!
 //! The inquiry is a handshake with incarnation zero. The peer answers as to any hello, but does not remember the
 //! sender, and the connection ends with the answer.
@@ -17,7 +17,7 @@ use quorate_tls::{PeerTls, Stream};
 
 use crate::backoff::DELAY_US_MAX;
 use crate::greeting::{
-    Greeting, GreetingBody, Hello, MAGIC, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, RefusalCode,
+    Greeting, GreetingBody, GreetingError, Hello, MAGIC, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN,
 };
 
 /// The incarnation of a store that is not formatted yet. No real incarnation has this value.
@@ -29,13 +29,13 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
 
 /// A peer's answer.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Inquiry {
-    /// The peer does not know the store.
-    Unknown,
-    /// The peer belongs to another cluster, and says so in these words.
-    OtherCluster(String),
-    /// The peer would refuse the store, for this reason.
-    Refused(String),
+pub struct Inquiry {
+    /// The peer's cluster.
+    pub cluster: ClusterId,
+    /// The cluster version that the peer has in force, which is the oldest protocol version that it speaks.
+    pub version: u16,
+    /// Why the peer would refuse the store. `None` if it does not know it.
+    pub refusal: Option<String>,
 }
 
 /// Asks the store `target`, at one of `addresses`, whether it knows store `own` of `cluster`. Blocks for `timeout` at
@@ -86,12 +86,15 @@ pub fn inquire_with(
         answer.extend_from_slice(&buffer[..n]);
         match Greeting::parse(&answer).map_err(io::Error::other)? {
             Some((greeting, _)) => {
-                return Ok(match greeting.body {
-                    GreetingBody::Refuse(refusal) if refusal.code == RefusalCode::Cluster => {
-                        Inquiry::OtherCluster(refusal.reason)
-                    }
-                    GreetingBody::Refuse(refusal) => Inquiry::Refused(refusal.reason),
-                    GreetingBody::Hello(_) | GreetingBody::Accept => Inquiry::Unknown,
+                let (cluster, refusal) = match greeting.body {
+                    GreetingBody::Refuse(refusal) => (refusal.by.cluster, Some(refusal.reason)),
+                    GreetingBody::Hello(hello) => (hello.identity.cluster, None),
+                    GreetingBody::Accept => return Err(io::Error::other(GreetingError::Order)),
+                };
+                return Ok(Inquiry {
+                    cluster,
+                    version: greeting.versions.0,
+                    refusal,
                 });
             }
             None if n == 0 => return Err(ErrorKind::UnexpectedEof.into()),

@@ -12,7 +12,7 @@
 //!
 //! A connection is never closed for being full while its peer reads. Messages wait in its [`Outbox`], where votes,
 //! heartbeats and short messages go first, and the bulk data of different shards takes turns. A long message is sent in
-//! pieces; peers of protocol version 1 get it in one frame. Senders must bound what they have under way, except for the
+//! pieces. Senders must bound what they have under way, except for the
 //! messages whose [`Class`] lets a link drop them.
 //!
 //! On a node with several workers, each worker but the first has its own connection to each peer, a [`WorkerLink`], and

@@ -107,7 +107,7 @@ fn class_of_pubsub(message: &PubSubMessage) -> Class {
     let is_for_caches_or_leases =
         |publication: &Publication| matches!(publication, Publication::Read { .. } | Publication::Overdue(_));
     match message {
-        PubSubMessage::Chained { published, .. } | PubSubMessage::Ordered { published, .. }
+        PubSubMessage::Ordered { published, .. }
             if !published.publications.iter().any(is_for_caches_or_leases) =>
         {
             Class::Recoverable

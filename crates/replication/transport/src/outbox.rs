@@ -88,8 +88,8 @@ impl Outbox {
         self.frames.put_ping();
     }
 
-    /// Takes a message. `has_pieces` says whether the peer can put pieces together.
-    pub fn push(&mut self, message: &impl PeerCodec, has_pieces: bool) -> Pushed {
+    /// Takes a message.
+    pub fn push(&mut self, message: &impl PeerCodec) -> Pushed {
         let limits = self.backlog.limits();
         let is_idle = !self.blocked
             && self.backlog.pending() == 0
@@ -100,7 +100,7 @@ impl Outbox {
         };
         if bytes.left() > self.frames.length_max() {
             Pushed::TooLong(bytes.left())
-        } else if self.backlog.push(message.handling(), bytes, has_pieces) {
+        } else if self.backlog.push(message.handling(), bytes) {
             Pushed::Queued
         } else {
             Pushed::Dropped

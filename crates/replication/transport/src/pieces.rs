@@ -1,5 +1,4 @@
-//! Splits long messages into pieces, so that other messages can be interleaved and do not suffer head-of-line blocking
-//! (protocol version 2).
+//! Splits long messages into pieces, so that other messages can be interleaved and do not suffer head-of-line blocking.
 //!
 //! A piece is a frame with a flag in its header. Its payload begins with the message's number and the count of its
 //! remaining bytes. At most [`STREAMS_MAX`] messages are in progress at a time, which bounds the receiver's memory.
@@ -11,8 +10,6 @@ use bytes::{Buf, Bytes};
 use crate::encoded::Encoded;
 use crate::frame::{FrameError, HEADER_BYTES, Header};
 
-/// The protocol version from which on there are pieces.
-pub(crate) const PIECES_FROM: u16 = 2;
 /// Bytes of a message in one piece. A receiver on a connection of 1 Gbit/s has it after a millisecond.
 pub(crate) const PIECE_BYTES: usize = 128 << 10;
 /// Messages from this length on travel in pieces.

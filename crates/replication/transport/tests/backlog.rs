@@ -70,7 +70,7 @@ impl Link {
     }
 
     fn push(&mut self, message: &PeerMessage) -> Pushed {
-        self.outbox.push(message, true)
+        self.outbox.push(message)
     }
 
     /// Lets so many bytes cross, and returns the messages that they complete.
@@ -87,7 +87,7 @@ impl Link {
         }
         let take = |message| got.push(message);
         (self.inbox)
-            .take_messages(self.frame_bytes_max, true, &mut self.stats, take)
+            .take_messages(self.frame_bytes_max, &mut self.stats, take)
             .unwrap();
         got
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quorate_proto::{CLUSTER_VERSION_MAX, CircuitBody, CircuitHello, Feature, PeerMessage};
+use quorate_proto::{CLUSTER_VERSION_MAX, CircuitBody, CircuitHello, PeerMessage};
 use quorate_storage::{Incarnation, ShardId, StoreId};
 use quorate_transport::{Channel, Circuits, DirectLinks, PeerEvent};
 
@@ -154,13 +154,6 @@ impl Net {
 fn nothing_is_sent_while_links_are_whole() {
     let mut net = Net::new(CLUSTER_VERSION_MAX);
     net.connect(1, 4, CLUSTER_VERSION_MAX);
-    net.pass(10_000);
-    assert_eq!(net.delivered, 0);
-}
-
-#[test]
-fn nothing_is_sent_to_older_releases() {
-    let mut net = Net::new(Feature::Relays.since() - 1);
     net.pass(10_000);
     assert_eq!(net.delivered, 0);
 }

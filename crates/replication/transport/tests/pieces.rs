@@ -86,28 +86,6 @@ fn a_heartbeat_overtakes_what_is_under_way() {
     assert_eq!(net.node(2).downs(1), 0);
 }
 
-#[test]
-fn a_peer_of_version_1_gets_long_messages_whole_and_in_order() {
-    let mut net = Net::default();
-    let mut peer = by_hand(&mut net, (1, 1));
-    let sent = [append(1, 1, 3 << 20), heartbeat(1)];
-    for message in &sent {
-        assert!(net.node(1).send(2, Channel::Raft, message));
-    }
-    let mut payload = vec![];
-    sent[0].encode(&mut payload);
-    let mut expected = frame(&payload);
-    payload.clear();
-    sent[1].encode(&mut payload);
-    expected.extend(frame(&payload));
-    let mut got = vec![];
-    net.until("two frames", |_| {
-        peer.read(&mut got);
-        got.len() >= expected.len()
-    });
-    assert!(got == expected, "{} of {} bytes", got.len(), expected.len());
-}
-
 /// A piece as the format's page draws it.
 fn piece(id: u32, left: u32, bytes: &[u8]) -> Vec<u8> {
     let mut payload = id.to_le_bytes().to_vec();

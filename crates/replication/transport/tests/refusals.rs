@@ -118,7 +118,7 @@ fn a_connection_to_itself_or_to_the_wrong_store_is_refused() {
     );
     // Store 1 is greeted by itself.
     let mut by_hand = ByHand::connect(first);
-    by_hand.write(&greeting(1, (1, 1), &hello(identity(1), 1)));
+    by_hand.write(&greeting(1, (19, 19), &hello(identity(1), 1)));
     net.node(1).events.clear();
     net.until("refused", |net| {
         // Store 3 goes on dialing, so its refusal may come first.
@@ -135,7 +135,7 @@ fn a_version_from_the_future_is_told_what_is_spoken_here() {
     let mut answer = vec![];
     net.until("the refusal", |_| by_hand.read(&mut answer));
     let expected = format!(
-        "no protocol version in common: store 1 speaks 1 to {CLUSTER_VERSION_MAX}, store 2 speaks 900 to 901"
+        "no protocol version in common: store 1 speaks 19 to {CLUSTER_VERSION_MAX}, store 2 speaks 900 to 901"
     );
     assert_eq!(
         answer[..9],
@@ -151,8 +151,8 @@ fn a_version_from_the_future_is_told_what_is_spoken_here() {
 fn a_version_range_that_overlaps_is_welcome() {
     let mut net = Net::default();
     let mut by_hand = ByHand::connect(net.add(1));
-    by_hand.write(&greeting(1, (1, 9), &hello(identity(2), 1)));
-    by_hand.write(&greeting(2, (1, 9), &[]));
+    by_hand.write(&greeting(1, (1, 99), &hello(identity(2), 1)));
+    by_hand.write(&greeting(2, (1, 99), &[]));
     net.until("up", |net| net.node(1).peers.is_up(StoreId(2)));
 }
 
@@ -162,14 +162,14 @@ fn a_version_that_the_cluster_has_left_is_refused() {
     let mut net = Net::default();
     let address = net.add(1);
     shaken(&mut net);
-    net.node(1).peers.speak_from(2);
+    net.node(1).peers.speak_from(20);
     net.node(1).events.clear();
     let mut by_hand = ByHand::connect(address);
-    by_hand.write(&greeting(1, (1, 1), &hello(identity(2), 1)));
+    by_hand.write(&greeting(1, (19, 19), &hello(identity(2), 1)));
     net.until("refused", |net| net.node(1).refused().is_some());
     let (_, reason, fatal) = net.node(1).refused().expect("refused");
     let expected = format!(
-        "no protocol version in common: store 1 speaks 2 to {CLUSTER_VERSION_MAX}, store 2 speaks 1 to 1"
+        "no protocol version in common: store 1 speaks 20 to {CLUSTER_VERSION_MAX}, store 2 speaks 19 to 19"
     );
     assert_eq!((reason, fatal), (expected, false));
 }
@@ -181,18 +181,18 @@ fn connections_that_are_not_peers_are_closed() {
     net.add(2);
     net.until_up(&[1, 2]);
     net.node(1).events.clear();
-    let mut broken = greeting(1, (1, 1), &hello(identity(3), 1));
+    let mut broken = greeting(1, (19, 19), &hello(identity(3), 1));
     broken[30] ^= 1;
-    let mut long = greeting(1, (1, 1), &[]);
+    let mut long = greeting(1, (19, 19), &[]);
     long[9..13].copy_from_slice(&u32::MAX.to_le_bytes());
     for (bytes, words) in [
         (b"GET / HTTP/1.1\r\n\r\n".to_vec(), "not a Quorate peer"),
         (vec![0; 1000], "not a Quorate peer"),
         (broken, "checksum"),
         (long, "4294967295 bytes"),
-        (greeting(9, (1, 1), &[]), "unknown kind"),
-        (greeting(2, (1, 1), &[]), "out of order"),
-        (greeting(1, (1, 1), &[0; 10]), "inside a field"),
+        (greeting(9, (19, 19), &[]), "unknown kind"),
+        (greeting(2, (19, 19), &[]), "out of order"),
+        (greeting(1, (19, 19), &[0; 10]), "inside a field"),
     ] {
         let mut by_hand = ByHand::connect(address);
         by_hand.write(&bytes);
@@ -211,8 +211,8 @@ fn connections_that_are_not_peers_are_closed() {
 fn shaken(net: &mut Net) -> ByHand {
     let address = net.node(1).address();
     let mut by_hand = ByHand::connect(address);
-    by_hand.write(&greeting(1, (1, 1), &hello(identity(2), 1)));
-    by_hand.write(&greeting(2, (1, 1), &[]));
+    by_hand.write(&greeting(1, (19, 19), &hello(identity(2), 1)));
+    by_hand.write(&greeting(2, (19, 19), &[]));
     net.until("up", |net| net.node(1).peers.is_up(StoreId(2)));
     by_hand
 }

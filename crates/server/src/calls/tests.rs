@@ -43,9 +43,7 @@ impl Worker {
             access: &self.access,
             routes: &[],
             replicas: None,
-            knows_ordered_keys: true,
             cluster_version: quorate_proto::CLUSTER_VERSION_MAX,
-            awaits_version: false,
             timeout_ms: 1,
             wall_ms: 0,
         })

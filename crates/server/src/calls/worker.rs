@@ -15,7 +15,7 @@ use quorate_api::{
     Access, Admission, Attempt, Audit, Denied, Done, Expected, Fault, Outcome, Refusal, Request, etcd,
     ordered, who,
 };
-use quorate_proto::{Feature, ForwardBody, KeySpace, Subject};
+use quorate_proto::{ForwardBody, KeySpace, Subject};
 use quorate_store::{ClientOutcome, ClientRequest, ReadFrom, RequestId, RouteMode, ShardRoute};
 
 use super::{Call, CallSender, Proof};
@@ -26,10 +26,6 @@ use crate::users::logins::Credentials;
 /// Request ids from this one on belong to no client connection. The id of a call has the worker in its low bits, and a
 /// wrapping counter above them.
 pub(crate) const FIRST_ID: RequestId = RequestId(RequestId::DRIVER_MAX.0 - u32::MAX as u64);
-const OLD_NODES: &str = "NOTAPPLIED ordered keys are served once all nodes run a version that has them";
-const WITHOUT_ETCD: &str = "NOTAPPLIED etcd's API is served once all nodes run a version that has it";
-const NEW_CLUSTER: &str =
-    "LOADING a new cluster serves ordered keys as soon as all its first nodes have connected";
 const WORKER_BITS: u32 = 8;
 const NUMBERS: u64 = 1 << (31 - WORKER_BITS);
 
@@ -62,10 +58,7 @@ pub(crate) struct CallContext<'a> {
     pub(crate) access: &'a Access,
     pub(crate) routes: &'a [ShardRoute],
     pub(crate) replicas: Option<u8>,
-    pub(crate) knows_ordered_keys: bool,
     pub(crate) cluster_version: u16,
-    /// Whether the store is new, and expects the cluster to switch to the newest version shortly.
-    pub(crate) awaits_version: bool,
     pub(crate) timeout_ms: u32,
     pub(crate) wall_ms: u64,
 }
@@ -130,7 +123,6 @@ impl Calls {
                 call,
                 hash: None,
                 audit: None,
-                awaits_version_since_ms: None,
             });
         }
     }
@@ -156,19 +148,6 @@ impl Calls {
             if active.call.outcomes.capacity() == 0 {
                 self.waiting.push(active);
                 continue;
-            }
-            if context.awaits_version
-                && matches!(
-                    request,
-                    Request::Ordered(_) | Request::Etcd(..) | Request::EtcdAdmin(..)
-                )
-            {
-                // Half of the time is left for the request itself, or for the refusal to reach its caller.
-                let since_ms = *active.awaits_version_since_ms.get_or_insert(context.wall_ms);
-                if context.wall_ms.abs_diff(since_ms) < u64::from(context.timeout_ms / 2) {
-                    self.waiting.push(active);
-                    continue;
-                }
             }
             match active.authorize(request, context, &mut steps) {
                 Ok(Verdict::Waits) => self.waiting.push(active),
@@ -226,14 +205,7 @@ impl Calls {
             .map(|command| Audit::new(by(), command.split(' ').map(str::as_bytes)));
         let (mut read_from, mut answer_bytes_max, mut wanted) = (ReadFrom::Leader, None, None);
         if let Request::Ordered(call) = &mut request {
-            let checked = if context.knows_ordered_keys {
-                call.adapt(context.cluster_version).and_then(|()| call.check())
-            } else if context.awaits_version {
-                Err(Fault::Unavailable.because(NEW_CLUSTER))
-            } else {
-                Err(Fault::Unavailable.because(OLD_NODES))
-            };
-            if let Err(failed) = checked {
+            if let Err(failed) = call.check() {
                 self.answer(active, Err(failed));
                 return None;
             }
@@ -245,21 +217,10 @@ impl Calls {
                 _ => {}
             }
         }
-        if let Request::Etcd(..) | Request::EtcdAdmin(..) = &request {
-            if context.cluster_version < Feature::Etcd.since() {
-                let why = if context.awaits_version {
-                    NEW_CLUSTER
-                } else {
-                    WITHOUT_ETCD
-                };
-                self.answer(active, Err(Fault::Unavailable.because(why)));
-                return None;
-            }
-            match request {
-                Request::Etcd(_, etcd::Call::Read(_, from)) => read_from = from,
-                Request::EtcdAdmin(_, etcd::Admin::Show) => read_from = ReadFrom::Stale,
-                _ => {}
-            }
+        match request {
+            Request::Etcd(_, etcd::Call::Read(_, from)) => read_from = from,
+            Request::EtcdAdmin(_, etcd::Admin::Show) => read_from = ReadFrom::Stale,
+            _ => {}
         }
         let prepared = match request.prepare(context.routes, context.replicas) {
             Ok(Some(prepared)) => prepared,
@@ -388,8 +349,6 @@ struct ActiveCall {
     hash: Option<SlowHash>,
     /// The audit record of the request in progress.
     audit: Option<Audit>,
-    /// When the call began to wait for the cluster version.
-    awaits_version_since_ms: Option<u64>,
 }
 
 enum Verdict {

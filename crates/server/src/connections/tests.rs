@@ -52,7 +52,6 @@ impl Node {
                     ..limits
                 },
                 key_events: Default::default(),
-                is_atomic: false,
                 scripts: Default::default(),
                 sentinel: quorate_resp::Sentinel::new("mymaster").into(),
                 diagnosis: Default::default(),

@@ -9,7 +9,7 @@ use quorate_api::{Outcome, Request};
 use quorate_etcd::{Facts, Login, Node, Options, Permit};
 use quorate_grpc::{Ending, Pending};
 use quorate_model_etcd::Name;
-use quorate_proto::{Feature, KeySpace};
+use quorate_proto::KeySpace;
 
 use super::{Server, UNDER_WAY_MAX};
 use crate::calls::{Caller, Proof};
@@ -95,7 +95,6 @@ impl Node for ThisNode {
             .and_then(|(status, region)| status.shards.iter().find(|row| row.shard == region.shard.0));
         let [term, commit, applied] = replica.map_or([0; 3], |row| [row.term, row.commit, row.applied]);
         Facts {
-            is_supported: status.is_some_and(|status| status.cluster_version >= Feature::Etcd.since()),
             is_disk_full: status.is_some_and(|status| status.disk_full),
             is_catching_up: status.is_none()
                 || region.is_none()

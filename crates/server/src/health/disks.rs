@@ -1,7 +1,7 @@
 //! Describes disks that are slow or hang.
 //!
 //! Stores report these figures to each other, so they come from the list of the node that is asked, and not from the
-//! controller. Before cluster version 15, a node has only its own.
+//! controller.
 
 use std::collections::BTreeSet;
 

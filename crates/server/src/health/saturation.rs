@@ -29,7 +29,7 @@ pub struct Saturation {
 pub struct WaitingClient {
     /// The store to which it is connected.
     pub store: u64,
-    /// `id=17` for a Redis connection, `addr=10.0.0.5:4321` for one of gRPC or HTTP, `all` for those of an older release.
+    /// `id=17` for a Redis connection, `addr=10.0.0.5:4321` for one of gRPC or HTTP.
     pub client: String,
     /// Its part of the waiting work.
     pub percent: u64,

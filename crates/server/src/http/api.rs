@@ -1,17 +1,14 @@
 //! `GET /v1/…`: what the controller and the nodes know, as JSON.
 
-use std::sync::Arc;
-
-use axum::extract::{Extension, RawQuery, State};
+use axum::extract::{Extension, RawQuery};
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::Response;
 use quorate_api::arguments::{self, Invalid};
 use quorate_api::{Done, Field, Request};
 use quorate_client::slots::slot_of;
-use quorate_proto::{Feature, ShardLookup, Subject};
+use quorate_proto::{ShardLookup, Subject};
 
-use super::node::{ApiError, Node, response_to, upgraded};
-use crate::status::Shared;
+use super::node::{ApiError, Node, response_to};
 
 /// Builds a request from a parsed argument, or a [`Request::Malformed`] if parsing failed.
 fn with<T>(request: fn(Option<T>) -> Request, argument: Result<T, Invalid>) -> Request {
@@ -25,12 +22,8 @@ pub(super) async fn moves(Extension(node): Extension<Node>) -> Result<Response, 
     node.answer(Request::Moves).await
 }
 
-pub(super) async fn operations(
-    State(shared): State<Arc<Shared>>,
-    Extension(node): Extension<Node>,
-) -> Result<Response, ApiError> {
-    node.answer(upgraded(&shared, Feature::UsageReports, Request::Operations))
-        .await
+pub(super) async fn operations(Extension(node): Extension<Node>) -> Result<Response, ApiError> {
+    node.answer(Request::Operations).await
 }
 
 pub(super) async fn hot_keys(Extension(node): Extension<Node>) -> Result<Response, ApiError> {

@@ -11,7 +11,7 @@ use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::Response;
 use quorate_api::etcd::{Admin, QUOTA_BYTES_DEFAULT};
 use quorate_api::{Done, Request};
-use quorate_proto::{Answer, Feature, GroupId, KeySpace, PlacementCommand, Service};
+use quorate_proto::{Answer, GroupId, KeySpace, PlacementCommand, Service};
 use quorate_request::Address;
 use quorate_storage::{ShardId, StoreId};
 use serde::Deserialize;
@@ -19,7 +19,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::api::parameters;
-use super::node::{ApiError, Node, json_response, upgraded};
+use super::node::{ApiError, Node, json_response};
 use crate::status::Shared;
 
 /// Each change, with an example of its body.
@@ -107,7 +107,7 @@ pub(super) async fn change(
         _ if is_dry_run => return Err(ApiError::request(format!("/v1/{verb} has no dry run"))),
         Change::Plain(request) => drop(node.ask(request).await?),
         Change::Etcd(name, admin) => return super::etcd::change(&node, &name, admin).await,
-        Change::Merge(request) => return merge(&node, upgraded(&shared, Feature::Merges, request)).await,
+        Change::Merge(request) => return merge(&node, request).await,
         Change::Split(Split { shard, slot }) => {
             let before = end_of(&shared, shard);
             node.ask(Request::Split(ShardId(shard), slot)).await?;

@@ -7,7 +7,7 @@ use axum::extract::{Extension, RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use quorate_api::{Request, route_row};
-use quorate_proto::{Feature, Subject};
+use quorate_proto::Subject;
 use serde_json::json;
 
 use super::node::{ApiError, Node, json_response, object};
@@ -60,7 +60,7 @@ async fn ask(shared: &Shared, node: &Node) -> Result<ClusterHealth, ApiError> {
     let status = shared
         .status()
         .ok_or_else(|| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "the node is starting"))?;
-    let controller = match ask_controller(node, status.cluster_version).await {
+    let controller = match ask_controller(node).await {
         Err(error) if error.status == StatusCode::FORBIDDEN => return Err(error),
         lists => lists.ok(),
     };
@@ -77,47 +77,31 @@ async fn ask(shared: &Shared, node: &Node) -> Result<ClusterHealth, ApiError> {
         ids.map(|id| {
             (
                 id,
-                report_of(id, &survey, &status).ok_or_else(|| "it does not answer".to_owned()),
+                report_of(id, &survey).ok_or_else(|| "it does not answer".to_owned()),
             )
         })
         .collect()
     }))
 }
 
-async fn ask_controller(node: &Node, cluster_version: u16) -> Result<ControllerLists, ApiError> {
-    let mut lists = ControllerLists {
+async fn ask_controller(node: &Node) -> Result<ControllerLists, ApiError> {
+    Ok(ControllerLists {
         stores: node.rows(Request::Stores(None)).await?,
         shards: node.rows(Request::Shards(None)).await?,
         moves: node.rows(Request::Moves).await?,
         config: node.row(Request::Config(-1)).await?,
-        ..ControllerLists::default()
-    };
-    if cluster_version >= Feature::HealthReports.since() {
-        lists.archives = node.rows(Request::Archives).await?;
-        lists.holds = node.rows(Request::Holds).await?;
-    }
-    Ok(lists)
+        archives: node.rows(Request::Archives).await?,
+        holds: node.rows(Request::Holds).await?,
+    })
 }
 
-fn report_of(store: u64, survey: &Row, status: &NodeStatus) -> Option<NodeReport> {
-    if let Some(row) = survey
-        .rows("reports")
-        .into_iter()
-        .find(|row| row.number("store") == Some(store))
-    {
-        return serde_json::from_str(row.text("report")).ok();
-    }
-    // An older release cannot be asked, but has told its number when it connected.
-    let version = status
-        .peers
-        .iter()
-        .find(|peer| peer.store == store)?
-        .version
-        .clone()?;
-    (version != env!("CARGO_PKG_VERSION")).then(|| NodeReport {
-        version,
-        ..NodeReport::default()
-    })
+fn report_of(store: u64, survey: &Row) -> Option<NodeReport> {
+    let mut rows = survey.rows("reports").into_iter();
+    serde_json::from_str(
+        rows.find(|row| row.number("store") == Some(store))?
+            .text("report"),
+    )
+    .ok()
 }
 
 /// The stores as this node knows them.

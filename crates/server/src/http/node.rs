@@ -5,15 +5,13 @@ use std::time::Duration;
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use quorate_api::arguments::Invalid;
 use quorate_api::{Done, Failed, Fault, Field, Request, Row, placement_words};
-use quorate_proto::{Feature, PlacementCommand};
+use quorate_proto::PlacementCommand;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use crate::calls::{CallSender, Caller, Dispatcher};
 use crate::explain::{Listed, explain};
-use crate::status::Shared;
 
 /// The most typed calls in progress. Further calls wait.
 const UNDER_WAY_MAX: usize = 8;
@@ -73,18 +71,6 @@ impl Node {
         let (config, stores) = (&object(config), &Vec::from_iter(stores.into_iter().map(object)));
         Some(explain(&placement_words(command), Listed { config, stores }))
     }
-}
-
-/// Makes a request fail with a clear reason if the cluster's version is too old for it.
-pub(super) fn upgraded(shared: &Shared, feature: Feature, request: Request) -> Request {
-    if shared
-        .status()
-        .is_some_and(|status| status.cluster_version < feature.since())
-    {
-        let invalid = Invalid("ERR this is not possible until all nodes are upgraded");
-        return Request::Malformed(Box::new(request), invalid);
-    }
-    request
 }
 
 pub(super) fn response_to(done: Done) -> Response {

@@ -2,7 +2,7 @@
 //!
 //! Codes such as U1 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{ClientsQuery, Feature};
+use quorate_proto::ClientsQuery;
 use quorate_store::Input;
 
 use super::Reactor;
@@ -20,9 +20,7 @@ impl Reactor {
             access: &view.access,
             routes: self.view.all_routes(),
             replicas: self.store.replicas(),
-            knows_ordered_keys: self.store.knows(Feature::OrderedKeys),
             cluster_version: self.store.version(),
-            awaits_version: self.store.awaits_version(),
             timeout_ms: self.config.request_timeout_ms,
             wall_ms: self.times.wall_ms,
         };

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_api::{Done, Failed, Fault, Field, Survey};
-use quorate_proto::{ClientsMessage, ClientsQuery, Feature, PeerMessage, Seen, StopReport, Subject};
+use quorate_proto::{ClientsMessage, ClientsQuery, PeerMessage, Seen, StopReport, Subject};
 use quorate_resp::{ClientSession, Pause, write_field};
 use quorate_storage::StoreId;
 use quorate_store::RequestId;
@@ -87,16 +87,8 @@ impl Reactor {
     /// The stores to send a question to. Disconnected stores are left out.
     pub(super) fn stores_to_ask(&self, is_for_all_nodes: bool) -> BTreeSet<StoreId> {
         let view = self.view.view();
-        let asks_others = is_for_all_nodes && view.knows(Feature::ClientLists);
-        let others = view.stores.iter().filter(|store| asks_others && store.up);
+        let others = view.stores.iter().filter(|store| is_for_all_nodes && store.up);
         others.map(|store| store.id).chain([view.store]).collect()
-    }
-
-    /// The stores that can parse a question of this feature. Older releases count as missing, like disconnected stores.
-    fn stores_that_know(&self, feature: Feature) -> BTreeSet<StoreId> {
-        let stores = self.view.view().stores.iter().map(|store| store.id);
-        let others = stores.filter(|store| self.store.peer_knows(*store, feature));
-        others.chain([self.store.id()]).collect()
     }
 
     fn open_question(
@@ -119,12 +111,7 @@ impl Reactor {
             ClientsQuery::Kill { filter, .. } => filter.id,
             _ => None,
         };
-        let mut awaited = match query {
-            ClientsQuery::Survey(Subject::Stop { .. }) => self.stores_that_know(Feature::ReplicaHealth),
-            ClientsQuery::Survey(Subject::Health) => self.stores_that_know(Feature::HealthReports),
-            ClientsQuery::Survey(Subject::EtcdWatches) => self.stores_that_know(Feature::Etcd),
-            _ => self.stores_to_ask(is_for_all_nodes),
-        };
+        let mut awaited = self.stores_to_ask(is_for_all_nodes);
         if let Some(client) = only {
             awaited.retain(|store| {
                 *store == self.store.id() || first_client_id(*store) == client - client % IDS_PER_STORE

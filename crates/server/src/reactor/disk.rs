@@ -76,10 +76,8 @@ impl Disk {
         }
         self.engine.log_stall(store.engine_stalled_us());
         if store.worker().is_first() {
-            // From these cluster versions on, no release that cannot read such tables can open this store.
-            if store.knows(Feature::LargeKeys) {
-                store.engine().allow_compression();
-            }
+            store.engine().allow_compression();
+            // From this cluster version on, no release that cannot read such tables can open this store.
             if store.knows(Feature::Budgets) {
                 store.engine().allow_parts();
             }

@@ -68,17 +68,6 @@ impl Reactor {
                 } => about_clients.push((from, message)),
                 PeerEvent::Message {
                     from,
-                    message: PeerMessage::Sentinel(hello),
-                } => {
-                    if let Some(election) = &mut self.election
-                        && !self.store.users().ignores(from, self.times.mono_us)
-                    {
-                        election.hear(from, *hello);
-                        has_hellos = true;
-                    }
-                }
-                PeerEvent::Message {
-                    from,
                     message: PeerMessage::SentinelReport(report),
                 } => {
                     if let Some(election) = &mut self.election
@@ -108,7 +97,7 @@ impl Reactor {
                     }
                     let announced = AnnouncedSettings(settings);
                     let (timing, holds_upgrades) = (announced.timing(), announced.holds_upgrades());
-                    self.view.set_release(store, announced.release(version));
+                    self.view.set_release(store, announced.release());
                     if let Some(map) = &mut self.grpc_map {
                         map.peer_up(store, &announced);
                     }

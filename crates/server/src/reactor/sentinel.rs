@@ -5,7 +5,7 @@ mod probes;
 
 use std::sync::Arc;
 
-use quorate_proto::{Feature, PeerMessage};
+use quorate_proto::PeerMessage;
 use quorate_resp::{Election, SentinelEvent};
 use quorate_store::Store;
 
@@ -53,11 +53,8 @@ impl Reactor {
         let node = self.view.view();
         if let Some(hello) = election.take_hello() {
             for store in &node.stores {
-                if self.store.peer_knows(store.id, Feature::SentinelProbes) {
+                if self.store.link(store.id).is_some() {
                     let message = PeerMessage::SentinelReport(Box::new(election.report(hello.clone())));
-                    self.store.effects().sends.push((store.id, message));
-                } else if self.store.peer_knows(store.id, Feature::SentinelMaster) {
-                    let message = PeerMessage::Sentinel(Box::new(hello.clone()));
                     self.store.effects().sends.push((store.id, message));
                 }
             }

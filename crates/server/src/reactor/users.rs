@@ -6,7 +6,6 @@
 use std::sync::Arc;
 
 use quorate_acl::{Change, SlowHash};
-use quorate_proto::Feature;
 use quorate_redis_shard::{RedisInput, RedisStore as _};
 use quorate_resp::{ClientSession, PendingAction, Refusal, describe_audience};
 use quorate_store::{RequestId, Standing};
@@ -208,11 +207,8 @@ impl Reactor {
             at.and_then(|at| self.connections.get(at))
                 .is_some_and(|connection| !connection.session.ended())
         };
-        if view.knows(Feature::Users)
-            && view.access.standing == Standing::Current
-            && let Some(change) =
-                self.users
-                    .next_change(self.times.wall_ms, view.knows(Feature::SessionOwners), is_served)
+        if view.access.standing == Standing::Current
+            && let Some(change) = self.users.next_change(self.times.wall_ms, is_served)
         {
             self.store.handle(self.times, change)?;
         }

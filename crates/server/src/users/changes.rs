@@ -130,7 +130,6 @@ impl Changes {
     pub(crate) fn next(
         &mut self,
         wall_ms: u64,
-        dates_rules: bool,
         mut is_served: impl FnMut(RequestId) -> bool,
     ) -> Option<Input> {
         while self.under_way.is_none() && self.number >= self.taken {
@@ -152,9 +151,7 @@ impl Changes {
                 // yet.
                 Ok(table) if self.number == 0 && table == Table::default() => self.reply(&request, Ok(0)),
                 Ok(mut table) => {
-                    if dates_rules {
-                        table.date_rules(&self.table, wall_ms);
-                    }
+                    table.date_rules(&self.table, wall_ms);
                     let mut names: Vec<_> = request
                         .change
                         .names()

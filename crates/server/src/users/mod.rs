@@ -141,10 +141,9 @@ impl Users {
     pub(crate) fn next_change(
         &mut self,
         wall_ms: u64,
-        dates_rules: bool,
         is_served: impl FnMut(RequestId) -> bool,
     ) -> Option<Input> {
-        self.changes.next(wall_ms, dates_rules, is_served)
+        self.changes.next(wall_ms, is_served)
     }
 
     pub(crate) fn change_ended(&mut self, outcome: &ClientOutcome, now_us: u64) {

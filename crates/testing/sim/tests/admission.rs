@@ -3,9 +3,8 @@
 //! Node 0 leads the only data shard. A row takes 0.1 ms, so `COPY` of the set takes 40 ms with the sweep of the copy before,
 //! and a hundred commands are a backlog of several timeouts.
 
-use quorate_proto::Feature;
 use quorate_sim::script::{Connection, MILLISECOND};
-use quorate_sim::{SECOND, Setup, UpgradePlan, Violation, World};
+use quorate_sim::{SECOND, Setup, Violation, World};
 use quorate_store::Saturation;
 
 type Played = Result<(), Violation>;
@@ -29,7 +28,6 @@ seeded_scenes! {
     blocked_clients_are_served_beside_a_backlog
     a_slow_majority_sets_the_pace
     one_slow_follower_does_not
-    a_leader_keeps_a_bounded_backlog_of_an_older_release
     a_backlog_follows_a_new_leader_and_a_split
     a_follower_that_lags_is_not_handed_the_leadership
     the_child_of_a_split_may_wait_long_for_flushes
@@ -100,12 +98,8 @@ struct Scene {
 
 impl Scene {
     fn start(setup: Setup) -> Result<Self, Violation> {
-        let release = setup.plan.upgrade.as_ref().map(|upgrade| upgrade.from);
         let mut world = setup.start();
-        release.inspect(|release| world.set_release(*release));
-        world.wait_until("the cluster switches its version", 30 * SECOND, |world| {
-            (0..3).all(|node| world.knows(node, Feature::CrossShard))
-        })?;
+        world.await_nodes()?;
         world.run_for(2 * SECOND)?;
         let first = (0..).find(|node| world.replica(*node, SHARD).is_some());
         world.transfer_leader(SHARD, first.unwrap())?;
@@ -538,23 +532,6 @@ fn one_slow_follower_does_not(seed: u64) -> Played {
     let took_ms = (scene.world.now_us() - began_us) / MILLISECOND;
     expect("a slow minority slows nobody down", took_ms < 9_000, took_ms)?;
     scene.world.slow_jobs(2, 1);
-    scene.end()
-}
-
-/// Such a release does not name its clients, and forwards all that they send.
-fn a_leader_keeps_a_bounded_backlog_of_an_older_release(seed: u64) -> Played {
-    let mut setup = setup(seed);
-    setup.plan.upgrade = Some(UpgradePlan::from_version(Feature::Admission.since() - 1));
-    setup.plan.store.forwarded_bytes_max = 16_000;
-    let mut scene = Scene::start(setup)?;
-    let load = scene.send(1, repeated(&[COPY, INCR], 150));
-    scene.beside(&[load], 2, "set other 1")?;
-    expect(
-        "a leader keeps a bounded backlog",
-        scene.most_waiting <= 130,
-        scene.most_waiting,
-    )?;
-    scene.expect_count(2, 150)?;
     scene.end()
 }
 

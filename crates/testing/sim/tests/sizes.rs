@@ -8,7 +8,7 @@ use bytes::Bytes;
 use quorate_model_redis as kv;
 use quorate_proto::ordered::{Column, KeyRange, OrderedRead, OrderedWrite};
 use quorate_proto::{
-    Answer, Feature, ForwardBody, KeySpace, Manage, Op, PeerMessage, Run, ShardHeartbeat, ShardUsage,
+    Answer, ForwardBody, KeySpace, Manage, Op, PeerMessage, Run, ShardHeartbeat, ShardUsage,
 };
 use quorate_random::mix;
 use quorate_sim::script::{MILLISECOND, Verdict};
@@ -32,9 +32,7 @@ seeded_scenes! {
 
 fn start(setup: Setup) -> Result<World, Violation> {
     let mut world = setup.start();
-    world.wait_until("the cluster's version rises", 30 * SECOND, |world| {
-        (0..world.node_count()).all(|node| world.knows(node, Feature::UsageReports))
-    })?;
+    world.await_nodes()?;
     world.await_leader(1)?;
     Ok(world)
 }

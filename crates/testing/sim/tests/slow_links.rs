@@ -36,7 +36,7 @@ fn setup(seed: u64, shards: u16) -> Setup {
 fn start(setup: Setup) -> Result<World, Violation> {
     let shards = setup.plan.shards;
     let mut world = setup.start();
-    world.await_queues()?;
+    world.await_nodes()?;
     world.run_for(2 * SECOND)?;
     for shard in 1..=shards.into() {
         world.transfer_leader(shard, 0)?;

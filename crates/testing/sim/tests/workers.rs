@@ -1,7 +1,7 @@
 //! Tests of races between the workers of one store that whole-cluster runs hardly ever hit (rules K).
 
 use quorate_controller::Controller;
-use quorate_proto::{CLUSTER_VERSION_MAX, Command, Feature, Op, PeerMessage, RaftEnvelope, Split};
+use quorate_proto::{CLUSTER_VERSION_MAX, Command, Op, PeerMessage, RaftEnvelope, Split};
 use quorate_raft::{Entry, Index, Message, MessageBody, Payload, ReplicaId, Term};
 use quorate_request::Address;
 use quorate_storage::disk::SimDisk;
@@ -72,9 +72,10 @@ fn pass_mail(from: &mut Store, to: &mut Store) {
 /// K3: the second worker is descheduled before it hands its message to the first. Meanwhile the connection breaks and
 /// is re-established.
 pub(crate) fn send_late() {
-    let up = Input::PeerUp {
+    // A relayed connection has no worker links.
+    let up = Input::RelayedPeerUp {
         store: PEER,
-        version: Feature::WorkerLinks.since() - 1,
+        version: quorate_proto::CLUSTER_VERSION_MAX,
         timing: None,
         holds_upgrades: false,
     };

@@ -37,8 +37,6 @@ pub struct Cluster<'a> {
     pub schedule: Option<Policy>,
     /// The size above which leaders split their shards.
     pub split_bytes: u64,
-    /// Whether the cluster's version lets heartbeats report usage, and the controller order splits and merges.
-    pub has_usage: bool,
     /// The number of shards with which the cluster began.
     pub first_shards: u16,
     /// The borders that the scheduler has removed because commands cross them.
@@ -49,7 +47,6 @@ pub struct Cluster<'a> {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct SchedulerInputs {
     config: u64,
-    has_usage: bool,
     stores: BTreeMap<StoreId, StoreView>,
     states: Vec<StoreState>,
 }
@@ -58,7 +55,6 @@ impl SchedulerInputs {
     pub(crate) fn of(now_us: u64, cluster: &Cluster<'_>, liveness: &Liveness) -> Self {
         Self {
             config: cluster.config.num,
-            has_usage: cluster.has_usage,
             stores: store_views(now_us, cluster, liveness),
             states: cluster
                 .stores

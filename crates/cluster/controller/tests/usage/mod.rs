@@ -42,7 +42,7 @@ scenes!(
     one_hot_key_splits_nothing,
     a_swinging_load_is_not_followed_for_ever,
     a_load_that_comes_and_goes_is_not_split_and_merged_for_ever,
-    settings_and_old_versions_keep_the_borders,
+    settings_keep_the_borders,
     a_busy_database_moves_only_with_the_setting,
     bytes_are_evened_out,
     replicas_leave_a_small_disk_under_fast_writes,
@@ -269,11 +269,10 @@ fn a_load_that_comes_and_goes_is_not_split_and_merged_for_ever(seed: u64) {
     assert!(orders.is_empty(), "a swinging load is not followed: {orders:?}");
 }
 
-fn settings_and_old_versions_keep_the_borders(seed: u64) {
-    let changes: [fn(&mut Model); 4] = [
+fn settings_keep_the_borders(seed: u64) {
+    let changes: [fn(&mut Model); 3] = [
         |model| model.options.split_bytes = 0,
         |model| model.options.schedule = None,
-        |model| model.has_usage = false,
         |model| (model.policy().split_by_load, model.policy().merge_after_us) = (false, 0),
     ];
     for (nth, change) in changes.iter().enumerate() {

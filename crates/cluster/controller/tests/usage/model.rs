@@ -105,7 +105,6 @@ pub(crate) struct Model {
     pub(crate) clients: Clients,
     pub(crate) removed_borders: BTreeSet<u16>,
     pub(crate) options: StoreOptions,
-    pub(crate) has_usage: bool,
     pub(crate) overview: Overview,
     pub(crate) counters: Counters,
     /// Every order that was carried out, with its time in seconds.
@@ -158,7 +157,6 @@ impl Model {
             clients: Clients::default(),
             removed_borders: BTreeSet::new(),
             options: StoreOptions::default(),
-            has_usage: true,
             overview: Overview::new(leadership(0)),
             counters: Counters::default(),
             orders: Vec::new(),
@@ -273,7 +271,6 @@ impl Model {
                 .collect(),
             schedule: self.options.schedule,
             split_bytes: self.options.split_bytes,
-            has_usage: self.has_usage,
             first_shards: 8,
             removed_borders: &self.removed_borders,
         };
@@ -383,7 +380,7 @@ impl Model {
                 is_full: store.capacity_bytes - used < usage.reserved_bytes,
                 is_slow: false,
                 tells_after_ms: 3_500,
-                usage: self.has_usage.then_some(usage),
+                usage: Some(usage),
             },
             shards: led.iter().map(|(id, shard)| self.report(*id, shard)).collect(),
         }
@@ -438,7 +435,7 @@ impl Model {
             members: shard.members.iter().map(member).collect(),
             bytes: (self.now_s > shard.since_s + 1).then(|| self.bytes(shard)),
             load: is_known.then_some(reads + writes),
-            usage: self.has_usage.then_some(usage),
+            usage: Some(usage),
         }
     }
 

@@ -58,7 +58,7 @@ impl Runner for Calls<'_> {
 /// A command in the form in which a node sends it.
 fn sent(mut args: Vec<Bytes>) -> Vec<Bytes> {
     commands::dump::name_restore(&mut args);
-    commands::correct(&mut args, CLUSTER_VERSION_MAX);
+    commands::correct(&mut args);
     args
 }
 

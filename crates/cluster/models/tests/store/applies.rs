@@ -29,7 +29,8 @@ fn unapplied(cluster: &Cluster, node: usize) -> u64 {
 #[test]
 fn an_entry_is_left_to_a_job_for_its_size_or_for_what_it_writes() {
     // Version 1 writes a string whole.
-    let mut cluster = Cluster::with_versions(&[1; 3], &StoreOptions::default());
+    let mut cluster =
+        Cluster::with_versions(&[quorate_proto::CLUSTER_VERSION_MIN; 3], &StoreOptions::default());
     let leader = cluster.wait_leader();
     let far = ForwardBody::Write(Op::SetRange {
         key: "far".into(),
@@ -220,7 +221,7 @@ fn a_disk_that_hangs_is_no_progress_and_a_gateway_of_version_10_hears_of_none() 
 
 #[test]
 fn flushes_are_slowed_while_the_ranges_of_earlier_ones_wait() {
-    let mut cluster = Cluster::with_versions(&[1], &StoreOptions::default());
+    let mut cluster = Cluster::with_versions(&[quorate_proto::CLUSTER_VERSION_MIN], &StoreOptions::default());
     cluster.wait_leader();
     let flush = |cluster: &mut Cluster| {
         cluster.ask(0, 0, ForwardBody::Write(Op::Flush));

@@ -124,7 +124,12 @@ fn any_replica_gives_its_entries_if_it_is_named(scene: &mut Scene) {
     assert_eq!(scene.ask([put("a", "new")]), [OK]);
     for (through, node) in [(asked, asked), (asked, scene.leader), (scene.leader, behind)] {
         let store = scene.cluster.nodes[node].store.id();
-        let query = Query::Archive(ArchiveQuery::LogAt { store, index, term });
+        let query = Query::Archive(ArchiveQuery::KeptLog {
+            store,
+            shard: SHARD,
+            index,
+            term,
+        });
         scene.cluster.ask(through, 1, ForwardBody::Read(query));
         let ArchiveAnswer::Log(page) = decoded(&scene.answers_at(through)) else {
             panic!("no page")

@@ -107,7 +107,7 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Stores 1 to `count`, with one data shard on all of them.
     pub(crate) fn new(count: u64, options: &StoreOptions) -> Self {
-        Self::with_versions(&vec![2; count as usize], options)
+        Self::with_versions(&vec![quorate_proto::CLUSTER_VERSION_MIN; count as usize], options)
     }
 
     /// A store for each of these protocol versions.

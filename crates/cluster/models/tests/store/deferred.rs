@@ -1,6 +1,6 @@
 //! Reads are deferred when their answers exceed what the client can buffer.
 
-use quorate_proto::{Answer, CLUSTER_VERSION_MAX, Feature, ForwardBody, PeerMessage, Query};
+use quorate_proto::{Answer, CLUSTER_VERSION_MAX, ForwardBody, PeerMessage, Query};
 use quorate_store::{
     BULK_ANSWER_BYTES_MIN, ClientOutcome, ClientRequest, ReadFrom, Refusal, RequestId, RouteMode, Target,
 };
@@ -35,8 +35,8 @@ fn read_both(cluster: &mut Cluster, node: usize, bytes_max: u32) {
 }
 
 /// A client at the leader, or so many places from it, writes, reads twice with room for three bytes, and writes again.
-fn pipeline(version: u16, from_leader: usize) -> (Cluster, usize) {
-    let mut cluster = cluster_of(version);
+fn pipeline(from_leader: usize) -> (Cluster, usize) {
+    let mut cluster = cluster_of(CLUSTER_VERSION_MAX);
     let node = (cluster.wait_leader() + from_leader) % 3;
     cluster.ask(node, 1, put("long", "too long"));
     cluster.ask(node, 1, put("short", "s"));
@@ -49,7 +49,7 @@ fn pipeline(version: u16, from_leader: usize) -> (Cluster, usize) {
 #[test]
 fn a_deferred_read_keeps_its_place_for_as_long_as_its_client_needs() {
     for from_leader in [0, 1] {
-        let (mut cluster, node) = pipeline(CLUSTER_VERSION_MAX, from_leader);
+        let (mut cluster, node) = pipeline(from_leader);
         // Twice the time that the requests have.
         for _ in 0..200 {
             cluster.nodes[node].store.keep_deferred(cluster.times, |_| true);
@@ -71,19 +71,10 @@ fn a_deferred_read_keeps_its_place_for_as_long_as_its_client_needs() {
 #[test]
 fn the_writes_of_a_client_that_is_gone_do_not_wait_for_its_reads() {
     const LEFT: ClientOutcome = ClientOutcome::NotApplied(Refusal::Behind);
-    let (mut cluster, node) = pipeline(CLUSTER_VERSION_MAX, 0);
+    let (mut cluster, node) = pipeline(0);
     cluster.nodes[node].store.keep_deferred(cluster.times, |_| false);
     cluster.tick(2);
     assert_eq!(cluster.nodes[node].replies, [OK, OK, LEFT, LEFT, OK]);
-}
-
-#[test]
-fn a_leader_that_may_be_older_is_not_told_of_limits() {
-    let (cluster, node) = pipeline(Feature::LimitedReads.since() - 1, 1);
-    assert_eq!(
-        cluster.nodes[node].replies,
-        [OK, OK, value("too long"), value("s"), OK]
-    );
 }
 
 #[test]

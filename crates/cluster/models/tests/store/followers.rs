@@ -1,6 +1,6 @@
 //! Reads from followers (rules R4 to R7).
 
-use quorate_proto::{Answer, CLUSTER_VERSION_MAX, ExpireCondition, Expiry, Feature, ForwardBody, Op, Query};
+use quorate_proto::{Answer, CLUSTER_VERSION_MAX, ExpireCondition, Expiry, ForwardBody, Op, Query};
 use quorate_store::{ClientOutcome, ReadFrom};
 
 use super::cluster::{Cluster, cluster_of, put};
@@ -47,8 +47,8 @@ fn at_once<const N: usize>(
 }
 
 /// A cluster in which `k` is `old`, its leader, and a follower.
-fn begin(version: u16) -> (Cluster, usize, usize) {
-    let mut cluster = cluster_of(version);
+fn begin() -> (Cluster, usize, usize) {
+    let mut cluster = cluster_of(CLUSTER_VERSION_MAX);
     let leader = cluster.wait_leader();
     assert_eq!(
         at_once(&mut cluster, leader, ReadFrom::Leader, [put("k", "old")]),
@@ -66,7 +66,7 @@ fn counted(cluster: &Cluster, node: usize) -> (u64, u64) {
 
 #[test]
 fn a_pipeline_keeps_its_order_shares_questions_and_waits_for_no_heartbeat() {
-    let (mut cluster, leader, follower) = begin(CLUSTER_VERSION_MAX);
+    let (mut cluster, leader, follower) = begin();
     let leased = |cluster: &Cluster| cluster.nodes[leader].store.counters().reads_by_lease;
     let before = leased(&cluster);
     let pipeline = [get("k"), put("k", "new"), get("k"), get("k"), put("k", "last")];
@@ -80,19 +80,9 @@ fn a_pipeline_keeps_its_order_shares_questions_and_waits_for_no_heartbeat() {
     );
 }
 
-#[test]
-fn an_older_cluster_is_not_asked_for_a_read_index() {
-    let (mut cluster, _, follower) = begin(Feature::FollowerReads.since() - 1);
-    assert_eq!(
-        at_once(&mut cluster, follower, ReadFrom::Follower, [get("k")]),
-        [value("old")]
-    );
-    assert_eq!(counted(&cluster, follower), (0, 0));
-}
-
 #[cfg_attr(test, test)]
 fn a_leader_waits_for_what_followers_have_applied_only_once_they_serve_reads() {
-    let (mut cluster, leader, follower) = begin(CLUSTER_VERSION_MAX);
+    let (mut cluster, leader, follower) = begin();
     cluster.nodes[leader].log_stalls = true;
     cluster.ask(leader, 2, put("k", "new"));
     cluster.tick(3);
@@ -127,7 +117,7 @@ fn a_leader_waits_for_what_followers_have_applied_only_once_they_serve_reads() {
 
 #[test]
 fn a_follower_with_a_stalled_disk_leaves_reads_to_the_leader() {
-    let (mut cluster, leader, follower) = begin(CLUSTER_VERSION_MAX);
+    let (mut cluster, leader, follower) = begin();
     cluster.nodes[follower].log_stalls = true;
     assert_eq!(
         at_once(&mut cluster, leader, ReadFrom::Leader, [put("k", "new")]),
@@ -144,7 +134,7 @@ fn a_follower_with_a_stalled_disk_leaves_reads_to_the_leader() {
 
 #[cfg_attr(test, test)]
 fn an_expired_key_goes_to_the_leader_with_the_reads_behind_it() {
-    let (mut cluster, leader, follower) = begin(CLUSTER_VERSION_MAX);
+    let (mut cluster, leader, follower) = begin();
     let expire = Op::Expire {
         key: "brief".into(),
         expiry: Expiry::In(5),
@@ -171,7 +161,7 @@ fn an_expired_key_goes_to_the_leader_with_the_reads_behind_it() {
 
 #[test]
 fn a_follower_that_is_cut_off_answers_only_stale_reads() {
-    let (mut cluster, leader, follower) = begin(CLUSTER_VERSION_MAX);
+    let (mut cluster, leader, follower) = begin();
     cluster.cut(follower);
     assert_eq!(
         at_once(&mut cluster, leader, ReadFrom::Leader, [put("k", "new")]),

@@ -51,7 +51,7 @@ fn records(node: &Node) -> usize {
 #[test]
 fn ps_02_nothing_of_a_replica_is_left_but_its_tombstone() {
     // Version 1, so the cluster does not switch, and the controller's shard has no sessions.
-    let mut cluster = Cluster::with_versions(&[1; 3], &options());
+    let mut cluster = Cluster::with_versions(&[quorate_proto::CLUSTER_VERSION_MIN; 3], &options());
     let leader = cluster.wait_leader();
     let (other, gone) = ((leader + 1) % 3, (leader + 2) % 3);
     let client = session_id(cluster.times.wall_ms, 7);

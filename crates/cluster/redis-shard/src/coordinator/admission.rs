@@ -89,8 +89,7 @@ impl Queue {
         let mut chosen = BTreeSet::new();
         for ((at, _), node) in runnable.into_iter().zip(batch.members.len()..) {
             let (root, kind) = (groups.root(node), groups.nodes[0].1);
-            // Before cluster version 16 there is one batch at a time, so nothing is gained by leaving any out.
-            if root == 0 || !env.has_lanes || groups.nodes[root].1 == kind && !kind.is_apart && !kind.waits {
+            if root == 0 || groups.nodes[root].1 == kind && !kind.is_apart && !kind.waits {
                 chosen.insert(at);
                 batch.is_mixed |= root > 0;
                 batch.kind = kind;

@@ -445,17 +445,16 @@ impl Batch {
         let ClientOutcome::Done(answer) = outcome else {
             return self.fail(End::Unresponsive(slot));
         };
-        let (mut held, wall_ms, asked_us) = match LockResult::from(answer) {
+        let asked_us = self.asked_us;
+        let (mut held, wall_ms) = match LockResult::from(answer) {
             LockResult::Granted(timed) => {
                 self.refused.locks.extend(timed.refused.iter().copied());
                 if let Some(slots) = &mut slots {
                     slots.retain(|slot| !timed.refused.contains(&Lock::Slot(*slot)));
                 }
                 self.executor.precedence.add(timed.blocked, self.asked_us);
-                (timed.held, timed.wall_ms, self.asked_us)
+                (timed.held, timed.wall_ms)
             }
-            // This node's clock stands in for the leader's.
-            LockResult::GrantedWithoutClock(held) => (held, times.wall_ms, times.mono_us),
             LockResult::Busy if matches!(self.phase, Phase::Copying(_)) => return self.fail(End::Refused),
             LockResult::Busy => {
                 self.refused.requests.push(slot);

@@ -38,8 +38,6 @@ pub(crate) struct Environment<'a> {
     pub(crate) shard: ShardId,
     /// Whether it is the first coordinator, which takes the transactions that have met a conflict.
     pub(crate) is_first: bool,
-    /// Whether all shards lock by key and take several batches at once.
-    pub(crate) has_lanes: bool,
     pub(crate) times: Times,
     pub(crate) timeouts: Timeouts,
     pub(crate) election_us: u64,

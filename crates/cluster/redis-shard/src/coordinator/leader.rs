@@ -262,9 +262,8 @@ impl Coordinator {
 
     /// When the waiting transactions are to be looked at next, unless something else happens before.
     fn admits_at_us(&self, env: &Environment<'_>) -> Option<u64> {
-        let lanes = if env.has_lanes { LANES } else { 1 };
         let may_begin =
-            self.decisions.are_loaded && !env.is_handing_over && self.batches.len() < lanes.into();
+            self.decisions.are_loaded && !env.is_handing_over && self.batches.len() < LANES.into();
         if !may_begin || self.queue.waiting.is_empty() {
             return None;
         }
@@ -300,7 +299,7 @@ impl Coordinator {
     }
 
     fn begin(&mut self, env: &Environment<'_>, out: &mut Outbox) -> Option<Batch> {
-        let lane = self.free_lane(env)?;
+        let lane = self.free_lane()?;
         let mut admitted = Admitted::default();
         self.queue
             .admit(&mut admitted, (&self.batches, &self.pace), env, out);
@@ -320,10 +319,7 @@ impl Coordinator {
     }
 
     /// The lanes are used in turn, so that a batch seldom has to wait at a shard for the Finish of its predecessor.
-    fn free_lane(&self, env: &Environment<'_>) -> Option<u8> {
-        if !env.has_lanes {
-            return self.batches.is_empty().then_some(0);
-        }
+    fn free_lane(&self) -> Option<u8> {
         let mut lanes = (self.last_lane + 1..=LANES).chain(1..=self.last_lane);
         lanes.find(|lane| self.batches.iter().all(|batch| batch.id.lane != *lane))
     }

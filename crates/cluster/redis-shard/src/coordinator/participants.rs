@@ -10,7 +10,7 @@ use std::ops::Range;
 
 use quorate_model_redis::cross_shard::{BatchExecutor, Need};
 use quorate_proto::{
-    BatchId, Feature, ForwardBody, LockSlots, LockToken, LockedSlots, Op, Publication, Query, Release, Stage,
+    BatchId, ForwardBody, LockSlots, LockToken, LockedSlots, Op, Publication, Query, Release, Stage,
 };
 use quorate_request::Address;
 use quorate_storage::ShardId;
@@ -86,10 +86,6 @@ impl Participants {
             });
             if *bytes < LOCK_REQUEST_BYTES_MAX {
                 *bytes += need.add_to(lock);
-                // Before cluster version 16 shards lock whole slots.
-                if self.batch.lane == 0 && !matches!(need, Need::Shards(_)) {
-                    lock.slots.push(slot);
-                }
             }
         }
         let tidy = |((shard, _), (mut lock, _)): ((ShardId, bool), (LockSlots, usize))| {
@@ -193,7 +189,6 @@ impl Participants {
     /// of each written shard.
     pub(super) fn ask_for_votes(
         &mut self,
-        env: &Environment<'_>,
         executor: &BatchExecutor,
         lock_timeout_ms: u32,
         out: &mut Outbox,
@@ -210,10 +205,7 @@ impl Participants {
         };
         // E8: the keys that a script has read are reported by their own shard, so that the report precedes their later
         // changes.
-        let is_left = |publication: &Publication| {
-            env.cluster_version >= Feature::MessageOrder.since()
-                && !matches!(publication, Publication::Read { .. })
-        };
+        let is_left = |publication: &Publication| !matches!(publication, Publication::Read { .. });
         self.left_to_decision = executor
             .publications()
             .filter(|sent| is_left(sent))

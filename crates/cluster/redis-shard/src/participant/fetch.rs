@@ -5,9 +5,7 @@ use quorate_model_common::Txn;
 use quorate_model_common::sessions::{Standing, standing};
 use quorate_model_redis::cross_shard::participant::Fetcher;
 use quorate_model_redis::{Generations, ReadTime};
-use quorate_proto::{
-    Answer, BlockedClients, Feature, Lock, LockSlots, LockedSlots, Op, Outcome, TimedLockedSlots, limits,
-};
+use quorate_proto::{Answer, Lock, LockSlots, LockedSlots, Op, Outcome, TimedLockedSlots, limits};
 use quorate_store::slot_model::{Context, Opener, Reading, Served};
 
 use super::footprint::{self, slot_of_watch};
@@ -85,14 +83,10 @@ impl Sequencer {
         let (shard, without_rows) = (&context.shard, self.answer_without_rows(context, time, &lock));
         let (descriptor, generations) = (shard.descriptor.clone(), generations.clone());
         let (totals, stamp_ms) = (*shard.sessions, next_time(shard, context.times).shard_ms);
-        // The coordinator may have learned of a new cluster version before this store.
-        let knows_clocks = context.cluster_version >= Feature::ShardClocks.since() || lock.batch.lane > 0;
-        let wall_ms = knows_clocks.then_some(context.times.wall_ms);
-        let blocked = if context.cluster_version >= Feature::BlockedClientReports.since() {
-            self.waits.report(&lock, context.times.mono_us)
-        } else {
-            BlockedClients::default()
-        };
+        let (wall_ms, blocked) = (
+            context.times.wall_ms,
+            self.waits.report(&lock, context.times.mono_us),
+        );
         Reading::now(context.engine, move |view| {
             let mut held = without_rows.clone();
             let slots = descriptor.span.slots();
@@ -116,15 +110,12 @@ impl Sequencer {
                 held.ranges.extend(fetcher.range(range)?);
             }
             held.generation = generations.clone().last(&Txn::new(view))?;
-            let granted = match wall_ms {
-                Some(wall_ms) => LockResult::Granted(TimedLockedSlots {
-                    blocked: blocked.clone(),
-                    held,
-                    wall_ms,
-                    refused: refused.clone(),
-                }),
-                None => LockResult::GrantedWithoutClock(held),
-            };
+            let granted = LockResult::Granted(TimedLockedSlots {
+                blocked: blocked.clone(),
+                held,
+                wall_ms,
+                refused: refused.clone(),
+            });
             Ok(Finding::Fetched(granted.into()).into())
         })
     }

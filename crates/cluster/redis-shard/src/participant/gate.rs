@@ -7,7 +7,7 @@
 //! Codes such as C2 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{
-    Answer, Delay, Feature, Finish, Lock, LockSlots, MergeStep, Op, Prepare, Query, Release, Stage,
+    Answer, Delay, Finish, Format, Lock, LockSlots, MergeStep, Op, Prepare, Query, Release, Stage,
 };
 use quorate_raft::{Entry, Payload};
 use quorate_storage::engine::EngineError;
@@ -33,7 +33,7 @@ pub(super) enum Verdict {
 
 /// Whether an entry may be a Prepare or a Finish.
 fn may_be_of_batch(entry: &Entry) -> bool {
-    matches!(&entry.payload, Payload::Normal(data) if quorate_proto::feature_of(data) == Some(Feature::CrossShard))
+    matches!(&entry.payload, Payload::Normal(data) if quorate_proto::version_of_entry(data) == Format::CrossShard.version())
 }
 
 fn lock_request(request: &Waiting) -> Option<&LockSlots> {

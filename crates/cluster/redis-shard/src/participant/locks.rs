@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model_redis::cross_shard::locks::LockSet;
 use quorate_model_redis::scripts::FreeSlots;
-use quorate_proto::{BatchId, Feature, Lock, LockToken, Op, Prepare, Query, SessionWrite, Wait};
+use quorate_proto::{BatchId, Lock, LockToken, Op, Prepare, Query, SessionWrite, Wait};
 use quorate_raft::{Index, Term};
 use quorate_storage::ShardId;
 use quorate_store::Descriptor;
@@ -298,13 +298,10 @@ impl SlotLocks {
 
     /// The slots that scripts which begin now may use without having declared them (C16). A batch that marks a key in
     /// one of them later is granted it only after these scripts (C2).
-    pub(crate) fn free_slots(&self, shard: &ShardState<'_>, cluster_version: u16) -> FreeSlots {
+    pub(crate) fn free_slots(&self, shard: &ShardState<'_>) -> FreeSlots {
         let marked = self.batches.iter().map(|batch| &batch.marked);
         let all = marked.chain(self.finishing.iter().map(|(locks, _)| locks));
-        if cluster_version < Feature::OneShardCommands.since()
-            || self.known_in != shard.raft.term()
-            || all.clone().any(|locks| locks.contains(Lock::Shard))
-        {
+        if self.known_in != shard.raft.term() || all.clone().any(|locks| locks.contains(Lock::Shard)) {
             return FreeSlots::default();
         }
         FreeSlots {

@@ -152,10 +152,7 @@ impl Redis {
             reply: Reply::of(|_| {}),
         };
         self.apply_effects(batch, descriptor, &effects)?;
-        // The coordinator may have learned of a new cluster version before this store.
-        if encodings::note_batch(&mut batch.txn, &mut self.generations, &effects.changes)? {
-            batch.needs(Feature::LargeKeys);
-        }
+        encodings::note_batch(&mut batch.txn, &mut self.generations, &effects.changes)?;
         self.generations.raise(&mut batch.txn, generation)
     }
 }

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use quorate_member::Member;
 use quorate_model_redis::KeyCounts;
-use quorate_proto::{EntryMark, Feature, PubSubMessage, Publication, Published};
+use quorate_proto::{EntryMark, PubSubMessage, Publication, Published};
 use quorate_raft::{Role, Term};
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::slot_model::{PendingRead, Waiter};
@@ -28,32 +28,18 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    /// Builds the newest kind of message that the store `to` understands. `to` may be this store.
-    pub(super) fn message_for(self, io: &impl WorkerIo, to: StoreId) -> PubSubMessage {
-        let Self {
-            after,
-            published,
-            sent_in,
-            awaited,
-        } = self;
-        if io.is_in_force(Feature::MessageOrder) {
-            let is_awaited = awaited.contains(&to);
-            PubSubMessage::Ordered {
-                after,
-                published,
-                sent_in,
-                is_awaited,
-            }
-        } else if to == io.id() || io.peer_knows(to, Feature::Probes) {
-            PubSubMessage::Chained { after, published }
-        } else {
-            PubSubMessage::Published(published)
+    /// The message for the store `to`, which may be this one.
+    pub(super) fn message_for(self, to: StoreId) -> PubSubMessage {
+        PubSubMessage::Ordered {
+            after: self.after,
+            published: self.published,
+            sent_in: self.sent_in,
+            is_awaited: self.awaited.contains(&to),
         }
     }
 
     pub(super) fn send(self, io: &mut impl WorkerIo, to: StoreId) {
-        let message = self.message_for(io, to);
-        send(io, to, message);
+        send(io, to, self.message_for(to));
     }
 }
 

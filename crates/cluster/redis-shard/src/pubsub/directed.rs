@@ -12,7 +12,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_proto::{EntryMark, Feature, PubSubMessage, Publication, Published, SkippedEntries};
+use quorate_proto::{EntryMark, PubSubMessage, Publication, Published, SkippedEntries};
 use quorate_storage::{ShardId, StoreId};
 
 use super::sending::{send, tell_worker};
@@ -123,14 +123,13 @@ impl Directions {
         self.runs.remove(&Receiver::Store(store));
     }
 
-    /// Tells new peers that they have all subscribers of this store, which were sent when they connected. After an upgrade
-    /// it tells all peers.
+    /// Tells new peers that they have all subscribers of this store, which were sent when they connected.
     pub(super) fn tick(&mut self, io: &mut impl WorkerIo) {
-        if !io.is_first() || !io.is_in_force(Feature::DirectedMessages) {
+        if !io.is_first() {
             return;
         }
         for store in io.peers() {
-            if io.peer_knows(store, Feature::DirectedMessages) && self.told.insert(store) {
+            if self.told.insert(store) {
                 send(io, store, PubSubMessage::SubscribersListed);
             }
         }

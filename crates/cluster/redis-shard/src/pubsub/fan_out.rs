@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_proto::{Feature, PubSubMessage};
+use quorate_proto::PubSubMessage;
 use quorate_storage::StoreId;
 
 use super::PubSub;
@@ -44,7 +44,7 @@ impl PubSub {
         workers.retain(|worker| addressee.is_none_or(|only| only == usize::from(*worker)));
         let directions = &mut self.directions;
         match message {
-            PubSubMessage::Ordered { after, published, .. } if io.is_in_force(Feature::DirectedMessages) => {
+            PubSubMessage::Ordered { after, published, .. } => {
                 let mut subscribed = BTreeSet::<u8>::new();
                 (directions.workers).add_places(io.searcher(), &published.publications, &mut subscribed);
                 workers.retain(|worker| {

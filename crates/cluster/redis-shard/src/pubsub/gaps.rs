@@ -48,15 +48,6 @@ impl Gaps {
         follows
     }
 
-    /// Like `advance`, for a leader of an older version, which does not name the previous entry. Such a leader omits
-    /// nothing within one term and connection, so only a new term counts as a gap.
-    pub(super) fn advance_unchained(&mut self, shard: ShardId, through: (Term, Index)) -> bool {
-        let known = self.known.entry(shard).or_insert(through);
-        let is_new_term = through.0 > known.0;
-        *known = through.max(*known);
-        is_new_term
-    }
-
     /// Records that a follower has seen no message after the entry `after`, up to `through`. This helps if the leader
     /// restarts and is elected again without that knowledge. It never reports a gap, since the leader's messages may
     /// still be in flight.

@@ -198,14 +198,14 @@ impl Inbox {
         before
     }
 
-    /// Delivers or holds back the next entry of a shard. `sending` is `None` in cluster versions without message
-    /// ordering. `confirmed_us` is the last probe that confirmed subscriptions (E4).
+    /// Delivers or holds back the next entry of a shard.
+    /// `confirmed_us` is the last probe that confirmed subscriptions (E4).
     pub(super) fn take(
         &mut self,
         io: &mut impl WorkerIo,
         (now_us, confirmed_us): (u64, u64),
         published: Published,
-        sending: Option<Sending>,
+        sending: Sending,
     ) {
         self.arrived += 1;
         let (number, matches) = (self.arrived, self.try_matching(io, &published.publications));
@@ -222,7 +222,7 @@ impl Inbox {
             None => self.subscribed_between(&delivery, number),
         };
         let (published, has_subscribers, mut doubt) = (&delivery.published, subscribed.is_some(), None);
-        if let (Some((oldest_us, newest_us)), Some(sending)) = (subscribed, sending) {
+        if let Some((oldest_us, newest_us)) = subscribed {
             match self.check_order(now_us, io.election_timeout_us(), published, sending, newest_us) {
                 Verdict::InOrder => {}
                 Verdict::InDoubt(found) => doubt = Some(found),

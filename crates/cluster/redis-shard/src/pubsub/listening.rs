@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_proto::{
-    ChangedKeys, Echo, EntryMark, Feature, PeerMessage, Probe, PubSubMessage, Publication, Published,
-    ShardProgress, SkippedEntries, Topic,
+    ChangedKeys, Echo, EntryMark, PeerMessage, Probe, PubSubMessage, Publication, Published, ShardProgress,
+    SkippedEntries, Topic,
 };
 use quorate_raft::{Index, Term};
 use quorate_request::Span;
@@ -75,10 +75,9 @@ enum Occasion {
     Confirm(RequestId),
 }
 
-/// Sends a message to all other workers of the cluster that can read it. Returns their stores, and this one.
+/// Sends a message to all other workers of the cluster. Returns their stores, and this one.
 fn broadcast(io: &mut impl WorkerIo, message: &PubSubMessage) -> Vec<StoreId> {
     let mut stores = io.peers();
-    stores.retain(|store| io.peer_knows(*store, Feature::Probes));
     for store in &stores {
         send(io, *store, message.clone());
     }
@@ -101,13 +100,6 @@ impl Listening {
         }
     }
 
-    /// Disconnects the subscribers if [`Gaps::advance_unchained`] finds a gap (E5).
-    pub(super) fn check_unchained(&mut self, io: &mut impl WorkerIo, shard: ShardId, through: (Term, Index)) {
-        if self.topics > 0 && self.gaps.advance_unchained(shard, through) {
-            self.report_loss(io);
-        }
-    }
-
     /// Returns whether entries that a worker has left out count as received (E13). Otherwise they remain a gap.
     ///
     /// A worker reports such entries before each of its echoes. So if it has answered the last confirmed probe, it has left
@@ -115,13 +107,6 @@ impl Listening {
     pub(super) fn take_skipped(&mut self, by: Source, run: SkippedEntries) -> bool {
         let has_known = self.confirmations.answered_us(by) >= self.confirmations.confirmed_us;
         self.topics == 0 || has_known && self.gaps.bridge(run) || self.is_opening()
-    }
-
-    /// E5: a store of an older version cannot say what it published while disconnected, so messages count as lost.
-    pub(super) fn peer_up(&mut self, io: &mut impl WorkerIo, store: StoreId) {
-        if self.topics > 0 && !io.peer_knows(store, Feature::Probes) {
-            self.report_loss(io);
-        }
     }
 
     /// Whether the first subscription is still unconfirmed. Until then no subscriber is owed a message.
@@ -161,7 +146,7 @@ impl Listening {
         io: &mut impl WorkerIo,
         now_us: u64,
         published: Published,
-        sending: Option<Sending>,
+        sending: Sending,
     ) {
         if let [Publication::Overdue(store)] = published.publications[..] {
             if store == io.id() {
@@ -292,7 +277,7 @@ impl Listening {
         };
         let prefixes = self.prefixes.clone();
         let is_narrow = probe.wants_keys && !prefixes.contains(&Bytes::new());
-        let (message, prefixes) = if is_narrow && io.is_in_force(Feature::DirectedMessages) {
+        let (message, prefixes) = if is_narrow {
             let message = PubSubMessage::ProbeWithPrefixes {
                 probe,
                 prefixes: prefixes.clone(),
@@ -400,7 +385,7 @@ impl Listening {
         } else {
             PubSubMessage::Echo(echo)
         };
-        io.send_back(from, PeerMessage::PubSub(Box::new(echo)));
+        io.send(from, PeerMessage::PubSub(Box::new(echo)));
     }
 
     fn echo(
@@ -415,15 +400,11 @@ impl Listening {
             feed.asked((to, probe.worker), local.now_us, prefixes);
         }
         let (worker, workers) = io.place();
-        let mut shards = if probe.wants_shards {
+        let shards = if probe.wants_shards {
             (local.replicas)()
         } else {
             Vec::new()
         };
-        if to != io.id() && !io.peer_knows(to, Feature::MessageOrder) {
-            // An older store would take the coordinator for a shard with keys.
-            shards.retain(|replica| !replica.span.is_coordinator());
-        }
         Echo {
             probe,
             worker,
@@ -469,7 +450,7 @@ impl Listening {
                 }
                 self.take_report(io, (store, worker), number, || report.notices());
             } else {
-                io.send_if_known(store, Feature::Probes, PeerMessage::PubSub(Box::new(message)));
+                send(io, store, message);
             }
         }
     }

@@ -1,12 +1,14 @@
 //! Helpers that send a publish/subscribe message to one store, to all stores, or to this store's other workers.
 
-use quorate_proto::{Feature, PeerMessage, PubSubMessage};
+use quorate_proto::{PeerMessage, PubSubMessage};
 use quorate_storage::StoreId;
 
 use crate::pubsub::worker_io::WorkerIo;
 
 pub(super) fn send(io: &mut impl WorkerIo, to: StoreId, message: PubSubMessage) {
-    io.send_if_known(to, Feature::Queues, PeerMessage::PubSub(Box::new(message)));
+    if io.is_connected(to) {
+        io.send(to, PeerMessage::PubSub(Box::new(message)));
+    }
 }
 
 pub(super) fn send_to_all(io: &mut impl WorkerIo, message: &PubSubMessage) {

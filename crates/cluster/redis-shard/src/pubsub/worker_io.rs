@@ -19,16 +19,13 @@ pub(crate) trait WorkerIo {
     /// The number of this worker, and how many the store has.
     fn place(&self) -> (u8, u8);
     fn election_timeout_us(&self) -> u64;
-    /// Whether the cluster has switched to a version with the feature.
-    fn is_in_force(&self, feature: Feature) -> bool;
     /// Whether a store is connected and knows the feature.
     fn peer_knows(&self, store: StoreId, feature: Feature) -> bool;
-    /// Sends an answer to the worker that it names, which may be another one of this store.
-    fn send_back(&mut self, to: StoreId, message: PeerMessage);
+    fn is_connected(&self, store: StoreId) -> bool;
+    /// Sends a message to a store. An answer goes to the worker that it names, which may be another one of this store.
+    fn send(&mut self, to: StoreId, message: PeerMessage);
     /// The stores that are connected.
     fn peers(&self) -> Vec<StoreId>;
-    /// Sends a message, if the store is connected and knows the feature.
-    fn send_if_known(&mut self, to: StoreId, feature: Feature, message: PeerMessage);
     /// Passes a message to another worker, as if another store had sent it.
     fn pass_to_worker(&mut self, worker: u8, message: PeerMessage);
     /// Tells the other workers that a topic has gone from `before` to `now` subscribers at this one.
@@ -79,26 +76,20 @@ impl WorkerIo for Wires<'_> {
         self.store.options().election_timeout_us()
     }
 
-    fn is_in_force(&self, feature: Feature) -> bool {
-        self.store.knows(feature)
-    }
-
     fn peer_knows(&self, store: StoreId, feature: Feature) -> bool {
         self.store.peer_knows(store, feature)
     }
 
-    fn send_back(&mut self, to: StoreId, message: PeerMessage) {
+    fn is_connected(&self, store: StoreId) -> bool {
+        self.store.is_connected(store)
+    }
+
+    fn send(&mut self, to: StoreId, message: PeerMessage) {
         self.store.send(to, message);
     }
 
     fn peers(&self) -> Vec<StoreId> {
         self.store.peers()
-    }
-
-    fn send_if_known(&mut self, to: StoreId, feature: Feature, message: PeerMessage) {
-        if self.peer_knows(to, feature) {
-            self.store.send(to, message);
-        }
     }
 
     fn pass_to_worker(&mut self, worker: u8, message: PeerMessage) {

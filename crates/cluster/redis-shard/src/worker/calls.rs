@@ -2,7 +2,7 @@
 //!
 //! Codes such as V5 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{Feature, ForwardBody, Op, Outcome, PeerMessage, Query, UnknownReason, WatchTable};
+use quorate_proto::{ForwardBody, Op, Outcome, PeerMessage, Query, UnknownReason, WatchTable};
 use quorate_storage::ShardId;
 use quorate_storage::engine::EngineError;
 use quorate_store::slot_model::{
@@ -147,7 +147,7 @@ impl WorkerModel for Worker {
     }
 
     fn resigns(&mut self, io: &mut dyn Io, (model, shard): (&mut dyn ShardModel, ShardState<'_>)) {
-        if let Some(progress) = progress(model, &shard, io.knows(Feature::MessageOrder)) {
+        if let Some(progress) = progress(model, &shard) {
             let (pubsub, mut io) = self.pubsub_and(io);
             pubsub.hand_over(&mut io, progress);
         }
@@ -243,7 +243,7 @@ impl Worker {
         if !io.is_stopping() {
             if is_first {
                 let drift_max = io.options().leases.then_some(io.options().clock_drift_max);
-                requests = self.code_cache.tick(drift_max, io.cluster_version(), now_us);
+                requests = self.code_cache.tick(drift_max, now_us);
             }
             requests.extend(self.in_doubt.tick(replicas));
         }

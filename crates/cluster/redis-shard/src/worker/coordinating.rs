@@ -3,7 +3,7 @@
 //!
 //! Codes such as C7 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{Answer, Feature, ForwardBody, Op, Outcome, Query, Unsplittable};
+use quorate_proto::{Answer, ForwardBody, Op, Outcome, Query, Unsplittable};
 use quorate_storage::ShardId;
 use quorate_store::StoreError;
 use quorate_store::slot_model::{Coordinated, Io, Replicas, WorkerContext};
@@ -69,9 +69,6 @@ impl Worker {
     pub(super) fn coordinate(&mut self, context: &mut WorkerContext<'_>) -> Result<(), StoreError> {
         for shard in self.coordinators.shards() {
             if self.update_coordinator_role(context.replicas(), shard) {
-                // A coordinator's shard exists only after the cluster's version switch, which this store may not have
-                // heard of.
-                context.io().note_feature(Feature::CrossShard)?;
                 self.step_coordinator(context, shard)?;
                 if self.coordinators.has_answers() {
                     context.resume(shard);
@@ -130,7 +127,6 @@ impl Worker {
             shard: descriptor.shard,
             is_first,
             largest_batch_bytes,
-            has_lanes: !is_first || io.knows(Feature::Coordinators),
             times,
             timeouts: io.timeouts(times),
             election_us: options.election_timeout_us(),

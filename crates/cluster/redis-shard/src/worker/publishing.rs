@@ -5,7 +5,7 @@
 
 use std::any::Any;
 
-use quorate_proto::{EntryMark, Feature, Op, ShardProgress, UnknownReason};
+use quorate_proto::{Op, ShardProgress, UnknownReason};
 use quorate_raft::Role;
 use quorate_request::Span;
 use quorate_storage::engine::EngineError;
@@ -32,8 +32,7 @@ impl Worker {
         work: impl FnOnce(&mut PubSub, &mut Wires<'_>, &WorkerState<'_>) -> T,
     ) -> T {
         let result = self.lend_pubsub(context, work);
-        let (pubsub, io) = self.pubsub_and(context.io());
-        self.has_subscribers = pubsub.keeps_order(&io);
+        self.has_subscribers = self.pubsub.keeps_order();
         self.follow_pubsub(context);
         result
     }
@@ -45,13 +44,12 @@ impl Worker {
     ) -> T {
         let now_us = context.times.mono_us;
         let (io, replicas) = context.split();
-        let has_order = io.knows(Feature::MessageOrder);
         let here = WorkerState {
             now_us,
             replicas: &|| {
                 replicas
                     .all()
-                    .filter_map(|(model, shard)| progress(model, &shard, has_order))
+                    .filter_map(|(model, shard)| progress(model, &shard))
                     .collect()
             },
             spans: &|| {
@@ -191,17 +189,11 @@ impl Worker {
     }
 }
 
-/// A replica's progress, if its shard can publish. The coordinator's shard publishes only with
-/// [`Feature::MessageOrder`].
-pub(super) fn progress(
-    model: &dyn ShardModel,
-    shard: &ShardState<'_>,
-    has_order: bool,
-) -> Option<ShardProgress> {
+/// A replica's progress, if its shard can publish.
+pub(super) fn progress(model: &dyn ShardModel, shard: &ShardState<'_>) -> Option<ShardProgress> {
     let (descriptor, applied) = (shard.descriptor, shard.applied);
     let published = match (model as &dyn Any).downcast_ref::<DecisionLog>() {
-        Some(log) if has_order => log.last_published,
-        Some(_) => EntryMark::default(),
+        Some(log) => log.last_published,
         None => {
             Redis::of(model)
                 .filter(|_| descriptor.span.slot_count() > 0)?

@@ -8,7 +8,7 @@ use crate::pubsub::PubSub;
 use crate::replica::Redis;
 use crate::round::ShardRoundResult;
 use crate::sequencer::Sequencer;
-use crate::tasks::{Round, RoundOf};
+use crate::tasks::RoundOf;
 
 /// Calls the sequencer of a shard, if its replica is here.
 pub(super) fn with_sequencer<T>(
@@ -32,8 +32,6 @@ pub(super) fn begin_round(
     look_ahead: LookAhead,
     is_out_of_space: bool,
 ) -> Result<(), StoreError> {
-    // The node that sent the request may have heard of the cluster's version switch before this one.
-    context.io().note_feature(Round::FEATURE)?;
     let times = context.times;
     with_sequencer(context, shard, |sequencer, io, shard| {
         let (round, overlay) = sequencer.begin_round(io, (shard, pubsub), times, look_ahead, is_out_of_space);

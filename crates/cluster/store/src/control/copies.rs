@@ -29,7 +29,7 @@ impl Control {
         }
     }
 
-    /// A cluster that has never had a report sends nothing, so nodes of older releases never get the message.
+    /// A cluster that has never had a report sends nothing.
     pub(super) fn tell_copies(&self, host: &mut Host, to: StoreId) {
         if self.machine.copies().is_some() {
             host.send((to, PeerMessage::Copies(self.copies)));

@@ -17,8 +17,8 @@
 use std::collections::BTreeMap;
 
 use quorate_proto::{
-    Feature, HEARTBEAT_SHARDS_MAX, Heartbeat, HeartbeatAnswer, ORDERS_MAX, PeerMessage, SURVIVORS_MAX,
-    ShardHeartbeat, StoreHeartbeat, StoreUsage, Survivor, Traffic, UnsplittableSet,
+    HEARTBEAT_SHARDS_MAX, Heartbeat, HeartbeatAnswer, ORDERS_MAX, PeerMessage, SURVIVORS_MAX, ShardHeartbeat,
+    StoreHeartbeat, StoreUsage, Survivor, Traffic, UnsplittableSet,
 };
 use quorate_random::mix;
 use quorate_storage::StoreId;
@@ -122,10 +122,7 @@ impl Control {
     /// See [`Store::report_traffic`](crate::Store::report_traffic).
     pub(crate) fn report_traffic(&mut self, host: &Host, measure: impl FnOnce() -> Traffic) {
         if host.worker().is_first() && (host.ticks() + 1).is_multiple_of(HEARTBEAT_EVERY_TICKS) {
-            let traffic = measure();
-            if host.knows(Feature::TrafficReports) {
-                self.heartbeats.traffic = traffic;
-            }
+            self.heartbeats.traffic = measure();
         }
     }
 
@@ -157,23 +154,16 @@ impl Control {
         self.heartbeats.routes_version = host.routes_version();
         self.heartbeats.has_report = false;
         self.led.update(shards.awake().map(news_of));
-        let knows_usage = host.knows(Feature::UsageReports);
-        if std::mem::replace(&mut self.heartbeats.has_sent_usage, knows_usage) != knows_usage {
-            self.led.report_all_again();
-        }
         // Changed shards that do not fit go into the next heartbeat. Refreshes that do not fit wait until they are due
         // again.
         let has_more = self.led.changed() > HEARTBEAT_SHARDS_MAX;
         let sent = self.led.to_send(is_due.then_some(self.heartbeats.beats));
-        let (summaries, mut reports): (Vec<_>, Vec<_>) = sent
+        let (summaries, reports): (Vec<_>, Vec<_>) = sent
             .take(HEARTBEAT_SHARDS_MAX)
             .map(|(summary, report)| ((report.shard, summary.clone()), report.clone()))
             .unzip();
         if reports.is_empty() && !is_due {
             return;
-        }
-        if !knows_usage {
-            reports.iter_mut().for_each(|report| report.usage = None);
         }
         self.heartbeats.seq += 1;
         let seq = self.heartbeats.seq;
@@ -192,7 +182,7 @@ impl Control {
                 is_full: health.is_full,
                 is_slow: health.is_slow,
                 tells_after_ms: reports_after_ms(host),
-                usage: knows_usage.then(|| self.usage(host)),
+                usage: Some(self.usage(host)),
             },
             shards: reports,
         };
@@ -276,7 +266,6 @@ impl Control {
         }
         if let Some(answer) = self.answer_heartbeat(host, shards, times, beat) {
             host.send((from, PeerMessage::HeartbeatAnswer(answer)));
-            self.tell_atomic(host, from);
             self.tell_copies(host, from);
             self.send_instructions(host, shards, times, from);
         }
@@ -346,11 +335,10 @@ impl Control {
         }
         for recovery in self.machine.recoveries(leadership, store) {
             let dedicated = movable::taken_from(&recovery.span, self.machine.own_shards(leadership));
-            let knows_of_them = host.peers.version(store) >= Some(Feature::RepairAfterChanges.since());
             let recovery = Box::new(recovery);
             if store == host.id() {
                 host.actions.instruct(Instruction::Recover(recovery, dedicated));
-            } else if dedicated != UnsplittableSet::NONE && knows_of_them {
+            } else if dedicated != UnsplittableSet::NONE {
                 let dedicated = dedicated.0;
                 host.send((store, PeerMessage::RecoverWithout { recovery, dedicated }));
             } else {

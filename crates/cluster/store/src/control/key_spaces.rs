@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_proto::{ControlCommand, Feature, OnDemand};
+use quorate_proto::{ControlCommand, OnDemand};
 
 use crate::host::Host;
 use crate::host::pending_actions::Purpose;
@@ -27,7 +27,7 @@ impl WantedKeySpaces {
             return;
         }
         for (&space, due) in &mut self.0 {
-            if host.knows(Feature::of_key_space(space)) && due.take_if(|due| *due <= host.ticks()).is_some() {
+            if due.take_if(|due| *due <= host.ticks()).is_some() {
                 let command = ControlCommand::MakeKeySpace {
                     space,
                     stores: Vec::new(),

@@ -12,10 +12,8 @@
 //! | `survey` | measures the sizes of shards |
 //! | `key_spaces` | requests the creation of on-demand key spaces |
 //! | `switching` | raises the cluster version after a rolling upgrade, or holds it |
-//! | `atomic` | distributes the setting that makes multi-slot writes atomic |
 //! | `copies` | distributes how recent the archive and the last backup are |
 
-mod atomic;
 pub(crate) mod client;
 mod copies;
 pub(crate) mod heartbeats;

@@ -4,7 +4,7 @@
 //!
 //! The rules are listed in `docs/internals/rules.md`.
 
-use quorate_proto::{ControlCommand, Feature, Manage, Order};
+use quorate_proto::{ControlCommand, Manage, Order};
 use quorate_storage::StoreId;
 
 use super::heartbeats::leadership;
@@ -72,12 +72,13 @@ pub(crate) fn take_order(
         // A leader may not know the newest members before it has applied an entry of its term.
         replica.serves() && replica.applied().term == replica.raft.term() && is_current
     });
-    // This store may learn of a new cluster version later than the controller does.
     let is_order = match order.wish {
-        Manage::Change { .. } | Manage::Transfer { .. } => true,
-        Manage::Split { ids: None, .. } | Manage::SplitByLoad => host.knows(Feature::ScheduledSplits),
-        Manage::SplitAt(_) => host.knows(Feature::MovableKeySpaces),
-        Manage::Merge { .. } => host.knows(Feature::Merges),
+        Manage::Change { .. }
+        | Manage::Transfer { .. }
+        | Manage::Split { ids: None, .. }
+        | Manage::SplitByLoad
+        | Manage::SplitAt(_)
+        | Manage::Merge { .. } => true,
         Manage::Split { .. } | Manage::Abort | Manage::ReleaseStart => false,
     };
     let Some(replica_index) = replica_index.filter(|_| is_order && !host.is_stopping()) else {

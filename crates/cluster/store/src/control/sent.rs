@@ -26,8 +26,6 @@ pub(crate) struct Heartbeats {
     pub(super) beats: u64,
     /// Whether a heartbeat was sent since this store began to shut down.
     pub(super) has_announced_stop: bool,
-    /// Whether the last heartbeat had the fields of `Feature::UsageReports`.
-    pub(super) has_sent_usage: bool,
     /// `Host::routes_version` at the time of the last heartbeat.
     pub(super) routes_version: u64,
     /// Whether another worker has reported since the last heartbeat.

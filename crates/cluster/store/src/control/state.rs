@@ -24,15 +24,12 @@ pub(crate) struct Control {
     pub(super) reports: BTreeMap<usize, (u64, Report)>,
     /// The tick in which a peer last connected.
     pub(super) peer_connected: u64,
-    /// This store's copy of the setting for atomic multi-slot writes; see `atomic`. The first worker keeps it up to
-    /// date.
-    pub(super) atomic: Option<bool>,
     /// How recent the archive and the last backup are; see `copies`. Other workers follow the first.
     pub(crate) copies: Copies,
 }
 
 impl Control {
-    pub(crate) fn new(machine: Box<dyn StateMachine>, atomic: Option<bool>, copies: Copies) -> Self {
+    pub(crate) fn new(machine: Box<dyn StateMachine>, copies: Copies) -> Self {
         Self {
             machine,
             client: ControllerClient::default(),
@@ -41,7 +38,6 @@ impl Control {
             led: LedShards::default(),
             reports: BTreeMap::new(),
             peer_connected: 0,
-            atomic,
             copies,
         }
     }
@@ -77,11 +73,6 @@ impl Control {
     /// worker has the reports.
     pub(crate) fn is_pending(&self, shard: ShardId, store: StoreId) -> bool {
         self.led.is_pending(shard, store)
-    }
-
-    /// Adopts the first worker's value of the setting for atomic multi-slot writes.
-    pub(crate) fn follow_atomic(&mut self, is_on: bool) {
-        self.atomic = Some(is_on);
     }
 
     /// Notes that a peer has connected. It may be the last store that a switch of the cluster version was waiting for.

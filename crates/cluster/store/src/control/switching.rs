@@ -8,7 +8,7 @@
 //!
 //! Codes such as G1 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, ControlCommand};
+use quorate_proto::{CLUSTER_VERSION_MAX, ControlCommand};
 use quorate_storage::StoreId;
 
 use super::state::Control;
@@ -17,7 +17,6 @@ use crate::host::Host;
 use crate::host::pending_actions::Purpose;
 use crate::io::HEARTBEAT_EVERY_TICKS;
 use crate::model::rsm::CONTROLLER;
-use crate::records::versions::Phase;
 use crate::shards::Shards;
 
 /// A store that may have missed a switch registers again this many ticks after a peer has connected, and then with
@@ -37,11 +36,7 @@ impl Control {
     /// Switches the cluster if this store leads the controller, and otherwise asks whether it has switched.
     pub(crate) fn version_tick(&mut self, host: &mut Host, shards: &Shards) -> Result<(), StoreError> {
         host.cluster_switched(self.machine.version())?;
-        host.version.phase = match (host.version.is_known(), has_hold(host)) {
-            (false, _) => Phase::Learning,
-            (true, true) => Phase::Held,
-            (true, false) => Phase::Automatic,
-        };
+        host.version.is_held = has_hold(host);
         if host.is_stopping() {
             return Ok(());
         }
@@ -59,14 +54,12 @@ impl Control {
     fn switch_if_due(&mut self, host: &mut Host) {
         let version = host.version.in_force();
         let command = if version > self.machine.version() {
-            // The controller lost its newest entries in a forced recovery (`ctl recover`), including a switch. Stores
-            // have already written data of that version, so the switch is recorded again.
+            // The cluster is new, or comes from an older release. Or the controller has lost its newest entries in a forced
+            // recovery (`ctl recover`), including a switch. Stores already write data of that version.
             Some(ControlCommand::Switch { version })
         } else {
-            // The first version is never held: a new cluster begins with it, and has no release to go back to.
-            let is_held = has_hold(host) && self.machine.version() > CLUSTER_VERSION_MIN;
             let command = self.machine.version_switch(&|store| version_of(host, store));
-            command.filter(|_| !is_held)
+            command.filter(|_| !has_hold(host))
         };
         if let Some(command) = command {
             self.propose(host, command);
@@ -108,7 +101,7 @@ impl Control {
 }
 
 /// Whether this store leads the controller and has applied all that earlier leaders committed. Before that, its state
-/// machine may lack a store, or take an upgraded cluster for a new one.
+/// machine may lack a store.
 fn decides(shards: &Shards) -> bool {
     let replica = shards.get(CONTROLLER);
     replica.is_some_and(|replica| replica.serves() && replica.applied().term == replica.raft.term())

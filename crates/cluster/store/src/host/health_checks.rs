@@ -9,7 +9,7 @@
 use std::mem::discriminant;
 
 use quorate_member::LogToken;
-use quorate_proto::{DiskReport, Feature, PeerMessage};
+use quorate_proto::{DiskReport, PeerMessage};
 use quorate_storage::StoreId;
 use quorate_storage::log::LogBatch;
 
@@ -118,9 +118,7 @@ impl Host {
     }
 
     fn send_disk_report(&mut self, to: StoreId) {
-        if self.knows(Feature::DiskHealth) {
-            self.send((to, PeerMessage::DiskReport(self.health.disk)));
-        }
+        self.send((to, PeerMessage::DiskReport(self.health.disk)));
     }
 
     /// Takes a peer's report on its disk. A peer that begins to compare gets an answer at once.
@@ -139,7 +137,7 @@ impl Host {
         let every_us = if is_compared { ROUND_US } else { IDLE_PROBE_US };
         // On a full disk, the probe might need a new segment. Records that wait for the turn's write were promised the
         // next token.
-        let may_probe = self.knows(Feature::DiskHealth) && !health.is_full() && !self.turn.has_log_ops();
+        let may_probe = !health.is_full() && !self.turn.has_log_ops();
         if may_probe && self.peers.all_up().next().is_some() && self.health.syncs.take_probe(every_us) {
             let probe = LogBatch {
                 ops: Vec::new(),

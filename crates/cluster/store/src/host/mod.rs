@@ -41,7 +41,7 @@ use bytes::Bytes;
 use quorate_member::{LogToken, LogWrite, LogWrites};
 use quorate_model_common::Spaces;
 use quorate_model_common::metrics::Counters;
-use quorate_proto::{Answer, CommandError, Feature, Outcome, PeerMessage, Response, UnknownReason};
+use quorate_proto::{Feature, Outcome, PeerMessage, Response, UnknownReason};
 use quorate_request::Span;
 use quorate_storage::engine::{BatchSeq, Engine, EngineError, WriteBatch};
 use quorate_storage::log::{LogBatch, LogOp};
@@ -278,40 +278,20 @@ impl Host {
         match waiter {
             Waiter::None => {}
             Waiter::Peer { store, id } => {
-                let outcome = if store == self.id() {
-                    outcome
-                } else {
-                    self.for_other_store(outcome)
+                let outcome = match outcome {
+                    // Another store finds out by itself whether there is a leader, and asks again for a dropped answer.
+                    Outcome::Unknown(UnknownReason::NoLeader | UnknownReason::ReplyDropped)
+                        if store != self.id() =>
+                    {
+                        Outcome::Unknown(UnknownReason::Timeout)
+                    }
+                    outcome => outcome,
                 };
                 self.pass(store, PeerMessage::Response(Response { id, outcome }));
             }
             waiter => self
                 .actions
                 .tell_requests(RequestEvent::AttemptEnded(waiter, outcome)),
-        }
-    }
-
-    /// Replaces the outcomes that a store of an older release would not understand.
-    #[inline]
-    fn for_other_store(&self, outcome: Outcome) -> Outcome {
-        match outcome {
-            // A newer store finds out by itself whether there is a leader, and asks again for a dropped answer.
-            Outcome::Unknown(UnknownReason::NoLeader | UnknownReason::ReplyDropped) => {
-                Outcome::Unknown(UnknownReason::Timeout)
-            }
-            Outcome::Done(Answer::Error(CommandError::Internal)) if !self.knows(Feature::InternalErrors) => {
-                if self.knows(Feature::CrossShard) {
-                    Outcome::Late { silent: None }
-                } else {
-                    Outcome::Busy
-                }
-            }
-            Outcome::NeedsCoordinator(_) if !self.knows(Feature::RefusalReasons) => {
-                Outcome::LegacyNeedsCoordinator
-            }
-            Outcome::Late { .. } | Outcome::Delayed(_) if !self.knows(Feature::CrossShard) => Outcome::Busy,
-            Outcome::Delayed(_) if !self.knows(Feature::RefusalReasons) => Outcome::Late { silent: None },
-            outcome => outcome,
         }
     }
 
@@ -370,7 +350,7 @@ impl Host {
         Ok(())
     }
 
-    /// Records that an entry or a snapshot used this cluster version, which proves that the cluster has switched to it.
+    /// Records that an entry used this cluster version, which proves that the cluster has switched to it.
     /// The record need not be durable first: it precedes that data in the engine, so if a crash loses it, the store
     /// meets the data again.
     pub(crate) fn note_version(&mut self, version: u16) -> Result<(), EngineError> {

@@ -56,12 +56,12 @@ impl Io for Host {
         self.version.in_force()
     }
 
-    fn note_feature(&mut self, feature: Feature) -> Result<(), EngineError> {
-        self.note_version(feature.since())
-    }
-
     fn peers(&self) -> Vec<StoreId> {
         self.peers.all_up().collect()
+    }
+
+    fn is_connected(&self, store: StoreId) -> bool {
+        self.peers.is_up(store)
     }
 
     fn peer_knows(&self, store: StoreId, feature: Feature) -> bool {

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_proto::{CLUSTER_VERSION_MAX, Feature};
 use quorate_storage::StoreId;
 
 use crate::workers::notes::Path;
@@ -19,9 +18,6 @@ pub(crate) struct PeerTable {
     /// How many connections have come up so far, which gives each its number. All workers assign the same numbers,
     /// since they learn of the same connections in the same order.
     links: u64,
-    /// Whether a peer with an older protocol version has connected since this store was opened. If so, the node does
-    /// not wait for the cluster version to rise (see `Store::awaits_version`).
-    has_met_older: bool,
 }
 
 /// A peer's connection.
@@ -45,7 +41,6 @@ impl PeerTable {
     ) {
         self.down(store);
         self.other_timing.extend(has_other_timing.then_some(store));
-        self.has_met_older |= version < CLUSTER_VERSION_MAX;
         self.links += 1;
         let link = PeerLink {
             number: self.links,
@@ -65,9 +60,6 @@ impl PeerTable {
     }
     pub(crate) fn any_holds_upgrades(&self) -> bool {
         !self.holding_upgrades.is_empty()
-    }
-    pub(crate) fn has_met_older(&self) -> bool {
-        self.has_met_older
     }
     pub(crate) fn agree_on_timing(&self) -> bool {
         self.other_timing.is_empty()
@@ -92,7 +84,7 @@ impl PeerTable {
     /// Whether a peer is connected, and each worker has a connection of its own to it.
     pub(crate) fn has_worker_links(&self, store: StoreId) -> bool {
         let link = self.up.get(&store);
-        link.is_some_and(|link| link.path == Path::Direct && link.version >= Feature::WorkerLinks.since())
+        link.is_some_and(|link| link.path == Path::Direct)
     }
 
     /// The protocol version of a peer's connection; `None` if it is not connected.

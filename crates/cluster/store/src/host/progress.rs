@@ -2,7 +2,7 @@
 //!
 //! Codes such as O5 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{Feature, Outcome};
+use quorate_proto::Outcome;
 
 use super::Host;
 use super::pending_actions::RequestEvent;
@@ -13,16 +13,8 @@ impl Host {
     /// Called at each tick for a request whose wait last made progress at `progress_us`.
     #[inline]
     pub(crate) fn renew(&mut self, waiter: &Waiter, deadline: &mut Deadline, progress_us: u64, now_us: u64) {
-        if self.can_tell(waiter) && deadline.renew(progress_us, now_us) && !deadline.has_passed(now_us) {
+        if deadline.renew(progress_us, now_us) && !deadline.has_passed(now_us) {
             self.tell_of_progress(waiter, *deadline, now_us);
-        }
-    }
-
-    /// Whether the request's node understands [`Outcome::Working`].
-    fn can_tell(&self, waiter: &Waiter) -> bool {
-        match waiter {
-            Waiter::Peer { store, .. } => self.understands(*store, Feature::LargeKeys),
-            _ => true,
         }
     }
 
@@ -34,10 +26,10 @@ impl Host {
             Waiter::Client(ticket) => std::slice::from_ref(ticket),
             Waiter::Session(routed) => &[routed.ticket()],
             Waiter::BlindWrites(tickets) => tickets,
-            Waiter::Peer { .. } if self.can_tell(waiter) => {
+            Waiter::Peer { .. } => {
                 return self.answer(waiter.clone(), Outcome::Working(deadline.left_ms(now_us)));
             }
-            Waiter::Peer { .. } | Waiter::None => &[],
+            Waiter::None => &[],
         };
         for ticket in tickets {
             (self.actions).tell_requests(RequestEvent::Progressed(*ticket, deadline.since_us()));

@@ -1,7 +1,7 @@
 //! Hands the border at a shard's start to the scheduler, which may then remove it when commands cross it (M10 in
 //! `docs/internals/rules.md`).
 
-use quorate_proto::{Feature, MergeStep, Op};
+use quorate_proto::{MergeStep, Op};
 
 use crate::host::Host;
 use crate::records::descriptor::FIRST_EPOCH;
@@ -17,8 +17,7 @@ pub(crate) fn release_first_border(host: &mut Host, replica: &mut Replica, times
     let is_due = host.options.automatic_first_borders
         && !of.merge_state.is_start_automatic
         && of.epoch.version == FIRST_EPOCH.version
-        && of.span.has_hash_slots()
-        && host.knows(Feature::TrafficReports);
+        && of.span.has_hash_slots();
     if is_due && replica.takes_requests() && replica.applied().term == replica.raft.term() {
         let term = Some(replica.raft.term());
         if std::mem::replace(&mut replica.released_border_in, term) != term {

@@ -7,22 +7,16 @@
 //!
 //! The rules are listed in `docs/internals/rules.md`.
 
-use quorate_proto::{Feature, Unsplittable};
-use quorate_request::Address;
+use quorate_proto::Unsplittable;
 
 use super::split_checker::request_split;
 use crate::error::StoreError;
 use crate::host::Host;
-use crate::model::{ShardEvent, movable};
+use crate::model::ShardEvent;
 use crate::pending::waiters::NewWrite;
 use crate::replica::Replica;
 use crate::shards::Shards;
 use crate::time::Times;
-
-/// The key space that a request to split the shard at `border` moves in steps, if it does.
-pub(super) fn moved_at(host: &Host, replica: &Replica, border: &Address) -> Option<Unsplittable> {
-    movable::split_off_at(replica.descriptor(), border).filter(|_| host.knows(Feature::MovableKeySpaces))
-}
 
 /// Takes a request for a move.
 pub(super) fn request(

@@ -6,7 +6,7 @@
 //!
 //! Codes such as P4 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{Feature, FirstRegion, SessionTotals};
+use quorate_proto::{FirstRegion, SessionTotals};
 
 use super::split::start_new_replica;
 use crate::error::StoreError;
@@ -37,7 +37,6 @@ pub(crate) fn create(
     if has_begun || is_outdated || host.is_stopping() {
         return Ok(());
     }
-    host.note_version(Feature::of_key_space(first.space).since())?;
     let space = host.spaces.take();
     let descriptor = Descriptor::initial((shard, replica), span, first.members.clone(), space);
     let applied = Applied::first(0);

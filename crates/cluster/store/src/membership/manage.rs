@@ -117,7 +117,8 @@ pub(crate) fn manage(
             return Ok(());
         }
         Manage::SplitAt(border) => {
-            let Some(moved) = dedication::moved_at(host, &shards[replica_index], border) else {
+            let Some(moved) = crate::model::movable::split_off_at(shards[replica_index].descriptor(), border)
+            else {
                 return request_split(host, shards, times, replica_index, Some(border), None, write);
             };
             dedication::request(host, &mut shards[replica_index], times, moved, write);

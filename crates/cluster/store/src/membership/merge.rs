@@ -21,9 +21,7 @@
 //!
 //! The rules are listed in `docs/internals/rules.md`.
 
-use quorate_proto::{
-    Answer, CommandError, ControlCommand, Feature, MERGE_BYTES_MAX, Merge, MergeStep, Op, Outcome,
-};
+use quorate_proto::{Answer, CommandError, ControlCommand, Merge, MergeStep, Op, Outcome};
 use quorate_raft::ReplicaId;
 use quorate_storage::engine::{EngineError, View};
 use quorate_storage::{ShardId, StoreId};
@@ -71,23 +69,12 @@ pub(crate) fn request_merge(
         return refuse(host, write, error);
     }
     // The other replica may be another worker's, so it is read from the engine.
-    let may_be_large = host.knows(Feature::LargeMerges);
-    let small_bytes = if may_be_large {
-        host.options.frozen_copy_bytes_max
-    } else {
-        MERGE_BYTES_MAX
-    };
+    let small_bytes = host.options.frozen_copy_bytes_max;
     let model = host.models.of(&left.span);
     let search = host
         .searcher()
         .begin_search(JobKind::Background, Wake::Nobody, move |rows| {
-            let checked = check(model, rows, &left, (right, is_automatic), small_bytes)?;
-            Ok(
-                checked.and_then(|checked| match checked.are_large && !may_be_large {
-                    true => Err(CommandError::TooLargeToMerge),
-                    false => Ok(checked),
-                }),
-            )
+            check(model, rows, &left, (right, is_automatic), small_bytes)
         });
     shards[replica_index].plan_merge(MergePlan::Checking(search, write));
     // Wakes the replica if it is hibernating.
@@ -112,10 +99,7 @@ pub(crate) fn can_freeze(host: &Host, replica: &Replica) -> Result<(), CommandEr
         CommandError::ChangeUnderWay
     } else if members.iter().any(|(_, store)| !host.is_reachable(*store)) {
         CommandError::StoreAway
-    } else if !host.knows(Feature::Merges)
-        || replica.lacks_space(host)
-        || members.iter().any(|(id, _)| is_behind(*id))
-    {
+    } else if replica.lacks_space(host) || members.iter().any(|(id, _)| is_behind(*id)) {
         CommandError::NotReady
     } else {
         return Ok(());
@@ -283,6 +267,7 @@ mod tests {
     use bytes::Bytes;
     use quorate_model_common::{Space, Txn};
     use quorate_proto::Call;
+    use quorate_proto::MERGE_BYTES_MAX;
     use quorate_request::{KeySpace, Span};
     use quorate_storage::engine::{Engine as _, ModelDisk, ModelEngine, WriteBatch};
 

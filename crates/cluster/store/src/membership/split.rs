@@ -42,7 +42,6 @@ use crate::model::{Models, ShardEvent, movable};
 use crate::pending::jobs::{JobKind, Wake};
 use crate::records::descriptor::{Applied, Descriptor, FIRST};
 use crate::replica::Replica;
-use crate::replica::apply::version_of;
 use crate::replica::backlog::{JobOutput, Running};
 use crate::replica::consensus::{first_state, new_core};
 use crate::replica::merge::stores_of;
@@ -153,7 +152,6 @@ pub(crate) fn apply_split(
 ) -> Result<Vec<DecidedWrite>, StoreError> {
     let replica = &mut shards[replica_index];
     let entry = replica.next_entry();
-    host.note_version(version_of(&entry))?;
     replica.mark_split_applied(&entry, division.stamp_ms);
     let answer = match division.halves {
         Ok(halves) => {

@@ -8,7 +8,7 @@
 //!
 //! Codes such as C1 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{Answer, CommandError, ControlCommand, Feature, Op, Outcome, Split, SplitIds};
+use quorate_proto::{Answer, CommandError, ControlCommand, Op, Outcome, Split, SplitIds};
 use quorate_raft::ReplicaId;
 use quorate_request::Address;
 use quorate_storage::ShardId;
@@ -127,7 +127,7 @@ fn split_at(
         border: border.clone(),
         child: ids.child,
         replicas: sorted.into_iter().zip(stores).collect(),
-        is_automatic: matches!(waiter, Waiter::None) && host.knows(Feature::ScheduledSplits),
+        is_automatic: matches!(waiter, Waiter::None),
         epoch: descriptor.epoch,
     };
     check(descriptor, &split)?;

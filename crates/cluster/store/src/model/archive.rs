@@ -30,7 +30,7 @@ pub(super) fn serve(models: Models, context: &Context<'_>, query: ArchiveQuery) 
         return Served::answer(Answer::Nil);
     }
     match query {
-        ArchiveQuery::Log { index, term } | ArchiveQuery::LogAt { index, term, .. } => {
+        ArchiveQuery::Log { index, term } => {
             let shard = &context.shard;
             let (log, applied) = (shard.raft.log(), shard.applied.index);
             let page = page_after(log, empty_page(shard.descriptor, applied), (index, term));

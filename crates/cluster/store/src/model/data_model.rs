@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_model_common::layout::{ORDERED, prefix_of};
 use quorate_model_common::{Space, Txn};
-use quorate_proto::{Answer, Call, Feature, OpaqueCall};
+use quorate_proto::{Answer, Call, OpaqueCall};
 use quorate_request::Span;
 use quorate_storage::engine::{EngineError, View};
 
@@ -58,12 +58,6 @@ pub trait DataModel: Sync {
     /// The client's key by which a split assigns a row to a shard. `None` if the model has no such row; a snapshot with
     /// one is refused.
     fn key_of_row(&self, row: &[u8]) -> Option<Vec<u8>>;
-
-    /// The feature that has introduced rows like this one, if they are newer than the model. A store that gets one in a
-    /// snapshot learns from it that the cluster's version has risen.
-    fn feature_of_row(&self, _row: &[u8], _value: &[u8]) -> Option<Feature> {
-        None
-    }
 
     /// Writes the rows that `right` needs to begin as a shard of its own, such as its copy of a counter. `left` is the rest
     /// of the shard that is being split. Both have the same prefix.

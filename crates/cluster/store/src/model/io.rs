@@ -54,11 +54,11 @@ pub trait Io: Searcher {
         self.cluster_version() >= feature.since()
     }
 
-    /// Records that the cluster has switched to a version with the feature, because some node has used it.
-    fn note_feature(&mut self, feature: Feature) -> Result<(), EngineError>;
-
     /// The stores that are connected.
     fn peers(&self) -> Vec<StoreId>;
+
+    /// Whether another store is connected.
+    fn is_connected(&self, store: StoreId) -> bool;
 
     /// Whether a store is connected and knows the feature.
     fn peer_knows(&self, store: StoreId, feature: Feature) -> bool;

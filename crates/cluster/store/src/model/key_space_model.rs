@@ -1,8 +1,7 @@
 //! [`Model`]: what the store must know about the rows of a key space in order to copy, split, merge and delete its shards.
 
-use bytes::Bytes;
 use quorate_model_common::{Exported, Space, Spaces, Txn};
-use quorate_proto::{Feature, Query};
+use quorate_proto::Query;
 use quorate_request::{Address, Span};
 use quorate_storage::engine::{EngineError, View};
 
@@ -66,9 +65,6 @@ pub trait Model: Sync {
 
     /// The engine's key of an exported row; `None` if no shard has such a row.
     fn import_key(&self, space: Space, exported: &[u8]) -> Option<Vec<u8>>;
-
-    /// The feature that has introduced rows like this one, if they are newer than the model.
-    fn feature_of_row(&self, row: &[u8], value: &Bytes) -> Option<Feature>;
 
     /// A digest of all rows that [`Model::export`] has. Replicas of different releases must compute the same.
     fn digest(&self, view: &dyn View, of: &Descriptor) -> Result<u64, EngineError>;

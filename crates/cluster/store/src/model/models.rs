@@ -4,7 +4,7 @@
 
 use quorate_model_common::sessions;
 use quorate_proto::addressing::address_of_op;
-use quorate_proto::{Feature, ForwardBody, Op, properties};
+use quorate_proto::{ForwardBody, Op, properties};
 use quorate_request::{KeySpace, Span};
 
 use super::key_space_model::Model;
@@ -24,12 +24,6 @@ impl Models {
     #[must_use]
     pub fn of(self, span: &Span) -> &'static dyn Model {
         span.key_space().map_or(self.slots, self.ordered)
-    }
-
-    /// The feature that the cluster's version must have before this request is accepted.
-    #[inline]
-    pub(crate) fn feature_of(self, body: &ForwardBody) -> Option<Feature> {
-        properties::feature_of(body, |commands| self.slots.feature_of(commands))
     }
 
     /// Whether a full store accepts this write (H1).

@@ -6,7 +6,7 @@
 
 use quorate_model_common::layout::staging_space;
 use quorate_model_common::{Space, Txn};
-use quorate_proto::{CommandError, ForwardBody, Op, Unsplittable, UnsplittableSet};
+use quorate_proto::{CommandError, Unsplittable, UnsplittableSet};
 use quorate_request::{Address, Span};
 use quorate_storage::engine::{EngineError, View, WriteBatch};
 
@@ -84,14 +84,4 @@ pub(crate) fn give_up(
     }
     let rows = txn.into_batch();
     Ok(GivenUp { given_away, rows })
-}
-
-/// Rewrites an `Op::SettleAt` for nodes of an older version. In their cluster, no key space has left the slot of the
-/// empty key.
-pub(crate) fn ask_as_before(models: Models, question: &mut ForwardBody) {
-    if models.slots.unsplittable_of(question).is_some() {
-        *question = ForwardBody::Write(Op::Settle {
-            key: Default::default(),
-        });
-    }
 }

@@ -7,8 +7,8 @@ use quorate_model_common::counts::KeyCounts;
 use quorate_model_common::layout::{
     ANSWER, HEADER_BYTES, ORDERED, SESSION, answer_range, is_session_body, prefix_of, session_range,
 };
-use quorate_model_common::{Budgeted, Exported, Space, Spaces, Txn, panics, sessions};
-use quorate_proto::{Answer, Command, Feature, Op, Outcome, Query};
+use quorate_model_common::{Budgeted, Exported, Space, Spaces, Txn, panics};
+use quorate_proto::{Answer, Command, Op, Outcome, Query};
 use quorate_request::{Address, Span};
 use quorate_storage::engine::{EngineError, View};
 use siphasher::sip::SipHasher13;
@@ -101,13 +101,6 @@ impl<T: DataModel> Model for T {
             _ => false,
         };
         is_known.then_some(row)
-    }
-
-    fn feature_of_row(&self, row: &[u8], value: &Bytes) -> Option<Feature> {
-        if sessions::has_dropped_answer(row, value) {
-            return Some(Feature::DroppedAnswers);
-        }
-        DataModel::feature_of_row(self, row, value)
     }
 
     fn digest(&self, view: &dyn View, of: &Descriptor) -> Result<u64, EngineError> {

@@ -12,8 +12,8 @@ use quorate_model_common::metrics::Counters;
 use quorate_model_common::{Space, Txn};
 use quorate_proto::ordered::LockWait;
 use quorate_proto::{
-    Answer, CLUSTER_VERSION_MIN, CommandError, ControlCommand, ControlQuery, Copies, FirstRegion, Heartbeat,
-    Order, Recovery, Survivor, UnsplittableSet, Users,
+    Answer, CLUSTER_VERSION_FIRST, CommandError, ControlCommand, ControlQuery, Copies, FirstRegion,
+    Heartbeat, Order, Recovery, Survivor, UnsplittableSet, Users,
 };
 use quorate_raft::Term;
 use quorate_request::Address;
@@ -135,14 +135,9 @@ pub trait StateMachine: Send {
         None
     }
 
-    /// Whether writes over several slots are atomic, if the log has said so.
-    fn atomic(&self) -> Option<bool> {
-        Some(false)
-    }
-
     /// The version that the cluster has switched to, as far as this replica has applied.
     fn version(&self) -> u16 {
-        CLUSTER_VERSION_MIN
+        CLUSTER_VERSION_FIRST
     }
 
     /// The users, as far as this replica has applied.

@@ -69,8 +69,8 @@ pub struct Tick {
     pub number: u64,
     /// The time that removals may trust: the wall clock, but without sudden jumps ahead.
     pub steady_ms: u64,
-    /// The version that the cluster has switched to.
-    pub version: u16,
+    /// See [`StoreOptions::converts_old_data`](crate::StoreOptions::converts_old_data).
+    pub converts_old_data: bool,
     /// Whether the shard refuses writes that need space (H1).
     pub is_out_of_space: bool,
     /// The most rows that one command may use on the reactor thread.

@@ -5,7 +5,7 @@
 use quorate_model_common::{Space, Spaces, Txn};
 use quorate_proto::addressing::{address_of_op, address_of_query, several_slots_of, several_slots_of_query};
 use quorate_proto::{
-    Answer, CommandError, CoordinatorReason, CrossShard, Destination, Feature, ForwardBody, Op, Query, Run,
+    Answer, CommandError, CoordinatorReason, CrossShard, Destination, ForwardBody, Op, Query, Run,
     Unsplittable, UnsplittableSet,
 };
 use quorate_raft::Index;
@@ -29,9 +29,6 @@ use crate::records::descriptor::Descriptor;
 /// Every node must give the same answers, since it may route a request that another one runs.
 #[allow(clippy::missing_errors_doc, reason = "those of `Model`")]
 pub trait SlotModel: Model {
-    /// The feature that the cluster's version must have before it accepts these commands.
-    fn feature_of(&self, commands: &Run) -> Feature;
-
     /// Whether a full store accepts these commands (H1).
     fn frees_space(&self, commands: &Run) -> bool;
 
@@ -60,18 +57,10 @@ pub trait SlotModel: Model {
     fn route(&self, body: &ForwardBody, attempt: &Attempt<'_>) -> Option<Destination>;
 
     /// The next destination of a request that was returned. `None` if only its client can send it elsewhere.
-    fn route_again(
-        &self,
-        request: &ClientRequest,
-        reason: CoordinatorReason,
-        cluster_version: u16,
-    ) -> Option<Destination>;
+    fn route_again(&self, request: &ClientRequest, reason: CoordinatorReason) -> Option<Destination>;
 
     /// Gives a request the form for a destination. It keeps its session and its target.
     fn readdress(&self, request: &mut ClientRequest, destination: Destination);
-
-    /// Why a request was returned by a store of a release that gives no reasons.
-    fn legacy_reason(&self, body: &ForwardBody) -> CoordinatorReason;
 
     /// The unsplittable key space that a write belongs to, if any. It is routed there once that has a dedicated shard.
     fn unsplittable_of_op(&self, op: &Op) -> Option<Unsplittable>;
@@ -160,8 +149,6 @@ fn moved_slot(shard: &Descriptor, mut slots: impl Iterator<Item = u16>) -> Optio
 
 /// What a worker knows when it sends a request that its connection has addressed to the coordinators.
 pub struct Attempt<'a> {
-    /// The version of the cluster that is in force.
-    pub cluster_version: u16,
     /// Whether one known shard has all these slots.
     pub is_one_shard: &'a dyn Fn(&mut dyn Iterator<Item = u16>) -> bool,
     /// Whether the request would keep its order at a shard.

@@ -41,7 +41,7 @@ impl Deadline {
         }
     }
 
-    /// The deadline of a forwarded request that has `left_ms`. Releases before cluster version 18 tell only that.
+    /// The deadline of a forwarded request that has `left_ms`.
     #[inline]
     pub(crate) fn of_forwarded(now_us: u64, left_ms: u32, sender: Option<Sender>) -> Self {
         Self {

@@ -20,8 +20,7 @@ const CLIENTS_PER_WAITING: usize = 4;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Client {
     pub(crate) store: StoreId,
-    /// `None` stands for all clients of a store whose release does not tell them apart.
-    pub(crate) number: Option<u64>,
+    pub(crate) number: u64,
 }
 
 /// What one client has waiting in a queue.
@@ -190,7 +189,7 @@ mod tests {
     fn push(queue: &mut FairQueue<Item>, item: Item) {
         let client = Client {
             store: StoreId(1),
-            number: Some(item.0),
+            number: item.0,
         };
         queue.push(client, item, |item| item.1);
     }

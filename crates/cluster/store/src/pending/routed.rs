@@ -133,10 +133,9 @@ impl Routed {
     /// Who takes turns for this request at `store`, which is its own node.
     #[inline]
     pub(crate) fn client(&self, store: StoreId) -> Option<Client> {
-        self.request.client_number().map(|number| Client {
-            store,
-            number: Some(number),
-        })
+        self.request
+            .client_number()
+            .map(|number| Client { store, number })
     }
 
     /// What identifies the request and its place in its order.

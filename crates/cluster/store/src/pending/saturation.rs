@@ -33,8 +33,8 @@ pub struct Saturation {
 pub struct WaitingClient {
     /// The store to which it is connected.
     pub store: StoreId,
-    /// Its [number](crate::ClientRequest::client) there; `None` for all clients of a release that does not tell.
-    pub number: Option<u64>,
+    /// Its [number](crate::ClientRequest::client) there.
+    pub number: u64,
     /// Its part of the waiting work, in percent.
     pub percent: u8,
 }
@@ -93,7 +93,7 @@ mod tests {
     fn backlog(number: u64, rows: u64, since_ms: u64) -> (ShardId, Backlog) {
         let client = Client {
             store: StoreId(1),
-            number: Some(number),
+            number,
         };
         let backlog = Backlog {
             client,
@@ -129,7 +129,7 @@ mod tests {
         let shares = saturation
             .clients
             .iter()
-            .map(|client| (client.number.unwrap(), client.percent));
+            .map(|client| (client.number, client.percent));
         assert_eq!(Vec::from_iter(shares), [(4, 55), (2, 30), (3, 10)]);
     }
 }

@@ -29,16 +29,12 @@ pub enum OrderingQueueId {
 impl OrderingQueueId {
     /// The queue of a client's or a peer's request.
     #[inline]
-    fn of(waiter: &Waiter, client: Option<Client>) -> Option<Self> {
-        Some(match (waiter, client) {
-            (Waiter::Client(ticket), _) => Self::Here(ticket.ordering_queue),
-            (Waiter::Session(routed), _) => Self::Here(routed.ticket().ordering_queue),
-            // A release that does not tell its clients apart has no such ids either.
-            (Waiter::Peer { store, .. }, Some(Client { number: None, .. })) => {
-                Self::Forwarded(*store, u64::MAX)
-            }
-            (Waiter::Peer { store, id }, _) => Self::Forwarded(*store, id % FORWARD_ID_STEP),
-            (Waiter::BlindWrites(_) | Waiter::None, _) => return None,
+    fn of(waiter: &Waiter) -> Option<Self> {
+        Some(match waiter {
+            Waiter::Client(ticket) => Self::Here(ticket.ordering_queue),
+            Waiter::Session(routed) => Self::Here(routed.ticket().ordering_queue),
+            Waiter::Peer { store, id } => Self::Forwarded(*store, id % FORWARD_ID_STEP),
+            Waiter::BlindWrites(_) | Waiter::None => return None,
         })
     }
 }
@@ -152,7 +148,7 @@ impl PendingRead {
     #[inline]
     #[must_use]
     pub fn ordering_queue(&self) -> Option<OrderingQueueId> {
-        OrderingQueueId::of(&self.waiter, self.client)
+        OrderingQueueId::of(&self.waiter)
     }
 
     /// Fixes the time by which the read checks expiry, in case it is served again (T4). Otherwise it would never finish
@@ -207,7 +203,7 @@ impl NewWrite {
     #[inline]
     #[must_use]
     pub fn ordering_queue(&self) -> Option<OrderingQueueId> {
-        OrderingQueueId::of(&self.waiter, self.client)
+        OrderingQueueId::of(&self.waiter)
     }
 
     /// A write of the store itself.

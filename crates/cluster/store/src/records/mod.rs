@@ -9,12 +9,10 @@
 //! | `listing` | which replicas the log listed when a lost engine was recreated (P10) |
 //! | `forced` | that a shard was forced to continue without its majority |
 //! | `versions` | the cluster version |
-//! | `atomic` | whether multi-slot writes are atomic |
 //! | `copies` | how recent the archive and the last backup are |
 //!
 //! Codes such as M4 name rules in `docs/internals/rules.md`.
 
-pub(crate) mod atomic;
 pub(crate) mod copies;
 pub(crate) mod descriptor;
 pub(crate) mod forced;

@@ -5,14 +5,16 @@
 //! which stores are connected and which versions they support.
 //!
 //! The switch is an entry in shard 0's log. Stores with a replica of shard 0 find it there, and the others learn of it
-//! when they register. A store also infers the switch when it applies an entry of the new version, or receives a
-//! snapshot with data of that version.
+//! when they register. A store also infers the switch when it applies an entry of the new version.
+//!
+//! A new store begins with the version of its cluster, and one of an older release with the oldest that this build serves
+//! in. The controller's leader then logs that version, if its state has a lower one.
 //!
 //! A store makes the switch durable before it uses the new version. Otherwise it could forget the switch at a restart,
 //! and admit stores that cannot read what it has written.
 
 use bytes::{Buf, Bytes};
-use quorate_proto::{CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN};
+use quorate_proto::{CLUSTER_VERSION_FIRST, CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN};
 use quorate_storage::engine::{EngineError, View};
 
 use super::descriptor::damaged;
@@ -30,43 +32,18 @@ pub(crate) struct ClusterVersion {
     in_force: u16,
     /// The newest version that the controller has announced. It is in force here once a record of it is durable.
     announced: u16,
-    /// The version that was in force when the store was opened.
-    at_open: u16,
-    /// The newest version that the controller itself has told this worker. An entry or a snapshot proves only a lower bound.
-    of_controller: u16,
-    /// Set by the first worker at each tick, and copied by the others.
-    pub(crate) phase: Phase,
-}
-
-/// What a store expects of a cluster version that is lower than the newest it supports.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum Phase {
-    /// The store is new. It begins with the first version, and is about to learn the cluster's.
-    #[default]
-    Learning,
-    /// The version rises once all stores support a newer one.
-    Automatic,
-    /// The version stays until an operator finishes the upgrade.
-    Held,
+    /// Whether some store holds upgrades. Set by the first worker at each tick, and copied by the others.
+    pub(crate) is_held: bool,
 }
 
 impl ClusterVersion {
     /// Loads the stored version.
     pub(crate) fn load(view: &dyn View) -> Result<Self, StoreError> {
-        let in_force = match view.get(ROW)? {
-            Some(value) => decode(value)?,
-            None => CLUSTER_VERSION_MIN,
-        };
-        check_known(in_force)?;
+        let in_force = load(view)?.max(CLUSTER_VERSION_MIN);
         Ok(Self {
             in_force,
             announced: in_force,
-            at_open: in_force,
-            of_controller: CLUSTER_VERSION_MIN,
-            phase: match in_force {
-                CLUSTER_VERSION_MIN => Phase::Learning,
-                _ => Phase::Automatic,
-            },
+            is_held: false,
         })
     }
 
@@ -74,22 +51,10 @@ impl ClusterVersion {
         self.in_force
     }
 
-    /// Whether the store was opened with a later version than the first, or has put one of the controller's in force.
-    pub(crate) fn is_known(&self) -> bool {
-        self.at_open > CLUSTER_VERSION_MIN
-            || (CLUSTER_VERSION_MIN + 1..=self.in_force).contains(&self.of_controller)
-    }
-
-    /// Whether the newest version is not in force, for this reason.
-    pub(crate) fn is_behind(&self, phase: Phase) -> bool {
-        self.phase == phase && self.in_force < CLUSTER_VERSION_MAX
-    }
-
     /// Notes a version that the controller has announced. Returns true if it is newer than any known. The caller must
     /// then make its record durable, and call `record_is_durable`.
     pub(crate) fn switched(&mut self, version: u16) -> Result<bool, StoreError> {
         check_known(version)?;
-        self.of_controller = self.of_controller.max(version);
         let is_news = version > self.announced;
         self.announced = self.announced.max(version);
         Ok(is_news)
@@ -107,6 +72,12 @@ impl ClusterVersion {
         self.announced = self.announced.max(version);
         is_news
     }
+}
+
+pub(crate) fn load(view: &dyn View) -> Result<u16, StoreError> {
+    let version = view.get(ROW)?.map_or(Ok(CLUSTER_VERSION_FIRST), decode)?;
+    check_known(version)?;
+    Ok(version)
 }
 
 fn check_known(version: u16) -> Result<(), StoreError> {

@@ -148,7 +148,7 @@ pub(crate) fn recover(
     if recovery.store != host.id() || host.is_stopping() {
         return Ok(());
     }
-    // A controller of an older release does not send them, so add the ones known locally.
+    // The controller may not have heard of all that this store knows.
     let dedicated = shards
         .unsplittables()
         .map(|(whole, _)| whole)

@@ -91,7 +91,6 @@ impl Replica {
             since_us: now_us,
         };
         queue.is_contended |= !is_blocked;
-        queue.unpaced_bytes += queued.unpaced_bytes();
         (queue.waiting).push(client, queued, |first| {
             estimate(host, shard, &first.request.body).rows()
         });
@@ -136,7 +135,6 @@ impl Replica {
             cost = estimate(host, shard, &first.request.body);
             cost.rows()
         })?;
-        queue.unpaced_bytes -= queued.unpaced_bytes();
         queue.paced.1 += if is_ahead { cost.rows() } else { 0 };
         host.counters.queued_us += now_us.saturating_sub(queued.since_us);
         // The removal of another replica may have moved this one since the request arrived.
@@ -160,7 +158,6 @@ impl Replica {
             timeouts.has_expired(*since_us, request.deadline)
         });
         for queued in expired {
-            queue.unpaced_bytes -= queued.unpaced_bytes();
             let ForLeader { waiter, request, .. } = queued.request;
             let outcome = Interruption::Timeout(None).outcome(Progress::NotProposed);
             host.answer(waiter.retrying(request), outcome);

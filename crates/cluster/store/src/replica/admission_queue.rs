@@ -2,15 +2,11 @@
 //!
 //! Codes such as A10 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::ForwardBody;
 use quorate_storage::StoreId;
 
 use crate::pending::fair_queue::{Backlog, Client, FairQueue};
 use crate::pending::held::Held;
 use crate::pending::waiters::ForLeader;
-
-/// What a waiting request takes in memory besides its arguments.
-const REQUEST_BYTES: usize = 512;
 
 #[derive(Debug, Default)]
 pub(crate) struct AdmissionQueue {
@@ -21,8 +17,6 @@ pub(crate) struct AdmissionQueue {
     pub(super) is_contended: bool,
     /// Set when the model was last surveyed, and raised with each admission since. So it may be too high, but not too low.
     pub(crate) held: Held,
-    /// The memory of the waiting requests of stores that forward without a window (A10).
-    pub(super) unpaced_bytes: usize,
     /// A tick in which the leader waited for its majority, and the cost that it has admitted in it.
     pub(super) paced: (u64, u64),
 }
@@ -33,15 +27,7 @@ pub(super) struct Queued {
     pub(super) since_us: u64,
 }
 
-impl Queued {
-    pub(super) fn unpaced_bytes(&self) -> usize {
-        match (&self.request.body, self.request.client) {
-            (_, Some(Client { number: Some(_), .. })) => 0,
-            (ForwardBody::Write(op), _) => REQUEST_BYTES + op.bytes(),
-            _ => REQUEST_BYTES,
-        }
-    }
-}
+impl Queued {}
 
 impl AdmissionQueue {
     #[inline]
@@ -54,21 +40,16 @@ impl AdmissionQueue {
         self.waiting.has(client)
     }
 
-    pub(crate) fn unpaced_bytes(&self) -> usize {
-        self.unpaced_bytes
-    }
-
     /// Takes out all requests, those of each client in order.
     pub(crate) fn take_all(&mut self) -> impl Iterator<Item = ForLeader> + use<> {
-        (self.is_contended, self.unpaced_bytes) = (false, 0);
+        self.is_contended = false;
         let all = self.waiting.extract(|_, _| true);
         all.into_iter().map(|queued| queued.request)
     }
 
     /// Drops the requests of a store whose connection has broken. It has ended their attempts, and sends them again.
     pub(crate) fn forget(&mut self, store: StoreId) {
-        let dropped = self.waiting.extract(|client, _| client.store == store);
-        self.unpaced_bytes -= dropped.iter().map(Queued::unpaced_bytes).sum::<usize>();
+        self.waiting.extract(|client, _| client.store == store);
         self.is_contended &= !self.is_empty();
     }
 

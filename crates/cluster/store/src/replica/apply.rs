@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use quorate_member::entry_bytes;
 use quorate_model_common::{Spaces, sessions};
-use quorate_proto::{Answer, CLUSTER_VERSION_MIN, CommandError, Feature, Outcome, decode_membership};
+use quorate_proto::{Answer, CLUSTER_VERSION_MIN, CommandError, Outcome, decode_membership};
 use quorate_raft::{ConfChange, ConfChangeKind, ConfChangeSingle, Entry, Index, Payload, ReplicaId, Term};
 use quorate_storage::engine::{EngineError, View, WriteBatch};
 
@@ -31,7 +31,7 @@ use crate::replica::steps;
 /// The version of the cluster that introduced this kind of entry.
 pub(crate) fn version_of(entry: &Entry) -> u16 {
     match &entry.payload {
-        Payload::Normal(data) => quorate_proto::feature_of(data).map_or(CLUSTER_VERSION_MIN, Feature::since),
+        Payload::Normal(data) => quorate_proto::version_of_entry(data),
         Payload::ConfChange(_) => CLUSTER_VERSION_MIN,
     }
 }

@@ -12,7 +12,7 @@
 //!
 //! Codes such as O5 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{CatchingUp, Feature, PeerMessage};
+use quorate_proto::{CatchingUp, PeerMessage};
 use quorate_raft::ReplicaId;
 use quorate_storage::StoreId;
 
@@ -101,7 +101,7 @@ impl Replica {
     }
 
     fn report(&self, host: &mut Host, to: StoreId, idle_us: u64) {
-        if host.understands(to, Feature::Admission) {
+        if host.is_reachable(to) {
             let report = CatchingUp {
                 shard: self.descriptor.shard,
                 applied: self.applied.index,

@@ -12,7 +12,7 @@
 //!
 //! Codes such as R5 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{ArchiveQuery, KeySpace, Query, ReadIndex, properties};
+use quorate_proto::{KeySpace, Query, ReadIndex, properties};
 use quorate_raft::Index;
 
 use super::{AwaitedEntries, Replica};
@@ -218,9 +218,6 @@ impl Replica {
     /// Takes an archiver's read. It waits for nothing in the model. It is no load, so an idle shard hibernates all the same,
     /// and then confirms the read by a round of heartbeats without waking (Z1).
     pub(crate) fn take_archive_read(&mut self, host: &mut Host, times: Times, read: PendingRead) {
-        if matches!(read.query, Query::Archive(ArchiveQuery::LogAt { .. })) {
-            return self.raft.reads_mut().wait_for(self.applied.index, read);
-        }
         let commit = self.raft.commit();
         if self.is_confirmed(host, times) {
             self.raft.reads_mut().wait_for(commit, read);

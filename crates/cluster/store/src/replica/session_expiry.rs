@@ -7,7 +7,7 @@
 //! Codes such as S3 name rules in `docs/internals/rules.md`.
 
 use quorate_model_common::sessions;
-use quorate_proto::{Feature, Op};
+use quorate_proto::Op;
 use quorate_request::{HELD_MAX, opened_ms};
 
 use super::{Replica, SessionsToExpire};
@@ -76,7 +76,7 @@ impl Replica {
         let bytes_max = host.options.session_bytes_max;
         let is_crowded =
             now_ms < self.session_expiry.crowded_until_ms && too_large < bytes_max / SMALL_EXCESS;
-        let drops_answers = too_large > 0 && !is_crowded && host.knows(Feature::DroppedAnswers);
+        let drops_answers = too_large > 0 && !is_crowded;
         let found = self.session_expiry.search.run(host, move |rows| {
             // Usually it is enough to look at the oldest session.
             let first = sessions::oldest(rows, space, 1, 1)?

@@ -96,20 +96,18 @@ impl Replica {
             (self.load).sample_write(|| Extent::of_op(host.models, &self.descriptor.span, &op));
         }
         // The store's own writes are alone, so that it knows their indexes in advance. A long one would delay the others.
-        let may_share = host.knows(Feature::SharedEntries) && !is_own && !write.cost.is_long();
+        let may_share = !is_own && !write.cost.is_long();
         let weight = properties::weight_in_shared_entry(&op).filter(|_| may_share);
         let stamp_ms = self.next_stamp_ms(times);
         self.writes.stamp_ms = stamp_ms;
         let mut command = Command::new(stamp_ms, session, Op::Noop);
         // Deadlines go by the wall clock, not by the shard's time, which a wrong clock may have driven ahead.
-        let knows_wall_clock = host.knows(Feature::WallClockDeadlines);
-        command.behind_ms = knows_wall_clock.then(|| stamp_ms - times.wall_ms);
-        let now_ms = command.wall_ms().unwrap_or(stamp_ms);
+        command.behind_ms = Some(stamp_ms - times.wall_ms);
         let entries_before = self.writes.new.make_room((stamp_ms, command.behind_ms), weight);
         // The model sees the log up to the entry before the write's.
         let (model, mut shard) = self.model_and_state();
         shard.unproposed = entries_before;
-        command.op = model.propose(&shard, op, now_ms);
+        command.op = model.propose(&shard, op, times.wall_ms);
         if properties::has_budget(&command.op) && host.knows(Feature::Budgets) {
             command.budget_bytes = Some(self.budget_bytes(host));
         }
@@ -151,9 +149,9 @@ impl Replica {
     /// Whether a blind write may join a batch of them. Not if an earlier leader's split may be in the log before it: the whole batch would be
     /// refused for one key, and later writes of the other keys would overtake it.
     #[inline]
-    pub(crate) fn can_pack_blind_write(&self, host: &Host, deadline: Deadline) -> bool {
+    pub(crate) fn can_pack_blind_write(&self, deadline: Deadline) -> bool {
         let keeps_slots = self.applied.term == self.raft.term();
-        keeps_slots && host.knows(Feature::SharedEntries) && self.writes.new.can_add_blind_write(deadline)
+        keeps_slots && self.writes.new.can_add_blind_write(deadline)
     }
 
     /// Like [`Self::take_write`], for a [`BlindWrite`] of a key in `slot`, if [`Self::can_pack_blind_write`] holds.

@@ -119,10 +119,6 @@ impl Requests {
             // with this reason.
             Outcome::DiskFull => self.queues.query_write_status(routed),
             Outcome::NeedsCoordinator(reason) => self.needs_coordinator(host, routed, reason),
-            Outcome::LegacyNeedsCoordinator => {
-                let reason = host.models.slots.legacy_reason(&routed.request.body);
-                self.needs_coordinator(host, routed, reason);
-            }
             Outcome::Late { silent } => {
                 self.refuse(host, &routed, silent.map_or(Refusal::Behind, Refusal::NoLeader))
             }
@@ -155,11 +151,7 @@ impl Requests {
         if reason == CoordinatorReason::Conflict {
             self.queues.note_conflict(host, routed.ticket().ordering_queue);
         }
-        match host
-            .models
-            .slots
-            .route_again(&routed.request, reason, host.version.in_force())
-        {
+        match host.models.slots.route_again(&routed.request, reason) {
             Some(destination) => {
                 routed.readdress(host, destination);
                 self.queues.wait_again(routed);

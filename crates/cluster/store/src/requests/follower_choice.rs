@@ -6,7 +6,6 @@
 //!
 //! Codes such as R7 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::Feature;
 use quorate_storage::StoreId;
 
 use crate::api::{ClientRequest, ReadFrom};
@@ -26,7 +25,7 @@ pub(super) fn follower_for(
 ) -> Option<StoreId> {
     let is_wanted = match request.read_from {
         ReadFrom::Leader => false,
-        ReadFrom::Follower => leader? != host.id() && host.knows(Feature::FollowerReads),
+        ReadFrom::Follower => leader? != host.id(),
         ReadFrom::Stale => true,
     };
     if !is_wanted || !host.models.suits_follower(&request.body) {

@@ -2,7 +2,7 @@
 //!
 //! Codes such as O3 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{Epoch, Feature, ForwardBody, Outcome, PeerMessage, Request, Response, UnknownReason};
+use quorate_proto::{Epoch, ForwardBody, Outcome, PeerMessage, Request, Response, UnknownReason};
 use quorate_storage::StoreId;
 
 use super::forward_windows::counted_bytes;
@@ -108,14 +108,10 @@ impl Requests {
 
     /// Gives a forwarded request the time that its leader has given it, and the reserve that this node keeps beyond that.
     pub(crate) fn prolong(&mut self, host: &mut Host, id: u64, now_us: u64, left_ms: u32) {
-        if let Some(Forward { routed, to, .. }) = self.forwards.get(&id) {
-            let mut left_us =
-                1000 * u64::from(left_ms) + routed.reserve_us(host.options.election_timeout_us());
-            // A store that is still sending the answer has forgotten the timeout. Older releases grant time in advance.
-            if host.understands(*to, Feature::Admission) {
-                left_us = left_us.min(routed.deadline.timeout_us());
-            }
-            let until_us = now_us + left_us;
+        if let Some(Forward { routed, .. }) = self.forwards.get(&id) {
+            let left_us = 1000 * u64::from(left_ms) + routed.reserve_us(host.options.election_timeout_us());
+            // A store that is still sending the answer has forgotten the timeout.
+            let until_us = now_us + left_us.min(routed.deadline.timeout_us());
             self.extend(host, id, until_us, now_us);
         }
     }
@@ -195,7 +191,6 @@ fn send(host: &mut Host, times: Times, id: u64, forward: &Forward, (epoch, in_or
         routed.reserve_us(host.options.election_timeout_us())
     };
     host.counters.forwards += u64::from(!is_here);
-    let takes_turns = host.understands(to, Feature::Admission);
     let request = Request {
         id,
         shard: forward.shard,
@@ -203,14 +198,12 @@ fn send(host: &mut Host, times: Times, id: u64, forward: &Forward, (epoch, in_or
         timeout_ms: routed.deadline.left_ms(times.mono_us + reserve_us),
         in_order,
         session: routed.request.session,
-        sender: takes_turns.then(|| routed.deadline.sender(routed.request.client_number(), reserve_us)),
+        sender: Some(routed.deadline.sender(routed.request.client_number(), reserve_us)),
         body: routed.request.body.clone(),
     };
     let message = match routed.room.bytes_max() {
-        Some(bytes_max) if is_here || host.knows(Feature::LimitedReads) => {
-            PeerMessage::LimitedRead { bytes_max, request }
-        }
-        _ => PeerMessage::Request(request),
+        Some(bytes_max) => PeerMessage::LimitedRead { bytes_max, request },
+        None => PeerMessage::Request(request),
     };
     host.pass(to, message);
 }

@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 
 use quorate_proto::{
-    ControlQuery, CoordinatorReason, Epoch, Feature, ForwardBody, Query, Response, UnknownReason, addressing,
+    ControlQuery, CoordinatorReason, Epoch, ForwardBody, Query, Response, UnknownReason, addressing,
     properties,
 };
 use quorate_request::Address;
@@ -27,8 +27,8 @@ use super::reply_sources::ReplySources;
 use super::{returned, spread};
 use crate::api::{ClientOutcome, ClientRequest, Refusal, RequestId, RouteMode, Target};
 use crate::host::Host;
+use crate::model::Models;
 use crate::model::slot_model::Obstacle;
-use crate::model::{Models, movable};
 use crate::pending::deadline::Deadline;
 use crate::pending::routed::{AnswerLimit, OrderingQueueKey, Routed, ShardVersion, Ticket};
 use crate::pending::waiters::{ForLeader, Waiter};
@@ -170,14 +170,6 @@ impl Requests {
         room: AnswerLimit,
     ) -> Option<ForLeader> {
         self.under_way += 1;
-        if host
-            .models
-            .feature_of(&request.body)
-            .is_some_and(|feature| !host.knows(feature))
-        {
-            self.reply(host, request.id, ClientOutcome::NotApplied(Refusal::Busy));
-            return None;
-        }
         if properties::has_too_long_key(&request.body) {
             self.reply(host, request.id, ClientOutcome::NotApplied(Refusal::KeyTooLong));
             return None;
@@ -341,9 +333,6 @@ impl Requests {
         {
             return self.hold_back(host, shards, times, *routed, obstacle);
         }
-        if ticket.settles && !host.knows(Feature::CrossShard) {
-            movable::ask_as_before(host.models, &mut routed.request.body);
-        }
         if to == host.id() {
             // If the log entry has only the request's effects, the request cannot be retried from it. With a
             // session, the original request is kept.
@@ -393,11 +382,10 @@ impl Requests {
                 .begin((read, prerequisite), queue, self.last_order);
             return self.arrive(host, shards, times, read, AnswerLimit::Any);
         }
-        let (reason, cluster_version) = (CoordinatorReason::StoredCode, host.version.in_force());
         if let Some(destination) = host
             .models
             .slots
-            .route_again(&routed.request, reason, cluster_version)
+            .route_again(&routed.request, CoordinatorReason::StoredCode)
         {
             routed.readdress(host, destination);
             self.queues.wait(routed);

@@ -10,21 +10,18 @@
 //! ```
 //!
 //! Order does not depend on the hash. If two queues collide, the sender at worst fails the request that was overtaken. Under
-//! load, thousands of requests lie between two of one queue, so the hash must be long. Releases before cluster version 18
-//! send and read only its lowest 12 bits.
+//! load, thousands of requests lie between two of one queue, so the hash must be long.
 
 use std::hash::BuildHasher as _;
 
-use quorate_proto::{Feature, Request};
+use quorate_proto::Request;
 use quorate_storage::StoreId;
 use rustc_hash::{FxBuildHasher, FxHashSet};
 
-use crate::host::Host;
 use crate::pending::routed::OrderingQueueKey;
 use crate::pending::waiters::{FORWARD_ID_STEP, WORKERS_MAX};
 
 const QUEUE_HASHES: u64 = FORWARD_ID_STEP / WORKERS_MAX as u64;
-const LEGACY_QUEUE_HASHES: u64 = 1 << 12;
 /// The older half of the queues is forgotten at this number. They have long gone on at another store.
 const QUEUES_MAX: usize = 1 << 16;
 
@@ -39,13 +36,8 @@ pub(super) fn next_id(last: u64, queue: OrderingQueueKey) -> u64 {
 }
 
 /// The sender's ordering queue, as far as the id of its request tells.
-fn queue_of(host: &Host, from: StoreId, id: u64) -> (StoreId, u64) {
-    let hashes = if host.understands(from, Feature::Admission) {
-        QUEUE_HASHES
-    } else {
-        LEGACY_QUEUE_HASHES
-    };
-    (from, id % (hashes * WORKERS_MAX as u64))
+fn queue_of(from: StoreId, id: u64) -> (StoreId, u64) {
+    (from, id % FORWARD_ID_STEP)
 }
 
 /// The other workers' ordering queues of which this worker has returned a request.
@@ -56,20 +48,20 @@ pub(crate) struct ReturnedQueues {
 }
 
 impl ReturnedQueues {
-    pub(crate) fn insert(&mut self, host: &Host, from: StoreId, id: u64) {
+    pub(crate) fn insert(&mut self, from: StoreId, id: u64) {
         if self.newer.len() >= QUEUES_MAX / 2 {
             self.older = std::mem::take(&mut self.newer);
         }
-        self.newer.insert(queue_of(host, from, id));
+        self.newer.insert(queue_of(from, id));
     }
 
     /// Whether a request follows one that was returned. A request that follows none in flight starts its queue afresh.
     #[inline]
-    pub(crate) fn would_overtake(&mut self, host: &Host, from: StoreId, request: &Request) -> bool {
+    pub(crate) fn would_overtake(&mut self, from: StoreId, request: &Request) -> bool {
         if self.newer.is_empty() && self.older.is_empty() {
             return false;
         }
-        let queue = queue_of(host, from, request.id);
+        let queue = queue_of(from, request.id);
         if !request.in_order {
             self.newer.remove(&queue);
             self.older.remove(&queue);

@@ -11,10 +11,7 @@
 
 use bytes::Bytes;
 use quorate_model_common::{Space, sessions};
-use quorate_proto::{
-    CLUSTER_VERSION_MIN, Feature, MergeState, OnDemand, Outcome, PeerMessage, SnapshotAck, SnapshotChunk,
-    UnknownReason, decode_pairs,
-};
+use quorate_proto::{Outcome, PeerMessage, SnapshotAck, SnapshotChunk, UnknownReason, decode_pairs};
 use quorate_raft::{AppendWork, Message, MessageBody, Snapshot};
 use quorate_request::{Span, UnsplittableSet};
 use quorate_storage::engine::Pair;
@@ -195,17 +192,6 @@ impl Snapshots {
         receiving.next_seq += 1;
         receiving.complete = chunk.last;
         let next = receiving.next_seq;
-        let features = pairs
-            .iter()
-            .filter_map(|(key, value)| host.models.of(&chunk.header.span).feature_of_row(key, value));
-        let of_span = OnDemand::of(&chunk.header.span).map(Feature::of_key_space);
-        let of_state = (chunk.header.merge_state != MergeState::default()).then_some(Feature::Merges);
-        let newest = features
-            .chain(of_span)
-            .chain(of_state)
-            .map(|feature| feature.since())
-            .max();
-        host.note_version(newest.unwrap_or(CLUSTER_VERSION_MIN))?;
         host.engine.bulk_load(pairs)?;
         Ok(Some(next))
     }

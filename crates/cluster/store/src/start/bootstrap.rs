@@ -17,8 +17,8 @@ use quorate_storage::{ClusterId, ShardId, StoreId};
 use crate::error::StoreError;
 use crate::model::rsm::{CONTROLLER, StateMachine, apply};
 use crate::records::descriptor::{Applied, Descriptor, FIRST, formatted_record};
+use crate::records::listing;
 use crate::records::marks::mark_record;
-use crate::records::{atomic, listing};
 use crate::repair::losses::mark_in_new_engine;
 use crate::start::first_placement::first_placement;
 
@@ -165,10 +165,7 @@ impl Bootstrap {
         let mut txn = Txn::new(engine);
         let listed = logs.iter().flat_map(|log| &log.shards);
         let listed = listed.map(|(shard, log)| listing::record(*shard, log));
-        for (key, value) in [formatted_record(), atomic::record(true)]
-            .into_iter()
-            .chain(listed)
-        {
+        for (key, value) in [formatted_record()].into_iter().chain(listed) {
             txn.put(key, value);
         }
         for descriptor in self.descriptors(store) {

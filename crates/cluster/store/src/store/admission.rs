@@ -2,7 +2,7 @@
 //!
 //! The rules are listed in `docs/internals/rules.md`.
 
-use quorate_proto::{Feature, ForwardBody, Outcome, addressing, properties};
+use quorate_proto::{ForwardBody, Outcome, addressing, properties};
 
 use super::Store;
 use crate::error::StoreError;
@@ -11,9 +11,6 @@ use crate::pending::fair_queue::Client;
 use crate::pending::waiters::{ForLeader, Waiter};
 use crate::replica::admission::estimate;
 use crate::time::Times;
-
-/// A shard keeps this many forwarding windows of requests from stores that have no window.
-const UNPACED_WINDOWS: usize = 4;
 
 impl Store {
     /// Takes a request for a shard that this store leads, now or when it is its turn.
@@ -59,18 +56,7 @@ impl Store {
                 return self.admit_now(times, request);
             }
         }
-        let (host, replica) = (&mut self.host, &mut self.shards[replica_index]);
-        let bytes_max = UNPACED_WINDOWS * host.options.forwarded_bytes_max;
-        if client.number.is_none() && follows && replica.admission.unpaced_bytes() > bytes_max {
-            // A10: the request waits at its node instead, and that wait makes progress too.
-            let mut deadline = request.deadline;
-            if deadline.follow(replica.progress_us()) {
-                host.tell_of_progress(&request.waiter, deadline, times.mono_us);
-            }
-            self.return_request(request.waiter, Outcome::Busy);
-        } else {
-            replica.queue_for_admission(host, client, request, times.mono_us);
-        }
+        self.shards[replica_index].queue_for_admission(&mut self.host, client, request, times.mono_us);
         Ok(())
     }
 
@@ -129,11 +115,8 @@ impl Store {
     /// Returns a request for a retry. If it was forwarded, the rest of its pipeline is then returned too (O7).
     #[cold]
     pub(super) fn return_request(&mut self, waiter: Waiter, outcome: Outcome) {
-        // The ids of older releases do not tell the ordering queue.
-        if let Waiter::Peer { store, id } = waiter
-            && self.host.knows(Feature::RefusalReasons)
-        {
-            self.returned.insert(&self.host, store, id);
+        if let Waiter::Peer { store, id } = waiter {
+            self.returned.insert(store, id);
         }
         self.host.answer(waiter, outcome);
     }

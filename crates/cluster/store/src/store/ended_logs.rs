@@ -4,12 +4,12 @@
 //! log on disk, is postponed. A [`LogEnd`] in the engine tells the next process to load those entries again.
 //!
 //! The log on disk has room for one replica of each shard. If the shard returns to this store, the old entries stay only
-//! in memory. So do all ended logs before [`Feature::ArchiveTracking`].
+//! in memory.
 //!
 //! Codes such as Y6 name rules in `docs/internals/rules.md`.
 
 use quorate_member::Log;
-use quorate_proto::{ArchiveAnswer, Feature, LogPage};
+use quorate_proto::{ArchiveAnswer, LogPage};
 use quorate_raft::{HardState, Index, ReplicaId, SnapshotMeta, Storage as _, Term};
 use quorate_storage::ShardId;
 use quorate_storage::engine::EngineError;
@@ -97,12 +97,9 @@ impl EndedLogs {
             return Ok(());
         };
         let log = replica.raft.into_log();
-        let mut disk = OnDisk::Nothing;
-        if host.knows(Feature::ArchiveTracking) {
-            let (key, value) = end.record();
-            host.write(vec![(key, Some(value))])?;
-            disk = OnDisk::Recorded;
-        }
+        let (key, value) = end.record();
+        host.write(vec![(key, Some(value))])?;
+        let disk = OnDisk::Recorded;
         self.add(hold, EndedLog { end, log, disk });
         Ok(())
     }

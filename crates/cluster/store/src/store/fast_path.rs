@@ -109,13 +109,7 @@ impl Store {
         else {
             return false;
         };
-        let is_accepted = self
-            .host
-            .models
-            .feature_of(body)
-            .is_none_or(|feature| self.host.knows(feature))
-            && !self.host.models.needs_session(body)
-            && !properties::is_changed_by_leader(body);
+        let is_accepted = !self.host.models.needs_session(body) && !properties::is_changed_by_leader(body);
         let target = Target::Slot(slot);
         if let ForwardBody::Write(op) = body
             && is_accepted
@@ -274,7 +268,7 @@ impl FastPath for Store {
             && let Some(blind) = BlindWrite::of(op)
             && let Some(replica_index) = self.leader_at(self.shards.place_of_slot(slot))
             && self.shards[replica_index].descriptor().has_slot(slot)
-            && self.shards[replica_index].can_pack_blind_write(&self.host, deadline)
+            && self.shards[replica_index].can_pack_blind_write(deadline)
             && self.may_write(replica_index, op)
             && let Some(ticket) = self.requests.write_here(
                 &self.host,

@@ -17,7 +17,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_proto::{CoalescedHeartbeat, Feature, PeerMessage};
+use quorate_proto::{CoalescedHeartbeat, PeerMessage};
 use quorate_raft::{Index, Term};
 use quorate_storage::{ShardId, StoreId};
 
@@ -138,7 +138,6 @@ impl Hibernation {
             }
         } else if idle_ticks >= host.options.sleep_after_ticks.max(IDLE_TICKS_MIN)
             && is_allowed(host)
-            && host.knows(Feature::Sleep)
             && replica.is_followed_by_all()
             && let Some(alarm_ms) = replica.next_work_ms().filter(|work_ms| *work_ms > steady_ms)
         {

@@ -7,8 +7,7 @@
 //! The rules are listed in `docs/internals/rules.md`.
 
 use quorate_proto::{
-    Answer, CommandError, Feature, Merge, MergeBody, MergeMessage, MergeStep, Op, Outcome, PeerMessage,
-    ShardInfo,
+    Answer, CommandError, Merge, MergeBody, MergeMessage, MergeStep, Op, Outcome, PeerMessage, ShardInfo,
 };
 use quorate_storage::StoreId;
 
@@ -248,7 +247,7 @@ impl MergeDecisions<'_> {
     /// Freezes the right shard if this replica leads it, or returns the refusal.
     fn freeze_right(&mut self, times: Times, replica_index: usize, merge: &Merge) -> Option<MergeBody> {
         let (host, replica) = (&mut *self.host, &mut self.shards[replica_index]);
-        if !replica.serves() || replica.is_changing_span() || !host.knows(Feature::Merges) {
+        if !replica.serves() || replica.is_changing_span() {
             return None;
         }
         if !fits(replica.descriptor(), merge) || can_freeze(host, replica).is_err() {

@@ -1,7 +1,7 @@
 //! The models' [`Service`]s of a worker, and what they may know of their node.
 
 use quorate_model_common::metrics::Counters;
-use quorate_proto::{Answer, ControlQuery, Feature};
+use quorate_proto::{Answer, ControlQuery};
 use quorate_request::KeySpace;
 use quorate_storage::{ShardId, StoreId};
 
@@ -103,10 +103,6 @@ impl Node for ThisNode<'_> {
 
     fn options(&self) -> &StoreOptions {
         &self.host.options
-    }
-
-    fn knows(&self, feature: Feature) -> bool {
-        self.host.knows(feature)
     }
 
     fn is_up(&self, store: StoreId) -> bool {

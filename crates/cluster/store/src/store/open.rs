@@ -7,7 +7,7 @@ use quorate_model_common::layout::allocated_space;
 use quorate_model_common::{Txn, sessions};
 use quorate_raft::{Buffers, HardState, Index, Term};
 use quorate_storage::Identity;
-use quorate_storage::engine::Engine;
+use quorate_storage::engine::{Engine, EngineError, WriteBatch};
 use quorate_storage::log::{LogOp, Recovered, RecoveredShard};
 
 use super::Store;
@@ -37,7 +37,7 @@ use crate::records::forced::Forced;
 use crate::records::log_end::LogEnd;
 use crate::records::marks::load_mark;
 use crate::records::tombstone::Tombstone;
-use crate::records::{atomic, copies, descriptor};
+use crate::records::{copies, descriptor, versions};
 use crate::repair::{losses, rebuild};
 use crate::replica::Replica;
 use crate::replica::consensus::new_core;
@@ -65,6 +65,17 @@ impl Store {
         let batch = txn.into_batch();
         engine.write(batch)?;
         Ok(())
+    }
+
+    /// The cluster version that an engine has recorded. It is below [`quorate_proto::CLUSTER_VERSION_MIN`] if an older release wrote it.
+    pub fn recorded_version(engine: &dyn Engine) -> Result<u16, StoreError> {
+        versions::load(engine)
+    }
+
+    /// Records the cluster version with which a store is to open. The caller makes it durable before the store sends anything.
+    pub fn record_version(engine: &mut dyn Engine, version: u16) -> Result<(), EngineError> {
+        let changes = vec![versions::record(version)];
+        engine.write(WriteBatch { changes }).map(drop)
     }
 
     /// The records with which [`LogSet::replace_lost`](quorate_storage::log::LogSet::replace_lost) must replace lost
@@ -146,7 +157,7 @@ impl Store {
             let mut store = Self {
                 requests: Requests::new(models, process, options.seed, identity.store, worker),
                 users: UserCopy::load(&*engine)?,
-                control: Control::new(machine, atomic::load(&*engine)?, copies::load(&*engine)?),
+                control: Control::new(machine, copies::load(&*engine)?),
                 services: Services::new(identity, first_id, first.map(|first| &first.services)),
                 worker_model: (services.slots)(start)?,
                 host: Host::new(

@@ -64,11 +64,12 @@ impl Store {
         self.host
             .peers
             .up(store, path, version, has_other_timing, times.mono_us);
-        if self.host.worker().is_first() {
+        if self.host.worker().is_first() || self.host.peers.has_worker_links(store) {
             self.users.ask(&mut self.host, store, times.mono_us);
-            self.control.tell_atomic(&mut self.host, store);
-        } else if self.host.peers.has_worker_links(store) {
-            self.users.ask(&mut self.host, store, times.mono_us);
+        }
+        // Until it is told, a store of the previous release that has just joined writes the keys of an MSET one by one.
+        if self.host.worker().is_first() && !self.host.understands(store, Feature::AlwaysAtomic) {
+            self.host.send((store, PeerMessage::Atomic(true)));
         }
         self.control.peer_connected(self.host.ticks());
         self.host.tell_health_to(store);
@@ -263,12 +264,10 @@ impl Store {
             PeerMessage::Survivors(survivors) => self.control.take_survivors(shards, times, from, survivors),
 
             // The driver has the connections, and takes these itself.
-            PeerMessage::Clients(_)
-            | PeerMessage::Circuit(_)
-            | PeerMessage::Sentinel(_)
-            | PeerMessage::SentinelReport(_) => {}
+            PeerMessage::Clients(_) | PeerMessage::Circuit(_) | PeerMessage::SentinelReport(_) => {}
             PeerMessage::Copies(copies) => self.control.take_copies(host, shards, from, copies)?,
-            PeerMessage::Atomic(is_on) => self.control.take_atomic(host, shards, from, is_on)?,
+            // A setting of the previous release.
+            PeerMessage::Atomic(_) => {}
             PeerMessage::FirstRegion(first) => host.actions.instruct(Instruction::FirstRegion(first)),
             PeerMessage::Recover(recovery) => host
                 .actions
@@ -295,7 +294,7 @@ impl Store {
             id: request.id,
         };
         let mut deadline = Deadline::of_forwarded(times.mono_us, request.timeout_ms, request.sender);
-        let would_overtake = self.returned.would_overtake(&self.host, from, &request);
+        let would_overtake = self.returned.would_overtake(from, &request);
         if let Some(answer) = self.archived_logs.read(&self.host, &self.shards, &request.body) {
             self.host.answer(waiter, Outcome::Done(answer));
             return Ok(());
@@ -344,18 +343,9 @@ impl Store {
             self.host.answer(waiter, Outcome::Busy);
             return Ok(());
         }
-        let client = match request.sender {
-            // A store's own request has no client.
-            Some(sender) => sender.client.map(|number| Client {
-                store: from,
-                number: Some(number),
-            }),
-            // An older release does not tell its clients apart.
-            None => Some(Client {
-                store: from,
-                number: None,
-            }),
-        };
+        // A store's own request has no client.
+        let client =
+            (request.sender.and_then(|sender| sender.client)).map(|number| Client { store: from, number });
         let request = ForLeader {
             replica_index,
             waiter,
@@ -385,8 +375,6 @@ impl Store {
             Unsent::Request(id) => self
                 .requests
                 .forward_progressed(&mut self.host, id, times.mono_us),
-            // An older release would take the time that is named below literally.
-            Unsent::Response(_) if !self.host.understands(to, Feature::Admission) => {}
             Unsent::Response(id) => {
                 // The request's timeout is no longer known here. Its node cuts this time down to it.
                 let deadline = Deadline::NEVER;

@@ -23,7 +23,6 @@ use crate::host::health::HealthStatus;
 use crate::model::rsm::{CONTROLLER, rows};
 use crate::pending::saturation::Saturation;
 use crate::records::descriptor::{self, Applied, Descriptor};
-use crate::records::versions::Phase;
 use crate::repair::rebuild::RebuildStatus;
 use crate::replica::Replica;
 use crate::replica::steps::is_settled;
@@ -340,17 +339,10 @@ impl Store {
         self.host.peers.version(store) >= Some(feature.since())
     }
 
-    /// Whether the store is new, and has neither learned the cluster's version nor met an older store. Every store
-    /// starts at the first version, so a missing feature is then expected in a moment, without an upgrade.
-    #[must_use]
-    pub fn awaits_version(&self) -> bool {
-        self.host.version.is_behind(Phase::Learning) && !self.host.peers.has_met_older()
-    }
-
     /// Whether this store supports a newer version than the cluster's, and it or a connected peer holds the upgrade.
     #[must_use]
     pub fn is_upgrade_held(&self) -> bool {
-        self.host.version.is_behind(Phase::Held)
+        self.host.version.is_held && self.version() < quorate_proto::CLUSTER_VERSION_MAX
     }
 
     /// What keeps an upgrade from being finished. `None` unless this worker leads the controller.
@@ -369,12 +361,6 @@ impl Store {
     #[must_use]
     pub fn copies(&self) -> quorate_proto::Copies {
         self.control.copies
-    }
-
-    /// Whether plain writes, deletes and flushes over several slots are to be atomic.
-    #[must_use]
-    pub fn is_atomic(&self) -> bool {
-        self.control.is_atomic() && self.knows(Feature::CrossShard)
     }
 
     /// This store's health.

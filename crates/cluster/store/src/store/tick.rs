@@ -1,6 +1,6 @@
 //! The store's periodic work: Raft ticks, timeouts, expiry, log compaction, and the timers of all other components.
 
-use quorate_proto::{Feature, Traffic, Unsplittable};
+use quorate_proto::{Traffic, Unsplittable};
 
 use super::Store;
 use super::worker_model::WorkerEvent;
@@ -136,11 +136,10 @@ impl Store {
     /// The periodic work that only the first worker does. Returns a request to read the users, if one is due.
     fn store_tick(&mut self, times: Times) -> Result<Option<ClientRequest>, StoreError> {
         self.control.version_tick(&mut self.host, &self.shards)?;
-        if self.awaits_coordinator() && self.host.knows(Feature::TrafficReports) {
+        if self.awaits_coordinator() {
             self.control.key_spaces.want(Unsplittable::Coordinator.into());
         }
         self.control.copies_tick(&mut self.host, &self.shards)?;
-        self.control.atomic_tick(&mut self.host, &self.shards)?;
         Ok(self.update_users(|store| {
             store
                 .users

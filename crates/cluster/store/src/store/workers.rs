@@ -36,8 +36,7 @@ impl Store {
                 disk: host.health.disk(),
                 replicas: self.control.replicas(),
                 copies: self.control.copies,
-                is_atomic: self.control.is_atomic(),
-                version_phase: host.version.phase,
+                is_version_held: host.version.is_held,
             };
             self.worker_sync.condition(host, condition);
             self.worker_sync.replicas(host, &self.shards);
@@ -81,9 +80,8 @@ impl Store {
                 host.version.note(condition.version);
                 if message.from == FIRST_WORKER {
                     host.health.adopt(condition.is_full, condition.disk);
-                    host.version.phase = condition.version_phase;
+                    host.version.is_held = condition.is_version_held;
                     self.control.copies = condition.copies;
-                    self.control.follow_atomic(condition.is_atomic);
                 }
                 host.team.note_condition(message.from, condition);
             }

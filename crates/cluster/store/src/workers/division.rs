@@ -114,7 +114,6 @@ impl Worker {
             | PeerMessage::HeartbeatAnswer(_)
             | PeerMessage::Clients(_)
             | PeerMessage::Circuit(_)
-            | PeerMessage::Sentinel(_)
             | PeerMessage::SentinelReport(_)
             | PeerMessage::Survivors(_)
             | PeerMessage::Atomic(_)

@@ -21,7 +21,6 @@ use crate::options::LeaseTiming;
 use crate::pending::waiters::FollowerRead;
 use crate::records::descriptor::{Applied, Descriptor};
 use crate::records::tombstone::Tombstone;
-use crate::records::versions::Phase;
 
 /// Ticks after which a [`Report`] is too old to be used in a heartbeat. Workers report twice as often.
 pub(crate) const REPORT_TICKS_MAX: u64 = 2 * HEARTBEAT_EVERY_TICKS;
@@ -103,8 +102,7 @@ pub(crate) struct Condition {
     pub(crate) is_full: bool,
     pub(crate) disk: DiskReport,
     pub(crate) replicas: Option<u8>,
-    pub(crate) is_atomic: bool,
-    pub(crate) version_phase: Phase,
+    pub(crate) is_version_held: bool,
     pub(crate) copies: quorate_proto::Copies,
 }
 

@@ -1,10 +1,8 @@
 //! Typed requests on the ordered key spaces, as gRPC clients make them.
 
 use quorate_acl::User;
-use quorate_proto::ordered::{LockOptions, LockWait, OrderedRead, OrderedWrite};
-use quorate_proto::{
-    ControlCommand, ControlQuery, Feature, ForwardBody, KeySpace, Op, Query, SafePointCommand,
-};
+use quorate_proto::ordered::{LockWait, OrderedRead, OrderedWrite};
+use quorate_proto::{ControlCommand, ControlQuery, ForwardBody, KeySpace, Op, Query, SafePointCommand};
 use quorate_store::rsm::CONTROLLER;
 use quorate_store::{ReadFrom, Target};
 
@@ -73,35 +71,6 @@ impl Call {
         }
     }
 
-    /// Adapts the call to a cluster of this version, by leaving out what only makes clients faster.
-    ///
-    /// # Errors
-    /// If it needs a newer version all the same.
-    pub fn adapt(&mut self, cluster_version: u16) -> Result<(), Failed> {
-        let needed = Feature::TikvTransactions;
-        if cluster_version >= needed.since() {
-            return Ok(());
-        }
-        match self {
-            Self::Write(OrderedWrite::Prewrite(prewrite)) => prewrite.options = LockOptions::default(),
-            Self::Write(OrderedWrite::CheckStatus(check)) => check.reader_ts = 0,
-            _ => {}
-        }
-        let what = match self {
-            Self::Read { read, .. } if read.feature() == needed => "reading commit timestamps",
-            Self::Write(write @ OrderedWrite::Prewrite(_)) if write.feature() == needed => "an assertion",
-            Self::Write(OrderedWrite::PessimisticRollbackRange { .. }) => {
-                "a pessimistic rollback without keys"
-            }
-            Self::LockWait(_) => "deadlock detection",
-            _ => return Ok(()),
-        };
-        let version = needed.since();
-        Err(Fault::Refused.because(format!(
-            "{what} needs cluster version {version}: upgrade all nodes"
-        )))
-    }
-
     /// Checks the size limits, before the call can take up space in a Raft log.
     ///
     /// # Errors
@@ -132,80 +101,5 @@ impl Call {
             Self::ChangeSafePoint(command) => command.into_body(),
         };
         Some((Target::Shard(CONTROLLER), body))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use quorate_proto::ordered::{Assertion, Change, CheckStatus, KeyRange, Mutation, Prewrite, ReadAt};
-
-    use super::*;
-
-    const NEW: u16 = Feature::TikvTransactions.since();
-
-    fn prewrite(assertion: Assertion) -> OrderedWrite {
-        OrderedWrite::Prewrite(Prewrite {
-            start_ts: 1,
-            primary: "k".into(),
-            ttl_ms: 1,
-            for_update_ts: 0,
-            options: LockOptions {
-                min_commit_ts: 2,
-                txn_size: 1,
-            },
-            mutations: vec![Mutation {
-                assertion,
-                ..Mutation::new("k", Change::Delete)
-            }],
-        })
-    }
-
-    #[test]
-    fn an_older_cluster_gets_locks_that_cannot_be_pushed() {
-        let push = OrderedWrite::CheckStatus(CheckStatus {
-            primary: "k".into(),
-            start_ts: 1,
-            current_ts: 3,
-            reader_ts: 2,
-            rolls_back_missing: false,
-            met_pessimistic_lock: false,
-        });
-        for mut call in [prewrite(Assertion::None), push].map(Call::Write) {
-            for (version, feature) in [(NEW, Feature::TikvTransactions), (NEW - 1, Feature::OrderedKeys)] {
-                call.adapt(version).unwrap();
-                assert!(matches!(&call, Call::Write(write) if write.feature() == feature));
-            }
-        }
-    }
-
-    #[test]
-    fn an_older_cluster_refuses_what_it_would_get_wrong() {
-        let at = ReadAt {
-            wants_commit_ts: true,
-            ..1.into()
-        };
-        let range = KeyRange::default();
-        for mut call in [
-            Call::Write(prewrite(Assertion::Exists)),
-            Call::Write(OrderedWrite::PessimisticRollbackRange {
-                start_ts: 1,
-                for_update_ts: 1,
-                range,
-            }),
-            Call::Read {
-                read: OrderedRead::Get { at, keys: Vec::new() },
-                from: ReadFrom::Leader,
-                bytes_max: None,
-            },
-            Call::LockWait(LockWait::new(1, [], None)),
-        ] {
-            call.adapt(NEW).unwrap();
-            assert!(
-                call.adapt(NEW - 1)
-                    .unwrap_err()
-                    .text
-                    .contains("needs cluster version 13")
-            );
-        }
     }
 }

@@ -68,8 +68,6 @@ pub(crate) fn check(user: &User, spec: &CommandSpec, args: &Args) -> Result<(), 
         "quorate" if args.is(1, "mode") && !args.is(2, "single") => return Ok(()),
         "quorate" if args.is(1, "mode") => (request.command, request.first_argument) = ("select", b"1"),
         "quorate" if args.is(1, "reads") => request.command = "readonly",
-        "quorate" if args.is(1, "atomic") && args.len() == 2 => request.command = "quorate|config",
-        "quorate" if args.is(1, "atomic") => request.command = "quorate|place",
         "quorate" if args.is(1, "archive") => request.command = "quorate|backup",
         "quorate" if args.is(1, "archives") || args.is(1, "holds") => request.command = "quorate|status",
         "quorate" if args.is(1, "etcd") => {

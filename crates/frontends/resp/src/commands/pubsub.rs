@@ -21,7 +21,7 @@ use super::cluster::shard_channels;
 use super::multi_step::fan_out::AllOk;
 use super::multi_step::outcomes::Outcomes;
 use super::table::CommandSpec;
-use super::{Handler, commands, data, permissions};
+use super::{Handler, commands, permissions};
 use crate::connection::{CommandContext, Part, PendingAction};
 use crate::failure::{self, Failure, Handled};
 use crate::wire::{Args, Writer};
@@ -343,9 +343,6 @@ pub(crate) fn is_subscribe(args: &Args) -> bool {
 
 /// `SUBSCRIBE channel [channel ...]`, PSUBSCRIBE and SSUBSCRIBE
 fn subscribe(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
-    if !ctx.node.has_queues() {
-        return data::unknown(ctx, args);
-    }
     let (command, kind) = kind_of(args);
     if kind == TopicKind::Sharded && ctx.is_nested() {
         return Err(Failure::Fixed(

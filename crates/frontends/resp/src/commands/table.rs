@@ -6,11 +6,9 @@ use std::sync::LazyLock;
 use quorate_model_redis::commands;
 use quorate_model_redis::commands::Spec;
 use quorate_model_redis::commands::spec::{Command, Index};
-use quorate_proto::Feature;
 
 use super::Handler;
 use crate::command_stats::CommandCounters;
-use crate::connection::NodeView;
 use crate::failure::{self, Failure, Text};
 use crate::latency::{Access, Class};
 use crate::wire::Args;
@@ -112,11 +110,10 @@ impl CommandSpec {
         self.writes || self.has_flag("write")
     }
 
-    /// Whether this request is served as a read, although the command is a write for permissions and CLIENT PAUSE. Older
-    /// releases would refuse it in a read-only transaction that also has a script.
+    /// Whether this request is served as a read, although the command is a write for permissions and CLIENT PAUSE.
     #[inline]
-    pub(crate) fn is_read_only_form(&self, args: &Args, node: &NodeView) -> bool {
-        self.only_reads.holds(args) && node.knows(Feature::ReadOnlyForms)
+    pub(crate) fn is_read_only_form(&self, args: &Args) -> bool {
+        self.only_reads.holds(args)
     }
 
     /// The counters of the command's calls.
@@ -199,8 +196,6 @@ pub(crate) fn resolve(args: &Args) -> Result<&'static CommandSpec, Text> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_model_redis::commands::spec::Route;
-    use quorate_proto::Feature;
 
     use super::*;
 
@@ -271,14 +266,18 @@ mod tests {
             );
         }
         for spec in commands::all() {
-            assert!(
-                spec.feature.since() >= Feature::DataTypes.since(),
-                "{} needs a feature",
+            assert_ne!(
+                spec.added,
+                commands::spec::Addition::First,
+                "{} names no addition",
                 spec.name
             );
-            // Only commands with `Route::Whole` are checked against the cluster's version.
-            let is_old = spec.feature.since() <= Feature::Queues.since();
-            assert!(is_old || matches!(spec.route, Route::Whole), "{}", spec.name);
+            // A replica that does not know a command would refuse it while the others run it.
+            assert!(
+                spec.added.version() <= quorate_proto::CLUSTER_VERSION_MIN,
+                "{} must be refused until the cluster has switched",
+                spec.name
+            );
         }
     }
 

@@ -18,7 +18,6 @@ use bytes::Bytes;
 use quorate_model_redis::commands::functions::Code;
 use quorate_model_redis::request::{Step, Watches, Work};
 use quorate_model_redis::{cross_shard, slot_of};
-use quorate_proto::Feature;
 use quorate_store::{ReadFrom, RouteMode};
 
 use super::scripts::{self, functions};
@@ -54,9 +53,6 @@ commands! {
     }
 }
 
-/// The reply to a command between MULTI and EXEC while the cluster's version has no transactions.
-const REFUSED: Failure =
-    Failure::Fixed("ERR transactions (MULTI) are not supported; the command was not run");
 const ABORTED: Failure = Failure::Fixed("EXECABORT Transaction discarded because of previous errors.");
 const AFTER_LOGIN: &str =
     "ERR in a transaction, commands on keys cannot follow a login as another user; send it before MULTI";
@@ -340,16 +336,7 @@ fn add_to_transaction(
     spec: Result<&'static CommandSpec, &Text>,
     args: &Args,
 ) -> Result<(), Text> {
-    ctx.node
-        .refuse_if_loading()
-        .map_err(|loading| loading.to_string())?;
-    if !ctx.node.knows(Feature::DataTypes) {
-        return Err(REFUSED.to_string().into());
-    }
     let spec = spec.map_err(Text::clone)?;
-    if let Some(failure) = spec.too_new(args, ctx.node.cluster_version) {
-        return Err(failure.text().to_vec());
-    }
     check_slot(ctx, spec, args)?;
     let queued = prepare_for_exec(ctx, spec, args)?;
     let changes_user = logs_in_as_other(spec, args, ctx.client().auth.user_name());
@@ -396,10 +383,10 @@ fn prepare_for_exec(
             Some(scripts::prepare_script(ctx, spec, args, loaded)?),
             Some(args.clone()),
         )
-    } else if (spec.is_for_node || is_cluster_select || covers_node) && ctx.node.has_queues() {
+    } else if spec.is_for_node || is_cluster_select || covers_node {
         (None, Some(args.clone()))
-    } else if data::is_known(spec, ctx) && !is_out_of_reach && !is_cluster_select {
-        (Some(data::step_of(spec, args, ctx.node)), None)
+    } else if spec.in_shard.is_some() && !is_out_of_reach {
+        (Some(data::step_of(spec, args)), None)
     } else {
         return Err(format!("ERR {} is not allowed in transactions", spec.name.to_uppercase()).into());
     };
@@ -418,10 +405,7 @@ fn check_slot(ctx: &CommandContext<'_>, spec: &CommandSpec, args: &Args) -> Resu
     if slots.any(|other| other != slot) {
         return Err(Failure::CrossSlot.to_string().into());
     }
-    let (node, writes) = (
-        ctx.node,
-        spec.may_write() && !spec.is_read_only_form(args, ctx.node),
-    );
+    let (node, writes) = (ctx.node, spec.may_write() && !spec.is_read_only_form(args));
     let Some(route) = node.route_of(slot) else {
         return Ok(());
     };
@@ -462,12 +446,6 @@ fn exec(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
         has_missed,
         ..
     } = std::mem::take(&mut state.watched);
-    if !ctx.node.knows(Feature::DataTypes) {
-        ctx.node.refuse_if_loading()?;
-        return Err(Failure::Fixed(
-            "EXECABORT transactions (MULTI) are not supported; nothing was run",
-        ));
-    }
     if transaction.is_aborted {
         return Err(ABORTED);
     }

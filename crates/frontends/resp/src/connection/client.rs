@@ -2,13 +2,12 @@
 //!
 //! The buffers and queues of its connection are not here. They are private to `ClientSession`.
 
-use quorate_proto::Feature;
 use quorate_store::RouteMode;
 
+use super::ClientContext;
 use super::auth::LoginState;
 use super::identity::Identity;
 use super::routing::Routing;
-use super::{ClientContext, NodeView};
 use crate::commands::diagnosis::DiagnosisState;
 use crate::commands::pubsub::Subscriptions;
 use crate::commands::scripts::code::ClientCode;
@@ -71,8 +70,10 @@ impl Client {
     }
 
     /// The CLIENT ID, if a script must report the keys that it reads in addition to the declared ones.
-    pub(crate) fn script_tracker(&self, node: &NodeView) -> Option<u64> {
-        (self.tracking.as_ref()?.records_reads() && node.knows(Feature::ScriptReads))
+    pub(crate) fn script_tracker(&self) -> Option<u64> {
+        self.tracking
+            .as_ref()?
+            .records_reads()
             .then_some(self.identity.number)
     }
 

@@ -71,7 +71,7 @@ impl<'a> CommandContext<'a> {
 
     /// Whether the command may use keys of several slots.
     pub(crate) fn allows_cross_shard(&self) -> bool {
-        self.routing().allows_cross_shard(self.node)
+        self.routing().allows_cross_shard()
     }
 
     /// The setting of CLIENT REPLY.

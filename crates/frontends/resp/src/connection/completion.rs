@@ -199,7 +199,6 @@ impl ClientSession {
                     Shape::FunctionStats => self.client.diagnosis.add_running_function(&mut answer),
                     _ => {}
                 }
-                let answer = shape.resolve_time(answer, ctx.wall_ms);
                 if matches!(answer, Answer::Reply(_) | Answer::Ordered(_))
                     && answer.bytes() > long::SLICE_BYTES
                 {

@@ -20,7 +20,7 @@ use crate::commands::client::pause::Pause;
 use crate::commands::cluster::leader_changes::Leaders;
 use crate::commands::cluster::sentinel::Sentinel;
 use crate::commands::diagnosis::Diagnosis;
-use crate::failure::{self, Failure, Handled, Text};
+use crate::failure::{self, Text};
 use crate::system::System;
 use crate::wire::Limits;
 
@@ -98,8 +98,6 @@ pub struct NodeView {
     pub access: Access,
     /// The value of `notify-keyspace-events`.
     pub key_events: KeyEvents,
-    /// Whether `MSET`, `DEL`, `UNLINK` and flushes over several slots go through the coordinator.
-    pub is_atomic: bool,
     /// The cache of scripts and functions.
     pub scripts: CodeCache,
     /// The state behind the SENTINEL commands.
@@ -182,9 +180,6 @@ pub struct NodeStats {
     pub memory_bytes: u64,
     /// Replicas that each shard of the cluster should have. `None` until the controller has reported it.
     pub replicas_wanted: Option<u8>,
-    /// Whether the store is new and expects the cluster to switch to the newest version soon, because it has met no
-    /// older node.
-    pub awaits_version: bool,
     /// A warning, if a command has lately run into a limit on its time or size.
     pub refusal: Option<String>,
     /// Whether the node supports a newer cluster version, which waits for an operator to finish the upgrade.
@@ -227,22 +222,6 @@ impl Default for ClientLimits {
 }
 
 impl NodeView {
-    /// Fails with LOADING while a new node waits for the cluster's version. Called before refusing a command that the version
-    /// lacks: a new cluster gets the newest version in a moment, so that refusal would be misleading.
-    pub(crate) fn refuse_if_loading(&self) -> Handled {
-        if self.stats.awaits_version {
-            return Err(Failure::Loading);
-        }
-        Ok(())
-    }
-
-    /// The error reply for a failure. CROSSSLOT becomes LOADING on a new node, which will soon run cross-shard commands.
-    pub(crate) fn error_text(&self, failure: Failure) -> Text {
-        let is_early = failure == Failure::CrossSlotExplained && self.stats.awaits_version;
-        let failure = if is_early { Failure::Loading } else { failure };
-        failure.to_string().into_bytes()
-    }
-
     /// The error `MOVED`, or another error if the leader's address is unknown.
     pub(crate) fn moved_error(&self, slot: u16, leader: StoreId, write: bool) -> Text {
         match self.store_info(leader) {
@@ -277,11 +256,6 @@ impl NodeView {
     #[inline]
     pub fn knows(&self, feature: Feature) -> bool {
         feature.since() <= self.cluster_version
-    }
-
-    /// Whether the cluster's version supports scripts, blocking commands and publish/subscribe.
-    pub(crate) fn has_queues(&self) -> bool {
-        self.knows(Feature::Queues)
     }
 
     /// The routes that commands on all keys cover: every shard in proxy mode, and in cluster mode those that this node

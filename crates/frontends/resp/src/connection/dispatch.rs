@@ -9,7 +9,6 @@
 
 use quorate_model_redis::commands::Compact;
 use quorate_model_redis::commands::spec::Route;
-use quorate_proto::Feature;
 use quorate_store::{ClientOutcome, Refusal};
 
 use super::flow_control::accounting::{FEW_ARGUMENTS, parsed_bytes};
@@ -27,7 +26,7 @@ use crate::commands::scripts::code;
 use crate::commands::table::{self, CommandSpec};
 use crate::commands::transactions::remainder::Element;
 use crate::commands::{data, pubsub, transactions};
-use crate::failure::{self, Failure, Handled};
+use crate::failure::{self, Handled};
 use crate::wire::{Args, ProtocolError};
 
 /// The most requests that one call of [`ClientSession::process`] makes. Between two calls the driver (the server's
@@ -95,8 +94,7 @@ impl ClientSession {
             if self.ended() {
                 return self.leave_turn();
             }
-            let is_restore =
-                |words: &Args| backup::is_permitted_restore(words, self.client.auth.login(), ctx.node);
+            let is_restore = |words: &Args| backup::is_permitted_restore(words, self.client.auth.login());
             match self.input.next(&ctx.node.config.wire, &is_restore) {
                 Ok(None) if !self.input.buffer().is_empty() && self.lacks_memory_for_rest() => {
                     if self.input.is_receiving("watch") {
@@ -249,7 +247,7 @@ impl ClientSession {
         let outcome = match spec {
             Ok(spec) => self
                 .dispatch(spec, args, ctx)
-                .map_err(|failure| ctx.node.error_text(failure)),
+                .map_err(|failure| failure.to_string().into_bytes()),
             Err(text) => Err(text),
         };
         self.replies.add_bytes(entry_id, args.wire_bytes());
@@ -282,7 +280,7 @@ impl ClientSession {
         {
             self.statistics.begin(spec.counters(), spec.class());
             if let Err(failure) = handler(&mut CommandContext::new(self, ctx), args) {
-                self.reply(|writer| writer.error(&ctx.node.error_text(failure)));
+                self.reply(|writer| writer.error(failure.to_string().as_bytes()));
             }
         }
         true
@@ -344,15 +342,6 @@ impl ClientSession {
         } else if self.audits.is_queued {
             self.audits
                 .end_transaction(&self.client, spec.name, self.reply_start());
-        }
-        if self.client.routing.database > 0
-            && !ctx.node.knows(Feature::Databases)
-            && !spec.has_flag("loading")
-        {
-            return Err(Failure::Fixed(
-                "LOADING the cluster does not have this database yet; retry in a moment if the cluster is new, and \
-                 otherwise upgrade all nodes",
-            ));
         }
         if self.client.tracking.is_some() {
             return self.run_tracked(spec, args, ctx);

@@ -74,13 +74,8 @@ impl Envelope {
 
     /// Encodes a typed request for the store.
     #[inline]
-    pub(crate) fn encode(
-        mut self,
-        request: Request,
-        destination: Destination,
-        cluster_version: u16,
-    ) -> ClientRequest {
-        let (body, may_redirect) = wire::encode(request, destination, self.stream, cluster_version);
+    pub(crate) fn encode(mut self, request: Request, destination: Destination) -> ClientRequest {
+        let (body, may_redirect) = wire::encode(request, destination, self.stream);
         if !may_redirect {
             self.mode = RouteMode::Proxy;
         }

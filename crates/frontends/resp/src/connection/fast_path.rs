@@ -86,7 +86,7 @@ impl ClientSession {
             && let Some((store, times, footprint)) = self.fast_path(ctx, slot, Access::Read)
             && let Some(answer) = store.read(times, footprint.stream(stream), slot, query)
         {
-            let (bytes, answer) = (answer.bytes(), shape.resolve_time(answer, ctx.wall_ms));
+            let bytes = answer.bytes();
             if self.replies.is_empty() {
                 shape.put(answer, protocol, &mut self.output);
                 self.replies.bypassed = self.replies.bypassed.wrapping_add(1);

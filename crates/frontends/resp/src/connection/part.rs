@@ -51,9 +51,9 @@ impl Part {
 
     /// Routes and encodes a request that the node makes on its own for the connection `stream`, whatever the client's mode.
     pub(crate) fn routed(request: Request, node: &NodeView, stream: u64) -> Self {
-        let conditions = Conditions::new(node.cluster_version, Allowed::Any);
+        let conditions = Conditions::new(Allowed::Any);
         let destination = router::route(&request, node, conditions).expect("any destination is allowed");
-        let (body, _) = wire::encode(request, destination, stream, node.cluster_version);
+        let (body, _) = wire::encode(request, destination, stream);
         Self::to_slot(destination.slot(), body)
     }
 

@@ -38,7 +38,6 @@ pub(crate) enum Entry {
         shape: Shape,
         /// The protocol when the command arrived.
         protocol: Protocol,
-        /// The answer after [`Shape::resolve_time`].
         answer: Answer,
     },
     /// An encoded reply that waits for earlier ones.

@@ -1,7 +1,6 @@
 //! A connection's routing settings: the selected database, which replicas may serve reads, and whether the node
 //! forwards commands for other leaders (proxy mode) or answers MOVED (cluster mode).
 
-use quorate_proto::Feature;
 use quorate_store::{ReadFrom, RouteMode};
 
 use super::NodeView;
@@ -71,7 +70,7 @@ impl Routing {
 
     /// Whether commands may use keys of several slots.
     #[inline]
-    pub(crate) fn allows_cross_shard(&self, node: &NodeView) -> bool {
-        node.knows(Feature::CrossShard) && (self.mode == RouteMode::Proxy || self.is_direct)
+    pub(crate) fn allows_cross_shard(&self) -> bool {
+        self.mode == RouteMode::Proxy || self.is_direct
     }
 }

@@ -58,8 +58,8 @@ impl ClientSession {
     pub(crate) fn pipeline_rules(&self, ctx: &ClientContext<'_>) -> Rules {
         Rules {
             order: self.pipeline_order(ctx),
-            allows_cross_shard: self.client.routing.allows_cross_shard(ctx.node),
-            cluster_version: ctx.node.cluster_version,
+            allows_cross_shard: self.client.routing.allows_cross_shard(),
+            keeps_order_in_shards: ctx.node.knows(quorate_proto::Feature::OrderInShards),
             is_tracking: self.client.tracking.is_some(),
         }
     }

@@ -58,7 +58,7 @@ impl ClientSession {
                 .pipeline
                 .is_free(&self.replies, self.replies.next(), footprint)
         {
-            let read = envelope.encode(request, destination, rules.cluster_version);
+            let read = envelope.encode(request, destination);
             if !matches!(&read.body, ForwardBody::Read(query) if self.try_fast_read(ctx, slot, query, shape))
             {
                 let entry_id = self.await_answer(slot, access, shape);
@@ -69,8 +69,7 @@ impl ClientSession {
         }
         let entry_id = self.await_answer(slot, access, shape);
         if self.pipeline.try_pass(&mut self.replies, entry_id, footprint) {
-            ctx.requests
-                .push(envelope.encode(request, destination, rules.cluster_version));
+            ctx.requests.push(envelope.encode(request, destination));
         } else {
             self.send_in_order(
                 ctx,
@@ -134,17 +133,13 @@ impl ClientSession {
     /// The destination of a new request, or CROSSSLOT.
     #[inline]
     pub(crate) fn route(&self, ctx: &ClientContext<'_>, request: &Request) -> Result<Destination, Failure> {
-        let allowed = if self.client.routing.allows_cross_shard(ctx.node) {
+        let allowed = if self.client.routing.allows_cross_shard() {
             Allowed::Any
         } else {
             Allowed::OneSlot
         };
-        router::route(
-            request,
-            ctx.node,
-            Conditions::new(ctx.node.cluster_version, allowed),
-        )
-        .map_err(|_| Failure::cross_slot(self.client.routing.mode))
+        router::route(request, ctx.node, Conditions::new(allowed))
+            .map_err(|_| Failure::cross_slot(self.client.routing.mode))
     }
 
     /// A pseudo-random number that differs for each command.
@@ -205,10 +200,10 @@ impl ClientSession {
         }
         // ONCE STATUS shows the stored answer of the compact operation, whereas a gathered command stores its reply.
         let has_same_answer = envelope.session.is_none() || access.writes() && spec.form == Form::Plain;
-        let payload = if has_same_answer && ctx.node.knows(Feature::GatheredPipelines) {
+        let payload = if has_same_answer {
             let work = Work::Compact {
                 body: Box::new(body),
-                command: data::step_of(spec, args, ctx.node),
+                command: data::step_of(spec, args),
             };
             Payload::Typed(self.request(ctx, 0, work), Destination::Shard(slot))
         } else {

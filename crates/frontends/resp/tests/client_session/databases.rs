@@ -1,16 +1,13 @@
 //! Commands that move data between databases are refused where the cluster cannot run them.
 
-use quorate_proto::{Feature, Unsplittable};
+use quorate_proto::Unsplittable;
 
 use super::harness;
 
-/// The shard of slot 0 may have forgotten that database 3 has left, so it is not asked.
 #[test]
 fn a_node_refuses_what_cannot_go_between_databases() {
     for (line, refusal) in [
-        ("MOVE k 3", Some("of its own")),
-        ("COPY k l REPLACE DB 3", Some("of its own")),
-        ("SWAPDB 3 2", Some("of its own")),
+        ("MOVE k 3", None),
         ("SWAPDB 0 2", Some("so it cannot be swapped")),
         ("SWAPDB 3 3", None),
         ("MOVE k 2", None),
@@ -18,7 +15,6 @@ fn a_node_refuses_what_cannot_go_between_databases() {
         ("COPY k l", None),
     ] {
         let (mut node, mut store) = harness();
-        node.view.cluster_version = Feature::CrossShard.since();
         let mut own = node.view.routes[1].clone();
         own.span = Unsplittable::Database(3).span();
         node.view.regions.push(own);

@@ -1,14 +1,13 @@
 //! Transactions with commands that run on the node: what cannot be compared with Redis.
 
-use quorate_proto::{Answer, CLUSTER_VERSION_MAX, Reply, Topic, TopicKind};
+use quorate_proto::{Answer, Reply, Topic, TopicKind};
 use quorate_resp::{ClientSession, Message};
 use quorate_store::{ClientOutcome, Refusal, RouteMode};
 
 use crate::client_support::{FakeStore, Harness, view};
 
 fn connect() -> (Harness, FakeStore) {
-    let mut view = view(&super::SHARDS);
-    view.cluster_version = CLUSTER_VERSION_MAX;
+    let view = view(&super::SHARDS);
     let store = FakeStore::new(view.routes.clone());
     (Harness::new(view, 1), store)
 }

@@ -257,7 +257,6 @@ fn outcomes_have_their_error_texts() {
 #[test]
 fn the_time_left_goes_by_the_clock_that_ends_the_key() {
     let (mut node, mut store) = harness();
-    node.view.cluster_version = quorate_proto::CLUSTER_VERSION_MAX;
     node.ask(&mut store, "SET k v EX 10");
     let leader_ms = node.wall_ms;
     node.wall_ms -= 60_000;

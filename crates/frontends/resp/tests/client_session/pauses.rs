@@ -1,6 +1,5 @@
 //! CLIENT PAUSE in a session.
 
-use quorate_proto::CLUSTER_VERSION_MAX;
 use quorate_resp::Pause;
 
 use crate::client_support::{FakeStore, Harness, view};
@@ -21,7 +20,6 @@ fn a_pause_holds_back_what_redis_holds_back() {
         (false, "MULTI\r\nSET k 1\r\nEXEC", true),
     ] {
         let mut view = view(&[0]);
-        view.cluster_version = CLUSTER_VERSION_MAX;
         view.pause = Some(Pause {
             until_us: 1,
             stops_reads,
@@ -39,15 +37,6 @@ fn a_pause_holds_back_what_redis_holds_back() {
             "{commands}"
         );
     }
-}
-
-#[test]
-fn older_nodes_are_not_sent_a_pause() {
-    let mut view = view(&[0]);
-    view.cluster_version = 12;
-    let mut client = Harness::new(view, 1);
-    client.line("CLIENT PAUSE 10");
-    assert!(client.output().contains("needs version 13"));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The parts of MULTI and EXEC that cannot be compared with Redis: limits, failures, slots and ONCE.
 
-use quorate_proto::{CLUSTER_VERSION_MAX, ForwardBody};
+use quorate_proto::ForwardBody;
 use quorate_store::{ClientOutcome, Refusal};
 use quorate_testing::resp::encode;
 
@@ -10,7 +10,6 @@ const ONCE: &str = "ONCE 018bcfe568000000000000000000002a";
 
 fn connect() -> (Harness, FakeStore) {
     let mut view = view(&[0]);
-    view.cluster_version = CLUSTER_VERSION_MAX;
     view.config.wire.frame_bytes_max = 64 << 10;
     let store = FakeStore::new(view.routes.clone());
     (Harness::new(view, 1), store)
@@ -91,7 +90,6 @@ fn a_key_that_is_watched_again_counts_once_and_keeps_its_first_mark() {
 #[test]
 fn no_more_keys_are_watched_than_a_leader_keeps() {
     let (mut client, _) = connect();
-    client.view.cluster_version = quorate_proto::CLUSTER_VERSION_MAX;
     client.view.config = Default::default();
     let keys = Vec::from_iter((0..1 << 16).map(|number| format!("k{number}")));
     for name in [&b"WATCHMARK"[..], b"WATCH"] {
@@ -110,9 +108,6 @@ fn no_more_keys_are_watched_than_a_leader_keeps() {
 #[test]
 fn a_mark_guards_a_transaction_of_another_connection() {
     let ((mut client, mut store), (mut other, _)) = (connect(), connect());
-    client.view.cluster_version = 7;
-    assert!(client.ask(&mut store, "WATCHMARK k").contains("needs version 8"));
-    client.view.cluster_version = 8;
     let reply = client.ask(&mut store, "SELECT 1\r\nSET k v\r\nWATCHMARK k");
     let guard = format!("IFUNCHANGED k {}", reply.lines().last().unwrap());
     assert!(other.ask(&mut store, &guard).contains("without MULTI"));
@@ -152,14 +147,6 @@ fn nothing_runs_unguarded_after_a_watch_has_failed() {
             _ => exec_runs_nothing(&mut client, "a WATCH has failed"),
         }
     }
-}
-
-#[test]
-fn keys_of_two_slots_are_refused_with_the_way_out() {
-    let (mut client, _) = connect();
-    client.view.cluster_version = 9;
-    client.line("MULTI\r\nSET a 1\r\nSET b 2");
-    exec_runs_nothing(&mut client, "{tag}");
 }
 
 #[test]

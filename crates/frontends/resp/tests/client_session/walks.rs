@@ -275,7 +275,6 @@ fn a_node_that_has_lost_a_shard_says_so_after_any_pause() {
 #[test]
 fn wait_asks_also_the_shards_that_are_no_longer_led_here() {
     let (mut node, _) = in_cluster_mode(0);
-    node.view.cluster_version = quorate_proto::CLUSTER_VERSION_MAX;
     node.line("WAIT 2 0");
     let requests = node.take();
     assert_eq!(requests.len(), SHARDS.len());
@@ -357,7 +356,6 @@ fn walks_fail_without_shards_and_without_progress() {
 #[test]
 fn a_listing_whose_view_is_lost_begins_anew() {
     let (mut node, mut store) = harness();
-    node.view.cluster_version = quorate_proto::CLUSTER_VERSION_MAX;
     node.ask(&mut store, "SELECT 1");
     fill(&mut node, &mut store, 5);
     for (losses, reply) in [(3, ":5"), (4, "-CLUSTERDOWN")] {

@@ -78,7 +78,6 @@ impl Pair {
         peer.ask(b"FLUSHALL\r\n");
         let id = String::from_utf8(peer.ask(b"CLIENT ID\r\n")).unwrap();
         let mut view = view(&[0]);
-        view.cluster_version = quorate_proto::CLUSTER_VERSION_MAX;
         view.config.wire.frame_bytes_max = 600 << 20;
         let store = FakeStore::new(view.routes.clone());
         let ours = Harness::new(view, id[1..].trim_end().parse().unwrap());

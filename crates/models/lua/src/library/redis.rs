@@ -1,7 +1,7 @@
 //! The `redis` library: `redis.call`, and the script's other access to the server.
 
 use bytes::Bytes;
-use quorate_proto::{RedisVersion, Resp, double};
+use quorate_proto::{REDIS_VERSION, Resp, double};
 
 use crate::budget::MemoryCharge;
 use crate::convert::{push_reply, push_tagged};
@@ -56,16 +56,19 @@ pub(super) fn open(stack: &mut Stack<'_>, library: i32) -> Done {
     )
 }
 
-pub(crate) fn set_version(stack: &mut Stack<'_>, version: RedisVersion) -> Done {
+pub(crate) fn set_version(stack: &mut Stack<'_>) -> Done {
     let globals = stack.push_slot(Slot::Globals)?;
     stack.get_field(globals, "redis")?;
     let library = sandbox::contents(stack, stack.top())?;
-    let number = u32::from_be_bytes([0, version.0, version.1, version.2]);
+    let number = REDIS_VERSION
+        .split('.')
+        .flat_map(str::parse::<u32>)
+        .fold(0, |number, part| number << 8 | part);
     stack.set_field(library, "REDIS_VERSION_NUM", |stack| {
         stack.push_number(number.into())
     })?;
     stack.set_field(library, "REDIS_VERSION", |stack| {
-        stack.push_text(version.to_string().as_bytes())
+        stack.push_text(REDIS_VERSION.as_bytes())
     })
 }
 

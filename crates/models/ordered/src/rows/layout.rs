@@ -5,12 +5,10 @@ use bytes::Buf;
 use quorate_model_common::Space;
 use quorate_model_common::layout::{HEADER_BYTES, malformed};
 use quorate_model_common::txn::Order;
-use quorate_proto::Feature;
 use quorate_proto::ordered::{Column, KEY_BYTES_MAX};
 use quorate_storage::engine::{EngineError, Pair, View};
 
 use super::key::{decode_key, encoded_len, put_encoded};
-use super::record::Head;
 use crate::Shard;
 
 /// The first byte of every row of this model.
@@ -64,13 +62,6 @@ pub fn is_row_body(body: &[u8]) -> bool {
 pub fn key_of_row(row: &[u8]) -> Option<Vec<u8>> {
     let family = Family::ALL.get(usize::from(*row.get(HEADER_BYTES)?))?;
     family.key_of(row).ok()
-}
-
-/// The feature that has introduced a row like this one, if it is newer than the ordered key spaces themselves.
-#[must_use]
-pub fn feature_of_pair(key: &[u8], value: &[u8]) -> Option<Feature> {
-    let is_head = key.first() == Some(&KIND) && key.get(HEADER_BYTES) == Some(&(Family::Head as u8));
-    (is_head && Head::has_lock_options(value)).then_some(Feature::TikvTransactions)
 }
 
 impl Family {

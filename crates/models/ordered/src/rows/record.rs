@@ -68,11 +68,6 @@ pub(crate) struct Marks {
 }
 
 impl Head {
-    /// Whether an encoded head has a lock with options.
-    pub(crate) fn has_lock_options(row: &[u8]) -> bool {
-        row.starts_with(&[1, WITH_OPTIONS])
-    }
-
     pub(crate) fn has_value(&self) -> bool {
         self.version
             .as_ref()
@@ -226,7 +221,7 @@ impl Record for Value {
     }
 }
 
-/// Default options take no bytes, so that nodes without `Feature::TikvTransactions` can read the lock.
+/// Default options take no bytes, as in the locks of releases that had none.
 impl Record for LockOptions {
     fn put(&self, out: &mut Vec<u8>) {
         if *self != Self::default() {

@@ -17,20 +17,20 @@ commands! {
     /// Sets or clears the bit at offset in the string value stored at key
     "setbit" "key offset:int value:int" => set {
         arity: 4, flags: "write denyoom", keys: &[key(1, "RW access update")], order: Plain,
-        feature: Databases, since: "2.2.0", complexity: "O(1)",
+        added: Databases, since: "2.2.0", complexity: "O(1)",
     }
 
     /// Perform bitwise operations between strings
     "bitop" "operation(AND | OR | XOR | NOT | DIFF@8.2.0 | DIFF1@8.2.0 | ANDOR@8.2.0 | ONE@8.2.0) destkey:key key#1..." => combine {
         arity: -4, flags: "write denyoom", keys: &[key(2, "OW update"), keys_from(3, "RO access")], order: Plain,
         later_options: &[(Redis8Behavior, |args| Operation::parse(args).is_some_and(Operation::is_later))],
-        feature: Databases, since: "2.6.0", complexity: "O(N)",
+        added: Databases, since: "2.6.0", complexity: "O(N)",
     }
 
     /// Returns the bit value at offset in the string value stored at key
     "getbit" "key offset:int" => get {
         arity: 3, flags: "readonly fast", keys: &[key(1, "RO access")],
-        feature: Databases, since: "2.2.0", complexity: "O(1)",
+        added: Databases, since: "2.2.0", complexity: "O(1)",
     }
 }
 

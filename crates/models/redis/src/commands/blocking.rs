@@ -21,7 +21,7 @@ commands! {
         arity: -3, flags: "write blocking", keys: &[key_range(1, -2, 1, "RW access delete")], frees: Always,
         order: Plain,
         corrections: &[LongElements],
-        feature: Queues, since: "2.0.0",
+        added: Queues, since: "2.0.0",
         complexity: "O(N+M), N being the number of keys and M that of the elements returned",
     }
 
@@ -30,7 +30,7 @@ commands! {
         arity: -3, flags: "write blocking", keys: &[key_range(1, -2, 1, "RW access delete")], frees: Always,
         order: Plain,
         corrections: &[LongElements],
-        feature: Queues, since: "2.0.0",
+        added: Queues, since: "2.0.0",
         complexity: "O(N+M), N being the number of keys and M that of the elements returned",
     }
 
@@ -39,7 +39,7 @@ commands! {
         arity: 6, flags: "write denyoom blocking", keys: &[key(1, "RW access delete"), key(2, "RW insert")],
         order: Announces,
         corrections: &[LongElements],
-        feature: Queues, since: "6.2.0", complexity: "O(1)",
+        added: Queues, since: "6.2.0", complexity: "O(1)",
     }
 
     /// Pop an element from a list, push it to another list and return it; or block until one is available
@@ -47,7 +47,7 @@ commands! {
         arity: 4, flags: "write denyoom blocking", keys: &[key(1, "RW access delete"), key(2, "RW insert")],
         order: Announces,
         corrections: &[LongElements],
-        feature: Queues, since: "2.2.0", complexity: "O(1)",
+        added: Queues, since: "2.2.0", complexity: "O(1)",
     }
 
     /// Pop elements from a list, or block until one is available
@@ -55,7 +55,7 @@ commands! {
         arity: -5, flags: "write blocking movablekeys", keys: &[counted(2, "RW access delete")], frees: Always,
         order: Plain,
         corrections: &[LongElements],
-        feature: Queues, since: "7.0.0",
+        added: Queues, since: "7.0.0",
         complexity: "O(N+M), N being the number of keys and M that of the elements returned",
     }
 
@@ -63,7 +63,7 @@ commands! {
     "bzpopmin" "key... timeout:float" => pop_member {
         arity: -3, flags: "write blocking fast", group: "sorted-set", acl: "sortedset",
         keys: &[key_range(1, -2, 1, "RW access delete")], frees: Always, corrections: &[Corrections, LongElements], order: Plain,
-        feature: Queues, since: "5.0.0",
+        added: Queues, since: "5.0.0",
         complexity: "O(N+M), N being the number of keys and M that of the elements returned",
     }
 
@@ -72,7 +72,7 @@ commands! {
     "bzpopmax" "key... timeout:float" => pop_member {
         arity: -3, flags: "write blocking fast", group: "sorted-set", acl: "sortedset",
         keys: &[key_range(1, -2, 1, "RW access delete")], frees: Always, corrections: &[Corrections, LongElements], order: Plain,
-        feature: Queues, since: "5.0.0",
+        added: Queues, since: "5.0.0",
         complexity: "O(N+M), N being the number of keys and M that of the elements returned",
     }
 
@@ -80,7 +80,7 @@ commands! {
     "bzmpop" "timeout:float numkeys:int key... where(MIN | MAX) [COUNT count:int]" => pop_members {
         arity: -5, flags: "write blocking movablekeys", group: "sorted-set", acl: "sortedset",
         keys: &[counted(2, "RW access delete")], frees: Always, corrections: &[Corrections, LongElements], order: Plain,
-        feature: Queues, since: "7.0.0",
+        added: Queues, since: "7.0.0",
         complexity: "O(N+M), N being the number of keys and M that of the elements returned",
     }
 }

@@ -14,7 +14,7 @@ use crate::keys::Keys;
 use crate::text::integer;
 
 commands! {
-    for Function { feature: ReadOnlyScripts, is_common_to_databases: true }
+    for Function { added: ReadOnlyScripts, is_common_to_databases: true }
 
     /// Confirm cached scripts
     ConfirmScripts => confirm_scripts {

@@ -15,19 +15,19 @@ commands! {
     "delex" "key [condition(IFEQ ifeq-value | IFNE ifne-value | IFDEQ ifdeq-digest | IFDNE ifdne-digest)]" => delete_if {
         arity: -2, flags: "write fast", keys: &[key(1, "RW delete variable_flags")], frees: Always,
         key_flags: Some(|args| if args.count() > 2 { "RW access delete" } else { "RM delete" }), order: Plain,
-        feature: NewerCommands, since: "8.4.0", complexity: "O(N), N being the length of the value",
+        added: NewerCommands, since: "8.4.0", complexity: "O(N), N being the length of the value",
     }
 
     /// Delete a key if it holds the given value
     "delifeq" "key value" => delete_if_equal {
         arity: 3, flags: "write fast", keys: &[key(1, "RM delete")], frees: Always, order: Plain,
-        feature: NewerCommands, since: "9.0.0", complexity: "O(N), N being the length of the value",
+        added: NewerCommands, since: "9.0.0", complexity: "O(N), N being the length of the value",
     }
 
     /// Get the digest of a string, as IFDEQ and IFDNE compare it
     "digest" "key" => get_digest {
         arity: 2, flags: "readonly fast", keys: &[key(1, "RO access")],
-        feature: NewerCommands, since: "8.4.0", complexity: "O(N), N being the length of the value",
+        added: NewerCommands, since: "8.4.0", complexity: "O(N), N being the length of the value",
     }
 }
 

@@ -10,27 +10,27 @@ commands! {
 
     /// ECHO in a transaction or a script
     "echo" => echo {
-        arity: 2, feature: Databases,
+        arity: 2, added: Databases,
     }
 
     /// INFO in a transaction
     NodeText => node_text {
-        arity: 2, feature: CrossShard,
+        arity: 2, added: CrossShard,
     }
 
     /// PING in a transaction or a script
     "ping" => ping {
-        arity: -1, feature: Databases,
+        arity: -1, added: Databases,
     }
 
     /// TIME in a transaction or a script
     "time" => time {
-        arity: 1, feature: CrossShard,
+        arity: 1, added: CrossShard,
     }
 
     /// UNWATCH in a transaction
     "unwatch" => unwatch {
-        arity: 1, feature: Databases,
+        arity: 1, added: Databases,
     }
 }
 

@@ -1,7 +1,7 @@
 //! Versioning for commands whose behavior had to change.
 //!
-//! Logs contain the earlier revisions of such a command, which must keep doing what they did: in a replay, and
-//! next to replicas of an older release. That includes their replies, which sessions store. So a node requests
+//! Logs contain the earlier revisions of such a command, which must keep doing what they did: in the replay of
+//! a log or an archive. That includes their replies, which sessions store. So a node requests
 //! a later [`Revision`] by a mark after the command's name, which clients cannot send.
 //!
 //! | revision | what its commands do differently from the one before |
@@ -15,17 +15,18 @@
 //! Each revision also refuses the options that were added after it.
 
 use bytes::Bytes;
-use quorate_proto::Feature;
+
+use super::spec::Addition;
 
 pub(super) use crate::keys::Revision;
 
-/// The revisions that have a mark, each with the feature that a cluster needs to run it.
-pub(super) const MARKS: [(Revision, &[u8], Feature); 5] = [
-    (Revision::Corrected, b" 2", Feature::Corrections),
-    (Revision::Redis8, b" 3", Feature::Redis8Behavior),
-    (Revision::Extended, b" 4", Feature::ValkeyOptions),
-    (Revision::LongElements, b" 5", Feature::LongElements),
-    (Revision::Redis88, b" 6", Feature::Redis88Results),
+/// The revisions that have a mark, each with the addition that brought it.
+pub(super) const MARKS: [(Revision, &[u8], Addition); 5] = [
+    (Revision::Corrected, b" 2", Addition::Corrections),
+    (Revision::Redis8, b" 3", Addition::Redis8Behavior),
+    (Revision::Extended, b" 4", Addition::ValkeyOptions),
+    (Revision::LongElements, b" 5", Addition::LongElements),
+    (Revision::Redis88, b" 6", Addition::Redis88Results),
 ];
 
 /// Splits a name into the one that the client has sent, and the revision that its mark requests.

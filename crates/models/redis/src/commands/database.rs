@@ -16,24 +16,24 @@ commands! {
         arity: -1, flags: "write", tips: "request_policy:all_shards response_policy:all_succeeded", route: FlushShards,
         frees: Always, alone: true, is_audited: true, order: Plain, replaces_databases: true,
         reach: Some(|_| Reach::OwnDatabase),
-        feature: Databases, since: "1.0.0", complexity: "O(S), S being the number of shards",
+        added: Databases, since: "1.0.0", complexity: "O(S), S being the number of shards",
     }
 
     /// FLUSHALL at the coordinator
     "flushall" => flush_all {
-        arity: -1, flags: "write", frees: Always, is_inner: true, feature: CrossShard, order: Plain,
+        arity: -1, flags: "write", frees: Always, is_inner: true, added: CrossShard, order: Plain,
         replaces_databases: true, reach: Some(|_| Reach::Everything),
     }
 
     /// FLUSHALL of a node that sees to the databases with shards of their own
     FlushTheRest => flush_the_rest {
-        arity: 2, flags: "write", frees: Always, feature: CrossShard, order: Plain, replaces_databases: true,
+        arity: 2, flags: "write", frees: Always, added: CrossShard, order: Plain, replaces_databases: true,
         is_common_to_databases: true,
     }
 
     /// SELECT in a transaction or a script
     "select" => select {
-        arity: 2, databases: Some(|_| 1..2), is_inner: true, feature: CrossShard, reach: Some(|_| Reach::Everything),
+        arity: 2, databases: Some(|_| 1..2), is_inner: true, added: CrossShard, reach: Some(|_| Reach::Everything),
     }
 
     /// Swaps two Redis databases
@@ -41,7 +41,7 @@ commands! {
         // SWAPDB never swaps database 0, and the other databases are in one shard.
         arity: 3, flags: "write fast", route: ToDatabases, databases: Some(|_| 1..3), is_audited: true,
         order: Announces, replaces_databases: true, is_common_to_databases: true, reach: Some(|_| Reach::Database(1)),
-        feature: Databases, since: "4.0.0",
+        added: Databases, since: "4.0.0",
         complexity: "O(N) where N is the count of clients watching or blocking on keys from both databases.",
     }
 
@@ -49,7 +49,7 @@ commands! {
     "move" "key db:int" => move_key {
         arity: 3, flags: "write fast", group: "generic", acl: "keyspace", keys: &[key(1, "RW access update")],
         databases: Some(|_| 2..3), order: Announces, reach: Some(|words| Reach::into_database(words, 2)),
-        feature: Databases, since: "1.0.0", complexity: "O(1)",
+        added: Databases, since: "1.0.0", complexity: "O(1)",
     }
 }
 
@@ -85,7 +85,7 @@ fn check_all_in_view(keys: &Keys<'_, '_>) -> Result<(), Failure> {
 }
 
 fn check_reachable(keys: &Keys<'_, '_>, one: u8, other: u8) -> Done {
-    if one != other && !keys.reaches_dedicated && !keys.databases()?.has_all([one, other]) {
+    if one != other && !keys.spans_shards && !keys.databases()?.has_all([one, other]) {
         return Err(DEDICATED.into());
     }
     Ok(())
@@ -105,7 +105,7 @@ fn select(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
 fn flush_all(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     check_flush(args)?;
     check_all_in_view(keys)?;
-    if !keys.reaches_dedicated {
+    if !keys.spans_shards {
         return flush_all_but(keys, 0, reply);
     }
     // Goes on after a miss, so that one pass finds those of all databases.

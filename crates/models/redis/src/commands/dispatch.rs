@@ -6,9 +6,10 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use quorate_proto::{Answer, Feature, ReplyWriter, Run};
+use quorate_proto::{Answer, ReplyWriter, Run};
 
 use super::corrected::{MARKS, Revision};
+use super::spec::Addition;
 use super::spec::Reach;
 use super::{Args, Done, Failure, Stop, find, limits, table, unmark, unmarked};
 use crate::keys::Keys;
@@ -128,15 +129,9 @@ pub fn run(keys: &mut Keys<'_, '_>, args: &[Bytes], reply: &mut ReplyWriter) -> 
     Ok(())
 }
 
-/// The error for a script's command, corrected or not, that a node would not have taken from a client: it needs a later
-/// cluster version, or its arguments are too long.
-pub(crate) fn refusal_for_script(args: &[Bytes], cluster_version: u16) -> Option<Failure> {
-    let spec = find(unmarked(args.first()?))?;
-    // Scripts could list keys and ask for the time before transactions could, so those commands are exempt.
-    let too_new = Some(spec)
-        .filter(|spec| spec.feature != Feature::CrossShard)
-        .and_then(|spec| spec.too_new(&Args(args), cluster_version));
-    too_new.or_else(|| limits::check_script_arguments(spec, args).err())
+/// The error for a script's command, corrected or not, whose arguments a node would not have taken from a client.
+pub(crate) fn refusal_for_script(args: &[Bytes]) -> Option<Failure> {
+    limits::check_script_arguments(find(unmarked(args.first()?))?, args).err()
 }
 
 /// The arguments of a command that are database numbers.
@@ -158,14 +153,11 @@ pub(crate) fn pair_of_databases(selected: u8, args: &[Bytes]) -> Option<[u8; 2]>
     (pair[0] != pair[1] && pair.iter().all(|database| (1..DATABASES).contains(database))).then_some(pair)
 }
 
-/// The newest feature that any of these commands needs.
-#[must_use]
-pub fn feature_of(run: &Run) -> Feature {
+/// The newest addition among those of these commands.
+pub(crate) fn newest_addition(run: &Run) -> Option<Addition> {
     let names = run.commands.iter().filter_map(|args| args.first());
-    let features = names.filter_map(|name| find(name)).map(|spec| spec.feature);
-    features
-        .max_by_key(|feature| feature.since())
-        .unwrap_or(Feature::DataTypes)
+    let additions = names.filter_map(|name| find(name)).map(|spec| spec.added);
+    additions.max_by_key(|addition| addition.version())
 }
 
 /// Whether a command must not run in a request that is served as a read. As in Redis, a read-only script cannot even call
@@ -185,17 +177,28 @@ pub fn frees_space(commands: &[Vec<Bytes>]) -> bool {
     })
 }
 
-/// Marks a command to run in the latest revision that it has in this version of the cluster. Most commands have
-/// only one, and stay as they are.
-pub fn correct(args: &mut [Bytes], cluster_version: u16) {
+/// Marks a command to run in the latest revision that all nodes can run. Most commands have only one, and stay as they are.
+pub fn correct(args: &mut [Bytes]) {
+    correct_as_of(args, quorate_proto::CLUSTER_VERSION_MIN);
+}
+
+/// Like [`correct`], for the revision that a cluster of this version has logged.
+pub fn correct_as_of(args: &mut [Bytes], cluster_version: u16) {
     let Some(spec) = args.first().and_then(|name| find(name)) else {
         return;
     };
     let options = spec.later_options.iter();
-    let used = options.filter_map(|(feature, has_one)| has_one(&Args(args)).then_some(feature));
-    let versions = spec.corrections.iter().chain(used).map(|feature| feature.since());
+    let used = options.filter_map(|(addition, has_one)| has_one(&Args(args)).then_some(addition));
+    let versions = spec
+        .corrections
+        .iter()
+        .chain(used)
+        .map(|addition| addition.version());
     let newest = versions.filter(|version| *version <= cluster_version).max();
-    if let Some((_, mark, _)) = MARKS.iter().find(|(.., feature)| Some(feature.since()) == newest) {
+    if let Some((_, mark, _)) = MARKS
+        .iter()
+        .find(|(.., addition)| Some(addition.version()) == newest)
+    {
         args[0] = [&args[0][..], mark].concat().into();
     }
 }

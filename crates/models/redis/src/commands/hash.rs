@@ -20,7 +20,7 @@ commands! {
     /// Set the string value of a hash field
     "hset" "key field_value(field value)..." => set {
         arity: -4, flags: "write denyoom fast", keys: &[key(1, "RW update")], order: Plain,
-        feature: DataTypes, since: "2.0.0",
+        added: DataTypes, since: "2.0.0",
         complexity: "O(1) for each field/value pair added, so O(N) to add N field/value pairs when the command is \
                      called with multiple field/value pairs",
     }
@@ -28,96 +28,96 @@ commands! {
     /// Set multiple hash fields to multiple values
     "hmset" "key field_value(field value)..." => set {
         arity: -4, flags: "write denyoom fast", keys: &[key(1, "RW update")], order: Plain,
-        feature: DataTypes, since: "2.0.0", complexity: "O(N) where N is the number of fields being set",
+        added: DataTypes, since: "2.0.0", complexity: "O(N) where N is the number of fields being set",
     }
 
     /// Set the value of a hash field, only if the field does not exist
     "hsetnx" "key field value" => set_if_absent {
         arity: 4, flags: "write denyoom fast", keys: &[key(1, "RW insert")], order: Plain,
-        feature: DataTypes, since: "2.0.0", complexity: "O(1)",
+        added: DataTypes, since: "2.0.0", complexity: "O(1)",
     }
 
     /// Delete one or more hash fields
     "hdel" "key field..." => delete {
         arity: -3, flags: "write fast", keys: &[key(1, "RW delete")], frees: Always, order: Plain,
-        feature: DataTypes, since: "2.0.0", complexity: "O(N) where N is the number of fields to be removed",
+        added: DataTypes, since: "2.0.0", complexity: "O(N) where N is the number of fields to be removed",
     }
 
     /// Get the values of hash fields and delete the fields
     "hgetdel" "key FIELDS fields(numfields:int field...)" => get_delete {
         arity: -5, flags: "write fast", keys: &[key(1, "RW access delete")], frees: Always, returns_data: Always,
         order: Plain,
-        feature: NewerCommands, since: "8.0.0", complexity: "O(N), N being the number of fields",
+        added: NewerCommands, since: "8.0.0", complexity: "O(N), N being the number of fields",
     }
 
     /// Increment the integer value of a hash field by the given number
     "hincrby" "key field increment:int" => increment {
         arity: 4, flags: "write denyoom fast", keys: &[key(1, "RW access update")], order: Plain,
-        feature: DataTypes, since: "2.0.0", complexity: "O(1)",
+        added: DataTypes, since: "2.0.0", complexity: "O(1)",
     }
 
     /// Increment the float value of a hash field by the given amount
     "hincrbyfloat" "key field increment:float" => increment_float {
         arity: 4, flags: "write denyoom fast", keys: &[key(1, "RW access update")], order: Plain,
-        feature: DataTypes, since: "2.6.0", complexity: "O(1)",
+        added: DataTypes, since: "2.6.0", complexity: "O(1)",
     }
 
     /// Get the value of a hash field
     "hget" "key field" => get {
         arity: 3, flags: "readonly fast", keys: &[key(1, "RO access")],
-        feature: DataTypes, since: "2.0.0", complexity: "O(1)",
+        added: DataTypes, since: "2.0.0", complexity: "O(1)",
     }
 
     /// Get the values of all the given hash fields
     "hmget" "key field..." => get_many {
         arity: -3, flags: "readonly fast", keys: &[key(1, "RO access")],
-        feature: DataTypes, since: "2.0.0", complexity: "O(N) where N is the number of fields being requested",
+        added: DataTypes, since: "2.0.0", complexity: "O(N) where N is the number of fields being requested",
     }
 
     /// Get all the fields and values in a hash
     "hgetall" "key" => whole {
         arity: 2, flags: "readonly", keys: &[key(1, "RO access")], tips: "nondeterministic_output_order",
         has_parts: true,
-        feature: DataTypes, since: "2.0.0", complexity: "O(N) where N is the size of the hash",
+        added: DataTypes, since: "2.0.0", complexity: "O(N) where N is the size of the hash",
     }
 
     /// Get all the fields in a hash
     "hkeys" "key" => whole {
         arity: 2, flags: "readonly", keys: &[key(1, "RO access")], tips: "nondeterministic_output_order",
         has_parts: true,
-        feature: DataTypes, since: "2.0.0", complexity: "O(N) where N is the size of the hash",
+        added: DataTypes, since: "2.0.0", complexity: "O(N) where N is the size of the hash",
     }
 
     /// Get all the values in a hash
     "hvals" "key" => whole {
         arity: 2, flags: "readonly", keys: &[key(1, "RO access")], tips: "nondeterministic_output_order",
         has_parts: true,
-        feature: DataTypes, since: "2.0.0", complexity: "O(N) where N is the size of the hash",
+        added: DataTypes, since: "2.0.0", complexity: "O(N) where N is the size of the hash",
     }
 
     /// Get the number of fields in a hash
     "hlen" "key" => length {
         arity: 2, flags: "readonly fast", keys: &[key(1, "RO")],
-        feature: DataTypes, since: "2.0.0", complexity: "O(1)",
+        added: DataTypes, since: "2.0.0", complexity: "O(1)",
     }
 
     /// Determine if a hash field exists
     "hexists" "key field" => exists {
         arity: 3, flags: "readonly fast", keys: &[key(1, "RO")],
-        feature: DataTypes, since: "2.0.0", complexity: "O(1)",
+        added: DataTypes, since: "2.0.0", complexity: "O(1)",
     }
 
     /// Get the length of the value of a hash field
     "hstrlen" "key field" => value_length {
         arity: 3, flags: "readonly fast", keys: &[key(1, "RO")],
-        feature: DataTypes, since: "3.2.0", complexity: "O(1)",
+        added: DataTypes, since: "3.2.0", complexity: "O(1)",
     }
 
     /// Get one or multiple random fields from a hash
     "hrandfield" "key [options(count:int [WITHVALUES])]" => random {
         arity: -2, flags: "readonly", keys: &[key(1, "RO access")], tips: "nondeterministic_output",
         corrections: &[Redis88Results],
-        feature: DataTypes, since: "6.2.0", complexity: "O(N) where N is the number of fields returned",
+        added: DataTypes, since: "6.2.0", complexity: "O(N) where N is the number of fields returned",
     }
 
     /// Incrementally iterate hash fields and associated values
@@ -125,7 +125,7 @@ commands! {
         later_options: &[(NewerCommands, |args| (3..args.count()).step_by(2).any(|at| args.is(at, "novalues")))],
         arity: -3, flags: "readonly", keys: &[key(1, "RO access")], tips: "nondeterministic_output",
         corrections: &[Redis8Behavior, LongElements],
-        feature: DataTypes, since: "2.8.0",
+        added: DataTypes, since: "2.8.0",
         complexity: "O(1) for every call. O(N) for a complete iteration, including enough command calls for the \
                      cursor to return back to 0. N is the number of elements inside the collection",
     }

@@ -23,13 +23,13 @@ commands! {
     /// Adds the specified elements to the specified HyperLogLog.
     "pfadd" "key [element...]" => add {
         arity: -2, flags: "write denyoom fast", keys: &[key(1, "RW insert")], order: Plain,
-        feature: Databases, since: "2.8.9", complexity: "O(1) to add every element.",
+        added: Databases, since: "2.8.9", complexity: "O(1) to add every element.",
     }
 
     /// Merge N different HyperLogLogs into a single one.
     "pfmerge" "destkey:key [sourcekey:key#1...]" => merge {
         arity: -2, flags: "write denyoom", keys: &[key(1, "RW access insert"), keys_from(2, "RO access")], order: Plain,
-        feature: Databases, since: "2.8.9", complexity: "O(N) to merge N HyperLogLogs, but with high constant times.",
+        added: Databases, since: "2.8.9", complexity: "O(N) to merge N HyperLogLogs, but with high constant times.",
     }
 
     /// Return the approximated cardinality of the set(s) observed by the HyperLogLog at key(s).
@@ -39,7 +39,7 @@ commands! {
             keys_from(1, "RW access")
                 .notes("RW because it may change the internal representation of the key, and propagate to replicas"),
         ],
-        feature: Databases, since: "2.8.9",
+        added: Databases, since: "2.8.9",
         complexity: "O(1) with a very small average constant time when called with a single key. O(N) with N being \
                      the number of keys, and much bigger constant times, when called with multiple keys.",
     }

@@ -21,7 +21,7 @@ commands! {
         arity: -2, flags: "write", keys: &[keys_from(1, "RM delete")],
         tips: "request_policy:multi_shard response_policy:agg_sum", route: DeleteEach, frees: Always, order: Plain,
         ignores_strings: true,
-        feature: DataTypes, since: "1.0.0", complexity: "O(N), N being the number of keys",
+        added: DataTypes, since: "1.0.0", complexity: "O(N), N being the number of keys",
     }
 
     /// Delete a key asynchronously in another thread. Otherwise it is just as DEL, but non blocking.
@@ -29,7 +29,7 @@ commands! {
         arity: -2, flags: "write fast", keys: &[keys_from(1, "RM delete")],
         tips: "request_policy:multi_shard response_policy:agg_sum", route: DeleteEach, frees: Always, order: Plain,
         ignores_strings: true,
-        feature: DataTypes, since: "4.0.0", complexity: "O(N), N being the number of keys",
+        added: DataTypes, since: "4.0.0", complexity: "O(N), N being the number of keys",
     }
 
     /// Set a key's time to live in seconds
@@ -37,7 +37,7 @@ commands! {
         arity: -3, flags: "write fast", keys: &[key(1, "RW update")],
         route: Short(|args, now_ms| expire(args, Unit::EX, now_ms)),
         frees: Always, order: Plain,
-        feature: DataTypes, since: "1.0.0", complexity: "O(1)",
+        added: DataTypes, since: "1.0.0", complexity: "O(1)",
     }
 
     /// Set a key's time to live in milliseconds
@@ -45,7 +45,7 @@ commands! {
         arity: -3, flags: "write fast", keys: &[key(1, "RW update")],
         route: Short(|args, now_ms| expire(args, Unit::PX, now_ms)),
         frees: Always, order: Plain,
-        feature: DataTypes, since: "2.6.0", complexity: "O(1)",
+        added: DataTypes, since: "2.6.0", complexity: "O(1)",
     }
 
     /// Set the expiration for a key as a UNIX timestamp
@@ -53,7 +53,7 @@ commands! {
         arity: -3, flags: "write fast", keys: &[key(1, "RW update")],
         route: Short(|args, now_ms| expire(args, Unit::EXAT, now_ms)),
         frees: Always, order: Plain,
-        feature: DataTypes, since: "1.2.0", complexity: "O(1)",
+        added: DataTypes, since: "1.2.0", complexity: "O(1)",
     }
 
     /// Set the expiration for a key as a UNIX timestamp specified in milliseconds
@@ -61,25 +61,25 @@ commands! {
         arity: -3, flags: "write fast", keys: &[key(1, "RW update")],
         route: Short(|args, now_ms| expire(args, Unit::PXAT, now_ms)),
         frees: Always, order: Plain,
-        feature: DataTypes, since: "2.6.0", complexity: "O(1)",
+        added: DataTypes, since: "2.6.0", complexity: "O(1)",
     }
 
     /// Remove the expiration from a key
     "persist" "key" {
         arity: 2, flags: "write fast", keys: &[key(1, "RW update")], route: Short(persist), frees: Always, order: Plain,
-        feature: DataTypes, since: "2.2.0", complexity: "O(1)",
+        added: DataTypes, since: "2.2.0", complexity: "O(1)",
     }
 
     /// Rename a key
     "rename" "key newkey:key#1" => rename {
         arity: 3, flags: "write", keys: &[key(1, "RW access delete"), key(2, "OW update")], order: Announces,
-        feature: DataTypes, since: "1.0.0", complexity: "O(1)",
+        added: DataTypes, since: "1.0.0", complexity: "O(1)",
     }
 
     /// Rename a key, only if the new key does not exist
     "renamenx" "key newkey:key#1" => rename_if_free {
         arity: 3, flags: "write fast", keys: &[key(1, "RW access delete"), key(2, "OW insert")], order: Announces,
-        feature: DataTypes, since: "1.0.0", complexity: "O(1)",
+        added: DataTypes, since: "1.0.0", complexity: "O(1)",
     }
 
     /// Copy a key
@@ -87,7 +87,7 @@ commands! {
         arity: -3, flags: "write denyoom", keys: &[key(1, "RO access"), key(2, "OW update")],
         databases: Some(database_of_copy), order: Announces,
         reach: Some(|words| Reach::into_database(words, database_of_copy(&Args(words)).start)),
-        feature: DataTypes, since: "6.2.0",
+        added: DataTypes, since: "6.2.0",
         complexity: "O(N) worst case for collections, where N is the number of nested items. O(1) for string values",
     }
 
@@ -95,52 +95,50 @@ commands! {
     "exists" "key..." => exists {
         arity: -2, flags: "readonly fast", keys: &[keys_from(1, "RO")],
         tips: "request_policy:multi_shard response_policy:agg_sum", route: CountEach, ignores_strings: true,
-        feature: DataTypes, since: "1.0.0", complexity: "O(N), N being the number of keys",
+        added: DataTypes, since: "1.0.0", complexity: "O(N), N being the number of keys",
     }
 
     /// Alters the last access time of a key(s). Returns the number of existing keys specified.
     "touch" "key..." => exists {
         arity: -2, flags: "readonly fast", keys: &[keys_from(1, "RO")],
         tips: "request_policy:multi_shard response_policy:agg_sum", route: CountEach, ignores_strings: true,
-        feature: DataTypes, since: "3.2.1", complexity: "O(N), N being the number of keys",
+        added: DataTypes, since: "3.2.1", complexity: "O(N), N being the number of keys",
     }
 
     /// Determine the type stored at key
     "type" "key" => type_of {
-        arity: 2, flags: "readonly fast", keys: &[key(1, "RO")], route: FormerlyShort(ask_exists), form: Form::Type,
-        feature: DataTypes, since: "1.0.0", complexity: "O(1)",
+        arity: 2, flags: "readonly fast", keys: &[key(1, "RO")],
+        added: DataTypes, since: "1.0.0", complexity: "O(1)",
     }
 
     /// Get the time to live for a key in seconds
     "ttl" "key" => seconds_left {
         arity: 2, flags: "readonly fast", keys: &[key(1, "RO access")], tips: "nondeterministic_output",
-        route: FormerlyShort(ask_deadline), form: Form::RemainingS,
-        feature: DataTypes, since: "1.0.0", complexity: "O(1)",
+        added: DataTypes, since: "1.0.0", complexity: "O(1)",
     }
 
     /// Get the time to live for a key in milliseconds
     "pttl" "key" => milliseconds_left {
         arity: 2, flags: "readonly fast", keys: &[key(1, "RO access")], tips: "nondeterministic_output",
-        route: FormerlyShort(ask_deadline), form: Form::RemainingMs,
-        feature: DataTypes, since: "2.6.0", complexity: "O(1)",
+        added: DataTypes, since: "2.6.0", complexity: "O(1)",
     }
 
     /// Get the expiration Unix timestamp for a key
     "expiretime" "key" => deadline_seconds {
         arity: 2, flags: "readonly fast", keys: &[key(1, "RO access")], route: Short(ask_deadline),
         form: Form::DeadlineS,
-        feature: DataTypes, since: "7.0.0", complexity: "O(1)",
+        added: DataTypes, since: "7.0.0", complexity: "O(1)",
     }
 
     /// Get the expiration Unix timestamp for a key in milliseconds
     "pexpiretime" "key" => deadline_milliseconds {
         arity: 2, flags: "readonly fast", keys: &[key(1, "RO access")], route: Short(ask_deadline),
-        feature: DataTypes, since: "7.0.0", complexity: "O(1)",
+        added: DataTypes, since: "7.0.0", complexity: "O(1)",
     }
 
     /// Get a number that stands for what a key holds
     Fingerprint => fingerprint {
-        arity: 2, feature: DataTypes,
+        arity: 2, added: DataTypes,
     }
 }
 
@@ -171,10 +169,6 @@ fn fingerprint(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter
     let fingerprint = keys.fingerprint(args.get(1)?)?;
     reply.bulk(&fingerprint.to_le_bytes());
     Ok(())
-}
-
-fn ask_exists(args: &dyn Words, _now_ms: u64) -> Parsed {
-    Ok(Compact::Read(Query::Exists { key: args.shared(1) }))
 }
 
 fn type_of(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {

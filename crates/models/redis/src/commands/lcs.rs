@@ -16,7 +16,7 @@ commands! {
     /// Find longest common substring
     "lcs" "key1:key key2:key [LEN] [IDX] [MINMATCHLEN len:int] [WITHMATCHLEN]" => longest_common {
         arity: -3, flags: "readonly", keys: &[key_range(1, 2, 1, "RO access")],
-        feature: Databases, since: "7.0.0",
+        added: Databases, since: "7.0.0",
         complexity: "O(N*M) where N and M are the lengths of s1 and s2, respectively",
     }
 }

@@ -20,7 +20,7 @@ commands! {
     /// Prepend one or multiple elements to a list
     "lpush" "key element..." => push {
         arity: -3, flags: "write denyoom fast", keys: &[key(1, "RW insert")], order: Announces,
-        feature: DataTypes, since: "1.0.0",
+        added: DataTypes, since: "1.0.0",
         complexity: "O(1) for each element added, so O(N) to add N elements when the command is called with multiple \
                      arguments",
     }
@@ -28,7 +28,7 @@ commands! {
     /// Append one or multiple elements to a list
     "rpush" "key element..." => push {
         arity: -3, flags: "write denyoom fast", keys: &[key(1, "RW insert")], order: Announces,
-        feature: DataTypes, since: "1.0.0",
+        added: DataTypes, since: "1.0.0",
         complexity: "O(1) for each element added, so O(N) to add N elements when the command is called with multiple \
                      arguments",
     }
@@ -36,7 +36,7 @@ commands! {
     /// Prepend an element to a list, only if the list exists
     "lpushx" "key element..." => push_if_there {
         arity: -3, flags: "write denyoom fast", keys: &[key(1, "RW insert")], order: Announces,
-        feature: DataTypes, since: "2.2.0",
+        added: DataTypes, since: "2.2.0",
         complexity: "O(1) for each element added, so O(N) to add N elements when the command is called with multiple \
                      arguments",
     }
@@ -44,7 +44,7 @@ commands! {
     /// Append an element to a list, only if the list exists
     "rpushx" "key element..." => push_if_there {
         arity: -3, flags: "write denyoom fast", keys: &[key(1, "RW insert")], order: Announces,
-        feature: DataTypes, since: "2.2.0",
+        added: DataTypes, since: "2.2.0",
         complexity: "O(1) for each element added, so O(N) to add N elements when the command is called with multiple \
                      arguments",
     }
@@ -54,7 +54,7 @@ commands! {
         arity: -2, flags: "write fast", keys: &[key(1, "RW access delete")], frees: Always, returns_data: Always,
         order: Plain,
         corrections: &[LongElements],
-        feature: DataTypes, since: "1.0.0", complexity: "O(N) where N is the number of elements returned",
+        added: DataTypes, since: "1.0.0", complexity: "O(N) where N is the number of elements returned",
     }
 
     /// Remove and get the last elements in a list
@@ -62,7 +62,7 @@ commands! {
         arity: -2, flags: "write fast", keys: &[key(1, "RW access delete")], frees: Always, returns_data: Always,
         order: Plain,
         corrections: &[LongElements],
-        feature: DataTypes, since: "1.0.0", complexity: "O(N) where N is the number of elements returned",
+        added: DataTypes, since: "1.0.0", complexity: "O(N) where N is the number of elements returned",
     }
 
     /// Pop elements from a list
@@ -70,7 +70,7 @@ commands! {
         arity: -4, flags: "write movablekeys", keys: &[counted(1, "RW access delete")], frees: Always,
         returns_data: Always, order: Plain,
         corrections: &[LongElements],
-        feature: DataTypes, since: "7.0.0",
+        added: DataTypes, since: "7.0.0",
         complexity: "O(N+M) where N is the number of provided keys and M is the number of elements returned",
     }
 
@@ -79,7 +79,7 @@ commands! {
         arity: 5, flags: "write denyoom", keys: &[key(1, "RW access delete"), key(2, "RW insert")],
         returns_data: Always, order: Announces,
         corrections: &[LongElements],
-        feature: DataTypes, since: "6.2.0", complexity: "O(1)",
+        added: DataTypes, since: "6.2.0", complexity: "O(1)",
     }
 
     /// Remove the last element in a list, prepend it to another list and return it
@@ -87,13 +87,13 @@ commands! {
         arity: 3, flags: "write denyoom", keys: &[key(1, "RW access delete"), key(2, "RW insert")],
         returns_data: Always, order: Announces,
         corrections: &[LongElements],
-        feature: DataTypes, since: "1.2.0", complexity: "O(1)",
+        added: DataTypes, since: "1.2.0", complexity: "O(1)",
     }
 
     /// Set the value of an element in a list by its index
     "lset" "key index:int element" => set {
         arity: 4, flags: "write denyoom", keys: &[key(1, "RW update")], order: Announces,
-        feature: DataTypes, since: "1.0.0",
+        added: DataTypes, since: "1.0.0",
         complexity: "O(N) where N is the length of the list. Setting either the first or the last element of the \
                      list is O(1)",
     }
@@ -101,7 +101,7 @@ commands! {
     /// Insert an element before or after another element in a list
     "linsert" "key where(BEFORE | AFTER) pivot element" => insert {
         arity: 5, flags: "write denyoom", keys: &[key(1, "RW insert")], order: Announces,
-        feature: DataTypes, since: "2.2.0",
+        added: DataTypes, since: "2.2.0",
         complexity: "O(N) where N is the number of elements to traverse before seeing the value pivot. This means \
                      that inserting somewhere on the left end on the list (head) can be considered O(1) and \
                      inserting somewhere on the right end (tail) is O(N)",
@@ -110,27 +110,27 @@ commands! {
     /// Remove elements from a list
     "lrem" "key count:int element" => remove {
         arity: 4, flags: "write", keys: &[key(1, "RW delete")], frees: Always, order: Plain,
-        feature: DataTypes, since: "1.0.0",
+        added: DataTypes, since: "1.0.0",
         complexity: "O(N+M) where N is the length of the list and M is the number of elements removed",
     }
 
     /// Trim a list to the specified range
     "ltrim" "key start:int stop:int" => trim {
         arity: 4, flags: "write", keys: &[key(1, "RW delete")], frees: Always, order: Plain,
-        feature: DataTypes, since: "1.0.0",
+        added: DataTypes, since: "1.0.0",
         complexity: "O(N) where N is the number of elements to be removed by the operation",
     }
 
     /// Get the length of a list
     "llen" "key" => length {
         arity: 2, flags: "readonly fast", keys: &[key(1, "RO")],
-        feature: DataTypes, since: "1.0.0", complexity: "O(1)",
+        added: DataTypes, since: "1.0.0", complexity: "O(1)",
     }
 
     /// Get a range of elements from a list
     "lrange" "key start:int stop:int" => whole {
         arity: 4, flags: "readonly", keys: &[key(1, "RO access")], has_parts: true,
-        feature: DataTypes, since: "1.0.0",
+        added: DataTypes, since: "1.0.0",
         complexity: "O(S+N) where S is the distance of start offset from HEAD for small lists, from nearest end \
                      (HEAD or TAIL) for large lists; and N is the number of elements in the specified range",
     }
@@ -138,7 +138,7 @@ commands! {
     /// Get an element from a list by its index
     "lindex" "key index:int" => index {
         arity: 3, flags: "readonly", keys: &[key(1, "RO access")],
-        feature: DataTypes, since: "1.0.0",
+        added: DataTypes, since: "1.0.0",
         complexity: "O(N) where N is the number of elements to traverse to get to the element at index. This makes \
                      asking for the first or the last element of the list O(1)",
     }
@@ -147,7 +147,7 @@ commands! {
     "lpos" "key element [RANK rank:int] [COUNT num-matches:int] [MAXLEN len:int]" => position {
         arity: -3, flags: "readonly", keys: &[key(1, "RO access")],
         corrections: &[Redis88Results],
-        feature: DataTypes, since: "6.0.6",
+        added: DataTypes, since: "6.0.6",
         complexity: "O(N) where N is the number of elements in the list, for the average case. When searching for \
                      elements near the head or the tail of the list, or when the MAXLEN option is provided, the \
                      command may run in constant time",

@@ -12,7 +12,7 @@ use crate::ops::scan::{scan_fetched, scan_location};
 use crate::text::integer;
 
 commands! {
-    for Function { is_inner: true, feature: CrossShard }
+    for Function { is_inner: true, added: CrossShard }
 
     /// DBSIZE in a transaction or a script
     "dbsize" => dbsize {

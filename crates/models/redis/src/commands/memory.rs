@@ -13,7 +13,7 @@ use crate::layout::{Kind, generations_of};
 use crate::txn::Order;
 
 commands! {
-    for Function { group: "server", feature: NewerCommands, since: "4.0.0" }
+    for Function { group: "server", added: NewerCommands, since: "4.0.0" }
 
     /// A container for memory diagnostics commands
     "memory" => usage {

@@ -15,31 +15,31 @@ commands! {
     /// A container for object introspection commands
     "object" => object {
         arity: -2, acl: "", corrections: &[Corrections, Redis8Behavior],
-        feature: DataTypes, since: "2.2.3", complexity: "Depends on subcommand",
+        added: DataTypes, since: "2.2.3", complexity: "Depends on subcommand",
     }
 
     /// Inspect the internal encoding of a Redis object
     "object|encoding" "key" {
         arity: 3, flags: "readonly", keys: &[key(2, "RO")], tips: "nondeterministic_output",
-        feature: DataTypes, since: "2.2.3", complexity: "O(1)",
+        added: DataTypes, since: "2.2.3", complexity: "O(1)",
     }
 
     /// Get the logarithmic access frequency counter of a Redis object
     "object|freq" "key" {
         arity: 3, flags: "readonly", keys: &[key(2, "RO")], tips: "nondeterministic_output",
-        feature: DataTypes, since: "2.2.3", complexity: "O(1)",
+        added: DataTypes, since: "2.2.3", complexity: "O(1)",
     }
 
     /// Get the time since a Redis object was last accessed
     "object|idletime" "key" {
         arity: 3, flags: "readonly", keys: &[key(2, "RO")], tips: "nondeterministic_output",
-        feature: DataTypes, since: "2.2.3", complexity: "O(1)",
+        added: DataTypes, since: "2.2.3", complexity: "O(1)",
     }
 
     /// Get the number of references to the value of the key
     "object|refcount" "key" {
         arity: 3, flags: "readonly", keys: &[key(2, "RO")], tips: "nondeterministic_output",
-        feature: DataTypes, since: "2.2.3", complexity: "O(1)",
+        added: DataTypes, since: "2.2.3", complexity: "O(1)",
     }
 }
 

@@ -15,14 +15,14 @@ commands! {
     "publish" "channel message" => publish {
         arity: 3, flags: "pubsub loading stale fast", writes: true, is_extended: true, may_be_put_off: true,
         order: Announces,
-        feature: Queues, since: "2.0.0", complexity: "O(N), N being the number of patterns and of receivers",
+        added: Queues, since: "2.0.0", complexity: "O(N), N being the number of patterns and of receivers",
     }
 
     /// Post a message to a shard channel
     "spublish" "shardchannel message" => publish {
         arity: 3, flags: "pubsub loading stale fast", keys: &[key(1, "not_key")], writes: true, is_extended: true,
         may_be_put_off: true, order: Announces,
-        feature: Queues, since: "7.0.0", complexity: "O(1)",
+        added: Queues, since: "7.0.0", complexity: "O(1)",
     }
 }
 

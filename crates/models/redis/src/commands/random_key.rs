@@ -14,7 +14,7 @@ use crate::key_stats;
 use crate::keys::Keys;
 
 commands! {
-    for Function { is_inner: true, feature: CrossShard }
+    for Function { is_inner: true, added: CrossShard }
 
     /// RANDOMKEY in a transaction or a script
     "randomkey" => random_key {

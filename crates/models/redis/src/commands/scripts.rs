@@ -16,39 +16,39 @@ commands! {
 
     /// Run a script
     RunScript => refuse {
-        arity: -6, writes: true, frees: Always, feature: Queues, order: Announces,
+        arity: -6, writes: true, frees: Always, added: Queues, order: Announces,
     }
 
     /// Begin a step of a gathered pipeline
     BeginStep => refuse {
         // Only the coordinator stores the answers of steps under ONCE, whose markers have more than their flags.
-        arity: 2, feature: GatheredPipelines,
+        arity: 2, added: GatheredPipelines,
         reach: Some(|words| if words.get(1).is_some_and(|step| step.len() > 1) { Reach::Everything } else { Reach::NamedKeys }),
     }
 
     /// Get a script's text
     FindScript => find_script {
-        arity: 2, feature: Queues, is_common_to_databases: true,
+        arity: 2, added: Queues, is_common_to_databases: true,
     }
 
     /// Tell which scripts are kept
     ScriptsExist => exist {
-        arity: -2, feature: Queues, is_common_to_databases: true,
+        arity: -2, added: Queues, is_common_to_databases: true,
     }
 
     /// Get a script's text for a client
     ShowScript => show {
-        arity: 2, feature: ValkeyOptions, is_common_to_databases: true,
+        arity: 2, added: ValkeyOptions, is_common_to_databases: true,
     }
 
     /// Forget all scripts
     ForgetScripts => forget {
-        arity: 1, writes: true, frees: Always, feature: Queues, order: Plain, is_common_to_databases: true,
+        arity: 1, writes: true, frees: Always, added: Queues, order: Plain, is_common_to_databases: true,
     }
 
     /// Reply with an error
     Fail => fail {
-        arity: 2, feature: Queues,
+        arity: 2, added: Queues,
     }
 }
 

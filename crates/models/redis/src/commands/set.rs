@@ -19,7 +19,7 @@ commands! {
     /// Add one or more members to a set
     "sadd" "key member..." => add {
         arity: -3, flags: "write denyoom fast", keys: &[key(1, "RW insert")], order: Announces,
-        feature: DataTypes, since: "1.0.0",
+        added: DataTypes, since: "1.0.0",
         complexity: "O(1) for each element added, so O(N) to add N elements when the command is called with multiple \
                      arguments",
     }
@@ -27,13 +27,13 @@ commands! {
     /// Remove one or more members from a set
     "srem" "key member..." => remove {
         arity: -3, flags: "write fast", keys: &[key(1, "RW delete")], frees: Always, order: Plain,
-        feature: DataTypes, since: "1.0.0", complexity: "O(N) where N is the number of members to be removed",
+        added: DataTypes, since: "1.0.0", complexity: "O(N) where N is the number of members to be removed",
     }
 
     /// Move a member from one set to another
     "smove" "source:key destination:key#1 member" => move_member {
         arity: 4, flags: "write fast", keys: &[key(1, "RW access delete"), key(2, "RW insert")], order: Announces,
-        feature: DataTypes, since: "1.0.0", complexity: "O(1)",
+        added: DataTypes, since: "1.0.0", complexity: "O(1)",
     }
 
     /// Remove and return one or multiple random members from a set
@@ -41,7 +41,7 @@ commands! {
         arity: -2, flags: "write fast", keys: &[key(1, "RW access delete")], tips: "nondeterministic_output",
         frees: Always, returns_data: Always, order: Plain,
         corrections: &[LongElements, Redis88Results],
-        feature: DataTypes, since: "1.0.0",
+        added: DataTypes, since: "1.0.0",
         complexity: "Without the count argument O(1), otherwise O(N) where N is the value of the passed count",
     }
 
@@ -49,7 +49,7 @@ commands! {
     "sinterstore" "destination:key key#1..." => store_intersection {
         arity: -3, flags: "write denyoom", keys: &[key(1, "OW update"), keys_from(2, "RO access")], order: Announces,
         corrections: &[Redis8Behavior],
-        feature: DataTypes, since: "1.0.0",
+        added: DataTypes, since: "1.0.0",
         complexity: "O(N*M) worst case where N is the cardinality of the smallest set and M is the number of sets",
     }
 
@@ -57,7 +57,7 @@ commands! {
     "sunionstore" "destination:key key#1..." => store_union {
         arity: -3, flags: "write denyoom", keys: &[key(1, "OW update"), keys_from(2, "RO access")], order: Announces,
         corrections: &[Redis8Behavior],
-        feature: DataTypes, since: "1.0.0",
+        added: DataTypes, since: "1.0.0",
         complexity: "O(N) where N is the total number of elements in all given sets",
     }
 
@@ -65,27 +65,27 @@ commands! {
     "sdiffstore" "destination:key key#1..." => store_difference {
         arity: -3, flags: "write denyoom", keys: &[key(1, "OW update"), keys_from(2, "RO access")], order: Announces,
         corrections: &[Redis8Behavior],
-        feature: DataTypes, since: "1.0.0",
+        added: DataTypes, since: "1.0.0",
         complexity: "O(N) where N is the total number of elements in all given sets",
     }
 
     /// Determine if a given value is a member of a set
     "sismember" "key member" => has {
         arity: 3, flags: "readonly fast", keys: &[key(1, "RO")],
-        feature: DataTypes, since: "1.0.0", complexity: "O(1)",
+        added: DataTypes, since: "1.0.0", complexity: "O(1)",
     }
 
     /// Returns the membership associated with the given elements for a set
     "smismember" "key member..." => has_each {
         arity: -3, flags: "readonly fast", keys: &[key(1, "RO access")],
-        feature: DataTypes, since: "6.2.0",
+        added: DataTypes, since: "6.2.0",
         complexity: "O(N) where N is the number of elements being checked for membership",
     }
 
     /// Get the number of members in a set
     "scard" "key" => count {
         arity: 2, flags: "readonly fast", keys: &[key(1, "RO")],
-        feature: DataTypes, since: "1.0.0", complexity: "O(1)",
+        added: DataTypes, since: "1.0.0", complexity: "O(1)",
     }
 
     /// Get all the members in a set
@@ -93,14 +93,14 @@ commands! {
         arity: 2, flags: "readonly", keys: &[key(1, "RO access")], tips: "nondeterministic_output_order",
         has_parts: true,
         corrections: &[Redis8Behavior],
-        feature: DataTypes, since: "1.0.0", complexity: "O(N) where N is the set cardinality",
+        added: DataTypes, since: "1.0.0", complexity: "O(N) where N is the set cardinality",
     }
 
     /// Get one or multiple random members from a set
     "srandmember" "key [count:int@2.6.0]" => random {
         arity: -2, flags: "readonly", keys: &[key(1, "RO access")], tips: "nondeterministic_output",
         corrections: &[Redis8Behavior, Redis88Results],
-        feature: DataTypes, since: "1.0.0",
+        added: DataTypes, since: "1.0.0",
         complexity: "Without the count argument O(1), otherwise O(N) where N is the absolute value of the passed \
                      count",
     }
@@ -109,14 +109,14 @@ commands! {
     "sinter" "key..." => intersection {
         arity: -2, flags: "readonly", keys: &[keys_from(1, "RO access")], tips: "nondeterministic_output_order",
         corrections: &[Redis8Behavior],
-        feature: DataTypes, since: "1.0.0",
+        added: DataTypes, since: "1.0.0",
         complexity: "O(N*M) worst case where N is the cardinality of the smallest set and M is the number of sets",
     }
 
     /// Intersect multiple sets and return the cardinality of the result
     "sintercard" "numkeys:int key... [LIMIT limit:int]" => count_intersection {
         arity: -3, flags: "readonly movablekeys", keys: &[counted(1, "RO access")],
-        feature: DataTypes, since: "7.0.0",
+        added: DataTypes, since: "7.0.0",
         complexity: "O(N*M) worst case where N is the cardinality of the smallest set and M is the number of sets",
     }
 
@@ -124,7 +124,7 @@ commands! {
     "sunion" "key..." => union {
         arity: -2, flags: "readonly", keys: &[keys_from(1, "RO access")], tips: "nondeterministic_output_order",
         corrections: &[Redis8Behavior],
-        feature: DataTypes, since: "1.0.0",
+        added: DataTypes, since: "1.0.0",
         complexity: "O(N) where N is the total number of elements in all given sets",
     }
 
@@ -132,7 +132,7 @@ commands! {
     "sdiff" "key..." => difference {
         arity: -2, flags: "readonly", keys: &[keys_from(1, "RO access")], tips: "nondeterministic_output_order",
         corrections: &[Redis8Behavior],
-        feature: DataTypes, since: "1.0.0",
+        added: DataTypes, since: "1.0.0",
         complexity: "O(N) where N is the total number of elements in all given sets",
     }
 
@@ -140,7 +140,7 @@ commands! {
     "sscan" "key cursor:int [MATCH pattern] [COUNT count:int]" => scan_members {
         arity: -3, flags: "readonly", keys: &[key(1, "RO access")], tips: "nondeterministic_output",
         corrections: &[Redis8Behavior],
-        feature: DataTypes, since: "2.8.0",
+        added: DataTypes, since: "2.8.0",
         complexity: "O(1) for every call. O(N) for a complete iteration, including enough command calls for the \
                      cursor to return back to 0. N is the number of elements inside the collection",
     }

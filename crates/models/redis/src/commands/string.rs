@@ -28,42 +28,42 @@ commands! {
         keys: &[key(1, "RW access update variable_flags").notes("RW and ACCESS due to the optional `GET` argument")],
         route: Short(parse_set), returns_data: If(has_get), key_flags: Some(flags_of_set),
         later_options: &[(NewerCommands, has_comparison)], order: Plain,
-        feature: DataTypes, since: "1.0.0", complexity: "O(1)",
+        added: DataTypes, since: "1.0.0", complexity: "O(1)",
     }
 
     /// Set the value of a key, only if the key does not exist
     "setnx" "key value" => set_if_absent {
         arity: 3, flags: "write denyoom fast", keys: &[key(1, "OW insert")], route: Short(parse_set_if_absent),
         form: Form::Flag, order: Plain,
-        feature: DataTypes, since: "1.0.0", complexity: "O(1)",
+        added: DataTypes, since: "1.0.0", complexity: "O(1)",
     }
 
     /// Set the value and expiration of a key
     "setex" "key seconds:int value" {
         arity: 4, flags: "write denyoom", keys: &[key(1, "OW update")],
         route: Short(|args, now_ms| set_until(args, Unit::EX, now_ms)), order: Plain,
-        feature: DataTypes, since: "2.0.0", complexity: "O(1)",
+        added: DataTypes, since: "2.0.0", complexity: "O(1)",
     }
 
     /// Set the value and expiration in milliseconds of a key
     "psetex" "key milliseconds:int value" {
         arity: 4, flags: "write denyoom", keys: &[key(1, "OW update")],
         route: Short(|args, now_ms| set_until(args, Unit::PX, now_ms)), order: Plain,
-        feature: DataTypes, since: "2.6.0", complexity: "O(1)",
+        added: DataTypes, since: "2.6.0", complexity: "O(1)",
     }
 
     /// Set the string value of a key and return its old value
     "getset" "key value" {
         arity: 3, flags: "write denyoom fast", keys: &[key(1, "RW access update")], route: Short(get_set),
         returns_data: Always, order: Plain,
-        feature: DataTypes, since: "1.0.0", complexity: "O(1)",
+        added: DataTypes, since: "1.0.0", complexity: "O(1)",
     }
 
     /// Get the value of a key and delete the key
     "getdel" "key" {
         arity: 2, flags: "write fast", keys: &[key(1, "RW access delete")], route: Short(get_delete), frees: Always,
         returns_data: Always, order: Plain,
-        feature: DataTypes, since: "6.2.0", complexity: "O(1)",
+        added: DataTypes, since: "6.2.0", complexity: "O(1)",
     }
 
     /// Get the value of a key and optionally set its expiration
@@ -73,54 +73,54 @@ commands! {
         keys: &[key(1, "RW access update").notes("RW and UPDATE because it changes the TTL")],
         route: Short(parse_get_expire), only_reads: If(|args| args.count() == 2), frees: Always, returns_data: Always,
         order: Plain,
-        feature: DataTypes, since: "6.2.0", complexity: "O(1)",
+        added: DataTypes, since: "6.2.0", complexity: "O(1)",
     }
 
     /// Append a value to a key
     "append" "key value" {
         arity: 3, flags: "write denyoom fast", keys: &[key(1, "RW insert")], route: Short(append), order: Plain,
-        feature: DataTypes, since: "2.0.0", complexity: "O(N), N being the length of the value",
+        added: DataTypes, since: "2.0.0", complexity: "O(N), N being the length of the value",
     }
 
     /// Overwrite part of a string at key starting at the specified offset
     "setrange" "key offset:int value" => set_range {
         arity: 4, flags: "write denyoom", keys: &[key(1, "RW update")], route: Short(parse_set_range), order: Plain,
-        feature: DataTypes, since: "2.2.0", complexity: "O(N), N being the length of the value",
+        added: DataTypes, since: "2.2.0", complexity: "O(N), N being the length of the value",
     }
 
     /// Increment the integer value of a key by one
     "incr" "key" {
         arity: 2, flags: "write denyoom fast", keys: &[key(1, "RW access update")],
         route: Short(|args, _| add(args, 1)), order: Plain,
-        feature: DataTypes, since: "1.0.0", complexity: "O(1)",
+        added: DataTypes, since: "1.0.0", complexity: "O(1)",
     }
 
     /// Decrement the integer value of a key by one
     "decr" "key" {
         arity: 2, flags: "write denyoom fast", keys: &[key(1, "RW access update")],
         route: Short(|args, _| add(args, -1)), order: Plain,
-        feature: DataTypes, since: "1.0.0", complexity: "O(1)",
+        added: DataTypes, since: "1.0.0", complexity: "O(1)",
     }
 
     /// Increment the integer value of a key by the given amount
     "incrby" "key increment:int" {
         arity: 3, flags: "write denyoom fast", keys: &[key(1, "RW access update")],
         route: Short(|args, _| add(args, args.int(2)?)), order: Plain,
-        feature: DataTypes, since: "1.0.0", complexity: "O(1)",
+        added: DataTypes, since: "1.0.0", complexity: "O(1)",
     }
 
     /// Decrement the integer value of a key by the given number
     "decrby" "key decrement:int" {
         arity: 3, flags: "write denyoom fast", keys: &[key(1, "RW access update")], route: Short(decrement_by),
         order: Plain,
-        feature: DataTypes, since: "1.0.0", complexity: "O(1)",
+        added: DataTypes, since: "1.0.0", complexity: "O(1)",
     }
 
     /// Increment the float value of a key by the given amount
     "incrbyfloat" "key increment:float" => increment_float {
         arity: 3, flags: "write denyoom fast", keys: &[key(1, "RW access update")],
         route: Short(parse_increment_float), order: Plain,
-        feature: DataTypes, since: "2.6.0", complexity: "O(1)",
+        added: DataTypes, since: "2.6.0", complexity: "O(1)",
     }
 
     /// Set multiple keys to multiple values
@@ -128,7 +128,7 @@ commands! {
         arity: -3, flags: "write denyoom", keys: &[key_range(1, -1, 2, "OW update")],
         tips: "request_policy:multi_shard response_policy:all_succeeded", route: SetEach, order: Plain,
         ignores_strings: true,
-        feature: DataTypes, since: "1.0.1", complexity: "O(N), N being the number of keys",
+        added: DataTypes, since: "1.0.1", complexity: "O(N), N being the number of keys",
     }
 
     /// Set multiple keys to multiple values, only if none of the keys exist
@@ -136,38 +136,38 @@ commands! {
         arity: -3, flags: "write denyoom", keys: &[key_range(1, -1, 2, "OW insert")],
         route: Short(set_many_if_absent), order: Plain,
         ignores_strings: true,
-        feature: DataTypes, since: "1.0.1", complexity: "O(N), N being the number of keys",
+        added: DataTypes, since: "1.0.1", complexity: "O(N), N being the number of keys",
     }
 
     /// Get the value of a key
     "get" "key" {
         arity: 2, flags: "readonly fast", keys: &[key(1, "RO access")], route: Short(get),
-        feature: DataTypes, since: "1.0.0", complexity: "O(1)",
+        added: DataTypes, since: "1.0.0", complexity: "O(1)",
     }
 
     /// Get the values of all the given keys
     "mget" "key..." => get_many {
         arity: -2, flags: "readonly fast", keys: &[keys_from(1, "RO access")], tips: "request_policy:multi_shard",
         route: GetEach,
-        feature: DataTypes, since: "1.0.0", complexity: "O(N), N being the number of keys",
+        added: DataTypes, since: "1.0.0", complexity: "O(N), N being the number of keys",
     }
 
     /// Get the length of the value stored in a key
     "strlen" "key" {
         arity: 2, flags: "readonly fast", keys: &[key(1, "RO")], route: Short(length),
-        feature: DataTypes, since: "2.2.0", complexity: "O(1)",
+        added: DataTypes, since: "2.2.0", complexity: "O(1)",
     }
 
     /// Get a substring of the string stored at a key
     "getrange" "key start:int end:int" {
         arity: 4, flags: "readonly", keys: &[key(1, "RO access")], route: Short(range), form: Form::BulkOrEmpty,
-        feature: DataTypes, since: "2.4.0", complexity: "O(N), N being the length of the value",
+        added: DataTypes, since: "2.4.0", complexity: "O(N), N being the length of the value",
     }
 
     /// Get a substring of the string stored at a key
     "substr" "key start:int end:int" {
         arity: 4, flags: "readonly", keys: &[key(1, "RO access")], route: Short(range), form: Form::BulkOrEmpty,
-        feature: DataTypes, since: "1.0.0", complexity: "O(N), N being the length of the value",
+        added: DataTypes, since: "1.0.0", complexity: "O(N), N being the length of the value",
     }
 
     /// Set a key's value if it holds an expected one
@@ -175,7 +175,7 @@ commands! {
            PXAT unix-time-milliseconds:time | KEEPTTL)]" {
         arity: -4, flags: "write denyoom fast", keys: &[key(1, "RW access update")], route: Short(compare_and_set),
         order: Plain,
-        feature: Databases, since: "1.0.0", complexity: "O(1)",
+        added: Databases, since: "1.0.0", complexity: "O(1)",
     }
 }
 

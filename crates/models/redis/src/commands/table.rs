@@ -69,15 +69,15 @@ static COMMANDS: LazyLock<Vec<Command<Function>>> = LazyLock::new(|| {
 
 /// The declarations of the commands that have a later revision, for each of the [`MARKS`].
 static MARKED: LazyLock<[Vec<Command<Function>>; MARKS.len()]> = LazyLock::new(|| {
-    MARKS.map(|(.., feature)| {
+    MARKS.map(|(.., addition)| {
         let mut commands = COMMANDS.clone();
         commands.retain(|command| {
-            let options = command.later_options.iter().map(|(feature, _)| feature);
+            let options = command.later_options.iter().map(|(addition, _)| addition);
             let mut changes = command.corrections.iter().chain(options);
-            changes.any(|change| change.since() == feature.since())
+            changes.any(|change| change.version() == addition.version())
         });
         for Command { spec, .. } in &mut commands {
-            (spec.feature, spec.corrections, spec.later_options) = (feature, &[], &[]);
+            (spec.added, spec.corrections, spec.later_options) = (addition, &[], &[]);
         }
         commands
     })

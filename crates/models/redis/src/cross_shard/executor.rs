@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use quorate_model_common::panics;
-use quorate_proto::{BatchId, Feature, LockToken, Outcome, Prepare, Publication, RowRange, Work, limits};
+use quorate_proto::{BatchId, LockToken, Outcome, Prepare, Publication, RowRange, Work, limits};
 use quorate_request::{Address, SLOTS};
 use quorate_storage::engine::EngineError;
 
@@ -167,8 +167,6 @@ impl BatchExecutor {
         let recent = self.recent.take();
         let mut view = PartialView::new(&self.fetched, self.written.generation, &signals.misses);
         view.recent = recent.as_deref();
-        view.may_ask_counts = setting.cluster_version >= Feature::LargeKeys.since();
-        view.may_filter = setting.cluster_version >= Feature::FetchesAtShards.since();
         let mut txn = Txn::new(&view);
         for ((_, row), value) in &self.written.changes {
             txn.change(with_space(row), value.clone());
@@ -445,9 +443,7 @@ impl Attempt {
         if is_alone && !view.has_needs() && matches!(transaction.work(), Work::Run { .. }) {
             let Ok(()) =
                 pack::<Infallible>(&mut changes, |row| Ok(view.fetched.element(&without_space(row))));
-            if !SizeLimit::new(setting.cluster_version, setting.budget, runner.bytes_max())
-                .admits_entry(&changes, effects.bytes())
-            {
+            if !SizeLimit::new(setting.budget, runner.bytes_max()).admits_entry(&changes, effects.bytes()) {
                 (effects, changes) = (transaction.refuse(view, TOO_MUCH).ok()?, Vec::new());
             }
         }

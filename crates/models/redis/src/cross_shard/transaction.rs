@@ -229,16 +229,6 @@ impl Transaction {
                 },
                 None,
             ) => {
-                // If a SELECT failed, the commands after it would run in the wrong database.
-                let selected = run.commands.iter().filter_map(|args| selected_by(args));
-                for database in [*database, *watched_in].into_iter().chain(selected) {
-                    if setting.cluster_version < Feature::MovableKeySpaces.since()
-                        && database > 0
-                        && !Databases::load(txn, setting.spaces.sessions)?.has(database)
-                    {
-                        return Ok(Err(crate::layout::databases::REFUSAL));
-                    }
-                }
                 home = home_of(txn, *database)?;
                 if let Some(outcome) = earlier_outcome(view, self.write_at(home))? {
                     return Ok(Ok(outcome.into()));
@@ -251,7 +241,7 @@ impl Transaction {
                     earlier_steps.add(step);
                 }
                 let verdicts = watch_verdicts(earlier, view, setting, *watched_in, run)?;
-                let size_limit = SizeLimit::new(setting.cluster_version, setting.budget, runner.bytes_max());
+                let size_limit = SizeLimit::new(setting.budget, runner.bytes_max());
                 let mut place = Place::cross_shard(*database, &view.clock, size_limit);
                 place.copies = (setting.cluster_version >= Feature::Budgets.since()).then_some(&view.copies);
                 match scripts::run_on(txn, setting, &mut place, (*watched_in, &verdicts), run, runner)? {
@@ -327,8 +317,7 @@ impl Transaction {
         pairs: &[(Bytes, Option<Bytes>)],
     ) -> Result<Effects, EngineError> {
         let known = AnswersPerKey::look_up((0..pairs.len()).map(|nth| self.settled(view, nth)))?;
-        let mut generations = Generations::new(FETCHED)
-            .with_new_encodings(setting.cluster_version >= Feature::LargeKeys.since());
+        let mut generations = Generations::new(FETCHED).with_new_encodings(true);
         let mut keys = Keys::for_write(txn, FETCHED, setting.time, &mut generations, 0);
         keys.key_events = setting.key_events;
         keys.clock = Some(&view.clock);

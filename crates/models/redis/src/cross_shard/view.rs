@@ -68,10 +68,6 @@ pub(super) struct PartialView<'a> {
     pub(super) recent: Option<&'a RecentKeys>,
     /// If set, this looks for chains of keys.
     pub(super) trail: RefCell<Option<Trail>>,
-    /// Whether all stores understand a [`CountRequest`].
-    pub(super) may_ask_counts: bool,
-    /// Whether all stores understand a [`Filter`].
-    pub(super) may_filter: bool,
     /// Whether a command has listed or counted keys.
     pub(super) has_listed_keys: Cell<bool>,
     needs: RefCell<Vec<Need>>,
@@ -98,8 +94,6 @@ impl<'a> PartialView<'a> {
             speculation: RefCell::default(),
             recent: None,
             trail: RefCell::default(),
-            may_ask_counts: false,
-            may_filter: false,
             has_listed_keys: Cell::default(),
             needs: RefCell::default(),
             missed_bytes: Cell::default(),
@@ -300,9 +294,6 @@ impl<'a> PartialView<'a> {
 
     /// Sends a [`CountRequest`] to the shards of its database, and sums up their answers.
     fn count(&self, row: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        if !self.may_ask_counts {
-            return Ok(None);
-        }
         self.has_listed_keys.set(true);
         let (mut slot, mut sum, mut miss) = (0, Some(0), None);
         while slot < SLOTS {
@@ -368,11 +359,7 @@ impl<'a> PartialView<'a> {
                     .map(move |pair| pair.map(&renamed)),
             );
         }
-        let filter = hint
-            .filter
-            .filter(|_| self.may_filter)
-            .map(Filter::of)
-            .unwrap_or_default();
+        let filter = hint.filter.map(Filter::of).unwrap_or_default();
         let (start, end) = (filter.name(start), filter.name(end));
         let collection = collection_of(&start).map(|(prefix, _)| prefix);
         self.has_listed_keys.update(|has| has || collection.is_none());

@@ -1,4 +1,4 @@
-//! Online conversion of large keys to the encodings of [`LargeKeys`](quorate_proto::Feature::LargeKeys):
+//! Online conversion of large keys to the encodings of cluster version 11:
 //! chunked strings, trees for sorted sets, incremental rehash, and stream indexes (docs/adr/0026).
 //!
 //! A shard creates the new encodings from its first [`Op::ConversionProgress`](quorate_proto::Op::ConversionProgress) on. Its leader
@@ -7,7 +7,6 @@
 //!
 //! Codes such as T3 name rules in `docs/internals/rules.md`.
 
-pub(crate) mod features;
 mod scan;
 mod sorted_sets;
 mod tombstones;
@@ -28,14 +27,6 @@ pub fn is_old(stored: &Stored) -> bool {
     match stored.kind {
         Kind::String => stored.payload.len() > WHOLE_BYTES_MAX,
         _ => sorted_sets::is_old(stored) || tombstones::is_old(stored),
-    }
-}
-
-/// Whether older nodes could not read a value.
-pub(crate) fn is_new(stored: &Stored) -> bool {
-    match stored.kind {
-        Kind::String => stored.is_chunked,
-        _ => sorted_sets::is_new(stored) || tombstones::is_new(stored),
     }
 }
 
@@ -80,8 +71,7 @@ impl Keys<'_, '_> {
     }
 }
 
-/// Requests another pass if a cross-shard batch has written a key in an old encoding. Returns whether it has
-/// written a new encoding.
+/// Requests another pass if a cross-shard batch has written a key in an old encoding.
 ///
 /// # Errors
 ///
@@ -90,18 +80,13 @@ pub fn note_batch(
     txn: &mut Txn<'_>,
     generations: &mut Generations,
     changes: &[(Bytes, Option<Bytes>)],
-) -> Result<bool, EngineError> {
-    let values = changes
+) -> Result<(), EngineError> {
+    let mut values = changes
         .iter()
         .filter(|(row, _)| matches!(row.first(), Some(&(layout::DATA | unsharded::KEY))))
         .filter_map(|(_, value)| Stored::decode(value.as_ref()?).ok());
-    let (mut has_old, mut has_new) = (false, false);
-    for stored in values {
-        has_old |= is_old(&stored);
-        has_new |= is_new(&stored);
-    }
-    if has_old {
+    if values.any(|stored| is_old(&stored)) {
         Walk::repeat(txn, generations)?;
     }
-    Ok(has_new)
+    Ok(())
 }

@@ -10,10 +10,6 @@ pub(super) fn is_old(stored: &Stored) -> bool {
     head_of(stored).is_some_and(|set| set.is_old())
 }
 
-pub(super) fn is_new(stored: &Stored) -> bool {
-    head_of(stored).is_some_and(|set| set.has_tree())
-}
-
 pub(super) fn convert(keys: &mut Keys<'_, '_>, key: &[u8], stored: &Stored) -> Result<(), EngineError> {
     if stored.kind == Kind::Hash {
         let mut hash = Hash::decode(&stored.payload, slot_of(key))?;

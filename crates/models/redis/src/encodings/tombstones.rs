@@ -5,7 +5,7 @@ use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
 use crate::collections::stream::Stream;
-use crate::collections::{Collection, Hash, Members, Rows, Set, SortedSet};
+use crate::collections::{Collection, Hash, Members, Set, SortedSet};
 use crate::keys::Keys;
 use crate::layout::{Kind, Stored, generation_offsets, slot_of};
 
@@ -17,10 +17,6 @@ pub(super) fn is_old(stored: &Stored) -> bool {
             Members::decode_front(&head, 0).is_ok_and(|(members, _)| members.is_old())
         }
     })
-}
-
-pub(super) fn is_new(stored: &Stored) -> bool {
-    heads_of(stored).any(|head| Rows::decode(&head.slice(1..), 0).is_ok_and(|(rows, _)| rows.is_extended))
 }
 
 pub(super) fn convert(keys: &mut Keys<'_, '_>, key: &[u8], stored: &Stored) -> Result<(), EngineError> {

@@ -82,10 +82,8 @@ pub struct Keys<'t, 'v> {
     pub(crate) counts_lookups: bool,
     /// Whether a script has called the current command.
     pub(crate) is_in_script: bool,
-    /// Whether the rows of all shards are accessible. True only at the cross-shard coordinator.
+    /// Whether the rows of all shards are accessible, also of dedicated ones. True only at the cross-shard coordinator.
     pub(crate) spans_shards: bool,
-    /// Whether those of dedicated shards are too. True only at the coordinator, from `Feature::MovableKeySpaces` on.
-    pub(crate) reaches_dedicated: bool,
     /// At the coordinator, the time of each shard.
     pub(crate) clock: Option<&'t TransactionClock<'t>>,
     /// At the coordinator, from `Feature::Budgets` on.
@@ -121,7 +119,6 @@ impl<'t, 'v> Keys<'t, 'v> {
             counts_lookups: false,
             is_in_script: false,
             spans_shards: false,
-            reaches_dedicated: false,
             clock: None,
             copies: None,
             own_strings_from: u64::MAX,

@@ -240,18 +240,6 @@ pub(crate) fn is_lasting_string(value: &[u8]) -> bool {
     value.first() == Some(&0)
 }
 
-/// The type byte and the payload of an encoded value; `None` for a string.
-pub(crate) fn type_and_payload(value: &[u8]) -> Option<&[u8]> {
-    let (flags, rest) = value.split_first().filter(|(flags, _)| *flags & HAS_TYPE != 0)?;
-    rest.get(
-        if flags & HAS_DEADLINE == 0 {
-            0
-        } else {
-            DEADLINE_BYTES
-        }..,
-    )
-}
-
 /// The generations (unique numbers in row keys) under which a value has rows. Only a hash with deadlines can have two.
 pub(crate) fn generations_of(stored: &Stored) -> impl Iterator<Item = u64> {
     generation_offsets(stored).map(|(_, generation)| generation)

@@ -13,7 +13,7 @@
 //!
 //! Codes such as C15 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{CoordinatorReason, Destination, Feature, Unsplittable, UnsplittableSet};
+use quorate_proto::{CoordinatorReason, Destination, Unsplittable, UnsplittableSet};
 
 use super::view::{Scope, View};
 use crate::layout::{DATABASES_SLOT, slot_of};
@@ -52,8 +52,6 @@ impl ShardMap for NoShardMap {}
 /// What a route depends on, besides the request and the shards.
 #[derive(Clone, Copy, Debug)]
 pub struct Conditions {
-    /// The cluster version in effect.
-    pub cluster_version: u16,
     /// The destinations that the caller can use.
     pub allowed: Allowed,
     /// Why the last attempt was returned.
@@ -66,25 +64,19 @@ impl Conditions {
     /// The conditions of a first attempt.
     #[inline]
     #[must_use]
-    pub fn new(cluster_version: u16, allowed: Allowed) -> Self {
+    pub fn new(allowed: Allowed) -> Self {
         Self {
-            cluster_version,
             allowed,
             last_refusal: None,
             coordinator: None,
         }
-    }
-
-    #[inline]
-    fn knows(self, feature: Feature) -> bool {
-        feature.since() <= self.cluster_version
     }
 }
 
 /// The destinations that a caller can use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Allowed {
-    /// Commands must stay in one slot: the client expects Redis Cluster, or the cluster is too old to have coordinators.
+    /// Commands must stay in one slot: the client expects Redis Cluster.
     OneSlot,
     /// A shard or a coordinator.
     Any,
@@ -92,14 +84,9 @@ pub enum Allowed {
     Coordinator,
 }
 
-/// Why a request has no destination.
+/// A request needs a coordinator, but must stay in one slot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Unroutable {
-    /// It needs a coordinator, but must stay in one slot.
-    CrossSlot,
-    /// It needs a dedicated shard together with another, which coordinators cannot do in this cluster version.
-    DedicatedShard,
-}
+pub struct CrossSlot;
 
 /// Chooses the destination of a request's next attempt.
 ///
@@ -111,7 +98,7 @@ pub fn route(
     request: &impl View,
     shards: &impl ShardMap,
     conditions: Conditions,
-) -> Result<Destination, Unroutable> {
+) -> Result<Destination, CrossSlot> {
     let coordinator = || {
         Destination::Coordinator(
             conditions
@@ -120,12 +107,10 @@ pub fn route(
         )
     };
     let may_cross = conditions.allowed != Allowed::OneSlot;
-    let reaches_dedicated = conditions.knows(Feature::MovableKeySpaces);
     match conditions.last_refusal {
         // Transactions that compete for a key meet in one batch there, instead of taking turns.
         Some(CoordinatorReason::Conflict) => return Ok(Destination::Coordinator(0)),
-        Some(CoordinatorReason::StoredCode) if !reaches_dedicated => return Err(Unroutable::DedicatedShard),
-        Some(_) if !may_cross => return Err(Unroutable::CrossSlot),
+        Some(_) if !may_cross => return Err(CrossSlot),
         Some(_) => return Ok(coordinator()),
         None if conditions.allowed == Allowed::Coordinator => return Ok(coordinator()),
         None => {}
@@ -138,14 +123,10 @@ pub fn route(
     Ok(match scope {
         Scope::Slot(slot) => Destination::Shard(slot),
         Scope::Anywhere => Destination::Shard(KEYLESS_SLOT),
-        Scope::Unsharded if may_cross && reaches_dedicated && crosses_dedicated_shards(request, shards) => {
-            coordinator()
-        }
+        Scope::Unsharded if may_cross && crosses_dedicated_shards(request, shards) => coordinator(),
         Scope::Unsharded | Scope::CodeStorage => Destination::Shard(DATABASES_SLOT),
-        Scope::Slots if !may_cross => return Err(Unroutable::CrossSlot),
-        Scope::Slots | Scope::EachKey
-            if conditions.knows(Feature::OneShardCommands) && shards.is_one_shard(request.slots()) =>
-        {
+        Scope::Slots if !may_cross => return Err(CrossSlot),
+        Scope::Slots | Scope::EachKey if shards.is_one_shard(request.slots()) => {
             Destination::Shard(request.slots().next().unwrap_or(KEYLESS_SLOT))
         }
         Scope::Slots | Scope::EachKey | Scope::AllKeys | Scope::Cluster => coordinator(),

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_proto::{Answer, Feature, Ran, limits};
+use quorate_proto::{Answer, Ran, limits};
 use quorate_storage::engine::EngineError;
 
 use super::calls::{self, calls_among};
@@ -44,25 +44,14 @@ pub(crate) struct SizeLimit {
 
 impl SizeLimit {
     /// `bytes_max` is what this node's memory allows. The budget stands for the smallest node, which must hold the entry too.
-    pub(crate) fn new(cluster_version: u16, budget: Budget, bytes_max: usize) -> Self {
+    pub(crate) fn new(budget: Budget, bytes_max: usize) -> Self {
         let bytes_max = bytes_max.min(usize::try_from(budget.bytes / 4).unwrap_or(usize::MAX));
-        // Older nodes may not accept a longer entry.
-        let knows = |feature: Feature| cluster_version >= feature.since();
         let limits = limits::current();
         let least = limits.value;
-        let most = if knows(Feature::LargeEffects) {
-            limits.effects
-        } else {
-            least
-        };
         Self {
-            bytes_max: bytes_max.clamp(least, most),
+            bytes_max: bytes_max.clamp(least, limits.effects),
             sent_max: least,
-            held_max: if knows(Feature::LargeKeys) {
-                limits.effects_in_memory
-            } else {
-                least
-            },
+            held_max: limits.effects_in_memory,
             recount_from: 0,
         }
     }

@@ -46,7 +46,7 @@ pub fn run(
     runner: &mut dyn Runner,
 ) -> Result<Option<Ran>, EngineError> {
     let scope = Scope::new(slot, run, free);
-    let size_limit = SizeLimit::new(setting.cluster_version, setting.budget, runner.bytes_max());
+    let size_limit = SizeLimit::new(setting.budget, runner.bytes_max());
     let begin = Place::new(database, Some(&scope), None, size_limit);
     let (mut txn, mut place) = (Txn::new(state), begin);
     let (watched, counts) = ((database, &run.watched[..]), *setting.counts.borrow());
@@ -138,7 +138,7 @@ pub fn read(
             database,
             Some(&scope),
             None,
-            SizeLimit::new(setting.cluster_version, setting.budget, runner.bytes_max()),
+            SizeLimit::new(setting.budget, runner.bytes_max()),
         )
     };
     let watched = (database, &run.watched[..]);
@@ -387,7 +387,7 @@ fn step_on<T>(
     if place.scope.is_none() {
         // Replicas store the coordinator's rows as they are, so it need not follow the shards' own stage of
         // conversion.
-        generations = generations.with_new_encodings(setting.cluster_version >= Feature::LargeKeys.since());
+        generations = generations.with_new_encodings(true);
     }
     let mut keys = Keys::for_write(txn, setting.spaces.data, setting.time, &mut generations, seed);
     if place.reading.is_some() {
@@ -397,8 +397,6 @@ fn step_on<T>(
     keys.own_strings_from = place.own_strings_from;
     keys.upkeep_left = place.upkeep_left;
     keys.spans_shards = place.scope.is_none();
-    keys.reaches_dedicated =
-        keys.spans_shards && setting.cluster_version >= Feature::MovableKeySpaces.since();
     (keys.clock, keys.copies) = (place.clock, place.copies);
     if place.database > 0 || keys.spans_shards {
         keys.enter(place.database)?;

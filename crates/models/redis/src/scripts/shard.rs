@@ -6,7 +6,7 @@ use std::cell::{Cell, OnceCell, RefCell};
 
 use bytes::Bytes;
 use quorate_model_common::txn::Budget;
-use quorate_proto::{CommandError, Feature, KeyEvents, Library, Publication, Reply, ReplyWriter, limits};
+use quorate_proto::{CommandError, KeyEvents, Library, Publication, Reply, ReplyWriter, limits};
 use quorate_storage::engine::{EngineError, Temporaries};
 
 use super::awaited::Awaited;
@@ -195,13 +195,10 @@ impl Shard<'_, '_> {
     /// Runs a command for the script. `None` means that the script must be aborted.
     pub fn call(&mut self, args: Vec<Bytes>) -> Option<Reply> {
         self.keys.is_in_script = true;
-        // Old replicas could apply the effects of a newer command, but the script would work only while this node leads.
-        match commands::refusal_for_script(&args, self.setting.cluster_version) {
+        match commands::refusal_for_script(&args) {
             Some(failure) => Some(Reply::of(|reply| reply.error(failure.text()))),
             // The database may have moved after the script was sent, so this does not depend on what its node expects.
-            None if self.setting.cluster_version >= Feature::MovableKeySpaces.since()
-                && self.lacks_database_of(&args) =>
-            {
+            None if self.lacks_database_of(&args) => {
                 self.leave();
                 None
             }
@@ -289,12 +286,6 @@ impl Shard<'_, '_> {
     pub fn leave(&mut self) {
         assert!(!self.keys.spans_shards, "the coordinator reaches every key");
         self.has_left = true;
-    }
-
-    /// The version of the cluster that is in force.
-    #[must_use]
-    pub fn cluster_version(&self) -> u16 {
-        self.setting.cluster_version
     }
 
     /// The current time, which does not advance while the script runs.

@@ -5,7 +5,7 @@ use quorate_model_redis::commands::key_sampler::{KeySampler, Page, Sampling};
 use quorate_model_redis::commands::listing::{PAGE_KEYS, scan_options};
 use quorate_model_redis::commands::spec::Route;
 use quorate_model_redis::commands::{self, Compact, Words};
-use quorate_proto::{Answer, CLUSTER_VERSION_MAX, Op, Query, RunIn, Token};
+use quorate_proto::{Answer, Op, Query, RunIn, Token};
 use quorate_request::SLOTS;
 
 use super::shard::Shard;
@@ -57,7 +57,7 @@ impl Shard {
                 let sets = args[1..].chunks(2).map(|pair| [&["set".into()], pair].concat());
                 return sets.flat_map(|set| self.probe(set)).collect();
             }
-            Route::Whole | Route::FormerlyShort(_) | Route::FlushShards | Route::ToDatabases => {
+            Route::Whole | Route::FlushShards | Route::ToDatabases => {
                 return tokens_of(self.whole(args));
             }
         };
@@ -72,7 +72,7 @@ impl Shard {
     fn whole(&mut self, mut args: Vec<Bytes>) -> Answer {
         let writes = commands::find(&args[0]).unwrap().writes;
         commands::dump::name_restore(&mut args);
-        commands::correct(&mut args, CLUSTER_VERSION_MAX);
+        commands::correct(&mut args);
         let run = self.run_of(vec![args]);
         match self.database {
             _ if writes => self.try_out(&self.op_of(run)),

@@ -7,7 +7,7 @@ use quorate_model_redis::{
     Generations, Read, ReadTime, Space, SweepCursor, SweepQuota, Txn, apply, database_sweeps, element_sweeps,
     encodings, key_stats, part, query,
 };
-use quorate_proto::{Answer, CLUSTER_VERSION_MAX, Op, Query, Run, RunIn, Token};
+use quorate_proto::{Answer, Op, Query, Run, RunIn, Token};
 use quorate_request::SLOTS;
 use quorate_storage::engine::{EngineError, View};
 
@@ -101,7 +101,7 @@ impl Shard {
     /// Runs one command in its newest revision.
     pub(super) fn ask_revised(&mut self, line: &str) -> Vec<Token> {
         let mut words = Vec::from_iter(line.split(' ').map(|word| Bytes::from(word.to_owned())));
-        commands::correct(&mut words, CLUSTER_VERSION_MAX);
+        commands::correct(&mut words);
         self.send(vec![words])
     }
 

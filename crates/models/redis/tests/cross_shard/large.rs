@@ -6,7 +6,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use quorate_proto::{CLUSTER_VERSION_MAX, Feature, Resp};
+use quorate_proto::Resp;
 use quorate_testing::RedisServer;
 use quorate_testing::parity::is_alike;
 use quorate_testing::resp::Reply;
@@ -53,13 +53,8 @@ fn compare<R: FnMut(&Commands) -> Vec<u8>>(first_seed: u64, commands: u64, refer
 
 fn compare_seed(progress: &mut Progress, mut reference: impl FnMut(&Commands) -> Vec<u8>) {
     let (mut large, mut shards) = (Large::new(progress.seed, ""), Shards::new());
-    let (end, upgrades) = (progress.commands + Large::COMMANDS, large.rng.one_in(4));
+    let end = progress.commands + Large::COMMANDS;
     while progress.commands < end {
-        // What is written before the upgrade keeps its old encoding.
-        shards.cluster_version = match upgrades && progress.commands + Large::COMMANDS / 2 < end {
-            true => Feature::LargeKeys.since() - 1,
-            false => CLUSTER_VERSION_MAX,
-        };
         let to_bytes = |words: Vec<String>| Vec::from_iter(words.into_iter().map(Bytes::from));
         let batch: Vec<Commands> = (0..=large.rng.below(3))
             .map(|_| large.transaction().into_iter().map(to_bytes).collect())

@@ -8,7 +8,7 @@ mod shards;
 
 use bytes::Bytes;
 use quorate_model_redis::commands;
-use quorate_proto::{CLUSTER_VERSION_MAX, Reply, Resp, Run};
+use quorate_proto::{Reply, Resp, Run};
 use quorate_random::Rng;
 
 use self::shards::{Part, Shards};
@@ -17,9 +17,7 @@ use crate::redis::{generators, line};
 use crate::scripts::call_with;
 
 fn run_of(mut commands: Vec<Vec<Bytes>>, seed: u64) -> Run {
-    commands
-        .iter_mut()
-        .for_each(|args| commands::correct(args, CLUSTER_VERSION_MAX));
+    commands.iter_mut().for_each(|args| commands::correct(args));
     Run {
         keys: Vec::new(),
         commands,
@@ -38,7 +36,7 @@ fn parse(text: &str) -> Run {
 fn script_of(commands: &[Vec<Bytes>], times: u64) -> Run {
     let mut args = vec![Bytes::from(times.to_string())];
     for mut command in commands.iter().cloned() {
-        commands::correct(&mut command, CLUSTER_VERSION_MAX);
+        commands::correct(&mut command);
         args.push(command.len().to_string().into());
         args.append(&mut command);
     }

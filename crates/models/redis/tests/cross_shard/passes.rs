@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use quorate_model_redis::commands::spec::Find;
 use quorate_model_redis::commands::{self, Spec};
-use quorate_proto::{CLUSTER_VERSION_MAX, Feature, Run, Token};
+use quorate_proto::{Run, Token};
 
 use super::shards::Shards;
 use super::{ask, many, parse, run_of, script_of, text_of};
@@ -356,15 +356,9 @@ fn one_page_of_a_scan_is_bounded_although_nothing_matches() {
 }
 
 #[test]
-fn older_shards_are_not_asked_to_match() {
+fn shards_match_the_pattern_of_a_listing() {
     let mut shards = Shards::new();
     ask(&mut shards, &format!("mset {}", many(500, "k# v")));
-    for (version, is_filtered) in [
-        (Feature::FetchesAtShards.since() - 1, false),
-        (CLUSTER_VERSION_MAX, true),
-    ] {
-        shards.cluster_version = version;
-        assert_eq!(ask(&mut shards, "keys k77"), "*1 k77");
-        assert_eq!(shards.fetched_rows < 500, is_filtered);
-    }
+    assert_eq!(ask(&mut shards, "keys k77"), "*1 k77");
+    assert!(shards.fetched_rows < 500);
 }

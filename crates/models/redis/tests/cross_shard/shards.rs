@@ -254,7 +254,6 @@ impl Part {
 pub(super) struct Shards {
     parts: [Part; 3],
     pub(super) now_ms: u64,
-    pub(super) cluster_version: u16,
     /// How many passes the last batch needed.
     pub(super) passes: usize,
     /// How many round trips it made to fetch rows.
@@ -279,7 +278,6 @@ impl Shards {
                 part
             }),
             now_ms: 1_700_000_000_000,
-            cluster_version: CLUSTER_VERSION_MAX,
             passes: 0,
             trips: 0,
             fetched_rows: 0,
@@ -338,10 +336,7 @@ impl Shards {
             };
             assert!(draft.choose_times(now).is_empty(), "answers take no time");
             let mut scripts = Scripts::default();
-            let pass = |mut setting: Setting<'_>| {
-                setting.cluster_version = self.cluster_version;
-                draft.pass(left, setting, &Signals::default(), &mut scripts)
-            };
+            let pass = |setting: Setting<'_>| draft.pass(left, setting, &Signals::default(), &mut scripts);
             needs = with_setting(Space(0).into(), self.now_ms, pass).concat();
             self.calls += scripts.calls;
             for panic in draft.panics.drain(..) {

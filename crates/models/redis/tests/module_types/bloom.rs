@@ -1,7 +1,7 @@
 //! What a Bloom filter promises.
 
 use quorate_model_redis::commands::dump::module::FilterHeader;
-use quorate_proto::{Feature, Resp};
+use quorate_proto::Resp;
 use quorate_random::Rng;
 use quorate_testing::resp::Reply;
 
@@ -43,7 +43,7 @@ fn a_filter_that_cannot_grow_keeps_its_items() {
 
 #[test]
 fn lists_of_bits_give_what_whole_pages_do() {
-    let old_version = Some(Feature::ModuleTypes.since());
+    let old_version = Some(quorate_model_redis::commands::spec::Addition::ModuleTypes.version());
     let pages = |ours: &Ours| {
         let rows = ours.rows().filter(|(row, _)| row[0] == b'e');
         Vec::from_iter(rows.map(|(row, page)| (u32::from_be_bytes(*row.last_chunk().unwrap()), page.clone())))

@@ -1,7 +1,7 @@
 //! Random commands on a document of many chunks, whose paths mostly have a match.
 
 use bytes::Bytes;
-use quorate_proto::{Feature, Resp};
+use quorate_proto::Resp;
 use quorate_random::Rng;
 use quorate_testing::resp::Reply;
 
@@ -16,7 +16,7 @@ pub(crate) struct Documents {
 impl Documents {
     pub(crate) fn new(seed: u64) -> Self {
         let mut plain = Ours::default();
-        plain.cluster_version = Some(Feature::ModuleTypes.since());
+        plain.cluster_version = Some(quorate_model_redis::commands::spec::Addition::ModuleTypes.version());
         Self {
             rng: Rng::new(seed),
             plain,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_model_redis::Stored;
-use quorate_proto::{Feature, Resp};
+use quorate_proto::Resp;
 use quorate_random::{hash_bytes, mix};
 use quorate_testing::setting;
 
@@ -67,7 +67,8 @@ fn a_search_by_summaries_gives_what_one_of_the_whole_text_does() {
         for step in 0..200 {
             // The document begins in the old layout, and entries of old revisions still come after the switch.
             let is_old = step < 5 || step % 7 == 0;
-            ours.cluster_version = is_old.then_some(Feature::ModuleTypes.since());
+            ours.cluster_version =
+                is_old.then_some(quorate_model_redis::commands::spec::Addition::ModuleTypes.version());
             let (mut words, mut reply) = documents.step();
             if words[0] == "json.set" && words.len() == 4 && step % 2 == 0 {
                 words[0] = "json.mset".into();
@@ -141,7 +142,9 @@ fn documents_are_stored_as_they_were_until_the_cluster_version_rises() {
     let mut digest = 0;
     for seed in 1..=5 {
         let mut documents = Documents::new(seed);
-        documents.plain.cluster_version = Some(Feature::Redis88Results.since() - 1 - seed as u16 % 2);
+        documents.plain.cluster_version = Some(
+            quorate_model_redis::commands::spec::Addition::Redis88Results.version() - 1 - seed as u16 % 2,
+        );
         for _ in 0..200 {
             digest = mix(digest, hash_bytes(&documents.step().1));
             for (row, value) in documents.plain.rows() {

@@ -1,8 +1,7 @@
 //! Blocking commands, compared with Redis inside a transaction, where they do not block.
 
 use bytes::Bytes;
-use quorate_model_redis::commands::{correct, feature_of, timeout_ms};
-use quorate_proto::{Feature, Run};
+use quorate_model_redis::commands::{correct, timeout_ms};
 use quorate_random::Rng;
 
 use super::{command, compare, key, line, word};
@@ -129,26 +128,8 @@ fn timeouts_are_read_from_commands_that_can_wait() {
     ] {
         let mut words = line(text);
         assert_eq!(timeout_ms(&words), wanted, "{text}");
-        correct(&mut words, u16::MAX);
+        correct(&mut words);
         assert_eq!(timeout_ms(&words), wanted, "{text}, as it is logged");
     }
     assert_eq!(timeout_ms(&[]), None);
-}
-
-#[test]
-fn a_cluster_must_have_switched_to_them() {
-    for case in CASES {
-        let run = Run {
-            keys: Vec::new(),
-            commands: vec![line(case)],
-            is_transaction: false,
-            watched: Vec::new(),
-            seed: 0,
-        };
-        assert_eq!(
-            feature_of(&run) == Feature::Queues,
-            may_block(&run.commands[0][0]),
-            "{case}"
-        );
-    }
 }

@@ -1,7 +1,7 @@
 //! Commands whose behavior was corrected in a later cluster version. Old log entries keep the first behavior.
 
 use quorate_model_redis::commands::{self, dump};
-use quorate_proto::{Feature, Resp};
+use quorate_proto::Resp;
 use quorate_random::Rng;
 use quorate_testing::resp::Reply;
 
@@ -17,7 +17,8 @@ fn ask(ours: &mut Ours, text: &str) -> Vec<String> {
 fn the_lag_is_what_a_group_has_left_to_read() {
     for seed in 0..100 {
         let (mut ours, mut rng, deletes) = (Ours::default(), Rng::new(seed), seed % 2 == 1);
-        ours.cluster_version = (seed % 4 < 2).then_some(Feature::Corrections.since());
+        ours.cluster_version =
+            (seed % 4 < 2).then_some(quorate_model_redis::commands::spec::Addition::Corrections.version());
         ask(&mut ours, "xgroup create s g 0 mkstream");
         for id in 1..100u64 {
             let command = match rng.below(10) {
@@ -110,7 +111,7 @@ fn commands_follow_redis_8_8_only_once_the_cluster_does() {
 }
 
 pub(crate) fn run_before_and_after_8_8() {
-    let version = Feature::Redis88Results.since();
+    let version = quorate_model_redis::commands::spec::Addition::Redis88Results.version();
     let mut sides = [version - 2, version - 1, version].map(at_version);
     for [command, before, after] in CHANGED_IN_8_8 {
         let replies = sides.each_mut().map(|side| side.ask(command));
@@ -130,7 +131,7 @@ fn at_version(cluster_version: u16) -> Ours {
 /// The order of collections is the one that the earlier release had.
 #[test]
 fn commands_follow_redis_8_only_once_the_cluster_does() {
-    let version = Feature::Redis8Behavior.since();
+    let version = quorate_model_redis::commands::spec::Addition::Redis8Behavior.version();
     let (mut old, mut new) = (at_version(version - 1), at_version(version));
     for [command, before, after] in CHANGED {
         assert_eq!(
@@ -144,7 +145,7 @@ fn commands_follow_redis_8_only_once_the_cluster_does() {
 
 #[test]
 fn payloads_of_redis_7_2_and_later_are_restored_only_once_the_cluster_follows_redis_8() {
-    let version = Feature::Redis8Behavior.since();
+    let version = quorate_model_redis::commands::spec::Addition::Redis8Behavior.version();
     let refusal = "-ERR DUMP payload version or checksum are wrong\r\n";
     for (rdb_version, is_known) in [
         (11, true),
@@ -168,7 +169,7 @@ fn payloads_of_redis_7_2_and_later_are_restored_only_once_the_cluster_follows_re
 
 #[test]
 fn a_command_is_marked_once_with_the_newest_revision_that_it_needs() {
-    let version = Feature::Redis8Behavior.since();
+    let version = quorate_model_redis::commands::spec::Addition::Redis8Behavior.version();
     for (text, names) in [
         ("xadd s * idmp acked", ["xadd", "xadd", "xadd"]),
         ("xadd s acked * f v", ["xadd", "xadd 2", "xadd 2"]),
@@ -179,13 +180,17 @@ fn a_command_is_marked_once_with_the_newest_revision_that_it_needs() {
         ("xinfo groups s", ["xinfo", "xinfo 2", "xinfo 3"]),
         ("smembers s", ["smembers", "smembers", "smembers 3"]),
     ] {
-        for (version, name) in [Feature::Queues.since(), version - 1, version]
-            .into_iter()
-            .zip(names)
+        for (version, name) in [
+            quorate_model_redis::commands::spec::Addition::Queues.version(),
+            version - 1,
+            version,
+        ]
+        .into_iter()
+        .zip(names)
         {
             let mut args = line(text);
-            commands::correct(&mut args, version);
-            commands::correct(&mut args, version);
+            commands::correct_as_of(&mut args, version);
+            commands::correct_as_of(&mut args, version);
             assert_eq!(args[0], name, "{text}");
         }
     }

@@ -92,7 +92,7 @@ impl Ours {
         let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
         let now_ms = self.fixed_ms.unwrap_or(now_ms);
         let args = &mut args.to_vec();
-        commands::correct(args, self.cluster_version.unwrap_or(CLUSTER_VERSION_MAX));
+        commands::correct_as_of(args, self.cluster_version.unwrap_or(CLUSTER_VERSION_MAX));
         commands::dump::name_restore(args);
         let mut reply = ReplyWriter::default();
         let mut txn = Txn::new(&self.rows);

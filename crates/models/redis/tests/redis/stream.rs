@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_model_redis::commands::{self, StreamRead, dump};
-use quorate_proto::{CLUSTER_VERSION_MAX, Resp};
+use quorate_proto::Resp;
 use quorate_random::Rng;
 use quorate_testing::resp::Reply;
 
@@ -341,7 +341,7 @@ fn the_server_is_told_what_a_read_waits_for() {
         assert_eq!(commands::stream_read(&line(text)), expected, "{text}");
     }
     let mut marked = line("xreadgroup group g c claim 9 block 7 streams a >");
-    commands::correct(&mut marked, CLUSTER_VERSION_MAX);
+    commands::correct(&mut marked);
     let claiming = commands::stream_read(&marked).unwrap();
     assert_eq!(
         (claiming.first_key, claiming.claim_ms, claiming.notes_consumer),

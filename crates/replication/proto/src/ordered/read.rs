@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::KeyRange;
 use crate::codec::{Added, Fixed, wire};
-use crate::{Feature, ForwardBody, Query};
+use crate::{ForwardBody, Query};
 
 wire! {
     /// A read of ordered keys. Each variant names the [`OrderedAnswer`](super::OrderedAnswer) that it gets unless it is
@@ -104,15 +104,6 @@ wire! {
 }
 
 impl OrderedRead {
-    /// The feature that the cluster needs before this read may be sent.
-    #[must_use]
-    pub fn feature(&self) -> Feature {
-        match self {
-            Self::Get { at, .. } | Self::Scan { at, .. } if at.wants_commit_ts => Feature::TikvTransactions,
-            _ => Feature::OrderedKeys,
-        }
-    }
-
     /// Whether it is for the key space `raw`, and not for `txn`.
     #[must_use]
     pub fn is_raw(&self) -> bool {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::{Column, KeyRange};
 use crate::codec::{Added, Fixed, wire};
-use crate::{Feature, ForwardBody, Op};
+use crate::{Format, ForwardBody, Op};
 
 wire! {
     /// A write of ordered keys. Each variant names the [`OrderedAnswer`](super::OrderedAnswer) that it gets unless it
@@ -294,21 +294,21 @@ impl OrderedWrite {
         }
     }
 
-    /// The feature that the cluster needs before this write may be proposed.
+    /// See [`Op::format`](crate::Op::format).
     #[must_use]
-    pub fn feature(&self) -> Feature {
+    pub(crate) fn format(&self) -> Format {
         let asserts = |mutation: &Mutation| mutation.assertion != Assertion::None;
         match self {
-            Self::CommitInOnePhase(_) => Feature::OnePhaseCommit,
+            Self::CommitInOnePhase(_) => Format::Merges,
             Self::Prewrite(call)
                 if call.options != LockOptions::default() || call.mutations.iter().any(asserts) =>
             {
-                Feature::TikvTransactions
+                Format::TikvTransactions
             }
             Self::CheckStatus(CheckStatus { reader_ts: 1.., .. }) | Self::PessimisticRollbackRange { .. } => {
-                Feature::TikvTransactions
+                Format::TikvTransactions
             }
-            _ => Feature::OrderedKeys,
+            _ => Format::OrderedKeys,
         }
     }
 

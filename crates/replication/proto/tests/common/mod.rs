@@ -21,7 +21,7 @@ mod control;
 pub(crate) mod forms;
 pub(crate) mod locks;
 pub(crate) mod ordered;
-mod queues;
+pub(crate) mod queues;
 mod recovery;
 mod session;
 

@@ -252,7 +252,7 @@ const OTHER_MESSAGES: &[Make<PeerMessage>] = &[
     },
 ];
 
-/// The messages of `Feature::TikvTransactions`.
+/// The messages that came with cluster version 13.
 pub(crate) const TIKV_TRANSACTIONS: &[Make<PeerMessage>] = &[
     |g| {
         let mut mutations = g.mutations();

@@ -72,7 +72,7 @@ impl Gen {
     }
     fn pubsub(&mut self, kind: u64) -> PubSubMessage {
         match kind % 3 {
-            0 => PubSubMessage::Published(Published {
+            0 => ordered(Published {
                 shard: ShardId(self.u64()),
                 term: self.term(),
                 index: self.index(),
@@ -93,5 +93,15 @@ impl Gen {
                 flags: self.next() as u16,
             }),
         }
+    }
+}
+
+/// The message with the first entry that a shard publishes.
+pub(crate) fn ordered(published: Published) -> PubSubMessage {
+    PubSubMessage::Ordered {
+        after: Default::default(),
+        sent_in: published.term,
+        published,
+        is_awaited: false,
     }
 }

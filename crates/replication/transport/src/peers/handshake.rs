@@ -59,9 +59,9 @@ impl<M: PeerCodec> Peers<M> {
                 {
                     return Err(GreetingError::Order.into());
                 } else if hello.worker_link > 0 || connection.worker_link_of.is_some() {
-                    self.greet_worker_link(connection, &hello, greeting.versions)?;
+                    self.greet_worker_link(connection, &hello)?;
                 } else if connection.dialed.is_some()
-                    && let count @ 1.. = self.worker_link_count(&hello, greeting.versions)
+                    && let count @ 1.. = self.worker_link_count(&hello)
                 {
                     connection.phase = Phase::AwaitWorkerLinks(Box::new(hello), greeting.versions);
                     self.dial_worker_links(connection, count)?;
@@ -81,7 +81,7 @@ impl<M: PeerCodec> Peers<M> {
                 Ok(())
             }
             (Phase::AwaitAccept(hello), GreetingBody::Accept)
-                if connection.worker_links.len() == self.worker_link_count(&hello, greeting.versions) =>
+                if connection.worker_links.len() == self.worker_link_count(&hello) =>
             {
                 // Checked again: another connection may have bound the id to another incarnation meanwhile.
                 match self.check(connection, greeting.versions, &hello) {
@@ -189,7 +189,6 @@ impl<M: PeerCodec> Peers<M> {
             store,
             channel,
             since_us: self.now_us,
-            version,
         };
         if self.should_log("peer connection ready", store, Some(channel), &process) {
             tracing::info!(%store, ?channel, process, version, tls = connection.is_encrypted(), "peer connection ready");

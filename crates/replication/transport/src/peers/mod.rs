@@ -210,7 +210,7 @@ impl<M: PeerCodec> Peers<M> {
         }
     }
 
-    /// The peer address that a store advertised when it last connected. The first versions advertise none.
+    /// The peer address that a store advertised when it last connected.
     #[must_use]
     pub fn said_address(&self, store: StoreId) -> Option<&str> {
         let said = &self.links.get(&store)?[Channel::Raft.position()].said;

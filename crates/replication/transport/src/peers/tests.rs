@@ -163,15 +163,9 @@ fn names_are_resolved_again_at_every_attempt() {
 
 #[test]
 fn both_sides_have_all_worker_links_when_they_are_up_and_hear_when_one_breaks() {
-    let before = quorate_proto::Feature::WorkerLinks.since() - 1;
-    for (workers, version, count) in [
-        ([4, 1], PROTOCOL_VERSION_MAX, 3),
-        ([2, 3], PROTOCOL_VERSION_MAX, 2),
-        ([4, 4], before, 0),
-    ] {
+    for (workers, count) in [([4, 1], 3), ([2, 3], 2)] {
         let mut now_us = 0;
         let mut nodes = pair(&mut now_us);
-        nodes[0].0.versions.1 = version;
         for ((peers, _), workers) in nodes.iter_mut().zip(workers) {
             peers.set_workers(workers);
             peers.reconnect(&mut vec![]);

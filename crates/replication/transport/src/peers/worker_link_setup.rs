@@ -12,7 +12,6 @@
 
 use mio::Token;
 use mio::net::TcpStream;
-use quorate_proto::Feature;
 use quorate_storage::StoreId;
 use quorate_tls::{PeerTls, Stream};
 
@@ -42,8 +41,8 @@ impl<M: PeerCodec> Peers<M> {
     }
 
     /// The number of worker links for a channel on which the peer sent this hello.
-    pub(super) fn worker_link_count(&self, hello: &Hello, versions: (u16, u16)) -> usize {
-        if hello.channel != Channel::Raft || versions.1.min(self.versions.1) < Feature::WorkerLinks.since() {
+    pub(super) fn worker_link_count(&self, hello: &Hello) -> usize {
+        if hello.channel != Channel::Raft {
             return 0;
         }
         usize::from(self.workers.unwrap_or(1).max(hello.workers).saturating_sub(1))
@@ -73,16 +72,11 @@ impl<M: PeerCodec> Peers<M> {
     }
 
     /// Handles the other side's hello on a worker link, after it has passed the admission checks.
-    pub(super) fn greet_worker_link(
-        &mut self,
-        link: &mut Connection,
-        hello: &Hello,
-        versions: (u16, u16),
-    ) -> Result<(), Close> {
+    pub(super) fn greet_worker_link(&mut self, link: &mut Connection, hello: &Hello) -> Result<(), Close> {
         let awaits_it = |channel: &&Connection| {
             matches!(&channel.phase, Phase::AwaitAccept(first) | Phase::AwaitWorkerLinks(first, _)
                 if (first.identity, first.process) == (hello.identity, hello.process)
-                    && usize::from(hello.worker_link) <= self.worker_link_count(first, versions))
+                    && usize::from(hello.worker_link) <= self.worker_link_count(first))
         };
         // Choose the newest matching channel: the dialer has abandoned any older one.
         let channel = self.connections.values().map(Box::as_ref).rfind(awaits_it);
@@ -116,7 +110,7 @@ impl<M: PeerCodec> Peers<M> {
             channel.worker_links.insert(number, link);
         }
         if let Phase::AwaitWorkerLinks(hello, versions) = &channel.phase
-            && channel.worker_links.len() == self.worker_link_count(hello, *versions)
+            && channel.worker_links.len() == self.worker_link_count(hello)
         {
             let (hello, versions) = (Hello::clone(hello), *versions);
             channel.greet(&self.greeting(GreetingBody::Accept));

@@ -125,16 +125,6 @@ pub(super) const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         area: "overload",
-        name: "older-release-is-not-bounded",
-        breaks: "A10: a leader keeps all that an older release forwards",
-        suite: "admission",
-        check: "a leader keeps a bounded backlog",
-        file: "crates/cluster/store/src/store/admission.rs",
-        original: "&& `replica.admission.unpaced_bytes() > bytes_max` {",
-        replacement: "false",
-    },
-    Mutant {
-        area: "overload",
         name: "reads-take-no-turns",
         breaks: "A11: all reads go to the thread pool at once",
         suite: "admission",

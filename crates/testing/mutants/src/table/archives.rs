@@ -82,8 +82,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "archives",
         check: "the archive has no gap",
         file: "crates/cluster/store/src/store/ended_logs.rs",
-        original: "if `host.knows(Feature::ArchiveTracking)` {",
-        replacement: "false",
+        original: "`host.write(vec![(key, Some(value))])?;`",
+        replacement: "drop((key, value));",
     },
     Mutant {
         area: "archives",

@@ -170,8 +170,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "transactions",
         check: "a key lives until its deadline by its leader's clock",
         file: "crates/cluster/redis-shard/src/participant/fetch.rs",
-        original: "let wall_ms = `knows_clocks`.then_some",
-        replacement: "false",
+        original: "`context.times.wall_ms`, self.waits.report(",
+        replacement: "0",
     },
     Mutant {
         area: "coordinator",

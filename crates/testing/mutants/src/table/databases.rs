@@ -152,7 +152,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/frontends/resp/src/commands/once/mod.rs",
-        original: "second_place = `ctx.node.knows(Feature::CrossShard).then(|| settle(Bytes::new()))`;",
+        original: "second_place = `Some(settle(Bytes::new()))`;",
         replacement: "None",
     },
     Mutant {

@@ -20,7 +20,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "transactions",
         check: "every node serves commands over shards while one link is cut",
         file: "crates/cluster/store/src/host/peers.rs",
-        original: "|link| `link.path == Path::Direct` &&",
+        original: "|link| `link.path == Path::Direct`)",
         replacement: "true",
     },
     Mutant {

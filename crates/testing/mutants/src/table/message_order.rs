@@ -90,7 +90,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "batches",
         check: "a subscriber gets messages in the order of their commands",
         file: "crates/cluster/redis-shard/src/coordinator/participants.rs",
-        original: "`env.cluster_version >= Feature::MessageOrder.since()`",
+        original: "|publication: &Publication| `!matches!(publication, Publication::Read { .. })`;",
         replacement: "false",
     },
     Mutant {

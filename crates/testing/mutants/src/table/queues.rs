@@ -345,16 +345,6 @@ pub(super) const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         area: "scripts",
-        name: "round-in-an-older-version",
-        breaks: "a leader that has not heard of the switch proposes the effects of a script without its wall clock",
-        suite: "scenes",
-        check: "a round begins in the version of its script",
-        file: "crates/cluster/redis-shard/src/worker/scripts.rs",
-        original: "`context.io().note_feature(Round::FEATURE)?`;",
-        replacement: "()",
-    },
-    Mutant {
-        area: "scripts",
         name: "sharded-subscription-outlives-its-slot",
         breaks: "E14: a cluster client that subscribes again at the new leader gets each message twice",
         suite: "sessions",

@@ -73,14 +73,4 @@ pub(super) const MUTANTS: &[Mutant] = &[
         original: "} else if `period.was_limited` {",
         replacement: "false",
     },
-    Mutant {
-        area: "sizes and loads",
-        name: "usage-before-the-switch",
-        breaks: "G2: a controller of the previous release gets heartbeats that it cannot decode",
-        suite: "everything",
-        check: "a node gets only what its release knows",
-        file: "crates/cluster/store/src/control/heartbeats.rs",
-        original: "let knows_usage = `host.knows(Feature::UsageReports)`;",
-        replacement: "true",
-    },
 ];

@@ -103,7 +103,7 @@ impl Witness {
             Payload::Normal(data) => {
                 // Ordered key spaces have their own checker.
                 let is_ordered =
-                    |op: &Op| op.call().is_some() || op.feature() == Some(proto::Feature::OrderedKeys);
+                    |op: &Op| op.call().is_some() || op.format() == Some(proto::Format::OrderedKeys);
                 let commands = Commands::decode(data)
                     .flatten()
                     .filter(|command| !is_ordered(&command.op));

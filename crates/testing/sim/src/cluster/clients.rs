@@ -2,9 +2,8 @@
 //! after an event-loop turn.
 
 use quorate_model_redis::dedicated;
-use quorate_proto::Feature;
 use quorate_resp::ClientLimits;
-use quorate_store::{ClientOutcome, ClientRequest, Input, Refusal, RequestId, RouteMode};
+use quorate_store::{ClientRequest, Input, RequestId, RouteMode};
 
 use super::connections::record_reply;
 use super::requests::Route;
@@ -15,7 +14,7 @@ use crate::violation::Violation;
 
 /// For clients that write RESP commands and read the replies themselves.
 impl Cluster {
-    /// Opens a connection. Returns `None` unless the node is up and has switched to atomic commands.
+    /// Opens a connection. Returns `None` unless the node is up.
     pub(crate) fn open_connection(&mut self, node: usize) -> Option<Connection> {
         self.open_for(node, ClientKind::Replies)
     }
@@ -26,9 +25,7 @@ impl Cluster {
     }
 
     fn open_for(&mut self, node: usize, kind: ClientKind) -> Option<Connection> {
-        let process = self.nodes[node].process.as_ref()?;
-        let is_atomic = process.stores().all(|store| store.is_atomic());
-        is_atomic.then(|| {
+        self.nodes[node].is_up().then(|| {
             self.connections
                 .open(&mut self.nodes, node, RouteMode::Proxy, kind)
         })
@@ -65,11 +62,6 @@ impl Cluster {
         let Some((database, commands)) = commands else {
             return self.input(node, Input::Client(request));
         };
-        if database > 0 && !self.nodes[node].knows(Feature::Databases) {
-            // SELECT would fail, and then a client library sends nothing more.
-            let outcome = ClientOutcome::NotApplied(Refusal::Busy);
-            return self.requests.ended.push_back((node, request.id, outcome));
-        }
         let route = Route {
             node,
             stream: request.stream,

@@ -47,7 +47,6 @@ impl Passing<'_> {
             | PeerMessage::Heartbeat(_)
             | PeerMessage::HeartbeatAnswer(_)
             | PeerMessage::Clients(_)
-            | PeerMessage::Sentinel(_)
             | PeerMessage::SentinelReport(_)
             | PeerMessage::Users(_)
             | PeerMessage::Atomic(_)
@@ -62,9 +61,7 @@ impl Passing<'_> {
                 Some(recovery.shard)
             }
             PeerMessage::PubSub(message) => match &**message {
-                PubSubMessage::Published(published)
-                | PubSubMessage::Chained { published, .. }
-                | PubSubMessage::Ordered { published, .. } => Some(published.shard),
+                PubSubMessage::Ordered { published, .. } => Some(published.shard),
                 PubSubMessage::Handover(progress) => Some(progress.shard),
                 PubSubMessage::Subscribers { .. }
                 | PubSubMessage::SubscribersListed
@@ -182,7 +179,6 @@ impl MessageKind {
             PeerMessage::Request(_)
             | PeerMessage::CancelReads(_)
             | PeerMessage::Clients(_)
-            | PeerMessage::Sentinel(_)
             | PeerMessage::SentinelReport(_)
             | PeerMessage::LimitedRead { .. } => MessageKind::Request,
             PeerMessage::Response(_) => MessageKind::Response,

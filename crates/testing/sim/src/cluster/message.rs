@@ -72,14 +72,9 @@ pub(crate) fn kind(message: &PeerMessage) -> u64 {
         PeerMessage::ShardQuery { shard } => 9 << 60 ^ shard.0,
         PeerMessage::Heartbeat(beat) => 10 << 60 ^ beat.seq << 20 ^ beat.shards.len() as u64,
         PeerMessage::HeartbeatAnswer(answer) => 11 << 60 ^ answer.seq << 20 ^ answer.term.0,
-        PeerMessage::Users(_)
-        | PeerMessage::Clients(_)
-        | PeerMessage::Sentinel(_)
-        | PeerMessage::SentinelReport(_) => 31 << 59,
+        PeerMessage::Users(_) | PeerMessage::Clients(_) | PeerMessage::SentinelReport(_) => 31 << 59,
         PeerMessage::PubSub(message) => match &**message {
-            PubSubMessage::Published(published)
-            | PubSubMessage::Chained { published, .. }
-            | PubSubMessage::Ordered { published, .. } => {
+            PubSubMessage::Ordered { published, .. } => {
                 29 << 59 ^ published.shard.0 << 20 ^ published.index.0
             }
             PubSubMessage::Subscribers { count, .. } => 27 << 59 ^ u64::from(*count),
@@ -182,7 +177,6 @@ pub(crate) fn text(message: &PeerMessage) -> String {
         }
         PeerMessage::HeartbeatAnswer(answer) => format!("{answer:?}"),
         PeerMessage::Clients(message) => format!("{message:?}"),
-        PeerMessage::Sentinel(hello) => format!("{hello:?}"),
         PeerMessage::SentinelReport(report) => format!("{report:?}"),
         PeerMessage::Users(message) => format!("{message:?}"),
         PeerMessage::PubSub(message) => format!("{message:?}"),

@@ -2,7 +2,7 @@
 //!
 //! Codes such as P7 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{CLUSTER_VERSION_MAX, Feature, Service, SessionTotals, Unsent};
+use quorate_proto::{CLUSTER_VERSION_MAX, Service, SessionTotals, Unsent};
 use quorate_storage::disk::SimDisk;
 use quorate_storage::engine::ModelDisk;
 use quorate_storage::{Identity, Incarnation, ShardId, StoreId};
@@ -47,6 +47,8 @@ pub(crate) struct Node {
     /// All nodes run the same code, and an older release is simulated by announcing a lower version to peers.
     pub(crate) release: u16,
     pub(crate) installed_release: u16,
+    /// The cluster version with which its store is formatted.
+    first_version: u16,
     pub(crate) clock: Clock,
     pub(crate) disks: Disks,
     pub(crate) damage: Damage,
@@ -97,6 +99,7 @@ impl Node {
             told_removed: 0,
             release: CLUSTER_VERSION_MAX,
             installed_release: CLUSTER_VERSION_MAX,
+            first_version: CLUSTER_VERSION_MAX,
             clock,
             disks: Disks::new(disk_seed),
             damage: Damage::default(),
@@ -130,12 +133,7 @@ impl Node {
     /// Sets the release that the node announces on new connections, also after restarts.
     pub(crate) fn set_release(&mut self, version: u16) {
         (self.release, self.installed_release) = (version, version);
-    }
-
-    /// Whether it is up, and all its workers have heard that the cluster has switched to a feature.
-    pub(crate) fn knows(&self, feature: Feature) -> bool {
-        let process = self.process.as_ref();
-        process.is_some_and(|process| process.stores().all(|store| store.knows(feature)))
+        self.first_version = self.first_version.min(version);
     }
 
     pub(crate) fn is_paused(&self, now_us: u64) -> bool {
@@ -197,6 +195,12 @@ impl Node {
         options.seed = sim.rng.next_u64();
         self.life += 1;
         self.release = self.installed_release;
+        options.converts_old_data = self.release == CLUSTER_VERSION_MAX
+            || !sim
+                .plan
+                .upgrade
+                .as_ref()
+                .is_some_and(|upgrade| upgrade.has_old_data);
         self.turn_planned = false;
         self.is_stopping = false;
         let times = self.clock.times(sim.now_us);
@@ -208,6 +212,7 @@ impl Node {
             identity: self.identity,
             process: sim.rng.next_u64(),
             release: self.release,
+            first_version: self.first_version,
             labels: sim.plan.labels_of(self.at),
             workers: sim.plan.workers[(self.at + self.life as usize) % sim.plan.workers.len()],
             machines: sim.plan.nodes + sim.plan.spares,

@@ -84,6 +84,8 @@ pub(crate) struct Startup<'a> {
     pub(crate) process: u64,
     /// The highest cluster version that the process knows.
     pub(crate) release: u16,
+    /// The cluster version with which a new store begins.
+    pub(super) first_version: u16,
     pub(crate) labels: Labels,
     pub(crate) workers: usize,
     /// How many stores the cluster may ever have.
@@ -132,6 +134,7 @@ impl Process {
             startup
                 .bootstrap
                 .restore(&mut engine, store, &mut Controller::default(), &found)?;
+            Store::record_version(&mut engine, startup.first_version)?;
             engine.durability().make_durable()?;
             if is_new {
                 let (log, _) = &mut logs[0];

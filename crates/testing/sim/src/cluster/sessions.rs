@@ -278,7 +278,7 @@ impl Sessions {
                 info.up = info.id == store.id() || store.link(info.id).is_some();
             }
         }
-        (view.cluster_version, view.is_atomic) = (store.version(), store.is_atomic());
+        view.cluster_version = store.version();
         view.key_events = store.key_events();
         view.config = open.limits;
         open.session.set_time(times.mono_us);
@@ -430,7 +430,6 @@ fn view_of(identity: Identity, machines: u64, secret: u64) -> NodeView {
         secret: identity.incarnation.0 ^ u128::from(secret),
         version: "",
         cluster_version: 0,
-        is_atomic: false,
         system: &NoSystem,
         pid: 0,
         tcp_port: 0,

@@ -71,7 +71,7 @@ impl SlowLink {
             },
             inbox: Inbox::default(),
         });
-        let pushed = connection.outbox.push(message, true);
+        let pushed = connection.outbox.push(message);
         match pushed {
             Pushed::Framed => {}
             Pushed::Queued => counts.queued += 1,
@@ -118,9 +118,7 @@ impl SlowLink {
         }
         outbox.unblock();
         let (mut messages, mut stats) = (Vec::new(), PeerStats::default());
-        let taken = inbox.take_messages(FRAME_BYTES_MAX, true, &mut stats, |message| {
-            messages.push(message)
-        });
+        let taken = inbox.take_messages(FRAME_BYTES_MAX, &mut stats, |message| messages.push(message));
         taken.expect("a receiver accepts what an outbox writes");
         counts.pieces += stats.pieces_in;
         (key.0, messages)

@@ -17,12 +17,6 @@ use quorate_store::{ClientOutcome, ClientRequest, Refusal, Target};
 /// A command with its arguments.
 pub(super) type Words = Vec<Bytes>;
 
-/// Prefixes of the errors that a node gives during a rolling upgrade for a command that needs a newer cluster version.
-/// Such a command has not run.
-const TOO_NEW: [&str; 3] = ["ERR unknown command", "EXECABORT", "LOADING"];
-/// How the other such errors end, which begin with their command's name.
-const TOO_NEW_END: &str = "of the cluster; upgrade all nodes";
-
 /// The database and Redis commands for a request. The last command's reply is the outcome. `None` if Redis has no
 /// command for the request.
 pub(super) fn commands_of(request: &ClientRequest) -> Option<(u8, Vec<Words>)> {
@@ -279,9 +273,6 @@ fn failure_of(text: &str) -> Option<ClientOutcome> {
             Some(ClientOutcome::Unknown(reason.unwrap_or(UnknownReason::Timeout)))
         }
         "NOTAPPLIED" | "CLUSTERDOWN" => Some(ClientOutcome::NotApplied(refusal.unwrap_or(Refusal::Busy))),
-        _ if TOO_NEW.iter().any(|start| text.starts_with(start)) || text.ends_with(TOO_NEW_END) => {
-            Some(ClientOutcome::NotApplied(Refusal::Busy))
-        }
         _ => refusal.map(ClientOutcome::NotApplied),
     }
 }
@@ -289,13 +280,6 @@ fn failure_of(text: &str) -> Option<ClientOutcome> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    /// Taken as a write's answer, this error would make the write's retry look like a second execution.
-    #[test]
-    fn a_command_that_is_too_new_for_its_node_has_not_run() {
-        let outcome = failure_of("ERR BF.MADD needs version 17 of the cluster; upgrade all nodes");
-        assert_eq!(outcome, Some(ClientOutcome::NotApplied(Refusal::Busy)));
-    }
 
     #[test]
     fn the_errors_that_checkers_tell_apart_are_read_back() {

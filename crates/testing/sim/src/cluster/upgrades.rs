@@ -26,12 +26,8 @@ impl Cluster {
         }
     }
 
-    /// Installs the newest release on a node. A held upgrade waits for the cluster's first switch, since a cluster that
-    /// still has the first version is taken for a new one.
+    /// Installs the newest release on a node.
     pub(crate) fn upgrade(&mut self, node: usize) {
-        if self.sim.plan.holds_upgrades(node) && !self.sim.is_healing && self.held_version().is_none() {
-            return self.sim.after(LOOK_AGAIN_US, Event::Upgrade { node });
-        }
         self.install(node, CLUSTER_VERSION_MAX);
     }
 

@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use quorate_proto::{Feature, ForwardBody, Manage, Service, Unsplittable};
+use quorate_proto::{ForwardBody, Manage, Service, Unsplittable};
 use quorate_request::DATABASES_SLOT;
 use quorate_storage::StoreId;
 use quorate_store::Target;
@@ -85,13 +85,6 @@ impl Faults {
 
     /// Requests that one of the clients' databases move to a dedicated shard, and keeps their shard busy meanwhile.
     pub(super) fn move_database(&mut self, cluster: &mut Cluster, operators: &mut Operators) {
-        // Before that version the split may be refused, which the checkers could not tell from the log.
-        let is_old = |node: &usize| {
-            cluster.nodes[*node].is_up() && !cluster.nodes[*node].knows(Feature::MovableKeySpaces)
-        };
-        if (0..cluster.nodes.len()).any(|node| is_old(&node)) {
-            return;
-        }
         let (node, database) = (
             self.any_node(cluster),
             Unsplittable::Database(self.rng.range(1, 3) as u8),

@@ -134,6 +134,6 @@ const FORGOTTEN: &str = "UNKNOWN the shard has forgotten";
 
 fn is_transient(reply: &Reply) -> bool {
     let Reply::Error(text) = reply else { return false };
-    let codes = ["UNKNOWN", "NOTAPPLIED", "CLUSTERDOWN", "LOADING", "BUSY "];
+    let codes = ["UNKNOWN", "NOTAPPLIED", "CLUSTERDOWN", "BUSY "];
     codes.iter().any(|code| text.starts_with(code)) && !text.starts_with(FORGOTTEN)
 }

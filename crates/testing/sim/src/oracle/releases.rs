@@ -6,10 +6,9 @@
 //! assigned to its receiver.
 
 use bytes::Bytes;
-use quorate_model_redis::{self as kv, has_several_slots};
 use quorate_proto::{
-    BlockedClients, CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Feature, ForwardBody, MergeBody, Op, Outcome,
-    PeerMessage, PubSubMessage, Query, TimedLockedSlots, feature_of,
+    CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Feature, Format, ForwardBody, PeerMessage, PubSubMessage,
+    Query, version_of_entry,
 };
 use quorate_raft::{MessageBody, Payload};
 
@@ -87,7 +86,7 @@ pub(super) fn check_rows(cluster: &Cluster, node: usize) -> Result<(), Violation
     }
     for pair in process.first().engine().scan(&[], &[]) {
         let (key, value) = pair.map_err(Violation::unreadable)?;
-        if version_of_row(&key, &value) > state.release {
+        if !is_known_row(&key, &value) {
             let (node, release, key) = (node + 1, state.release, key.escape_ascii());
             let detail = format!("node {node} of release {release} has the row \"{key}\": {value:?}");
             return Violation::err("a node stores only what its release knows", detail);
@@ -96,28 +95,22 @@ pub(super) fn check_rows(cluster: &Cluster, node: usize) -> Result<(), Violation
     Ok(())
 }
 
-/// The oldest release that can read a row; see docs/internals/formats-engine.md. A kind, length of key or format that is
-/// not listed here counts as new in the newest release.
-fn version_of_row(key: &[u8], value: &Bytes) -> u16 {
+/// Whether the previous release can read a row; see docs/internals/formats-engine.md. A kind, length of key or format that is
+/// not listed here counts as new.
+fn is_known_row(key: &[u8], value: &Bytes) -> bool {
     match (key, key.len()) {
-        (b"vc" | [b'c', _, _, _, _, b'p'], _) => return Feature::Archives.since(),
-        ([b'l', ..], 9) | ([b'c', _, _, _, _, b'q'], _) => return Feature::ArchiveTracking.since(),
-        ([b'c', _, _, _, _, b'm'], _) => return Feature::TrafficReports.since(),
-        ([b'p', ..], 14) => return Feature::Coordinators.since(),
-        _ => {}
-    }
-    let is_listed = match (key, key.len()) {
         // A store's own rows.
         ([b'm', ..], 9) => value.first() <= Some(&4),
         ([b'a' | b't' | b'f' | b'q', ..], 9) | (b"f" | b"u" | b"v", _) => value.first() == Some(&1),
         // No release looks at the log's list of replicas unless it knows it.
         ([b'r', ..], 9) => true,
-        ([b'b', ..], 9) | (b"k" | b"va", _) => true,
+        ([b'b' | b'l', ..], 9) | (b"k" | b"va" | b"vc", _) => true,
         // The controller's rows, and the coordinator's decisions.
-        ([b'c', _, _, _, _, kind, ..], _) => b"\0abcdgikrstuv".contains(kind),
+        ([b'c', _, _, _, _, kind, ..], _) => b"\0abcdgikmpqrstuv".contains(kind),
         // Other rows of shards.
         ([b'd' | b'e' | b'x' | b'o' | b'D' | b'E' | b'X', ..], _)
-        | ([b'p' | b'B', ..], 5)
+        | ([b'p', ..], 5 | 14)
+        | ([b'B', ..], 5)
         | ([b'n', ..], 5 | 6)
         | ([b's', ..], 5 | 21)
         | ([b'w', ..], 33)
@@ -126,127 +119,77 @@ fn version_of_row(key: &[u8], value: &Bytes) -> u16 {
         | ([b'h', ..], 7 | 8)
         | ([b'H', ..], 5 | 6 | 15 | 16) => true,
         _ => false,
-    };
-    match is_listed {
-        true => kv::feature_of_pair(key, value)
-            .or_else(|| quorate_model_ordered::feature_of_pair(key, value))
-            .map_or(CLUSTER_VERSION_MIN, Feature::since),
-        false => CLUSTER_VERSION_MAX,
     }
 }
 
-/// The oldest release that can read a message. A kind that is not listed here counts as new in the newest release.
+/// The oldest cluster version whose release can read a message.
 fn version_of(message: &PeerMessage) -> u16 {
-    let feature = match message {
-        PeerMessage::Raft(envelope) => {
+    use PeerMessage as M;
+    match message {
+        M::Raft(envelope) => {
             let MessageBody::Append { entries, .. } = &envelope.message.body else {
                 return CLUSTER_VERSION_MIN;
             };
-            let features = entries.iter().filter_map(|entry| match &entry.payload {
-                Payload::Normal(data) => feature_of(data),
+            let versions = entries.iter().filter_map(|entry| match &entry.payload {
+                Payload::Normal(data) => Some(version_of_entry(data)),
                 Payload::ConfChange(_) => None,
             });
-            features.max_by_key(|feature| feature.since())
+            versions.fold(CLUSTER_VERSION_MIN, u16::max)
         }
-        PeerMessage::Request(request) | PeerMessage::LimitedRead { request, .. }
-            if request.sender.is_some() =>
-        {
-            Some(Feature::Admission)
-        }
-        PeerMessage::Request(request) => match &request.body {
-            ForwardBody::Write(Op::Run(run)) if has_several_slots(run) => Some(Feature::OneShardCommands),
-            ForwardBody::Read(Query::Run(run)) if has_several_slots(run) => Some(Feature::OneShardCommands),
-            ForwardBody::Read(Query::Wait(wait)) if has_several_slots(&wait.run) => {
-                Some(Feature::WaitsByShard)
-            }
-            ForwardBody::Write(op) => op.feature(),
-            ForwardBody::Read(query) => query.feature(),
-            ForwardBody::Manage(_) => None,
+        M::Request(request) | M::LimitedRead { request, .. } => match &request.body {
+            ForwardBody::Write(op) => op.format().map_or(CLUSTER_VERSION_MIN, Format::version),
+            ForwardBody::Read(Query::ConfirmMerge(_)) => Feature::ConfirmedMerges.since(),
+            ForwardBody::Read(_) | ForwardBody::Manage(_) => CLUSTER_VERSION_MIN,
         },
-        PeerMessage::Response(response) => match response.outcome {
-            Outcome::TooLong(_) => Some(Feature::LimitedReads),
-            Outcome::NeedsCoordinator(_) | Outcome::Delayed(_) => Some(Feature::RefusalReasons),
-            Outcome::LegacyNeedsCoordinator | Outcome::Late { .. } => Some(Feature::CrossShard),
-            Outcome::Done(ref answer) => TimedLockedSlots::of(answer)
-                .filter(|locked| locked.blocked != BlockedClients::default())
-                .map(|_| Feature::BlockedClientReports),
-            Outcome::Working(_) => Some(Feature::LargeKeys),
-            _ => None,
-        },
-        PeerMessage::PubSub(message) => return version_of_pubsub(message),
-        PeerMessage::Heartbeat(beat)
-            if beat.store.usage.is_some() || beat.shards.iter().any(|shard| shard.usage.is_some()) =>
-        {
-            Some(Feature::UsageReports)
-        }
-        PeerMessage::Users(_) => Some(Feature::Users),
-        PeerMessage::LimitedRead { .. } => Some(Feature::LimitedReads),
-        PeerMessage::Clients(_) => Some(Feature::ClientLists),
-        PeerMessage::FirstRegion(_) => Some(Feature::OrderedKeys),
-        PeerMessage::Merge(message) => match message.body {
-            MergeBody::Copy | MergeBody::Copying { .. } => Some(Feature::LargeMerges),
-            MergeBody::Prepare | MergeBody::Ready { .. } | MergeBody::Refused => Some(Feature::Merges),
-        },
-        PeerMessage::Watches(_) => Some(Feature::WatchHandover),
-        PeerMessage::Copies(_) => Some(Feature::Archives),
-        PeerMessage::Atomic(_) => Some(Feature::CrossShard),
-        PeerMessage::CoalescedHeartbeat(_) => Some(Feature::Sleep),
-        PeerMessage::RecoverWithout { .. } => Some(Feature::RepairAfterChanges),
-        PeerMessage::Sentinel(_) => Some(Feature::SentinelMaster),
-        PeerMessage::SentinelReport(_) => Some(Feature::SentinelProbes),
-        PeerMessage::Circuit(_) => Some(Feature::Relays),
-        PeerMessage::DiskReport(_) => Some(Feature::DiskHealth),
-        PeerMessage::Budgets(_) => Some(Feature::Budgets),
-        PeerMessage::CatchingUp(_) => Some(Feature::Admission),
-        PeerMessage::CancelReads(_) => Some(Feature::CancelledReads),
-        other if is_of_first_release(other) => None,
-        _ => return CLUSTER_VERSION_MAX,
-    };
-    feature.map_or(CLUSTER_VERSION_MIN, Feature::since)
-}
-
-fn is_of_first_release(message: &PeerMessage) -> bool {
-    use PeerMessage as M;
-    matches!(
-        message,
-        M::SnapshotChunk(_)
-            | M::SnapshotAck(_)
-            | M::SnapshotRequest(_)
-            | M::SnapshotReport(_)
-            | M::TermQuery(_)
-            | M::TermAnswer(_)
-            | M::StoreHealth(_)
-            | M::ShardInfo(_)
-            | M::ShardQuery { .. }
-            | M::Heartbeat(_)
-            | M::HeartbeatAnswer(_)
-            | M::Survivors(_)
-            | M::Recover(_)
-    )
+        M::PubSub(message) => version_of_pubsub(message),
+        M::Budgets(_) => Feature::Budgets.since(),
+        M::CancelReads(_) => Feature::CancelledReads.since(),
+        M::Atomic(_)
+        | M::CatchingUp(_)
+        | M::Circuit(_)
+        | M::Clients(_)
+        | M::CoalescedHeartbeat(_)
+        | M::Copies(_)
+        | M::DiskReport(_)
+        | M::FirstRegion(_)
+        | M::Heartbeat(_)
+        | M::HeartbeatAnswer(_)
+        | M::Merge(_)
+        | M::Recover(_)
+        | M::RecoverWithout { .. }
+        | M::Response(_)
+        | M::SentinelReport(_)
+        | M::ShardInfo(_)
+        | M::ShardQuery { .. }
+        | M::SnapshotAck(_)
+        | M::SnapshotChunk(_)
+        | M::SnapshotReport(_)
+        | M::SnapshotRequest(_)
+        | M::StoreHealth(_)
+        | M::Survivors(_)
+        | M::TermAnswer(_)
+        | M::TermQuery(_)
+        | M::Users(_)
+        | M::Watches(_) => CLUSTER_VERSION_MIN,
+    }
 }
 
 fn version_of_pubsub(message: &PubSubMessage) -> u16 {
     use PubSubMessage as M;
-    if matches!(message, M::Published(_) | M::Subscribers { .. } | M::KeyEvents(_)) {
-        Feature::Queues.since()
-    } else if matches!(
-        message,
-        M::Chained { .. } | M::Probe(_) | M::Echo(_) | M::Handover(_) | M::Changed { .. }
-    ) {
-        Feature::Probes.since()
-    } else if matches!(
-        message,
-        M::Ordered { .. } | M::ReceiptRequest(_) | M::Receipt(_) | M::EchoWithLease(_)
-    ) {
-        Feature::MessageOrder.since()
-    } else if matches!(
-        message,
-        M::SubscribersListed | M::Skipped { .. } | M::ProbeWithPrefixes { .. }
-    ) {
-        Feature::DirectedMessages.since()
-    } else if matches!(message, M::ReceiptPostponed(_)) {
-        Feature::PostponedReceipts.since()
-    } else {
-        CLUSTER_VERSION_MAX
+    match message {
+        M::ReceiptPostponed(_) => Feature::PostponedReceipts.since(),
+        M::Changed { .. }
+        | M::Echo(_)
+        | M::EchoWithLease(_)
+        | M::Handover(_)
+        | M::KeyEvents(_)
+        | M::Ordered { .. }
+        | M::Probe(_)
+        | M::ProbeWithPrefixes { .. }
+        | M::Receipt(_)
+        | M::ReceiptRequest(_)
+        | M::Skipped { .. }
+        | M::Subscribers { .. }
+        | M::SubscribersListed => CLUSTER_VERSION_MIN,
     }
 }

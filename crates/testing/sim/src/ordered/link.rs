@@ -46,8 +46,6 @@ pub(super) enum Action {
 pub(super) struct Shared {
     pub(super) now_us: u64,
     pub(super) is_healing: bool,
-    /// Whether some node has switched to a version with one-phase commits.
-    pub(super) has_one_phase: bool,
     /// The result for the program that is being resumed.
     pub(super) outcome: Option<ClientOutcome>,
     pub(super) actions: Vec<Action>,
@@ -79,7 +77,6 @@ impl SimLink {
         let shared = Shared {
             now_us: 0,
             is_healing: false,
-            has_one_phase: false,
             outcome: None,
             actions: Vec::new(),
             transactions: BTreeMap::new(),
@@ -251,9 +248,6 @@ fn one_phase(body: &ForwardBody) -> Option<&OnePhase> {
 impl Link for SimLink {
     async fn call(&self, effect: Effect, words: &[Bytes]) -> Result<Reply, Error> {
         let body = request_of(words).unwrap_or_else(|| panic!("a node refuses {words:?}"));
-        if one_phase(&body).is_some() && !self.shared().has_one_phase {
-            return Err(Error::Refused(ServerError::new("ERR unknown subcommand".into())));
-        }
         let answer = self.ask(effect, &body).await?;
         match decode(&reply_of(&body, &answer)) {
             Ok(Some((Reply::Error(text), _))) => Err(Error::Refused(ServerError::new(text))),

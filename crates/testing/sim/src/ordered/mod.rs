@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
-use quorate_proto::{Call, Feature, ForwardBody, UnknownReason};
+use quorate_proto::{Call, ForwardBody, UnknownReason};
 use quorate_resp::ordered::target_of;
 use quorate_store::{ClientOutcome, ClientRequest, Input, ReadFrom, Refusal, RequestId, RouteMode, Target};
 
@@ -145,10 +145,6 @@ impl Ordered {
             let mut shared = self.link.shared();
             (shared.now_us, shared.is_healing, shared.outcome) =
                 (cluster.sim.now_us, cluster.sim.is_healing, Some(outcome));
-            shared.has_one_phase |= cluster
-                .nodes
-                .iter()
-                .any(|node| node.knows(Feature::OnePhaseCommit));
         }
         if let Some(running) = &mut self.programs[at]
             && let Poll::Ready(result) = running.as_mut().poll(&mut Context::from_waker(Waker::noop()))
@@ -169,19 +165,18 @@ impl Ordered {
         Ok(())
     }
 
-    /// Sends a request to a random node. If the node is down or too old, the program is told that the request was not
+    /// Sends a request to a random node. If the node is down, the program is told that the request was not
     /// applied.
     fn send(&mut self, cluster: &mut Cluster, program: Option<usize>, body: ForwardBody) {
         let node = self.link.below(cluster.nodes.len() as u64) as usize;
-        let process = cluster.nodes[node].process.as_ref();
         let opaque = match body.call() {
             Some(Call::Opaque(call)) => Some(call),
             _ => None,
         };
-        let feature = opaque.map_or(Feature::OrderedKeys, |_| Feature::Etcd);
         // Only the leader keeps the time of leases.
         let needs_leader = opaque.is_some_and(quorate_model_etcd::is_for_leader);
-        if !process.is_some_and(|process| process.stores().all(|store| store.knows(feature))) {
+        let is_etcd = opaque.is_some();
+        if !cluster.nodes[node].is_up() {
             if let Some(program) = program {
                 cluster
                     .sim
@@ -205,7 +200,7 @@ impl Ordered {
         let request = ClientRequest {
             id,
             stream: id.0,
-            target: if is_change || feature == Feature::Etcd {
+            target: if is_change || is_etcd {
                 Target::of_ordered(&body)
             } else {
                 target_of(&body)
@@ -213,7 +208,7 @@ impl Ordered {
             body,
             session: None,
             mode: RouteMode::Proxy,
-            read_from: if self.link.one_in(if feature == Feature::Etcd { 2 } else { 8 }) && !needs_leader {
+            read_from: if self.link.one_in(if is_etcd { 2 } else { 8 }) && !needs_leader {
                 ReadFrom::Follower
             } else {
                 ReadFrom::Leader

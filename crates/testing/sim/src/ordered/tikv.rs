@@ -73,7 +73,7 @@ pub(super) async fn pessimistic(link: &SimLink) -> Option<()> {
         options,
         mutations,
     };
-    if link.one_in(2) && link.shared().has_one_phase {
+    if link.one_in(2) {
         let call = OnePhase {
             max_commit_ts: if link.one_in(4) { for_update_ts } else { u64::MAX },
             ..prewrite(mutations.clone()).into()

@@ -187,7 +187,7 @@ impl<'a> RecordHandle<'a> {
 
     /// Reads the commit timestamp from the receipt, if the answer to a one-phase commit was lost.
     async fn learn_commit_ts(self) {
-        if self.change(|record| record.commit_ts.is_some()) || !self.link.shared().has_one_phase {
+        if self.change(|record| record.commit_ts.is_some()) {
             return;
         }
         let read = OrderedRead::Get {

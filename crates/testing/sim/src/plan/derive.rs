@@ -367,6 +367,7 @@ fn store_options(seed: u64, profile: Profile, rng: &mut Rng) -> StoreOptions {
         // Short enough for shards to hibernate in the idle periods.
         sleep_after_ticks: *Rng::new(seed ^ 0x51EE_9E25).pick(&[0, 2, 2, 3, 5, 12]),
         automatic_first_borders: false,
+        converts_old_data: true,
         hold_upgrades: false,
         spread_leaders: rng.one_in(2),
         schedule: None,

@@ -241,6 +241,8 @@ pub struct UpgradePlan {
     pub rollbacks: Vec<(usize, std::ops::Range<u64>)>,
     /// From when on an operator tries to finish a held upgrade. It is after all rollbacks.
     pub finish_us: Option<u64>,
+    /// Whether keys are stored as by the first releases until their leader is upgraded, and converts them.
+    pub has_old_data: bool,
 }
 
 /// All parameters of a run.

@@ -1,12 +1,9 @@
 //! Draws a rolling upgrade for the safety phase.
 
-use quorate_proto::{CLUSTER_VERSION_MIN, Feature};
+use quorate_proto::CLUSTER_VERSION_MIN;
 
 use super::{Plan, Profile, UpgradePlan};
 use crate::rng::Rng;
-
-/// The cluster version of the last release, from which most upgrades start.
-const LAST_RELEASED: u16 = Feature::Etcd.since();
 
 impl UpgradePlan {
     /// A quarter of the seeds of profile everything have an upgrade.
@@ -17,23 +14,13 @@ impl UpgradePlan {
     /// `None` for a cluster with one founder: only its peers keep a simulated node from switching to the newest version.
     pub(super) fn derive(seed: u64, plan: &Plan) -> Option<Self> {
         let mut rng = Rng::new(seed ^ 0x0B62_ADE1);
-        // Start from the first version, or from one whose WATCH sees every change. The versions between guarantee less
-        // than the checkers demand.
-        let from = match rng.below(6) {
-            0 => CLUSTER_VERSION_MIN,
-            1 | 2 => rng.range(Feature::Watches.since().into(), LAST_RELEASED.into()) as u16,
-            _ => LAST_RELEASED,
-        };
-        let needed = plan
-            .transactions
-            .map_or(CLUSTER_VERSION_MIN, |_| Feature::CrossShard.since());
         let at_us = (0..plan.first).map(|_| rng.range(plan.fault_us / 5, plan.fault_us * 3 / 5));
         let mut upgrade = Self {
             at_us: at_us.collect(),
-            ..Self::from_version(from.max(needed))
+            has_old_data: seed.is_multiple_of(3),
+            ..Self::from_version(CLUSTER_VERSION_MIN)
         };
-        // The first version cannot be held.
-        if upgrade.from > CLUSTER_VERSION_MIN && rng.one_in(3) {
+        if rng.one_in(3) {
             upgrade.hold(&mut rng, plan);
         }
         (plan.first > 1).then_some(upgrade)
@@ -48,6 +35,7 @@ impl UpgradePlan {
             holders: Vec::new(),
             rollbacks: Vec::new(),
             finish_us: None,
+            has_old_data: false,
         }
     }
 

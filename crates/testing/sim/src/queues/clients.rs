@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use quorate_model_redis::{self as kv, KeyEvents};
-use quorate_proto::{Answer, Feature, Session, Topic, TopicKind, UnknownReason};
+use quorate_proto::{Answer, Session, Topic, TopicKind, UnknownReason};
 use quorate_redis_shard::RedisInput;
 use quorate_request::session_id;
 use quorate_store::{ClientOutcome, Refusal, RequestId};
@@ -68,11 +68,6 @@ pub(super) struct Clients {
     pub(super) open: usize,
 }
 
-/// Whether a node is up and its cluster version supports these commands.
-pub(super) fn has_queues(cluster: &Cluster, node: usize) -> bool {
-    cluster.nodes[node].knows(Feature::Queues)
-}
-
 /// Sets the number of a node's subscribers to the channel, and enables notifications for expired keys.
 pub(super) fn subscribe(cluster: &mut Cluster, node: usize, count: u32) {
     for (kind, name, count) in [
@@ -133,7 +128,7 @@ impl Clients {
 
     pub(super) fn go_on(&mut self, cluster: &mut Cluster, tickets: &mut SentCommands, step: QueueStep) {
         let node = self.rng.below(cluster.nodes.len() as u64) as usize;
-        let is_ready = has_queues(cluster, node);
+        let is_ready = cluster.nodes[node].is_up();
         match step {
             QueueStep::Next(_) if cluster.sim.is_healing => {}
             QueueStep::Next(_) | QueueStep::Repeat(_) if !is_ready => {

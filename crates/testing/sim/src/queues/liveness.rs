@@ -5,7 +5,7 @@ use quorate_proto::TopicKind;
 use quorate_redis_shard::RedisStore as _;
 use quorate_store::ClientOutcome;
 
-use super::clients::{has_queues, subscribe};
+use super::clients::subscribe;
 use super::jobs::{self, CHANNEL, End, Part, Source, Step};
 use super::messages::{expired, tokens};
 use super::model::flatten_reply;
@@ -40,7 +40,7 @@ impl World {
             Ok(processes.any(Process::runs_scripts).then(|| "one runs".into()))
         })?;
         let nodes = self.cluster.members();
-        if nodes.iter().all(|node| has_queues(&self.cluster, *node)) {
+        if nodes.iter().all(|node| self.cluster.nodes[*node].is_up()) {
             for group in 0..groups {
                 let elections = self.oracles.elections();
                 let lack = self.try_group(&nodes, group)?;

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use quorate_proto::{Feature, PeerMessage, PubSubMessage, Publication, Published};
+use quorate_proto::{PeerMessage, PubSubMessage, Publication, Published};
 use quorate_raft::{Index, Payload, Role, Term};
 use quorate_redis_shard::Notice;
 use quorate_storage::{ShardId, StoreId};
@@ -74,8 +74,6 @@ pub(crate) struct Messages {
     /// Every connection of a subscriber: its node, and what it received.
     subscriptions: Vec<(usize, Vec<Publication>)>,
     confirmed: Vec<Confirmed>,
-    /// The last time at which some leader did not yet have the cluster version that guarantees message order.
-    unordered_us: u64,
     pub(super) late: u64,
 }
 
@@ -151,22 +149,16 @@ impl Messages {
         own.map(|(_, got)| &got[..])
     }
 
-    /// How many messages reached subscribers while their order was guaranteed.
+    /// How many messages reached subscribers whose order is checked.
     pub(super) fn ordered(&self, committed: &Committed) -> u64 {
         let got = self.subscriptions.iter().flat_map(|(_, got)| tokens(got));
         let publishers = got.filter_map(|token| committed.publishers.get(&token));
-        publishers.filter(|own| own.sent_us > self.unordered_us).count() as u64
+        publishers.count() as u64
     }
 
     /// Simulates a node's subscriber for one turn. As in the server, a connection that is closed gets nothing from that
     /// turn.
-    pub(super) fn listen(&mut self, now_us: u64, at: usize, node: &Node, turn: &Turn) {
-        let mut stores = node.process.iter().flat_map(|process| process.stores());
-        if node.status.iter().any(|replica| replica.role == Role::Leader)
-            && !stores.all(|store| store.knows(Feature::MessageOrder))
-        {
-            self.unordered_us = now_us;
-        }
+    pub(super) fn listen(&mut self, now_us: u64, at: usize, turn: &Turn) {
         let subscription = &mut self.processes.entry(at).or_default().subscription;
         let listens = turn
             .subscribers
@@ -295,9 +287,7 @@ impl Messages {
         }
         for (to, message) in &turn.sends {
             if let (PeerMessage::PubSub(message), Some(owed)) = (message, owed.get_mut(to))
-                && let PubSubMessage::Published(published)
-                | PubSubMessage::Chained { published, .. }
-                | PubSubMessage::Ordered { published, .. } = &**message
+                && let PubSubMessage::Ordered { published, .. } = &**message
             {
                 owed.remove(&(published.shard, published.index));
             }
@@ -350,7 +340,7 @@ impl Messages {
             let mut last_sent: Option<(u64, &Publisher)> = None;
             let mut last_at: BTreeMap<usize, (u64, &Publisher)> = BTreeMap::new();
             let known = tokens(got).filter_map(|token| Some((token, publishers.get(&token)?)));
-            for (token, own) in known.filter(|(_, own)| own.sent_us > self.unordered_us) {
+            for (token, own) in known {
                 let sent_later = last_sent.filter(|(_, other)| own.answered_us < other.sent_us);
                 let on_same_keys = own.group.and_then(|group| last_at.insert(group, (token, own)));
                 if let Some(ahead) = sent_later.or(on_same_keys.filter(|(_, other)| own.order < other.order))

@@ -71,7 +71,7 @@ impl Queues {
         turn: &mut Turn,
     ) -> Result<(), Violation> {
         let now_us = cluster.sim.now_us;
-        self.messages.listen(now_us, node, &cluster.nodes[node], turn);
+        self.messages.listen(now_us, node, turn);
         self.messages.notify(node, &mut turn.notices);
         for published in turn.published.drain(..) {
             cluster.sim.record(&[51, node as u64, published.index.0], || {

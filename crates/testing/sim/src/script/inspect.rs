@@ -264,15 +264,11 @@ impl World {
         self.cluster.nodes[node].cluster_version()
     }
 
-    /// Whether all workers of a node report a held upgrade, and none expects another version in a moment.
+    /// Whether all workers of a node report a held upgrade.
     #[must_use]
     pub fn is_upgrade_held(&self, node: usize) -> bool {
         let process = self.cluster.nodes[node].process.as_ref();
-        process.is_some_and(|process| {
-            process
-                .stores()
-                .all(|store| store.is_upgrade_held() && !store.awaits_version())
-        })
+        process.is_some_and(|process| process.stores().all(|store| store.is_upgrade_held()))
     }
 
     /// Whether every shard has a leader which has seen that its large keys are converted.

@@ -1,7 +1,7 @@
 //! The [`World`] methods for scripted tests of Lua scripts, blocking commands and pub/sub.
 
 use quorate_model_redis::KeyEvents;
-use quorate_proto::{Feature, Publication, Published, Topic};
+use quorate_proto::{Publication, Published, Topic};
 use quorate_redis_shard::{Notice, RedisInput};
 use quorate_store::{ClientOutcome, RequestId};
 
@@ -12,14 +12,14 @@ use crate::violation::Violation;
 use crate::world::World;
 
 impl World {
-    /// Lets time pass until the cluster has switched to a version with scripts, blocking commands and pub/sub.
+    /// Lets time pass until all nodes are up.
     ///
     /// # Errors
     ///
     /// As [`World::wait_until`].
-    pub fn await_queues(&mut self) -> Result<u64, Violation> {
-        self.wait_until("the cluster switches its version", 30 * SECOND, |world| {
-            world.cluster.nodes.iter().all(|node| node.knows(Feature::Queues))
+    pub fn await_nodes(&mut self) -> Result<u64, Violation> {
+        self.wait_until("all nodes are up", 30 * SECOND, |world| {
+            world.cluster.nodes.iter().all(|node| node.is_up())
         })
     }
 

@@ -5,7 +5,7 @@ use crate::transactions::text;
 use crate::world::World;
 
 impl World {
-    /// Opens a connection. Returns `None` unless the node is up and has switched to atomic commands.
+    /// Opens a connection. Returns `None` unless the node is up.
     pub fn connect(&mut self, node: usize) -> Option<Connection> {
         self.cluster.open_connection(node)
     }

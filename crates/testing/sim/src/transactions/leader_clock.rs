@@ -2,7 +2,6 @@
 //!
 //! Codes such as T5 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::Feature;
 use quorate_raft::Term;
 use quorate_storage::ShardId;
 
@@ -23,15 +22,12 @@ pub(super) struct LeaderClock {
 }
 
 impl LeaderClock {
-    /// `None` unless the cluster's version has rule T5, the running replicas agree on the slot's shard, it has a leader
+    /// `None` unless the running replicas agree on the slot's shard, it has a leader
     /// in the latest term, and no clock is frozen.
     pub(super) fn read(cluster: &Cluster, slot: u16) -> Option<Self> {
         let (true_us, mut replicas) = (cluster.sim.now_us, Vec::new());
         for node in &cluster.nodes {
             for store in node.process.iter().flat_map(|process| process.stores()) {
-                if !store.knows(Feature::ShardClocks) {
-                    return None;
-                }
                 let shards = store.routes().into_iter().map(|route| route.shard);
                 let has_slot = |shard: &ShardId| store.descriptor(*shard).is_some_and(|of| of.has_slot(slot));
                 for shard in shards.filter(has_slot) {

@@ -8,7 +8,7 @@ use quorate_client_core::resp::Reply;
 use quorate_client_core::{
     AttemptEnd, BackgroundCall, Command, Effect, Error, Mode, Moment, Once, Route, SessionId, Step,
 };
-use quorate_proto::{Answer, Feature, ForwardBody, Op, UnknownReason, Unsplittable};
+use quorate_proto::{Answer, ForwardBody, Op, UnknownReason, Unsplittable};
 use quorate_request::session_id;
 use quorate_store::{ClientOutcome, ClientRequest, ReadFrom, Refusal, RequestId, RouteMode};
 
@@ -181,18 +181,12 @@ impl Workload {
                 let session = once.map(|once| session(once.write, once.lowest));
                 (wanted, wanted.body.clone(), session)
             }
-            Goal::Status(wanted, _)
-                if database_of(&wanted.body).is_some() && !nodes[node].knows(Feature::Databases) =>
-            {
-                return Err(AttemptEnd::NotSent("SELECT has failed".to_owned()));
-            }
             Goal::Status(wanted, write) => {
                 let key = self.keys[wanted.operation.key].settled();
-                let question =
-                    match database_of(&wanted.body).filter(|_| nodes[node].knows(Feature::CrossShard)) {
-                        Some(database) => Op::SettleAt(Unsplittable::Database(database).address()),
-                        None => Op::Settle { key },
-                    };
+                let question = match database_of(&wanted.body) {
+                    Some(database) => Op::SettleAt(Unsplittable::Database(database).address()),
+                    None => Op::Settle { key },
+                };
                 (wanted, ForwardBody::Write(question), Some(session(*write, 0)))
             }
         };

@@ -318,9 +318,9 @@ fn prefetched_elements_do_not_count_before_their_key_is_locked(seed: u64) -> Pla
     stage.end()
 }
 
-/// A batch of lane 0 stays prepared, and its decision kept, while batches of other lanes run.
+/// A batch of the earlier version stays prepared, and its decision kept, while later batches run.
 fn batches_are_in_flight_when_the_version_switches(seed: u64) -> Played {
-    let release = if seed.is_multiple_of(2) { 15 } else { 11 };
+    let release = quorate_proto::CLUSTER_VERSION_MIN;
     let mut setup = Setup::new(3);
     setup.plan.upgrade = Some(UpgradePlan {
         holders: vec![A],
@@ -337,7 +337,7 @@ fn batches_are_in_flight_when_the_version_switches(seed: u64) -> Played {
         &format!("Some({release})"),
     )?;
     let finish = stage.leave_prepared(INCREMENT, "[1 1]")?;
-    while !stage.world.knows(COORDINATOR, Feature::Coordinators) {
+    while !stage.world.knows(COORDINATOR, Feature::Budgets) {
         assert!(
             stage.world.now_us() < 30 * SECOND,
             "the cluster switches its version"

@@ -3,9 +3,9 @@
 //!
 //! The rules are listed in `docs/internals/rules.md`.
 
-use quorate_proto::{Feature, Manage};
+use quorate_proto::Manage;
 use quorate_sim::script::{BatchStep, MILLISECOND, MessageKind, Verdict};
-use quorate_sim::{SECOND, Setup, UpgradePlan, Violation, World};
+use quorate_sim::{SECOND, Setup, Violation, World};
 use quorate_storage::ShardId;
 
 use super::Played;
@@ -46,14 +46,6 @@ fn stage(setup: Setup, seed: u64) -> Result<Stage, Violation> {
     );
     stage.check(A, &fill, "13")?;
     Ok(stage)
-}
-
-/// Three nodes. With an even seed they have a version in which a script outside database 0 is expected to need the
-/// coordinator only once a database has moved.
-fn of_either_version(seed: u64) -> Setup {
-    let (mut setup, earlier) = (Setup::new(3), Feature::Redis88Results.since() - 1);
-    setup.plan.upgrade = seed.is_multiple_of(2).then(|| UpgradePlan::from_version(earlier));
-    setup
 }
 
 fn shard_of(world: &World, database: u8) -> Option<u64> {
@@ -132,7 +124,7 @@ impl Stage {
                 for _ in 0..100 {
                     if self.is_answered(sent) {
                         let reply = self.reply(sent)?;
-                        if !["NOTAPPLIED", "UNKNOWN", "CLUSTERDOWN", "LOADING"]
+                        if !["NOTAPPLIED", "UNKNOWN", "CLUSTERDOWN"]
                             .iter()
                             .any(|code| reply.starts_with(code))
                         {
@@ -397,7 +389,7 @@ fn clients_of_a_moving_database_see_no_error(seed: u64) -> Played {
 /// Each connection always has writes under way, for the database that moves and for one that stays. The requests of one
 /// node are slow, so that it learns of the split while some are still in the network.
 fn pipelines_keep_their_order_while_a_database_leaves(seed: u64) -> Played {
-    let mut stage = stage(of_either_version(seed), seed)?;
+    let mut stage = stage(Setup::new(3), seed)?;
     let library = "#!lua~name=new\nredis.register_function('f',function()~end)";
     let slow = stage.slow_commits(HOME, 8);
     let late = stage
@@ -525,7 +517,7 @@ fn a_snapshot_and_a_restart_keep_the_copy(seed: u64) -> Played {
 /// Calls are sent so often that some were made for the shard of slot 0, and have to go to the new one. At the second move
 /// the nodes of each version expect that a script may need the coordinator.
 fn stored_code_stays_known_while_its_database_moves(seed: u64) -> Played {
-    let mut stage = stage(of_either_version(seed), seed)?;
+    let mut stage = stage(Setup::new(3), seed)?;
     let [bump, peek] = stage.store_code()?;
     for database in [1, 2] {
         let slow = stage.slow_commits(HOME, 8);
@@ -570,7 +562,7 @@ fn stored_code_stays_known_while_its_database_moves(seed: u64) -> Played {
 
 /// These commands are queued for the shard of slot 0, and EXEC sends them to the new one.
 fn a_transaction_may_begin_before_its_database_moves(seed: u64) -> Played {
-    let mut stage = stage(of_either_version(seed), seed)?;
+    let mut stage = stage(Setup::new(3), seed)?;
     let seven = stage.ask(A, "script load return~7")?;
     stage.check(A, "script flush", "OK")?;
     let [bump, _] = stage.store_code()?;

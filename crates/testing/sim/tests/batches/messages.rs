@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorate_model_redis::{self as kv, KeyEvents};
-use quorate_proto::{Feature, PeerMessage, PubSubMessage, Publication, Run, Topic, TopicKind};
+use quorate_proto::{PeerMessage, PubSubMessage, Publication, Run, Topic, TopicKind};
 use quorate_sim::script::{Commands, Connection, FilterId, MILLISECOND, MessageKind, Verdict};
 use quorate_sim::{SECOND, Setup, Violation};
 use quorate_store::ClientOutcome;
@@ -57,11 +57,6 @@ fn demand(holds: bool, property: &'static str, detail: impl std::fmt::Debug) -> 
 
 fn begin(setup: Setup, seed: u64, subscribers: &[usize]) -> Result<Stage, Violation> {
     let mut stage = Stage::of(setup, seed)?;
-    stage
-        .world
-        .wait_until("the cluster switches its version", 5 * SECOND, |world| {
-            (0..world.node_count()).all(|node| world.knows(node, Feature::MessageOrder))
-        })?;
     // Database 1 gets a shard of its own.
     stage.check(A, "select 1; set k 1", "OK")?;
     stage.pass(300)?;

@@ -1,7 +1,6 @@
 //! Scripted tests of subscriptions whose patterns are too costly for the budget of a turn (E15).
 
 use quorate_model_redis::KeyEvents;
-use quorate_proto::Feature;
 use quorate_sim::{SECOND, Setup, Violation};
 
 use super::Played;
@@ -28,11 +27,6 @@ fn long(start: &str, end: char) -> String {
 /// A cluster with slow jobs, and a subscriber of these patterns on a node.
 fn begin(seed: u64, node: usize, patterns: &[&str]) -> Result<(Stage, Sent), Violation> {
     let mut stage = Stage::of(Setup::new(3), seed)?;
-    stage
-        .world
-        .wait_until("the cluster switches its version", 5 * SECOND, |world| {
-            (0..3).all(|node| world.knows(node, Feature::PostponedReceipts))
-        })?;
     stage.world.set_key_events(A, KeyEvents::parse(b"K$").unwrap());
     let commands = Vec::from_iter(patterns.iter().map(|pattern| format!("psubscribe {pattern}")));
     let subscriber = stage.send(node, &commands.join("; "));

@@ -1,7 +1,7 @@
 //! Scripted tests of forwarded writes that share a log entry (rule S8 in docs/internals/rules.md).
 
 use quorate_model_redis::slot_of;
-use quorate_proto::{Feature, Publication, Topic, TopicKind};
+use quorate_proto::{Publication, Topic, TopicKind};
 use quorate_sim::script::{MILLISECOND, MessageKind};
 use quorate_sim::{SECOND, Setup, Violation};
 
@@ -12,16 +12,6 @@ scenes! {
     the_writes_that_nodes_forward_together_share_an_entry
     a_batch_that_is_retried_after_a_split_runs_each_write_once
     all_messages_of_a_shared_entry_arrive_in_order
-}
-
-fn begin(seed: u64) -> Result<Stage, Violation> {
-    let mut stage = Stage::steady(Setup::new(3), seed)?;
-    stage
-        .world
-        .wait_until("the cluster switches its version", 5 * SECOND, |world| {
-            (0..world.node_count()).all(|node| world.knows(node, Feature::SharedEntries))
-        })?;
-    Ok(stage)
 }
 
 /// Sends pipelines through these nodes so that they reach the leader of [`SHARD_B`] in one turn, and checks that they
@@ -42,7 +32,7 @@ fn send_together(stage: &mut Stage, pipelines: &[(usize, &str)]) -> Result<Vec<S
 
 /// The nodes have one worker. Several may read the two connections, and hand the writes over in different turns.
 fn the_writes_that_nodes_forward_together_share_an_entry(seed: u64) -> Played {
-    let mut stage = begin(seed | 1)?;
+    let mut stage = Stage::steady(Setup::new(3), seed | 1)?;
     let pipelines = [
         (A, "incr b; hset {b}h x 1 y 2; incr {b}h; incr b"),
         (COORDINATOR, "set f 5 ex 100; incrby f 2"),
@@ -58,7 +48,7 @@ fn the_writes_that_nodes_forward_together_share_an_entry(seed: u64) -> Played {
 
 /// The answers are lost, and the split gives `b` to a new shard while `f` stays.
 fn a_batch_that_is_retried_after_a_split_runs_each_write_once(seed: u64) -> Played {
-    let mut stage = begin(seed)?;
+    let mut stage = Stage::steady(Setup::new(3), seed)?;
     let answers = stage
         .detain(|passing| (passing.from, passing.to) == (B, A) && passing.kind() == MessageKind::Response);
     let sent = send_together(
@@ -81,7 +71,7 @@ fn a_batch_that_is_retried_after_a_split_runs_each_write_once(seed: u64) -> Play
 }
 
 fn all_messages_of_a_shared_entry_arrive_in_order(seed: u64) -> Played {
-    let mut stage = begin(seed)?;
+    let mut stage = Stage::steady(Setup::new(3), seed)?;
     let topic = Topic {
         kind: TopicKind::Pattern,
         name: "*".into(),

@@ -106,15 +106,7 @@ impl Stage {
             decider: 0,
         };
         release.inspect(|release| stage.world.set_release(*release));
-        for node in 0..stage.world.node_count() {
-            while stage.world.connect(node).is_none() {
-                assert!(
-                    stage.world.now_us() < 30 * SECOND,
-                    "the cluster switches its version"
-                );
-                stage.pass(20)?;
-            }
-        }
+        stage.world.await_nodes()?;
         while stage.ask(A, "copy a b")? != "0" {
             assert!(
                 stage.world.now_us() < 30 * SECOND,

@@ -3,9 +3,9 @@
 //!
 //! Codes such as Y6 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{ControlCommand, CopyReport, Feature, ForwardBody, Manage, Op};
+use quorate_proto::{ControlCommand, CopyReport, ForwardBody, Manage, Op};
 use quorate_request::KeySpace::Raw;
-use quorate_sim::{Call, Fault, Options, Plan, Profile, SECOND, Setup, UpgradePlan, Violation, World};
+use quorate_sim::{Call, Fault, Options, Plan, Profile, SECOND, Setup, Violation, World};
 use quorate_storage::ShardId;
 
 use super::key_spaces::{ask, put, scene_tests, split};
@@ -26,7 +26,6 @@ scene_tests!(
     the_stores_with_the_entries_are_waited_for,
     ended_logs_count_against_the_budget,
     ended_logs_go_when_no_archive_needs_them,
-    an_older_cluster_stores_nothing_new,
     a_recovery_from_a_lost_majority_is_a_break
 );
 
@@ -144,22 +143,6 @@ fn ended_logs_go_when_no_archive_needs_them(seed: u64) -> Played {
     world.wait_until("a forgotten archive holds no log", 5 * SECOND, are_gone)?;
     move_to(&mut world, 1, [3, 4, 5])?;
     assert!(are_gone(&world));
-    Ok(())
-}
-
-/// The logs of merged shards are in memory only. An oracle checks the messages, and the rows at the restart.
-fn an_older_cluster_stores_nothing_new(seed: u64) -> Played {
-    let mut setup = setup(3, seed).shards(2);
-    let release = Feature::ArchiveTracking.since() - 1;
-    setup.plan.upgrade = Some(UpgradePlan::from_version(release));
-    let mut world = setup.start();
-    world.set_release(release);
-    archive_and_leave(&mut world)?;
-    write(&mut world, "", 60)?;
-    merge(&mut world, 1, 2)?;
-    assert_no_gap(&mut world)?;
-    restart(&mut world)?;
-    assert_eq!(ended_bytes(&world, 0), 0);
     Ok(())
 }
 

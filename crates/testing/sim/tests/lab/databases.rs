@@ -6,10 +6,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use quorate_model_redis as kv;
-use quorate_proto::{
-    Answer, CLUSTER_VERSION_MAX, CommandError, Feature, ForwardBody, Manage, Op, PeerMessage, Reply, Run,
-    Unsplittable,
-};
+use quorate_proto::{Answer, ForwardBody, Manage, Op, PeerMessage, Reply, Run, Unsplittable};
 use quorate_raft::{MessageBody, Payload};
 use quorate_request::DATABASES_SLOT;
 use quorate_sim::script::{MILLISECOND, Passing, Verdict};
@@ -34,16 +31,10 @@ fn a_database_stays_away_from_a_shard_that_is_recovered_from_before_its_split() 
     row("databases", CLUSTER_SEEDS, is_recovered_from_before_the_split);
 }
 
-#[test]
-fn a_database_with_keys_stays_until_the_cluster_is_upgraded() {
-    row("databases", CLUSTER_SEEDS, stays_until_the_upgrade);
-}
-
 /// The entry point for mutation testing.
 #[allow(dead_code, reason = "the search for mutants calls it")]
 pub(crate) fn run(seed: u64) -> Result<(), Violation> {
     leaves_its_shard(seed)?;
-    stays_until_the_upgrade(seed)?;
     is_recovered_from_before_the_split(seed)
 }
 
@@ -51,7 +42,7 @@ fn leaves_its_shard(seed: u64) -> Result<(), Violation> {
     let mut setup = Setup::new(5).replicas(3).seed(seed);
     setup.plan.net.wire = true;
     let (mut world, mut chance) = (setup.log_entries(16).start(), Chance::new(seed));
-    world.await_queues()?;
+    world.await_nodes()?;
     world.run_for(3 * SECOND)?;
 
     writes_follow_in_the_log(&mut world, 2)?;
@@ -71,7 +62,7 @@ fn leaves_its_shard(seed: u64) -> Result<(), Violation> {
 /// end refuses, as in a transaction, then put the key where no request is routed.
 fn is_recovered_from_before_the_split(seed: u64) -> Result<(), Violation> {
     let mut world = Setup::new(5).replicas(3).seed(seed).start();
-    world.await_queues()?;
+    world.await_nodes()?;
     world.run_for(3 * SECOND)?;
     let (survivor, lost) = (2, [3, 4]);
     let held = Vec::from_iter(world.holders(FIRST).into_iter().map(node_of));
@@ -109,33 +100,6 @@ fn is_recovered_from_before_the_split(seed: u64) -> Result<(), Violation> {
     assert_eq!(ask(&mut world, command(1, "incrby n 0"))?, int(1));
     // The oracle finds rows of the database that were left without an owner.
     world.content(survivor, FIRST).map(|_| ())
-}
-
-/// The database is still empty when the leader is asked. Its keys, which an older release has written, move after the upgrade.
-fn stays_until_the_upgrade(seed: u64) -> Result<(), Violation> {
-    let mut world = Setup::new(5).replicas(3).seed(seed).start();
-    world.set_release(Feature::LargeKeys.since());
-    world.await_queues()?;
-    world.run_for(3 * SECOND)?;
-    let leader = world.await_leader(FIRST)?;
-    let asked = world.request(leader, TARGET, split(1));
-    world.request(leader, TARGET, command(1, "incr n"));
-    assert_eq!(
-        outcome(&mut world, asked)?,
-        Some(Answer::Error(CommandError::DatabaseNotEmpty)),
-        "a database with keys stays"
-    );
-    assert_eq!(ask(&mut world, split(2))?, Answer::Ok, "an empty one leaves");
-    for node in 0..5 {
-        world.restart_with_release(node, CLUSTER_VERSION_MAX);
-        world.run_for(SECOND)?;
-    }
-    world.wait_until("the cluster switches its version", PATIENCE_US, |world| {
-        (0..5).all(|node| world.knows(node, Feature::MovableKeySpaces))
-    })?;
-    assert_eq!(ask(&mut world, split(1))?, Answer::Ok);
-    assert_eq!(ask(&mut world, command(1, "incr n"))?, int(2));
-    close(world)
 }
 
 fn writes_follow_in_the_log(world: &mut World, database: u8) -> Result<(), Violation> {

@@ -4,7 +4,7 @@ use prost::Message;
 use quorate_model_etcd::messages::etcd::{Empty, PutRequest, TxnRequest, TxnResponse};
 use quorate_model_etcd::messages::inner::{Create, EventsPage, EventsQuery, LeaseCall, LeaseStatus, State};
 use quorate_model_etcd::{Error, Read, Write, decode_answer};
-use quorate_proto::{Answer, CommandError, Feature, ForwardBody, KeySpace, Manage};
+use quorate_proto::{Answer, CommandError, ForwardBody, KeySpace, Manage};
 use quorate_sim::{SECOND, Setup, Violation, World};
 use quorate_store::Target;
 
@@ -25,9 +25,7 @@ fn start(seed: u64) -> Result<World, Violation> {
         (policy.load_window_us, policy.merge_after_us) = (2 * SECOND, 10 * SECOND);
     }
     let mut world = setup.start();
-    world.wait_until("the version rises", 60 * SECOND, |world| {
-        (0..3).all(|node| world.knows(node, Feature::Etcd))
-    })?;
+    world.await_nodes()?;
     Ok(world)
 }
 
@@ -137,9 +135,7 @@ fn no_other_key_space_renews_a_lease(seed: u64) -> Result<(), Violation> {
 fn a_forced_recovery_repeats_no_revision(seed: u64) -> Result<(), Violation> {
     const RULE: &str = "a revision has one meaning";
     let (mut world, survivor, lost) = (Setup::new(5).replicas(3).seed(seed).start(), 2, [3, 4]);
-    world.wait_until("the version rises", 60 * SECOND, |world| {
-        (0..5).all(|node| world.knows(node, Feature::RaisedRevisions))
-    })?;
+    world.await_nodes()?;
     let put = |world: &mut World| {
         let put = TxnRequest::of(PutRequest {
             key: "k".into(),

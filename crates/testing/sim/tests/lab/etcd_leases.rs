@@ -4,7 +4,7 @@ use prost::Message;
 use quorate_model_etcd::messages::etcd::{DeleteRangeRequest, PutRequest, TxnRequest};
 use quorate_model_etcd::messages::inner::{LeaseCall, LeaseStatus, Revoke};
 use quorate_model_etcd::{Error, Read, Write, decode_answer};
-use quorate_proto::{Feature, ForwardBody, KeySpace};
+use quorate_proto::{ForwardBody, KeySpace};
 use quorate_sim::script::MILLISECOND;
 use quorate_sim::{SECOND, Setup, Violation, World};
 
@@ -59,9 +59,7 @@ fn renew(world: &mut World) -> Result<(), Violation> {
 /// A cluster with one lease, and the shard that has it.
 fn start(setup: Setup, ttl: i64) -> Result<(World, u64), Violation> {
     let mut world = setup.start();
-    world.wait_until("the version rises", 60 * SECOND, |world| {
-        (0..3).all(|node| world.knows(node, Feature::Etcd))
-    })?;
+    world.await_nodes()?;
     grant(&mut world, ttl)?.unwrap();
     let shard = world.regions(0, KeySpace::Etcd)[0].shard.0;
     Ok((world, shard))

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_example_model::{self as registry, Entry, KEY_SPACE, REGISTRY};
-use quorate_proto::{Answer, BackupStep, Feature, ForwardBody, Manage, Query, Token, decode_pairs};
+use quorate_proto::{Answer, BackupStep, ForwardBody, Manage, Query, Token, decode_pairs};
 use quorate_request::Address;
 use quorate_sim::script::MILLISECOND;
 use quorate_sim::{SECOND, Setup, Violation, World};
@@ -14,7 +14,6 @@ use quorate_store::{ClientOutcome, ReadFrom, RequestId, Target};
 use super::key_spaces::{ask, five, key, outcome, scene_tests, send, split};
 use super::support::{CLUSTER_SEEDS, Chance, close, row, split_in_two};
 
-const PATIENCE_US: u64 = 60 * SECOND;
 const KEYS: u64 = 12;
 
 scene_tests!(
@@ -28,8 +27,7 @@ fn start(mut setup: Setup) -> Result<World, Violation> {
     let (models, services) = &mut setup.plan.models;
     (models.ordered, services.ordered) = (|_| REGISTRY, Vec::new);
     let mut world = setup.start();
-    let has_switched = |world: &World| (0..5).all(|node| world.knows(node, Feature::OpaqueCalls));
-    world.wait_until("the version rises", PATIENCE_US, has_switched)?;
+    world.await_nodes()?;
     put(&mut world, 0, None)?;
     Ok(world)
 }

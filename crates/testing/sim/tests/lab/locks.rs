@@ -5,7 +5,7 @@ use quorate_proto::ordered::{
     Change, CheckStatus, Found, KeyRange, LockInfo, LockOptions, LockWait, Mutation, OrderedAnswer,
     OrderedError, OrderedRead, OrderedWrite, PessimisticLock, Prewrite, ReadAt, Ticket, TxnStatus,
 };
-use quorate_proto::{Answer, Feature, ForwardBody, Query};
+use quorate_proto::{Answer, ForwardBody, Query};
 use quorate_request::KeySpace::Txn;
 use quorate_sim::script::MILLISECOND;
 use quorate_sim::{SECOND, Setup, Violation, World};
@@ -233,9 +233,7 @@ fn two_regions(seed: u64) -> Result<World, Violation> {
 
 fn two_regions_of(setup: Setup) -> Result<World, Violation> {
     let mut world = setup.start();
-    world.wait_until("the newest version", 60 * SECOND, |world| {
-        (0..5).all(|node| world.knows(node, Feature::TikvTransactions))
-    })?;
+    world.await_nodes()?;
     get(&mut world, &1.into(), 0)?;
     ask(&mut world, 0, split(Txn, BORDER))?;
     Ok(world)

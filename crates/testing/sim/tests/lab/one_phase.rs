@@ -5,7 +5,7 @@ use quorate_proto::ordered::{
     Change, Found, KeyRange, LockOptions, Mutation, OrderedAnswer, OrderedError, OrderedRead, OrderedWrite,
     PessimisticLock, Prewrite, Scan, TxnStatus,
 };
-use quorate_proto::{Answer, Feature, ForwardBody, PeerMessage, Query};
+use quorate_proto::{Answer, ForwardBody, PeerMessage, Query};
 use quorate_request::KeySpace::Txn;
 use quorate_sim::script::{FilterId, MILLISECOND, Verdict};
 use quorate_sim::{SECOND, Violation, World};
@@ -73,9 +73,7 @@ fn int(answer: Option<Answer>) -> Option<u64> {
 impl Scene {
     fn new(seed: u64) -> Result<Self, Violation> {
         let mut world = five(seed).start();
-        world.wait_until("the newest version", 60 * SECOND, |world| {
-            (0..5).all(|node| world.knows(node, Feature::OnePhaseCommit))
-        })?;
+        world.await_nodes()?;
         ask(&mut world, 0, get(1, 0))?;
         let region = world.regions(0, Txn).remove(0);
         let (shard, oracle) = (region.shard.0, world.await_leader(0)?);

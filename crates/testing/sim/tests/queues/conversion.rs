@@ -3,10 +3,10 @@
 
 use bytes::Bytes;
 use quorate_model_redis as kv;
-use quorate_proto::{CLUSTER_VERSION_MAX, Feature};
+use quorate_proto::{CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN};
 use quorate_redis_shard::Notice;
 use quorate_sim::script::MILLISECOND;
-use quorate_sim::{SECOND, Setup, Violation};
+use quorate_sim::{SECOND, Setup, UpgradePlan, Violation};
 
 use super::scene::{ELECTED_US, SOON_US, Scene};
 
@@ -18,10 +18,15 @@ scenes! {
     chunks_go_with_their_strings
 }
 
-/// A cluster of the previous version, with `strings` long strings.
+/// A cluster that stores keys as the first releases did, with `strings` long strings.
 fn begin(seed: u64, strings: u64) -> Result<Scene, Violation> {
-    let mut world = Setup::new(3).seed(seed).start();
-    world.set_release(Feature::LargeKeys.since() - 1);
+    let mut setup = Setup::new(3).seed(seed);
+    setup.plan.upgrade = Some(UpgradePlan {
+        has_old_data: true,
+        ..UpgradePlan::from_version(CLUSTER_VERSION_MIN)
+    });
+    let mut world = setup.start();
+    world.set_release(CLUSTER_VERSION_MIN);
     let mut scene = Scene::in_world(world, seed)?;
     for nth in 0..strings {
         scene.ask(
@@ -34,24 +39,15 @@ fn begin(seed: u64, strings: u64) -> Result<Scene, Violation> {
     Ok(scene)
 }
 
-/// Restarts the followers with the newest release, and returns as soon as the leader knows of the version switch.
+/// Restarts the followers with the newest release, and returns as soon as one of them leads.
 fn upgrade(scene: &mut Scene) -> Result<(), Violation> {
-    let (world, [leader, followers @ ..]) = (&mut scene.world, scene.nodes);
-    world.set_release(CLUSTER_VERSION_MAX);
-    let has_switched = |world: &quorate_sim::World| world.knows(leader, Feature::LargeKeys);
-    for node in followers {
-        world.crash(node);
-        world.start_node(node);
-        for _ in 0..500 {
-            if has_switched(world) {
-                return Ok(());
-            }
-            world.run_for(MILLISECOND)?;
-        }
+    scene.world.set_release(CLUSTER_VERSION_MAX);
+    for node in [scene.nodes[1], scene.nodes[2]] {
+        scene.world.restart_with_release(node, CLUSTER_VERSION_MAX);
+        scene.world.run_for(600 * MILLISECOND)?;
     }
-    world
-        .wait_until("the cluster switches", 30 * SECOND, |world| has_switched(world))
-        .map(drop)
+    scene.nodes.swap(0, 1);
+    scene.world.transfer_leader(1, scene.nodes[0]).map(drop)
 }
 
 fn await_end(scene: &mut Scene) -> Result<u64, Violation> {
@@ -68,9 +64,9 @@ fn add_board(scene: &mut Scene, key: &str) -> Result<(), Violation> {
 
 fn a_conversion_survives_a_split_and_its_leader_and_is_not_repeated(seed: u64) -> Result<(), Violation> {
     let mut scene = begin(seed, 4)?;
-    let [leader, other, _] = scene.nodes;
     add_board(&mut scene, "{t}board")?;
     upgrade(&mut scene)?;
+    let [leader, other, _] = scene.nodes;
     scene.world.run_for(30 * MILLISECOND)?;
     scene.split()?;
     assert!(!scene.world.is_converted(), "the conversion is paced");

@@ -37,7 +37,7 @@ impl Scene {
     }
 
     pub(super) fn in_world(mut world: World, seed: u64) -> Result<Self, Violation> {
-        world.await_queues()?;
+        world.await_nodes()?;
         let leader = world.await_leader(1)?;
         Ok(Self::as_it_is(world, (seed % 2) as u8, leader))
     }

@@ -1,9 +1,8 @@
 //! Scripted tests of Lua scripts (rules X): their order relative to other writes, retries, limits and leader changes. A
 //! *round* is a batch of scripts that one shard runs in sequence.
 
-use quorate_proto::Feature;
-use quorate_sim::script::{MILLISECOND, MessageKind, Verdict};
-use quorate_sim::{SECOND, Setup, Violation};
+use quorate_sim::script::MILLISECOND;
+use quorate_sim::{SECOND, Violation};
 use quorate_store::{ClientOutcome, Refusal};
 
 use super::scene::{ELECTED_US, SOON_US, Scene};
@@ -21,7 +20,6 @@ scenes! {
     scripts_and_commands_give_collections_different_generations
     a_write_behind_a_long_round_outlasts_its_timeout
     a_write_whose_round_takes_too_long_is_refused
-    a_script_tells_its_leader_of_the_version
     effects_outside_the_shard_are_refused
 }
 
@@ -243,40 +241,6 @@ fn a_write_whose_round_takes_too_long_is_refused(seed: u64) -> Result<(), Violat
         }
     }
     scene.ask(leader, "get {t}n", "6")?;
-    scene.end()
-}
-
-/// Regression test: a leader that did not know the cluster's version yet got a script from a node that did. The entry
-/// had no wall clock time, so it was applied at the shard's time, which may be ahead of the time that the script saw.
-fn a_script_tells_its_leader_of_the_version(seed: u64) -> Result<(), Violation> {
-    let (leader, other) = (0, 1);
-    let mut world = Setup::new(3).seed(seed).start();
-    let deaf = world.filter(move |passing| {
-        let is_of_controller = passing.shard().is_some_and(|shard| shard.0 == 0);
-        if passing.to == leader && (is_of_controller || passing.kind() == MessageKind::Response) {
-            Verdict::Drop
-        } else {
-            Verdict::Pass
-        }
-    });
-    world.wait_until("the cluster switches", 30 * SECOND, |world| {
-        world.knows(other, Feature::Queues)
-    })?;
-    world.transfer_leader(1, leader)?;
-    let mut scene = Scene::as_it_is(world, 0, leader);
-    scene.world.set_round_us(2 * SOON_US);
-    assert!(
-        !scene.world.knows(leader, Feature::Queues),
-        "the leader has not heard"
-    );
-    let ticket = scene.send(other, COUNT);
-    scene.world.run_for(SOON_US)?;
-    assert!(
-        scene.world.knows(leader, Feature::Queues),
-        "a round begins in the version of its script"
-    );
-    scene.expect(ticket, SECOND, "1")?;
-    scene.world.unfilter(deaf);
     scene.end()
 }
 

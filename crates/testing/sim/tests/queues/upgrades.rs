@@ -1,7 +1,7 @@
 //! Scripted tests of held upgrades (rules G in docs/internals/rules.md). The oracle `releases` checks throughout that no
 //! node gets, stores or switches to anything that its release lacks.
 
-use quorate_proto::CLUSTER_VERSION_MAX as NEW;
+use quorate_proto::{CLUSTER_VERSION_MAX as NEW, CLUSTER_VERSION_MIN as OLD};
 use quorate_sim::script::MILLISECOND;
 use quorate_sim::{Call, Retry, SECOND, Setup, UpgradePlan, Violation, World};
 use quorate_storage::StoreId;
@@ -14,8 +14,6 @@ scenes! {
     a_forgotten_session_does_not_stop_a_switch
 }
 
-/// The cluster version of release 0.1.2.
-const OLD: u16 = 11;
 const CONTROLLER: u64 = 0;
 /// Only the first three nodes have a replica of the controller.
 const NODES: usize = 4;
@@ -35,9 +33,7 @@ fn start_with(mut setup: Setup, release: u16) -> Result<World, Violation> {
     });
     let mut world = setup.start();
     world.set_release(release);
-    world.wait_until("a new cluster switches", 10 * SECOND, |world| {
-        all_have(world, release)
-    })?;
+    world.wait_until("all nodes start", 10 * SECOND, |world| all_have(world, release))?;
     Ok(world)
 }
 

@@ -100,11 +100,6 @@ impl Cluster {
             self.tell(subscriber, "ssubscribe sharded")?;
         }
         if self.route.has_listeners {
-            // A new node is not ready before it has the newest version.
-            self.until("the cluster starts", |cluster| {
-                cluster.world.cluster_version(cluster.clients[ADMIN].node)
-                    == Some(quorate_proto::CLUSTER_VERSION_MAX)
-            })?;
             self.tell(ADMIN, "config set notify-keyspace-events KAnS")?;
         }
         for client in 0..CLIENTS {

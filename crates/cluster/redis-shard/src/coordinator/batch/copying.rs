@@ -20,10 +20,7 @@ impl Batch {
             })),
             None => {
                 let timeout_ms = self.lock_timeout(env).ms;
-                Phase::Voting(
-                    self.participants
-                        .ask_for_votes(env, &self.executor, timeout_ms, out),
-                )
+                Phase::Voting(self.participants.ask_for_votes(&self.executor, timeout_ms, out))
             }
         };
     }

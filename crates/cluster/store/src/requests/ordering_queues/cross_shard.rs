@@ -72,7 +72,6 @@ impl OrderingQueue {
         }
         coordinators.list(host, shards);
         let attempt = Attempt {
-            cluster_version: host.version.in_force(),
             is_one_shard: &|slots| {
                 let mut places = slots.map(|slot| shards.place_of_slot(slot));
                 let first = places.next().flatten();

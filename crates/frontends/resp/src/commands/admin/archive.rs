@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use quorate_api::arguments;
 use quorate_proto::{
-    ArchiveAnswer, ArchiveQuery, BackupStep, ControlCommand, ControlQuery, CopyReport, Feature, ForwardBody,
-    Op, Query, decode_archive_report, encode_archive_answer,
+    ArchiveAnswer, ArchiveQuery, BackupStep, ControlCommand, ControlQuery, CopyReport, ForwardBody, Op,
+    Query, decode_archive_report, encode_archive_answer,
 };
 use quorate_raft::{Index, Term};
 use quorate_storage::{ShardId, StoreId};
@@ -25,18 +25,11 @@ const USAGE: Failure = Failure::Fixed(
      <term> <store>, OPEN <shard>, PAGE <shard> <view> <page>, CLOSE <shard> <view>, BEGIN, REACHED <milliseconds> \
      or REPORT <report>, LIST, FORGET [<destination>]",
 );
-const NO_ARCHIVES: Failure = Failure::Fixed(
-    "LOADING the cluster has no archives yet; retry in a moment if the cluster is new, and otherwise upgrade all \
-     nodes and finish the upgrade",
-);
 
 /// The replies of a connection keep their order, so a shard without a leader holds up all others for this long.
 const TIMEOUT_MS: u32 = 2_000;
 
 pub(super) fn archive(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
-    if !ctx.node.knows(Feature::Archives) {
-        return Err(NO_ARCHIVES);
-    }
     let number = |at| u64::try_from(integer(args.get(at))?).map_err(|_| Failure::NotAnInteger);
     let view = || integer(args.get(4));
     let mut carrier = None;
@@ -55,23 +48,18 @@ pub(super) fn archive(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
             ctx.audit(args);
             return report(ctx, CopyReport::ArchiveEnded);
         }
-        (b"report", 4) if ctx.node.knows(Feature::ArchiveTracking) => {
+        (b"report", 4) => {
             let report = decode_archive_report(&args.get(3).to_vec().into()).map_err(|_| Failure::Syntax)?;
             return propose(ctx, ControlCommand::TrackArchive(report));
         }
-        (b"forget", 4) if ctx.node.knows(Feature::ArchiveTracking) => {
+        (b"forget", 4) => {
             ctx.audit(args);
             return propose(ctx, ControlCommand::ForgetArchive(args.get(3).to_vec().into()));
         }
         // QUORATE ARCHIVES, for a user who has only an archiver's permissions.
-        (b"list", 3) if ctx.node.knows(Feature::ArchiveTracking) => {
+        (b"list", 3) => {
             super::listings::query(ctx, ControlQuery::Archives);
             return Ok(());
-        }
-        (b"report" | b"forget", 4) | (b"list", 3) => {
-            return Err(Failure::Fixed(
-                "ERR archives are not told apart until all nodes are upgraded",
-            ));
         }
         (b"log", 6) => ArchiveQuery::Log {
             index: Index(number(4)?),
@@ -87,16 +75,7 @@ pub(super) fn archive(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
                 word == b"ended",
                 usize::try_from(number(6)?).unwrap_or(usize::MAX),
             );
-            let asks_all = ctx.node.knows(Feature::ArchiveTracking);
-            let may_ask = |(_, by): &(StoreId, ShardId)| {
-                asks_all
-                    || if is_ended {
-                        ctx.node.knows(Feature::Merges)
-                    } else {
-                        *by == shard
-                    }
-            };
-            let Some((store, by)) = stores_to_ask(ctx, shard).into_iter().nth(nth).filter(may_ask) else {
+            let Some((store, by)) = stores_to_ask(ctx, shard).into_iter().nth(nth) else {
                 return ctx.reply_ok();
             };
             if store != ctx.node.store && !ctx.node.store_info(store).is_some_and(|info| info.up) {
@@ -112,15 +91,13 @@ pub(super) fn archive(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
                     index,
                     term,
                 }
-            } else if asks_all {
+            } else {
                 ArchiveQuery::KeptLog {
                     store,
                     shard,
                     index,
                     term,
                 }
-            } else {
-                ArchiveQuery::LogAt { store, index, term }
             }
         }
         (b"open", 4) => {
@@ -152,9 +129,6 @@ pub(super) fn archive(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
 
 /// Records in the controller's log how recent a copy of the data is.
 pub(super) fn report(ctx: &mut CommandContext<'_>, report: CopyReport) -> Handled {
-    if !ctx.node.knows(Feature::Archives) {
-        return Err(NO_ARCHIVES);
-    }
     propose(ctx, ControlCommand::Copied(report))
 }
 
@@ -164,8 +138,8 @@ fn propose(ctx: &mut CommandContext<'_>, command: ControlCommand) -> Handled {
     Ok(())
 }
 
-/// The stores that may have old entries of a shard, those of its replicas first. Each comes with the shard to which the
-/// request is addressed: a store of an older release answers only for a shard that it holds.
+/// The stores that may have old entries of a shard, those of its replicas first. Each comes with a shard to which the
+/// request can be addressed.
 fn stores_to_ask(ctx: &CommandContext<'_>, shard: ShardId) -> Vec<(StoreId, ShardId)> {
     let routes = || ctx.node.routes.iter().chain(&ctx.node.regions);
     let own = routes().find(|route| route.shard == shard);
@@ -173,10 +147,7 @@ fn stores_to_ask(ctx: &CommandContext<'_>, shard: ShardId) -> Vec<(StoreId, Shar
         .chain(own)
         .flat_map(|route| route.stores.iter().map(|store| (*store, route.shard)));
     let mut stores = BTreeMap::from_iter(holders);
-    if let Some(route) = own
-        .or(routes().next())
-        .filter(|_| ctx.node.knows(Feature::ArchiveTracking))
-    {
+    if let Some(route) = own.or(routes().next()) {
         stores.extend(ctx.node.stores.iter().map(|store| (store.id, route.shard)));
     }
     let mut stores = Vec::from_iter(stores);

@@ -6,7 +6,7 @@
 use quorate_acl::{Change, Existing, Login, Restored};
 use quorate_api::arguments;
 use quorate_model_redis::request::{Internal, Work};
-use quorate_proto::{BackupQuery, BackupStep, CopyReport, Feature, ForwardBody, Op, Query, Unsplittable};
+use quorate_proto::{BackupQuery, BackupStep, CopyReport, ForwardBody, Op, Query, Unsplittable};
 use quorate_request::SLOTS;
 use quorate_store::RouteMode;
 
@@ -15,7 +15,7 @@ use crate::commands::scripts::functions;
 use crate::commands::{integer, once, permissions, table};
 use crate::connection::auth::Success;
 use crate::connection::reply::Shape;
-use crate::connection::{CommandContext, NodeView, Part};
+use crate::connection::{CommandContext, Part};
 use crate::failure::{Failure, Handled};
 use crate::wire::Args;
 
@@ -31,7 +31,7 @@ const RESTORE_USAGE: Failure =
 /// `DATABASE n` may follow, to address that database's dedicated shard, and then `STORE id`, the store that has the
 /// view.
 pub(crate) fn backup(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
-    let (word, slot) = step_and_slot(args, ctx, BACKUP_USAGE)?;
+    let (word, slot) = step_and_slot(args, BACKUP_USAGE)?;
     let view = || integer(args.get(4));
     let mut count = args.len();
     let view_store = last_option(args, &mut count, "store")
@@ -41,7 +41,7 @@ pub(crate) fn backup(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
         .map(slot_of_database)
         .transpose()?;
     let step = match (word.as_slice(), count) {
-        (b"moment", 4) if ctx.node.knows(Feature::CrossShard) => {
+        (b"moment", 4) => {
             ctx.audit(args);
             let dedicated = ctx.node.dedicated_databases();
             let databases = dedicated.map(|(database, _)| database).collect();
@@ -67,7 +67,7 @@ pub(crate) fn backup(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
         },
         (b"keep", 5) => BackupStep::Keep { view: view()? },
         (b"close", 5) => BackupStep::Close { view: view()? },
-        (b"functions", 4) if ctx.node.knows(Feature::Functions) => {
+        (b"functions", 4) => {
             let command = functions::prepare_for_libraries(ctx, Internal::ShowLibraries, ["dump".into()]);
             return functions::run_with_libraries(ctx, Work::Single(command), Shape::Plain);
         }
@@ -104,9 +104,9 @@ fn slot_of_database(text: &[u8]) -> Result<u16, Failure> {
     Ok(shards::database(text)?.slot())
 }
 
-/// `QUORATE RESTORE FORGET slot [DATABASE n]`, `LOAD slot records [records ...]`, `FUNCTIONS slot dump [REPLACE]`
+/// `QUORATE RESTORE FORGET slot [DATABASE n]`, `LOAD slot records`, `FUNCTIONS slot dump [REPLACE]`
 pub(crate) fn restore(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
-    let (word, slot) = step_and_slot(args, ctx, RESTORE_USAGE)?;
+    let (word, slot) = step_and_slot(args, RESTORE_USAGE)?;
     let op = match (word.as_slice(), args.len()) {
         (b"forget", 4) => {
             ctx.audit(args);
@@ -123,17 +123,6 @@ pub(crate) fn restore(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
             slot,
             records: args.bytes(4),
         },
-        // Releases up to 0.1.4 need a long page in several arguments.
-        (b"load", 6..) => Op::Load {
-            slot,
-            records: args.iter().skip(4).collect::<Vec<_>>().concat().into(),
-        },
-        (b"functions", _) if !ctx.node.knows(Feature::Functions) => {
-            return Err(Failure::Fixed(
-                "LOADING the cluster has no functions yet; retry in a moment if the cluster is new, and \
-                 otherwise upgrade all nodes",
-            ));
-        }
         (b"functions", 5 | 6) => {
             ctx.audit(&Args::of(&[0, 1, 2].map(|at| args.bytes(at))));
             let subcommand = if args.len() == 5 { "add" } else { "restore" };
@@ -149,12 +138,6 @@ pub(crate) fn restore(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
 
 /// `QUORATE USERS DUMP`, `ADD dump`, `REPLACE dump`
 pub(crate) fn users(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
-    if !ctx.node.knows(Feature::RestoredUsers) {
-        return Err(Failure::Fixed(
-            "LOADING backups cannot hold users yet; retry in a moment if the cluster is new, and \
-             otherwise upgrade all nodes",
-        ));
-    }
     let (table, cluster) = (&ctx.node.access.users, ctx.node.cluster.0);
     let word = args.iter().nth(2).unwrap_or_default().to_ascii_lowercase();
     let existing = match (word.as_slice(), args.len()) {
@@ -173,12 +156,6 @@ pub(crate) fn users(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     };
     // The audit log gets a line for each user instead of the command, which contains password hashes.
     match Restored::read(args.get(3), table, cluster, existing) {
-        Ok(restored) if !ctx.node.knows(restored.feature()) => {
-            ctx.node.refuse_if_loading()?;
-            return Err(Failure::Fixed(
-                "ERR a rule names a command that needs a newer version of the cluster; upgrade all nodes",
-            ));
-        }
         Ok(restored) => {
             let names = restored
                 .names()
@@ -201,9 +178,9 @@ pub(crate) fn is_load(args: &Args) -> bool {
 }
 
 /// Whether a request that begins with these words is a step of a restore that this login may send. Such a request may exceed
-/// `frame_bytes_max`, once all nodes take messages of that length.
+/// `frame_bytes_max`.
 #[cold]
-pub(crate) fn is_permitted_restore(words: &Args, login: Option<&Login>, node: &NodeView) -> bool {
+pub(crate) fn is_permitted_restore(words: &Args, login: Option<&Login>) -> bool {
     let unwrapped = words.is(0, "once").then(|| once::inner(words)).flatten();
     let words = unwrapped.as_ref().map_or(words, |(_, inner)| inner);
     let is_permitted = |login: &Login| {
@@ -211,19 +188,12 @@ pub(crate) fn is_permitted_restore(words: &Args, login: Option<&Login>, node: &N
     };
     words.is(0, "quorate")
         && (words.is(1, "restore") || words.is(1, "users"))
-        && node.knows(Feature::LargeEffects)
         && login.is_some_and(is_permitted)
 }
 
-fn step_and_slot(args: &Args, ctx: &CommandContext<'_>, usage: Failure) -> Result<(Vec<u8>, u16), Failure> {
+fn step_and_slot(args: &Args, usage: Failure) -> Result<(Vec<u8>, u16), Failure> {
     if args.len() < 4 {
         return Err(usage);
-    }
-    if !ctx.node.knows(Feature::Backups) {
-        return Err(Failure::Fixed(
-            "LOADING the cluster has no backups yet; retry in a moment if the cluster is new, and \
-             otherwise upgrade all nodes",
-        ));
     }
     let slot = u16::try_from(integer(args.get(3))?)
         .ok()

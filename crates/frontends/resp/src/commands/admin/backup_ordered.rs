@@ -7,7 +7,7 @@ use quorate_proto::ordered::{Limit, OrderedRead, OrderedWrite};
 use quorate_proto::{BackupStep, ControlCommand, ControlQuery, ForwardBody, Op, Query, SafePointCommand};
 use quorate_request::{Address, KeySpace};
 
-use super::{etcd, listings};
+use super::listings;
 use crate::commands::{integer, ordered};
 use crate::connection::CommandContext;
 use crate::connection::reply::Shape;
@@ -106,7 +106,6 @@ pub(crate) fn restore(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
 
 /// A step of reading one of etcd's key spaces, which is named by its address.
 fn etcd_view(ctx: &mut CommandContext<'_>, args: &Args) -> Result<ForwardBody, Failure> {
-    etcd::check_version(ctx)?;
     let (start, view) = (key_in(KeySpace::Etcd, args)?, || integer(args.get(6)));
     let step = match (args.get(5).to_ascii_lowercase().as_slice(), args.len()) {
         (b"open", 6) => {
@@ -134,7 +133,6 @@ fn etcd_view(ctx: &mut CommandContext<'_>, args: &Args) -> Result<ForwardBody, F
 }
 
 fn restore_etcd(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
-    etcd::check_version(ctx)?;
     key_in(KeySpace::Etcd, args)?;
     let kind = u8::try_from(number(args, 5)?).map_err(|_| RESTORE_USAGE)?;
     let write = Write::decode_parts(kind, args.bytes(6));

@@ -6,13 +6,12 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use quorate_api::arguments;
 use quorate_proto::{
-    ControlCommand, ControlQuery, Feature, ForwardBody, GroupId, Groups, LABELS_MAX, Labels, Op,
-    PlacementCommand, Query, Service, StoreRecord, TIMESTAMPS_MAX,
+    ControlCommand, ControlQuery, ForwardBody, GroupId, Groups, LABELS_MAX, Labels, Op, PlacementCommand,
+    Query, Service, StoreRecord, TIMESTAMPS_MAX,
 };
 use quorate_storage::{Incarnation, StoreId};
 
 use super::listings;
-use super::shards::NOT_UPGRADED;
 use crate::connection::CommandContext;
 use crate::connection::reply::Shape;
 use crate::failure::{Failure, Handled};
@@ -116,10 +115,7 @@ pub(crate) fn config(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
 pub(crate) fn moves(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let query = match args.len() {
         2 => ControlQuery::Moves,
-        3 if args.is(2, "recent") => {
-            require(Feature::UsageReports, ctx)?;
-            ControlQuery::Operations
-        }
+        3 if args.is(2, "recent") => ControlQuery::Operations,
         _ => return Err(Failure::Arity("quorate|moves")),
     };
     listings::query(ctx, query);
@@ -128,21 +124,13 @@ pub(crate) fn moves(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
 
 /// `QUORATE ARCHIVES` and `QUORATE HOLDS`
 pub(crate) fn archives_or_holds(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
-    let (name, feature, query) = if args.is(1, "archives") {
-        (
-            "quorate|archives",
-            Feature::ArchiveTracking,
-            ControlQuery::Archives,
-        )
+    let (name, query) = if args.is(1, "archives") {
+        ("quorate|archives", ControlQuery::Archives)
     } else {
-        ("quorate|holds", Feature::HealthReports, ControlQuery::Holds)
+        ("quorate|holds", ControlQuery::Holds)
     };
     if args.len() != 2 {
         return Err(Failure::Arity(name));
-    }
-    // A new cluster does not say LOADING here, which would make `ctl status` wait for an absent founder.
-    if !ctx.node.knows(feature) {
-        return Err(NOT_UPGRADED);
     }
     listings::query(ctx, query);
     Ok(())
@@ -155,17 +143,8 @@ pub(crate) fn merge(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
         return Err(Failure::Arity("quorate|merge"));
     }
     let query = ControlQuery::Merge(arguments::border(args.get(2), args.get(3))?);
-    require(Feature::Merges, ctx)?;
     listings::send(ctx, Shape::Plain, ForwardBody::Read(Query::Control(query)));
     Ok(())
-}
-
-fn require(feature: Feature, ctx: &CommandContext<'_>) -> Handled {
-    if ctx.node.knows(feature) {
-        return Ok(());
-    }
-    ctx.node.refuse_if_loading()?;
-    Err(NOT_UPGRADED)
 }
 
 /// `QUORATE TSO [count]`: allocates `count` timestamps, by default one, and replies with the first. No timestamp is

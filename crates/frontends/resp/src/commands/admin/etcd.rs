@@ -2,7 +2,7 @@
 
 use quorate_api::etcd::{Admin, QUOTA_BYTES_DEFAULT};
 use quorate_model_etcd::Name;
-use quorate_proto::{ClientsQuery, Feature, Subject};
+use quorate_proto::{ClientsQuery, Subject};
 use quorate_store::Target;
 
 use crate::commands::integer;
@@ -16,7 +16,6 @@ const USAGE: Failure = Failure::Fixed(
 );
 
 pub(super) fn etcd(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
-    check_version(ctx)?;
     let bytes = || u64::try_from(integer(args.get(4))?).map_err(|_| Failure::NotAnInteger);
     let admin = match args.len() {
         3 if args.is(2, "watches") => {
@@ -45,14 +44,5 @@ pub(super) fn etcd(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
         Part::new(Target::of_ordered(&body), body).forwarded(),
         Shape::EtcdKeySpace,
     );
-    Ok(())
-}
-
-pub(super) fn check_version(ctx: &CommandContext<'_>) -> Handled {
-    if !ctx.node.knows(Feature::Etcd) {
-        return Err(Failure::Fixed(
-            "CLUSTERDOWN the cluster has no key space for etcd yet; upgrade all nodes",
-        ));
-    }
     Ok(())
 }

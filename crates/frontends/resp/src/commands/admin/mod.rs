@@ -46,10 +46,6 @@ pub const SUBCOMMANDS: &[(&str, &str)] = &[
         "List the archives, with the times that each can restore.",
     ),
     (
-        "ATOMIC [ON|OFF]",
-        "Show or set whether MSET, DEL, UNLINK and flushes over several slots are atomic.",
-    ),
-    (
         "BACKUP MOMENT|OPEN|PAGE|KEEP|CLOSE slot [arg...]",
         "Read a shard as it was at one moment. `quorate backup` sends it.",
     ),
@@ -198,7 +194,6 @@ fn quorate(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
         b"restore" => backup::restore(ctx, args),
         b"archive" => archive::archive(ctx, args),
         b"archives" | b"holds" => controller::archives_or_holds(ctx, args),
-        b"atomic" => shards::atomic(ctx, args),
         b"etcd" => etcd::etcd(ctx, args),
         b"users" => backup::users(ctx, args),
         b"help" => {

@@ -3,7 +3,7 @@
 //! Any node accepts these commands and forwards them to the shard's leader, whatever the mode of the connection.
 
 use quorate_api::arguments;
-use quorate_proto::{ControlCommand, DiskReport, Feature, ForwardBody, Manage, Op, Unsplittable};
+use quorate_proto::{DiskReport, ForwardBody, Manage, Unsplittable};
 use quorate_request::{DATABASES, DATABASES_SLOT};
 use quorate_store::Target;
 use quorate_store::rsm::CONTROLLER;
@@ -18,9 +18,6 @@ const REPLICA_USAGE: Failure = Failure::Fixed(
     "ERR usage: QUORATE REPLICA ADD|REMOVE <shard> <store> [<store> ...], QUORATE REPLICA MOVE <shard> <from> <to> or \
      QUORATE REPLICA ABORT <shard>",
 );
-
-pub(super) const NOT_UPGRADED: Failure =
-    Failure::Fixed("ERR this is not possible until all nodes are upgraded");
 
 /// Parses the number of a database that can have a dedicated shard, by the cluster's database numbers, which may differ
 /// from the clients'.
@@ -75,12 +72,6 @@ pub(crate) fn split(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     if args.len() == 4
         && let Some(space) = arguments::key_space(args.get(2))
     {
-        if !ctx.node.knows(Feature::OrderedKeys) {
-            ctx.node.refuse_if_loading()?;
-            return Err(Failure::Fixed(
-                "ERR there are no ordered key spaces until all nodes are upgraded",
-            ));
-        }
         let body = ForwardBody::Manage(Manage::SplitAt(arguments::split_key(space, args.get(3))?));
         let target = Target::of_ordered(&body);
         ctx.send(Part::new(target, body), Shape::Plain);
@@ -88,10 +79,6 @@ pub(crate) fn split(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     }
     if args.len() == 4 && args.is(2, "database") {
         let body = ForwardBody::Manage(Manage::SplitAt(database(args.get(3))?.address()));
-        if !ctx.node.knows(Feature::CrossShard) {
-            ctx.node.refuse_if_loading()?;
-            return Err(NOT_UPGRADED);
-        }
         let request = Part::to_slot(DATABASES_SLOT, body);
         ctx.send(request, Shape::Plain);
         return Ok(());
@@ -106,39 +93,10 @@ pub(crate) fn split(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
 
 /// `QUORATE MERGE ALLOW shard`: lets the scheduler remove the border at which the shard begins.
 pub(crate) fn allow_merge(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
-    if !ctx.node.knows(Feature::TrafficReports) {
-        ctx.node.refuse_if_loading()?;
-        return Err(NOT_UPGRADED);
-    }
     if arguments::shard(args.get(3))? == CONTROLLER {
         return Err(Failure::Fixed("ERR the controller's shard has no border"));
     }
     send(ctx, args.get(3), Manage::ReleaseStart)
-}
-
-/// `QUORATE ATOMIC [ON|OFF]`: shows this node's copy of the setting, or changes it for the cluster.
-pub(crate) fn atomic(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
-    let is_on = match args.len() {
-        2 => {
-            ctx.reply(|writer| writer.bulk(if ctx.node.is_atomic { "on" } else { "off" }.as_bytes()));
-            return Ok(());
-        }
-        3 if args.is(2, "on") => true,
-        3 if args.is(2, "off") => false,
-        _ => return Err(Failure::Fixed("ERR usage: QUORATE ATOMIC [ON|OFF]")),
-    };
-    if !ctx.node.knows(Feature::CrossShard) {
-        ctx.node.refuse_if_loading()?;
-        return Err(NOT_UPGRADED);
-    }
-    ctx.audit(args);
-    let command = ControlCommand::SetAtomic {
-        is_on,
-        is_default: false,
-    };
-    let request = Part::to_shard(CONTROLLER, ForwardBody::Write(Op::Control(Box::new(command))));
-    ctx.send(request, Shape::Plain);
-    Ok(())
 }
 
 fn send(ctx: &mut CommandContext<'_>, shard: &[u8], change: Manage) -> Handled {

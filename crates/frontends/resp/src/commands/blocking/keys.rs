@@ -201,7 +201,7 @@ impl KeyWait {
         }
         let request = match (body, ctx.routing().database) {
             // Only the database's own shard knows whether an earlier attempt has taken an element (W3).
-            (ForwardBody::Write(Op::Settle { .. }), database @ 1..) => once::settle_in(database, ctx.node),
+            (ForwardBody::Write(Op::Settle { .. }), database @ 1..) => once::settle_in(database),
             (body, _) => Part::to_slot(self.blocked.slot(), body),
         };
         let requests = match &mut self.multi_slot {

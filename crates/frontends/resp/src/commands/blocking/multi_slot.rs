@@ -11,7 +11,7 @@ use quorate_model_redis::request::router::{Allowed, Conditions};
 use quorate_model_redis::request::wire::BodyView;
 use quorate_model_redis::request::{router, wire};
 use quorate_model_redis::{slot_of, waits};
-use quorate_proto::{Answer, Feature, ForwardBody, Query};
+use quorate_proto::{Answer, ForwardBody, Query};
 use quorate_store::{ClientOutcome, Target};
 
 use crate::connection::{NodeView, Part};
@@ -20,10 +20,9 @@ use crate::failure::{Failure, Handled};
 /// The most waits of one command. Each is a request, and a node limits its open requests.
 const WAITS_MAX: usize = 1024;
 
-/// The first slot of the keys that share a wait with this slot. Leaders of older releases take the keys of one slot only.
+/// The first slot of the keys that share a wait with this slot.
 fn group_of(node: &NodeView, slot: u16) -> u16 {
-    let route = node.route_of(slot).filter(|_| node.knows(Feature::WaitsByShard));
-    route.map_or(slot, |route| route.span.first_slot())
+    node.route_of(slot).map_or(slot, |route| route.span.first_slot())
 }
 
 /// Refuses a command that would need too many waits.
@@ -32,11 +31,9 @@ pub(super) fn check_size(node: &NodeView, keys: &[Bytes]) -> Handled {
     if keys.len() <= WAITS_MAX || BTreeSet::from_iter(groups).len() <= WAITS_MAX {
         return Ok(());
     }
-    Err(Failure::Fixed(if node.knows(Feature::WaitsByShard) {
-        "ERR a command can block on keys of at most 1024 shards"
-    } else {
-        "ERR a command can block on keys of at most 1024 slots"
-    }))
+    Err(Failure::Fixed(
+        "ERR a command can block on keys of at most 1024 shards",
+    ))
 }
 
 #[derive(Debug, Default)]
@@ -73,7 +70,7 @@ impl MultiSlotWait {
                     .collect()
             }
             _ => {
-                let conditions = Conditions::new(node.cluster_version, Allowed::Any);
+                let conditions = Conditions::new(Allowed::Any);
                 let routed =
                     BodyView::of(&request.body).map(|command| router::route(&command, node, conditions));
                 if let Some(Ok(destination)) = routed {

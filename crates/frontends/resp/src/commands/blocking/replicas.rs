@@ -121,7 +121,7 @@ fn wait_for_replicas(ctx: &mut CommandContext<'_>, args: &Args, answer: fn(i64) 
         Some(own) => vec![Target::Shard(own.shard)],
         None => covered.map(|slots| Target::Slot(slots.start)).collect(),
     };
-    if wanted as usize <= known || ctx.is_nested() || shards.is_empty() || !ctx.node.has_queues() {
+    if wanted as usize <= known || ctx.is_nested() || shards.is_empty() {
         ctx.reply(|writer| Shape::Plain.write(&answer(known as i64), writer));
     } else {
         let replicas = Replicas {

@@ -1,7 +1,7 @@
 //! AUTH, ECHO, HELLO, PING, QUIT, RESET and SELECT: the basic commands on a connection.
 
 use quorate_model_redis::DATABASES;
-use quorate_proto::{Feature, RedisVersion};
+use quorate_proto::REDIS_VERSION;
 use quorate_store::{ReadFrom, RouteMode};
 
 use crate::commands::server::modules;
@@ -141,17 +141,13 @@ fn hello(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     }
     let (number, mode) = (ctx.client().identity.number, ctx.routing().mode);
     let is_sentinel = ctx.client().is_sentinel;
-    let built_in = if is_sentinel {
-        &[]
-    } else {
-        modules::available(ctx.node)
-    };
+    let built_in = if is_sentinel { &[] } else { &modules::MODULES[..] };
     ctx.reply(|writer| {
         writer.map(if is_sentinel { 6 } else { 7 });
         writer.bulk(b"server");
         writer.bulk(b"redis");
         writer.bulk(b"version");
-        writer.bulk(RedisVersion::of(ctx.node.cluster_version).to_string().as_bytes());
+        writer.bulk(REDIS_VERSION.as_bytes());
         writer.bulk(b"proto");
         writer.int(if protocol == Protocol::Resp2 { 2 } else { 3 });
         writer.bulk(b"id");
@@ -199,15 +195,7 @@ fn select(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     if index != 0 && ctx.routing().mode == RouteMode::Redirect {
         return Err(Failure::Fixed("ERR SELECT is not allowed in cluster mode"));
     }
-    let databases = if ctx.node.knows(Feature::Databases) {
-        DATABASES
-    } else {
-        if index != 0 {
-            ctx.node.refuse_if_loading()?;
-        }
-        1
-    };
-    let shown = u8::try_from(index).ok().filter(|shown| *shown < databases);
+    let shown = u8::try_from(index).ok().filter(|shown| *shown < DATABASES);
     let shown = shown.ok_or(Failure::Fixed("ERR DB index is out of range"))?;
     ctx.client_mut().routing.database = ctx.routing().numbering.real(shown);
     ctx.reply_ok()

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use quorate_model_redis::DATABASES;
-use quorate_proto::{ClientCondition, ClientsQuery, Feature};
+use quorate_proto::{ClientCondition, ClientsQuery};
 use quorate_store::RouteMode;
 
 use crate::connection::identity::Label;
@@ -43,12 +43,6 @@ pub(super) fn ask(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
         Ok(conditions) => conditions,
         Err(text) => return ctx.reply_error(&text),
     };
-    if !ctx.node.knows(Feature::ValkeyOptions) {
-        ctx.node.refuse_if_loading()?;
-        return Err(Failure::Fixed(
-            "ERR this filter needs version 17 of the cluster; upgrade all nodes",
-        ));
-    }
     let killer = args.is(1, "kill").then_some(ctx.client().identity.number);
     let is_for_all_nodes = ctx.routing().mode == RouteMode::Proxy;
     ctx.ask_clients(ClientsQuery::Matching { conditions, killer }, is_for_all_nodes);

@@ -4,7 +4,7 @@
 //! and times it by its own clock. A command that is paused stays with its session (a connection's state), which runs
 //! nothing further until the driver (the server's event loop) calls `ClientSession::release`.
 
-use quorate_proto::{ClientsQuery, Feature};
+use quorate_proto::ClientsQuery;
 use quorate_store::RouteMode;
 
 use crate::commands::table::CommandSpec;
@@ -85,12 +85,6 @@ fn unpause(ctx: &mut CommandContext<'_>, _: &Args) -> Handled {
 }
 
 fn tell_nodes(ctx: &mut CommandContext<'_>, query: ClientsQuery) -> Handled {
-    if !ctx.node.knows(Feature::Redis8Behavior) {
-        ctx.node.refuse_if_loading()?;
-        return Err(Failure::Fixed(
-            "ERR CLIENT PAUSE needs version 13 of the cluster; upgrade all nodes",
-        ));
-    }
     ctx.ask_clients(query, ctx.routing().mode == RouteMode::Proxy);
     Ok(())
 }

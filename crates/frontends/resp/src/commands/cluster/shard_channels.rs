@@ -29,7 +29,7 @@ pub(crate) fn owner_for(routing: &Routing, node: &NodeView, args: &Args) -> Resu
     }
     let slot = slot_of(args.get(1));
     if args.iter().skip(2).any(|name| slot_of(name) != slot) {
-        return Err(node.error_text(Failure::CrossSlot));
+        return Err(Failure::CrossSlot.to_string().into());
     }
     // During an election the map names any node, so the client is right to come here.
     let Some((route, leader)) = node.route_of(slot).and_then(|route| Some((route, route.leader?))) else {

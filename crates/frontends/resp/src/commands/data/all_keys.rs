@@ -6,7 +6,7 @@
 use quorate_model_redis::DATABASES_SLOT;
 use quorate_model_redis::commands::listing::parse_cursor;
 use quorate_model_redis::request::{Access, Step, Work};
-use quorate_proto::{Feature, ForwardBody, Op};
+use quorate_proto::{ForwardBody, Op};
 use quorate_store::{Refusal, RouteMode};
 
 use super::dedicated_shards;
@@ -100,7 +100,7 @@ pub(crate) fn flush(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
         return Err(Failure::Syntax);
     }
     let is_all = args.is(0, "flushall");
-    if ctx.node.is_atomic && ctx.routing().mode == RouteMode::Proxy {
+    if ctx.routing().mode == RouteMode::Proxy {
         if is_all
             && !ctx.routing().reaches_dedicated_shards(ctx.node)
             && let Some(parts) = dedicated_shards::flushes(ctx.node, ctx.stream(), true)
@@ -111,10 +111,10 @@ pub(crate) fn flush(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
         let command = Step::command(Vec::new(), vec![args.bytes(0)], Access::Write);
         return ctx.submit(Work::Single(command), Shape::Plain);
     }
-    let covered = ctx.node.covered_slots(ctx.routing().mode);
+    // In cluster mode a node flushes the shards that it leads.
+    let covered = ctx.node.covered_slots(RouteMode::Redirect);
     let slot = covered.first().map_or(0, |slots| slots.start);
-    let has_databases =
-        ctx.node.knows(Feature::Databases) && covered.iter().any(|slots| slots.start == DATABASES_SLOT);
+    let has_databases = covered.iter().any(|slots| slots.start == DATABASES_SLOT);
     let mut flush = ShardFlush::new(slot, LeaderGuard::begin(ctx)?);
     let mut parts = flush.ask(covered);
     if has_databases && is_all {
@@ -123,9 +123,7 @@ pub(crate) fn flush(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
             dedicated_shards::flushes(ctx.node, ctx.stream(), false).unwrap_or_else(|| vec![together]),
         );
     }
-    if ctx.routing().mode == RouteMode::Redirect {
-        parts.extend(ctx.node.probes_of_other_leaders());
-    }
+    parts.extend(ctx.node.probes_of_other_leaders());
 
     if ctx.node.routes.is_empty() {
         ctx.reply(|writer| writer.error(&failure::not_applied(Refusal::NoShard)));

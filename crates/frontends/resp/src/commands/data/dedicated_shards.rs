@@ -9,7 +9,7 @@ use quorate_model_redis::commands::databases_of;
 use quorate_model_redis::request::router::ShardMap;
 use quorate_model_redis::request::{Access, Internal, Request, SHARED_DATABASE, Step, Work};
 use quorate_model_redis::{DATABASES, dedicated};
-use quorate_proto::{Feature, ForwardBody, Query, Unsplittable, UnsplittableSet};
+use quorate_proto::{ForwardBody, Query, Unsplittable, UnsplittableSet};
 use quorate_store::ShardRoute;
 
 use crate::connection::routing::Routing;
@@ -52,9 +52,7 @@ impl Routing {
 
     /// Whether some database has a dedicated shard, and the coordinator can use it together with others.
     pub(crate) fn reaches_dedicated_shards(&self, node: &NodeView) -> bool {
-        node.dedicated_databases().next().is_some()
-            && node.knows(Feature::MovableKeySpaces)
-            && self.allows_cross_shard(node)
+        node.dedicated_databases().next().is_some() && self.allows_cross_shard()
     }
 
     /// Redirects the cancellation of a blocking wait to the shard of the selected database.
@@ -67,8 +65,7 @@ impl Routing {
     }
 }
 
-/// Why a MOVE, COPY or SWAPDB cannot work, as far as this node knows. The shard of slot 0 checks this too, unless
-/// an older release has recovered that shard to a state from before the database got its own.
+/// Why a MOVE, COPY or SWAPDB cannot work, as far as this node knows. The shard of slot 0 checks this too.
 #[cold]
 pub(crate) fn refusal_between_databases(ctx: &CommandContext<'_>, words: &[Bytes]) -> Option<&'static str> {
     // A retry under ONCE (the exactly-once wrapper) must get the first answer, which only the shard has.

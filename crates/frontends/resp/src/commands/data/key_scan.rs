@@ -15,7 +15,7 @@ use bytes::Bytes;
 use quorate_model_redis::DATABASES_SLOT;
 use quorate_model_redis::commands::listing::{PAGE_KEYS, cursor, position, scan_options};
 use quorate_model_redis::request::{Request, Work};
-use quorate_proto::{Answer, Feature, ForwardBody, Query, ScanIn, ScanPosition};
+use quorate_proto::{Answer, ForwardBody, Query, ScanIn, ScanPosition};
 use quorate_store::{ClientOutcome, Refusal, RouteMode, SLOTS};
 
 use crate::commands::cluster::leader_changes::{BETWEEN_SCANS_MS, LEADERS_CHANGED, LeaderGuard};
@@ -166,12 +166,6 @@ impl KeyScan {
 
     /// Starts the scan, whose result becomes the reply.
     pub(crate) fn start(mut self, ctx: &mut CommandContext<'_>) -> Handled {
-        // Before this cluster version every key is a string, so a scan for another type starts at the end.
-        if let Some(kind) = self.kind.take_if(|_| !ctx.node.knows(Feature::Databases))
-            && !kind.eq_ignore_ascii_case(b"string")
-        {
-            self.from = position(u64::MAX);
-        }
         self.pages_max = ctx.window();
         match self.next(ctx.node) {
             Next::Round(parts) => ctx.start(self, parts),
@@ -181,10 +175,10 @@ impl KeyScan {
         Ok(())
     }
 
-    /// Starts a scan that must see each key exactly once. It reads one consistent snapshot, if the cluster supports that.
+    /// Starts a scan that must see each key exactly once. It reads one consistent snapshot, except in cluster mode.
     pub(crate) fn start_exact(mut self, ctx: &mut CommandContext<'_>) -> Handled {
-        self.awaits_views = self.database == 0 && self.mode == RouteMode::Proxy && ctx.node.is_atomic;
-        if self.awaits_views || self.database > 0 && ctx.node.knows(Feature::Corrections) {
+        self.awaits_views = self.database == 0 && self.mode == RouteMode::Proxy;
+        if self.awaits_views || self.database > 0 {
             let first = ctx.unguessable() as u64 / 2 + 1;
             self.listings = Some(first..first + ATTEMPTS);
         }
@@ -510,7 +504,7 @@ pub(super) fn page_failure(outcome: ClientOutcome) -> Next {
     })
 }
 
-/// A hash of the current leaders for a cursor. Never 0, which the cursors of older releases have.
+/// A hash of the current leaders for a cursor. Never 0.
 fn stamp(node: &NodeView) -> u64 {
     1 + node.leaders.digest % (ALL_SHARDS - 1)
 }

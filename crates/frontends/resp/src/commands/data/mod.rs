@@ -27,9 +27,9 @@ use quorate_redis_shard::Blocked;
 
 use super::table::CommandSpec;
 use super::{Handler, blocking, commands};
+use crate::connection::CommandContext;
 use crate::connection::reply::Shape;
-use crate::connection::{CommandContext, NodeView};
-use crate::failure::{self, Failure, Handled};
+use crate::failure::{self, Handled};
 use crate::wire::Args;
 
 commands! {
@@ -43,13 +43,13 @@ commands! {
 
 /// A client's command with its keys identified.
 #[inline]
-pub(crate) fn step_of(spec: &CommandSpec, args: &Args, node: &NodeView) -> Step {
+pub(crate) fn step_of(spec: &CommandSpec, args: &Args) -> Step {
     let (mut keys, words) = (Vec::with_capacity(1), args.bytes_from(0).collect());
     match spec.each_key(args, |at, _| keys.push(args.bytes(at))) {
         Some(()) => Step::command(
             keys,
             words,
-            Access::of(spec.in_shard.is_none_or(|spec| spec.writes) && !spec.is_read_only_form(args, node)),
+            Access::of(spec.in_shard.is_none_or(|spec| spec.writes) && !spec.is_read_only_form(args)),
         ),
         // The command is malformed, and a shard replies with the error. That changes nothing, so it is sent as a read.
         None => Step::command(Vec::new(), words, Access::Read),
@@ -81,10 +81,7 @@ pub(crate) fn send(ctx: &mut CommandContext<'_>, spec: &CommandSpec, args: &Args
     }
     match spec.route {
         Route::Whole | Route::ToDatabases => send_whole(ctx, spec, args),
-        Route::FormerlyShort(_) if is_known(spec, ctx) => send_whole(ctx, spec, args),
-        Route::Short(parse) | Route::FormerlyShort(parse) => {
-            send_compact(ctx, spec, args, parse(args, ctx.wall_ms))
-        }
+        Route::Short(parse) => send_compact(ctx, spec, args, parse(args, ctx.wall_ms)),
         Route::GetEach => multi_key::mget(ctx, spec, args),
         Route::SetEach => multi_key::mset(ctx, spec, args),
         Route::DeleteEach => multi_key::delete(ctx, spec, args),
@@ -127,22 +124,17 @@ pub(crate) fn send_compact(
             }
             ctx.write(spec, args, op)
         }
-        Ok(Compact::NoCompactForm { .. }) if is_known(spec, ctx) => send_whole(ctx, spec, args),
-        Ok(Compact::NoCompactForm { .. }) if ctx.node.stats.awaits_version => Err(Failure::Loading),
-        Ok(Compact::NoCompactForm { otherwise: failure }) | Err(failure) => ctx.reply_error(failure.text()),
+        Ok(Compact::NoCompactForm { .. }) => send_whole(ctx, spec, args),
+        Err(failure) => ctx.reply_error(failure.text()),
     }
 }
 
 /// Sends a command as its words, for the shard to parse.
 pub(crate) fn send_whole(ctx: &mut CommandContext<'_>, spec: &CommandSpec, args: &Args) -> Handled {
-    if let Some(failure) = spec.too_new(args, ctx.node.cluster_version) {
-        ctx.node.refuse_if_loading()?;
-        return ctx.reply_error(failure.text());
+    if spec.in_shard.is_none() {
+        return ctx.reply_error(&failure::unknown_command(args.get(0), args.iter().skip(1)));
     }
-    if !is_known(spec, ctx) {
-        return unknown(ctx, args);
-    }
-    let step = step_of(spec, args, ctx.node);
+    let step = step_of(spec, args);
     let words = step.view().command().unwrap_or_default();
     if spec.databases.is_some()
         && let Some(text) = dedicated_shards::refusal_between_databases(ctx, words)
@@ -158,21 +150,9 @@ pub(crate) fn send_whole(ctx: &mut CommandContext<'_>, spec: &CommandSpec, args:
         return ctx.submit_in(database, Work::Single(step), Shape::Plain);
     };
     let (destination, request) = ctx.route(database, Work::Single(step))?;
-    let run = wire::encode_commands(request, destination, ctx.node.cluster_version);
+    let run = wire::encode_commands(request, destination);
     let slot = (!destination.is_coordinator()).then(|| destination.slot());
     blocking::keys::block(ctx, args, run, slot, timeout_ms)
-}
-
-/// Replies "unknown command" to a command that needs a newer cluster version.
-pub(crate) fn unknown(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
-    ctx.node.refuse_if_loading()?;
-    ctx.reply_error(&failure::unknown_command(args.get(0), args.iter().skip(1)))
-}
-
-/// Whether shards can run this command at the cluster's current version.
-pub(crate) fn is_known(spec: &CommandSpec, ctx: &CommandContext<'_>) -> bool {
-    spec.in_shard
-        .is_some_and(|command| ctx.node.knows(command.feature))
 }
 
 /// OBJECT HELP

@@ -1,20 +1,18 @@
-//! MGET, EXISTS, MSET and DEL in database 0, which can be split into one request per key.
+//! MGET, EXISTS, MSET and DEL in database 0, whose keys may lie in any shards.
 //!
-//! The reads see one consistent state (`validated_read`). The writes are atomic if the cluster is set to atomic.
-//! Otherwise, and in clusters too old to have a coordinator, each key is linearizable by itself, but the command as a
-//! whole is not atomic.
+//! The reads are split by shard, and see one consistent state (`validated_read`). A write is one atomic request.
 //!
 //! Codes such as S5 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_model_redis::request::Work;
 use quorate_model_redis::{slot_of, slot_of_op};
-use quorate_proto::{Answer, Feature, ForwardBody, Op, Query, SetCondition, SetExpiry};
+use quorate_proto::{Answer, ForwardBody, Op, Query, SetCondition, SetExpiry};
 use quorate_store::{ClientOutcome, ReadFrom, RouteMode, Target};
 
 use super::validated_read::{self, ValidatedRead};
 use crate::commands::data;
-use crate::commands::multi_step::fan_out::{AllOk, Sum, Values};
+use crate::commands::multi_step::fan_out::{Sum, Values};
 use crate::commands::multi_step::outcomes::Outcomes;
 use crate::commands::multi_step::{MultiStep, Next};
 use crate::commands::table::CommandSpec;
@@ -116,23 +114,21 @@ fn read_each(
     }
     // Under the full order, a command with several requests stalls its connection. As one request it can be gathered. Over
     // several shards that would need the coordinator.
-    let is_pipelined =
-        ctx.node.is_atomic && read_from != ReadFrom::Stale && ctx.keeps_full_order() && ctx.follows_others();
+    let is_pipelined = read_from != ReadFrom::Stale && ctx.keeps_full_order() && ctx.follows_others();
     if is_pipelined && is_in_one_shard(ctx, args) {
         return data::send_whole(ctx, spec, args);
     }
-    // No validation: one key needs none, an old cluster does not support it, and a stale read promises no consistency.
-    if keys == 1 || !ctx.node.knows(Feature::CrossShard) || read_from == ReadFrom::Stale {
+    // No validation: one key needs none, and a stale read promises no consistency.
+    if keys == 1 || read_from == ReadFrom::Stale {
         ctx.start_per_key(command, args, keys, make);
         return Ok(());
     }
     // If all keys are in one slot, the command can be sent as one request. That is cheaper, and a follower can serve
-    // it. But its reply has a size limit that older releases did not have, so an upgraded cluster does not use it
-    // by default.
-    if (ctx.node.is_atomic || read_from == ReadFrom::Follower) && one_slot(ctx, args, 1).is_ok() {
+    // it.
+    if one_slot(ctx, args, 1).is_ok() {
         return data::send_whole(ctx, spec, args);
     }
-    let mut read = ValidatedRead::new(command, args, ctx.stream(), ctx.node.is_atomic);
+    let mut read = ValidatedRead::new(command, args, ctx.stream());
     let by_shard = ctx
         .follows_only_validated_reads()
         .then(|| read.read_by_shard(ctx.node, ctx.window()));
@@ -148,23 +144,17 @@ pub(crate) fn mset(ctx: &mut CommandContext<'_>, spec: &CommandSpec, args: &Args
     if args.len().is_multiple_of(2) {
         return Err(Failure::Arity("mset"));
     }
-    // Only a command with one request keeps its order without a wait.
-    if args.len() == 3 && ctx.keeps_full_order() {
-        return ctx.write(spec, args, set_pair(args, 0));
+    if args.len() == 3 {
+        let set = Op::Set {
+            key: args.bytes(1),
+            value: args.bytes(2),
+            expiry: SetExpiry::Clear,
+            condition: SetCondition::Always,
+            get: false,
+        };
+        return ctx.write(spec, args, set);
     }
-    let set: MakePart = |args, part| write_part(set_pair(args, part));
-    let all_ok = AllOk::new(Outcomes::of_writes(slot(ctx, args, 2)?));
-    write_each(ctx, spec, args, 2, all_ok, set)
-}
-
-fn set_pair(args: &Args, pair: usize) -> Op {
-    Op::Set {
-        key: args.bytes(2 * pair + 1),
-        value: args.bytes(2 * pair + 2),
-        expiry: SetExpiry::Clear,
-        condition: SetCondition::Always,
-        get: false,
-    }
+    write_each(ctx, spec, args, 2)
 }
 
 /// `DEL key [key ...]`, and UNLINK
@@ -172,34 +162,17 @@ pub(crate) fn delete(ctx: &mut CommandContext<'_>, spec: &CommandSpec, args: &Ar
     if args.len() == 2 {
         return ctx.write(spec, args, Op::Delete { key: args.bytes(1) });
     }
-    let delete: MakePart = |args, part| {
-        write_part(Op::Delete {
-            key: args.bytes(part + 1),
-        })
-    };
-    let sum = Sum::new(Outcomes::of_writes(slot(ctx, args, 1)?));
-    write_each(ctx, spec, args, 1, sum, delete)
+    write_each(ctx, spec, args, 1)
 }
 
 /// Sends a write that has `step` arguments for each key.
-fn write_each(
-    ctx: &mut CommandContext<'_>,
-    spec: &CommandSpec,
-    args: &Args,
-    step: usize,
-    command: impl MultiStep,
-    make: MakePart,
-) -> Handled {
-    let keys = (args.len() - 1) / step;
-    if keys == 1 || !ctx.node.is_atomic {
-        ctx.start_per_key(command, args, keys, make);
-        return Ok(());
-    }
+fn write_each(ctx: &mut CommandContext<'_>, spec: &CommandSpec, args: &Args, step: usize) -> Handled {
+    slot(ctx, args, step)?;
     if ctx.once().is_none() {
         return data::send_whole(ctx, spec, args);
     }
-    // Under ONCE (exactly-once writes), each key's write is recorded separately in the client's write session, as when
-    // the keys are sent one by one (S5). So a retry is recognized even if the atomic setting has changed in between.
+    // Under ONCE (exactly-once writes), each key's write is recorded separately in the client's write session (S5),
+    // since ONCE STATUS reports on each key.
     let writes = (1..args.len())
         .step_by(step)
         .map(|at| (args.bytes(at), (step == 2).then(|| args.bytes(at + 1))));

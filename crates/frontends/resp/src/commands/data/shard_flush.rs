@@ -1,4 +1,4 @@
-//! Empties database 0 shard by shard, for a flush that is not atomic, and follows splits and merges meanwhile.
+//! Empties database 0 shard by shard, for a flush in cluster mode, and follows splits and merges meanwhile.
 //!
 //! Each request names the slots that it expects its shard to have, and the store refuses it if they differ. The refused
 //! ranges are cut anew and sent again, so that every slot is flushed exactly once. If a flushed shard merges with one that

@@ -8,9 +8,6 @@
 //! store orders a connection's requests by slot. While other commands of the connection are in flight, each key therefore
 //! gets a request of its own, which follows those on its slot.
 //!
-//! A transaction's reply has a size limit, which MGET did not have in older releases. So unless the cluster is set to
-//! atomic, a reply that is too long for a transaction is served from the unvalidated reads.
-//!
 //! Codes such as Q4 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
@@ -19,8 +16,7 @@ use bytes::Bytes;
 use quorate_model_redis::request::{Access, Request, Step, Work};
 use quorate_model_redis::slot_of;
 use quorate_proto::{
-    Answer, CommandError, ForwardBody, OptimisticAnswer, OptimisticRead, Query, ReadVersion, Token,
-    ValidateRead,
+    Answer, CommandError, ForwardBody, OptimisticAnswer, OptimisticRead, Query, ReadVersion, ValidateRead,
 };
 use quorate_storage::ShardId;
 use quorate_store::ClientOutcome;
@@ -49,10 +45,6 @@ pub(crate) struct ValidatedRead<R> {
     /// Whether some shard was read at more than one version.
     has_mixed_versions: bool,
     has_changed: bool,
-    /// Whether the unvalidated values may be returned if they are too long for a transaction.
-    has_fallback: bool,
-    /// The total length of the values read.
-    bytes: usize,
     /// The answer of the fallback transaction.
     answer: Option<Answer>,
 }
@@ -82,12 +74,8 @@ fn read(slot: u16, query: Query) -> Part {
     Part::to_slot(slot, ForwardBody::Read(query))
 }
 
-fn is_error(answer: &Answer) -> bool {
-    matches!(answer, Answer::Reply(reply) if matches!(reply.tokens().next(), Some(Token::Error(_))))
-}
-
 impl<R: MultiStep> ValidatedRead<R> {
-    pub(crate) fn new(unvalidated: R, args: &Args, stream: u64, is_atomic: bool) -> Self {
+    pub(crate) fn new(unvalidated: R, args: &Args, stream: u64) -> Self {
         let slots = Vec::from_iter(args.iter().skip(1).map(slot_of));
         Self {
             unvalidated,
@@ -101,8 +89,6 @@ impl<R: MultiStep> ValidatedRead<R> {
             seen: BTreeMap::new(),
             has_mixed_versions: false,
             has_changed: false,
-            has_fallback: !is_atomic,
-            bytes: 0,
             answer: None,
         }
     }
@@ -138,11 +124,9 @@ impl<R: MultiStep> ValidatedRead<R> {
             Stage::Read if matches!(answer, Answer::Error(_)) => return Some(answer),
             Stage::Read => match OptimisticAnswer::of(&answer) {
                 Some(found) => return self.take_read(part, found, node),
-                None => (self.has_changed, self.has_fallback) = (true, false),
+                None => self.has_changed = true,
             },
             Stage::Validation => self.has_changed |= answer != Answer::Ok,
-            // MGET and EXISTS can fail only by exceeding a limit.
-            Stage::Transaction if self.has_fallback && is_error(&answer) => {}
             Stage::Transaction => self.answer = Some(answer),
         }
         None
@@ -162,12 +146,11 @@ impl<R: MultiStep> ValidatedRead<R> {
                 if nth > 0 {
                     self.unread.push(*key);
                 } else {
-                    (self.has_changed, self.has_fallback) = (true, false);
+                    self.has_changed = true;
                 }
                 continue;
             };
             slots.push(self.slots[*key as usize]);
-            self.bytes += answer.bytes();
             match answer {
                 // MGET replies null for a key of another type.
                 Answer::Error(CommandError::WrongType) => {}
@@ -186,9 +169,6 @@ impl<R: MultiStep> ValidatedRead<R> {
     fn next_round(&mut self, node: &NodeView) -> Vec<Part> {
         if !self.unread.is_empty() {
             return self.read_unread(node);
-        }
-        if self.has_fallback && self.bytes > quorate_proto::limits::current().value {
-            return Vec::new();
         }
         if std::mem::take(&mut self.has_changed) {
             self.stage = Stage::Transaction;
@@ -270,7 +250,7 @@ mod tests {
     /// An EXISTS that has found a key in each of two shards, and is validating that.
     fn validating() -> ValidatedRead<Sum> {
         let args = Args::of(&["exists", "b", "a"].map(Bytes::from));
-        let mut read = ValidatedRead::new(Sum::new(Outcomes::of_reads(0)), &args, 1, true);
+        let mut read = ValidatedRead::new(Sum::new(Outcomes::of_reads(0)), &args, 1);
         assert_eq!(read.read_by_shard(&node(), 2).unwrap().len(), 2);
         let found = |shard| {
             let mark = ReadVersion {

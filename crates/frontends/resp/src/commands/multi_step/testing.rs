@@ -42,7 +42,6 @@ pub(crate) fn node() -> NodeView {
         diagnosis: Default::default(),
         answers_cluster_probes: true,
         pause: None,
-        is_atomic: true,
         sentinel: crate::Sentinel::new("master").into(),
         secret: 1,
         version: "0",

@@ -14,7 +14,7 @@ use quorate_acl::User;
 use quorate_api::Reach;
 use quorate_model_redis::{DATABASES_SLOT, slot_of};
 use quorate_proto::ordered::Limit;
-use quorate_proto::{Feature, ForwardBody, Op, Unsplittable};
+use quorate_proto::{ForwardBody, Op, Unsplittable};
 use quorate_request::{Address, HELD_MAX, KeySpace, opened_ms, raw_session, session_id, session_of_raw};
 use quorate_store::Target;
 
@@ -22,7 +22,7 @@ use super::admin::backup;
 use super::data::multi_key;
 use super::table::{self, CommandSpec};
 use super::{Handler, commands, ordered};
-use crate::connection::{CommandContext, NodeView, Part};
+use crate::connection::{CommandContext, Part};
 use crate::failure::{Failure, Handled};
 use crate::wire::{Args, parse_i64};
 use statuses::Statuses;
@@ -142,7 +142,7 @@ fn write(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     }
     let identity = session_ids::identity(client, seq, lowest, owner(ctx)?)?;
     // Libraries wrap whatever has the flag `write`. What cannot change anything is safe to repeat, and needs no session.
-    if spec.is_read_only_form(&inner, ctx.node) {
+    if spec.is_read_only_form(&inner) {
         return ctx.dispatch(spec, &inner);
     }
     ctx.under_once(identity, |ctx| ctx.dispatch(spec, &inner))
@@ -170,15 +170,14 @@ fn status(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     }
     let (database, mut second_place) = (ctx.routing().database, None);
     let (slot, parts, question) = if session_of_raw(id).is_some() {
-        ordered::check_version(ctx)?;
         if keys > 1 || Limit::Key.check(args.get(1).len()).is_err() {
             return Err(BAD_RAW_KEY);
         }
         (0, 1, settle_raw(args.get(1)))
     } else if database > 0 {
         // In an unsharded database, a command on several keys is a single write.
-        second_place = ctx.node.knows(Feature::CrossShard).then(|| settle(Bytes::new()));
-        (DATABASES_SLOT, 1, settle_in(database, ctx.node))
+        second_place = Some(settle(Bytes::new()));
+        (DATABASES_SLOT, 1, settle_in(database))
     } else {
         (multi_key::slot(ctx, &args, 1)?, keys, settle(args.bytes(1)))
     };
@@ -201,11 +200,9 @@ fn settle(key: Bytes) -> Part {
 }
 
 /// Like [`settle`], for an unsharded database, which may have a dedicated shard.
-pub(super) fn settle_in(database: u8, node: &NodeView) -> Part {
+pub(super) fn settle_in(database: u8) -> Part {
     let mut question = settle(Bytes::new());
-    if node.knows(Feature::CrossShard) {
-        question.body = ForwardBody::Write(Op::SettleAt(Unsplittable::Database(database).address()));
-    }
+    question.body = ForwardBody::Write(Op::SettleAt(Unsplittable::Database(database).address()));
     question
 }
 
@@ -223,10 +220,7 @@ fn owner<'c>(ctx: &'c CommandContext<'_>) -> Result<&'c User, Failure> {
 
 /// ONCE OPEN. The id contains the time, and cannot be guessed (S1).
 fn open(ctx: &mut CommandContext<'_>, name: fn(u128) -> u128) -> Handled {
-    let mut id = session_id(ctx.wall_ms, ctx.unguessable());
-    if ctx.node.knows(Feature::SessionOwners) {
-        id = session_ids::owned_by(id, owner(ctx)?);
-    }
+    let id = session_ids::owned_by(session_id(ctx.wall_ms, ctx.unguessable()), owner(ctx)?);
     ctx.reply(|writer| writer.bulk(format!("{:032x}", name(id)).as_bytes()));
     Ok(())
 }

@@ -7,7 +7,7 @@ mod parse;
 
 use bytes::Bytes;
 use quorate_proto::ordered::OrderedWrite;
-use quorate_proto::{Answer, Feature, ForwardBody, Op, Query};
+use quorate_proto::{Answer, ForwardBody, Op, Query};
 use quorate_store::Target;
 use quorate_store::rsm::CONTROLLER;
 
@@ -17,7 +17,7 @@ use super::{Handler, commands};
 use crate::connection::reply::Shape;
 use crate::connection::reply::ordered::write;
 use crate::connection::{CommandContext, Part};
-use crate::failure::{Failure, Handled};
+use crate::failure::Handled;
 use crate::wire::{Args, Protocol, encoded};
 
 pub(crate) use parse::body;
@@ -138,14 +138,6 @@ fn run(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     }
     let checked = match &body {
         ForwardBody::Read(Query::Ordered(read)) => read.check(),
-        ForwardBody::Write(Op::Ordered(write))
-            if write.feature() == Feature::OnePhaseCommit && !ctx.node.knows(Feature::OnePhaseCommit) =>
-        {
-            ctx.node.refuse_if_loading()?;
-            return Err(Failure::Fixed(
-                "ERR TXN WRITE needs version 16 of the cluster; upgrade all nodes, or use TXN PREWRITE",
-            ));
-        }
         ForwardBody::Write(Op::Ordered(write)) => write.check(),
         ForwardBody::Write(_) => {
             ctx.audit(args);
@@ -184,7 +176,6 @@ fn help(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
 
 /// Sends a request on ordered keys, or one for timestamps or the garbage collection safe point.
 pub(crate) fn send(ctx: &mut CommandContext<'_>, body: ForwardBody, shape: Shape) -> Handled {
-    check_version(ctx)?;
     let is_raw_read = matches!(&body, ForwardBody::Read(Query::Ordered(read)) if read.is_raw());
     // The request is always forwarded, because MOVED can only name a slot.
     let mut request = Part::new(target_of(&body), body).forwarded();
@@ -193,16 +184,6 @@ pub(crate) fn send(ctx: &mut CommandContext<'_>, body: ForwardBody, shape: Shape
         request = request.never_stale();
     }
     ctx.send(request, shape);
-    Ok(())
-}
-
-pub(crate) fn check_version(ctx: &CommandContext<'_>) -> Handled {
-    if !ctx.node.knows(Feature::OrderedKeys) {
-        return Err(Failure::Fixed(
-            "CLUSTERDOWN the cluster has no ordered keys yet; retry in a moment if the cluster is new, and \
-             otherwise upgrade all nodes",
-        ));
-    }
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use quorate_acl::{Denial, Login, Table};
 use quorate_model_redis::commands;
 use quorate_model_redis::scripts::{READ_ONLY, ScriptCall, Shard};
-use quorate_proto::{Feature, RedisVersion, Reply, Token, limits};
+use quorate_proto::{REDIS_VERSION, Reply, Token, limits};
 
 use super::node_calls::ScriptNode;
 use crate::command_stats::Counter;
@@ -144,19 +144,14 @@ impl Caller {
         shard: &mut Shard<'_, '_>,
     ) -> Option<Reply> {
         if spec.name == "info" {
-            return Some(info(args, shard.cluster_version()));
+            return Some(info(args));
         }
         if spec.is_for_node {
             let reply = self.node.as_ref().and_then(|node| node.call(spec, args));
             return Some(reply.unwrap_or_else(|| error(NOT_ALLOWED)));
         }
         commands::dump::name_restore(&mut words);
-        // Some commands have a corrected variant, which replicas of older releases do not know. The first corrections
-        // store nothing new, so they are safe in every cluster version: only effects reach the log.
-        commands::correct(
-            &mut words,
-            shard.cluster_version().max(Feature::Corrections.since()),
-        );
+        commands::correct(&mut words);
         shard.call(words)
     }
 
@@ -252,7 +247,7 @@ fn error(text: &str) -> Reply {
 }
 
 /// INFO in a script. The script need not run on its client's node, so it gets only what is true of all nodes.
-fn info(args: &Args, cluster_version: u16) -> Reply {
+fn info(args: &Args) -> Reply {
     let is_asked = |section: &str| {
         let names = [section, "default", "all", "everything"];
         args.len() == 1
@@ -263,10 +258,7 @@ fn info(args: &Args, cluster_version: u16) -> Reply {
             })
     };
     let sections = [
-        (
-            "Server",
-            format!("redis_version:{}", RedisVersion::of(cluster_version)),
-        ),
+        ("Server", format!("redis_version:{REDIS_VERSION}")),
         ("Memory", "maxmemory_policy:noeviction".into()),
         ("Persistence", "loading:0".into()),
         ("Replication", "role:master".into()),

@@ -13,7 +13,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use quorate_model_redis::commands::functions::Code;
 use quorate_model_redis::request::{Access, ScriptCall, ScriptMode, Step, Work};
-use quorate_proto::Feature;
 
 use super::code_fetch::{CodeFetch, Fetched};
 use super::{is_read, script_of};
@@ -120,7 +119,7 @@ impl ClientCode {
     ) -> Option<(CodeFetch, Part)> {
         self.functions
             .take_if(|codes| codes.is_outdated || codes.valid_at != Some(position));
-        if names.is_empty() || !node.knows(Feature::Functions) {
+        if names.is_empty() {
             return None;
         }
         let codes = self.functions.get_or_insert_default();
@@ -144,7 +143,7 @@ pub(crate) fn fetch_missing(ctx: &mut CommandContext<'_>, spec: &'static Command
         transaction,
         ..
     } = ctx.client_mut();
-    if routing.is_in_script_shard(node) || !node.has_queues() || code.fetched.is_some() {
+    if routing.is_in_script_shard(node) || code.fetched.is_some() {
         return false;
     }
     let inner = (spec.name == "once").then(|| once::inner(args)).flatten();
@@ -202,13 +201,13 @@ fn upcoming_scripts(ctx: &mut CommandContext<'_>) -> Vec<Code> {
     Vec::from_iter(scripts.into_iter().map(|(digest, text)| Code { digest, text }))
 }
 
-fn with_code(call: ScriptCall<'_>, code: &Code, has_flag: bool, ctx: &CommandContext<'_>) -> Step {
+fn with_code(call: ScriptCall<'_>, code: &Code, has_flag: bool) -> Step {
     let call = ScriptCall {
         digest: &code.digest,
         source: Some(&code.text),
         ..call
     };
-    Step::script(call, Access::of(!is_read(&call, has_flag, ctx)))
+    Step::script(call, Access::of(!is_read(&call, has_flag)))
 }
 
 /// In the shard that stores the libraries, a call needs no code from its node. But if the code is known to have the flag
@@ -219,7 +218,7 @@ pub(crate) fn use_read_only_code(ctx: &CommandContext<'_>, command: &mut Step) {
         && let Some(name) = call.function
         && let Some((code, has_flag @ true)) = ctx.node.scripts.function(name, ctx.now_us())
     {
-        *command = with_code(call, &code, has_flag, ctx);
+        *command = with_code(call, &code, has_flag);
     }
 }
 
@@ -237,7 +236,7 @@ pub(crate) fn run_with_fetched(ctx: &mut CommandContext<'_>, mut work: Work, sha
             && let Some((code, has_flag)) = call.function.and_then(|name| codes.by_function.get(name))
         {
             code_bytes += code.text.len();
-            *command = with_code(call, code, *has_flag, ctx);
+            *command = with_code(call, code, *has_flag);
         }
         bytes += command.key_bytes() + command.word_bytes();
     }

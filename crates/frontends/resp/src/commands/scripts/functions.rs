@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use quorate_model_redis::request::{Internal, SHARED_DATABASE, Step, Work};
-use quorate_proto::{ClientsQuery, Feature};
+use quorate_proto::ClientsQuery;
 use quorate_store::RouteMode;
 
 use super::kill::kill;
@@ -18,7 +18,7 @@ use crate::wire::Args;
 const TO_ALL: &str = "request_policy:all_shards response_policy:all_succeeded";
 
 commands! {
-    for Handler { group: "scripting", acl: "scripting", feature: Functions, since: "7.0.0" }
+    for Handler { group: "scripting", acl: "scripting", added: Functions, since: "7.0.0" }
 
     /// Invoke a function
     "fcall" "function numkeys:int [key...] [arg...]" => eval {
@@ -155,7 +155,7 @@ pub(crate) fn run_with_libraries(ctx: &mut CommandContext<'_>, mut work: Work, s
 /// FUNCTION STATS. A function runs wherever its keys are, so the nodes are asked first, and then the libraries' shard.
 fn stats(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     if !ctx.client_mut().diagnosis.take_functions_reported() {
-        let asks_all = ctx.routing().mode == RouteMode::Proxy && ctx.node.knows(Feature::Redis8Behavior);
+        let asks_all = ctx.routing().mode == RouteMode::Proxy;
         ctx.ask_clients(ClientsQuery::RunningFunction, asks_all);
         ctx.run_again(args);
         return Ok(());

@@ -3,7 +3,6 @@
 use quorate_proto::{Answer, ForwardBody, Query};
 use quorate_store::{ClientOutcome, ShardRoute};
 
-use crate::commands::data;
 use crate::commands::multi_step::outcomes::Outcomes;
 use crate::commands::multi_step::{FinalReply, MultiStep, Next};
 use crate::connection::{CommandContext, NodeView, Part};
@@ -13,10 +12,7 @@ use crate::wire::Args;
 const NOT_BUSY: &str = "NOTBUSY No scripts in execution right now.";
 
 /// SCRIPT KILL and FUNCTION KILL
-pub(crate) fn kill(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
-    if !ctx.node.has_queues() {
-        return data::unknown(ctx, args);
-    }
+pub(crate) fn kill(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
     let kill = || ForwardBody::Read(Query::KillScript);
     let is_unsplittable =
         |route: &&ShardRoute| ctx.allows_cross_shard() && route.span.as_unsplittable().is_some();

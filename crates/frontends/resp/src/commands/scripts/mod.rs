@@ -15,10 +15,9 @@ pub(crate) mod node_calls;
 use bytes::Bytes;
 use quorate_model_redis::commands::functions::Code;
 use quorate_model_redis::request::{Access, Internal, ScriptCall, ScriptMode, Step, Work};
-use quorate_proto::Feature;
 
 use super::table::{self, CommandSpec};
-use super::{Handler, commands, data, integer};
+use super::{Handler, commands, integer};
 use crate::connection::CommandContext;
 use crate::connection::reply::Shape;
 use crate::failure::{Failure, Handled, Text};
@@ -96,7 +95,7 @@ commands! {
 
     /// Get the text of a script in the script cache
     "script|show" "sha1" => eval {
-        arity: 3, flags: "noscript stale", returns_data: Always, feature: ValkeyOptions, since: "8.0.0", complexity: "O(1)",
+        arity: 3, flags: "noscript stale", returns_data: Always, added: ValkeyOptions, since: "8.0.0", complexity: "O(1)",
     }
 
     /// Load the specified Lua script into the script cache.
@@ -131,11 +130,9 @@ pub(crate) fn with_digest(source: Bytes) -> Result<(Bytes, Option<Bytes>), Failu
 }
 
 /// Whether a call can be sent as a read. `has_flag` says that its code is known to have the flag `no-writes`.
-fn is_read(call: &ScriptCall<'_>, has_flag: bool, ctx: &CommandContext<'_>) -> bool {
+fn is_read(call: &ScriptCall<'_>, has_flag: bool) -> bool {
     // The keys that a script reads for a tracking client are reported by its log entry.
-    (has_flag || call.mode == ScriptMode::Read)
-        && !Caller::tracks(call)
-        && ctx.node.knows(Feature::ReadOnlyScripts)
+    (has_flag || call.mode == ScriptMode::Read) && !Caller::tracks(call)
 }
 
 /// Whether a shard can run this scripting command as part of a transaction.
@@ -145,7 +142,7 @@ pub(crate) fn may_queue_script(ctx: &CommandContext<'_>, spec: &CommandSpec) -> 
         spec.name,
         "script|load" | "script|exists" | "script|flush" | "script|show"
     ) && ctx.routing().is_in_script_shard(ctx.node);
-    ctx.node.has_queues() && (!spec.keys.is_empty() || manages || functions::operation_of(spec).is_some())
+    !spec.keys.is_empty() || manages || functions::operation_of(spec).is_some()
 }
 
 /// Translates an EVAL, FCALL, FUNCTION or SCRIPT into the step that a shard executes. `loaded` is the script of an
@@ -169,7 +166,7 @@ pub(crate) fn prepare_script(
         ))
     } else if !spec.keys.is_empty() {
         let code = if loaded.is_some() { loaded } else { found? };
-        prepare_eval(ctx, spec, args, code, ctx.client().script_tracker(ctx.node))
+        prepare_eval(ctx, spec, args, code, ctx.client().script_tracker())
     } else {
         prepare_management(spec, args, ctx)
     };
@@ -203,17 +200,9 @@ fn prepare_eval(
     let too_many = Failure::Fixed("ERR Number of keys can't be greater than number of args");
     let (keys, args) = words.split_at_checked(keys).ok_or(too_many)?;
     // Every command waits for an earlier script that may run cross-shard. Outside database 0 a script needs that only for
-    // another database, which the read-only forms do without. Before cluster version 19 the others do too, unless a
-    // database has a dedicated shard.
-    let may_cross = match ctx.routing().database {
-        0 => ctx.allows_cross_shard(),
-        _ if spec.name.ends_with("_ro") => false,
-        _ if ctx.node.knows(Feature::Redis88Results) => ctx.allows_cross_shard(),
-        _ => ctx.routing().reaches_dedicated_shards(ctx.node),
-    };
-    let expects_stored_code = source.is_none()
-        && ctx.routing().is_in_script_shard(ctx.node)
-        && ctx.node.knows(Feature::MovableKeySpaces);
+    // another database, which the read-only forms do without.
+    let may_cross = ctx.allows_cross_shard() && (ctx.routing().database == 0 || !spec.name.ends_with("_ro"));
+    let expects_stored_code = source.is_none() && ctx.routing().is_in_script_shard(ctx.node);
     let (numbering, user) = (ctx.routing().numbering, ctx.client().auth.user_name());
     let call = ScriptCall {
         caller: &Caller::encode(numbering, may_cross, expects_stored_code, tracker, user),
@@ -236,7 +225,7 @@ fn prepare_eval(
     let must_store = stores_texts && source.is_some() && stored.is_none();
     let text = call.source.or(stored.as_ref());
     let has_flag = text.is_some_and(|text| quorate_lua::flags_of(text).no_writes);
-    let writes = must_store || !is_read(&call, has_flag, ctx);
+    let writes = must_store || !is_read(&call, has_flag);
     Ok(Step::script(call, Access::of(writes)))
 }
 
@@ -268,15 +257,8 @@ pub(crate) fn eval(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
 
 /// Sends a scripting command to its shard. The answer is replied in this shape.
 fn run(ctx: &mut CommandContext<'_>, args: &Args, shape: Shape) -> Handled {
-    if !ctx.node.has_queues() {
-        return data::unknown(ctx, args);
-    }
     let spec = table::look_up(args).map_err(|_| Failure::Syntax)?;
-    let prepared = match spec.too_new(args, ctx.node.cluster_version) {
-        Some(failure) => Err(failure.text().to_vec()),
-        None => prepare_script(ctx, spec, args, None),
-    };
-    match prepared {
+    match prepare_script(ctx, spec, args, None) {
         Ok(command) => return functions::run_with_libraries(ctx, Work::Single(command), shape),
         Err(text) => ctx.reply(|writer| writer.error(&text)),
     }

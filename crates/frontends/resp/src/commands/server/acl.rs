@@ -5,7 +5,6 @@
 use quorate_acl::{
     CATEGORIES, Change, DEFAULT, MODULE_CATEGORIES, PLACEHOLDER, Rules, Selector, commands_in,
 };
-use quorate_proto::Feature;
 
 use crate::commands::permissions::{self, Refused};
 use crate::commands::{Handler, TO_ALL_NODES, commands, integer, ordered, table};
@@ -110,22 +109,7 @@ fn change(
     change: Result<Change, quorate_acl::ChangeError>,
     success: Success,
 ) -> Handled {
-    if !ctx.node.knows(Feature::Users) {
-        ctx.node.refuse_if_loading()?;
-        return Err(Failure::Fixed(
-            "ERR the cluster cannot keep users yet; retry in a moment if the cluster is new, and \
-             otherwise upgrade all nodes",
-        ));
-    }
     match change {
-        Ok(Change::Set(rules)) if !ctx.node.knows(rules.feature()) => {
-            ctx.node.refuse_if_loading()?;
-            let version = rules.feature().since();
-            let text = format!(
-                "ERR a rule names a command that needs version {version} of the cluster; upgrade all nodes"
-            );
-            return ctx.reply_error(text.as_bytes());
-        }
         Ok(mut change) => {
             let salt = change
                 .names()
@@ -287,8 +271,7 @@ pub(crate) fn warnings(ctx: &mut CommandContext<'_>) -> Handled {
 /// `ACL CAT [category]`
 fn cat(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let names = match args.len() {
-        2 if ctx.node.knows(Feature::ModuleTypes) => Some([&CATEGORIES[..], &MODULE_CATEGORIES].concat()),
-        2 => Some(CATEGORIES.to_vec()),
+        2 => Some([&CATEGORIES[..], &MODULE_CATEGORIES].concat()),
         3 => std::str::from_utf8(args.get(2)).ok().and_then(commands_in),
         _ => return too_many_arguments(ctx, args),
     };

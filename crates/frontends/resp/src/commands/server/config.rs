@@ -1,7 +1,6 @@
 //! CONFIG, for clients that read settings when they start. Quorate itself is configured by flags and a file.
 
 use quorate_model_redis::{DATABASES, KeyEvents, glob_match};
-use quorate_proto::Feature;
 
 use super::acl;
 use crate::commands::diagnosis::totals;
@@ -72,14 +71,7 @@ fn settings(ctx: &CommandContext<'_>) -> Vec<(&'static str, String)> {
             },
         ),
         ("cluster-require-full-coverage", "no".into()),
-        (
-            "databases",
-            if ctx.node.knows(Feature::Databases) {
-                DATABASES.to_string()
-            } else {
-                "1".into()
-            },
-        ),
+        ("databases", DATABASES.to_string()),
         ("dir", String::new()),
         // Up to these sizes, OBJECT ENCODING names Redis's compact encodings.
         ("hash-max-listpack-entries", "512".into()),
@@ -147,17 +139,11 @@ fn set(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     if args.len() == 4 && args.is(2, "requirepass") {
         return acl::require_password(ctx, args.get(3));
     }
-    if args.len() == 4 && args.is(2, "notify-keyspace-events") && ctx.node.has_queues() {
+    if args.len() == 4 && args.is(2, "notify-keyspace-events") {
         let events = KeyEvents::parse(args.get(3)).ok_or(Failure::Fixed(
             "ERR CONFIG SET failed (possibly related to argument 'notify-keyspace-events') - Invalid event class character. \
              Use 'Ag$lshzxeKEtdnaST'.",
         ))?;
-        if !ctx.node.knows(events.feature()) {
-            ctx.node.refuse_if_loading()?;
-            return Err(Failure::Fixed(
-                "ERR the event classes S and T need version 13 of the cluster; upgrade all nodes",
-            ));
-        }
         pubsub::set_key_events(ctx, events);
         return Ok(());
     }

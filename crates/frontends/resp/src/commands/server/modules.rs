@@ -1,10 +1,8 @@
 //! MODULE. Quorate loads no code, but it lists the modules whose types it has built in, because libraries look for them
 //! before they send their commands.
 
-use quorate_proto::Feature;
-
 use crate::commands::{Handler, commands};
-use crate::connection::{CommandContext, NodeView};
+use crate::connection::CommandContext;
 use crate::failure::Handled;
 use crate::wire::{Args, Writer};
 
@@ -38,7 +36,7 @@ pub(crate) struct Module {
     pub(super) group: &'static str,
 }
 
-pub(super) const MODULES: [Module; 2] = [
+pub(crate) const MODULES: [Module; 2] = [
     Module {
         name: "ReJSON",
         group: "json",
@@ -52,19 +50,9 @@ pub(super) const MODULES: [Module; 2] = [
 /// 8.0.0, as modules write it.
 pub(super) const VERSION: i64 = 80_000;
 
-/// The modules whose commands the cluster accepts in its present version.
-pub(crate) fn available(node: &NodeView) -> &'static [Module] {
-    if node.knows(Feature::ModuleTypes) {
-        &MODULES
-    } else {
-        &[]
-    }
-}
-
 /// MODULE LIST
 fn list(ctx: &mut CommandContext<'_>, _: &Args) -> Handled {
-    let modules = available(ctx.node);
-    ctx.reply(|writer| write_list(modules, writer));
+    ctx.reply(|writer| write_list(&MODULES, writer));
     Ok(())
 }
 

@@ -12,7 +12,6 @@ pub(crate) mod own_writes;
 
 use bytes::Bytes;
 use quorate_acl::Login;
-use quorate_proto::Feature;
 use quorate_store::RequestId;
 
 use super::table::CommandSpec;
@@ -250,12 +249,6 @@ fn tracking(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
             return ctx.reply_error(&text);
         }
     };
-    if !ctx.node.knows(Feature::Probes) {
-        ctx.node.refuse_if_loading()?;
-        return Err(Failure::Fixed(
-            "ERR CLIENT TRACKING needs version 8 of the cluster; upgrade all nodes",
-        ));
-    }
     let (redirect, prefixes) = (asked.redirect.map(i64::cast_unsigned), asked.prefixes().to_vec());
     let tracking = ctx.client_mut().tracking.get_or_insert_default();
     tracking.asked = Some(asked);

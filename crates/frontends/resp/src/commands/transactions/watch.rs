@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use quorate_model_redis::watches;
-use quorate_proto::{Answer, Feature};
+use quorate_proto::Answer;
 use quorate_store::ReadFrom;
 
 use super::{Size, TransactionState, marks};
 use crate::commands::data::multi_key;
-use crate::commands::{Handler, commands, data};
+use crate::commands::{Handler, commands};
 use crate::connection::reply::Shape;
 use crate::connection::{CommandContext, NodeView};
 use crate::failure::{Failure, Handled, Text};
@@ -180,9 +180,6 @@ fn watch(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     if ctx.client().transaction.is_open() {
         return Err(Failure::Fixed("ERR WATCH inside MULTI is not allowed"));
     }
-    if !ctx.node.knows(Feature::DataTypes) {
-        return data::unknown(ctx, args);
-    }
     let (node, database) = (ctx.node, ctx.routing().database);
     // Keys of several slots get their CROSSSLOT even if they are watched.
     let new = if database == 0 && !ctx.allows_cross_shard() && multi_key::one_slot(ctx, args, 1).is_err() {
@@ -201,12 +198,6 @@ fn watch(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
 
 /// `WATCHMARK key [key ...]`
 fn watch_mark(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
-    if !ctx.node.knows(Feature::Watches) {
-        ctx.node.refuse_if_loading()?;
-        return Err(Failure::Fixed(
-            "ERR WATCHMARK needs version 8 of the cluster; upgrade all nodes",
-        ));
-    }
     // Stale reads could predate the marks, and the session cannot tell which of its later reads the marks are meant to
     // guard.
     if ctx.routing().read_from == ReadFrom::Stale {

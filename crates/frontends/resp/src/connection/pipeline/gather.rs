@@ -16,7 +16,7 @@ use quorate_model_redis::request::router::{self, Allowed, Conditions, NoShardMap
 use quorate_model_redis::request::{GatheredStep, Request, Step, StepView, View, Work};
 use quorate_model_redis::scripts::gathered::{self, Replies};
 use quorate_model_redis::sessions::fingerprint;
-use quorate_proto::{Answer, COORDINATOR_SLOT, Feature, ForwardBody, Op, SessionWrite};
+use quorate_proto::{Answer, COORDINATOR_SLOT, ForwardBody, Op, SessionWrite};
 use quorate_store::{ClientOutcome, ClientRequest, ReadFrom, Refusal};
 
 use super::{Held, Payload, Pipeline};
@@ -80,9 +80,9 @@ impl Held {
 
     /// The slot that stores its answer under ONCE (an exactly-once write), and its identity there. Both are as if it were
     /// sent by itself, so that the client may retry it either way.
-    fn once(&self, cluster_version: u16) -> Option<(u16, SessionWrite)> {
+    fn once(&self) -> Option<(u16, SessionWrite)> {
         let session = self.envelope.session?;
-        let (slot, fingerprint) = match self.clone().encode(cluster_version).body {
+        let (slot, fingerprint) = match self.clone().encode().body {
             ForwardBody::Write(Op::CrossShard(cross_shard)) => only_write(&cross_shard.work)?,
             ForwardBody::Write(op) => (self.footprint.slot, fingerprint(&op)),
             ForwardBody::Read(_) | ForwardBody::Manage(_) => return None,
@@ -90,14 +90,14 @@ impl Held {
         Some((slot, SessionWrite { session, fingerprint }))
     }
 
-    fn to_step(&self, cluster_version: u16) -> GatheredStep {
+    fn to_step(&self) -> GatheredStep {
         let Payload::Typed(request, destination) = &self.payload else {
             unreachable!("{:?} cannot be gathered", self.payload)
         };
         GatheredStep {
             request: request.clone(),
             destination: *destination,
-            once: self.once(cluster_version),
+            once: self.once(),
         }
     }
 }
@@ -114,16 +114,13 @@ impl Pipeline {
                 1
             }
         };
-        let first = self
-            .held
-            .front()
-            .filter(|first| self.rules.may_gather() && self.waits >= waits_min(first));
+        let first = self.held.front().filter(|first| self.waits >= waits_min(first));
         let Some((first, database)) = first.and_then(|first| Some((first, first.typed()?.database()))) else {
             return Plan::Alone;
         };
         let begins_with_read = first.footprint.is_plain_read();
-        // An older release runs the first step however long it is.
-        if begins_with_read && self.rules.cluster_version < Feature::OrderInShards.since() {
+        // The previous release runs the first step however long it is.
+        if begins_with_read && !self.rules.keeps_order_in_shards {
             return Plan::Alone;
         }
         let (slot, crosses) = (
@@ -191,11 +188,10 @@ impl Pipeline {
 
     /// The request that carries these steps. It has the id of the first.
     pub(super) fn gather(&self, steps: &[Held]) -> ClientRequest {
-        let cluster_version = self.rules.cluster_version;
-        let gathered = steps.iter().map(|step| step.to_step(cluster_version)).collect();
+        let gathered = steps.iter().map(|step| step.to_step()).collect();
         let request = Request::gathered(gathered, self.rules.is_tracking);
         // The plan has left out the steps that would need a coordinator which the connection may not use.
-        let conditions = Conditions::new(cluster_version, Allowed::Any);
+        let conditions = Conditions::new(Allowed::Any);
         let destination =
             router::route(&request, &NoShardMap, conditions).expect("any destination is allowed");
         let envelope = Envelope {
@@ -204,7 +200,7 @@ impl Pipeline {
             read_from: ReadFrom::Leader,
             ..steps[0].envelope
         };
-        envelope.encode(request, destination, cluster_version)
+        envelope.encode(request, destination)
     }
 
     /// Takes the outcome of a gathered pipeline. Returns the keys that it may have changed; `None` for all.

@@ -70,14 +70,14 @@ impl Held {
     }
 
     /// Routes a request again that its shard has returned, or would return. Its footprint must say that it may leave its slot.
-    pub(super) fn reroute(&mut self, reason: CoordinatorReason, cluster_version: u16) {
+    pub(super) fn reroute(&mut self, reason: CoordinatorReason) {
         let Payload::Typed(request, destination) = &mut self.payload else {
             unreachable!("{:?} cannot leave its slot", self.payload)
         };
         request.last_refusal = Some(reason);
         let conditions = Conditions {
             last_refusal: Some(reason),
-            ..Conditions::new(cluster_version, Allowed::Any)
+            ..Conditions::new(Allowed::Any)
         };
         *destination = router::route(request, &NoShardMap, conditions)
             .expect("the store returns only what a coordinator can run");
@@ -85,11 +85,9 @@ impl Held {
     }
 
     /// The request for the store.
-    pub(super) fn encode(self, cluster_version: u16) -> ClientRequest {
+    pub(super) fn encode(self) -> ClientRequest {
         match self.payload {
-            Payload::Typed(request, destination) => {
-                self.envelope.encode(request, destination, cluster_version)
-            }
+            Payload::Typed(request, destination) => self.envelope.encode(request, destination),
             Payload::Encoded(part) => self.envelope.wrap(part.target, part.body),
         }
     }

@@ -31,7 +31,7 @@ mod known_scripts;
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use quorate_proto::{CoordinatorReason, Delay, Feature};
+use quorate_proto::{CoordinatorReason, Delay};
 use quorate_store::{ClientOutcome, ClientRequest, Refusal, RequestId};
 
 use super::reply_queue::ReplyQueue;
@@ -49,17 +49,13 @@ pub(crate) struct Rules {
     pub(crate) order: PipelineOrder,
     /// Whether requests may go to the coordinator, and so whether scripts may leave their slot.
     pub(crate) allows_cross_shard: bool,
-    pub(crate) cluster_version: u16,
+    /// Whether the cluster has [`quorate_proto::Feature::OrderInShards`].
+    pub(crate) keeps_order_in_shards: bool,
     /// Whether the client caches values, and must hear of its own cross-shard writes.
     pub(crate) is_tracking: bool,
 }
 
-impl Rules {
-    #[inline]
-    fn may_gather(self) -> bool {
-        self.cluster_version >= Feature::GatheredPipelines.since()
-    }
-}
+impl Rules {}
 
 /// Invariants: `held` is sorted by entry id, and comes after `in_flight`. `held_slots` and `waits` count its requests.
 #[derive(Debug, Default)]
@@ -210,8 +206,7 @@ impl Pipeline {
     /// Whether the reads and writes of a slot are gathered. Not if several slots have such requests and need no order among
     /// them: in the store, they wait side by side.
     fn may_gather_slot(&self, slot: u16) -> bool {
-        self.rules.may_gather()
-            && (self.rules.order == PipelineOrder::Full || self.held_slots.keys().all(|held| *held == slot))
+        self.rules.order == PipelineOrder::Full || self.held_slots.keys().all(|held| *held == slot)
     }
 
     /// Sends a new request to `out`, or holds it if it must wait. If `has_more_input`, the caller must call
@@ -228,7 +223,7 @@ impl Pipeline {
             && let Some(request) = held.typed()
         {
             if self.scripts.leaves(request) {
-                held.reroute(CoordinatorReason::UndeclaredData, self.rules.cluster_version);
+                held.reroute(CoordinatorReason::UndeclaredData);
             } else if self.rules.order == PipelineOrder::Slot {
                 // With the other orders, everything waits for a script anyway (Q5).
                 held.footprint.may_leave_slot = !self.scripts.stays(request);
@@ -237,7 +232,6 @@ impl Pipeline {
         let (entry_id, footprint) = (held.entry_id(), held.footprint);
         // A request that the next commands are likely to wait for is held until they are parsed, to be gathered with them.
         let lingers = has_more_input
-            && self.rules.may_gather()
             && self.rules.allows_cross_shard
             && (footprint.is_often_awaited(self.rules.order) || self.expects_steps(footprint));
         let goes = if self.is_free(replies, entry_id, footprint) {
@@ -362,10 +356,10 @@ impl Pipeline {
             self.end(replies, held.entry_id(), &outcome);
             self.ended.push_back((held.envelope.id, outcome));
         } else if held.footprint.may_leave_slot {
-            out.push(held.clone().encode(self.rules.cluster_version));
+            out.push(held.clone().encode());
             self.in_flight.push(held);
         } else {
-            out.push(held.encode(self.rules.cluster_version));
+            out.push(held.encode());
         }
     }
 
@@ -462,7 +456,7 @@ impl Pipeline {
             self.scripts.has_left(request);
         }
         self.forget(replies, held.entry_id());
-        held.reroute(reason, self.rules.cluster_version);
+        held.reroute(reason);
         self.barriers += 1;
         replies.swap_footprint(held.entry_id(), Some(held.footprint));
     }

@@ -1,6 +1,6 @@
 //! Turns the store's answer to a request into a RESP reply.
 //!
-//! Several commands share one kind of answer: TTL, PTTL and EXPIRETIME all get a deadline. A [`Shape`] remembers, while
+//! Several commands share one kind of answer: EXPIRETIME and PEXPIRETIME both get a deadline. A [`Shape`] remembers, while
 //! the request is in flight, how its answer is to be presented.
 
 pub(crate) mod listing;
@@ -23,14 +23,8 @@ pub(crate) enum Shape {
     Plain,
     /// 1 if the write was done, 0 if its condition failed (SETNX).
     Flag,
-    /// The key's type: string, or none if the key does not exist (TYPE).
-    Type,
     /// A deadline in seconds (EXPIRETIME).
     DeadlineS,
-    /// The time until the deadline, in milliseconds (PTTL).
-    RemainingMs,
-    /// The time until the deadline, in seconds (TTL).
-    RemainingS,
     /// A string, which is empty if the key does not exist (GETRANGE).
     BulkOrEmpty,
     /// A list from the controller (QUORATE MAP, REGISTRY and the like).
@@ -58,47 +52,14 @@ impl From<Form> for Shape {
         match form {
             Form::Plain => Self::Plain,
             Form::Flag => Self::Flag,
-            Form::Type => Self::Type,
             Form::BulkOrEmpty => Self::BulkOrEmpty,
             Form::DeadlineS => Self::DeadlineS,
-            Form::RemainingMs => Self::RemainingMs,
-            Form::RemainingS => Self::RemainingS,
         }
     }
 }
 
 impl Shape {
-    /// Converts a deadline into the number to reply with. This happens when the answer arrives, because the reply may
-    /// then wait for earlier ones.
-    pub(crate) fn resolve_time(self, answer: Answer, wall_ms: u64) -> Answer {
-        let Answer::Int(deadline_ms) = answer else {
-            return answer;
-        };
-        // Without a key or a deadline the answer is negative, and is replied as it is.
-        if deadline_ms < 0 {
-            return answer;
-        }
-        let remaining_ms = deadline_ms.saturating_sub_unsigned(wall_ms).max(0);
-        Answer::Int(match self {
-            Shape::DeadlineS => rounded_s(deadline_ms),
-            Shape::RemainingMs => remaining_ms,
-            Shape::RemainingS => rounded_s(remaining_ms),
-            Shape::Plain
-            | Shape::Flag
-            | Shape::Type
-            | Shape::BulkOrEmpty
-            | Shape::Controller(_)
-            | Shape::Watched
-            | Shape::Transaction(_)
-            | Shape::FunctionStats
-            | Shape::Descending
-            | Shape::Encoded
-            | Shape::EtcdKeySpace
-            | Shape::Marks => deadline_ms,
-        })
-    }
-
-    /// Writes an answer after [`Shape::resolve_time`]. Large values are not copied.
+    /// Writes an answer. Large values are not copied.
     pub(crate) fn put(self, answer: Answer, protocol: Protocol, output: &mut Output) {
         match answer {
             Answer::Bulk(value)
@@ -110,13 +71,14 @@ impl Shape {
         }
     }
 
-    /// Writes an answer after [`Shape::resolve_time`].
+    /// Writes an answer.
     pub(crate) fn write(self, answer: &Answer, writer: &mut Writer<'_>) {
         match (self, answer) {
             (_, Answer::Error(error)) => writer.error(error.to_string().as_bytes()),
             (Shape::Flag, Answer::Ok) => writer.int(1),
             (Shape::Flag, Answer::Nil) => writer.int(0),
-            (Shape::Type, Answer::Int(exists)) => writer.simple(if *exists == 0 { "none" } else { "string" }),
+            // Without a key or a deadline the answer is negative, and is replied as it is.
+            (Shape::DeadlineS, Answer::Int(deadline_ms @ 0..)) => writer.int(rounded_s(*deadline_ms)),
             (Shape::BulkOrEmpty, Answer::Nil) => writer.bulk(b""),
             (Shape::Controller(listing), Answer::Bulk(bytes)) => {
                 listing::write_answer(listing, bytes, writer)

@@ -24,7 +24,6 @@ mod pending;
 mod pieces;
 mod queue;
 mod table;
-mod versions;
 
 use std::ops::RangeInclusive;
 
@@ -48,7 +47,6 @@ pub(crate) use idempotence::Message;
 pub(crate) use idempotence_settings::Idempotence;
 pub(crate) use pending::Delivery;
 pub use pieces::Piece;
-pub(crate) use versions::{is_redis_8_payload, is_redis_8_row};
 
 /// A stream's counters, which also cover entries that are gone.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

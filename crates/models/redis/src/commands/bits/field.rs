@@ -20,13 +20,13 @@ commands! {
                 .notes("This command allows both access and modification of the key"),
         ],
         key_flags: Some(key_flags), only_reads: If(only_gets), order: Plain,
-        feature: Databases, since: "3.2.0", complexity: "O(1) for each subcommand specified",
+        added: Databases, since: "3.2.0", complexity: "O(1) for each subcommand specified",
     }
 
     /// Perform arbitrary bitfield integer operations on strings. Read-only variant of BITFIELD
     "bitfield_ro" "key [GET encoding_offset(encoding offset:int)]..." => run_reads {
         arity: -2, flags: "readonly fast", keys: &[key(1, "RO access")],
-        feature: Databases, since: "6.0.0", complexity: "O(1) for each subcommand specified",
+        added: Databases, since: "6.0.0", complexity: "O(1) for each subcommand specified",
     }
 }
 

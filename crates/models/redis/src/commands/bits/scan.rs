@@ -16,14 +16,14 @@ commands! {
         later_options: &[(ValkeyOptions, |args| args.count() == 3 && args.int(2).is_ok())],
         arity: -2, flags: "readonly", keys: &[key(1, "RO access")],
         corrections: &[Redis8Behavior],
-        feature: Databases, since: "2.6.0", complexity: "O(N)",
+        added: Databases, since: "2.6.0", complexity: "O(N)",
     }
 
     /// Find first bit set or clear in a string
     "bitpos" "key bit:int [index(start:int [end_index(end:int [index_unit(BYTE | BIT)@7.0.0])])]" => position {
         arity: -3, flags: "readonly", keys: &[key(1, "RO access")],
         corrections: &[Redis8Behavior],
-        feature: Databases, since: "2.8.7", complexity: "O(N)",
+        added: Databases, since: "2.8.7", complexity: "O(N)",
     }
 }
 

@@ -10,7 +10,7 @@ use crate::keys::{Class, Keys};
 commands! {
     for Function {
         group: "bloom", acl: "bloom", flags: "readonly fast", keys: &[key(1, "RO access")],
-        feature: ModuleTypes, since: "8.0.0", complexity: "O(1)"
+        added: ModuleTypes, since: "8.0.0", complexity: "O(1)"
     }
 
     /// Count the items that were added to a Bloom filter

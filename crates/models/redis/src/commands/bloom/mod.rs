@@ -11,7 +11,7 @@ use crate::keys::{Class, Keys};
 
 commands! {
     for Function {
-        group: "bloom", acl: "bloom", feature: ModuleTypes, since: "8.0.0",
+        group: "bloom", acl: "bloom", added: ModuleTypes, since: "8.0.0",
         complexity: "O(K) for each item, K being the number of hashes in all layers of the filter"
     }
 

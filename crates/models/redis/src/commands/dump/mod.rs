@@ -47,7 +47,7 @@ commands! {
     /// Return a serialized version of the value stored at the specified key.
     "dump" "key" => dump {
         arity: 2, flags: "readonly", keys: &[key(1, "RO access")], tips: "nondeterministic_output",
-        feature: Databases, since: "2.6.0",
+        added: Databases, since: "2.6.0",
         complexity: "O(1) to access the key and additional O(N*M) to serialize it, where N is the number of Redis \
                      objects composing the value and M their average size. For small string values the time \
                      complexity is thus O(1)+O(1*M) where M is small, so simply O(1).",
@@ -64,7 +64,7 @@ commands! {
         ],
         order: Announces,
         corrections: &[LongElements, Redis88Results],
-        feature: Databases, since: "2.6.0",
+        added: Databases, since: "2.6.0",
         complexity: "O(1) to create the new key and additional O(N*M) to reconstruct the serialized value, where N \
                      is the number of Redis objects composing the value and M their average size. For small string \
                      values the time complexity is thus O(1)+O(1*M) where M is small, so simply O(1). However for \
@@ -77,12 +77,12 @@ commands! {
         arity: -4, flags: "write denyoom asking", acl: "keyspace dangerous", keys: &[key(1, "OW update")],
         later_options: &[(ModuleTypes, |args| args.count() > 3 && module::is_one(args.word(3)))],
         corrections: &[Redis8Behavior, LongElements, Redis88Results], order: Announces,
-        feature: Redis8Behavior, since: "3.0.0", complexity: "O(N*M*log(N)) for N elements of M bytes",
+        added: Redis8Behavior, since: "3.0.0", complexity: "O(N*M*log(N)) for N elements of M bytes",
     }
 
     /// RESTORE of a stream
     RestoreStream => restore {
-        arity: -4, writes: true, feature: Queues, order: Announces,
+        arity: -4, writes: true, added: Queues, order: Announces,
     }
 }
 

@@ -19,7 +19,7 @@ pub use stored::Code;
 pub(crate) use stored::{code_of_function, describe_function};
 
 commands! {
-    for Function { feature: Functions }
+    for Function { added: Functions }
 
     /// Run a function
     RunFunction => refuse {

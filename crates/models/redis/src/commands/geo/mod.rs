@@ -23,20 +23,20 @@ commands! {
     "geoadd" "key [condition(NX | XX)@6.2.0] [change:CH@6.2.0] longitude_latitude_member(longitude:float \
               latitude:float member)..." => add {
         arity: -5, flags: "write denyoom", keys: &[key(1, "RW update")], order: Announces,
-        feature: Databases, since: "3.2.0",
+        added: Databases, since: "3.2.0",
         complexity: "O(log(N)) for each item added, where N is the number of elements in the sorted set.",
     }
 
     /// Returns the distance between two members of a geospatial index
     "geodist" "key member1 member2 [unit(M | KM | FT | MI)]" => distance_between {
         arity: -4, flags: "readonly", keys: &[key(1, "RO access")],
-        feature: Databases, since: "3.2.0", complexity: "O(log(N))",
+        added: Databases, since: "3.2.0", complexity: "O(log(N))",
     }
 
     /// Returns members of a geospatial index as standard geohash strings
     "geohash" "key [member...]" => names {
         arity: -2, flags: "readonly", keys: &[key(1, "RO access")],
-        feature: Databases, since: "3.2.0",
+        added: Databases, since: "3.2.0",
         complexity: "O(log(N)) for each member requested, where N is the number of elements in the sorted set.",
     }
 
@@ -44,7 +44,7 @@ commands! {
     "geopos" "key [member...]" => places {
         arity: -2, flags: "readonly", keys: &[key(1, "RO access")],
         corrections: &[Redis8Behavior],
-        feature: Databases, since: "3.2.0", complexity: "O(N) where N is the number of members requested.",
+        added: Databases, since: "3.2.0", complexity: "O(N) where N is the number of members requested.",
     }
 }
 

@@ -27,7 +27,7 @@ commands! {
         keys: &[key(1, "RO access"), after("STORE", 6, "OW update"), after("STOREDIST", 6, "OW update")],
         only_reads: If(|args| lacks_store(args, 6)), returns_data: Always, order: Announces,
         corrections: &[Redis8Behavior],
-        feature: Databases, since: "3.2.0",
+        added: Databases, since: "3.2.0",
         complexity: "O(N+log(M)) where N is the number of elements inside the bounding box of the circular area \
                      delimited by center and radius and M is the number of items inside the index.",
     }
@@ -41,7 +41,7 @@ commands! {
         keys: &[key(1, "RO access"), after("STORE", 5, "OW update"), after("STOREDIST", 5, "OW update")],
         only_reads: If(|args| lacks_store(args, 5)), returns_data: Always, order: Announces,
         corrections: &[Redis8Behavior],
-        feature: Databases, since: "3.2.0",
+        added: Databases, since: "3.2.0",
         complexity: "O(N+log(M)) where N is the number of elements inside the bounding box of the circular area \
                      delimited by center and radius and M is the number of items inside the index.",
     }
@@ -54,7 +54,7 @@ commands! {
                       [order(ASC | DESC)] [count(COUNT count:int [ANY])] [STOREDIST]" => store {
         later_options: &[(ValkeyOptions, |args| polygon::is_asked(args, 3))],
         arity: -8, flags: "write denyoom", keys: &[key(1, "OW update"), key(2, "RO access")], order: Announces,
-        feature: Databases, since: "6.2.0",
+        added: Databases, since: "6.2.0",
         complexity: "O(N+log(M)) where N is the number of elements in the grid-aligned bounding box area around the \
                      shape provided as the filter and M is the number of items inside the shape",
     }
@@ -64,7 +64,7 @@ commands! {
                     [WITHHASH] [count(COUNT count:int [ANY@6.2.0])] [order(ASC | DESC)]" => around_place {
         arity: -6, flags: "readonly", keys: &[key(1, "RO access")],
         corrections: &[Redis8Behavior],
-        feature: Databases, since: "3.2.10",
+        added: Databases, since: "3.2.10",
         complexity: "O(N+log(M)) where N is the number of elements inside the bounding box of the circular area \
                      delimited by center and radius and M is the number of items inside the index.",
     }
@@ -74,7 +74,7 @@ commands! {
                             [count(COUNT count:int [ANY])] [order(ASC | DESC)]" => around_member {
         arity: -5, flags: "readonly", keys: &[key(1, "RO access")],
         corrections: &[Redis8Behavior],
-        feature: Databases, since: "3.2.10",
+        added: Databases, since: "3.2.10",
         complexity: "O(N+log(M)) where N is the number of elements inside the bounding box of the circular area \
                      delimited by center and radius and M is the number of items inside the index.",
     }
@@ -87,7 +87,7 @@ commands! {
         later_options: &[(ValkeyOptions, |args| polygon::is_asked(args, 2))],
         arity: -7, flags: "readonly", keys: &[key(1, "RO access")],
         corrections: &[Redis8Behavior],
-        feature: Databases, since: "6.2.0",
+        added: Databases, since: "6.2.0",
         complexity: "O(N+log(M)) where N is the number of elements in the grid-aligned bounding box area around the \
                      shape provided as the filter and M is the number of items inside the shape",
     }

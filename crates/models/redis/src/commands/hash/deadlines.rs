@@ -15,7 +15,7 @@ use crate::ops::allows;
 
 commands! {
     for Function {
-        group: "hash", acl: "hash", feature: FieldDeadlines, since: "7.4.0",
+        group: "hash", acl: "hash", added: FieldDeadlines, since: "7.4.0",
         complexity: "O(N), N being the number of fields that are named"
     }
 

@@ -15,7 +15,7 @@ use crate::keys::misses::try_each;
 commands! {
     for Function {
         group: "json", acl: "json", flags: "readonly", keys: &[key(1, "RO access")],
-        feature: ModuleTypes, corrections: &[Redis88Results],
+        added: ModuleTypes, corrections: &[Redis88Results],
         since: "8.0.0", complexity: "O(N), N being the size of the document"
     }
 

@@ -12,7 +12,7 @@ use crate::keys::Keys;
 commands! {
     for Function {
         group: "json", acl: "json", flags: "write denyoom", keys: &[key(1, "RW access update")], order: Plain,
-        feature: ModuleTypes, corrections: &[Redis88Results],
+        added: ModuleTypes, corrections: &[Redis88Results],
         since: "8.0.0", complexity: "O(N), N being the size of the document"
     }
 

@@ -35,7 +35,7 @@ commands! {
         ],
         returns_data: Always, corrections: &[Corrections, Redis8Behavior], order: Announces, reach: Some(reach),
         only_reads: If(lacks_store),
-        feature: Databases, since: "1.0.0",
+        added: Databases, since: "1.0.0",
         complexity: "O(N+M*log(M)) where N is the number of elements in the list or set to sort, and M the number of \
                      returned elements. When the elements are not sorted, complexity is O(N).",
     }
@@ -51,7 +51,7 @@ commands! {
                         the content of the key we sort"),
         ],
         corrections: &[Corrections, Redis8Behavior], reach: Some(reach),
-        feature: Databases, since: "7.0.0",
+        added: Databases, since: "7.0.0",
         complexity: "O(N+M*log(M)) where N is the number of elements in the list or set to sort, and M the number of \
                      returned elements. When the elements are not sorted, complexity is O(N).",
     }

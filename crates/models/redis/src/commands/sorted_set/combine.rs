@@ -25,7 +25,7 @@ commands! {
         arity: -4, flags: "write denyoom movablekeys", keys: &[key(1, "OW update"), counted(2, "RO access")],
         order: Announces,
         later_options: &[(Redis8Behavior, has_count)], corrections: &[Redis88Results],
-        feature: DataTypes, since: "2.0.0",
+        added: DataTypes, since: "2.0.0",
         complexity: "O(N)+O(M log(M)) with N being the sum of the sizes of the input sorted sets, and M being the \
                      number of elements in the resulting sorted set",
     }
@@ -36,7 +36,7 @@ commands! {
         arity: -4, flags: "write denyoom movablekeys", keys: &[key(1, "OW update"), counted(2, "RO access")],
         order: Announces,
         later_options: &[(Redis8Behavior, has_count)], corrections: &[Redis88Results],
-        feature: DataTypes, since: "2.0.0",
+        added: DataTypes, since: "2.0.0",
         complexity: "O(N*K)+O(M*log(M)) worst case with N being the smallest input sorted set, K being the number of \
                      input sorted sets and M being the number of elements in the resulting sorted set",
     }
@@ -45,7 +45,7 @@ commands! {
     "zdiffstore" "destination:key numkeys:int key#1..." => store_difference {
         arity: -4, flags: "write denyoom movablekeys", keys: &[key(1, "OW update"), counted(2, "RO access")],
         order: Announces,
-        feature: DataTypes, since: "6.2.0",
+        added: DataTypes, since: "6.2.0",
         complexity: "O(L + (N-K)log(N)) worst case where L is the total number of elements in all the sets, N is the \
                      size of the first set, and K is the size of the result set",
     }
@@ -55,7 +55,7 @@ commands! {
               [WITHSCORES]" => union {
         arity: -3, flags: "readonly movablekeys", keys: &[counted(1, "RO access")],
         later_options: &[(Redis8Behavior, has_count)], corrections: &[Redis88Results],
-        feature: DataTypes, since: "6.2.0",
+        added: DataTypes, since: "6.2.0",
         complexity: "O(N)+O(M*log(M)) with N being the sum of the sizes of the input sorted sets, and M being the \
                      number of elements in the resulting sorted set",
     }
@@ -65,7 +65,7 @@ commands! {
               [WITHSCORES]" => intersection {
         arity: -3, flags: "readonly movablekeys", keys: &[counted(1, "RO access")],
         later_options: &[(Redis8Behavior, has_count)], corrections: &[Redis88Results],
-        feature: DataTypes, since: "6.2.0",
+        added: DataTypes, since: "6.2.0",
         complexity: "O(N*K)+O(M*log(M)) worst case with N being the smallest input sorted set, K being the number of \
                      input sorted sets and M being the number of elements in the resulting sorted set",
     }
@@ -73,7 +73,7 @@ commands! {
     /// Subtract multiple sorted sets
     "zdiff" "numkeys:int key... [WITHSCORES]" => difference {
         arity: -3, flags: "readonly movablekeys", keys: &[counted(1, "RO access")],
-        feature: DataTypes, since: "6.2.0",
+        added: DataTypes, since: "6.2.0",
         complexity: "O(L + (N-K)log(N)) worst case where L is the total number of elements in all the sets, N is the \
                      size of the first set, and K is the size of the result set",
     }
@@ -81,7 +81,7 @@ commands! {
     /// Intersect multiple sorted sets and return the cardinality of the result
     "zintercard" "numkeys:int key... [LIMIT limit:int]" => count_intersection {
         arity: -3, flags: "readonly movablekeys", keys: &[counted(1, "RO access")],
-        feature: DataTypes, since: "7.0.0",
+        added: DataTypes, since: "7.0.0",
         complexity: "O(N*K) worst case with N being the smallest input sorted set, K being the number of input \
                      sorted sets",
     }

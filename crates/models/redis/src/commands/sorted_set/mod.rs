@@ -25,21 +25,21 @@ commands! {
     "zadd" "key [condition(NX | XX)@3.0.2] [comparison(GT | LT)@6.2.0] [change:CH@3.0.2] [increment:INCR@3.0.2] \
             score_member(score:float member)..." => add {
         arity: -4, flags: "write denyoom fast", keys: &[key(1, "RW update")], order: Announces,
-        feature: DataTypes, since: "1.2.0",
+        added: DataTypes, since: "1.2.0",
         complexity: "O(log(N)) for each item added, where N is the number of elements in the sorted set",
     }
 
     /// Increment the score of a member in a sorted set
     "zincrby" "key increment:int member" => increment {
         arity: 4, flags: "write denyoom fast", keys: &[key(1, "RW access update")], order: Announces,
-        feature: DataTypes, since: "1.2.0",
+        added: DataTypes, since: "1.2.0",
         complexity: "O(log(N)) where N is the number of elements in the sorted set",
     }
 
     /// Remove one or more members from a sorted set
     "zrem" "key member..." => remove {
         arity: -3, flags: "write fast", keys: &[key(1, "RW delete")], frees: Always, order: Plain,
-        feature: DataTypes, since: "1.2.0",
+        added: DataTypes, since: "1.2.0",
         complexity: "O(M*log(N)) with N being the number of elements in the sorted set and M the number of elements \
                      to be removed",
     }
@@ -48,7 +48,7 @@ commands! {
     "zpopmin" "key [count:int]" => pop_lowest {
         arity: -2, flags: "write fast", keys: &[key(1, "RW access delete")], frees: Always, returns_data: Always,
         corrections: &[Corrections, LongElements], order: Plain,
-        feature: DataTypes, since: "5.0.0",
+        added: DataTypes, since: "5.0.0",
         complexity: "O(log(N)*M) with N being the number of elements in the sorted set, and M being the number of \
                      elements popped",
     }
@@ -57,7 +57,7 @@ commands! {
     "zpopmax" "key [count:int]" => pop_highest {
         arity: -2, flags: "write fast", keys: &[key(1, "RW access delete")], frees: Always, returns_data: Always,
         corrections: &[Corrections, LongElements], order: Plain,
-        feature: DataTypes, since: "5.0.0",
+        added: DataTypes, since: "5.0.0",
         complexity: "O(log(N)*M) with N being the number of elements in the sorted set, and M being the number of \
                      elements popped",
     }
@@ -66,7 +66,7 @@ commands! {
     "zmpop" "numkeys:int key... where(MIN | MAX) [COUNT count:int]" => pop_first {
         arity: -4, flags: "write movablekeys", keys: &[counted(1, "RW access delete")], frees: Always,
         returns_data: Always, corrections: &[Corrections, LongElements], order: Plain,
-        feature: DataTypes, since: "7.0.0",
+        added: DataTypes, since: "7.0.0",
         complexity: "O(K) + O(M*log(N)) where K is the number of provided keys, N being the number of elements in \
                      the sorted set, and M being the number of elements popped",
     }
@@ -74,40 +74,40 @@ commands! {
     /// Get the score associated with the given member in a sorted set
     "zscore" "key member" => score {
         arity: 3, flags: "readonly fast", keys: &[key(1, "RO access")],
-        feature: DataTypes, since: "1.2.0", complexity: "O(1)",
+        added: DataTypes, since: "1.2.0", complexity: "O(1)",
     }
 
     /// Get the score associated with the given members in a sorted set
     "zmscore" "key member..." => scores {
         arity: -3, flags: "readonly fast", keys: &[key(1, "RO access")],
-        feature: DataTypes, since: "6.2.0", complexity: "O(N) where N is the number of members being requested",
+        added: DataTypes, since: "6.2.0", complexity: "O(N) where N is the number of members being requested",
     }
 
     /// Get the number of members in a sorted set
     "zcard" "key" => count {
         arity: 2, flags: "readonly fast", keys: &[key(1, "RO")],
-        feature: DataTypes, since: "1.2.0", complexity: "O(1)",
+        added: DataTypes, since: "1.2.0", complexity: "O(1)",
     }
 
     /// Determine the index of a member in a sorted set
     "zrank" "key member [WITHSCORE]" => rank {
         arity: -3, flags: "readonly fast", keys: &[key(1, "RO access")], corrections: &[Corrections],
         later_options: &[(NewerCommands, |args| args.count() > 3)],
-        feature: DataTypes, since: "2.0.0", complexity: "O(log(N))",
+        added: DataTypes, since: "2.0.0", complexity: "O(log(N))",
     }
 
     /// Determine the index of a member in a sorted set, with scores ordered from high to low
     "zrevrank" "key member [WITHSCORE]" => reverse_rank {
         arity: -3, flags: "readonly fast", keys: &[key(1, "RO access")], corrections: &[Corrections],
         later_options: &[(NewerCommands, |args| args.count() > 3)],
-        feature: DataTypes, since: "2.0.0", complexity: "O(log(N))",
+        added: DataTypes, since: "2.0.0", complexity: "O(log(N))",
     }
 
     /// Get one or multiple random elements from a sorted set
     "zrandmember" "key [options(count:int [WITHSCORES])]" => random {
         arity: -2, flags: "readonly", keys: &[key(1, "RO access")], tips: "nondeterministic_output",
         corrections: &[Redis88Results],
-        feature: DataTypes, since: "6.2.0", complexity: "O(N) where N is the number of elements returned",
+        added: DataTypes, since: "6.2.0", complexity: "O(N) where N is the number of elements returned",
     }
 
     /// Incrementally iterate sorted sets elements and associated scores
@@ -115,7 +115,7 @@ commands! {
         later_options: &[(ValkeyOptions, |args| (3..args.count()).step_by(2).any(|at| args.is(at, "noscores")))],
         arity: -3, flags: "readonly", keys: &[key(1, "RO access")], tips: "nondeterministic_output",
         corrections: &[Redis8Behavior],
-        feature: DataTypes, since: "2.8.0",
+        added: DataTypes, since: "2.8.0",
         complexity: "O(1) for every call. O(N) for a complete iteration, including enough command calls for the \
                      cursor to return back to 0. N is the number of elements inside the collection",
     }

@@ -19,7 +19,7 @@ commands! {
                    count:int)]" => store {
         arity: -5, flags: "write denyoom", keys: &[key(1, "OW update"), key(2, "RO access")], corrections: &[Corrections],
         order: Announces,
-        feature: DataTypes, since: "6.2.0",
+        added: DataTypes, since: "6.2.0",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements \
                      stored into the destination key",
     }
@@ -27,7 +27,7 @@ commands! {
     /// Remove all members in a sorted set within the given indexes
     "zremrangebyrank" "key start:int stop:int" => remove_by_rank {
         arity: 4, flags: "write", keys: &[key(1, "RW delete")], frees: Always, corrections: &[Corrections], order: Plain,
-        feature: DataTypes, since: "2.0.0",
+        added: DataTypes, since: "2.0.0",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements \
                      removed by the operation",
     }
@@ -35,7 +35,7 @@ commands! {
     /// Remove all members in a sorted set within the given scores
     "zremrangebyscore" "key min:float max:float" => remove_by_score {
         arity: 4, flags: "write", keys: &[key(1, "RW delete")], frees: Always, corrections: &[Corrections], order: Plain,
-        feature: DataTypes, since: "1.2.0",
+        added: DataTypes, since: "1.2.0",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements \
                      removed by the operation",
     }
@@ -43,7 +43,7 @@ commands! {
     /// Remove all members in a sorted set between the given lexicographical range
     "zremrangebylex" "key min max" => remove_by_member {
         arity: 4, flags: "write", keys: &[key(1, "RW delete")], frees: Always, corrections: &[Corrections], order: Plain,
-        feature: DataTypes, since: "2.8.9",
+        added: DataTypes, since: "2.8.9",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements \
                      removed by the operation",
     }
@@ -51,14 +51,14 @@ commands! {
     /// Count the members in a sorted set with scores within the given values
     "zcount" "key min:float max:float" => count_by_score {
         arity: 4, flags: "readonly fast", keys: &[key(1, "RO access")],
-        feature: DataTypes, since: "2.0.0",
+        added: DataTypes, since: "2.0.0",
         complexity: "O(log(N)) with N being the number of elements in the sorted set",
     }
 
     /// Count the number of members in a sorted set between a given lexicographical range
     "zlexcount" "key min max" => count_by_member {
         arity: 4, flags: "readonly fast", keys: &[key(1, "RO access")], corrections: &[Corrections],
-        feature: DataTypes, since: "2.8.9",
+        added: DataTypes, since: "2.8.9",
         complexity: "O(log(N)) with N being the number of elements in the sorted set",
     }
 
@@ -66,7 +66,7 @@ commands! {
     "zrange" "key start stop [sortby(BYSCORE | BYLEX)@6.2.0] [REV@6.2.0] [LIMIT offset_count(offset:int \
               count:int)@6.2.0] [WITHSCORES]" => range {
         arity: -4, flags: "readonly", keys: &[key(1, "RO access")], corrections: &[Corrections],
-        feature: DataTypes, since: "1.2.0",
+        added: DataTypes, since: "1.2.0",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements \
                      returned",
     }
@@ -74,7 +74,7 @@ commands! {
     /// Return a range of members in a sorted set, by index, with scores ordered from high to low
     "zrevrange" "key start:int stop:int [WITHSCORES]" => reverse {
         arity: -4, flags: "readonly", keys: &[key(1, "RO access")], corrections: &[Corrections],
-        feature: DataTypes, since: "1.2.0",
+        added: DataTypes, since: "1.2.0",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements \
                      returned",
     }
@@ -82,7 +82,7 @@ commands! {
     /// Return a range of members in a sorted set, by score
     "zrangebyscore" "key min:float max:float [WITHSCORES@2.0.0] [LIMIT offset_count(offset:int count:int)]" => by_score {
         arity: -4, flags: "readonly", keys: &[key(1, "RO access")], corrections: &[Corrections],
-        feature: DataTypes, since: "1.0.5",
+        added: DataTypes, since: "1.0.5",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements \
                      being returned. If M is constant (e.g. always asking for the first 10 elements with LIMIT), you \
                      can consider it O(log(N))",
@@ -92,7 +92,7 @@ commands! {
     "zrevrangebyscore" "key max:float min:float [WITHSCORES] [LIMIT offset_count(offset:int count:int)]"
     => reverse_by_score {
         arity: -4, flags: "readonly", keys: &[key(1, "RO access")], corrections: &[Corrections],
-        feature: DataTypes, since: "2.2.0",
+        added: DataTypes, since: "2.2.0",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements \
                      being returned. If M is constant (e.g. always asking for the first 10 elements with LIMIT), you \
                      can consider it O(log(N))",
@@ -101,7 +101,7 @@ commands! {
     /// Return a range of members in a sorted set, by lexicographical range
     "zrangebylex" "key min max [LIMIT offset_count(offset:int count:int)]" => by_member {
         arity: -4, flags: "readonly", keys: &[key(1, "RO access")], corrections: &[Corrections],
-        feature: DataTypes, since: "2.8.9",
+        added: DataTypes, since: "2.8.9",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements \
                      being returned. If M is constant (e.g. always asking for the first 10 elements with LIMIT), you \
                      can consider it O(log(N))",
@@ -110,7 +110,7 @@ commands! {
     /// Return a range of members in a sorted set, by lexicographical range, ordered from higher to lower strings.
     "zrevrangebylex" "key max min [LIMIT offset_count(offset:int count:int)]" => reverse_by_member {
         arity: -4, flags: "readonly", keys: &[key(1, "RO access")], corrections: &[Corrections],
-        feature: DataTypes, since: "2.8.9",
+        added: DataTypes, since: "2.8.9",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements \
                      being returned. If M is constant (e.g. always asking for the first 10 elements with LIMIT), you \
                      can consider it O(log(N))",

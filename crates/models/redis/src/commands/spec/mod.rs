@@ -6,6 +6,7 @@
 //!
 //! Codes such as Q1 name rules in `docs/internals/rules.md`.
 
+mod addition;
 mod index;
 mod internal;
 mod keys;
@@ -17,10 +18,8 @@ mod words;
 use std::ops::{Deref, Range};
 
 use bytes::Bytes;
-use quorate_proto::Feature;
 
-use super::Failure;
-
+pub use addition::Addition;
 pub use index::Index;
 pub use internal::Internal;
 pub use keys::{Find, KeySpec};
@@ -37,7 +36,7 @@ pub use words::Words;
 ///     /// Delete one or more hash fields
 ///     "hdel" "key field..." => delete {
 ///         arity: -3, flags: "write fast", keys: &[key(1, "RW delete")], frees: Always, order: Plain,
-///         feature: DataTypes, since: "2.0.0", complexity: "O(N), N being the number of fields",
+///         added: DataTypes, since: "2.0.0", complexity: "O(N), N being the number of fields",
 ///     }
 /// }
 /// ```
@@ -78,7 +77,7 @@ pub use declare_commands as commands;
 
 /// Names that the fields of a declaration can use without importing them.
 pub mod terms {
-    pub use quorate_proto::Feature::*;
+    pub use super::Addition::*;
 
     pub use super::PipelineRole::{Announces, Plain};
     pub use super::Reach;
@@ -138,15 +137,13 @@ pub struct Spec {
     pub key_flags: Option<OfArgs<&'static str>>,
 
     // How a shard runs it.
-    /// The feature that the cluster must have enabled first, because a store that does not know the command
-    /// would refuse it while others run it. A new command on keys needs a feature of a version that is not
-    /// released yet.
-    pub feature: Feature,
-    /// The features that introduced further options, each with a test for whether a request has one. Old logs may
+    /// The addition that brought the command.
+    pub added: Addition,
+    /// The additions that brought further options, each with a test for whether a request has one. Old logs may
     /// hold such a request that was refused, so only a [later revision](super::correct) may accept them.
-    pub later_options: &'static [(Feature, OfArgs<bool>)],
-    /// The features that have changed what the command does, each in a [revision](super::correct) of its own.
-    pub corrections: &'static [Feature],
+    pub later_options: &'static [(Addition, OfArgs<bool>)],
+    /// The additions that have changed what the command does, each in a [revision](super::correct) of its own.
+    pub corrections: &'static [Addition],
     /// Whether it goes through the log. For a command on keys that follows from the flag `write`.
     pub writes: bool,
     /// When a command that [`writes`](Self::writes) can change nothing, so that it is served as a read. Its flags, and with
@@ -239,8 +236,6 @@ pub enum Route {
     Whole,
     /// As the operation or the query that this parser makes of it.
     Short(Parser),
-    /// Whole, but short until the cluster has switched to the command's feature.
-    FormerlyShort(Parser),
     /// As a read of each key's value.
     GetEach,
     /// As a write of each key's value.
@@ -271,7 +266,7 @@ impl Spec {
         keys: &[],
         key_flags: None,
         // Older than any command on keys, so a test finds one that has not named its own.
-        feature: Feature::WallClockDeadlines,
+        added: Addition::First,
         later_options: &[],
         corrections: &[],
         writes: false,
@@ -358,22 +353,6 @@ impl Spec {
         } else {
             arguments == wanted
         }
-    }
-
-    /// The error for a request that needs a later cluster version. Only commands and options newer than Redis
-    /// 7.0 get one; the other commands count as unknown until then.
-    #[must_use]
-    pub fn too_new(&self, args: &dyn Words, cluster_version: u16) -> Option<Failure> {
-        let is_missing = |feature: Feature| feature.since() > cluster_version.max(Feature::Queues.since());
-        let (feature, what) = if is_missing(self.feature) {
-            (self.feature, "")
-        } else {
-            let mut options = self.later_options.iter().rev();
-            let (feature, _) = options.find(|(feature, has_one)| is_missing(*feature) && has_one(args))?;
-            (*feature, "this option of ")
-        };
-        let (name, version) = (self.name.to_uppercase(), feature.since());
-        Some(format!("ERR {what}{name} needs version {version} of the cluster; upgrade all nodes").into())
     }
 
     /// The first position, last position and step of the keys at fixed positions. All are zero if there are

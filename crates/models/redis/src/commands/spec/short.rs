@@ -23,8 +23,7 @@ pub enum Compact {
     Read(Query),
     /// These arguments have no short form, so the command is sent as its words. They may well be valid.
     NoCompactForm {
-        /// The error where only the short form is available, as in an old cluster. Elsewhere the command's function
-        /// decides on the reply: WRONGTYPE, for example, may come first.
+        /// The error at the shard, unless the command's function finds another one first, such as WRONGTYPE.
         otherwise: Failure,
     },
 }
@@ -36,14 +35,8 @@ pub enum Form {
     Plain,
     /// 1 if the write was done, 0 if its condition failed.
     Flag,
-    /// `string` if the key exists, otherwise `none`.
-    Type,
     /// A string, which is empty if the key does not exist.
     BulkOrEmpty,
     /// The deadline in seconds.
     DeadlineS,
-    /// The time until the deadline, in milliseconds.
-    RemainingMs,
-    /// The time until the deadline, in seconds.
-    RemainingS,
 }

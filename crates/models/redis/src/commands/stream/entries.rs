@@ -24,14 +24,14 @@ commands! {
         keys: &[key(1, "RW update").notes("UPDATE instead of INSERT because of the optional trimming feature")],
         tips: "nondeterministic_output",
         later_options: &[(NewerCommands, has_references), (Redis8Behavior, has_producer)], order: Announces,
-        feature: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
+        added: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
     }
 
     /// Removes the specified entries from the stream. Returns the number of items actually deleted, that may be
     /// different from the number of IDs passed in case certain IDs do not exist.
     "xdel" "key id..." => delete {
         arity: -3, flags: "write fast", keys: &[key(1, "RW delete")], frees: Always, order: Plain,
-        feature: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
+        added: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
     }
 
     /// Trims the stream to (approximately if '~' is passed) a certain size
@@ -39,32 +39,32 @@ commands! {
              [LIMIT count:int@6.2.0]) [condition(KEEPREF | DELREF | ACKED)@8.2.0]" => trim {
         arity: -4, flags: "write", keys: &[key(1, "RW delete")], tips: "nondeterministic_output", frees: Always,
         later_options: &[(NewerCommands, has_references)], order: Plain,
-        feature: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
+        added: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
     }
 
     /// An internal command for replicating stream values
     "xsetid" "key last-id [ENTRIESADDED entries_added:int@7.0.0] [MAXDELETEDID max_deleted_entry_id@7.0.0]" => set_id {
         arity: -3, flags: "write denyoom fast", keys: &[key(1, "RW update")], order: Plain,
         corrections: &[Redis8Behavior],
-        feature: Queues, since: "5.0.0", complexity: "O(1)",
+        added: Queues, since: "5.0.0", complexity: "O(1)",
     }
 
     /// Return the number of entries in a stream
     "xlen" "key" => length {
-        arity: 2, flags: "readonly fast", keys: &[key(1, "RO")], feature: Queues, since: "5.0.0", complexity: "O(1)",
+        arity: 2, flags: "readonly fast", keys: &[key(1, "RO")], added: Queues, since: "5.0.0", complexity: "O(1)",
     }
 
     /// Return a range of elements in a stream, with IDs matching the specified IDs interval
     "xrange" "key start end [COUNT count:int]" => range {
         arity: -4, flags: "readonly", keys: &[key(1, "RO access")],
-        feature: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
+        added: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
     }
 
     /// Return a range of elements in a stream, with IDs matching the specified IDs interval, in reverse order (from
     /// greater to smaller IDs) compared to XRANGE
     "xrevrange" "key end start [COUNT count:int]" => range {
         arity: -4, flags: "readonly", keys: &[key(1, "RO access")],
-        feature: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
+        added: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
     }
 }
 

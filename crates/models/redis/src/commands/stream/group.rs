@@ -16,41 +16,41 @@ commands! {
         arity: -2, acl: "", writes: true, frees: If(|args| args.is(1, "destroy") || args.is(1, "delconsumer")),
         order: Announces,
         corrections: &[Redis8Behavior],
-        feature: Queues, since: "5.0.0", complexity: "Depends on subcommand.",
+        added: Queues, since: "5.0.0", complexity: "Depends on subcommand.",
     }
 
     /// Create a consumer group.
     "xgroup|create" "key groupname id(id | new_id:$) [MKSTREAM] [ENTRIESREAD entries_read:int]" {
         arity: -5, flags: "write denyoom", keys: &[key(2, "RW insert")], order: Announces,
-        feature: Queues, since: "5.0.0", complexity: "O(1)",
+        added: Queues, since: "5.0.0", complexity: "O(1)",
     }
 
     /// Create a consumer in a consumer group.
     "xgroup|createconsumer" "key groupname consumername" {
         arity: 5, flags: "write denyoom", keys: &[key(2, "RW insert")], order: Announces,
-        feature: Queues, since: "6.2.0", complexity: "O(1)",
+        added: Queues, since: "6.2.0", complexity: "O(1)",
     }
 
     /// Delete a consumer from a consumer group.
     "xgroup|delconsumer" "key groupname consumername" {
         arity: 5, flags: "write", keys: &[key(2, "RW delete")], order: Announces,
-        feature: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
+        added: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
     }
 
     /// Destroy a consumer group.
     "xgroup|destroy" "key groupname" {
         arity: 4, flags: "write", keys: &[key(2, "RW delete")], order: Announces,
-        feature: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
+        added: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
     }
 
     /// Show helpful text about the different subcommands
     "xgroup|help" {
-        arity: 2, flags: "loading stale", feature: Queues, since: "5.0.0", complexity: "O(1)",
+        arity: 2, flags: "loading stale", added: Queues, since: "5.0.0", complexity: "O(1)",
     }
 
     /// Set a consumer group to an arbitrary last delivered ID value.
     "xgroup|setid" "key groupname id(id | new_id:$) [ENTRIESREAD entries_read:int]" {
-        arity: -5, flags: "write", keys: &[key(2, "RW update")], feature: Queues, since: "5.0.0", complexity: "O(1)",
+        arity: -5, flags: "write", keys: &[key(2, "RW update")], added: Queues, since: "5.0.0", complexity: "O(1)",
         order: Announces,
     }
 }

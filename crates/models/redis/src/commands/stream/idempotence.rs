@@ -13,7 +13,7 @@ commands! {
     /// Set how long, and how many messages of each producer, a stream remembers for XADD with IDMP
     "xcfgset" "key [IDMP-DURATION idmp-duration:int] [IDMP-MAXSIZE idmp-maxsize:int]" => configure {
         arity: -2, flags: "write fast", keys: &[key(1, "RW update")], order: Plain,
-        feature: Redis8Behavior, since: "8.6.0", complexity: "O(N), N being the number of messages that are forgotten",
+        added: Redis8Behavior, since: "8.6.0", complexity: "O(N), N being the number of messages that are forgotten",
     }
 }
 

@@ -17,30 +17,30 @@ commands! {
     /// A container for stream introspection commands
     "xinfo" => run {
         arity: -2, acl: "", corrections: &[Corrections, Redis8Behavior, LongElements],
-        feature: Queues, since: "5.0.0", complexity: "Depends on subcommand.",
+        added: Queues, since: "5.0.0", complexity: "Depends on subcommand.",
     }
 
     /// List the consumers in a consumer group
     "xinfo|consumers" "key groupname" {
         arity: 4, flags: "readonly", keys: &[key(2, "RO access")], tips: "nondeterministic_output",
-        feature: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
+        added: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
     }
 
     /// List the consumer groups of a stream
     "xinfo|groups" "key" {
         arity: 3, flags: "readonly", keys: &[key(2, "RO access")],
-        feature: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
+        added: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
     }
 
     /// Show helpful text about the different subcommands
     "xinfo|help" {
-        arity: 2, flags: "loading stale", feature: Queues, since: "5.0.0", complexity: "O(1)",
+        arity: 2, flags: "loading stale", added: Queues, since: "5.0.0", complexity: "O(1)",
     }
 
     /// Get information about a stream
     "xinfo|stream" "key [FULL full([COUNT count:int])]" {
         arity: -3, flags: "readonly", keys: &[key(2, "RO access")],
-        feature: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
+        added: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
     }
 }
 

@@ -17,14 +17,14 @@ commands! {
     /// IDs we were actually able to resolve in the PEL.
     "xack" "key group id..." => acknowledge {
         arity: -4, flags: "write fast", keys: &[key(1, "RW update")], frees: Always, order: Plain,
-        feature: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
+        added: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
     }
 
     /// Return information and entries from a stream consumer group pending entries list, that are messages fetched but
     /// never acknowledged.
     "xpending" "key group [filters([IDLE min-idle-time:int@6.2.0] start end count:int [consumer])]" => list {
         arity: -3, flags: "readonly", keys: &[key(1, "RO access")], tips: "nondeterministic_output",
-        feature: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
+        added: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
     }
 
     /// Changes (or acquires) ownership of a message in a consumer group, as if the message was delivered to the
@@ -34,7 +34,7 @@ commands! {
         arity: -6, flags: "write fast", keys: &[key(1, "RW update")], tips: "nondeterministic_output",
         returns_data: Always, order: Announces,
         corrections: &[Redis8Behavior],
-        feature: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
+        added: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
     }
 
     /// Changes (or acquires) ownership of messages in a consumer group, as if the messages were delivered to the
@@ -43,7 +43,7 @@ commands! {
         arity: -6, flags: "write fast", keys: &[key(1, "RW delete")], tips: "nondeterministic_output",
         returns_data: Always, order: Announces,
         corrections: &[Redis8Behavior],
-        feature: Queues, since: "6.2.0", complexity: "O(N), N being the number of entries that are read or changed",
+        added: Queues, since: "6.2.0", complexity: "O(N), N being the number of entries that are read or changed",
     }
 }
 

@@ -27,7 +27,7 @@ commands! {
     "xread" "[COUNT count:int] [BLOCK milliseconds:int] STREAMS streams(key... id...)" => read {
         arity: -4, flags: "readonly blocking movablekeys", keys: &[streams(1, "RO access")],
         later_options: &[(NewerCommands, asks_for_last)], corrections: &[Redis8Behavior, LongElements],
-        feature: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
+        added: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
     }
 
     /// Return new entries from a stream using a consumer group, or access the history of the pending entries for a
@@ -36,12 +36,12 @@ commands! {
                   [CLAIM min-idle-time:int@8.4.0] [NOACK] STREAMS streams(key... id...)" => read {
         arity: -7, flags: "write blocking movablekeys", keys: &[streams(4, "RO access")], returns_data: Always,
         later_options: &[(Redis8Behavior, has_claim)], corrections: &[Corrections, Redis8Behavior, LongElements], order: Plain,
-        feature: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
+        added: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
     }
 
     /// Get the last ids of streams
     LastIds => last_ids {
-        arity: -2, feature: Queues,
+        arity: -2, added: Queues,
     }
 }
 

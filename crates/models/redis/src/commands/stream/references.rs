@@ -11,7 +11,7 @@ use crate::commands::{Args, Done, Failure, Function, commands};
 use crate::keys::{Class, Keys};
 
 commands! {
-    for Function { group: "stream", acl: "stream", flags: "write fast", frees: Always, feature: NewerCommands }
+    for Function { group: "stream", acl: "stream", flags: "write fast", frees: Always, added: NewerCommands }
 
     /// Delete entries of a stream, and say what that means for its groups
     "xdelex" "key [condition(KEEPREF | DELREF | ACKED)] IDS ids(numids:int id...)" => delete {

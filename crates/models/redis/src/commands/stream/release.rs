@@ -13,7 +13,7 @@ commands! {
     /// Give pending entries back to their group without acknowledging them
     "xnack" "key group mode(SILENT | FAIL | FATAL) IDS ids(numids:int id...) [RETRYCOUNT count:int] [FORCE]" => release {
         arity: -7, flags: "write fast", keys: &[key(1, "RW update")], order: Announces,
-        feature: Redis8Behavior, since: "8.8.0", complexity: "O(N), N being the number of ids",
+        added: Redis8Behavior, since: "8.8.0", complexity: "O(N), N being the number of ids",
     }
 }
 

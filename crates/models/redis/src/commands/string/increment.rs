@@ -16,7 +16,7 @@ commands! {
               [UBOUND upperbound] [expiration(EX seconds:int | PX milliseconds:int | EXAT unix-time-seconds:time | \
               PXAT unix-time-milliseconds:time | PERSIST)] [ENX]" => increment {
         arity: -2, flags: "write denyoom fast", keys: &[key(1, "RW access update")], order: Plain,
-        feature: Redis8Behavior, since: "8.8.0", complexity: "O(1)",
+        added: Redis8Behavior, since: "8.8.0", complexity: "O(1)",
     }
 }
 

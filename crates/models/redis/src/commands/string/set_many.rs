@@ -15,7 +15,7 @@ commands! {
               EXAT unix-time-seconds:time | PXAT unix-time-milliseconds:time | KEEPTTL)]" => set {
         arity: -4, flags: "write denyoom movablekeys", keys: &[counted_pairs(1, "OW update")],
         tips: "request_policy:multi_shard response_policy:all_succeeded", order: Plain, ignores_strings: true,
-        feature: Redis8Behavior, since: "8.4.0", complexity: "O(N), N being the number of keys",
+        added: Redis8Behavior, since: "8.4.0", complexity: "O(N), N being the number of keys",
     }
 }
 

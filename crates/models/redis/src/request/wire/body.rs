@@ -8,7 +8,7 @@
 use std::mem::take;
 
 use bytes::Bytes;
-use quorate_proto::{CoordinatorReason, CrossShard, Destination, ForwardBody, Op, Query, Run, RunIn, Work};
+use quorate_proto::{CrossShard, Destination, ForwardBody, Op, Query, Run, RunIn, Work};
 
 use super::marker::gathered_steps;
 use crate::commands::Internal;
@@ -143,17 +143,6 @@ fn without_stored_code(stream: u64, RunIn { database, run }: &mut RunIn) -> Cros
 pub(crate) fn status_query(write: &CrossShard, slot: u16, fingerprint: u64) -> Op {
     let work = Work::Settle { slot, fingerprint };
     Op::CrossShard(Box::new(CrossShard { work, ..*write }))
-}
-
-/// Why this request was returned by a node that gives no reasons.
-#[must_use]
-pub fn legacy_reason(body: &ForwardBody) -> CoordinatorReason {
-    match BodyView::of(body) {
-        Some(request) if request.cross_shard.is_some() => CoordinatorReason::Conflict,
-        Some(request) if !request.pairs.is_empty() => CoordinatorReason::DiskFull,
-        Some(request) if request.database_pairs().next().is_some() => CoordinatorReason::DatabaseMoved,
-        _ => CoordinatorReason::UndeclaredData,
-    }
 }
 
 /// The database and the commands of a write that only the leader runs: it has a script, or is a gathered pipeline.

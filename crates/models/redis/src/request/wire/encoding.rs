@@ -4,7 +4,7 @@
 //! empty key, whose slot is 0, as a *placeholder*.
 
 use bytes::Bytes;
-use quorate_proto::{self as proto, CrossShard, Destination, Feature, ForwardBody, Op, Run};
+use quorate_proto::{self as proto, CrossShard, Destination, ForwardBody, Op, Run};
 
 use super::marker::Marker;
 use super::words;
@@ -16,12 +16,7 @@ use crate::request::typed::{GatheredStep, Request, Work};
 /// It may not if that is a coordinator or the shard of a placeholder, since it could not have known either.
 #[inline]
 #[must_use]
-pub fn encode(
-    request: Request,
-    destination: Destination,
-    stream: u64,
-    cluster_version: u16,
-) -> (ForwardBody, bool) {
+pub fn encode(request: Request, destination: Destination, stream: u64) -> (ForwardBody, bool) {
     let (database, writes) = (request.database, request.access.writes());
     let Destination::Coordinator(coordinator) = destination else {
         // A shard runs a gathered pipeline only as a write.
@@ -30,7 +25,7 @@ pub fn encode(
             Work::Compact { body, .. } => (*body, true),
             Work::Each(pairs) => (ForwardBody::Write(Op::Each(pairs)), true),
             _ => {
-                let (run, has_placeholder) = run_of(request, destination, cluster_version);
+                let (run, has_placeholder) = run_of(request, destination);
                 (run.into_body(database, writes), !has_placeholder)
             }
         };
@@ -41,7 +36,7 @@ pub fn encode(
         _ => proto::Work::Run {
             database,
             watched_in: request.watched_database(),
-            run: encode_commands(request, destination, cluster_version),
+            run: encode_commands(request, destination),
         },
     };
     (
@@ -61,40 +56,39 @@ pub fn encode(
 ///
 /// If the request's work does not consist of steps.
 #[must_use]
-pub fn encode_commands(request: Request, destination: Destination, cluster_version: u16) -> Run {
-    run_of(request, destination, cluster_version).0
+pub fn encode_commands(request: Request, destination: Destination) -> Run {
+    run_of(request, destination).0
 }
 
 /// Encodes a step that a node asks of a given shard on its own.
 #[must_use]
 pub fn encode_step(database: u8, step: Step) -> ForwardBody {
     let (mut run, writes) = (Run::default(), step.access.writes());
-    add_step(&mut run, step, None);
+    add_step(&mut run, step, false);
     run.into_body(database, writes)
 }
 
 /// The commands of a request, and whether their first key is a placeholder.
-fn run_of(request: Request, destination: Destination, cluster_version: u16) -> (Run, bool) {
+fn run_of(request: Request, destination: Destination) -> (Run, bool) {
     let is_of_client = request.seed.is_some();
-    let revised_for = is_of_client.then_some(cluster_version);
     let mut run = Run {
         commands: Vec::with_capacity(request.work.steps().len()),
         seed: request.seed.unwrap_or(0),
         ..Run::default()
     };
     match request.work {
-        Work::Compact { command: step, .. } | Work::Single(step) => add_step(&mut run, step, revised_for),
+        Work::Compact { command: step, .. } | Work::Single(step) => add_step(&mut run, step, is_of_client),
         Work::Transaction { steps, watches } => {
             steps
                 .into_iter()
-                .for_each(|step| add_step(&mut run, step, revised_for));
+                .for_each(|step| add_step(&mut run, step, is_of_client));
             (run.is_transaction, run.watched) = (true, watches.marks);
             if run.keys.is_empty() {
                 run.keys.extend(run.watched.first().map(|(key, _)| key.clone()));
             }
         }
         Work::Gathered { steps, lists_changes } => {
-            return gather(run, steps, lists_changes, destination, cluster_version);
+            return gather(run, steps, lists_changes, destination);
         }
         work @ (Work::Each(_) | Work::Snapshot { .. }) => unreachable!("{work:?} has no commands"),
     }
@@ -107,19 +101,15 @@ fn run_of(request: Request, destination: Destination, cluster_version: u16) -> (
     (run, has_placeholder)
 }
 
-/// Appends a step. With a cluster version, a command gets the newest revision that all nodes can run.
+/// Appends a step. A client's command gets its newest revision.
 #[inline]
-fn add_step(run: &mut Run, step: Step, revised_for: Option<u16>) {
+fn add_step(run: &mut Run, step: Step, is_of_client: bool) {
     let Step { keys, action, .. } = step;
     match action {
         Action::Command(mut words) => {
-            if let Some(cluster_version) = revised_for {
-                if cluster_version >= Feature::Queues.since() {
-                    commands::dump::name_restore(&mut words);
-                }
-                if !keys.is_empty() || cluster_version >= Feature::Redis8Behavior.since() {
-                    commands::correct(&mut words, cluster_version);
-                }
+            if is_of_client {
+                commands::dump::name_restore(&mut words);
+                commands::correct(&mut words);
             }
             run.commands.push(words);
         }
@@ -137,13 +127,15 @@ fn add_step(run: &mut Run, step: Step, revised_for: Option<u16>) {
     }
 }
 
-/// Whether commands without keys get a placeholder. Released nodes decide that by the feature of the newest command, and a
+/// Whether commands without keys get a placeholder. Released nodes decide that by the newest command, and a
 /// retry must have the same fingerprint on every node.
 fn takes_placeholder(run: &Run) -> bool {
-    use Feature::{Corrections, CrossShard, Functions, Queues, Redis8Behavior, Redis88Results};
+    use commands::spec::Addition::{
+        Corrections, CrossShard, Functions, Queues, Redis8Behavior, Redis88Results,
+    };
     matches!(
-        commands::feature_of(run),
-        Queues | Functions | CrossShard | Corrections | Redis8Behavior | Redis88Results
+        commands::newest_addition(run),
+        Some(Queues | Functions | CrossShard | Corrections | Redis8Behavior | Redis88Results)
     )
 }
 
@@ -153,12 +145,11 @@ fn gather(
     steps: Vec<GatheredStep>,
     lists_changes: bool,
     destination: Destination,
-    cluster_version: u16,
 ) -> (Run, bool) {
     let mut begins_with_placeholder = None;
     run.is_transaction = true;
     for step in steps {
-        let (own, has_placeholder) = run_of(step.request, step.destination, cluster_version);
+        let (own, has_placeholder) = run_of(step.request, step.destination);
         begins_with_placeholder.get_or_insert(has_placeholder);
         // A coordinator need not lock the empty key, unless a command names it.
         let is_unused = has_placeholder && !own.commands.iter().flatten().any(Bytes::is_empty);

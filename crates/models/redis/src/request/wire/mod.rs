@@ -17,7 +17,7 @@ mod marker;
 mod words;
 
 pub(crate) use body::status_query;
-pub use body::{BodyView, cross_shard, legacy_reason, readdress, scripted, scripted_read};
+pub use body::{BodyView, cross_shard, readdress, scripted, scripted_read};
 pub use encoding::{encode, encode_commands, encode_step};
 pub use marker::{Marker, gathered_steps};
 pub(crate) use words::as_sent;

@@ -199,7 +199,6 @@ fn facts(world: &World, node: usize) -> Facts {
         .as_ref()
         .and_then(|region| world.replica(node, region.shard.0));
     Facts {
-        is_supported: true,
         is_catching_up: region.is_none() || replica.is_some_and(|replica| replica.catching_up),
         leader: region.and_then(|region| region.leader).map_or(0, |store| store.0),
         ..Facts::default()

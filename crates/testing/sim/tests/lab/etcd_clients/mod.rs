@@ -21,7 +21,6 @@ mod rules;
 mod stage;
 mod watchers;
 
-use quorate_proto::Feature;
 use quorate_sim::{SECOND, Setup, Violation};
 
 use super::support::{self, Chance};
@@ -44,9 +43,7 @@ fn play(seed: u64, faults: usize) -> Result<u64, Violation> {
         .seed(seed)
         .work_rows(16)
         .start();
-    world.wait_until("the version rises", 60 * SECOND, |world| {
-        (0..NODES).all(|node| world.knows(node, Feature::RaisedRevisions))
-    })?;
+    world.await_nodes()?;
     // A client cannot tell a clock that runs fast from a lease that ends early.
     (0..NODES).for_each(|node| world.set_clock_rate(node, 0));
     let (mut stage, mut chance) = (Stage::new(world, seed), Chance::new(seed));

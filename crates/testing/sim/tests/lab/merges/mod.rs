@@ -4,7 +4,7 @@ mod copies;
 mod races;
 
 use quorate_proto::ordered::{KeyRange, OrderedAnswer, OrderedError, OrderedRead, OrderedWrite};
-use quorate_proto::{Answer, CommandError, Feature, KeySpace, Manage, MergeBody, PeerMessage};
+use quorate_proto::{Answer, CommandError, KeySpace, Manage, MergeBody, PeerMessage};
 use quorate_sim::script::{MILLISECOND, MessageKind, Verdict};
 use quorate_sim::{Call, Retry, SECOND, Setup, Violation, World};
 use quorate_storage::{ShardId, StoreId};
@@ -40,8 +40,7 @@ fn two_shards(seed: u64, workers: usize) -> Result<World, Violation> {
 
 fn ready(setup: Setup) -> Result<World, Violation> {
     let mut world = setup.start();
-    let has_switched = |world: &World| (0..world.node_count()).all(|node| world.knows(node, Feature::Merges));
-    world.wait_until("the version rises", PATIENCE_US, has_switched)?;
+    world.await_nodes()?;
     Ok(world)
 }
 

@@ -2,7 +2,7 @@
 //! docs/internals/rules.md).
 
 use quorate_model_redis::slot_of;
-use quorate_proto::{Answer, ControlQuery, Feature, ForwardBody, Manage, MergeBody, Op, PeerMessage, Query};
+use quorate_proto::{Answer, ControlQuery, ForwardBody, Manage, MergeBody, Op, PeerMessage, Query};
 use quorate_request::Address;
 use quorate_sim::script::{Connection, FilterId, MILLISECOND, MessageKind, Verdict};
 use quorate_sim::{Call, SECOND, Setup, Violation, World};
@@ -324,9 +324,7 @@ pub(super) fn a_merged_shard_has_the_counts_and_generations_of_both(seed: u64) -
 pub(super) fn a_merge_is_not_called_done_while_the_border_is_there(seed: u64) -> Result<(), Violation> {
     const SLOT: u16 = 1_000;
     let mut world = two_shards(seed, 1 + seed as usize % 2)?;
-    world.wait_until("the version rises", PATIENCE_US, |world| {
-        (0..3).all(|node| world.knows(node, Feature::ConfirmedMerges))
-    })?;
+    world.await_nodes()?;
     let ask = |world: &mut World, node| {
         let query = Query::Control(ControlQuery::Merge(Address::from_slot(SLOT)));
         let id = world.request(node, Target::Shard(ShardId(0)), ForwardBody::Read(query));

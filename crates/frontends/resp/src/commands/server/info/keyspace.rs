@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use quorate_model_redis::{DATABASES, DATABASES_SLOT};
-use quorate_proto::{Answer, Feature, ForwardBody, Query, ScanIn, ScanPosition, Tally};
+use quorate_proto::{Answer, ForwardBody, Query, ScanIn, ScanPosition, Tally};
 use quorate_store::{ClientOutcome, RouteMode};
 
 use crate::commands::multi_step::{FinalReply, MultiStep, Next};
@@ -17,11 +17,8 @@ use crate::connection::{CommandContext, NodeView, Part};
 /// How many keys are sampled in all shards together, and the bounds for one shard.
 const KEYS: usize = 16_384;
 const KEYS_PER_SHARD: std::ops::RangeInclusive<usize> = 256..=4096;
-/// How many shards are asked. The others are asked only if these are empty.
-const SHARDS: usize = 64;
-/// How many shards are asked once they maintain key statistics. There is still a limit, because a request wakes a
-/// hibernating shard.
-const COUNTED_SHARDS: usize = 1024;
+/// How many shards are asked, since a request wakes a hibernating shard. The others are asked only if these are empty.
+const SHARDS: usize = 1024;
 /// The timeout of the requests. Monitoring needs INFO even if shards do not answer.
 const TIMEOUT_MS: u32 = 500;
 
@@ -83,13 +80,8 @@ impl Keyspace {
         let covered = node.covered_slots(routing.mode);
         let mut asked = Vec::from_iter(covered.iter().map(|slots| (slots.start, slots.end)));
         let slots = asked.iter().map(|(start, end)| u32::from(end - start)).sum();
-        let most = if node.knows(Feature::LargeKeys) {
-            COUNTED_SHARDS
-        } else {
-            SHARDS
-        };
-        let left = asked.split_off(asked.len().min(most));
-        let databases = if routing.mode == RouteMode::Proxy && node.knows(Feature::Databases) {
+        let left = asked.split_off(asked.len().min(SHARDS));
+        let databases = if routing.mode == RouteMode::Proxy {
             1..DATABASES
         } else {
             0..0

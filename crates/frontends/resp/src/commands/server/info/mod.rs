@@ -6,7 +6,7 @@ use std::fmt::{Display, Write as _};
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::LazyLock;
 
-use quorate_proto::RedisVersion;
+use quorate_proto::REDIS_VERSION;
 use quorate_store::RouteMode;
 
 use super::memory::Usage;
@@ -153,7 +153,7 @@ fn server(lines: &mut Lines, ctx: &CommandContext<'_>) {
         RouteMode::Proxy => "standalone",
         RouteMode::Redirect => "cluster",
     };
-    lines.add("redis_version", RedisVersion::of(node.cluster_version));
+    lines.add("redis_version", REDIS_VERSION);
     lines.add("quorate_version", node.version);
     lines.add("quorate_cluster_version", node.cluster_version);
     lines.add("quorate_cluster_version_max", quorate_proto::CLUSTER_VERSION_MAX);
@@ -259,8 +259,8 @@ fn cpu(lines: &mut Lines, ctx: &CommandContext<'_>) {
     }
 }
 
-fn modules(lines: &mut Lines, ctx: &CommandContext<'_>) {
-    for module in modules::available(ctx.node) {
+fn modules(lines: &mut Lines, _: &CommandContext<'_>) {
+    for module in &modules::MODULES {
         let (name, version) = (module.name, modules::VERSION);
         lines.add(
             "module",

@@ -1,7 +1,7 @@
 //! Helpers for translating a logged command into commands that this crate has.
 
 use bytes::Bytes;
-use quorate_proto::{CLUSTER_VERSION_MAX, Reply, ReplyWriter, Token};
+use quorate_proto::{Reply, ReplyWriter, Token};
 
 use crate::commands::{self, Args, Failure, Stop};
 use crate::keys::Keys;
@@ -10,7 +10,7 @@ use crate::keys::Keys;
 pub(in crate::commands) fn call(keys: &mut Keys<'_, '_>, words: &[&[Bytes]]) -> Result<Reply, Stop> {
     let mut reply = ReplyWriter::default();
     let mut args = words.concat();
-    commands::correct(&mut args, CLUSTER_VERSION_MAX);
+    commands::correct(&mut args);
     commands::run(keys, &args, &mut reply)?;
     let reply = reply.finish();
     if let Some(Token::Error(why)) = reply.tokens().next() {
