@@ -3,15 +3,13 @@
 use quorate_model_common::{Exported, Space, Spaces, Txn};
 use quorate_model_redis::{self as kv, dedicated};
 use quorate_proto::{
-    CommandError, CoordinatorReason, CrossShard, Destination, ForwardBody, Op, Query, Run, Unsplittable,
-    UnsplittableSet,
+    Attempt, CommandError, CoordinatorReason, CrossShard, Destination, ForwardBody, Op, Query, Run,
+    Unsplittable, UnsplittableSet,
 };
 use quorate_request::{Address, Span};
 use quorate_storage::engine::{EngineError, View};
 use quorate_store::models::KeyRanges;
-use quorate_store::slot_model::{
-    Attempt, Demand, Found, Garbage, Model, Obstacle, RowKinds, ShardModel, SlotModel,
-};
+use quorate_store::slot_model::{Demand, Found, Garbage, Model, Obstacle, RowKinds, ShardModel, SlotModel};
 use quorate_store::{Applied, ClientRequest, Descriptor, slot_model};
 
 use crate::coordinator::shard::DecisionLog;

@@ -6,37 +6,14 @@
 
 use bytes::Bytes;
 use quorate_model_redis as kv;
-use quorate_model_redis::request::router::{Allowed, Conditions, NoShardMap, ShardMap};
 use quorate_model_redis::request::wire::BodyView;
 use quorate_model_redis::request::{ScriptMode, View, router, wire};
-use quorate_proto::{COORDINATOR_SLOT, CoordinatorReason, Destination, ForwardBody, Op};
-use quorate_store::slot_model::Attempt;
+use quorate_proto::{Attempt, COORDINATOR_SLOT, CoordinatorReason, Destination, ForwardBody, Op};
 use quorate_store::{ClientRequest, RouteMode, Target};
 
 /// The destination of an attempt. `None` if the request has only one form, so that there is nothing to choose.
 pub(crate) fn route(body: &ForwardBody, attempt: &Attempt<'_>) -> Option<Destination> {
-    let allowed = if attempt.may_try_shard {
-        Allowed::Any
-    } else {
-        Allowed::Coordinator
-    };
-    let conditions = Conditions {
-        coordinator: attempt.required_coordinator,
-        ..Conditions::new(allowed)
-    };
-    router::route(&BodyView::of(body)?, &KnownShards(attempt), conditions).ok()
-}
-
-struct KnownShards<'a>(&'a Attempt<'a>);
-
-impl ShardMap for KnownShards<'_> {
-    fn is_one_shard(&self, mut slots: impl Iterator<Item = u16>) -> bool {
-        (self.0.is_one_shard)(&mut slots)
-    }
-
-    fn coordinators(&self) -> &[u8] {
-        self.0.coordinators
-    }
+    Some(router::route(&BodyView::of(body)?, attempt))
 }
 
 /// The next destination of a request that was returned. `None` if the store cannot send it anywhere else.
@@ -47,16 +24,10 @@ pub(crate) fn after_refusal(request: &ClientRequest, reason: CoordinatorReason) 
     let is_unforeseen = request.target == Target::Slot(COORDINATOR_SLOT)
         || reason == CoordinatorReason::StoredCode
         || expects_one_shard(&request.body);
-    let allowed = if is_unforeseen {
-        Allowed::Any
-    } else {
-        Allowed::OneSlot
-    };
-    let conditions = Conditions {
-        last_refusal: Some(reason),
-        ..Conditions::new(allowed)
-    };
-    router::route(&BodyView::of(&request.body)?, &NoShardMap, conditions).ok()
+    // Transactions that compete for a key meet in one batch at the first coordinator, instead of taking turns.
+    let is_conflict = reason == CoordinatorReason::Conflict;
+    ((is_unforeseen || is_conflict) && BodyView::of(&request.body).is_some())
+        .then_some(Destination::Coordinator(0))
 }
 
 /// Gives a request the form for a destination that the router has chosen.

@@ -27,8 +27,7 @@ pub use crate::model::shard_events::{
 };
 pub use crate::model::shard_model::ShardModel;
 pub use crate::model::slot_model::{
-    Attempt, Completion, Obstacle, Prerequisite, RowKind, RowKinds, SlotModel, UnappliedWrites,
-    moved_address_of_op,
+    Completion, Obstacle, Prerequisite, RowKind, RowKinds, SlotModel, UnappliedWrites, moved_address_of_op,
 };
 pub use crate::model::verdicts::{Admission, Encoded, Proposals, Released, Served};
 pub use crate::model::working_shard::WorkingShard;

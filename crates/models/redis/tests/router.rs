@@ -1,33 +1,29 @@
 //! Where the router sends each kind of request, and that a request stays the same write on every route.
 
 use bytes::Bytes;
-use quorate_model_redis::request::router::{Allowed, Conditions, CrossSlot, NoShardMap, ShardMap, route};
+use quorate_model_redis::request::router::{CrossSlot, address, address_for_cluster_client, route};
 use quorate_model_redis::request::wire::{self, BodyView};
 use quorate_model_redis::request::{
-    Access, GatheredStep, Internal, Request, ScriptCall, ScriptMode, Step, View, Watches, Work,
+    Access, GatheredStep, Internal, Request, ScriptCall, ScriptMode, Step, Watches, Work,
 };
 use quorate_proto::{
-    CoordinatorReason, Destination, ForwardBody, Session, SessionWrite, Unsplittable, UnsplittableSet,
+    Attempt, Destination, ForwardBody, Session, SessionWrite, Unsplittable, UnsplittableSet,
 };
 
-/// Two shards: one has the key `a` (slot 15495), the other `b` (3300) and `c` (7365). Database 2 has a dedicated shard, and
-/// the coordinators 0 and 5 can be reached.
-struct Shards;
+/// Two shards: one has the key `a` (slot 15495), the other `b` (3300) and `c` (7365). The coordinators 0 and 5 can be reached.
+const ATTEMPT: Attempt<'_> = Attempt {
+    is_one_shard: &|slots| {
+        Vec::from_iter(slots)
+            .windows(2)
+            .all(|pair| pair[0] / 8192 == pair[1] / 8192)
+    },
+    may_try_shard: true,
+    coordinators: &[0, 5],
+    required_coordinator: None,
+};
 
-impl ShardMap for Shards {
-    fn is_one_shard(&self, mut slots: impl Iterator<Item = u16>) -> bool {
-        slots
-            .next()
-            .is_some_and(|first| slots.all(|slot| slot / 8192 == first / 8192))
-    }
-
-    fn dedicated(&self) -> UnsplittableSet {
-        UnsplittableSet::NONE.with(Unsplittable::Database(2))
-    }
-
-    fn coordinators(&self) -> &[u8] {
-        &[0, 5]
-    }
+fn none() -> UnsplittableSet {
+    UnsplittableSet::NONE
 }
 
 /// The words `a`, `b` and `c` are keys.
@@ -81,13 +77,20 @@ fn request(database: u8, line: &'static str) -> Request {
     Request::of_client(database, work, 7)
 }
 
-/// A slot, `*` and the number of a coordinator, or an error.
-fn routed(request: &impl View, shards: &impl ShardMap, conditions: Conditions) -> String {
-    match route(request, shards, conditions) {
-        Ok(Destination::Shard(slot)) => slot.to_string(),
-        Ok(Destination::Coordinator(number)) => format!("*{number}"),
-        Err(CrossSlot) => "cross".into(),
+/// A slot, or `*` and the number of a coordinator.
+fn shown(destination: Destination) -> String {
+    match destination {
+        Destination::Shard(slot) => slot.to_string(),
+        Destination::Coordinator(number) => format!("*{number}"),
     }
+}
+
+/// Where the store sends a request that it gets with this address.
+fn routed(request: Request, address: Destination, attempt: &Attempt<'_>) -> String {
+    if address != Destination::ACROSS_SLOTS {
+        return shown(address);
+    }
+    shown(route(&BodyView::of(&encoded(request, address)).unwrap(), attempt))
 }
 
 fn encoded(request: Request, destination: Destination) -> ForwardBody {
@@ -96,7 +99,7 @@ fn encoded(request: Request, destination: Destination) -> ForwardBody {
 
 #[test]
 fn a_new_request_goes_to_a_shard_if_one_is_known_to_be_enough() {
-    // The routes for a cluster client, without a map, and with the map.
+    // The address for a cluster client, the address for any other, and the route if database 2 has a dedicated shard.
     for (database, line, expected) in [
         (0, "hset a f 1", "15495 15495 15495"),
         (0, "eval a", "15495 15495 15495"),
@@ -132,63 +135,39 @@ fn a_new_request_goes_to_a_shard_if_one_is_known_to_be_enough() {
         (2, "get a", "0 0 0"),
     ] {
         let request = request(database, line);
+        let dedicated = || none().with(Unsplittable::Database(2));
         let found = [
-            routed(&request, &NoShardMap, Conditions::new(Allowed::OneSlot)),
-            routed(&request, &NoShardMap, Conditions::new(Allowed::Any)),
-            routed(&request, &Shards, Conditions::new(Allowed::Any)),
+            address_for_cluster_client(&request).map_or_else(|CrossSlot| "cross".into(), shown),
+            shown(address(&request, none)),
+            routed(request.clone(), address(&request, dedicated), &ATTEMPT),
         ];
         assert_eq!(found.join(" "), expected, "{line} in database {database}");
-        if found[1] == "*0" {
-            let body = encoded(request, Destination::Coordinator(0));
-            assert_eq!(
-                routed(
-                    &BodyView::of(&body).unwrap(),
-                    &Shards,
-                    Conditions::new(Allowed::Any)
-                ),
-                found[2],
-                "{line}, encoded"
-            );
-        }
     }
 }
 
 #[test]
-fn a_refusal_or_the_order_of_a_connection_overrides_the_keys() {
-    use CoordinatorReason::{Conflict, DatabaseMoved, DiskFull, StoredCode, UndeclaredData};
-    for (allowed, last_refusal, coordinator, expected) in [
-        (Allowed::Any, None, Some(3), "15495"),
-        (Allowed::Coordinator, None, None, "*5"),
-        (Allowed::Coordinator, None, Some(3), "*3"),
-        (Allowed::Any, Some(UndeclaredData), None, "*5"),
-        (Allowed::OneSlot, Some(UndeclaredData), None, "cross"),
-        (Allowed::Any, Some(DatabaseMoved), None, "*5"),
-        (Allowed::Any, Some(DiskFull), None, "*5"),
-        (Allowed::Any, Some(Conflict), Some(3), "*0"),
-        (Allowed::Any, Some(StoredCode), None, "*5"),
+fn the_order_of_a_connection_overrides_the_keys() {
+    for (may_try_shard, required_coordinator, expected) in [
+        (true, Some(3), "7365"),
+        (false, None, "*0"),
+        (false, Some(3), "*3"),
     ] {
-        let conditions = Conditions {
-            allowed,
-            last_refusal,
-            coordinator,
+        let attempt = Attempt {
+            may_try_shard,
+            required_coordinator,
+            ..ATTEMPT
         };
         assert_eq!(
-            routed(&request(0, "eval a"), &Shards, conditions),
-            expected,
-            "{conditions:?}"
+            routed(request(0, "rename c b"), Destination::ACROSS_SLOTS, &attempt),
+            expected
         );
     }
 }
 
 #[test]
 fn a_script_that_its_shard_has_returned_is_not_tried_there_again() {
-    let body = encoded(request(0, "eval a"), Destination::Coordinator(0));
     assert_eq!(
-        routed(
-            &BodyView::of(&body).unwrap(),
-            &Shards,
-            Conditions::new(Allowed::Any)
-        ),
+        routed(request(0, "eval a"), Destination::ACROSS_SLOTS, &ATTEMPT),
         "*5"
     );
 }
@@ -208,7 +187,7 @@ fn a_shard_runs_a_gathered_pipeline_only_without_exactly_once_steps() {
             fingerprint: 1,
         },
     ));
-    // The routes at the connection, and then in the store.
+    // The connection's address, and the store's route.
     for (second, once, expected) in [
         ("incr b", None, ["3300", "3300"]),
         ("incr c", None, ["*0", "3300"]),
@@ -216,8 +195,7 @@ fn a_shard_runs_a_gathered_pipeline_only_without_exactly_once_steps() {
         ("incr b", once, ["*0", "*0"]),
         ("incr c", once, ["*0", "*0"]),
     ] {
-        let destination_of =
-            |request: &Request| route(request, &NoShardMap, Conditions::new(Allowed::Any)).unwrap();
+        let destination_of = |request: &Request| address(request, none);
         let steps = ["incr b", second]
             .map(|line| request(0, line))
             .map(|request| GatheredStep {
@@ -226,15 +204,8 @@ fn a_shard_runs_a_gathered_pipeline_only_without_exactly_once_steps() {
                 once,
             });
         let gathered = Request::gathered(steps.into(), false);
-        let body = encoded(gathered.clone(), destination_of(&gathered));
-        let found = [
-            routed(&gathered, &NoShardMap, Conditions::new(Allowed::Any)),
-            routed(
-                &BodyView::of(&body).unwrap(),
-                &Shards,
-                Conditions::new(Allowed::Any),
-            ),
-        ];
+        let address = destination_of(&gathered);
+        let found = [shown(address), routed(gathered, address, &ATTEMPT)];
         assert_eq!(found, expected, "{second} {once:?}");
     }
 }

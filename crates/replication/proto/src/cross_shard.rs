@@ -77,7 +77,23 @@ pub enum Destination {
     Coordinator(u8),
 }
 
+/// What a node knows when it chooses the [`Destination`] of a request on several slots.
+pub struct Attempt<'a> {
+    /// Whether one known shard has all these slots.
+    pub is_one_shard: &'a dyn Fn(&mut dyn Iterator<Item = u16>) -> bool,
+    /// Whether the request would keep its order at a shard.
+    pub may_try_shard: bool,
+    /// The numbers of the coordinators that can be reached.
+    pub coordinators: &'a [u8],
+    /// The only coordinator that the request may use, if the choice is not free.
+    pub required_coordinator: Option<u8>,
+}
+
 impl Destination {
+    /// Stands for the destination of a request on several slots, until the store chooses it. The first coordinator can run any
+    /// request.
+    pub const ACROSS_SLOTS: Self = Self::Coordinator(0);
+
     /// The slot under which the client's node orders the request. All coordinators share one.
     #[inline]
     #[must_use]

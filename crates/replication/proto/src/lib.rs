@@ -99,7 +99,7 @@ pub use controller_answers::{
     decode_store_rows, decode_stores, encode_losses, encode_moves, encode_operations, encode_plan,
     encode_registered, encode_shards, encode_store_rows, encode_stores,
 };
-pub use cross_shard::{CrossShard, Decide, Destination, Work};
+pub use cross_shard::{Attempt, CrossShard, Decide, Destination, Work};
 pub use disk::{DiskReport, DiskState};
 pub use double::double;
 pub use feature::{CLUSTER_VERSION_FIRST, CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Feature};

@@ -5,7 +5,7 @@
 use quorate_model_common::{Space, Spaces, Txn};
 use quorate_proto::addressing::{address_of_op, address_of_query, several_slots_of, several_slots_of_query};
 use quorate_proto::{
-    Answer, CommandError, CoordinatorReason, CrossShard, Destination, ForwardBody, Op, Query, Run,
+    Answer, Attempt, CommandError, CoordinatorReason, CrossShard, Destination, ForwardBody, Op, Query, Run,
     Unsplittable, UnsplittableSet,
 };
 use quorate_raft::Index;
@@ -145,18 +145,6 @@ pub fn moved_address_of_op(
 fn moved_slot(shard: &Descriptor, mut slots: impl Iterator<Item = u16>) -> Option<Address> {
     let moved = slots.find(|slot| !shard.has_slot(*slot));
     moved.map(Address::from_slot)
-}
-
-/// What a worker knows when it sends a request that its connection has addressed to the coordinators.
-pub struct Attempt<'a> {
-    /// Whether one known shard has all these slots.
-    pub is_one_shard: &'a dyn Fn(&mut dyn Iterator<Item = u16>) -> bool,
-    /// Whether the request would keep its order at a shard.
-    pub may_try_shard: bool,
-    /// The numbers of the coordinators that can be reached.
-    pub coordinators: &'a [u8],
-    /// The only coordinator that the request may use, if the choice is not free.
-    pub required_coordinator: Option<u8>,
 }
 
 /// Why a request cannot go to a dedicated shard as it is.

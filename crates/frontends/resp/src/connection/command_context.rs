@@ -219,10 +219,10 @@ impl CommandContext<'_> {
         self.session.submit_in(&mut self.driver, database, work, shape)
     }
 
-    /// Builds and routes a request without sending it. Fails with CROSSSLOT.
-    pub(crate) fn route(&self, database: u8, work: Work) -> Result<(Destination, Request), Failure> {
+    /// Builds and addresses a request without sending it. Fails with CROSSSLOT.
+    pub(crate) fn address(&self, database: u8, work: Work) -> Result<(Destination, Request), Failure> {
         let request = self.session.request(&self.driver, database, work);
-        Ok((self.session.route(&self.driver, &request)?, request))
+        Ok((self.session.destination_of(&self.driver, &request)?, request))
     }
 
     /// Sends the compact form of a command that reads its first key.

@@ -1,6 +1,6 @@
 //! A request before the session (a connection's state) has given it an id, a timeout and a routing mode.
 
-use quorate_model_redis::request::router::{self, Allowed, Conditions};
+use quorate_model_redis::request::router;
 use quorate_model_redis::request::{Request, wire};
 use quorate_proto::{ForwardBody, Op, Query};
 use quorate_storage::ShardId;
@@ -49,10 +49,9 @@ impl Part {
         }
     }
 
-    /// Routes and encodes a request that the node makes on its own for the connection `stream`, whatever the client's mode.
+    /// Addresses and encodes a request that the node makes on its own for the connection `stream`, whatever the client's mode.
     pub(crate) fn routed(request: Request, node: &NodeView, stream: u64) -> Self {
-        let conditions = Conditions::new(Allowed::Any);
-        let destination = router::route(&request, node, conditions).expect("any destination is allowed");
+        let destination = router::address(&request, || node.dedicated());
         let (body, _) = wire::encode(request, destination, stream);
         Self::to_slot(destination.slot(), body)
     }

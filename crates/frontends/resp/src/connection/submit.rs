@@ -1,4 +1,4 @@
-//! The way of a command that makes one request on keys: it is built, routed, and sent unless it has to wait.
+//! The way of a command that makes one request on keys: it is built, addressed, and sent unless it has to wait.
 //!
 //! A request that must follow an earlier one of the connection stays typed in the `pipeline`, which may gather it with others.
 //! A compact operation such as GET or SET names its slot, and becomes a typed request only if it has to wait.
@@ -6,7 +6,7 @@
 //! Codes such as O8 name rules in `docs/internals/rules.md`.
 
 use quorate_model_redis::commands::Form;
-use quorate_model_redis::request::router::{self, Allowed, Conditions};
+use quorate_model_redis::request::router;
 use quorate_model_redis::request::{Access, Request, Scope, View, Work};
 use quorate_model_redis::slot_of;
 use quorate_proto::{Destination, Feature, ForwardBody, Op, Query};
@@ -37,7 +37,7 @@ impl ClientSession {
         shape: Shape,
     ) -> Handled {
         let request = self.request(ctx, database, work);
-        let destination = self.route(ctx, &request)?;
+        let destination = self.destination_of(ctx, &request)?;
         if destination.is_coordinator() && database > 0 && request.scripts().any(|call| call.source.is_none())
         {
             return Err(TEXT_NEEDED);
@@ -130,16 +130,17 @@ impl ClientSession {
         }
     }
 
-    /// The destination of a new request, or CROSSSLOT.
+    /// The slot of a new request, if it has only one. Otherwise the store will route it, or it gets CROSSSLOT.
     #[inline]
-    pub(crate) fn route(&self, ctx: &ClientContext<'_>, request: &Request) -> Result<Destination, Failure> {
-        let allowed = if self.client.routing.allows_cross_shard() {
-            Allowed::Any
-        } else {
-            Allowed::OneSlot
-        };
-        router::route(request, ctx.node, Conditions::new(allowed))
-            .map_err(|_| Failure::cross_slot(self.client.routing.mode))
+    pub(crate) fn destination_of(
+        &self,
+        ctx: &ClientContext<'_>,
+        request: &Request,
+    ) -> Result<Destination, Failure> {
+        if self.client.routing.allows_cross_shard() {
+            return Ok(router::address(request, || ctx.node.dedicated()));
+        }
+        router::address_for_cluster_client(request).map_err(|_| Failure::cross_slot(self.client.routing.mode))
     }
 
     /// A pseudo-random number that differs for each command.

@@ -1,7 +1,7 @@
 //! Keeps a connection's cross-shard requests in order, wherever the router sends each of them.
 //!
-//! Connections know slots, but not shards, so they address every command on several slots to the coordinators, and all these
-//! share an ordering queue. Before each attempt the router chooses a coordinator (C20), or a shard that has all the keys (C15).
+//! A connection does not route a command on several slots. It leaves all these in one ordering queue. Here, before each attempt,
+//! the router chooses a coordinator (C20), or a shard that has all the keys (C15).
 //! The queue limits that choice in two ways:
 //!
 //! - A coordinator keeps the order of the requests that it gets, so all that are in flight must be at the same one.
@@ -11,13 +11,12 @@
 //!
 //! Codes such as C15 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{COORDINATOR_SLOT, Destination};
+use quorate_proto::{Attempt, COORDINATOR_SLOT, Destination};
 
 use super::coordinators::Coordinators;
 use super::{OrderingQueue, OrderingQueues};
 use crate::api::Target;
 use crate::host::Host;
-use crate::model::slot_model::Attempt;
 use crate::pending::routed::{OrderingQueueKey, Routed};
 use crate::shards::Shards;
 

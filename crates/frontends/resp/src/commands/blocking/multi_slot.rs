@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quorate_model_redis::request::router::{Allowed, Conditions};
 use quorate_model_redis::request::wire::BodyView;
 use quorate_model_redis::request::{router, wire};
 use quorate_model_redis::{slot_of, waits};
@@ -70,10 +69,8 @@ impl MultiSlotWait {
                     .collect()
             }
             _ => {
-                let conditions = Conditions::new(Allowed::Any);
-                let routed =
-                    BodyView::of(&request.body).map(|command| router::route(&command, node, conditions));
-                if let Some(Ok(destination)) = routed {
+                let address = |command| router::address(&command, || node.dedicated());
+                if let Some(destination) = BodyView::of(&request.body).map(address) {
                     wire::readdress(&mut request.body, destination, stream);
                     request.target = Target::Slot(destination.slot());
                 }

@@ -6,7 +6,6 @@
 
 use bytes::Bytes;
 use quorate_model_redis::commands::databases_of;
-use quorate_model_redis::request::router::ShardMap;
 use quorate_model_redis::request::{Access, Internal, Request, SHARED_DATABASE, Step, Work};
 use quorate_model_redis::{DATABASES, dedicated};
 use quorate_proto::{ForwardBody, Query, Unsplittable, UnsplittableSet};
@@ -28,10 +27,9 @@ impl NodeView {
             .take_while(|route| route.span.key_space().is_none());
         unsplittables.filter_map(|route| Some((route.span.database()?, route)))
     }
-}
 
-impl ShardMap for NodeView {
-    fn dedicated(&self) -> UnsplittableSet {
+    /// The same, as a set.
+    pub(crate) fn dedicated(&self) -> UnsplittableSet {
         self.dedicated_databases()
             .map(|(database, _)| Unsplittable::Database(database))
             .fold(UnsplittableSet::NONE, UnsplittableSet::with)

@@ -149,7 +149,7 @@ pub(crate) fn send_whole(ctx: &mut CommandContext<'_>, spec: &CommandSpec, args:
     let Some(timeout_ms) = blocks.then(|| Blocked::timeout_ms(words)).flatten() else {
         return ctx.submit_in(database, Work::Single(step), Shape::Plain);
     };
-    let (destination, request) = ctx.route(database, Work::Single(step))?;
+    let (destination, request) = ctx.address(database, Work::Single(step))?;
     let run = wire::encode_commands(request, destination);
     let slot = (!destination.is_coordinator()).then(|| destination.slot());
     blocking::keys::block(ctx, args, run, slot, timeout_ms)

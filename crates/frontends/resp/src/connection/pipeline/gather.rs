@@ -12,7 +12,7 @@
 
 use bytes::Bytes;
 use quorate_model_redis::cross_shard::only_write;
-use quorate_model_redis::request::router::{self, Allowed, Conditions, NoShardMap};
+use quorate_model_redis::request::router;
 use quorate_model_redis::request::{GatheredStep, Request, Step, StepView, View, Work};
 use quorate_model_redis::scripts::gathered::{self, Replies};
 use quorate_model_redis::sessions::fingerprint;
@@ -191,9 +191,7 @@ impl Pipeline {
         let gathered = steps.iter().map(|step| step.to_step()).collect();
         let request = Request::gathered(gathered, self.rules.is_tracking);
         // The plan has left out the steps that would need a coordinator which the connection may not use.
-        let conditions = Conditions::new(Allowed::Any);
-        let destination =
-            router::route(&request, &NoShardMap, conditions).expect("any destination is allowed");
+        let destination = router::address(&request, || quorate_proto::UnsplittableSet::NONE);
         let envelope = Envelope {
             stream: steps[0].envelope.stream & !ClientRequest::ACROSS_SLOTS,
             session: None,

@@ -1,7 +1,6 @@
 //! A request while the pipeline holds it back, or keeps it for another attempt.
 
 use quorate_model_redis::request::Request;
-use quorate_model_redis::request::router::{self, Allowed, Conditions, NoShardMap};
 use quorate_proto::{CoordinatorReason, Destination, ForwardBody, Op};
 use quorate_store::{ClientRequest, Refusal};
 
@@ -69,18 +68,13 @@ impl Held {
         matches!(part.body, ForwardBody::Write(Op::Settle { .. } | Op::SettleAt(_)))
     }
 
-    /// Routes a request again that its shard has returned, or would return. Its footprint must say that it may leave its slot.
+    /// Readdresses a request that its shard has returned, or would return. Its footprint must say that it may leave its slot.
     pub(super) fn reroute(&mut self, reason: CoordinatorReason) {
         let Payload::Typed(request, destination) = &mut self.payload else {
             unreachable!("{:?} cannot leave its slot", self.payload)
         };
         request.last_refusal = Some(reason);
-        let conditions = Conditions {
-            last_refusal: Some(reason),
-            ..Conditions::new(Allowed::Any)
-        };
-        *destination = router::route(request, &NoShardMap, conditions)
-            .expect("the store returns only what a coordinator can run");
+        *destination = Destination::ACROSS_SLOTS;
         self.footprint = Footprint::of(request, *destination, true);
     }
 
