@@ -93,7 +93,7 @@ impl Sequencer {
         loop {
             if let Some(read) = self.queue.next_read() {
                 if !self.read_yields(&read) {
-                    return Some(Released::Read(read));
+                    return Some(Released::read(read));
                 }
                 self.set_aside(Waiting::Read(read));
             } else if self.queue.running.is_none()

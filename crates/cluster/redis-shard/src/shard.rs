@@ -204,6 +204,8 @@ impl ShardModel for Redis {
                 counters.requests_parked += counts.waited;
             }
             ShardEvent::Interrupted(cause) => sequencer.interrupt(cause),
+            // This model releases no requests of its own.
+            ShardEvent::Answered(..) => {}
             ShardEvent::HandOver(to) => sequencer.hand_over_watches(io, shard, to),
             ShardEvent::Inherited { index, parts, now_us } => {
                 let intact = parts
@@ -259,6 +261,7 @@ impl ShardModel for Redis {
 
     fn release(
         &mut self,
+        _: &mut dyn Io,
         shard: &ShardState<'_>,
         may_split: bool,
         output: &mut ShardOutput,

@@ -48,7 +48,8 @@ pub(crate) fn request_split(
                 // delivered (E12).
                 Ok(split)
                     if shards[replica_index].pending().may_have_locks
-                        || host.model_status.awaits_deliveries && !shards[replica_index].has_leaders() =>
+                        || host.model_status.awaits_deliveries
+                            && shards[replica_index].descriptor().span.key_space().is_none() =>
                 {
                     shards[replica_index].take_or_queue_write(
                         host,

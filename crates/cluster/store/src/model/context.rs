@@ -14,6 +14,7 @@ use super::backup_views::{Opener, Place};
 use super::services::Services;
 use super::verdicts::Served;
 use crate::pending::waiters::PendingRead;
+use crate::pending::waiting::Interruption;
 use crate::records::descriptor::{Applied, Descriptor};
 use crate::time::Times;
 
@@ -48,6 +49,12 @@ impl ShardState<'_> {
     #[must_use]
     pub fn takes_requests(&self) -> bool {
         self.serves() && self.raft.transferring_to().is_none() && self.descriptor.frozen().is_none()
+    }
+
+    /// The interruption for requests that need the leader, with the store that leads if it is another one.
+    pub(crate) fn not_leader(&self) -> Interruption {
+        let other = self.raft.leader().filter(|_| self.raft.role() != Role::Leader);
+        Interruption::LostLeadership(other.and_then(|leader| self.descriptor.store_of(leader)))
     }
 
     /// The index that the last write taken so far has, or will have. Later writes of this iteration may share it.

@@ -7,7 +7,6 @@ use quorate_storage::engine::{EngineError, View};
 
 use super::data_model::KeyRanges;
 use super::garbage::Garbage;
-use super::leader::Leader;
 use super::reading::Found;
 use super::shard_model::ShardModel;
 use crate::records::descriptor::{Applied, Descriptor};
@@ -23,11 +22,6 @@ use crate::records::descriptor::{Applied, Descriptor};
 pub trait Model: Sync {
     /// Makes the state for a replica that has applied its log up to `applied`, or for a job that works on a copy of one.
     fn open(&'static self, of: &Descriptor, applied: Applied) -> Box<dyn ShardModel>;
-
-    /// See [`DataModel::lead`](crate::models::DataModel::lead). Only the shards of ordered key spaces are asked.
-    fn lead(&self) -> Option<Box<dyn Leader>> {
-        None
-    }
 
     /// See [`DataModel::owns_borders`](crate::models::DataModel::owns_borders).
     fn owns_borders(&self) -> bool {

@@ -1,12 +1,11 @@
 //! [`Leader`]: what a model keeps in memory at a shard's leader.
-//!
-//! Codes such as R10 name rules in `docs/internals/rules.md`.
 
 use quorate_model_common::metrics::Counters;
 use quorate_proto::{Call, Op, OpaqueCall, Query};
 use quorate_raft::Index;
 use quorate_request::Span;
 
+use super::verdicts::Awaits;
 use crate::api::{ClientOutcome, OwnRequest};
 use crate::pending::waiters::{PendingRead, QueuedWrite};
 use crate::pending::waiting::Waiting;
@@ -88,17 +87,6 @@ pub enum LeaderAction {
 pub struct Request {
     pub(crate) waiting: Waiting,
     pub(crate) awaits: Awaits,
-}
-
-/// The writes that a read waits for.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Awaits {
-    /// Only the writes of earlier terms (R10).
-    EarlierTerms,
-    /// The committed writes, as for any linearizable read.
-    Committed,
-    /// All proposed writes, even if they are not committed yet.
-    All,
 }
 
 impl Request {

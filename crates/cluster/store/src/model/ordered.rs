@@ -9,32 +9,38 @@ use quorate_model_common::layout::{
 };
 use quorate_model_common::{Budgeted, Exported, Space, Spaces, Txn, panics};
 use quorate_proto::{Answer, Command, Op, Outcome, Query};
+use quorate_raft::Term;
 use quorate_request::{Address, Span};
 use quorate_storage::engine::{EngineError, View};
 use siphasher::sip::SipHasher13;
 
 use super::backup_views::Place;
-use super::context::Context;
+use super::context::{Context, ShardState};
 use super::data_model::{DataModel, KeyRanges, ReadAnswer, ShardData};
 use super::execution::Execution;
 use super::garbage::Garbage;
+use super::io::Io;
 use super::key_space_model::Model;
-use super::leader::Leader;
+use super::leader::LeaderEvent;
+use super::leading::Leading;
 use super::reading::{Found, Reading};
+use super::shard_events::{Condition, Interception, Occasion, Pending, ShardEvent, ShardOutput, Tick};
 use super::shard_model::ShardModel;
-use super::verdicts::Served;
+use super::verdicts::{Released, Served};
 use super::working_shard::WorkingShard;
+use crate::pending::held::Held;
 use crate::pending::jobs::JobKind;
 use crate::pending::waiters::PendingRead;
+use crate::pending::waiting::Timeouts;
 use crate::records::descriptor::{Applied, Descriptor};
+use crate::time::Times;
 
 impl<T: DataModel> Model for T {
     fn open(&'static self, _: &Descriptor, _: Applied) -> Box<dyn ShardModel> {
-        Box::new(OrderedShard(self))
-    }
-
-    fn lead(&self) -> Option<Box<dyn Leader>> {
-        DataModel::lead(self)
+        Box::new(OrderedShard {
+            model: self,
+            leading: Leading::new(self),
+        })
     }
 
     fn owns_borders(&self) -> bool {
@@ -129,12 +135,15 @@ impl<T: DataModel> Model for T {
     }
 }
 
-/// A replica of an ordered shard keeps nothing in memory. Its leader's state is in `leading`.
-struct OrderedShard(&'static dyn DataModel);
+/// A replica of an ordered shard. It keeps something in memory only while it leads.
+struct OrderedShard {
+    model: &'static dyn DataModel,
+    leading: Leading,
+}
 
 impl ShardModel for OrderedShard {
     fn data_model(&self) -> Option<&'static dyn DataModel> {
-        Some(self.0)
+        Some(self.model)
     }
 
     fn execute(
@@ -146,7 +155,7 @@ impl ShardModel for OrderedShard {
         let (of, stamp_ms) = (shard.descriptor(), shard.applied.stamp_ms);
         let outcome = execution.once(stamp_ms, command, |execution| {
             match (command.op.call(), &command.op) {
-                (Some(call), _) => self.0.apply(&mut execution.txn, data_of(of), stamp_ms, call),
+                (Some(call), _) => self.model.apply(&mut execution.txn, data_of(of), stamp_ms, call),
                 (None, Op::SettleAt(_)) => Ok(Answer::NeverRuns),
                 // Writes on hash slots have an address that this shard lacks, and do not get here.
                 (None, _) => Ok(Answer::Ok),
@@ -161,7 +170,7 @@ impl ShardModel for OrderedShard {
         view: &Budgeted<'_>,
         pending: &PendingRead,
     ) -> Result<Served, EngineError> {
-        let (model, of, applied) = (self.0, context.shard.descriptor, *context.shard.applied);
+        let (model, of, applied) = (self.model, context.shard.descriptor, *context.shard.applied);
         if let Query::RawBackup { start, step } = &pending.query {
             let space = of.space;
             let first = Place::new(context.times.wall_ms, Bytes::new(), move |view, span, cursor| {
@@ -179,6 +188,69 @@ impl ShardModel for OrderedShard {
             }
             found => Ok(context.services.served(found?, pending.bytes_max)),
         }
+    }
+
+    // Splits and merges are the store's business.
+    fn intercepts_write(&self, _: Term, op: &Op) -> bool {
+        !matches!(op, Op::Split(_) | Op::Merge(_))
+    }
+
+    fn intercepts_read(&mut self, _: &ShardState<'_>, _: &Query, _: bool) -> Interception {
+        Interception::Required
+    }
+
+    fn on(&mut self, io: &mut dyn Io, shard: &ShardState<'_>, event: ShardEvent) -> ShardOutput {
+        self.leading.on(io, shard, event)
+    }
+
+    fn work(
+        &mut self,
+        io: &mut dyn Io,
+        shard: &ShardState<'_>,
+        times: Times,
+        occasion: Occasion,
+    ) -> Result<ShardOutput, EngineError> {
+        let Occasion::Tick(Tick { steady_ms, .. }) = occasion else {
+            return Ok(ShardOutput::default());
+        };
+        let mono_us = times.mono_us;
+        Ok(self
+            .leading
+            .tell(io, shard, LeaderEvent::Tick { steady_ms, mono_us }))
+    }
+
+    fn release(
+        &mut self,
+        io: &mut dyn Io,
+        shard: &ShardState<'_>,
+        _: bool,
+        output: &mut ShardOutput,
+    ) -> Option<Released> {
+        self.leading.release(io, shard, output)
+    }
+
+    fn pending(&self, _: Term) -> Pending {
+        Pending {
+            may_release: self.leading.may_release(),
+            ..Pending::default()
+        }
+    }
+
+    fn condition(&self, _: &ShardState<'_>) -> Condition {
+        Condition {
+            is_busy: self.leading.is_busy(),
+            ..Condition::default()
+        }
+    }
+
+    fn held(&self, _: &ShardState<'_>, _: Timeouts) -> Held {
+        let mut held = Held::default();
+        held.add_rows_ahead(self.leading.rows());
+        held
+    }
+
+    fn next_work_ms(&self, shard: &ShardState<'_>) -> Option<u64> {
+        self.leading.next_work_ms(shard.raft.term())
     }
 }
 

@@ -6,6 +6,7 @@ use quorate_proto::{Op, Outcome, Unsplittable};
 use quorate_raft::Index;
 use quorate_storage::StoreId;
 
+use crate::api::ClientOutcome;
 use crate::opaque::Opaque;
 use crate::pending::waiters::{NewWrite, PendingRead, Waiter};
 use crate::pending::waiting::{Interruption, Timeouts, Waiting};
@@ -25,6 +26,8 @@ pub enum ShardEvent {
     Timeouts(Times, Timeouts),
     /// The kept requests cannot go on waiting. After a split, that is true only of those that wait for a key to change.
     Interrupted(Interruption),
+    /// The [request](super::Released::Ask) with this number has ended.
+    Answered(u64, Box<ClientOutcome>),
     /// This store may be about to lead the shard's keys.
     HandOver(StoreId),
     /// The shard is new, and begins at `index` with what the models of its predecessors have left it.

@@ -198,6 +198,7 @@ pub trait ShardModel: Any + Send {
     /// merge must wait, with all requests after it, unless `may_split` is set.
     fn release(
         &mut self,
+        _io: &mut dyn Io,
         _shard: &ShardState<'_>,
         _may_split: bool,
         _output: &mut ShardOutput,

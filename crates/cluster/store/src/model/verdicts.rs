@@ -1,4 +1,6 @@
 //! The results that a data model returns to the store, which say what the store must do next.
+//!
+//! Codes such as R10 name rules in `docs/internals/rules.md`.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -9,6 +11,7 @@ use quorate_proto::{Answer, CommandError, Op, Outcome};
 use quorate_raft::Index;
 
 use super::reading::Reading;
+use crate::api::OwnRequest;
 use crate::pending::jobs::JobKind;
 use crate::pending::waiters::{PendingRead, QueuedWrite};
 
@@ -58,8 +61,8 @@ impl Served {
 
 /// What a model lets go next.
 pub enum Released {
-    /// A read, which sees all writes that have gone on before it unless its wait was optional.
-    Read(PendingRead),
+    /// A read, and the writes that it must see.
+    Read(PendingRead, Awaits),
     /// A write.
     Write(QueuedWrite),
     /// A write that must be proposed before anything else is released, because the rest depends on whether Raft takes it.
@@ -71,6 +74,33 @@ pub enum Released {
     OnceLogged,
     /// The next write [is incomplete](QueuedWrite::is_incomplete). The store tells the worker's model, and then asks again.
     OnceComplete,
+    /// A request of the model's own. Its outcome comes as [`ShardEvent::Answered`](super::ShardEvent::Answered), unless the
+    /// term ends first.
+    Ask(OwnRequest),
+}
+
+impl Released {
+    /// A read that sees all writes that have gone on before it, unless its wait was optional (R8).
+    #[must_use]
+    pub fn read(read: PendingRead) -> Self {
+        let awaits = if read.is_wait_optional {
+            Awaits::Committed
+        } else {
+            Awaits::All
+        };
+        Self::Read(read, awaits)
+    }
+}
+
+/// The writes that a read waits for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Awaits {
+    /// Only the writes of earlier terms (R10).
+    EarlierTerms,
+    /// The committed writes, as for any linearizable read.
+    Committed,
+    /// All writes that have gone on before it, even if they are not committed yet.
+    All,
 }
 
 /// An entry's data that was encoded on another thread.

@@ -1,15 +1,14 @@
 //! The rules for requests that wait at a shard: when they time out, and what they are told if they cannot go on.
 //!
-//! A request can wait in seven components. Each keeps the order that it needs, but none has rules of its own:
+//! A request can wait in six components. Each keeps the order that it needs, but none has rules of its own:
 //!
 //! | component | the request waits for |
 //! | --- | --- |
 //! | `replica::admission` | its client's turn, and room in the shard's window |
-//! | Redis's sequencer | a script, a locked slot, the pop of an earlier client, or an element to pop |
+//! | the shard's model | in Redis's: a script, a locked key, or an element to pop; in TiKV's: the timestamp of a one-phase commit |
 //! | `quorate_member::Reads` | a quorum to confirm the leader (read index), or an index to be applied |
 //! | `store::read_queue` | a job that reads its rows, or an earlier read of its connection |
 //! | `store::follower_reads` | the leader's read index |
-//! | a model's `Leader` | whatever the model needs, such as the timestamp of a one-phase commit |
 //! | a coordinator | a cross-shard batch |
 //!
 //! Each renews its requests' [deadlines](super::deadline) while its work moves. [`Timeouts`] says when a wait is over, and
@@ -27,7 +26,10 @@ use quorate_proto::{Delay, Outcome, UnknownReason};
 use quorate_storage::{ShardId, StoreId};
 
 use super::deadline::Deadline;
+use super::waiters::NewWrite;
 use super::waiters::{OrderingQueueId, PendingRead, QueuedWrite, Waiter};
+use crate::records::descriptor::Descriptor;
+use quorate_proto::{Op, SessionWrite};
 
 /// How early a request that is not in the log times out. Timeouts are checked once per tick, so this leaves at least one
 /// tick for the answer to reach the client's node.
@@ -202,6 +204,27 @@ impl PendingRead {
 }
 
 impl QueuedWrite {
+    /// A write that arrives at `shard` now, and follows no earlier request of its connection.
+    #[inline]
+    pub(crate) fn new(
+        shard: &Descriptor,
+        op: Op,
+        session: Option<SessionWrite>,
+        write: NewWrite,
+        now_us: u64,
+    ) -> Self {
+        Self {
+            op,
+            session,
+            write,
+            since_us: now_us,
+            yields_since_us: None,
+            in_order: false,
+            version: shard.epoch.version,
+            is_incomplete: false,
+        }
+    }
+
     /// Whether its time is over.
     pub fn has_expired(&self, timeouts: Timeouts) -> bool {
         timeouts.has_expired(self.since_us, self.write.deadline)

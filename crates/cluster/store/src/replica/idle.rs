@@ -10,7 +10,6 @@ use super::lag::Follower;
 use super::stage::Stage;
 use super::steps::is_settled;
 use super::{ActivityMark, Replica};
-use crate::model::Leaders;
 use crate::model::rsm::CONTROLLER;
 
 impl Replica {
@@ -37,8 +36,7 @@ impl Replica {
         let descriptor = &self.descriptor;
         (self.applied.term, self.applied.index) == (self.raft.term(), self.last_taken())
             && descriptor.shard != CONTROLLER
-&& !self.condition().is_busy
-&& self.leaders.as_ref().is_none_or(Leaders::is_idle)
+            && !self.condition().is_busy
             // The first coordinator takes all transactions of a quiet cluster, which would otherwise wake it each time.
             && descriptor.span.coordinator_number() != Some(0)
             && !self.pending().may_have_locks
@@ -96,11 +94,7 @@ impl Replica {
     /// work, or does not know (Z4).
     pub(crate) fn next_work_ms(&mut self) -> Option<u64> {
         let sessions_ms = self.next_session_expiry_ms()?;
-        let model_ms = match &self.leaders {
-            Some(leaders) => leaders.next_work_ms(self.raft.term()),
-            None => self.model.next_work_ms(&self.state()),
-        };
-        Some(model_ms?.min(sessions_ms))
+        Some(self.model.next_work_ms(&self.state())?.min(sessions_ms))
     }
 
     pub(crate) fn fall_asleep(&mut self) {

@@ -25,7 +25,7 @@
 //! | `early_answers` | answers blind writes while such a job waits for the disk |
 //! | `apply` | updates the replica with the result, and decides the outcome of writes |
 //! | `detached` | applies entries to a state that belongs to no Raft group |
-//! | `model_calls`, `leading` | call the model, and end the requests that cannot go on waiting |
+//! | `model_calls` | calls the model, and ends the requests that cannot go on waiting |
 //! | `stage` | whether the replica takes part, and what it waits for if not |
 //! | `overheard` | who leads, while the replica takes no part |
 //! | `transitions` | state changes for creation, snapshots, repair and splits |
@@ -54,7 +54,6 @@ pub(crate) mod execute_ahead;
 pub(crate) mod fetched;
 mod idle;
 mod lag;
-pub(crate) mod leading;
 mod lease;
 pub(crate) mod load;
 mod load_sample;
@@ -82,7 +81,7 @@ pub(crate) mod steps;
 mod transitions;
 mod usage;
 mod window;
-mod writes;
+pub(crate) mod writes;
 
 use std::collections::BTreeMap;
 
@@ -97,7 +96,7 @@ use rustc_hash::FxHashMap;
 use crate::host::Host;
 use crate::model::movable::GivenUp;
 use crate::model::slot_model::UnappliedWrites;
-use crate::model::{Leaders, Models, Outdated, ShardModel};
+use crate::model::{Models, Outdated, ShardModel};
 use crate::outage::Outage;
 use crate::pending::search::Search;
 use crate::pending::waiters::{OrderingQueueId, PendingRead, Waiter};
@@ -227,7 +226,6 @@ pub(crate) struct Replica {
     sessions: SessionTotals,
     models: Models,
     pub(crate) model: Box<dyn ShardModel>,
-    leaders: Option<Leaders>,
     pub(crate) backlog: Backlog,
     session_expiry: SessionExpiry,
     stage: Stage,
@@ -291,7 +289,6 @@ impl Replica {
             progress: LogProgress::default(),
             models,
             model: models.of(&descriptor.span).open(&descriptor, applied),
-            leaders: Leaders::of(models, &descriptor.span),
             backlog: Backlog::default(),
             session_expiry: SessionExpiry::default(),
             raft,
@@ -384,7 +381,6 @@ impl Replica {
                 .models
                 .of(&self.descriptor.span)
                 .open(&self.descriptor, self.applied);
-            self.leaders = Leaders::of(self.models, &self.descriptor.span);
         }
         self.model
             .forget(&self.descriptor, Outdated::Entries(self.applied));

@@ -81,7 +81,7 @@ impl Replica {
     /// See [`ShardModel::release`].
     pub(crate) fn release(&mut self, host: &mut Host, times: Times, may_split: bool) -> Option<Released> {
         let ((model, shard), mut output) = (self.model_and_state(), ShardOutput::default());
-        let released = model.release(&shard, may_split, &mut output);
+        let released = model.release(host, &shard, may_split, &mut output);
         self.take_output(host, times, output);
         released
     }
@@ -128,16 +128,7 @@ impl Replica {
         if !self.intercepts_write(&op) {
             return self.take_write(host, times, op, session, write);
         }
-        let queued = QueuedWrite {
-            op,
-            session,
-            write,
-            since_us: times.mono_us,
-            yields_since_us: None,
-            in_order: false,
-            version: self.descriptor.epoch.version,
-            is_incomplete: false,
-        };
+        let queued = QueuedWrite::new(&self.descriptor, op, session, write, times.mono_us);
         self.enqueue(host, Waiting::Write(queued));
     }
 
@@ -186,7 +177,6 @@ impl Replica {
     /// entry that they wait for may never be committed.
     pub(crate) fn interrupt(&mut self, host: &mut Host, cause: Interruption) {
         self.tell_model(host, ShardEvent::Interrupted(cause));
-        self.interrupt_kept(host, cause);
         for read in self.raft.reads_mut().take_all() {
             host.interrupt(Waiting::Read(read), cause);
         }

@@ -24,7 +24,38 @@ use crate::pending::waiters::{NewWrite, QueuedWrite, Waiter};
 use crate::pending::waiting::{Interruption, Progress};
 use crate::time::Times;
 
+/// What keeps a write that was admitted from going straight into the log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum WriteObstacle {
+    /// It needs space, and the shard has none (H1).
+    DiskFull,
+    /// It is a flush, and a split or a merge is under way.
+    SpanChanges,
+    /// The shard's model makes it wait: for a lock, for example, or behind a script.
+    Model,
+}
+
 impl Replica {
+    /// What is in the way of a write. Every path from a client to the log asks this, so a new rule for writes belongs here.
+    #[inline(always)]
+    pub(crate) fn obstacle(&self, host: &Host, op: &Op) -> Option<WriteObstacle> {
+        if host.health.may_lack_space() && self.is_out_of_space(host, op) {
+            Some(WriteObstacle::DiskFull)
+        } else if matches!(op, Op::Flush) && self.is_changing_span() {
+            Some(WriteObstacle::SpanChanges)
+        } else {
+            self.intercepts_write(op).then_some(WriteObstacle::Model)
+        }
+    }
+
+    /// Advances the shard's time for a write that is taken now. Returns it, and how far the wall clock is behind it: deadlines go
+    /// by the wall clock, because a wrong clock may have driven the shard's time ahead.
+    #[inline(always)]
+    fn stamp(&mut self, times: Times) -> (u64, Option<u64>) {
+        self.writes.stamp_ms = self.next_stamp_ms(times);
+        (self.writes.stamp_ms, Some(self.writes.stamp_ms - times.wall_ms))
+    }
+
     /// The shard's time for the next entry. It never goes back, whatever the wall clock does (T1).
     pub(crate) fn next_stamp_ms(&self, times: Times) -> u64 {
         times.wall_ms.max(self.writes.stamp_ms).max(self.applied.stamp_ms)
@@ -98,12 +129,10 @@ impl Replica {
         // The store's own writes are alone, so that it knows their indexes in advance. A long one would delay the others.
         let may_share = !is_own && !write.cost.is_long();
         let weight = properties::weight_in_shared_entry(&op).filter(|_| may_share);
-        let stamp_ms = self.next_stamp_ms(times);
-        self.writes.stamp_ms = stamp_ms;
+        let (stamp_ms, behind_ms) = self.stamp(times);
         let mut command = Command::new(stamp_ms, session, Op::Noop);
-        // Deadlines go by the wall clock, not by the shard's time, which a wrong clock may have driven ahead.
-        command.behind_ms = Some(stamp_ms - times.wall_ms);
-        let entries_before = self.writes.new.make_room((stamp_ms, command.behind_ms), weight);
+        command.behind_ms = behind_ms;
+        let entries_before = self.writes.new.make_room((stamp_ms, behind_ms), weight);
         // The model sees the log up to the entry before the write's.
         let (model, mut shard) = self.model_and_state();
         shard.unproposed = entries_before;
@@ -164,12 +193,8 @@ impl Replica {
         ticket: Ticket,
         deadline: Deadline,
     ) {
-        let stamp_ms = self.next_stamp_ms(times);
-        self.writes.stamp_ms = stamp_ms;
-        let entries_before = self
-            .writes
-            .new
-            .make_room((stamp_ms, Some(stamp_ms - times.wall_ms)), Some(1));
+        let stamp = self.stamp(times);
+        let entries_before = self.writes.new.make_room(stamp, Some(1));
         blind.expiry = (blind.expiry).map(|expiry| Expiry::At(expiry.absolute_ms(times.wall_ms)));
         let index = Index(self.raft.last_index().0 + entries_before as u64).next();
         self.model
@@ -191,10 +216,9 @@ impl Replica {
         mut queued: QueuedWrite,
         entry: Encoded,
     ) {
-        if entry.stamp_ms != self.next_stamp_ms(times) {
+        if entry.stamp_ms != self.stamp(times).0 {
             return self.take_write(host, times, queued.op, queued.session, queued.write);
         }
-        self.writes.stamp_ms = entry.stamp_ms;
         self.price(host, &queued.op, &mut queued.write);
         (self.load).sample_write(|| Extent::of_op(host.models, &self.descriptor.span, &queued.op));
         let (model, shard) = self.model_and_state();

@@ -97,7 +97,6 @@ impl Store {
         let shard = replica.descriptor().shard;
         let mut held = replica.model.held(&replica.state(), self.host.timeouts(times));
         self.worker_model.add_held(shard, &mut held);
-        held.add_rows_ahead(replica.kept_rows());
         replica.admission.held = held;
     }
 

@@ -67,14 +67,11 @@ impl Store {
         answer
     }
 
-    /// Whether nothing keeps the leader at `replica_index` from putting a write into its log now.
+    /// Whether the leader at `replica_index` has room for any client's write, and nothing is in the way of this one.
     #[inline(always)]
     fn may_write(&self, replica_index: usize, op: &Op) -> bool {
         let replica = &self.shards[replica_index];
-        let must_wait = self.host.health.may_lack_space()
-            || replica.intercepts_write(op)
-            || !replica.admits_all(&self.host);
-        !must_wait
+        replica.admits_all(&self.host) && replica.obstacle(&self.host, op).is_none()
     }
 
     /// Whether the write is small, and so has no key that is too long, and its model admits it at once.
@@ -161,14 +158,9 @@ impl Store {
         write.request = Some(Box::new(Routed::again(ticket, body, write.deadline)));
         let replica = &mut self.shards[replica_index];
         let queued = QueuedWrite {
-            op,
-            session: None,
-            write,
-            since_us: times.mono_us,
-            yields_since_us: None,
             in_order: true,
-            version: replica.descriptor().epoch.version,
             is_incomplete: true,
+            ..QueuedWrite::new(replica.descriptor(), op, None, write, times.mono_us)
         };
         replica.enqueue(&mut self.host, Waiting::Write(queued));
     }

@@ -25,6 +25,7 @@ use crate::pending::routed::AnswerLimit;
 use crate::pending::waiters::{ForLeader, NewWrite, OrderingQueueId, PendingRead, QueuedWrite};
 use crate::pending::waiting::Waiting;
 use crate::replica::reads::Follows;
+use crate::replica::writes::WriteObstacle;
 use crate::time::Times;
 
 impl Store {
@@ -198,9 +199,6 @@ impl Store {
                     replica.enqueue(&mut self.host, Waiting::Read(read));
                     return Ok(());
                 }
-                if replica.has_leaders() {
-                    return self.lead_by_model(times, replica_index, Waiting::Read(read));
-                }
                 self.lead_read(times, replica_index, self.followed_by(&read), read)
             }
         }
@@ -247,10 +245,10 @@ impl Store {
         }
         // Earlier writes of the connection may yet be returned: if they are queued, if they follow a split or merge, or if a
         // leadership transfer begins before they are proposed. An answer now would overtake them.
-        let must_wait = in_order
+        let would_overtake = in_order
             && (replica.has_unproposed() || replica.is_changing_span() || replica.intercepts_write(&op))
             && !replica.lacks_space(host);
-        if let Some(identity) = session.as_ref().filter(|_| !is_each && !must_wait)
+        if let Some(identity) = session.as_ref().filter(|_| !is_each && !would_overtake)
             && let Some(outcome) = replica.known_outcome(&*host.engine, times, identity, &op)?
         {
             // A replica that was elected in this turn (event-loop iteration) has not yet re-sent the messages that the
@@ -277,32 +275,28 @@ impl Store {
                 return Ok(());
             }
         }
-        if replica.is_out_of_space(host, &op) {
-            host.answer(write.waiter, Outcome::DiskFull);
-            return Ok(());
-        }
-        if op == Op::Flush && replica.is_changing_span() {
-            self.refuse_flush(write);
-            return Ok(());
-        }
-        let mut queued = QueuedWrite {
-            op,
-            session,
-            write,
-            since_us: times.mono_us,
-            yields_since_us: None,
-            in_order,
-            version: replica.descriptor().epoch.version,
-            is_incomplete: false,
+        let must_wait = match replica.obstacle(host, &op) {
+            None => false,
+            Some(WriteObstacle::Model) => true,
+            Some(WriteObstacle::DiskFull) => {
+                host.answer(write.waiter, Outcome::DiskFull);
+                return Ok(());
+            }
+            Some(WriteObstacle::SpanChanges) => {
+                self.refuse_flush(write);
+                return Ok(());
+            }
         };
-        if replica.has_leaders() {
-            return self.lead_by_model(times, replica_index, Waiting::Write(queued));
-        }
-        queued.is_incomplete = !self.worker_model.complete(host, &mut queued.op);
-        if queued.is_incomplete || replica.intercepts_write(&queued.op) {
+        let is_incomplete = !self.worker_model.complete(host, &mut op);
+        if must_wait || is_incomplete {
+            let queued = QueuedWrite {
+                in_order,
+                is_incomplete,
+                ..QueuedWrite::new(replica.descriptor(), op, session, write, times.mono_us)
+            };
             replica.enqueue(host, Waiting::Write(queued));
         } else {
-            replica.take_write(host, times, queued.op, session, queued.write);
+            replica.take_write(host, times, op, session, write);
         }
         Ok(())
     }

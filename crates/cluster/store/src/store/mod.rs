@@ -421,7 +421,7 @@ impl Store {
                 }
 
                 Requester::Prerequisites => self.requests.prerequisite_fetched(shards, reply.0, &reply.1),
-                Requester::Models => self.model_request_ended(times, reply.0, &reply.1)?,
+                Requester::Models => self.model_request_ended(times, reply.0, reply.1)?,
                 Requester::ControllerClient => self.take_controller_answer(times, reply)?,
             }
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_raft::Term;
 use quorate_storage::ShardId;
 
-use crate::api::{ClientRequest, OwnRequest, RequestId, Requester, Target};
+use crate::api::{ClientRequest, OwnRequest, RequestId, Requester};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sender {
@@ -19,8 +19,8 @@ pub(super) enum Sender {
 #[derive(Default)]
 pub(super) struct ModelRequests {
     sent: u64,
-    /// Each with its sender, the sender's number for it, and its target.
-    open: BTreeMap<RequestId, (Sender, u64, Target)>,
+    /// Each with its sender, and the sender's number for it.
+    open: BTreeMap<RequestId, (Sender, u64)>,
 }
 
 impl ModelRequests {
@@ -34,20 +34,12 @@ impl ModelRequests {
         } = request;
         self.sent += 1;
         let id = Requester::Models.id(self.sent);
-        self.open.insert(id, (sender, number, target));
+        self.open.insert(id, (sender, number));
         ClientRequest::own(id, target, body, timeout_ms)
     }
 
     /// The sender of a request that has ended, and its number for it.
     pub(super) fn end(&mut self, id: RequestId) -> Option<(Sender, u64)> {
-        self.open.remove(&id).map(|(sender, number, _)| (sender, number))
-    }
-
-    /// A shard from which the sender awaits an answer.
-    pub(super) fn awaited_by(&self, sender: Sender) -> Option<ShardId> {
-        self.open.values().find_map(|open| match *open {
-            (of, _, Target::Shard(shard)) if of == sender => Some(shard),
-            _ => None,
-        })
+        self.open.remove(&id)
     }
 }

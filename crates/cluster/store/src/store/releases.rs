@@ -5,11 +5,12 @@
 use quorate_proto::Op;
 
 use super::Store;
+use super::model_requests::Sender;
 use super::worker_model::WorkerEvent;
 use crate::error::StoreError;
 use crate::membership::split_checker::propose_split;
-use crate::model::{Occasion, Released};
-use crate::pending::waiters::QueuedWrite;
+use crate::model::{Awaits, Occasion, Released};
+use crate::pending::waiters::{PendingRead, QueuedWrite};
 use crate::replica::execute_ahead::LookAhead;
 use crate::replica::reads::Follows;
 use crate::time::Times;
@@ -31,12 +32,14 @@ impl Store {
             let may_split = self.may_split(replica_index);
             match self.shards[replica_index].release(&mut self.host, times, may_split) {
                 None => return Ok(false),
-                Some(Released::Read(read)) => self.lead_read(
-                    times,
-                    replica_index,
-                    Follows::log_if(!read.is_wait_optional),
-                    read,
-                )?,
+                Some(Released::Read(read, awaits)) => {
+                    self.take_released_read(times, replica_index, read, awaits)?
+                }
+                Some(Released::Ask(request)) => {
+                    let replica = &self.shards[replica_index];
+                    let sender = Sender::Leader(replica.descriptor().shard, replica.raft.term());
+                    self.ask_for_model(times, sender, request)?;
+                }
                 Some(Released::Write(queued)) => self.take_queued(times, replica_index, queued)?,
                 Some(Released::Urgent(queued)) => {
                     self.take_queued(times, replica_index, queued)?;
@@ -88,6 +91,21 @@ impl Store {
             is_out_of_space: replica.lacks_space(&self.host),
         };
         self.tell_worker_model(times, logged)
+    }
+
+    fn take_released_read(
+        &mut self,
+        times: Times,
+        replica_index: usize,
+        read: PendingRead,
+        awaits: Awaits,
+    ) -> Result<(), StoreError> {
+        let left = match awaits {
+            Awaits::EarlierTerms => self.shards[replica_index].take_unaffected_read(&mut self.host, read),
+            Awaits::Committed | Awaits::All => Some(read),
+        };
+        let follows = Follows::log_if(awaits == Awaits::All);
+        left.map_or(Ok(()), |read| self.lead_read(times, replica_index, follows, read))
     }
 
     fn take_queued(

@@ -77,7 +77,6 @@ impl Store {
         let (mut context, queue, _) = self.read_context();
         queue.tick(&mut context, times)?;
         self.saturation_tick(times.mono_us);
-        self.tick_leaders(times, now_ms)?;
         self.tell_worker_model(times, WorkerEvent::Timeouts)?;
         self.finish_handovers(times)?;
 

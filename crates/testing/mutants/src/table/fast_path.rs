@@ -74,8 +74,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "a prepared slot closes",
         file: "crates/cluster/store/src/store/fast_path.rs",
-        original: "|| `replica.intercepts_write(op)`",
-        replacement: "false",
+        original: "&& `replica.obstacle(&self.host, op).is_none()`",
+        replacement: "!replica.lacks_space(&self.host) && *op != Op::Flush",
     },
     Mutant {
         area: "outcomes",

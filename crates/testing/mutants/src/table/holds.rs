@@ -99,9 +99,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "C2: a LockSlots is answered before earlier writes are applied",
         suite: "holds",
         check: "a hold waits for earlier writes",
-        file: "crates/cluster/store/src/store/releases.rs",
-        original: "Follows::log_if(`!read.is_wait_optional`)",
-        replacement: "!read.is_wait_optional && !matches!(read.query, quorate_proto::Query::LockSlots(_))",
+        file: "crates/cluster/store/src/model/verdicts.rs",
+        original: "let awaits = if `read.is_wait_optional` {",
+        replacement: "read.is_wait_optional || matches!(read.query, quorate_proto::Query::LockSlots(_))",
     },
     Mutant {
         area: "transactions over shards",

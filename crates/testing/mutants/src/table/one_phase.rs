@@ -29,8 +29,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "D4: a read that has waited for the timestamp does not wait for the entry",
         suite: "one-phase",
         check: "a snapshot has exactly the commits up to its timestamp",
-        file: "crates/cluster/store/src/store/models.rs",
-        original: "self.go_on(times, replica_index, request.waiting, `Awaits::All`)?",
+        file: "crates/cluster/store/src/model/leading.rs",
+        original: "=> (request.waiting, `Awaits::All`),",
         replacement: "Awaits::Committed",
     },
     Mutant {
@@ -69,9 +69,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "D4: a commit keeps a timestamp from before another replica led",
         suite: "one-phase",
         check: "a snapshot has exactly the commits up to its timestamp",
-        file: "crates/cluster/store/src/replica/leading.rs",
-        original: "take_if(|leading| `Some(leading.term()) != term`)",
-        replacement: "Some(leading.term()) != term && false",
+        file: "crates/cluster/store/src/model/leading.rs",
+        original: "take_if(|tenure| `Some(tenure.term) != term`)",
+        replacement: "Some(tenure.term) != term && false",
     },
     Mutant {
         area: "ordered keys",
@@ -109,16 +109,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
 pub(super) const SECOND_PLACES: &[Mutant] = &[
     Mutant {
         name: "marks-outlive-their-term",
-        file: "crates/cluster/store/src/replica/leading.rs",
-        original: "request in `self.last_leading()`.into_iter().flat_map(Leading::take_back_all)",
-        replacement: "self.last_leading().filter(|_| cause == Interruption::Shutdown)",
-        ..MUTANTS[0]
-    },
-    Mutant {
-        name: "marks-outlive-their-term",
         file: "crates/cluster/store/src/model/leading.rs",
-        original: "if `std::mem::replace(&mut self.led_in, term) != term` {",
-        replacement: "std::mem::replace(&mut self.led_in, term) == Term(0)",
+        original: "let kept = `self.tenure.iter_mut()`.flat_map(",
+        replacement: "self.tenure.iter_mut().filter(|_| cause == Interruption::Shutdown)",
         ..MUTANTS[0]
     },
     Mutant {
