@@ -7,7 +7,7 @@ mod running;
 mod seeds;
 
 use std::hash::{BuildHasher as _, RandomState};
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -64,7 +64,6 @@ struct Shared {
     /// Notified when an attempt to open a session finishes, and when a write finishes.
     sessions_changed: Notify,
     counting: AtomicCounters,
-    has_transactions: AtomicBool,
     /// The origin of the times that are passed to the machine.
     begun: Instant,
 }
@@ -140,7 +139,6 @@ impl Client {
             machine: Mutex::new(Machine::new(&seeds, settings, seed)),
             sessions_changed: Notify::new(),
             counting: AtomicCounters::default(),
-            has_transactions: AtomicBool::new(false),
             begun: Instant::now(),
         };
         Self {
@@ -166,11 +164,6 @@ impl Client {
     #[must_use]
     pub fn connections_opened(&self) -> u64 {
         self.shared.pool.opened()
-    }
-
-    /// Set once the cluster is known to run transactions.
-    pub(crate) fn has_transactions(&self) -> &AtomicBool {
-        &self.shared.has_transactions
     }
 
     /// Runs a command. An error reply of the server becomes an [`Error`].

@@ -1,7 +1,5 @@
 //! Transactions (MULTI and EXEC).
 
-use std::sync::atomic::Ordering;
-
 use bytes::Bytes;
 use quorate_client_core::{Effect, invalid, unexpected};
 
@@ -84,10 +82,6 @@ impl Client {
         let key = commands.iter().find_map(Command::first_key);
         let key = key.or(watched.first().map(|(key, _)| &key[..]));
         let only_reads = commands.iter().all(|command| command.effect() == Effect::Read);
-        match self.check_transactions(key.unwrap_or_default()).await {
-            Err(Error::Unavailable(reason)) if !only_reads => return Err(Error::NotApplied(reason)),
-            checked => checked?,
-        }
         let effect = if only_reads { Effect::Read } else { Effect::Once };
         let args: &[&[u8]] = &[b"EXEC"];
         match self.run_after(&queued, Request { effect, key, args }).await? {
@@ -95,25 +89,5 @@ impl Client {
             Reply::Nil => Ok(None),
             other => Err(unexpected(&other)),
         }
-    }
-
-    /// Checks once that the cluster supports transactions. A node of version 0.1 would refuse MULTI and then run the
-    /// commands one by one. LLEN serves as the probe: no node accepts it while the cluster has a node of that version.
-    async fn check_transactions(&self, key: &[u8]) -> Result<(), Error> {
-        if self.has_transactions().load(Ordering::Relaxed) {
-            return Ok(());
-        }
-        match self.command(&Command::read("LLEN").key(key)).await {
-            Ok(_) => {}
-            Err(Error::Refused(error)) if error.code() == "WRONGTYPE" => {}
-            Err(Error::Refused(error)) if error.to_string().contains("unknown command") => {
-                return Err(invalid(
-                    "transactions need all nodes to be newer than version 0.1",
-                ));
-            }
-            Err(error) => return Err(error),
-        }
-        self.has_transactions().store(true, Ordering::Relaxed);
-        Ok(())
     }
 }

@@ -39,13 +39,6 @@ pub(crate) struct Shape {
     pub(crate) spread: u64,
     /// The largest command that the cluster accepts, in bytes.
     pub(crate) bytes_max: usize,
-    /// Whether hashes whose fields have deadlines are imported. Older clusters, and imports that an older version has begun,
-    /// leave them out.
-    #[serde(default)]
-    pub(crate) has_field_deadlines: bool,
-    /// The same for documents and Bloom filters.
-    #[serde(default)]
-    pub(crate) has_module_types: bool,
     /// Whether the node is in cluster mode, in which its clients can select only database 0.
     #[serde(skip)]
     pub(crate) is_cluster_mode: bool,
@@ -74,8 +67,6 @@ impl Default for Shape {
             id: String::new(),
             spread: 0,
             bytes_max: VALUE_BYTES_MAX as usize,
-            has_field_deadlines: true,
-            has_module_types: true,
             is_cluster_mode: false,
         }
     }
@@ -119,7 +110,6 @@ impl Cluster {
             match node.and_then(|node| cluster.open(node)) {
                 Ok((link, shape)) => {
                     (cluster.link, cluster.shape) = (Some(link), shape);
-                    cluster.retry(has_databases)?;
                     return Ok(cluster);
                 }
                 Err(error) => causes.push(Failure::from(error).message),
@@ -152,7 +142,7 @@ impl Cluster {
         } else {
             link.expect("QUORATE MODE proxy")?;
         }
-        // Copies of different keys need no order. A node that lacks this command has that order by default.
+        // Copies of different keys need no order.
         link.ask(&[b"QUORATE", b"ORDER", b"work"])?;
         // The remaining information is optional, because the user may lack permission for it.
         match link.info("INFO quorate") {
@@ -265,36 +255,7 @@ fn slot_map(link: &mut Link) -> Result<SlotMap, LinkError> {
     Ok(map)
 }
 
-/// Returns a transient error until the cluster supports databases and data types. A new cluster does so shortly after
-/// it starts serving, and an old one once all nodes are upgraded.
-fn has_databases(link: &mut Link) -> Result<(), LinkError> {
-    match link.ask(&[b"SELECT", b"1"])? {
-        Reply::Error(why) if why.starts_with("ERR DB index") => Err(LinkError::Transient(
-            "the cluster has no data types and databases until all nodes are newer than version 0.1"
-                .to_owned(),
-        )),
-        Reply::Error(why) if why.starts_with("LOADING") => Err(LinkError::Transient(why)),
-        _ => Ok(()),
-    }
-}
-
-pub(crate) fn has_field_deadlines(link: &mut Link) -> Result<bool, LinkError> {
-    knows(link, &[b"HTTL", b"", b"FIELDS", b"1", b""])
-}
-
-pub(crate) fn has_module_types(link: &mut Link) -> Result<bool, LinkError> {
-    knows(link, &[b"BF.CARD", b""])
-}
-
-/// Whether a server has the command of this read.
-fn knows(link: &mut Link, read: &[&[u8]]) -> Result<bool, LinkError> {
-    Ok(match link.ask(read)? {
-        Reply::Error(why) => !why.starts_with("ERR unknown command") && !why.contains("needs version"),
-        _ => true,
-    })
-}
-
-/// The names of the ordered key spaces that the node knows. None if it is too old to have any, or the user may not ask.
+/// The names of the ordered key spaces that the node knows. None if the user may not ask.
 pub(crate) fn ordered_key_spaces(link: &mut Link) -> Result<BTreeSet<String>, LinkError> {
     // The coordinator and the dedicated shards of databases name a key space too, but no range of keys.
     let key_spaces = key_spaces(link)?.into_iter();

@@ -7,13 +7,10 @@ use bytes::Bytes;
 
 use crate::link::field;
 
-/// Whether the server with this INFO, a Redis or a node of a cluster, runs JSON commands as Redis 8.8 does.
+/// Whether the server with this INFO runs JSON commands as Redis 8.8 does.
 pub(crate) fn has_reference_json(info: &[(String, String)]) -> bool {
-    match field(info, "quorate_cluster_version").parse::<u64>() {
-        Ok(version) => version >= 19,
-        // Valkey reports Redis 7.2.
-        Err(_) => field(info, "redis_version").starts_with("8.8."),
-    }
+    // Valkey reports Redis 7.2.
+    field(info, "redis_version").starts_with("8.8.")
 }
 
 /// Whether a write is a JSON command that does more than set or delete whole documents.
@@ -47,10 +44,8 @@ mod tests {
     }
 
     #[test]
-    fn the_reference_is_redis_8_8_or_a_cluster_that_has_caught_up_with_it() {
-        let has = |name: &str, value: &str| has_reference_json(&[(name.to_owned(), value.to_owned())]);
-        assert!(has("redis_version", "8.8.2") && has("quorate_cluster_version", "19"));
-        assert!(!has("redis_version", "8.10.0") && !has("redis_version", "7.2.4"));
-        assert!(!has("quorate_cluster_version", "18"));
+    fn the_reference_is_redis_8_8() {
+        let has = |version: &str| has_reference_json(&[("redis_version".to_owned(), version.to_owned())]);
+        assert!(has("8.8.2") && !has("8.10.0") && !has("7.2.4"));
     }
 }

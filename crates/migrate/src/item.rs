@@ -176,11 +176,8 @@ impl fmt::Display for LeftOut {
 #[serde(rename_all = "snake_case")]
 #[allow(missing_docs, reason = "`text` explains each")]
 pub enum Reason {
-    /// Only in the state of an import that an older version has begun.
-    Stream,
     Module,
     Function,
-    FieldDeadlines,
     UnknownType,
     TooLarge,
     Database,
@@ -203,10 +200,8 @@ impl Reason {
     /// A description for the user.
     pub fn text(self) -> &'static str {
         match self {
-            Reason::Stream => "stream",
             Reason::Module => "data of a module",
             Reason::Function => "library of functions",
-            Reason::FieldDeadlines => "hash whose fields have deadlines",
             Reason::UnknownType => "unknown type",
             Reason::TooLarge => "too large",
             Reason::Database => "in a database above 15",

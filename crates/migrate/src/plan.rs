@@ -200,9 +200,7 @@ impl Planner {
             Item::Replayed(count) => return Plan::counted(Outcome::Commands(count)),
             Item::LeftOut(left_out) => {
                 let writes = match (&left_out.subject, left_out.reason) {
-                    (Subject::Key(name), Reason::TooLarge | Reason::FieldDeadlines | Reason::Unreadable)
-                        if is_there =>
-                    {
+                    (Subject::Key(name), Reason::TooLarge | Reason::Unreadable) if is_there => {
                         vec![self.drop_parts(database, name)]
                     }
                     _ => Vec::new(),

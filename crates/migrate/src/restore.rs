@@ -336,7 +336,7 @@ impl Writer<'_> {
     }
 
     /// Adds a record to the key's temporary name with QUORATE RESTORE LOAD. The key is left out if the cluster refuses that,
-    /// as it does for a user without that permission, and up to release 0.1.4 for a long record.
+    /// as it does for a user without that permission.
     fn load(&mut self, key: Key, record: Record) -> Result<(), Failure> {
         self.is_skipping &= !record.is_first;
         if self.is_skipping {

@@ -59,13 +59,10 @@ pub struct Tally {
     /// Keys that were written, by type.
     pub types: BTreeMap<Type, u64>,
     /// Libraries of functions that were loaded.
-    #[serde(default)]
     pub libraries: u64,
     /// Function libraries that existed already and were kept.
-    #[serde(default)]
     pub libraries_kept: u64,
     /// Users that were created or replaced.
-    #[serde(default)]
     pub users: u64,
     /// Commands that were run or replayed.
     pub commands: u64,

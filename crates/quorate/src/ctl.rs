@@ -9,7 +9,6 @@ use crate::cli::Failure;
 use crate::client::Reply;
 use crate::kv::{Effect, Target, text_of, unexpected};
 
-mod atomic;
 mod borders;
 mod compact;
 mod database;
@@ -122,16 +121,6 @@ enum Command {
     /// Create, list and delete the key spaces of etcd's clients
     #[command(subcommand)]
     Etcd(etcd::Etcd),
-    /// Show or set whether MSET, DEL, UNLINK and flushes over several slots are atomic
-    #[command(
-        after_help = "It is on in a new cluster and off in an upgraded one. With off, these commands run slot by slot and do \
-                      not need the coordinator. Transactions and scripts are atomic either way."
-    )]
-    Atomic {
-        /// Change it, and wait until every node that answers has it
-        #[arg(value_parser = ["on", "off"])]
-        state: Option<String>,
-    },
     /// Make a store free the disk space of all deleted data, without waiting until that pays
     #[command(
         after_help = "The store rewrites its data in the background, and may slow writes down meanwhile, so compact one store \
@@ -256,7 +245,6 @@ fn dispatch(target: &Target, mut command: Command, format: Format) -> Result<(),
         } => database::give_own_shard(target, database, format),
         Command::Database { database, .. } => database::run(target, database, format),
         Command::Etcd(command) => etcd::run(target, command, format),
-        Command::Atomic { state } => atomic::run(target, state.as_deref(), json),
         Command::Compact { store } => compact::run(target, store.id(target)?, json),
         Command::Hotkeys => surveys::hot_keys(target, format),
         Command::Slowlog => surveys::slow_commands(target, format),

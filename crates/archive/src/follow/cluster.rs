@@ -1,6 +1,6 @@
 //! The archiver's requests to the cluster. Whichever node the client has chosen forwards them.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_client::resp::Reply;
@@ -16,8 +16,6 @@ use super::{Error, Older, Page, Source};
 
 /// How long the client retries a request whose answer is small. A round waits for it, so this is short.
 const BRIEFLY: Duration = Duration::from_secs(3);
-/// How long a new cluster may take to agree on its version.
-const VERSION_WAIT: Duration = Duration::from_secs(10);
 /// A search among the stores is given up after this many requests have failed.
 const FAILURES_MAX: u32 = 9;
 
@@ -61,15 +59,7 @@ impl Cluster {
     }
 
     pub(super) async fn id(&self) -> Result<ClusterId, Error> {
-        let begun = Instant::now();
-        loop {
-            match self.shards().await {
-                Err(Error::Unavailable(_)) if begun.elapsed() < VERSION_WAIT => {
-                    tokio::time::sleep(Duration::from_millis(100)).await;
-                }
-                listed => return Ok(listed?.0),
-            }
-        }
+        Ok(self.shards().await?.0)
     }
 
     /// Returns whether the cluster has known such an archive.
@@ -95,8 +85,6 @@ impl Cluster {
     }
 
     pub(crate) async fn tracked(&self) -> Result<Vec<Tracked>, Error> {
-        // Unlike the listing, this request tells a node that is still starting from one that is too old.
-        self.shards().await?;
         let rows = match self.ask_briefly(step("LIST", &[])).await? {
             Reply::Array(rows) => rows.iter().map(Tracked::of).collect(),
             _ => None,
@@ -247,17 +235,6 @@ impl Source for Cluster {
                 "the cluster has too many archives; give one up with `quorate archive --forget DESTINATION`"
                     .to_owned(),
             )),
-            // A report without a destination would pass for that of an archive, and could release its logs.
-            Err(Error::Refused(why)) if report.destination.starts_with(b"redis://") => Err(Error::Refused(
-                format!("the cluster cannot track a following export, which needs cluster version 17: {why}"),
-            )),
-            // Until its upgrade is finished, a cluster takes only the newest time.
-            Err(Error::Refused(_)) => {
-                let command = report
-                    .reached_ms
-                    .map_or(step("BEGIN", &[]), |time_ms| step("REACHED", &[time_ms]));
-                self.ask_briefly(command).await.map(drop)
-            }
             sent => sent.map(drop),
         }
     }
@@ -275,10 +252,7 @@ async fn ask(client: &Client, command: Command) -> Result<Reply, Error> {
 
 fn error_of(error: ClientError) -> Error {
     match error {
-        ClientError::Refused(why) if why.to_string().contains("unknown subcommand") => {
-            Error::Refused("the node's release has no archives; upgrade the cluster".to_owned())
-        }
-        ClientError::Refused(why) if why.code() != "LOADING" => Error::Refused(why.to_string()),
+        ClientError::Refused(why) => Error::Refused(why.to_string()),
         error => Error::Unavailable(error.to_string()),
     }
 }

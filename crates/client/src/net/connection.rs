@@ -48,7 +48,7 @@ impl Connection {
         if common.database == 0 {
             resp::encode(&mut out, mode_command(route.mode));
             let preference: [&[u8]; 3] = match route.mode {
-                // Direct mode allows commands over several slots. A node that lacks it stays in cluster mode.
+                // Direct mode allows commands over several slots.
                 Mode::Direct => [b"QUORATE", b"MODE", b"direct"],
                 // The commands on a connection are independent calls, so none needs to wait for another.
                 Mode::Proxy => [b"QUORATE", b"ORDER", b"slot"],
@@ -108,7 +108,7 @@ enum Awaited {
     Caller(oneshot::Sender<AttemptEnd>),
     /// Only an error matters, as the reason of a later failure.
     Refusal,
-    /// An older node may refuse the command, which does no harm.
+    /// A preference, whose refusal does no harm.
     Nothing,
 }
 

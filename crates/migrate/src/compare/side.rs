@@ -11,7 +11,6 @@ use quorate_model_redis::DATABASES;
 
 use super::fingerprint::{self, Dialect, Fingerprint};
 use crate::bookkeeping::{is_bookkeeping, is_importing};
-use crate::cluster::has_field_deadlines;
 use crate::failure::Failure;
 use crate::link::{Link, LinkError, databases};
 use crate::read::masters::{Master, masters};
@@ -46,7 +45,9 @@ impl Side {
         let is_unknown = |reply| matches!(reply, Reply::Error(why) if why.starts_with("ERR unknown command"));
         let dialect = Dialect {
             has_expire_time: !is_unknown(first.retry(|link| link.ask(&[b"PEXPIRETIME", b""]))?),
-            has_field_deadlines: first.retry(has_field_deadlines)?,
+            has_field_deadlines: !is_unknown(
+                first.retry(|link| link.ask(&[b"HTTL", b"", b"FIELDS", b"1", b""]))?,
+            ),
             withholds_deadlines,
         };
         let (mut databases, mut slots, mut servers) =

@@ -169,8 +169,6 @@ impl Import {
         let (earlier, users) = (file.load()?, self.read_users()?);
         let mut cluster = Cluster::connect(nodes)?;
         once::check_transactions(&mut cluster)?;
-        cluster.shape.has_field_deadlines = cluster.retry(crate::cluster::has_field_deadlines)?;
-        cluster.shape.has_module_types = cluster.retry(crate::cluster::has_module_types)?;
         // When resuming, keep the first run's limits: they determined how the source is split into items.
         let shape = earlier
             .as_ref()
@@ -188,12 +186,6 @@ impl Import {
                 checked => checked.map(|()| true),
             },
         })?;
-        if !shape.has_field_deadlines {
-            source.leave_out_field_deadlines();
-        }
-        if !shape.has_module_types {
-            source.leave_out_module_types();
-        }
         self.check_file(&source, &shape)?;
         let is_resumed = earlier.is_some();
         let mut state = match earlier {

@@ -35,16 +35,27 @@ const DIRECT_REQUESTS_MIN: usize = 1000;
 pub(crate) const SESSION_AGE_MAX: Duration = Duration::from_secs(300);
 
 /// The session ids and sequence numbers for a batch's requests, whose runs use the sessions round-robin.
-#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Sessions {
     ids: Vec<String>,
     /// The number of each session's first request.
     first: usize,
-    /// See [`RUN_LENGTH`]. State files of releases up to 0.1.3 lack it, and have runs of one request.
-    run_length: Option<NonZeroUsize>,
+    /// [`RUN_LENGTH`] when the sessions were opened, because a resumed batch must get the same numbers.
+    run_length: NonZeroUsize,
     /// When the sessions were opened. `None` if they were loaded from the state file.
     #[serde(skip)]
     opened: Option<Instant>,
+}
+
+impl Default for Sessions {
+    fn default() -> Self {
+        Self {
+            ids: Vec::new(),
+            first: 0,
+            run_length: RUN_LENGTH,
+            opened: None,
+        }
+    }
 }
 
 impl Sessions {
@@ -65,13 +76,12 @@ impl Sessions {
             };
             (0..SESSIONS).map(id).collect()
         })?;
-        (self.first, self.run_length, self.opened) = (1, Some(RUN_LENGTH), Some(Instant::now()));
+        (self.first, self.run_length, self.opened) = (1, RUN_LENGTH, Some(Instant::now()));
         Ok(())
     }
 
     fn push(&self, link: &mut Link, request: usize, words: &[Bytes]) {
-        let length = self.run_length.map_or(1, NonZeroUsize::get);
-        // The state file of an earlier release has fewer sessions.
+        let length = self.run_length.get();
         let (run, sessions) = (request / length, self.ids.len());
         let seq = self.first + run / sessions * length + request % length;
         let (seq, lowest) = (seq.to_string(), self.first.to_string());

@@ -59,7 +59,7 @@ pub(crate) struct Position {
     pub(super) items: u64,
     /// The checksum of the bytes read up to this position.
     pub(super) checksum: Option<u64>,
-    /// When the import began, which determines what counts as expired. Older versions did not store it.
+    /// When the import began, which determines what counts as expired.
     pub(super) now_ms: Option<i64>,
 }
 
@@ -144,8 +144,6 @@ impl File {
             may_be_log,
             options: ReadOptions {
                 bytes_max,
-                has_field_deadlines: true,
-                has_module_types: true,
                 now_ms: Some(now_ms()),
             },
             reader: Reader::new(input),
@@ -218,13 +216,10 @@ impl File {
         }
     }
 
-    pub(super) fn resume(&mut self, mut position: Position) -> Result<(), Failure> {
-        // An older version may have cut a stream into fewer parts.
-        let is_older = position.now_ms.is_none();
-        position.now_ms = position.now_ms.or(self.options.now_ms);
+    pub(super) fn resume(&mut self, position: Position) -> Result<(), Failure> {
         self.options.now_ms = position.now_ms;
         while self.items < position.items && self.next()?.is_some() {}
-        if self.here() != position || is_older && self.placeholders.pop()?.is_some() {
+        if self.here() != position {
             return Err(Failure::new(format!(
                 "{} does not begin with what was imported",
                 self.name

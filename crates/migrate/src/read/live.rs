@@ -39,12 +39,11 @@ pub(crate) struct Position {
     keys: VecDeque<Vec<u8>>,
     /// The libraries of functions that are left, once all keys are read.
     functions: VecDeque<String>,
-    /// The search indexes that are still to be reported, once the libraries are read.
+    /// The search indexes that are still to be reported, once the libraries are read. Release 0.1.5 does not store them.
     #[serde(default)]
     indexes: VecDeque<String>,
     keys_read: u64,
-    /// Each master's count of writes when the import began. Older versions did not store it.
-    #[serde(default)]
+    /// Each master's count of writes when the import began.
     pub(super) writes: Vec<WriteCount>,
 }
 
@@ -52,8 +51,6 @@ pub(crate) struct Live {
     endpoint: Endpoint,
     observer: Arc<dyn Observer>,
     bytes_max: usize,
-    pub(super) has_field_deadlines: bool,
-    pub(super) has_module_types: bool,
     pub(super) position: Position,
     keys_expected: u64,
     server: Server,
@@ -126,8 +123,6 @@ impl Live {
             endpoint,
             observer,
             bytes_max,
-            has_field_deadlines: true,
-            has_module_types: true,
             position: Position {
                 masters,
                 databases: left,
@@ -263,8 +258,6 @@ impl Live {
         if let Some((mut parts, end)) = self.value.take() {
             let options = ReadOptions {
                 bytes_max: self.bytes_max,
-                has_field_deadlines: self.has_field_deadlines,
-                has_module_types: self.has_module_types,
                 now_ms: Some(self.asked.1),
             };
             let item = parts.next(&mut self.server.link.reader, options);

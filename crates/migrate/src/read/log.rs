@@ -29,8 +29,6 @@ pub(crate) struct Log {
     is_directory: bool,
     only: Option<u64>,
     bytes_max: usize,
-    pub(super) has_field_deadlines: bool,
-    pub(super) has_module_types: bool,
     observer: Arc<dyn Observer>,
     scratch: Option<Scratch>,
     commands: u64,
@@ -91,8 +89,6 @@ impl Log {
             is_directory: false,
             only,
             bytes_max,
-            has_field_deadlines: true,
-            has_module_types: true,
             observer,
             scratch: None,
             commands: 0,
@@ -126,9 +122,7 @@ impl Log {
             self.scratch = Some(scratch);
             return Ok(Some(Item::LeftOut(left_out)));
         }
-        let mut keys = File::of("the temporary file of the keys", scratch.save()?, self.bytes_max)?;
-        keys.options.has_field_deadlines = self.has_field_deadlines;
-        keys.options.has_module_types = self.has_module_types;
+        let keys = File::of("the temporary file of the keys", scratch.save()?, self.bytes_max)?;
         self.keys.insert(keys).options.now_ms = self.here.now_ms;
         Ok(Some(Item::Replayed(self.commands)))
     }

@@ -59,24 +59,6 @@ pub(crate) enum Position {
 }
 
 impl Source {
-    /// Makes the source leave out hashes with field deadlines, for a cluster that does not support them.
-    pub(crate) fn leave_out_field_deadlines(&mut self) {
-        match self {
-            Source::File(file) => file.options.has_field_deadlines = false,
-            Source::Log(log) => log.has_field_deadlines = false,
-            Source::Live(live) => live.has_field_deadlines = false,
-        }
-    }
-
-    /// Makes the source leave out documents and Bloom filters, for a cluster that does not support them.
-    pub(crate) fn leave_out_module_types(&mut self) {
-        match self {
-            Source::File(file) => file.options.has_module_types = false,
-            Source::Log(log) => log.has_module_types = false,
-            Source::Live(live) => live.has_module_types = false,
-        }
-    }
-
     /// Keeps a running Redis from reporting the writes that it takes while it is read.
     pub(crate) fn tolerate_writes(&mut self) {
         if let Source::Live(live) = self {

@@ -26,10 +26,6 @@ pub(super) struct ReadOptions {
     pub(super) bytes_max: usize,
     /// The time by which fields have expired. `None` in a replay, where nothing does.
     pub(super) now_ms: Option<i64>,
-    /// Whether the cluster takes deadlines of fields.
-    pub(super) has_field_deadlines: bool,
-    /// Whether the cluster takes documents and Bloom filters.
-    pub(super) has_module_types: bool,
 }
 
 impl ReadOptions {
@@ -37,8 +33,6 @@ impl ReadOptions {
     pub(super) const REPLAY: Self = Self {
         bytes_max: 512 << 20,
         now_ms: None,
-        has_field_deadlines: true,
-        has_module_types: true,
     };
 
     pub(super) fn is_replay(self) -> bool {
@@ -138,12 +132,9 @@ impl Parts {
 
     /// The next part. If it does not fit into a command, the rest is read and the key is left out.
     pub(super) fn next(&mut self, reader: &mut Reader<impl Input>, options: ReadOptions) -> Option<Item> {
-        let ReadOptions {
-            bytes_max, now_ms, ..
-        } = options;
+        let ReadOptions { bytes_max, now_ms } = options;
         if let Layout::Module(parts) = &mut self.layout {
             let reason = match parts {
-                _ if !options.has_module_types => Reason::Module,
                 Ok(parts) if fits(&self.key.name, parts.front()?, bytes_max) => {
                     let value = parts.pop_front()?;
                     self.pieces = parts.len() as u64;
@@ -167,17 +158,11 @@ impl Parts {
             return Some(Item::Stream(self.part(value)));
         }
         let value = self.read(reader, now_ms)?;
-        let is_too_new = matches!(value, Value::TimedHash(_)) && !options.has_field_deadlines;
-        if is_too_new || reader.held().is_none() || !fits(&self.key.name, &value, bytes_max) {
+        if reader.held().is_none() || !fits(&self.key.name, &value, bytes_max) {
             while !self.is_done() {
                 self.read(reader, now_ms)?;
             }
-            let reason = if is_too_new {
-                Reason::FieldDeadlines
-            } else {
-                Reason::TooLarge
-            };
-            return Some(self.key.clone().left_out(reason));
+            return Some(self.key.clone().left_out(Reason::TooLarge));
         }
         if self.is_first && value.elements() == 0 && self.is_done() {
             // All its fields have expired, or an old version has saved it empty. Redis does not load it either.

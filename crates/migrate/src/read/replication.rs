@@ -188,7 +188,5 @@ fn options(shape: &Shape) -> ReadOptions {
         bytes_max: shape.bytes_max,
         // A replica drops no expired field. Its master sends the deletion.
         now_ms: Some(i64::MIN),
-        has_field_deadlines: shape.has_field_deadlines,
-        has_module_types: shape.has_module_types,
     }
 }

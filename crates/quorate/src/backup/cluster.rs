@@ -1,6 +1,6 @@
 //! The connection to the cluster for backups and restores. The client library finds leaders and retries requests.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_client::resp::Reply;
 use quorate_client::{Client, Command, Error, Options};
@@ -38,26 +38,17 @@ impl Cluster {
     }
 
     /// Tells the cluster of a finished backup, whose age its nodes then show. The backup is good even if that fails, as
-    /// it does with an older release or without the controller.
+    /// it does without the controller.
     pub(super) async fn report_backup(&self) {
         let done = Command::read("QUORATE").arg("BACKUP").arg("DONE").arg("0");
         let _ = self.client.within(self.timeout).command(&done).await;
     }
 
     pub(super) async fn ask(&self, command: &Command) -> Result<Reply, Failure> {
-        let begun = Instant::now();
-        loop {
-            match self.client.command(command).await {
-                // A new cluster answers LOADING until it has agreed on its version.
-                Err(Error::Refused(why)) if why.code() == "LOADING" && begun.elapsed() < self.timeout => {
-                    tokio::time::sleep(Duration::from_millis(100)).await;
-                }
-                // No key is named, so there is no write that `quorate settle` could ask about.
-                Err(error @ Error::Unknown { .. }) => {
-                    return Err(Failure::new(error.to_string()).with_code(UNKNOWN));
-                }
-                result => return Ok(result?),
-            }
-        }
+        self.client.command(command).await.map_err(|error| match error {
+            // No key is named, so there is no write that `quorate settle` could ask about.
+            Error::Unknown { .. } => Failure::new(error.to_string()).with_code(UNKNOWN),
+            error => error.into(),
+        })
     }
 }

@@ -17,7 +17,7 @@ use super::contents::{Contents, Sum};
 use super::ordered::Tally;
 use super::report::Report;
 
-/// The version of a backup with nothing but keys, which older builds read too.
+/// The version of a backup with nothing but keys.
 const ONLY_KEYS: u32 = 1;
 /// Flags that are added to `ONLY_KEYS` for each optional section before the first shard.
 const WITH_USERS: u32 = 1;

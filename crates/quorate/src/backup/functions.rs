@@ -13,26 +13,13 @@ use crate::migrate::Existing;
 
 /// Fetches the cluster's function libraries. `None` if there are none.
 pub(super) async fn dump(cluster: &Cluster) -> Result<Option<Bytes>, Failure> {
-    match cluster
-        .ask(
-            &Command::read("QUORATE")
-                .arg("BACKUP")
-                .arg("FUNCTIONS")
-                .slot(DATABASES_SLOT),
-        )
-        .await
-    {
-        Ok(Reply::Bulk(dump)) => {
-            let dump = Bytes::from(dump);
-            let all =
-                libraries::read(&dump).map_err(|_| Failure::new("the cluster's libraries cannot be read"))?;
-            Ok((!all.is_empty()).then_some(dump))
-        }
-        Ok(other) => Err(unexpected(&other)),
-        // The cluster is of a version without functions.
-        Err(failure) if failure.message.contains("usage: QUORATE BACKUP") => Ok(None),
-        Err(failure) => Err(failure),
-    }
+    let command = Command::read("QUORATE").arg("BACKUP").arg("FUNCTIONS");
+    let dump = match cluster.ask(&command.slot(DATABASES_SLOT)).await? {
+        Reply::Bulk(dump) => Bytes::from(dump),
+        other => return Err(unexpected(&other)),
+    };
+    let all = libraries::read(&dump).map_err(|_| Failure::new("the cluster's libraries cannot be read"))?;
+    Ok((!all.is_empty()).then_some(dump))
 }
 
 /// Restores the function libraries atomically.

@@ -33,8 +33,6 @@ use crate::migrate::Existing;
 /// The most pages in flight, and the most bytes. A single page may be larger.
 const PAGES_MAX: usize = 8;
 const BYTES_MAX: usize = 4 << 20;
-/// A longer page is sent as several arguments, because releases up to 0.1.4 limit their length for a restore too.
-const ARGUMENT_BYTES_MAX: usize = 32 << 20;
 /// The final comparison covers only keys that live at least this much longer, because the nodes' clocks differ.
 const MARGIN_MS: u64 = 10_000;
 
@@ -278,25 +276,14 @@ async fn load(cluster: Cluster, records: Vec<Record>, page: Bytes) -> Result<usi
     let (mut left, mut bytes) = (&records[..], page.clone());
     while let Some(first) = left.first() {
         let begun = Command::write("QUORATE").arg("RESTORE").arg("LOAD");
-        let arguments = bytes.chunks(ARGUMENT_BYTES_MAX);
-        let command = arguments.fold(begun.slot(slot_of_record(first)), Command::arg);
-        left = match cluster.ask(&command).await.map_err(or_too_new)? {
+        let command = begun.slot(slot_of_record(first)).arg(&bytes);
+        left = match cluster.ask(&command).await? {
             Reply::Int(count) if (1..=left.len() as i64).contains(&count) => &left[count as usize..],
             other => return Err(unexpected(&other)),
         };
         bytes = encoded(left);
     }
     Ok(page.len())
-}
-
-/// Rewords the error for malformed records. Pages are verified before they are sent, so the node must be too old for
-/// them.
-fn or_too_new(mut failure: Failure) -> Failure {
-    if failure.message.contains("the records are malformed") {
-        failure.message =
-            "the backup has data of a newer version, such as TTLs of hash fields; upgrade all nodes".into();
-    }
-    failure
 }
 
 /// Makes every shard forget all sessions. Each shard replies with the slot at which it ends. A shard that is split off

@@ -60,7 +60,6 @@ impl View {
                 Ok(Some(views))
             }
             Ok(other) => Err(unexpected(&other)),
-            Err(failure) if failure.message.contains("usage: QUORATE BACKUP") => Ok(None),
             Err(failure) => match cluster.ask(&command("COORDINATOR", 0)).await {
                 // Only the controller can create a coordinator, and losing the controller is a good reason to take a
                 // backup.

@@ -140,7 +140,7 @@ impl<'a> Walk<'a> {
         }
         if self.timing == Timing::OneMoment {
             return Err(Failure::new(
-                "a snapshot needs a coordinator, and so the controller and version 10 of the cluster",
+                "a snapshot needs a coordinator, which only the controller can create",
             ));
         }
         self.timing = Timing::ShardByShard;

@@ -4,10 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use quorate_server::json;
-use serde_json::{Map, Value, json};
+use serde_json::Value;
 
 use super::rows::{self, Fields as _, Row};
-use super::status;
 use super::store_name::StoreName;
 use super::table::{Format, named};
 use super::wait::Waiting;
@@ -83,8 +82,7 @@ fn reasons(answer: &Row) -> Vec<String> {
     let lines = by_reason
         .iter()
         .map(|(reason, shards)| format!("{} would have no majority: {reason}", named("shard", shards)));
-    let problems = answer.texts("problems").into_iter().map(str::to_owned);
-    lines.chain(problems).collect()
+    lines.collect()
 }
 
 /// Asks the node over a direct connection, because the client library would fail over to another node.
@@ -98,7 +96,6 @@ fn ask(target: &Target, args: &MayStop) -> Result<Row, Failure> {
     let words = if args.dry_run { &words[..2] } else { words };
     let reply = target.node(&address)?.command(words);
     let answer = match reply.map_err(|error| Failure::new(format!("{address} does not answer: {error}")))? {
-        reply if is_unknown(&reply) => return by_status(target, store),
         Reply::Error(why) => return Err(Failure::new(why)),
         reply => json::row(&reply).ok_or_else(|| unexpected(&reply))?,
     };
@@ -106,30 +103,12 @@ fn ask(target: &Target, args: &MayStop) -> Result<Row, Failure> {
         Some(store) if answer.number("store") != Some(store) => Err(Failure::new(format!(
             "another store than {store} answers at {address}"
         ))),
-        _ if !is_yes(&answer) && misses_older_store(target, &answer) => {
-            by_status(target, answer.number("store"))
-        }
         _ => Ok(answer),
     }
 }
 
 fn is_yes(answer: &Row) -> bool {
     answer.number("may-stop") == Some(1)
-}
-
-fn is_unknown(reply: &Reply) -> bool {
-    matches!(reply, Reply::Error(why) if why.contains("unknown subcommand"))
-}
-
-/// Whether a store has not reported because its release lacks the command. The node would then never say yes, and a
-/// rollback could not go on.
-fn misses_older_store(target: &Target, answer: &Row) -> bool {
-    let ask = |store: u64| {
-        let mut node = target.node(&address_of(target, store).ok()?).ok()?;
-        node.command(&[b"QUORATE", b"MAYSTOP"]).ok()
-    };
-    let mut replies = answer.numbers("missing").into_iter().filter_map(ask);
-    replies.any(|reply| is_unknown(&reply))
 }
 
 fn address_of(target: &Target, store: u64) -> Result<String, Failure> {
@@ -152,25 +131,4 @@ fn only_endpoint(target: &Target) -> Result<String, Failure> {
             "name the store that is to stop, or give only its address as --endpoints",
         )),
     }
-}
-
-/// The answer while the node or another one runs a release that lacks the command: yes if `ctl status` finds no problem,
-/// and each shard can do without one voter. Nothing is reserved.
-fn by_status(target: &Target, store: Option<u64>) -> Result<Row, Failure> {
-    let is_at_risk = |shard: &&Row| {
-        shard.number("replicas") < Some(3)
-            && store.is_none_or(|store| shard.numbers("stores").contains(&store))
-    };
-    let map = rows::rows(target, &["MAP"])?;
-    let shards = map.iter().filter(is_at_risk);
-    let shards =
-        shards.map(|row| json!({"shard": row.number("shard"), "reason": "too few voters to do without one"}));
-    let (shards, problems) = (Vec::from_iter(shards), status::problems(target)?);
-    let may_stop = u64::from(shards.is_empty() && problems.is_empty());
-    Ok(Map::from_iter([
-        ("store".to_owned(), json!(store)),
-        ("may-stop".to_owned(), json!(may_stop)),
-        ("shards".to_owned(), json!(shards)),
-        ("problems".to_owned(), json!(problems)),
-    ]))
 }

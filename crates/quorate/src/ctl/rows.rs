@@ -33,10 +33,9 @@ pub(super) fn uncount_keyless(stores: &mut [Row], shards: &[Row]) {
     }
 }
 
-/// The shards as the node itself knows them. Older nodes have no ordered ones, and refuse `ALL`.
+/// The shards as the node itself knows them.
 pub(super) fn shards_of_node(target: &Target) -> Result<Vec<Row>, Failure> {
-    let of_slots = rows(target, &["SHARDS"])?;
-    Ok(rows(target, &["SHARDS", "ALL"]).unwrap_or(of_slots))
+    rows(target, &["SHARDS", "ALL"])
 }
 
 /// Sends a subcommand of `QUORATE` to every store, and returns the one-word reply of each that answers.

@@ -21,16 +21,6 @@ const FINDINGS_MAX: usize = 6;
 /// The most stores that are queried concurrently, each on its own thread.
 const ASKED_AT_ONCE: usize = 64;
 
-/// The problems that `ctl status` would list.
-pub(super) fn problems(target: &Target) -> Result<Vec<String>, Failure> {
-    Ok(ask(target)?
-        .verdict()
-        .problems()
-        .into_iter()
-        .map(str::to_owned)
-        .collect())
-}
-
 pub(super) fn run(target: &Target, format: Format) -> Result<(), Failure> {
     let health = ask(target)?;
     let mut verdict = health.verdict();
@@ -100,15 +90,9 @@ fn ask(target: &Target) -> Result<ClusterHealth, Failure> {
 }
 
 fn ask_controller(target: &Target) -> Result<ControllerLists, Failure> {
-    // Older clusters refuse these lists. Any other failure must not look like an empty one.
-    let if_supported = |list: &str| match rows(target, &[list]) {
-        Err(failure)
-            if ["unknown subcommand", "upgraded", "NOPERM"]
-                .iter()
-                .any(|why| failure.message.contains(why)) =>
-        {
-            Ok(Vec::new())
-        }
+    // A user may lack the right to these lists. Any other failure must not look like an empty one.
+    let if_permitted = |list: &str| match rows(target, &[list]) {
+        Err(failure) if failure.message.starts_with("NOPERM") => Ok(Vec::new()),
         listed => listed,
     };
     Ok(ControllerLists {
@@ -116,8 +100,8 @@ fn ask_controller(target: &Target) -> Result<ControllerLists, Failure> {
         shards: rows(target, &["MAP"])?,
         moves: rows(target, &["MOVES"])?,
         config: rows::config(target, None).unwrap_or_default(),
-        archives: if_supported("ARCHIVES")?,
-        holds: if_supported("HOLDS")?,
+        archives: if_permitted("ARCHIVES")?,
+        holds: if_permitted("HOLDS")?,
     })
 }
 
@@ -148,14 +132,8 @@ fn ask_node(target: &Target, address: &str) -> Result<NodeReport, String> {
             .find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok())
     };
     let versions = Versions::of(&info);
-    let mut version = versions.release;
     let warnings = match ask(&[b"QUORATE", b"WARNINGS"])? {
         Reply::Array(warnings) => warnings.iter().map(text_of).collect(),
-        // The first release has the same number as some later builds.
-        Reply::Error(why) if why.contains("unknown subcommand") => {
-            version += " (first release)";
-            Vec::new()
-        }
         Reply::Error(why) => return Err(why),
         other => return Err(crate::kv::unexpected(&other).message),
     };
@@ -168,7 +146,7 @@ fn ask_node(target: &Target, address: &str) -> Result<NodeReport, String> {
             .collect()
     };
     Ok(NodeReport {
-        version,
+        version: versions.release,
         cluster_versions: versions.cluster,
         is_upgrade_held: versions.is_held,
         warnings,

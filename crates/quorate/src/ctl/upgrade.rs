@@ -21,7 +21,7 @@ const TIMEOUT_S: u64 = 30;
 #[derive(Clone, Default)]
 pub(super) struct Versions {
     pub(super) release: String,
-    /// The cluster version in force there, and the newest that it supports. Releases before 0.1.3 tell neither.
+    /// The cluster version in force there, and the newest that it supports. `None` if the user may not read `INFO`.
     pub(super) cluster: Option<(u64, u64)>,
     pub(super) is_held: bool,
 }
@@ -34,13 +34,8 @@ impl Versions {
                 .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
         };
         let number = |name: &str| field(name)?.parse::<u64>().ok();
-        let release = match (field("quorate_version"), field("redis_version")) {
-            // 0.1.2 reports the number of the first release, but no earlier one has the commands of Redis 7.4.
-            (Some("0.1.0"), Some("7.4.0")) => "0.1.2",
-            (release, _) => release.unwrap_or("unknown"),
-        };
         Self {
-            release: release.to_owned(),
+            release: field("quorate_version").unwrap_or("unknown").to_owned(),
             cluster: number("quorate_cluster_version").zip(number("quorate_cluster_version_max")),
             is_held: number("quorate_cluster_version_held") == Some(1),
         }
@@ -74,18 +69,15 @@ pub(super) fn finish(target: &Target, json: bool) -> Result<(), Failure> {
 
 /// The newest cluster version of any of these stores. Fails if another one does not support it.
 fn supported_by_all(stores: &BTreeMap<u64, Versions>) -> Result<u64, Failure> {
-    if stores.is_empty() {
-        return Err(Failure::new(
-            "no store answers at its advertised address; run this where `quorate ctl status` reaches them",
-        ));
-    }
     let supported = |store: &Versions| Some(store.cluster?.1);
-    let newest = stores.values().filter_map(supported).max();
-    let older = stores
-        .iter()
-        .filter(|(_, store)| newest.is_none() || supported(store) < newest);
+    let newest = stores.values().filter_map(supported).max().ok_or_else(|| {
+        Failure::new(
+            "no store answers at its advertised address; run this where `quorate ctl status` reaches them",
+        )
+    })?;
+    let older = stores.iter().filter(|(_, store)| supported(store) < Some(newest));
     check_obstacles(&older.map(|(id, _)| *id).collect(), &BTreeSet::new())?;
-    Ok(newest.unwrap_or_default())
+    Ok(newest)
 }
 
 fn check_obstacles(older: &BTreeSet<u64>, absent: &BTreeSet<u64>) -> Result<(), Failure> {
@@ -172,10 +164,11 @@ mod tests {
     use super::*;
 
     const NEW: &str =
-        "quorate_version:0.1.3\r\nquorate_cluster_version:11\r\nquorate_cluster_version_max:15\r\n";
+        "quorate_version:0.1.6\r\nquorate_cluster_version:19\r\nquorate_cluster_version_max:21\r\n";
     const NEWER: &str =
-        "quorate_version:0.2.0\r\nquorate_cluster_version:11\r\nquorate_cluster_version_max:16\r\n";
-    const OLD: &str = "redis_version:7.4.0\r\nquorate_version:0.1.0\r\n";
+        "quorate_version:0.2.0\r\nquorate_cluster_version:19\r\nquorate_cluster_version_max:22\r\n";
+    const OLD: &str =
+        "quorate_version:0.1.5\r\nquorate_cluster_version:19\r\nquorate_cluster_version_max:19\r\n";
 
     fn verdict(infos: &[&str]) -> Result<u64, String> {
         let stores = (1..).zip(infos.iter().copied().map(Versions::of)).collect();
@@ -184,15 +177,13 @@ mod tests {
 
     #[test]
     fn stores_with_an_older_release_are_named() {
-        assert_eq!(Versions::of(OLD).release, "0.1.2");
-        assert_eq!(verdict(&[NEW, NEW]), Ok(15));
+        assert_eq!(verdict(&[NEW, NEW]), Ok(21));
         for (infos, named) in [
             (
                 &[NEW, OLD, NEW],
                 "store 2 runs an older release; upgrade it first",
             ),
             (&[NEW, NEWER, NEW], "stores 1, 3 run an older release"),
-            (&[OLD, OLD, OLD], "stores 1, 2, 3 run an older release"),
         ] {
             let refusal = verdict(infos).unwrap_err();
             assert!(refusal.contains(named), "{refusal}");

@@ -1,7 +1,7 @@
-//! An import that release 0.1.3 has begun can be resumed.
+//! An import that the previous release, 0.1.5, has begun can be resumed.
 //!
 //! A recorded state file would not do, because its sessions expire. So this test spells out that release's format, and how
-//! it numbered its requests; never change either. `scripts/import-resume-check` runs the release itself.
+//! it numbered its requests. Change them only to those of a later release.
 
 use std::fs;
 
@@ -15,7 +15,7 @@ use super::run;
 use crate::support::{Cluster, ask, bulk};
 
 #[test]
-fn a_batch_that_release_0_1_3_has_sent_in_part_runs_once() {
+fn a_batch_that_the_previous_release_has_sent_in_part_runs_once() {
     let cluster = Cluster::alone();
     let mut client = cluster.client(0);
     // Each key has a slot of its own, and so a request. Those are numbered in the order of the slots.
@@ -27,9 +27,9 @@ fn a_batch_that_release_0_1_3_has_sent_in_part_runs_once() {
         .collect::<Vec<_>>()
         .concat();
     fs::write(cluster.dir.path().join("lines"), batch.repeat(2)).unwrap();
-    let sessions = Vec::from_iter((0..64).map(|_| text(&ask(&mut client, "ONCE OPEN"))));
+    let sessions = Vec::from_iter((0..256).map(|_| text(&ask(&mut client, "ONCE OPEN"))));
     for (number, key) in keys.iter().enumerate().step_by(3) {
-        let (session, seq) = (&sessions[number % 64], 1 + number / 64);
+        let (session, seq) = (&sessions[number / 32], 1 + number % 32);
         assert_eq!(
             ask(&mut client, &format!("ONCE {session} {seq} ACK 1 INCR {key}")),
             Reply::Int(1)
@@ -45,15 +45,15 @@ fn a_batch_that_release_0_1_3_has_sent_in_part_runs_once() {
         json!({"database": 0, "slot": slot_of(key.as_bytes()), "purpose": {"Command": {"Line": line}}, "reach": "Key"})
 });
     let state = json!({
-        "shape": {"id": id, "spread": 0, "bytes_max": 536_870_912, "has_field_deadlines": true},
+        "shape": {"id": id, "spread": 0, "bytes_max": 536_870_912, "has_field_deadlines": true, "has_module_types": true},
         "choices": {"existing": null, "database": null, "into": null},
         "run": 7,
         "position": {"File": {"items": 100, "checksum": checksum(0, batch.as_bytes()), "now_ms": 1_790_000_000_000_u64}},
         "tally": {
             "keys": 0, "types": {}, "libraries": 0, "libraries_kept": 0, "commands": 0, "kept": 0, "expired": 0,
-            "ignored": 0, "left_out": {}
+            "users": 0, "ignored": 0, "left_out": {}
         },
-        "sessions": {"ids": sessions, "first": 1},
+        "sessions": {"ids": sessions, "first": 1, "run_length": 32},
         "writes": Vec::from_iter(writes),
     });
     let mut file = format!("quorate import 1 {state}\n").into_bytes();

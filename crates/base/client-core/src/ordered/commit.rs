@@ -129,11 +129,7 @@ impl<'a, L: Link> Commit<'a, L> {
         } else {
             Phase::Prewrite
         };
-        let mut result = self.send(0, phase).await;
-        // A cluster of an older release does not know the command.
-        if self.may_commit_unasked && result.as_ref().is_err_and(|error| has_code(error, "ERR")) {
-            result = self.send(0, Phase::Prewrite).await;
-        }
+        let result = self.send(0, phase).await;
         match &result {
             // No shard commits in one phase once the primary key is locked.
             Ok(_) => self.may_commit_unasked = false,
@@ -372,10 +368,6 @@ mod tests {
         for (script, expected) in [
             (vec![number("WRITE")], "Ok(9)"),
             (vec![ok("WRITE"), number("TIMESTAMP"), ok("COMMIT")], "Ok(9)"),
-            (
-                [&[refused("WRITE", "ERR unknown subcommand")], &prewritten[..]].concat(),
-                "Ok(9)",
-            ),
             (
                 [&[outside, ok("PREWRITE")], &prewritten[..], &[ok("COMMIT")]].concat(),
                 "Ok(9)",

@@ -16,8 +16,7 @@ pub(super) struct Marker {
     pub(super) cluster: String,
     /// The random number of the export's directory.
     pub(super) export: u64,
-    /// The id by which the cluster knows the export. Release 0.1.4 does not record it.
-    #[serde(default)]
+    /// The id by which the cluster knows the export. `None` until it has registered.
     pub(super) feed: Option<u64>,
     /// The random number of the process that writes.
     pub(super) process: u64,

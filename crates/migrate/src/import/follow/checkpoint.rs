@@ -25,22 +25,18 @@ pub(super) struct Checkpoint {
     pub(super) choices: Choices,
     /// The masters, each with the offset up to which its stream is applied.
     pub(super) masters: Vec<Master>,
-    #[serde(default)]
     pub(super) peers: Peers,
     /// Whether the streams cannot be continued from those offsets.
     pub(super) needs_copy: bool,
     pub(super) deadlines: Deadlines,
     pub(super) tally: Tally,
     /// Whether this copy has left out a key that may be a Bloom filter. No addition may then create a filter.
-    #[serde(default)]
     pub(super) may_lack_filter: bool,
     /// What has made the first [suspect](super::suspects) of this copy. `None` if it has none.
-    #[serde(default)]
     pub(super) suspicion: Option<String>,
     /// `None` if only one database is followed, since clients may then write to the others.
     pub(super) audit: Option<Audit>,
-    /// When it was written, by the cluster's clock. Releases up to 0.1.4 lack it.
-    #[serde(default)]
+    /// When it was written, by the cluster's clock. `None` before its first commit.
     pub(super) written_ms: Option<i64>,
     pub(super) written_by: Request,
     /// Whether that transaction wrote more than the checkpoint.

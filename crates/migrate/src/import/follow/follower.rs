@@ -54,8 +54,6 @@ pub(super) struct Follower<'a> {
     pub(super) signals: &'a Signals,
     pub(super) cutover: Cutover,
     pub(super) monitor: Monitor,
-    /// Whether the cluster runs JSON commands as Redis 8.8 does.
-    pub(super) has_reference_json: bool,
     /// Whether this run has warned of suspect keys.
     pub(super) has_warned_of_suspects: bool,
     /// The number of copies that were begun since the follower was last up to date.
@@ -345,7 +343,6 @@ impl Follower<'_> {
             tally: &mut checkpoint.tally,
             may_lack_filter: &mut checkpoint.may_lack_filter,
             suspicion: &mut checkpoint.suspicion,
-            has_reference_json: self.has_reference_json,
             batch,
         };
         // The old copy is kept until the new one begins to arrive, since it may be all that is left of the source.

@@ -49,10 +49,9 @@ use super::users::Users;
 use super::{Import, once};
 use crate::audit::Audit;
 use crate::bookkeeping::{EXPORT_MARKER, export_suffix};
-use crate::cluster::{Cluster, Nodes, has_field_deadlines};
-use crate::dialect::has_reference_json;
+use crate::cluster::{Cluster, Nodes};
 use crate::failure::{Cause, Failure};
-use crate::link::{LinkError, text_of};
+use crate::link::text_of;
 use crate::plan::Existing;
 use crate::redis::Server;
 use crate::tally::Tally;
@@ -123,7 +122,6 @@ impl Import {
             let mut planner = self.planner(&target.cluster.shape, RandomState::new().hash_one(0));
             planner.choices.existing = Some(Existing::Replace);
             let mut follower = Follower {
-                has_reference_json: has_reference_json(&server_info(&mut target.cluster)?),
                 target: &mut target,
                 url,
                 planner,
@@ -282,17 +280,7 @@ impl Import {
 fn connect(nodes: &Nodes) -> Result<Cluster, Failure> {
     let mut cluster = Cluster::connect(nodes)?;
     once::check_transactions(&mut cluster)?;
-    cluster.shape.has_field_deadlines = cluster.retry(has_field_deadlines)?;
-    cluster.shape.has_module_types = cluster.retry(crate::cluster::has_module_types)?;
     Ok(cluster)
-}
-
-/// What a node says in `INFO server`. Empty if the user may not ask.
-fn server_info(cluster: &mut Cluster) -> Result<Vec<(String, String)>, Failure> {
-    cluster.retry(|link| match link.info("INFO server") {
-        Err(LinkError::Permanent(_)) => Ok(Vec::new()),
-        info => info,
-    })
 }
 
 /// Returns the URL's server. This keeps a mistaken URL from flushing a copy, which may be all that is left of its source.

@@ -32,8 +32,6 @@ pub(super) struct Translator<'a> {
     pub(super) tally: &'a mut Tally,
     pub(super) may_lack_filter: &'a mut bool,
     pub(super) suspicion: &'a mut Option<String>,
-    /// Whether the cluster runs JSON commands as Redis 8.8 does.
-    pub(super) has_reference_json: bool,
     pub(super) batch: &'a mut Batch,
 }
 
@@ -235,13 +233,11 @@ impl Translator<'_> {
     }
 
     fn mark_suspects(&mut self, database: u64, keys: &[Bytes], words: &[Bytes]) {
-        let is_same_dialect = self.has_reference_json && self.master.has_reference_json;
-        if !is_same_dialect && depends_on_dialect(words) {
+        if !self.master.has_reference_json && depends_on_dialect(words) {
             keys.iter()
                 .for_each(|key| suspects::mark(self.batch, database, key));
-            self.suspicion.get_or_insert_with(|| match self.master.has_reference_json {
-                true => "until its upgrade is finished, the cluster runs JSON commands differently from the source".to_owned(),
-                false => "the source is not Redis 8.8, so its JSON commands may differ from Quorate's".to_owned(),
+            self.suspicion.get_or_insert_with(|| {
+                "the source is not Redis 8.8, so its JSON commands may differ from Quorate's".to_owned()
             });
         } else if let Some((database, key)) =
             suspects::heir(database, words).filter(|_| self.suspicion.is_some())

@@ -44,7 +44,7 @@ pub(super) async fn clear_space(cluster: &Cluster, space: KeySpace, wanted: &Tal
 
 /// Prepares the cluster for a key space, if this piece begins one. Must finish before later pieces are loaded.
 pub(in crate::backup) async fn prepare(cluster: &Cluster, piece: &OrderedPiece) -> Result<(), Failure> {
-    let prepared = match piece {
+    match piece {
         OrderedPiece::RawShard(moment) if moment.span.start_key().is_empty() => {
             forget_sessions(cluster).await
         }
@@ -58,18 +58,7 @@ pub(in crate::backup) async fn prepare(cluster: &Cluster, piece: &OrderedPiece) 
             _ => Ok(()),
         },
         _ => Ok(()),
-    };
-    prepared.map_err(or_too_old)
-}
-
-/// Rewords the error of a node that predates ordered keys.
-pub(super) fn or_too_old(failure: Failure) -> Failure {
-    if super::is_of_older_node(&failure) {
-        return Failure::new(
-            "the backup has ordered keys, and the cluster is of a release without them; upgrade all nodes",
-        );
     }
-    failure
 }
 
 /// Writes the pairs of a piece.

@@ -164,7 +164,6 @@ async fn existing(cluster: &Cluster) -> Result<Vec<KeySpace>, Failure> {
             decode_config(&config.into()).map_err(|error| inconsistent(error.to_string()))?
         }
         Ok(other) => return Err(unexpected(&other)),
-        Err(failure) if is_of_older_node(&failure) => return Ok(Vec::new()),
         // Redis's keys can be read without the controller, and losing it is a good reason to take a backup.
         Err(failure) => {
             if !matches!(cluster.ask(&backup_step("KNOWN")).await, Ok(Reply::Int(0))) {
@@ -183,11 +182,6 @@ async fn existing(cluster: &Cluster) -> Result<Vec<KeySpace>, Failure> {
             .any(|place| place.span.key_space() == Some(*space))
     };
     Ok(KeySpace::ALL.into_iter().filter(exists).collect())
-}
-
-/// Whether the node predates ordered keys. Such a node tries to parse the subcommand as a slot number.
-fn is_of_older_node(failure: &Failure) -> bool {
-    failure.message.contains("not an integer")
 }
 
 async fn finds_any(cluster: &Cluster, call: impl Fn(Scan) -> OrderedRead) -> Result<bool, Failure> {

@@ -97,11 +97,8 @@ impl Restore<'_> {
         survey: Survey,
         pieces: impl Iterator<Item = Result<OrderedPiece, Failure>>,
     ) -> Result<Counts, Failure> {
-        // A cluster that is too old, or a user who may not read backups, is refused before anything is written.
-        cluster
-            .ask(&backup_step("KNOWN"))
-            .await
-            .map_err(load::or_too_old)?;
+        // A user who may not read backups is refused before anything is written.
+        cluster.ask(&backup_step("KNOWN")).await?;
         if let Some((_, to)) = self.etcd.as_ref().filter(|_| self.old_keys != OldKeys::Delete) {
             etcd::check_unused(cluster, to).await?;
         }
