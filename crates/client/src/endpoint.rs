@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use percent_encoding::percent_decode_str;
+use quorate_text::{Url, host_and_port};
 
 use crate::Tls;
 
@@ -114,7 +114,7 @@ impl FromStr for Endpoint {
         let wrong = |what| {
             format!("{what}; the form is redis://USER:PASSWORD@HOST:PORT/DATABASE, or rediss://… for TLS")
         };
-        let Some((scheme, rest)) = text.split_once("://") else {
+        let Some(url) = Url::parse(text) else {
             if text.contains('@') {
                 return Err(wrong(
                     "an address has a login and is no URL (a comma in a password is written %2C)",
@@ -122,35 +122,24 @@ impl FromStr for Endpoint {
             }
             return Ok(Self::default().at(text));
         };
-        let tls = match scheme.to_ascii_lowercase().as_str() {
+        let tls = match url.scheme.as_str() {
             "redis" => None,
             "rediss" => Some(Tls::default()),
             _ => return Err(wrong("a URL has an unknown scheme")),
         };
-        let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
-        // As in redis-cli, a single word is the password.
-        let (user, password) = login.split_once(':').unwrap_or(("", login));
-        let login = (!login.is_empty()).then(|| Login {
-            user: percent_decode_str(if user.is_empty() { "default" } else { user }).collect(),
-            password: percent_decode_str(password).collect(),
-        });
-        let (addr, database) = rest.split_once('/').unwrap_or((rest, ""));
-        let database = if database.is_empty() {
-            Ok(0)
-        } else {
-            database.parse()
+        let login = url.login.map(|(user, password)| Login { user, password });
+        let database = match url.path {
+            "" => 0,
+            number => number
+                .parse()
+                .map_err(|_| wrong("what follows the host of a URL is not the number of a database"))?,
         };
-        let database =
-            database.map_err(|_| wrong("what follows the host of a URL is not the number of a database"))?;
-        let (host, port) = addr
-            .rsplit_once(':')
-            .filter(|_| !addr.ends_with(']'))
-            .unwrap_or((addr, "6379"));
-        if host.is_empty() || port.parse::<u16>().is_err() {
-            return Err(wrong("a URL has no valid host and port"));
-        }
+        let addr = [url.hosts.to_owned(), format!("{}:6379", url.hosts)]
+            .into_iter()
+            .find(|addr| host_and_port(addr).is_ok())
+            .ok_or_else(|| wrong("a URL has no valid host and port"))?;
         Ok(Self {
-            addr: format!("{host}:{port}"),
+            addr,
             credentials: Credentials { login, tls },
             database,
         })
@@ -187,6 +176,7 @@ mod tests {
             ("redis://[::1]/", "[::1]:6379", None, 0),
             ("redis://:p@[::1]:2/3", "[::1]:2", Some(("default", "p")), 3),
             ("redis://p@a:1", "a:1", Some(("default", "p")), 0),
+            ("redis://u:#?/@a:1", "a:1", Some(("u", "#?/")), 0),
             ("rediss://u%3A:p@/:%25@a:1", "a:1", Some(("u:", "p@/:%")), 0),
         ] {
             let read: Endpoint = url.parse().unwrap();

@@ -11,8 +11,8 @@ use quorate_client_core::{FOREVER, Usage};
 use quorate_resolver::{Lookup, SLOW, timed_out};
 use quorate_tls::rustls::{ClientConnection, Stream};
 
-use crate::Endpoint;
 use crate::resp::{self, Reply};
+use crate::{Endpoint, ServerError};
 
 /// The least number of bytes to read at once.
 const READ_BYTES: usize = 64 * 1024;
@@ -181,12 +181,13 @@ impl Client {
             .map(|login| login.command().to_vec());
         let select = (endpoint.database > 0).then(|| vec![b"SELECT", database.as_bytes()]);
         for command in login.iter().chain(&select) {
-            match self.exchange(command)? {
-                Reply::Error(why) if why.starts_with("WRONGPASS") => {
-                    return Err(io::Error::new(ErrorKind::PermissionDenied, why));
-                }
-                Reply::Error(why) => return Err(io::Error::other(why)),
-                _ => {}
+            if let Reply::Error(why) = self.exchange(command)? {
+                let refusal = ServerError::new(why);
+                let kind = match refusal.code() {
+                    "WRONGPASS" => ErrorKind::PermissionDenied,
+                    _ => ErrorKind::Other,
+                };
+                return Err(io::Error::new(kind, refusal));
             }
         }
         Ok(self)

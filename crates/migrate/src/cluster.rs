@@ -2,7 +2,7 @@
 //! are retried through the next node. Bulk writes can first be tried at their leaders.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_client::Endpoint;
 use quorate_client::plain::resolved_first;
@@ -12,7 +12,7 @@ use quorate_model_redis::{DATABASES, VALUE_BYTES_MAX};
 
 use crate::failure::{Cause, Failure};
 use crate::item::parse;
-use crate::link::{Link, LinkError, field, text_of};
+use crate::link::{Link, LinkError, field, retry, text_of};
 
 /// How long a leader may take to accept a connection. The address that it advertises may be unreachable from here.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -211,22 +211,14 @@ impl Cluster {
         &mut self,
         mut work: impl FnMut(&mut Link) -> Result<T, LinkError>,
     ) -> Result<T, Failure> {
-        let (mut since, mut pause) = (None, Duration::from_millis(20));
-        loop {
-            let why = match self.link().and_then(&mut work) {
-                Ok(done) => return Ok(done),
-                Err(LinkError::Permanent(failure)) => return Err(failure),
-                Err(LinkError::Transient(why)) => why,
-            };
-            if since.get_or_insert_with(Instant::now).elapsed() >= self.retry_for {
-                let seconds = self.retry_for.as_secs();
-                return Err(Failure::new(format!("gave up after {seconds} s: {why}")));
+        retry(self.retry_for, || {
+            let result = self.link().and_then(&mut work);
+            if matches!(result, Err(LinkError::Transient(_))) {
+                self.link = None;
+                self.nodes.rotate_left(1);
             }
-            self.link = None;
-            self.nodes.rotate_left(1);
-            std::thread::sleep(pause);
-            pause = (2 * pause).min(Duration::from_millis(500));
-        }
+            result
+        })
     }
 
     fn link(&mut self) -> Result<&mut Link, LinkError> {

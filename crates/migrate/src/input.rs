@@ -6,16 +6,6 @@ use bytes::Bytes;
 use quorate_model_redis::VALUE_BYTES_MAX;
 use quorate_model_redis::commands::dump::{self, Input as _};
 
-pub(crate) const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
-
-/// The bytes of a text file without the byte-order mark with which editors on Windows may begin it.
-pub(crate) fn without_mark(text: &[u8]) -> Result<&[u8], &'static str> {
-    match text {
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Err("in UTF-16; save it as UTF-8"),
-        _ => Ok(text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text)),
-    }
-}
-
 const BUFFER_BYTES: usize = 128 << 10;
 
 /// Input that may be damaged or truncated. When a method returns `None`, [`Input::stopped`] tells which.

@@ -66,6 +66,7 @@ pub use import::Import;
 pub use import::follow::{Following, Signals, unfinished_import};
 pub use item::Reason;
 pub use observer::{Observer, Progress};
+pub use pace::Pace;
 pub use plan::{Choices, Existing};
 pub use restore::{Page, Restore, Survey};
 pub use tally::{Tally, Type};

@@ -5,12 +5,15 @@
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use backon::{BlockingRetryable as _, ExponentialBuilder};
 use bytes::Bytes;
 use quorate_client::resp::{self, Reply};
 use quorate_client::{Endpoint, plain};
 use quorate_model_redis::commands::dump::{Input as _, Reader};
+use quorate_text::phrases;
+use quorate_tls::TlsError;
 use quorate_tls::rustls::{ClientConnection, StreamOwned};
 
 use crate::failure::Failure;
@@ -40,8 +43,8 @@ impl LinkError {
             "UNKNOWN",
             "CLUSTERDOWN",
             "LOADING",
-            "ERR max number of clients",
-            "ERR the session was opened in the future",
+            phrases::TOO_MANY_CLIENTS,
+            phrases::SESSION_FROM_FUTURE,
         ];
         signs.iter().any(|sign| error.starts_with(sign))
     }
@@ -60,6 +63,32 @@ impl From<LinkError> for Failure {
             LinkError::Permanent(failure) => failure,
         }
     }
+}
+
+/// Repeats `attempt` after each transient error, until `retry_for` has passed since the first one.
+pub(crate) fn retry<T>(
+    retry_for: Duration,
+    attempt: impl FnMut() -> Result<T, LinkError>,
+) -> Result<T, Failure> {
+    let pauses = ExponentialBuilder::new()
+        .with_min_delay(Duration::from_millis(20))
+        .with_max_delay(Duration::from_millis(500))
+        .without_max_times();
+    let mut since = None;
+    let may_pass = |error: &LinkError| {
+        matches!(error, LinkError::Transient(_))
+            && since.get_or_insert_with(Instant::now).elapsed() < retry_for
+    };
+    attempt
+        .retry(pauses)
+        .when(may_pass)
+        .call()
+        .map_err(|error| match error {
+            LinkError::Transient(why) => {
+                Failure::new(format!("gave up after {} s: {why}", retry_for.as_secs()))
+            }
+            LinkError::Permanent(failure) => failure,
+        })
 }
 
 pub(crate) trait Socket: Read + Write + Send {}
@@ -271,7 +300,10 @@ impl Link {
         LinkError::Transient(match error.kind() {
             ErrorKind::WouldBlock | ErrorKind::TimedOut => format!("{addr} did not answer in time"),
             ErrorKind::UnexpectedEof => format!("{addr} closed the connection"),
-            _ => format!("the connection to {addr} broke: {error}"),
+            _ => match TlsError::of(error) {
+                Some(cause) => format!("the connection to {addr} broke: {cause}"),
+                None => format!("the connection to {addr} broke: {error}"),
+            },
         })
     }
 

@@ -1,27 +1,47 @@
-//! A rate limiter that sleeps between batches.
+//! The rate limit of all tools.
 
-use std::num::NonZeroU32;
+use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
 
-pub(crate) struct Pace {
-    rate: Option<NonZeroU32>,
+/// The most unused time that may be made up for. This absorbs late timers, without allowing a burst after a stall.
+const CREDIT: Duration = Duration::from_millis(100);
+
+/// Spreads batches of any size over time. A batch is paid for by the pause after it.
+pub struct Pace {
+    /// Keys or bytes in a second.
+    rate: Option<NonZeroU64>,
     /// The earliest time at which the next batch may start.
     due: Instant,
 }
 
 impl Pace {
-    pub(crate) fn new(rate: Option<NonZeroU32>) -> Self {
+    /// Without a rate there are no pauses.
+    pub fn new(rate: Option<impl Into<NonZeroU64>>) -> Self {
         Self {
-            rate,
+            rate: rate.map(Into::into),
             due: Instant::now(),
         }
     }
 
-    /// Sleeps until the previous batch is within the rate, then accounts for `count` more. Unused time is not saved up.
-    pub(crate) fn wait(&mut self, count: usize) {
+    /// Accounts for a batch.
+    pub fn count(&mut self, count: usize) {
         if let Some(rate) = self.rate {
-            std::thread::sleep(self.due.saturating_duration_since(Instant::now()));
-            self.due = Instant::now() + Duration::from_secs(count as u64) / rate.get();
+            self.due += self.due.elapsed().saturating_sub(CREDIT);
+            self.due += Duration::from_secs_f64(count as f64 / rate.get() as f64);
         }
+    }
+
+    /// How long to wait before the next batch.
+    pub fn pause(&self) -> Option<Duration> {
+        self.rate?;
+        self.due.checked_duration_since(Instant::now())
+    }
+
+    /// Sleeps until a batch may start, and accounts for it.
+    pub(crate) fn wait(&mut self, count: usize) {
+        if let Some(pause) = self.pause() {
+            std::thread::sleep(pause);
+        }
+        self.count(count);
     }
 }

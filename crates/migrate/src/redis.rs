@@ -6,6 +6,7 @@ use quorate_client::Endpoint;
 use quorate_client::resp::Reply;
 use quorate_client::slots::slot_of;
 use quorate_model_redis::DATABASES;
+use quorate_text::phrases;
 use quorate_tls::rustls::pki_types::ServerName;
 use serde::{Deserialize, Serialize};
 
@@ -87,8 +88,8 @@ impl Server {
             let advice = [
                 ("WRONGPASS", spaces),
                 ("NOAUTH", " Give --redis-password-file."),
-                ("authority that is trusted here", " (--redis-cacert)"),
-                ("ertificateRequired", " (--redis-cert and --redis-cert-key)"),
+                (phrases::UNTRUSTED, " (--redis-cacert)"),
+                (phrases::NEEDS_CERTIFICATE, " (--redis-cert and --redis-cert-key)"),
             ];
             let advice = advice.iter().find(|(sign, _)| failure.message.contains(sign));
             failure.message = format!(

@@ -1,18 +1,17 @@
 //! A connection to what a URL names, which may be a Redis or another Quorate cluster. Transient errors are retried.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_client::Endpoint;
 use quorate_client::resp::Reply;
 
 use crate::cluster::{Cluster, Nodes};
 use crate::failure::Failure;
-use crate::link::{Link, LinkError};
+use crate::link::{Link, LinkError, retry};
 use crate::redis::Server;
 
 /// How long the server may be silent before the request is repeated on a new connection.
 const TIMEOUT: Duration = Duration::from_secs(20);
-const PAUSE: Duration = Duration::from_millis(200);
 
 pub(crate) enum Remote {
     Quorate(Cluster),
@@ -61,22 +60,9 @@ impl Remote {
         &mut self,
         mut work: impl FnMut(&mut Link) -> Result<T, LinkError>,
     ) -> Result<T, Failure> {
-        let redis = match self {
-            Self::Quorate(cluster) => return cluster.retry(work),
-            Self::Redis(redis) => redis,
-        };
-        let mut since = None;
-        loop {
-            match redis.attempt(&mut work) {
-                Err(LinkError::Transient(why)) => {
-                    if since.get_or_insert_with(Instant::now).elapsed() >= redis.retry_for {
-                        let seconds = redis.retry_for.as_secs();
-                        return Err(Failure::new(format!("gave up after {seconds} s: {why}")));
-                    }
-                    std::thread::sleep(PAUSE);
-                }
-                result => return Ok(result?),
-            }
+        match self {
+            Self::Quorate(cluster) => cluster.retry(work),
+            Self::Redis(redis) => retry(redis.retry_for, || redis.attempt(&mut work)),
         }
     }
 }
@@ -95,7 +81,13 @@ impl Redis {
 
 /// Reads the next reply, and turns an error reply into an error. A Redis that runs a slow script is waited for.
 pub(crate) fn checked_reply(link: &mut Link, command: &str) -> Result<Reply, LinkError> {
-    match link.reply()? {
+    let reply = link.reply()?;
+    checked(link, command, reply)
+}
+
+/// Like [`checked_reply`], for a reply that is read already.
+pub(crate) fn checked(link: &Link, command: &str, reply: Reply) -> Result<Reply, LinkError> {
+    match reply {
         Reply::Error(why) if why.starts_with("BUSY ") => Err(LinkError::Transient(why)),
         Reply::Error(why) => {
             // An error about an unknown command quotes its arguments, which are the user's data.

@@ -3,6 +3,8 @@
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use quorate_client::Error;
+use quorate_proto::CommandError;
 
 use crate::{
     archive, backup, bench, cert, check, credentials, ctl, debug, dev, flags, kv, manuals, migrate, serve,
@@ -27,6 +29,8 @@ pub struct Failure {
     pub message: String,
     /// See [`FAILED`] and the others.
     pub code: u8,
+    /// The error of the client library that has led to it, if any. Decisions look at this, and never at the message.
+    pub cause: Option<Box<Error>>,
 }
 
 impl Failure {
@@ -35,6 +39,7 @@ impl Failure {
         Self {
             message: message.into(),
             code: FAILED,
+            cause: None,
         }
     }
 
@@ -45,6 +50,16 @@ impl Failure {
 
     pub(crate) fn with_code(self, code: u8) -> Self {
         Self { code, ..self }
+    }
+
+    /// Whether a node has refused a command with this error code, such as `BUSY`.
+    pub(crate) fn has_error_code(&self, code: &str) -> bool {
+        matches!(self.cause.as_deref(), Some(Error::Refused(why)) if why.code() == code)
+    }
+
+    /// Whether the controller has refused a command for this reason.
+    pub(crate) fn is(&self, refusal: CommandError) -> bool {
+        matches!(self.cause.as_deref(), Some(Error::Refused(why)) if why.to_string() == refusal.to_string())
     }
 }
 

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use quorate_client::{Credentials, Endpoint, Login, Tls};
+use quorate_text::phrases;
 
 use crate::cli::Failure;
 
@@ -100,9 +101,9 @@ pub(crate) fn with_advice(error: &str) -> String {
             "NOAUTH",
             " Give --password-file or QUORATE_PASSWORD, and --user unless it is the default one.",
         ),
-        ("authority that is trusted here", " (--cacert)"),
-        ("wants a client certificate", " (--cert and --cert-key)"),
-        ("TLS only", " (--cacert)"),
+        (phrases::UNTRUSTED, " (--cacert)"),
+        (phrases::NEEDS_CERTIFICATE, " (--cert and --cert-key)"),
+        (phrases::TLS_ONLY, " (--cacert)"),
     ];
     let advice = advice.iter().find(|(sign, _)| error.contains(sign));
     format!("{error}{}", advice.map_or("", |(_, advice)| advice))

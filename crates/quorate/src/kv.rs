@@ -8,9 +8,9 @@ use clap::Args;
 use quorate_client::blocking::Client;
 use quorate_client::plain::resolved_first;
 use quorate_client::resp::Reply;
-use quorate_client::{Command, Error, Options, Reason, WriteId};
+use quorate_client::{Command, Error, Options, WriteId};
 
-use crate::cli::{FAILED, Failure, UNKNOWN};
+use crate::cli::{FAILED, Failure};
 use crate::credentials::with_advice;
 
 mod numbering;
@@ -58,7 +58,7 @@ pub(crate) fn with_any_node<T>(
     }
     let all = failures.into_iter().reduce(|all, last| Failure {
         message: format!("{}; {}", all.message, last.message),
-        code: last.code,
+        ..last
     });
     Err(all.unwrap_or_else(|| Failure::usage("--endpoints is empty")))
 }
@@ -189,36 +189,17 @@ fn connect_to(Place { target, database }: &Place) -> Result<Client, Failure> {
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        let mut failure = Failure::new(error.to_string());
-        match &error {
-            Error::Unknown { write, .. } => {
-                failure.code = UNKNOWN;
-                if let Some(WriteId { session, seq, key }) = write {
-                    let key = shell_word(key);
-                    failure.message +=
-                        &format!("; `quorate settle {session} {seq} {key}` tells whether it ran");
-                }
-            }
-            Error::NotApplied(reason) | Error::Unavailable(reason) => {
-                failure.message += outage_advice(reason)
-            }
-            _ => {}
+        let mut failure = Failure::from(quorate_migrate::Failure::from(error.clone()));
+        if let Error::Unknown {
+            write: Some(WriteId { session, seq, key }),
+            ..
+        } = &error
+        {
+            let key = shell_word(key);
+            failure.message += &format!("; `quorate settle {session} {seq} {key}` tells whether it ran");
         }
+        failure.cause = Some(Box::new(error));
         failure
-    }
-}
-
-/// Advice for the case that the cluster does not serve.
-fn outage_advice(reason: &Reason) -> &'static str {
-    match reason {
-        Reason::Server(text) if text.contains(" no majority: ") => {
-            "; start the other nodes, or see `quorate debug recover` if they are lost for good"
-        }
-        Reason::Server(text) if !text.contains(" no leader ") => "",
-        Reason::Server(_) | Reason::Silence { .. } | Reason::ConnectionLost { .. } => {
-            "; `/readyz` on the HTTP port of each node tells its state"
-        }
-        _ => "",
     }
 }
 

@@ -57,6 +57,7 @@ mod one_redis;
 mod outage;
 mod output;
 mod overload;
+mod phrases;
 mod pipelines;
 mod place;
 mod queues;

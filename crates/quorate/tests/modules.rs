@@ -4,7 +4,6 @@
 //! ```text
 //! cargo test --workspace --test nodes modules::                                    # the crates in CHECKED
 //! cargo test --workspace --test nodes modules:: -- --ignored --nocapture           # every crate: circles, and what is largest
-//! rustc --test crates/quorate/tests/modules.rs -o modules && ./modules     # the same while a crate does not compile
 //! ```
 //!
 //! A file imports what a `use` or a path with `::` names. The import counts from the file that defines the name, even
@@ -14,6 +13,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs;
 use std::path::{Path, PathBuf};
+
+use proc_macro2::{Delimiter, Spacing, Span, TokenStream, TokenTree};
 
 /// The crates that are checked.
 const CHECKED: &[&str] = &[
@@ -42,81 +43,50 @@ const STRUCTS: &[(&str, &str)] = &[
     ("testing/sim", "World"),
 ];
 
-/// A word or a sign, with its line. Comments, literals and lifetimes are not tokens.
+/// A word or a sign, with its line. Literals and lifetimes are not tokens, nor is the text of comments.
 #[derive(Clone, Debug)]
 struct Token {
     text: String,
     line: usize,
 }
 
-/// The length of the token, comment or other element at the beginning of `rest`, and whether it is a token.
-fn next(rest: &str) -> (usize, bool) {
-    let is_word = |c: char| c.is_alphanumeric() || c == '_';
-    let word = rest.find(|c| !is_word(c)).unwrap_or(rest.len());
-    let until = |end: &str, from: usize| {
-        rest[from..]
-            .find(end)
-            .map_or(rest.len(), |at| from + at + end.len())
-    };
-    let quoted = |from: usize, quote: char| {
-        let mut is_escaped = false;
-        let end = rest[from..].find(|c| {
-            let ends = c == quote && !is_escaped;
-            is_escaped = c == '\\' && !is_escaped;
-            ends
-        });
-        end.map_or(rest.len(), |at| from + at + 1)
-    };
-    if rest.starts_with("//") {
-        return (rest.find('\n').unwrap_or(rest.len()), false);
-    }
-    if rest.starts_with("/*") {
-        return (until("*/", 2), false);
-    }
-    // Strings may have a prefix: b, c, r, br, cr.
-    let hashes = rest[word..].bytes().take_while(|byte| *byte == b'#').count();
-    if word <= 2 && rest[word + hashes..].starts_with('"') {
-        let from = word + hashes + 1;
-        return if rest[..word].ends_with('r') {
-            (until(&format!("\"{}", "#".repeat(hashes)), from), false)
-        } else if hashes == 0 {
-            (quoted(from, '"'), false)
-        } else {
-            (1, true)
-        };
-    }
-    if word <= 1 && rest[word..].starts_with('\'') {
-        let mut after = rest[word + 1..].chars();
-        let is_char = after.next() == Some('\\') || after.next() == Some('\'');
-        return (if is_char { quoted(word + 1, '\'') } else { word + 1 }, false);
-    }
-    if word > 0 {
-        return (word, true);
-    }
-    let sign = rest.chars().next().unwrap();
-    let len = if rest.starts_with("::") {
-        2
-    } else {
-        sign.len_utf8()
-    };
-    (len, !sign.is_whitespace())
+fn tokens(source: &str) -> Vec<Token> {
+    let mut found = Vec::new();
+    flatten(source.parse().unwrap(), &mut found);
+    found
 }
 
-fn tokens(source: &str) -> Vec<Token> {
-    let (mut found, mut at, mut line) = (Vec::new(), 0, 1);
-    while at < source.len() {
-        let (len, is_token) = next(&source[at..]);
-        let text = &source[at..at + len];
-        if is_token {
-            found.push(Token {
-                text: text.to_owned(),
-                line,
-            });
+fn flatten(stream: TokenStream, found: &mut Vec<Token>) {
+    let token = |text: &str, span: Span| Token {
+        text: text.to_owned(),
+        line: span.start().line,
+    };
+    let is_colon = |tree: &TokenTree| matches!(tree, TokenTree::Punct(sign) if sign.as_char() == ':');
+    let mut trees = stream.into_iter().peekable();
+    while let Some(tree) = trees.next() {
+        match &tree {
+            TokenTree::Group(group) => {
+                let (open, close) = match group.delimiter() {
+                    Delimiter::Brace => ("{", "}"),
+                    Delimiter::Bracket => ("[", "]"),
+                    Delimiter::Parenthesis | Delimiter::None => ("(", ")"),
+                };
+                found.push(token(open, group.span_open()));
+                flatten(group.stream(), found);
+                found.push(token(close, group.span_close()));
+            }
+            TokenTree::Punct(sign) if sign.as_char() == '\'' => drop(trees.next()),
+            TokenTree::Punct(sign)
+                if is_colon(&tree)
+                    && sign.spacing() == Spacing::Joint
+                    && trees.next_if(is_colon).is_some() =>
+            {
+                found.push(token("::", sign.span()));
+            }
+            TokenTree::Punct(_) | TokenTree::Ident(_) => found.push(token(&tree.to_string(), tree.span())),
+            TokenTree::Literal(_) => {}
         }
-        line += text.matches('\n').count();
-        at += len;
     }
-    found
 }
 
 fn starts_with(tokens: &[Token], words: &[&str]) -> bool {

@@ -8,6 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use quorate_client::ServerError;
 use quorate_client::plain::{Client, ClientError, resolved_first};
 use quorate_client::resp::Reply;
 use quorate_controller::Controller;
@@ -15,7 +16,8 @@ use quorate_proto::{Admission, CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, decode_
 use quorate_resolver::SLOW;
 use quorate_storage::{ClusterId, Identity, Incarnation, StoreId};
 use quorate_store::{Bootstrap, Store};
-use quorate_tls::PeerTls;
+use quorate_text::phrases::TLS_ONLY;
+use quorate_tls::{PeerTls, TlsError};
 use quorate_transport::await_dialer;
 
 use crate::address_book;
@@ -238,12 +240,7 @@ reason: format!("{older}. Then start this node again, or remove store {store}, w
                         version.unwrap_or(CLUSTER_VERSION_MIN),
                     );
                 }
-                // Asking again would not help.
-                Err(reason)
-                    if ["NOAUTH", "NOPERM", "WRONGPASS", "TLS"]
-                        .iter()
-                        .any(|sign| reason.contains(sign)) =>
-                {
+                Err(NotJoined::LockedOut(reason)) => {
                     let reason = format!(
                         "{node}: {reason} (a locked cluster wants its certificates or secret, and a --join-token from `quorate ctl token` that has not expired)"
                     );
@@ -252,7 +249,7 @@ reason: format!("{older}. Then start this node again, or remove store {store}, w
                         reason,
                     });
                 }
-                Err(reason) => {
+                Err(NotJoined::NotYet(reason)) => {
                     tracing::info!(%node, reason, "not joined yet");
                     reasons.push(format!("{node}: {reason}"));
                 }
@@ -271,9 +268,8 @@ fn ask_to_join(
     node: &str,
     config: &ServerConfig,
     incarnation: Incarnation,
-) -> Result<(Admission, Inherited), String> {
-    let mut client =
-        Client::open(&config.security.joining.at(node), JOIN_ATTEMPT_TIMEOUT).map_err(unanswered)?;
+) -> Result<(Admission, Inherited), NotJoined> {
+    let mut client = Client::open(&config.security.joining.at(node), JOIN_ATTEMPT_TIMEOUT)?;
     let mut words = vec![
         "QUORATE".to_owned(),
         "JOIN".to_owned(),
@@ -287,30 +283,56 @@ fn ask_to_join(
     let labels = config.labels.iter();
     words.extend(labels.map(|(name, value)| format!("{}={}", text(name), text(value))));
     let words: Vec<&[u8]> = words.iter().map(String::as_bytes).collect();
-    let admission = match client.command(&words) {
-        Ok(Reply::Bulk(bytes)) => decode_admission(&bytes.into()).map_err(|error| error.to_string()),
-        Ok(Reply::Error(text)) => Err(text),
-        Ok(other) => Err(format!("unexpected reply: {other:?}")),
-        Err(error) => Err(unanswered(error)),
+    let admission = match client.command(&words)? {
+        Reply::Bulk(bytes) => {
+            decode_admission(&bytes.into()).map_err(|error| NotJoined::NotYet(error.to_string()))
+        }
+        Reply::Error(text) => Err(ServerError::new(text).into()),
+        other => Err(NotJoined::NotYet(format!("unexpected reply: {other:?}"))),
     }?;
-    match client
-        .command(&[b"QUORATE", b"MODE"])
-        .map_err(|error| error.to_string())?
-    {
+    match client.command(&[b"QUORATE", b"MODE"])? {
         Reply::Bulk(mode) if mode == b"single" => Ok((admission, Inherited::Single)),
-        Reply::Error(text) => Err(text),
+        Reply::Error(text) => Err(ServerError::new(text).into()),
         _ => Ok((admission, Inherited::Proxy)),
     }
 }
 
-/// Why a node gave no answer. `--bootstrap` takes peer addresses, so `--join` is easily given one, which hangs up on clients.
-fn unanswered(error: ClientError) -> String {
-    use io::ErrorKind::{ConnectionReset, UnexpectedEof};
-    match &error {
-        ClientError::Broken { source, .. } if matches!(source.kind(), UnexpectedEof | ConnectionReset) => {
-            format!("{error} (--join takes a node's address for clients, not that for peers)")
+/// Why a node has not admitted this one.
+enum NotJoined {
+    /// The login or TLS has failed, so asking again would not help.
+    LockedOut(String),
+    NotYet(String),
+}
+
+fn locks_out(refusal: &ServerError) -> bool {
+    matches!(refusal.code(), "NOAUTH" | "NOPERM" | "WRONGPASS") || refusal.to_string().contains(TLS_ONLY)
+}
+
+impl From<ServerError> for NotJoined {
+    fn from(refusal: ServerError) -> Self {
+        if locks_out(&refusal) {
+            Self::LockedOut(refusal.to_string())
+        } else {
+            Self::NotYet(refusal.to_string())
         }
-        _ => error.to_string(),
+    }
+}
+
+impl From<ClientError> for NotJoined {
+    fn from(error: ClientError) -> Self {
+        use io::ErrorKind::{ConnectionReset, UnexpectedEof};
+        let (ClientError::Connect { source, .. } | ClientError::Broken { source, .. }) = &error;
+        let refusal = source.get_ref().and_then(|cause| cause.downcast_ref());
+        if TlsError::of(source).is_some() || refusal.is_some_and(locks_out) {
+            Self::LockedOut(error.to_string())
+        } else if error.may_have_run() && matches!(source.kind(), UnexpectedEof | ConnectionReset) {
+            // `--bootstrap` takes peer addresses, so `--join` is easily given one, which hangs up on clients.
+            Self::NotYet(format!(
+                "{error} (--join takes a node's address for clients, not that for peers)"
+            ))
+        } else {
+            Self::NotYet(error.to_string())
+        }
     }
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_client::resp::Reply;
 use quorate_client::{Client, Command, Error as ClientError, Reason};
 use quorate_proto::{
-    ArchiveAnswer, ArchiveReport, Base, FirstRegion, LogPage, Merge, decode_archive_answer,
+    ArchiveAnswer, ArchiveReport, Base, CommandError, FirstRegion, LogPage, Merge, decode_archive_answer,
     encode_archive_report,
 };
 use quorate_raft::{Index, Term};
@@ -231,7 +231,7 @@ impl Source for Cluster {
         let mut bytes = Vec::new();
         encode_archive_report(&mut bytes, &report);
         match self.ask_briefly(step("REPORT", &[]).arg(bytes)).await {
-            Err(Error::Refused(why)) if why.contains("out of range") => Err(Error::Refused(
+            Err(Error::Refused(why)) if why == CommandError::OutOfRange.to_string() => Err(Error::Refused(
                 "the cluster has too many archives; give one up with `quorate archive --forget DESTINATION`"
                     .to_owned(),
             )),

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use backon::{ExponentialBuilder, Retryable as _};
 use bytes::Bytes;
 use tokio::task::JoinError;
 
@@ -26,8 +27,10 @@ const RETRY_BRIEFLY: Duration = Duration::from_secs(3);
 const RETRY_BUCKET: Duration = Duration::from_secs(300);
 /// An attempt that timed out has used up the time for retries, and still deserves some.
 const ATTEMPTS_MIN: u32 = 3;
-const BACKOFF_MIN: Duration = Duration::from_millis(50);
-const BACKOFF_MAX: Duration = Duration::from_secs(5);
+const PAUSES: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(50))
+    .with_max_delay(Duration::from_secs(5))
+    .without_max_times();
 
 /// The storage of one archive. Names are relative to the archive, with `/` between folders.
 #[derive(Clone)]
@@ -184,33 +187,33 @@ impl Objects {
     where
         F: Future<Output = Result<T, Fault>>,
     {
-        let (begun, mut backoff, mut attempts) = (Instant::now(), BACKOFF_MIN, 0);
-        loop {
+        let (begun, mut attempts) = (Instant::now(), 0);
+        let may_pass = |fault: &Fault| {
             attempts += 1;
-            let result = attempt().await;
-            if matches!(result, Ok(_) | Err(Fault::Throttled(_))) {
-                self.has_answered.store(true, Ordering::Relaxed);
-            }
-            let limit = if self.has_answered.load(Ordering::Relaxed) {
+            let is_throttled = matches!(fault, Fault::Throttled(_));
+            let has_answered = self.has_answered.fetch_or(is_throttled, Ordering::Relaxed) || is_throttled;
+            let limit = if has_answered {
                 self.retry_for
             } else {
                 self.retry_for.min(RETRY_BRIEFLY)
             };
-            match result {
-                Ok(value) => return Ok(value),
-                Err(Fault::Transient(cause) | Fault::Throttled(cause))
-                    if attempts < ATTEMPTS_MIN || begun.elapsed() < limit =>
-                {
-                    tracing::warn!(error = %cause, "cannot {verb} {name}; trying again");
-                }
-                Err(Fault::Transient(cause) | Fault::Throttled(cause) | Fault::Permanent(cause)) => {
-                    let action = format!("{verb} {name}");
-                    return Err(Error::Storage { action, cause });
-                }
-            }
-            tokio::time::sleep(backoff).await;
-            backoff = BACKOFF_MAX.min(backoff * 2);
-        }
+            !matches!(fault, Fault::Permanent(_)) && (attempts < ATTEMPTS_MIN || begun.elapsed() < limit)
+        };
+        let warn =
+            |fault: &Fault, _| tracing::warn!(error = %fault.cause(), "cannot {verb} {name}; trying again");
+        let result = attempt.retry(PAUSES).when(may_pass).notify(warn).await;
+        self.has_answered.fetch_or(result.is_ok(), Ordering::Relaxed);
+        result.map_err(|fault| Error::Storage {
+            action: format!("{verb} {name}"),
+            cause: fault.cause().to_owned(),
+        })
+    }
+}
+
+impl Fault {
+    fn cause(&self) -> &str {
+        let (Self::Transient(cause) | Self::Throttled(cause) | Self::Permanent(cause)) = self;
+        cause
     }
 }
 

@@ -296,7 +296,7 @@ fn client_options(builder: &AmazonS3Builder, options: &S3Options) -> Result<Clie
     if let Some(file) = &options.ca_file {
         let about = |problem: String| Error::Options(format!("{}: {problem}", file.display()));
         let pem = std::fs::read(file).map_err(|error| about(error.to_string()))?;
-        let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&pem);
+        let pem = quorate_text::without_mark(&pem).map_err(|why| about(why.to_owned()))?;
         let certificates = Certificate::from_pem_bundle(pem).unwrap_or_default();
         if certificates.is_empty() {
             return Err(about("it has no certificate in PEM format".to_owned()));

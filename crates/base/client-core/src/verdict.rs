@@ -1,5 +1,7 @@
 //! Classifies a reply: the command ran, was refused, should be redirected or retried, or has an unknown outcome.
 
+use quorate_text::phrases;
+
 use crate::error::{Reason, ServerError};
 use crate::resp::Reply;
 use crate::slots::parse_moved;
@@ -40,14 +42,13 @@ pub(crate) fn of(reply: Reply) -> Verdict {
         let addr = addr.to_owned();
         return Verdict::Moved { slot, addr };
     }
-    let (code, message) = text.split_once(' ').unwrap_or((&text, ""));
-    match code {
-        "NOTAPPLIED" if message.contains("settled that it never runs") => Verdict::NeverRuns,
+    match text.split(' ').next().unwrap_or_default() {
+        "NOTAPPLIED" if text.contains(phrases::NEVER_RUNS) => Verdict::NeverRuns,
         "NOTAPPLIED" | "CLUSTERDOWN" => Verdict::NotApplied(Reason::Server(text)),
-        "UNKNOWN" if message.starts_with("the shard has forgotten") => Verdict::Forgotten,
+        "UNKNOWN" if text.starts_with(phrases::SESSION_FORGOTTEN) => Verdict::Forgotten,
         "UNKNOWN" => Verdict::Unknown(Reason::Server(text)),
-        "ERR" if message.starts_with("the session was opened in the future") => Verdict::SessionFromFuture,
-        "ERR" if message.starts_with("max number of clients") => Verdict::NotApplied(Reason::Server(text)),
+        "ERR" if text.starts_with(phrases::SESSION_FROM_FUTURE) => Verdict::SessionFromFuture,
+        "ERR" if text.starts_with(phrases::TOO_MANY_CLIENTS) => Verdict::NotApplied(Reason::Server(text)),
         _ => Verdict::Refused(ServerError(text)),
     }
 }
@@ -57,7 +58,7 @@ pub(crate) fn is_without_majority(text: &str) -> bool {
     let reason = text
         .strip_prefix("NOTAPPLIED ")
         .or(text.strip_prefix("CLUSTERDOWN "));
-    reason.is_some_and(|reason| reason.starts_with("no majority: "))
+    reason.is_some_and(|reason| reason.starts_with(phrases::NO_MAJORITY))
 }
 
 #[cfg(test)]

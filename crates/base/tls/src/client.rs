@@ -1,9 +1,11 @@
 //! A client's TLS configuration, and explanations of TLS errors for users.
 
-use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::{fmt, io};
 
+use quorate_text::host_of;
+use quorate_text::phrases::{NEEDS_CERTIFICATE, UNTRUSTED};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -61,9 +63,9 @@ fn system_authorities() -> io::Result<RootCertStore> {
             .first()
             .map(|error| format!(" ({error})"))
             .unwrap_or_default();
-        return Err(io::Error::other(format!(
-            "TLS: this system trusts no authority{cause}; install the package ca-certificates, or give the authority's file"
-        )));
+        return Err(io::Error::other(TlsError(format!(
+            "this system trusts no authority{cause}; install the package ca-certificates, or give the authority's file"
+        ))));
     }
     Ok(roots)
 }
@@ -132,21 +134,47 @@ impl ServerCertVerifier for GivenAuthorities {
 /// # Errors
 /// If the host is neither a name nor an address.
 pub fn server_name(address: &str) -> io::Result<ServerName<'static>> {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    ServerName::try_from(host.trim_matches(['[', ']']).to_owned()).map_err(io::Error::other)
+    ServerName::try_from(host_of(address).to_owned()).map_err(io::Error::other)
 }
 
-/// Rewrites a TLS error as a message that says what to check. Other errors are unchanged.
+/// A failure of TLS, in words that say what to check.
+#[derive(Clone, Debug)]
+pub struct TlsError(String);
+
+impl TlsError {
+    /// The failure of TLS that is behind an error, if there is one.
+    #[must_use]
+    pub fn of(error: &io::Error) -> Option<Self> {
+        let cause = error.get_ref()?;
+        cause
+            .downcast_ref()
+            .cloned()
+            .or_else(|| cause.downcast_ref().map(reword))
+    }
+}
+
+impl fmt::Display for TlsError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "TLS: {}", self.0)
+    }
+}
+
+impl std::error::Error for TlsError {}
+
+/// Puts a [`TlsError`] in place of an error of rustls. Other errors are unchanged.
 #[must_use]
 pub fn explain(error: io::Error) -> io::Error {
+    match TlsError::of(&error) {
+        Some(cause) => io::Error::new(error.kind(), cause),
+        None => error,
+    }
+}
+
+fn reword(cause: &Error) -> TlsError {
     use {AlertDescription as Alert, CertificateError as Wrong};
-    let Some(cause) = error.get_ref().and_then(|cause| cause.downcast_ref::<Error>()) else {
-        return error;
-    };
-    let why = match cause {
+    let why: &str = match cause {
         Error::InvalidCertificate(Wrong::UnknownIssuer | Wrong::BadSignature) => {
-            "the other side's certificate is not from an authority that is trusted here; both sides need the same ca.crt or \
-             cluster secret"
+            &format!("{UNTRUSTED}; both sides need the same ca.crt or cluster secret")
         }
         Error::InvalidCertificate(Wrong::ExpiredContext { .. }) => {
             "the other side's certificate has expired, or this machine's clock is ahead"
@@ -154,7 +182,7 @@ pub fn explain(error: io::Error) -> io::Error {
         Error::InvalidCertificate(Wrong::NotValidYetContext { .. }) => {
             "the other side's certificate is not valid yet, or this machine's clock is behind"
         }
-        Error::AlertReceived(Alert::CertificateRequired) => "the other side wants a client certificate",
+        Error::AlertReceived(Alert::CertificateRequired) => NEEDS_CERTIFICATE,
         Error::AlertReceived(Alert::UnknownCA | Alert::DecryptError) => {
             "the other side does not trust this side's certificate; both sides need the same ca.crt or cluster secret"
         }
@@ -168,5 +196,5 @@ pub fn explain(error: io::Error) -> io::Error {
             _ => other.to_string(),
         },
     };
-    io::Error::new(error.kind(), format!("TLS: {why}"))
+    TlsError(why.to_owned())
 }

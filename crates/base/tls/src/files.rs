@@ -6,6 +6,7 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
+use quorate_text::without_mark;
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -35,11 +36,7 @@ pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
     if read.map_err(unread)? as u64 == BYTES_MAX {
         return Err(wrong(path, "too large for a certificate, a key or a secret"));
     }
-    // Editors on Windows may begin a file with a byte order mark.
-    Ok(bytes
-        .strip_prefix("\u{feff}".as_bytes())
-        .unwrap_or(&bytes)
-        .to_vec())
+    Ok(without_mark(&bytes).map_err(|why| wrong(path, why))?.to_vec())
 }
 
 /// Refuses a file that others can read or write. If it belongs to another user, its group may read it: that is how

@@ -20,7 +20,7 @@ mod stream;
 
 use std::sync::Arc;
 
-pub use client::{ClientFiles, explain, server_name};
+pub use client::{ClientFiles, TlsError, explain, server_name};
 pub use files::{check_private, read_secret};
 pub use rustls;
 pub use stream::{Acceptor, HANDSHAKE, Stream};

@@ -1,4 +1,9 @@
 //! etcd's status codes and texts. Its clients recognize an error by both.
+//!
+//! This crate does not: a status on which it acts carries a typed cause, which is not sent.
+
+use std::error::Error as StdError;
+use std::sync::Arc;
 
 use quorate_api::etcd::is_disk_full;
 use quorate_api::{Denied, Failed, Fault};
@@ -6,6 +11,24 @@ use quorate_model_etcd::Error;
 use tonic::{Code, Status};
 
 use crate::node::{Facts, Login};
+
+/// The cause of a status that is not one of the model's refusals.
+#[derive(PartialEq, Debug, thiserror::Error)]
+enum Cause {
+    #[error("no valid login")]
+    Login,
+    #[error("no majority has answered in time")]
+    Outage,
+}
+
+fn because(mut status: Status, cause: impl StdError + Send + Sync + 'static) -> Status {
+    status.set_source(Arc::new(cause));
+    status
+}
+
+fn cause_of<E: StdError + 'static>(status: &Status) -> Option<&E> {
+    status.source()?.downcast_ref()
+}
 
 /// Only for a call with `hasleader`. Go's client ends a watch for good after it.
 pub(crate) fn no_leader() -> Status {
@@ -17,7 +40,10 @@ pub(crate) fn stopping() -> Status {
 }
 
 pub(crate) fn no_login() -> Status {
-    Status::invalid_argument("etcdserver: user name is empty")
+    because(
+        Status::invalid_argument("etcdserver: user name is empty"),
+        Cause::Login,
+    )
 }
 
 pub(crate) fn protected() -> Status {
@@ -29,27 +55,32 @@ pub(crate) fn too_many_requests() -> Status {
 }
 
 pub(crate) fn timed_out() -> Status {
-    Status::unavailable("etcdserver: request timed out")
+    because(
+        Status::unavailable("etcdserver: request timed out"),
+        Cause::Outage,
+    )
 }
 
 /// Whether a call has failed because no majority has answered in time.
 pub(crate) fn is_outage(status: &Status) -> bool {
-    status.message() == timed_out().message()
+    cause_of(status) == Some(&Cause::Outage)
 }
 
 pub(crate) fn invalid_token() -> Status {
-    Status::unauthenticated("etcdserver: invalid auth token")
+    because(
+        Status::unauthenticated("etcdserver: invalid auth token"),
+        Cause::Login,
+    )
 }
 
 /// Whether a client has sent no token, or one that is not valid.
 pub(crate) fn needs_login(status: &Status) -> bool {
-    [no_login(), invalid_token()]
-        .iter()
-        .any(|known| known.message() == status.message())
+    cause_of(status) == Some(&Cause::Login)
 }
 
+/// Whether the model has refused a call for this reason.
 pub(crate) fn is(status: &Status, error: Error) -> bool {
-    status.message() == error.to_string()
+    cause_of(status) == Some(&error)
 }
 
 /// The status for a refusal by the model.
@@ -78,7 +109,7 @@ pub(crate) fn refusal(error: Error) -> Status {
         Error::OtherKeys => Code::Aborted,
         Error::Malformed => Code::Internal,
     };
-    Status::new(code, error.to_string())
+    because(Status::new(code, error.to_string()), error)
 }
 
 /// The status for a call that has not reached the model, or whose outcome is unknown.
@@ -91,5 +122,19 @@ pub(crate) fn failure(failed: Failed, login: &Login, facts: Facts, needs_leader:
         Fault::Unavailable if is_disk_full(&failed) => refusal(Error::NoSpace),
         Fault::Unavailable if needs_leader && facts.leader == 0 => no_leader(),
         Fault::Unavailable | Fault::Unknown => timed_out(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_status_is_known_by_its_cause_and_not_by_its_text() {
+        let compacted = refusal(Error::Compacted).clone();
+        assert!(is(&compacted, Error::Compacted) && !is(&compacted, Error::FutureRevision));
+        assert!(is_outage(&timed_out()) && !is_outage(&no_login()));
+        assert!(needs_login(&no_login()) && needs_login(&invalid_token()) && !needs_login(&compacted));
+        assert!(!is_outage(&Status::unavailable(timed_out().message())));
     }
 }

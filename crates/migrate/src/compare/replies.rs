@@ -34,7 +34,7 @@ pub(super) fn id(reply: &Reply) -> Option<Id> {
 }
 
 pub(super) fn is_too_long(reply: &Reply) -> bool {
-    matches!(reply, Reply::Error(why) if why.starts_with("ERR the reply would be longer"))
+    matches!(reply, Reply::Error(why) if why.starts_with(quorate_text::phrases::REPLY_TOO_LONG))
 }
 
 pub(super) fn has_other_type(reply: &Reply) -> bool {

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate_client::resp::Reply;
+use quorate_text::phrases;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::Cluster;
@@ -132,7 +133,7 @@ impl Request<'_> {
             }
         }
         match link.reply()? {
-            Reply::Error(why) if why.starts_with("UNKNOWN the shard has forgotten") => Err(LinkError::Permanent(Failure {
+            Reply::Error(why) if why.starts_with(phrases::SESSION_FORGOTTEN) => Err(LinkError::Permanent(Failure {
                 message: "the cluster no longer knows which of the last writes have run (session_ttl_s), so the import \
                           cannot go on; remove its state to begin anew"
                     .to_owned(),
@@ -151,13 +152,8 @@ impl Request<'_> {
 
 /// Whether an error is about the user or the cluster rather than the write. The import stops, and can be resumed.
 fn affects_all_writes(error: &str) -> bool {
-    let signs = [
-        "NOPERM",
-        "NOAUTH",
-        "ERR unknown command",
-        "ERR another command ran",
-    ];
-    signs.iter().any(|sign| error.starts_with(sign)) || error.contains("(frame_bytes_max)")
+    let signs = ["NOPERM", "NOAUTH", "ERR unknown command", phrases::OTHER_COMMAND];
+    signs.iter().any(|sign| error.starts_with(sign)) || error.contains(phrases::FRAME_TOO_LONG)
 }
 
 /// Fails unless the user may send transactions. If MULTI were refused in a pipeline, what follows would run without a

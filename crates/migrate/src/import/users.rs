@@ -7,7 +7,6 @@ use quorate_client::resp::Reply;
 
 use crate::cluster::{Cluster, Nodes};
 use crate::failure::Failure;
-use crate::input::without_mark;
 use crate::item::Reason;
 use crate::link::{LinkError, text_of};
 use crate::observer::Observer;
@@ -48,7 +47,7 @@ impl Users {
         if read.map_err(|error| wrong(format!("cannot be read: {error}")))? as u64 > FILE_BYTES_MAX {
             return Err(wrong("it is too large for an ACL file".to_owned()));
         }
-        let text = without_mark(&text).map_err(|why| wrong(why.to_owned()))?;
+        let text = quorate_text::without_mark(&text).map_err(|why| wrong(why.to_owned()))?;
         let lines = (1..).zip(text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii));
         let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with(b"#"));
         // The error does not quote the line, which may hold a password.

@@ -10,7 +10,7 @@ use quorate_resp::wire::split_line;
 use quorate_resp::{Inspected, inspect};
 
 use super::parts::ReadOptions;
-use crate::input::{BYTE_ORDER_MARK, Input};
+use crate::input::Input;
 use crate::item::{Command, Item, LeftOut, Place, Reason, WORDS_MAX, parse, weight};
 
 /// The longest value, with each byte as `\xff`, and its key.
@@ -181,7 +181,9 @@ impl Commands {
         if line.contains(&0) {
             return Err(format!("{place}: damaged, or no text: there is a zero byte"));
         }
-        let text = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&line).trim_ascii();
+        let text = quorate_text::without_mark(&line)
+            .map_err(|why| format!("{place}: {why}"))?
+            .trim_ascii();
         if text.contains(&b'\r') {
             return Err(format!(
                 "{place}: a carriage return within the line; lines end with a line feed"

@@ -10,7 +10,7 @@ use super::expired::ExpiredKeys;
 use super::parts::ReadOptions;
 use super::rdb::{HEADER_BYTES, Rdb};
 use crate::failure::Failure;
-use crate::input::{Input, without_mark};
+use crate::input::Input;
 use crate::item::{Item, Place, now_ms};
 use crate::observer::Progress;
 use crate::placeholders::Placeholders;
@@ -116,7 +116,7 @@ impl File {
             // An empty input usually means that the command that should have produced it failed.
             return Err(wrong("it is empty"));
         }
-        let unmarked = without_mark(&header).map_err(wrong)?;
+        let unmarked = quorate_text::without_mark(&header).map_err(wrong)?;
         let mark_bytes = header.len() - unmarked.len();
         if let Some((_, why)) = MISTAKES.iter().find(|(sign, _)| unmarked.starts_with(sign)) {
             return Err(wrong(why));

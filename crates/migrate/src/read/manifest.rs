@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use quorate_resp::wire::split_line;
 
 use crate::failure::Failure;
-use crate::input::without_mark;
 
 const BYTES_MAX: u64 = 1 << 20;
 
@@ -49,7 +48,7 @@ fn read(manifest: &Path) -> Result<Vec<PathBuf>, String> {
     if read.map_err(|error| error.to_string())? as u64 == BYTES_MAX {
         return Err("too long for a manifest".to_owned());
     }
-    let text = String::from_utf8_lossy(without_mark(&bytes)?);
+    let text = String::from_utf8_lossy(quorate_text::without_mark(&bytes)?);
     let (mut base, mut increments) = (None, Vec::new());
     for (number, line) in (1..).zip(text.lines()) {
         if line.trim().is_empty() || line.starts_with('#') {

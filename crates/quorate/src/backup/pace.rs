@@ -1,20 +1,15 @@
 //! The rate limit and the progress bar.
 
-use std::time::{Duration, Instant};
+use std::num::NonZeroU64;
+use std::time::Duration;
 
 use indicatif::{HumanCount, ProgressBar, ProgressFinish};
 use quorate_request::SLOTS;
 
 use super::contents::Contents;
 
-/// The most unused time that may be made up for. This absorbs late timers, without allowing a burst after a stall.
-const CREDIT: Duration = Duration::from_millis(100);
-
 pub(super) struct Pace {
-    /// Bytes in a second.
-    rate: Option<u64>,
-    /// The earliest time at which more bytes may be sent.
-    due: Instant,
+    limit: quorate_migrate::Pace,
     bar: ProgressBar,
 }
 
@@ -25,26 +20,27 @@ impl Pace {
             .with_prefix(what)
             .with_finish(ProgressFinish::AndClear);
         crate::output::style(&bar, "{prefix:>8} [{bar:40}] {percent:>3}% {msg}");
-        let due = Instant::now();
-        Self { rate, due, bar }
+        Self {
+            bar,
+            ..Self::without_bar(rate)
+        }
     }
 
-    /// Only the rate limit, for work that shows its progress otherwise.
+    /// Only the rate limit, in bytes a second, for work that shows its progress otherwise.
     pub(super) fn without_bar(rate: Option<u64>) -> Self {
-        let (due, bar) = (Instant::now(), ProgressBar::hidden());
-        Self { rate, due, bar }
+        Self {
+            limit: quorate_migrate::Pace::new(rate.and_then(NonZeroU64::new)),
+            bar: ProgressBar::hidden(),
+        }
     }
 
     pub(super) fn count(&mut self, bytes: usize) {
-        if let Some(rate) = self.rate {
-            self.due += self.due.elapsed().saturating_sub(CREDIT);
-            self.due += Duration::from_secs_f64(bytes as f64 / rate as f64);
-        }
+        self.limit.count(bytes);
     }
 
     /// How long to wait before more bytes go.
     pub(super) fn pause(&self) -> Option<Duration> {
-        self.due.checked_duration_since(Instant::now())
+        self.limit.pause()
     }
 
     pub(super) fn show(&self, contents: &Contents) {

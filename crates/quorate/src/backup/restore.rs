@@ -127,6 +127,7 @@ pub(super) async fn restore(
             failure.message
         ),
         code: UNKNOWN,
+        ..failure
     })?;
     // The users come last, because this program's login may not be among them.
     if let Some(dump) = dump {
@@ -137,6 +138,7 @@ pub(super) async fn restore(
                 failure.message
             ),
             code: UNKNOWN,
+            ..failure
         })?);
     }
     Ok(report)

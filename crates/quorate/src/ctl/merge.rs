@@ -157,7 +157,7 @@ fn await_merge(target: &Target, border: &Border, wait: Wait) -> Result<u64, Fail
         asked = Instant::now();
         match border.request(target) {
             Ok(Some(shard)) => return Ok(shard),
-            Err(failure) if failure.message.starts_with("ERR ") => return Err(failure),
+            Err(failure) if failure.has_error_code("ERR") => return Err(failure),
             // Anything else may pass, as when the controller elects a new leader.
             Ok(None) | Err(_) => {}
         }

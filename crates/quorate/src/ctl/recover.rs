@@ -3,6 +3,9 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use quorate_client::{Error, Reason};
+use quorate_proto::CommandError;
+use quorate_text::phrases::NO_MAJORITY;
 use serde_json::json;
 
 use super::losses::{Fate, Loss, Report};
@@ -10,7 +13,7 @@ use super::rows::{self, Fields as _, Row, ids, request, rows};
 use super::store_name::StoreName;
 use super::table::{Format, cell, counted, list, named, subject, time};
 use super::wait::{Wait, Waiting, is_busy, is_interactive};
-use crate::cli::{FAILED, Failure};
+use crate::cli::Failure;
 use crate::kv::Target;
 
 /// `ctl recover`
@@ -125,17 +128,18 @@ fn patiently(target: &Target, args: &Recover, lost: &BTreeSet<u64>) -> Result<Ve
             Ok(plan) => return Ok(plan),
             Err(failure) => failure,
         };
-        let says = |what: &str| failure.message.contains(what);
         let stores = || rows(target, &["REGISTRY"]).unwrap_or_default();
         let (mut is_transient, mut advice) = (is_busy(&failure), None);
-        if says("is silent") {
+        if failure.is(CommandError::StoreSilent) {
             let down = &rows::down(&stores()) - lost;
             is_transient = down.is_empty();
             advice = (!is_transient).then(|| subject("store", &down, "is down", "are down"));
-        } else if says("is alive") {
+        } else if failure.is(CommandError::StoreAlive) {
             let up = &ids(&stores(), "store", |row| row.text("state") == "up") & lost;
             advice = (!up.is_empty()).then(|| subject("store", &up, "is up", "are up"));
-        } else if failure.code == FAILED && failure.message.starts_with("no answer") && !says("debug recover")
+        } else if let Some(Error::Unavailable(reason)) = failure.cause.as_deref()
+            // That error has this advice already.
+            && !matches!(reason, Reason::Server(text) if text.contains(NO_MAJORITY))
         {
             advice = Some(
                 "if the controller has lost its majority for good, use `quorate debug recover` first".into(),

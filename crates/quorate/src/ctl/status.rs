@@ -92,7 +92,7 @@ fn ask(target: &Target) -> Result<ClusterHealth, Failure> {
 fn ask_controller(target: &Target) -> Result<ControllerLists, Failure> {
     // A user may lack the right to these lists. Any other failure must not look like an empty one.
     let if_permitted = |list: &str| match rows(target, &[list]) {
-        Err(failure) if failure.message.starts_with("NOPERM") => Ok(Vec::new()),
+        Err(failure) if failure.has_error_code("NOPERM") => Ok(Vec::new()),
         listed => listed,
     };
     Ok(ControllerLists {

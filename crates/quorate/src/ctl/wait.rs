@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressDrawTarget};
+use quorate_proto::CommandError;
 
 use crate::cli::Failure;
 
@@ -85,7 +86,7 @@ impl Drop for Waiting {
 
 /// Whether the cluster has refused for now, and may accept the same command later.
 pub(super) fn is_busy(failure: &Failure) -> bool {
-    failure.message.starts_with("BUSY ")
+    failure.has_error_code("BUSY")
 }
 
 /// Repeats the request while the controller's leader does not know enough of the cluster yet.
@@ -94,7 +95,7 @@ pub(super) fn retry_until_known<T>(mut ask: impl FnMut() -> Result<T, Failure>) 
     waiting.tell("waiting until all shards have reported", None);
     loop {
         match ask() {
-            Err(failure) if failure.message.contains("has not heard of all") && waiting.goes_on() => {}
+            Err(failure) if failure.is(CommandError::NotHeardYet) && waiting.goes_on() => {}
             result => return result,
         }
     }

@@ -148,6 +148,7 @@ pub fn ping(args: &PingArgs) -> Result<(), Failure> {
     let all = failures.into_iter().reduce(|all, next| Failure {
         message: format!("{}; {}", all.message, next.message),
         code: all.code.max(next.code),
+        cause: None,
     });
     all.map_or(Ok(()), Err)
 }
@@ -165,9 +166,6 @@ fn round_trip(mut client: Client) -> Result<Duration, Failure> {
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         let is_refused = matches!(&error, ClientError::Connect { source, .. } if source.kind() == ErrorKind::PermissionDenied);
-        Self {
-            message: with_advice(&error.to_string()),
-            code: if is_refused { FAILED } else { NO_ANSWER },
-        }
+        Self::new(with_advice(&error.to_string())).with_code(if is_refused { FAILED } else { NO_ANSWER })
     }
 }

@@ -278,8 +278,7 @@ pub fn settle(args: SettleArgs) -> Result<(), Failure> {
     if args.flags.json {
         println!("{}", json!({"outcome": outcome}));
     }
-    let message = message.to_owned();
-    Err(Failure { message, code })
+    Err(Failure::new(message).with_code(code))
 }
 
 pub(super) fn value(word: OsString) -> Result<Vec<u8>, Failure> {

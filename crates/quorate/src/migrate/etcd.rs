@@ -4,9 +4,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use quorate_client::{Endpoint, Tls};
+use quorate_client::{Credentials, Endpoint, Login, Tls};
 use quorate_migrate::etcd::{Difference, Imported, Mismatch};
 use quorate_model_etcd::Name;
+use quorate_text::{Url, host_and_port};
 use serde_json::{Value, json};
 
 use super::redis::with_files;
@@ -44,10 +45,9 @@ pub(super) struct EtcdArgs {
 impl EtcdArgs {
     /// The members, if `text` is `etcd[s]://[USER:PASSWORD@]HOST:PORT[,HOST:PORT…]`.
     pub(super) fn members(&self, text: &str) -> Result<Option<Vec<Endpoint>>, Failure> {
-        let (scheme, rest) = match text.split_once("://") {
-            Some(("etcd", rest)) => ("redis", rest),
-            Some(("etcds", rest)) => ("rediss", rest),
-            Some(("http" | "https", _)) => {
+        let url = match Url::parse(text) {
+            Some(url) if matches!(&*url.scheme, "etcd" | "etcds") => url,
+            Some(url) if matches!(&*url.scheme, "http" | "https") => {
                 return Err(Failure::usage(
                     "for an etcd, write etcd://HOST:PORT instead of http://, or etcds://… instead of https://",
                 ));
@@ -62,16 +62,19 @@ impl EtcdArgs {
         let wrong = || {
             Failure::usage("the form is etcd://[USER:PASSWORD@]HOST:PORT[,HOST:PORT…], or etcds://… for TLS")
         };
-        let (login, addresses) = rest.split_at(rest.rfind('@').map_or(0, |at| at + 1));
+        if !url.path.is_empty() {
+            return Err(wrong());
+        }
         let member = |address: &str| {
-            address
-                .rsplit_once(':')
-                .and_then(|(_, port)| port.parse::<u16>().ok())
-                .ok_or_else(wrong)?;
-            // Logins are written as in Redis's URLs.
-            let endpoint = format!("{scheme}://{login}{address}")
-                .parse()
-                .map_err(|_| wrong())?;
+            host_and_port(address).map_err(|_| wrong())?;
+            let endpoint = Endpoint {
+                addr: address.to_owned(),
+                credentials: Credentials {
+                    login: (url.login.clone()).map(|(user, password)| Login { user, password }),
+                    tls: (url.scheme == "etcds").then(Tls::default),
+                },
+                database: 0,
+            };
             let tls = Tls {
                 authority: self.etcd_cacert.clone(),
                 identity: self.etcd_cert.clone().zip(self.etcd_cert_key.clone()),
@@ -83,8 +86,7 @@ impl EtcdArgs {
                 tls,
             )
         };
-        addresses
-            .trim_end_matches('/')
+        url.hosts
             .split(',')
             .map(member)
             .collect::<Result<_, _>>()

@@ -42,7 +42,7 @@ impl From<quorate_migrate::Failure> for Failure {
             Cause::Usage => Self::usage(message),
             Cause::Connection => Self::new(with_advice(&message)),
             Cause::UnknownOutcome => Self::new(message).with_code(UNKNOWN),
-            Cause::Other => Self::new(message),
+            Cause::Forbidden | Cause::Other => Self::new(message),
         }
     }
 }

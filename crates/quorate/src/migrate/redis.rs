@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use quorate_client::{Endpoint, Login, Tls};
+use quorate_text::Url;
 
 use crate::cli::Failure;
 
@@ -44,12 +45,11 @@ impl RedisArgs {
         text: &str,
         database: &mut Option<u64>,
     ) -> Result<Option<Endpoint>, Failure> {
-        let Some((_, rest)) = text.split_once("://") else {
+        let Some(url) = Url::parse(text) else {
             return Ok(None);
         };
         let endpoint: Endpoint = text.parse().map_err(Failure::usage)?;
-        let host = rest.rsplit('@').next().unwrap_or(rest);
-        if host.split_once('/').is_some_and(|(_, number)| !number.is_empty()) {
+        if !url.path.is_empty() {
             let named = u64::from(endpoint.database);
             if *database.get_or_insert(named) != named {
                 return Err(Failure::usage("the URL and --database name different databases"));

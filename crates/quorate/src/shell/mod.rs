@@ -131,7 +131,7 @@ impl Shell<'_> {
                 LINE_BYTES_MAX => return Err(numbered(Failure::new("it is longer than any command can be"))),
                 _ => {}
             }
-            let text = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&line);
+            let text = quorate_text::without_mark(&line).map_err(|why| numbered(Failure::new(why)))?;
             if let Some(error) = self.line(text).map_err(numbered)?.map(numbered) {
                 if !self.args.keep_going {
                     return Err(error);
@@ -237,6 +237,7 @@ fn failure_of(reply: &Reply) -> Option<Failure> {
                 Some("NOTAPPLIED" | "TRYAGAIN" | "CLUSTERDOWN") => NO_ANSWER,
                 _ => FAILED,
             },
+            cause: None,
         }),
         Reply::Array(items) => items.iter().find_map(failure_of),
         _ => None,

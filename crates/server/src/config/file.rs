@@ -44,12 +44,8 @@ fn parse(bytes: &[u8]) -> Result<ConfigLayer, (usize, String)> {
             "the file has more than 1 MiB, so it is no list of settings".to_owned(),
         ));
     }
-    if matches!(
-        bytes,
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, 1..=255, ..] | [1..=255, 0, ..]
-    ) {
-        return Err((0, "the file is in UTF-16; save it as UTF-8".to_owned()));
-    }
+    // The parser skips a mark of UTF-8 itself, and counts it in the offsets of errors.
+    quorate_text::without_mark(bytes).map_err(|why| (0, why.to_owned()))?;
     let text = std::str::from_utf8(bytes).map_err(|error| {
         (
             error.valid_up_to(),

@@ -137,24 +137,11 @@ impl FromStr for HostPort {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let shape = || format!("`{text}` is not HOST:PORT, such as 127.0.0.1:7001 or [::1]:7001");
-        let (host, port) = text.rsplit_once(':').ok_or_else(shape)?;
-        let bare = match host.strip_prefix('[') {
-            Some(rest) => rest.strip_suffix(']').ok_or_else(shape)?,
-            // An IPv6 address without brackets is ambiguous: the port cannot be told apart.
-            None if host.contains(':') => return Err(shape()),
-            None => host,
-        };
-        if bare.is_empty() || bare.contains(|c: char| c.is_whitespace() || c == ',') {
-            return Err(shape());
-        }
-        match port.parse::<u16>() {
-            Ok(0) | Err(_) => Err(format!("`{port}` in `{text}` is not a port: 1 to 65535")),
-            Ok(port) => Ok(Self {
-                host: bare.to_owned(),
-                port,
-            }),
-        }
+        let (host, port) = quorate_text::host_and_port(text)?;
+        Ok(Self {
+            host: host.to_owned(),
+            port,
+        })
     }
 }
 

@@ -8,9 +8,9 @@ use crate::export::share::own_slots;
 use crate::failure::Failure;
 use crate::item::now_ms;
 use crate::libraries::Libraries;
-use crate::link::{LinkError, databases, field, text_of};
+use crate::link::{databases, field, text_of};
 use crate::observer::Observer;
-use crate::remote::{Remote, checked_reply};
+use crate::remote::{Remote, checked};
 
 /// A target whose clock differs by more than this gets a warning.
 const CLOCK_TOLERANCE_S: i64 = 2;
@@ -68,9 +68,10 @@ impl Target {
                 .map(|(database, _)| database);
             for database in listed.chain(0..count.into()) {
                 link.push(&[b"SELECT", database.to_string().as_bytes()]);
-                match checked_reply(link, "SELECT") {
-                    Err(LinkError::Permanent(failure)) if failure.message.contains("out of range") => break,
-                    selected => selected?,
+                match link.reply()? {
+                    // Redis has no code of its own for a database that it lacks.
+                    Reply::Error(why) if why.ends_with("out of range") => break,
+                    reply => checked(link, "SELECT", reply)?,
                 };
                 if link.expect("DBSIZE")? != Reply::Int(0) {
                     return Ok(Some(database));

@@ -195,17 +195,14 @@ pub(super) fn parse(
                 bytes_max,
             });
         }
-        if number == 1 && matches!(buffer[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
-            return Err(malformed(1, "the file is in UTF-16; save it as UTF-8".into()));
-        }
-        let text = std::str::from_utf8(&buffer).map_err(|_| {
+        let unmarked = quorate_text::without_mark(&buffer).map_err(|why| malformed(number, why.into()))?;
+        let text = std::str::from_utf8(unmarked).map_err(|_| {
             malformed(
                 number,
                 "not UTF-8; bytes that are not text are written as {\"hex\":…}".into(),
             )
         })?;
-        // Some editors begin a file with a byte-order mark.
-        let line = text.trim_start_matches('\u{feff}').trim();
+        let line = text.trim();
         if line.is_empty() {
             continue;
         }
