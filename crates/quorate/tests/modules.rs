@@ -459,8 +459,7 @@ fn packages() -> Vec<PathBuf> {
 }
 
 /// The layers in `crates/`. A crate depends only on crates of its own layer and of earlier ones.
-const LAYERS: &str =
-    "base raft replication models cluster frontends client node server archive migrate testing quorate";
+const LAYERS: &str = "base raft replication models cluster frontends client node server archive migrate backup testing quorate";
 
 #[test]
 fn no_crate_depends_on_a_later_layer() {

@@ -19,11 +19,11 @@ use std::time::Duration;
 use clap::{ArgGroup, Args};
 use quorate_archive::replay::format_time;
 use quorate_archive::{Archive, Destination, Settings, Writer, WriterOptions, follow};
-use quorate_client::{Client, Command, Options};
+use quorate_backup::USERS_ADVICE;
+use quorate_client::{Client, Command};
 use quorate_server::config::LogFormat;
 use tokio::time::timeout;
 
-use crate::backup::USERS_ADVICE;
 use crate::cli::Failure;
 use crate::credentials::with_advice;
 use crate::kv::{Target, is_single};
@@ -264,19 +264,7 @@ async fn refusal_of_users(client: &Client) -> Option<String> {
 }
 
 async fn connect(target: &Target) -> Result<Client, Failure> {
-    // An archive covers all databases, so a database in a URL is ignored.
-    let (nodes, common) = target.credentials.with(&target.endpoints, 0)?;
-    let limit = target.timeout();
-    // An attempt can carry a very large value.
-    let options = Options::default()
-        .connect_max(limit)
-        .attempt_max(limit * 3)
-        .deadline(limit * 10);
-    match Client::connect_with(nodes, options.credentials(common.credentials)).await {
-        Ok(client) => Ok(client),
-        Err(quorate_client::Error::Refused(why)) => Err(Failure::new(with_advice(&why.to_string()))),
-        Err(error) => Err(Failure::new(with_advice(&format!("no node answers: {error}")))),
-    }
+    Ok(quorate_backup::connect(&crate::migrate::nodes(target, Duration::ZERO)?).await?)
 }
 
 /// The result of `work`, or none if it takes more than [`STOP_MAX`] once the flag is set.

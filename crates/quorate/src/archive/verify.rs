@@ -38,7 +38,7 @@ pub(crate) fn verify(archive: &Archive, checks: Checks, is_json: bool) -> Result
             .map_err(|error| about(archive, error))
     })?;
     if checks.replay && verdict.problems.is_empty() && !verdict.times.is_empty() {
-        crate::backup::check_newest_time(archive).map_err(|failure| {
+        quorate_backup::check_newest_time(archive).map_err(|failure| {
             about(
                 archive,
                 format!("its newest time cannot be restored: {}", failure.message),

@@ -1,64 +1,23 @@
-//! `backup`, `backup verify` and `restore`. `docs/adr/0011-backup.md` says why they work as they do.
-//!
-//! | file | what it does |
-//! | --- | --- |
-//! | `format` | writes and reads the frames of a file |
-//! | `contents` | checks that records are a whole backup, and counts them |
-//! | `cluster` | connects to the cluster and asks it |
-//! | `views`, `walk` | open views of all shards, and read one after the other |
-//! | `snapshot` | keeps the keys of one moment for an export |
-//! | `take`, `restore` | make a file from a cluster, and the reverse |
-//! | `ordered` | reads and restores the ordered key spaces |
-//! | `partial` | restores some keys into a cluster that has others |
-//! | `time`, `replayed` | parse a time, and make a backup of it from an archive |
-//! | `users`, `functions` | read and restore the users, and the libraries of functions |
-//! | `destination` | where a backup is written until it is whole |
-//! | `pace`, `report` | the rate limit and the progress bar; what is printed at the end |
+//! The flags of `backup`, `backup verify` and `restore`, and what they print. The work is done by `quorate_backup`.
 
-mod cluster;
-mod contents;
-mod destination;
-mod format;
-mod functions;
-mod ordered;
-mod pace;
 mod partial;
-mod replayed;
-mod report;
-mod restore;
-mod snapshot;
-mod take;
-#[cfg(test)]
-mod tests;
 mod time;
-mod users;
-mod views;
-mod walk;
 
 use std::fs::File;
-use std::io::{self, BufReader, IsTerminal as _, Read};
-use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use quorate_migrate::UserData;
+use quorate_archive::Archive;
+use quorate_archive::replay::{When, format_time};
+use quorate_backup::{Settings, Take, WithUsers};
 use quorate_model_etcd::Name;
 use quorate_server::config::ByteSize;
 
 use crate::archive::{Checks, S3Args, Source};
-use crate::cli::{Failure, UNKNOWN};
-use crate::kv::Target;
-use crate::migrate::{Existing, INCOMPLETE};
-use cluster::Cluster;
-use destination::Destination;
-use format::{Piece, Reader};
-use pace::Pace;
-pub(crate) use replayed::check_newest_time;
-use report::Report;
-pub(crate) use snapshot::snapshot;
-pub(crate) use users::USERS_ADVICE;
-use walk::Timing;
+use crate::cli::Failure;
+use crate::kv::{Target, is_single};
+use crate::migrate::{Existing, INCOMPLETE, nodes};
 
 /// `backup FILE`
 #[derive(Args, Debug)]
@@ -201,7 +160,7 @@ pub fn backup(args: BackupArgs) -> Result<(), Failure> {
                         json,
                     );
                 }
-                Source::Backup(backup) => verify(&backup, &file)?,
+                Source::Backup(backup) => quorate_backup::verify(&backup, &file)?,
             };
             println!("{}", report.text("verified", begun, json));
             return Ok(());
@@ -209,80 +168,39 @@ pub fn backup(args: BackupArgs) -> Result<(), Failure> {
         _ => return Err(Failure::usage("give either a file to write or `verify FILE`")),
     };
     let object = args.s3.file(&path)?;
-    let mut without_users = None;
-    let (report, is_stream) = block_on(async {
-        let cluster = Cluster::connect(&target).await?;
-        let mut users = None;
-        if !args.no_users && args.etcd_key_space.is_none() {
-            match users::dump(&cluster).await {
-                Ok(dump) => users = Some(dump),
-                Err(failure) if args.users => return Err(failure),
-                // The keys alone are better than no backup.
-                Err(failure) => without_users = Some(failure.message),
-            }
-        }
-        let destination = match object {
-            Some(object) => Destination::in_bucket(&path, object).await?,
-            None => Destination::create(&path)?,
-        };
-        let is_stream = destination.is_stream();
-        let timing = if args.shard_by_shard {
-            Timing::ShardByShard
-        } else {
-            Timing::OneMomentIfKnown
-        };
-        Ok((
-            take::take(
-                &cluster,
-                destination,
-                users,
-                args.etcd_key_space.as_ref(),
-                timing,
-                rate,
-            )
-            .await?,
-            is_stream,
-        ))
-    })?;
-    let text = report.text("backed up", begun, json);
-    if is_stream {
+    let what = Take {
+        users: match (args.users, args.no_users) {
+            (true, _) => WithUsers::Required,
+            (_, true) => WithUsers::No,
+            _ => WithUsers::IfReadable,
+        },
+        only_etcd: args.etcd_key_space.as_ref(),
+        is_shard_by_shard: args.shard_by_shard,
+    };
+    let taken = quorate_backup::take(&settings(&target, rate)?, &path, object, &what)?;
+    let text = taken.report.text("backed up", begun, json);
+    if taken.is_stream {
         eprintln!("{text}");
     } else {
         println!("{text}");
     }
-    let without_users = without_users.map(|why| {
-        let advice = if why.contains("NOPERM") {
-            USERS_ADVICE
-        } else {
-            "--no-users accepts that"
-        };
-        format!("the backup has no users: {why}; {advice}")
-    });
-    let left_out = (report.ordered.iter().flat_map(|tally| &tally.left_out)).map(|name| {
-        format!("etcd's key space {name} is left out, because its restore or import has not ended")
-    });
-    let gaps: Vec<_> = left_out.chain(without_users).collect();
-    match gaps[..] {
+    match taken.gaps[..] {
         [] => Ok(()),
-        _ => Err(Failure::new(gaps.join("; ")).with_code(INCOMPLETE)),
+        _ => Err(Failure::new(taken.gaps.join("; ")).with_code(INCOMPLETE)),
     }
 }
 
 /// Restores a backup into an empty cluster, or a part of it into any.
 pub fn restore(args: RestoreArgs) -> Result<(), Failure> {
-    let (begun, path) = (Instant::now(), args.file.clone());
-    let source = args.s3.open(&path, open)?;
-    let mut file = match (source, args.at) {
+    let (begun, json) = (Instant::now(), args.common.json);
+    let settings = settings(&args.common.target, args.common.rate)?;
+    let file = match (args.s3.open(&args.file, open)?, args.at) {
         (Source::Archive(archive), _) => {
             // The replay may take long, so say now what would fail afterwards.
-            let occupied =
-                async { restore::occupied_database(&Cluster::connect(&args.common.target).await?).await };
-            if args.is_whole() && block_on(occupied)?.is_some() {
-                eprintln!(
-                    "quorate: note: the cluster has keys, so it will be refused; checking the archive first"
-                );
+            if args.is_whole() && quorate_backup::has_keys(&settings)? {
+                note("note: the cluster has keys, so it will be refused; checking the archive first");
             }
-            replayed::backup(&archive, &args)?
+            replay(&archive, &args)?
         }
         (Source::Backup(file), None) => file,
         (Source::Backup(_), Some(_)) => {
@@ -291,124 +209,91 @@ pub fn restore(args: RestoreArgs) -> Result<(), Failure> {
             ));
         }
     };
+    let backup = (file, args.file.as_path());
+    let existing = args.selection.existing.unwrap_or(Existing::Keep).into();
     if args.users {
-        let report = verify(&file, &path)?;
-        let dump = report.users.ok_or_else(|| about(&path, "it has no users"))?;
-        let (has_ordered_keys, existing) = (report.ordered.is_some(), args.selection.existing);
-        return block_on(users::restore(&dump, has_ordered_keys, existing, &args.common));
-    }
-    if args.functions {
-        let dump = verify(&file, &path)?
-            .functions
-            .ok_or_else(|| about(&path, "it has no libraries of functions"))?;
-        let existing = args.selection.existing.unwrap_or(Existing::Keep);
-        block_on(async {
-            functions::restore(&Cluster::connect(&args.common.target).await?, &dump, existing).await
-        })?;
-        let text = if args.common.json {
-            r#"{"has-functions":true}"#
+        let restored = quorate_backup::restore_users(&settings, backup, existing)?;
+        if json {
+            println!("{}", serde_json::json!({"users": restored.names}));
         } else {
-            "restored the libraries of functions"
-        };
-        println!("{text}");
-        return Ok(());
-    }
-    if args.selection.is_given() {
-        return partial::restore(file, &path, args.selection, args.replace_ordered, &args.common);
-    }
-    let is_file = file.metadata().is_ok_and(|about| about.is_file());
-    if args.replace_ordered && !is_file {
-        return Err(Failure::usage(
-            "--replace-ordered needs a file, which is verified before anything is deleted",
-        ));
-    }
-    let report = block_on(async {
-        let cluster = Cluster::connect(&args.common.target).await?;
-        let (mut user_data, mut wanted) = (UserData { is_of_import: false }, None);
-        if is_file {
-            let report = verify(&file, &path)?;
-            // This must show before --replace-ordered deletes anything.
-            if args.wants_users()
-                && report.users.as_ref().is_some_and(|dump| !users::is_empty(dump))
-                && args.replace_ordered
-            {
-                users::check_permitted(&cluster).await?;
-            }
-            (user_data, wanted) = (user_data_of(&report), report.ordered);
-            io::Seek::rewind(&mut file).map_err(|error| about(&path, error))?;
+            println!("{}", restored.lines().join("\n"));
         }
-        if let Some(database) = restore::occupied_database(&cluster).await? {
-            return Err(restore::not_empty(database, is_file));
+        restored.advise(note);
+    } else if args.functions {
+        quorate_backup::restore_functions(&settings, backup, existing)?;
+        if json {
+            println!("{}", serde_json::json!({"has-functions": true}));
+        } else {
+            println!("restored the libraries of functions");
         }
-        if args.replace_ordered {
-            let cleared = ordered::clear(&cluster, &wanted.unwrap_or_default()).await;
-            cleared.map_err(|failure| failure.with_code(UNKNOWN))?;
+    } else if args.selection.is_given() {
+        partial::restore(&settings, backup, &args.selection, args.replace_ordered, json)?;
+    } else {
+        let report =
+            quorate_backup::restore_all(&settings, backup, args.wants_users(), args.replace_ordered)?;
+        println!("{}", report.text("restored", begun, json));
+        if let Some(restored) = report.restored_users() {
+            restored.advise(note);
+        } else if !report.has_users() && !args.no_users {
+            note(
+                "warning: the backup has no users. Set them up before clients connect: a cluster without a password serves \
+                 anybody, and gives etcd's tenants its default key space",
+            );
         }
-        restore::check_no_ordered_keys(&cluster).await?;
-        restore::restore(
-            &cluster,
-            (file, &path),
-            user_data,
-            args.wants_users(),
-            args.common.rate,
-        )
-        .await
-    })?;
-    println!("{}", report.text("restored", begun, args.common.json));
-    if let Some(restored) = &report.restored_users {
-        restored.advise(report.ordered.is_some());
-    } else if report.users.is_none() && !args.no_users {
-        eprintln!(
-            "quorate: warning: the backup has no users. Set them up before clients connect: a cluster without a password serves \
-             anybody, and gives etcd's tenants its default key space"
-        );
     }
     Ok(())
 }
 
-fn verify(input: impl Read, path: &Path) -> Result<Report, Failure> {
-    let mut reader = Reader::new(BufReader::new(input), 0).map_err(|error| about(path, error))?;
-    let pace = Pace::new("verify", None);
-    while reader.next().map_err(|error| about(path, error))? != Piece::End {
-        pace.show(reader.contents());
+/// Replays an archive, and prints up to which time. Returns a temporary file with the backup.
+fn replay(archive: &Archive, args: &RestoreArgs) -> Result<File, Failure> {
+    let when = match args.at {
+        None => When::Newest,
+        Some(time_ms) if args.ignore_clocks => When::IgnoringClocks(time_ms),
+        Some(time_ms) => When::At(time_ms),
+    };
+    let begun = Instant::now();
+    let replayed = quorate_backup::replay(archive, when, args.wants_users())
+        .map_err(|failure| Failure::new(format!("{archive}: {failure}; nothing was written")))?;
+    let line = format!(
+        "replayed the archive up to {} in {:.1} s",
+        format_time(replayed.time_ms),
+        begun.elapsed().as_secs_f64()
+    );
+    if args.common.json {
+        eprintln!("{line}");
+    } else {
+        println!("{line}");
     }
-    Ok(reader.into_report())
+    if let Some(was_single) = replayed
+        .was_single_mode
+        .filter(|_| !args.users && !args.functions)
+    {
+        warn_of_other_mode(was_single, &args.common.target);
+    }
+    Ok(replayed.file)
 }
 
-/// What to restore of a verified backup.
-fn user_data_of(report: &Report) -> UserData {
-    let is_of_import = report.contents.has_import;
-    if is_of_import {
-        eprintln!(
-            "quorate: note: a following import was unfinished at that time, so the keys are those that it had copied"
-        );
-    }
-    UserData { is_of_import }
+/// Keys keep the cluster's database numbers, so in another mode applications look for them in the wrong database.
+fn warn_of_other_mode(was_single: bool, target: &Target) {
+    let (archive, cluster, database) = match (was_single, is_single(target)) {
+        (true, Ok(false)) => ("was", "is not", 1),
+        (false, Ok(true)) => ("was not", "is", 15),
+        _ => return,
+    };
+    eprintln!(
+        "quorate: warning: the archived cluster {archive} in single mode, and this one {cluster}: what Redis clients had in \
+         database 0 is database {database} here. Give the nodes the same --redis-mode as before"
+    );
+}
+
+pub(crate) fn settings(target: &Target, rate: Option<u64>) -> Result<Settings, Failure> {
+    Ok(Settings::new(nodes(target, Duration::ZERO)?, rate, note))
+}
+
+fn note(text: &str) {
+    eprintln!("quorate: {text}");
 }
 
 fn open(path: &Path) -> Result<File, Failure> {
-    let opened = match path.to_str() {
-        Some("-") if io::stdin().is_terminal() => {
-            return Err(Failure::usage(
-                "standard input is a terminal; name a file or use a pipe",
-            ));
-        }
-        Some("-") => io::stdin().as_fd().try_clone_to_owned().map(File::from),
-        _ => File::open(path),
-    };
-    opened.map_err(|error| about(path, error))
-}
-
-/// A failure to read a backup.
-fn about(path: &Path, error: impl std::fmt::Display) -> Failure {
-    match path.to_str() {
-        Some("-") => Failure::new(format!("standard input: {error}")),
-        _ => Failure::new(format!("{}: {error}", path.display())),
-    }
-}
-
-fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| Failure::new(format!("cannot watch sockets: {error}")))?;
-    runtime.block_on(work)
+    Ok(quorate_backup::open(path)?)
 }

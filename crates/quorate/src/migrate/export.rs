@@ -120,7 +120,9 @@ pub fn run(args: &ExportArgs) -> Result<(), Failure> {
     }
     let screen = Screen::new();
     let is_whole = choices.database.is_none();
-    let snapshot = || crate::backup::snapshot(&args.target, is_whole).map_err(|failure| failure.message);
+    let settings = crate::backup::settings(&args.target, None)?;
+    let snapshot =
+        || quorate_backup::snapshot(&settings, is_whole).map_err(|failure| Failure::from(failure).message);
     let export = Export {
         nodes: nodes(&args.target, Duration::from_secs(args.retry_s))?,
         choices,

@@ -250,6 +250,13 @@ fn key_spaces_are_restored_together_alone_or_under_another_name() {
         "has no key space beta",
     );
     expect(&cluster, "restore one --etcd-key-space alpha", 1, "is in use");
+    for flags in ["--key-space etcd --replace-ordered", "--replace-ordered"] {
+        let advice =
+            "nothing was written. To replace only alpha, give --etcd-key-space alpha --replace-ordered";
+        expect(&cluster, &format!("restore one {flags}"), 1, advice);
+        assert_eq!(keys(&beta), saved[1], "a backup of one tenant deletes no other");
+        assert_eq!(alpha.all()["count"], "2");
+    }
     expect(
         &cluster,
         "restore one --etcd-key-space alpha --replace-ordered",

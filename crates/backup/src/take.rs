@@ -2,22 +2,105 @@
 //! whatever has to be read again.
 
 use std::io;
+use std::path::Path;
 
 use bytes::Bytes;
+use quorate_archive::BucketFile;
+use quorate_migrate::{Cause, Failure};
 use quorate_model_etcd::Name;
 use quorate_proto::Moment;
 use quorate_request::{KeySpace, Span};
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, Settings, block_on};
 use super::destination::Destination;
 use super::format::{Writer, mark_newer_records};
 use super::ordered::{self, EtcdChoice, Event};
 use super::pace::Pace;
 use super::report::Report;
+use super::users::{self, USERS_ADVICE};
 use super::walk::{Step, Timing, Walk};
-use crate::cli::Failure;
 
-pub(super) async fn take(
+/// What a backup is to hold.
+pub struct Take<'a> {
+    /// Whether it has the users. One of `only_etcd` has none.
+    pub users: WithUsers,
+    /// Only this one of etcd's key spaces, and no other keys.
+    pub only_etcd: Option<&'a Name>,
+    /// Each shard at a moment of its own, which needs no coordinator.
+    pub is_shard_by_shard: bool,
+}
+
+/// Whether a backup has the users.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum WithUsers {
+    /// It leaves them out.
+    No,
+    /// If they can be read. The keys alone are better than no backup.
+    IfReadable,
+    /// It fails without them.
+    Required,
+}
+
+/// A backup that was written.
+pub struct Taken {
+    /// What it holds.
+    pub report: Report,
+    /// Whether it went to a pipe or a device.
+    pub is_stream: bool,
+    /// What it lacks although it was asked for, each with the reason.
+    pub gaps: Vec<String>,
+}
+
+/// Takes a backup, to `object` if there is one, and otherwise to `path`, where `-` is standard output.
+///
+/// # Errors
+/// If there is no new backup. An older file is then unchanged.
+pub fn take(
+    settings: &Settings,
+    path: &Path,
+    object: Option<BucketFile>,
+    what: &Take<'_>,
+) -> Result<Taken, Failure> {
+    block_on(async {
+        let cluster = Cluster::connect(settings).await?;
+        let (mut users, mut without_users) = (None, None);
+        if what.users != WithUsers::No && what.only_etcd.is_none() {
+            match users::dump(&cluster).await {
+                Ok(dump) => users = Some(dump),
+                Err(failure) if what.users == WithUsers::Required => return Err(failure),
+                Err(Failure { message, cause }) => {
+                    let advice = match cause {
+                        Cause::Forbidden => USERS_ADVICE,
+                        _ => "--no-users accepts that",
+                    };
+                    without_users = Some(format!("the backup has no users: {message}; {advice}"));
+                }
+            }
+        }
+        let to = match object {
+            Some(object) => Destination::in_bucket(path, object).await?,
+            None => Destination::create(path)?,
+        };
+        let is_stream = to.is_stream();
+        let timing = if what.is_shard_by_shard {
+            Timing::ShardByShard
+        } else {
+            Timing::OneMomentIfKnown
+        };
+        let report = write(&cluster, to, users, what.only_etcd, timing, settings.rate).await?;
+        let left_out = (report.ordered.iter().flat_map(|tally| &tally.left_out)).map(|name| {
+            format!("etcd's key space {name} is left out, because its restore or import has not ended")
+        });
+        let gaps = left_out.chain(without_users).collect();
+        Ok(Taken {
+            report,
+            is_stream,
+            gaps,
+        })
+    })
+}
+
+async fn write(
     cluster: &Cluster,
     mut to: Destination,
     users: Option<Bytes>,

@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use quorate_client::resp::Reply;
+use quorate_migrate::Failure;
 use quorate_proto::ordered::{
     Change, Column, KeyRange, LockOptions, Mutation, OrderedAnswer, OrderedError, OrderedPiece, OrderedWrite,
     Prewrite,
@@ -12,17 +13,16 @@ use quorate_request::KeySpace;
 
 use super::calls::{self, refused, restore_step};
 use super::{EtcdChoice, Tally, etcd};
-use crate::backup::cluster::Cluster;
-use crate::backup::pace::Pace;
-use crate::cli::Failure;
-use crate::kv::unexpected;
+use crate::cluster::Cluster;
+use crate::cluster::unexpected;
+use crate::pace::Pace;
 
 const LOCK_TTL_MS: u64 = 60_000;
 
 pub(super) type Pair = (Bytes, Bytes);
 
 /// Deletes all ordered keys, before those of `wanted` are restored.
-pub(in crate::backup) async fn clear(cluster: &Cluster, wanted: &Tally) -> Result<(), Failure> {
+pub(crate) async fn clear(cluster: &Cluster, wanted: &Tally) -> Result<(), Failure> {
     for space in super::existing(cluster).await? {
         clear_space(cluster, space, wanted).await?;
     }
@@ -43,7 +43,7 @@ pub(super) async fn clear_space(cluster: &Cluster, space: KeySpace, wanted: &Tal
 }
 
 /// Prepares the cluster for a key space, if this piece begins one. Must finish before later pieces are loaded.
-pub(in crate::backup) async fn prepare(cluster: &Cluster, piece: &OrderedPiece) -> Result<(), Failure> {
+pub(crate) async fn prepare(cluster: &Cluster, piece: &OrderedPiece) -> Result<(), Failure> {
     match piece {
         OrderedPiece::RawShard(moment) if moment.span.start_key().is_empty() => {
             forget_sessions(cluster).await
@@ -62,7 +62,7 @@ pub(in crate::backup) async fn prepare(cluster: &Cluster, piece: &OrderedPiece) 
 }
 
 /// Writes the pairs of a piece.
-pub(in crate::backup) async fn load(cluster: &Cluster, piece: OrderedPiece) -> Result<(), Failure> {
+pub(crate) async fn load(cluster: &Cluster, piece: OrderedPiece) -> Result<(), Failure> {
     match piece {
         OrderedPiece::RawPairs { column, pairs } => {
             let put = |pairs: &[Pair]| OrderedWrite::RawWrite {
@@ -108,7 +108,7 @@ async fn commit(cluster: &Cluster, all: &[Pair]) -> Result<(), Failure> {
 }
 
 /// Ends a restore: reads the keys back, and compares them.
-pub(in crate::backup) async fn finish(cluster: &Cluster, wanted: &Tally) -> Result<(), Failure> {
+pub(crate) async fn finish(cluster: &Cluster, wanted: &Tally) -> Result<(), Failure> {
     let (spaces, names) = (wanted.spaces(), wanted.etcd_names());
     // Sessions are forgotten last, as that of this restore is among them.
     for space in spaces.iter().rev() {

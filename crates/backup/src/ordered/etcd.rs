@@ -7,6 +7,7 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_client::Command;
 use quorate_client::resp::Reply;
+use quorate_migrate::Failure;
 use quorate_model_etcd::messages::etcd::Empty;
 use quorate_model_etcd::messages::inner::{BackupPage, Create, RestoreStep, State};
 use quorate_model_etcd::{Error, Name, Write, decode_answer};
@@ -14,10 +15,9 @@ use quorate_proto::Answer;
 use quorate_proto::ordered::OrderedPiece;
 
 use super::calls::{backup_step, restore_step};
-use crate::backup::cluster::Cluster;
-use crate::backup::views::{View, inconsistent};
-use crate::cli::Failure;
-use crate::kv::unexpected;
+use crate::cluster::Cluster;
+use crate::cluster::unexpected;
+use crate::views::{View, inconsistent};
 
 const PURGE_POLL: Duration = Duration::from_millis(200);
 
@@ -133,13 +133,15 @@ pub(super) async fn clear_all(cluster: &Cluster, kept: &BTreeSet<Name>) -> Resul
             // It goes on serving, so its revisions must not begin anew.
             clear(cluster, &name).await?;
             open(cluster, &name).await?;
-            eprintln!("quorate: etcd's key space {name} is empty, because the backup lacks it");
+            (cluster.note)(&format!(
+                "etcd's key space {name} is empty, because the backup lacks it"
+            ));
         } else if let Some(state) = state(cluster, &name).await? {
             // The only refusal says that it is deleted already.
             let _ = try_write::<State>(cluster, &name, Some(state.id), &Write::Delete(Empty {})).await?;
-            eprintln!(
-                "quorate: etcd's key space {name} is deleted, because the backup lacks it; its users are off"
-            );
+            (cluster.note)(&format!(
+                "etcd's key space {name} is deleted, because the backup lacks it; its users are off"
+            ));
         }
     }
     Ok(())

@@ -10,10 +10,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use quorate_archive::BucketFile;
+use quorate_migrate::Failure;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use tempfile::TempPath;
-
-use crate::cli::Failure;
 
 pub(super) struct Destination {
     name: String,
@@ -69,7 +68,7 @@ impl Destination {
         object
             .check_writable()
             .await
-            .map_err(|error| super::about(path, error))?;
+            .map_err(|error| crate::reading::about(path, error))?;
         let name = format!("{}, through TMPDIR", path.display());
         let file =
             tempfile::tempfile().map_err(|error| Failure::new(format!("cannot write {name}: {error}")))?;

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate_client::resp::Reply;
+use quorate_migrate::Failure;
 use quorate_model_redis::backup;
 use quorate_proto::Moment;
 use quorate_request::{DATABASES_SLOT, SLOTS};
@@ -19,8 +20,7 @@ use super::cluster::Cluster;
 use super::contents::Contents;
 use super::pace::Pace;
 use super::views::{View, inconsistent};
-use crate::cli::Failure;
-use crate::kv::unexpected;
+use crate::cluster::unexpected;
 
 /// How many times the same views may be lost before the walk fails.
 pub(super) const LOSSES_MAX: u32 = 10;

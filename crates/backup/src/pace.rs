@@ -3,7 +3,7 @@
 use std::num::NonZeroU64;
 use std::time::Duration;
 
-use indicatif::{HumanCount, ProgressBar, ProgressFinish};
+use indicatif::{HumanCount, ProgressBar, ProgressFinish, ProgressStyle};
 use quorate_request::SLOTS;
 
 use super::contents::Contents;
@@ -19,7 +19,9 @@ impl Pace {
         let bar = ProgressBar::new(SLOTS.into())
             .with_prefix(what)
             .with_finish(ProgressFinish::AndClear);
-        crate::output::style(&bar, "{prefix:>8} [{bar:40}] {percent:>3}% {msg}");
+        if let Ok(style) = ProgressStyle::with_template("{prefix:>8} [{bar:40}] {percent:>3}% {msg}") {
+            bar.set_style(style.progress_chars("=> "));
+        }
         Self {
             bar,
             ..Self::without_bar(rate)

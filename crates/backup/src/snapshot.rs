@@ -3,28 +3,29 @@
 
 use std::io::{self, Read as _, Seek as _, Write as _};
 
-use quorate_migrate::{Snapshot, UserData};
+use quorate_migrate::{Cause, Failure, Snapshot, UserData};
 use quorate_model_redis::backup;
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, Settings, block_on};
 use super::pace::Pace;
 use super::walk::{Step, Timing, Walk};
-use super::{block_on, functions, ordered};
-use crate::cli::Failure;
-use crate::kv::Target;
+use super::{functions, ordered};
 
 /// Reads all databases into a file without a name. If the export `is_whole`, it names the keys that Redis cannot hold.
-pub(crate) fn snapshot(target: &Target, is_whole: bool) -> Result<Snapshot, Failure> {
-    block_on(spool(target, is_whole)).map_err(|mut failure| {
-        if failure.message.contains("NOPERM") {
+///
+/// # Errors
+/// If the cluster cannot be read at one moment, or TMPDIR is full.
+pub fn snapshot(settings: &Settings, is_whole: bool) -> Result<Snapshot, Failure> {
+    block_on(spool(settings, is_whole)).map_err(|mut failure| {
+        if failure.cause == Cause::Forbidden {
             failure.message += "; an export reads a snapshot, for which the user needs %R~* +quorate|backup";
         }
         failure
     })
 }
 
-async fn spool(target: &Target, is_whole: bool) -> Result<Snapshot, Failure> {
-    let cluster = Cluster::connect(target).await?;
+async fn spool(settings: &Settings, is_whole: bool) -> Result<Snapshot, Failure> {
+    let cluster = Cluster::connect(settings).await?;
     let functions = functions::dump(&cluster).await?;
     if is_whole {
         warn_of_ordered_keys(&cluster).await;
@@ -60,9 +61,9 @@ async fn spool(target: &Target, is_whole: bool) -> Result<Snapshot, Failure> {
 
 async fn warn_of_ordered_keys(cluster: &Cluster) {
     let warn = |what: String| {
-        eprintln!(
+        (cluster.note)(&format!(
             "warning: {what} is not exported, as Redis has no ordered keys; `quorate backup` includes it"
-        );
+        ));
     };
     match ordered::occupied(cluster).await {
         Ok(spaces) => spaces

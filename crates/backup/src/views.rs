@@ -2,12 +2,12 @@
 
 use quorate_client::Command;
 use quorate_client::resp::Reply;
+use quorate_migrate::Failure;
 use quorate_proto::{Moment, UnsplittableSet, decode_moment};
 use quorate_request::DATABASES_SLOT;
 
 use super::cluster::Cluster;
-use crate::cli::Failure;
-use crate::kv::unexpected;
+use crate::cluster::unexpected;
 
 pub(super) struct View {
     pub(super) number: i64,
@@ -64,8 +64,8 @@ impl View {
                 // Only the controller can create a coordinator, and losing the controller is a good reason to take a
                 // backup.
                 Ok(Reply::Int(0)) => {
-                    eprintln!(
-                        "quorate: the node knows of no coordinator, and none was made; the shards are not of one moment"
+                    (cluster.note)(
+                        "the node knows of no coordinator, and none was made; the shards are not of one moment",
                     );
                     Ok(None)
                 }

@@ -3,22 +3,21 @@
 use std::fs::{File, Permissions};
 use std::io::{self, BufWriter, Seek as _, Write};
 use std::os::unix::fs::PermissionsExt as _;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use indicatif::ProgressBar;
 use quorate_archive::replay::{Fault, Part, State, Users, When, format_time};
 use quorate_archive::{Archive, replay};
+use quorate_migrate::Failure;
 use quorate_model_redis::backup::{DryRun, decode};
 use quorate_proto::Record;
 use quorate_proto::ordered::OrderedPiece;
 use quorate_storage::engine::LsmEngine;
 
+use super::cluster::block_on;
 use super::contents::Contents;
 use super::format::Writer;
 use super::ordered::Tally;
-use super::{RestoreArgs, block_on};
-use crate::cli::Failure;
-use crate::kv::{Target, is_single};
 
 /// Why the state of a replay cannot be written as a backup.
 #[derive(Debug, thiserror::Error)]
@@ -37,40 +36,34 @@ enum Error {
     Users { from_ms: u64, to_ms: u64 },
 }
 
-/// Replays an archive, and prints up to which time. Returns a temporary file with the backup.
-pub(super) fn backup(archive: &Archive, args: &RestoreArgs) -> Result<File, Failure> {
-    let when = match args.at {
-        None => When::Newest,
-        Some(time_ms) if args.ignore_clocks => When::IgnoringClocks(time_ms),
-        Some(time_ms) => When::At(time_ms),
-    };
-    let refused =
-        |failure: Failure| Failure::new(format!("{archive}: {}; nothing was written", failure.message));
+/// A backup that was made from an archive.
+pub struct Replayed {
+    /// A temporary file with the backup.
+    pub file: File,
+    /// The time that it shows.
+    pub time_ms: u64,
+    /// Whether the cluster was in single mode, if the archive knows.
+    pub was_single_mode: Option<bool>,
+}
+
+/// Replays an archive up to a time.
+///
+/// # Errors
+/// If the archive lacks that time, or the users of that time although they are wanted.
+pub fn replay(archive: &Archive, when: When, wants_users: bool) -> Result<Replayed, Failure> {
     if when == When::Newest {
-        block_on(check_not_rebuilt(archive)).map_err(refused)?;
+        block_on(check_not_rebuilt(archive))?;
     }
-    let begun = Instant::now();
-    let (file, time_ms, settings) = with_replay(archive, when, |state| {
-        if let (&Users::Unknown { from_ms, to_ms }, true) = (state.users(), args.wants_users()) {
+    with_replay(archive, when, |state| {
+        if let (&Users::Unknown { from_ms, to_ms }, true) = (state.users(), wants_users) {
             return Err(Error::Users { from_ms, to_ms });
         }
-        Ok((file_of(state)?, state.time_ms(), state.settings()))
+        Ok(Replayed {
+            file: file_of(state)?,
+            time_ms: state.time_ms(),
+            was_single_mode: state.settings().map(|settings| settings.is_single_mode),
+        })
     })
-    .map_err(refused)?;
-    let line = format!(
-        "replayed the archive up to {} in {:.1} s",
-        format_time(time_ms),
-        begun.elapsed().as_secs_f64()
-    );
-    if args.common.json {
-        eprintln!("{line}");
-    } else {
-        println!("{line}");
-    }
-    if let Some(settings) = settings.filter(|_| !args.users && !args.functions) {
-        warn_of_other_mode(settings.is_single_mode, &args.common.target);
-    }
-    Ok(file)
 }
 
 /// Refuses to choose a time if the newest one may be that of an empty cluster, which has replaced a lost one.
@@ -95,7 +88,10 @@ async fn check_not_rebuilt(archive: &Archive) -> Result<(), Failure> {
 }
 
 /// Does all that a restore of the archive's newest time does before it writes to a cluster.
-pub(crate) fn check_newest_time(archive: &Archive) -> Result<(), Failure> {
+///
+/// # Errors
+/// If such a restore would fail.
+pub fn check_newest_time(archive: &Archive) -> Result<(), Failure> {
     let mut dry_run = DryRun::new().map_err(|error| Failure::new(error.to_string()))?;
     with_replay(archive, When::Newest, |state| {
         write(state, &mut io::sink(), |record| dry_run.check(record))
@@ -123,19 +119,6 @@ fn with_replay<T>(
     });
     spinner.finish_and_clear();
     done
-}
-
-/// Keys keep the cluster's database numbers, so in another mode applications look for them in the wrong database.
-fn warn_of_other_mode(was_single: bool, target: &Target) {
-    let (archive, cluster, database) = match (was_single, is_single(target)) {
-        (true, Ok(false)) => ("was", "is not", 1),
-        (false, Ok(true)) => ("was not", "is", 15),
-        _ => return,
-    };
-    eprintln!(
-        "quorate: warning: the archived cluster {archive} in single mode, and this one {cluster}: what Redis clients had in \
-         database 0 is database {database} here. Give the nodes the same --redis-mode as before"
-    );
 }
 
 fn file_of(state: &State) -> Result<File, Error> {

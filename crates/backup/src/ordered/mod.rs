@@ -23,6 +23,7 @@ use std::collections::BTreeSet;
 
 use quorate_client::Command;
 use quorate_client::resp::Reply;
+use quorate_migrate::Failure;
 use quorate_model_etcd::Name;
 use quorate_proto::ordered::{Column, KeyRange, OrderedPiece, OrderedRead, Scan};
 use quorate_proto::{Moment, decode_config};
@@ -30,13 +31,13 @@ use quorate_request::KeySpace;
 
 use super::cluster::Cluster;
 use super::pace::Pace;
+use super::report::Report;
 use super::views::inconsistent;
 use super::walk::KEEP_EVERY;
-use crate::cli::Failure;
-use crate::kv::unexpected;
+use crate::cluster::unexpected;
 use calls::backup_step;
 pub(super) use load::{clear, finish, load, prepare};
-pub(super) use partial::{OldKeys, Restore};
+pub use partial::{OldKeys, OrderedRestore};
 pub(super) use tally::Tally;
 
 /// An event that the reader passes to its sink.
@@ -157,6 +158,28 @@ async fn select(cluster: &Cluster, with_empty_etcd: bool) -> Result<Vec<KeySpace
     Ok(spaces)
 }
 
+/// Refuses to replace all of etcd's key spaces by a backup of one, which would delete those of the other tenants.
+pub(super) async fn check_no_tenant_is_lost(cluster: &Cluster, backup: &Report) -> Result<(), Failure> {
+    let Some(only) = backup.only_etcd_key_space() else {
+        return Ok(());
+    };
+    if !existing(cluster).await?.contains(&KeySpace::Etcd) {
+        return Ok(());
+    }
+    let all = etcd::key_spaces(cluster).await?;
+    // The default key space always exists, and is only emptied.
+    match all
+        .iter()
+        .find(|(name, has_keys)| *name != only && (*has_keys || *name != Name::DEFAULT))
+    {
+        None => Ok(()),
+        Some((other, _)) => Err(Failure::new(format!(
+            "the backup has only etcd's key space {only}, so this would delete the others, such as {other}; nothing was \
+             written. To replace only {only}, give --etcd-key-space {only} --replace-ordered"
+        ))),
+    }
+}
+
 /// The key spaces that exist. Any call on another one would create it.
 async fn existing(cluster: &Cluster) -> Result<Vec<KeySpace>, Failure> {
     let config = match cluster.ask(&backup_step("CONFIG")).await {
@@ -169,8 +192,8 @@ async fn existing(cluster: &Cluster) -> Result<Vec<KeySpace>, Failure> {
             if !matches!(cluster.ask(&backup_step("KNOWN")).await, Ok(Reply::Int(0))) {
                 return Err(failure);
             }
-            eprintln!(
-                "quorate: the controller does not answer; going on without ordered keys, as the node knows of none"
+            (cluster.note)(
+                "the controller does not answer; going on without ordered keys, as the node knows of none",
             );
             return Ok(Vec::new());
         }

@@ -3,7 +3,7 @@
 //! The backup is read twice. The first pass verifies it and counts the chosen keys, and the second writes them, a piece
 //! at a time.
 
-use quorate_migrate::{Observer, Progress, Tally as Counts};
+use quorate_migrate::{Cause, Existing, Failure, Observer, Progress, Tally as Counts};
 use quorate_model_etcd::Name;
 use quorate_model_redis::glob_match;
 use quorate_proto::ordered::OrderedPiece;
@@ -12,15 +12,13 @@ use quorate_request::KeySpace;
 use super::calls::backup_step;
 use super::load::{self, Pair};
 use super::{Tally, etcd, live};
-use crate::backup::cluster::Cluster;
-use crate::backup::pace::Pace;
-use crate::backup::views::inconsistent;
-use crate::cli::{Failure, UNKNOWN};
-use crate::migrate::Existing;
+use crate::cluster::Cluster;
+use crate::pace::Pace;
+use crate::views::inconsistent;
 
 /// What happens to the keys that the key space has before the restore.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub(in crate::backup) enum OldKeys {
+pub enum OldKeys {
     /// Existing keys stay as they are.
     Keep,
     /// A key that is also in the backup gets the backup's value. Other keys stay as they are.
@@ -29,21 +27,22 @@ pub(in crate::backup) enum OldKeys {
     Delete,
 }
 
-/// What is restored, and how.
-pub(in crate::backup) struct Restore<'a> {
-    pub(in crate::backup) space: KeySpace,
+/// Which ordered keys are restored, and how.
+pub struct OrderedRestore<'a> {
+    /// The key space.
+    pub space: KeySpace,
     /// Only this one of etcd's key spaces, and the name that it gets. Unless its old keys are to be deleted, it must have none.
-    pub(in crate::backup) etcd: Option<(Name, Name)>,
+    pub etcd: Option<(Name, Name)>,
     /// Only keys that match one of these, as for KEYS. All if there is none.
-    pub(in crate::backup) patterns: Vec<Vec<u8>>,
-    pub(in crate::backup) old_keys: OldKeys,
-    /// The most bytes a second.
-    pub(in crate::backup) rate: Option<u64>,
-    pub(in crate::backup) observer: &'a dyn Observer,
+    pub patterns: Vec<Vec<u8>>,
+    /// What happens to its present keys.
+    pub old_keys: OldKeys,
+    /// Is told of the progress.
+    pub observer: &'a dyn Observer,
 }
 
 /// The result of the first pass.
-pub(in crate::backup) struct Survey {
+pub(crate) struct Survey {
     chosen: u64,
     /// The count and the digest of the whole key space.
     tally: Tally,
@@ -51,7 +50,7 @@ pub(in crate::backup) struct Survey {
 
 impl Survey {
     /// The counts if none of the keys is in the cluster.
-    pub(in crate::backup) fn counts(&self) -> Counts {
+    pub(crate) fn counts(&self) -> Counts {
         Counts {
             keys: self.chosen,
             ..Counts::default()
@@ -59,9 +58,9 @@ impl Survey {
     }
 }
 
-impl Restore<'_> {
+impl OrderedRestore<'_> {
     /// Reads all pieces of a backup. Fails if no key is chosen.
-    pub(in crate::backup) fn survey(
+    pub(crate) fn survey(
         &self,
         pieces: impl Iterator<Item = Result<OrderedPiece, Failure>>,
     ) -> Result<Survey, Failure> {
@@ -91,11 +90,12 @@ impl Restore<'_> {
     }
 
     /// Reads the same pieces again, and writes the chosen keys.
-    pub(in crate::backup) async fn write(
+    pub(crate) async fn write(
         &self,
         cluster: &Cluster,
         survey: Survey,
         pieces: impl Iterator<Item = Result<OrderedPiece, Failure>>,
+        rate: Option<u64>,
     ) -> Result<Counts, Failure> {
         // A user who may not read backups is refused before anything is written.
         cluster.ask(&backup_step("KNOWN")).await?;
@@ -103,13 +103,16 @@ impl Restore<'_> {
             etcd::check_unused(cluster, to).await?;
         }
         let mut counts = Counts::default();
-        match self.copy(cluster, &survey, pieces, &mut counts).await {
+        match self
+            .copy(cluster, &survey, pieces, Pace::without_bar(rate), &mut counts)
+            .await
+        {
             Ok(()) => Ok(counts),
             Err(Failure { message, .. }) => {
                 let moved = counts.moved();
                 let message =
                     format!("{message}; stopped after {moved}, and the same command can be run again");
-                Err(Failure::new(message).with_code(UNKNOWN))
+                Err(Failure::new(message).because(Cause::UnknownOutcome))
             }
         }
     }
@@ -119,6 +122,7 @@ impl Restore<'_> {
         cluster: &Cluster,
         survey: &Survey,
         pieces: impl Iterator<Item = Result<OrderedPiece, Failure>>,
+        mut pace: Pace,
         counts: &mut Counts,
     ) -> Result<(), Failure> {
         // A single key space of etcd is cleared before its first page.
@@ -126,7 +130,6 @@ impl Restore<'_> {
         if old_keys == OldKeys::Delete && self.etcd.is_none() {
             load::clear_space(cluster, self.space, &survey.tally).await?;
         }
-        let mut pace = Pace::without_bar(self.rate);
         for piece in pieces.take_while(|piece| !matches!(piece, Ok(OrderedPiece::End { .. }))) {
             let Some(piece) = self.chosen(piece?) else {
                 continue;

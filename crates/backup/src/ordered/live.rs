@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate_client::{Error, Reason};
+use quorate_migrate::{Existing, Failure};
 use quorate_proto::ordered::{
     Column, Found, KeyRange, OrderedAnswer, OrderedPiece, OrderedRead, OrderedWrite, Scan, VALUE_BYTES_MAX,
 };
@@ -16,9 +17,7 @@ use tokio::task::JoinSet;
 
 use super::calls::{self, refused};
 use super::load::{self, Pair};
-use crate::backup::cluster::{Cluster, DEADLINE};
-use crate::cli::Failure;
-use crate::migrate::Existing;
+use crate::cluster::{Cluster, DEADLINE};
 
 /// The wait after a conflict, which lets the other transaction end.
 const CONFLICT_PAUSE: Duration = Duration::from_millis(5);

@@ -4,16 +4,16 @@
 
 use quorate_client::Command;
 use quorate_client::resp::Reply;
+use quorate_migrate::Failure;
 use quorate_proto::Moment;
 use quorate_proto::ordered::OrderedPiece;
 use quorate_request::KeySpace;
 
 use super::calls::backup_step;
 use super::{EtcdChoice, Event, Reading, etcd};
-use crate::backup::views::{View, inconsistent};
-use crate::backup::walk::{LOSSES_MAX, too_many_losses};
-use crate::cli::Failure;
-use crate::kv::unexpected;
+use crate::cluster::unexpected;
+use crate::views::{View, inconsistent};
+use crate::walk::{LOSSES_MAX, too_many_losses};
 
 pub(super) async fn read_raw(reading: &mut Reading<'_>) -> Result<(), Failure> {
     read_all(

@@ -1,17 +1,21 @@
-//! What the commands print at the end.
+//! The summary of a backup that was taken, verified or restored.
 
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::Instant;
 
 use bytes::Bytes;
 use indicatif::{HumanBytes, HumanCount};
+use quorate_archive::replay::format_time;
+use quorate_model_etcd::Name;
 use quorate_proto::Moment;
+use quorate_request::KeySpace;
 use serde_json::{Map, Value, json};
 
 use super::contents::Contents;
 use super::ordered::Tally;
 use super::users::{self, Restored};
 
-pub(super) struct Report {
+/// What a backup holds, and what was done with it.
+pub struct Report {
     pub(super) contents: Contents,
     /// The length of the backup.
     pub(super) bytes: u64,
@@ -46,19 +50,38 @@ impl Report {
         }
     }
 
+    /// Whether the backup has the users.
+    pub fn has_users(&self) -> bool {
+        self.users.is_some()
+    }
+
+    /// What a restore has done with the users.
+    pub fn restored_users(&self) -> Option<&Restored> {
+        self.restored_users.as_ref()
+    }
+
+    /// The key space, if this is what `backup --etcd-key-space` writes. The format has no mark for that, so it is known by
+    /// what it lacks.
+    pub(crate) fn only_etcd_key_space(&self) -> Option<Name> {
+        let ordered = self.ordered.as_ref()?;
+        let has_no_more = self.users.is_none()
+            && self.functions.is_none()
+            && self.contents.shards.len() == 1
+            && self.contents.sum().keys == 0
+            && ordered.spaces() == [KeySpace::Etcd];
+        let mut names = ordered.etcd_names();
+        names.pop_first().filter(|_| has_no_more && names.is_empty())
+    }
+
     /// Formats the report. `done` is the verb for its first line, such as "restored".
-    pub(super) fn text(&self, done: &str, begun: Instant, is_json: bool) -> String {
+    pub fn text(&self, done: &str, begun: Instant, is_json: bool) -> String {
         let seconds = begun.elapsed().as_secs_f64();
         if is_json {
             return self.json(seconds).to_string();
         }
         let (sum, shards) = (self.contents.sum(), &self.contents.shards);
         let times = || shards.iter().map(|moment| moment.wall_ms);
-        let [first, last] = [times().min(), times().max()].map(|ms| {
-            // The formatter cannot print a time after the year 9999.
-            let ms = ms.unwrap_or(0).min(253_402_300_799_999);
-            humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(ms))
-        });
+        let [first, last] = [times().min(), times().max()].map(|ms| format_time(ms.unwrap_or(0)));
         let mut lines = vec![
             format!("{done} {} in {seconds:.1} s", HumanBytes(self.bytes)),
             format!(

@@ -14,14 +14,14 @@ use quorate_request::{KeySpace, Span};
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_64_with_seed as hash;
 
-use crate::backup::contents::Sum;
+use crate::contents::Sum;
 
 /// In digests, `txn` counts as a fourth column family, and `etcd` as a fifth.
 const TXN: u64 = Column::ALL.len() as u64;
 const ETCD: u64 = TXN + 1;
 
 #[derive(Clone, Debug, Default)]
-pub(in crate::backup) struct Tally {
+pub(crate) struct Tally {
     raw: Sum,
     txn: Sum,
     raw_shards: u64,
@@ -33,9 +33,9 @@ pub(in crate::backup) struct Tally {
     snapshot_ts: Option<u64>,
     /// The column family and the key of the last pair of the shard or snapshot.
     last: Option<(u64, Bytes)>,
-    pub(in crate::backup) has_ended: bool,
+    pub(crate) has_ended: bool,
     /// etcd's key spaces that were not read, because their restore or import had not ended.
-    pub(in crate::backup) left_out: Vec<Name>,
+    pub(crate) left_out: Vec<Name>,
 }
 
 /// One of etcd's key spaces.
@@ -47,7 +47,7 @@ struct EtcdSum {
 }
 
 impl Tally {
-    pub(in crate::backup) fn add(&mut self, piece: &OrderedPiece) -> Result<(), String> {
+    pub(crate) fn add(&mut self, piece: &OrderedPiece) -> Result<(), String> {
         let due = self
             .span
             .as_ref()
@@ -151,7 +151,7 @@ impl Tally {
         self.etcd.values().map(|of| of.sum).chain([self.raw, self.txn])
     }
 
-    pub(in crate::backup) fn keys(&self) -> u64 {
+    pub(crate) fn keys(&self) -> u64 {
         self.sums().map(|sum| sum.keys).sum()
     }
 
@@ -159,7 +159,7 @@ impl Tally {
         self.etcd.contains_key(name)
     }
 
-    pub(super) fn etcd_names(&self) -> BTreeSet<Name> {
+    pub(crate) fn etcd_names(&self) -> BTreeSet<Name> {
         self.etcd.keys().cloned().collect()
     }
 
@@ -169,7 +169,7 @@ impl Tally {
     }
 
     /// The end marker for the pieces so far, with their count and digest.
-    pub(in crate::backup) fn end(&self) -> OrderedPiece {
+    pub(crate) fn end(&self) -> OrderedPiece {
         OrderedPiece::End {
             keys: self.keys(),
             digest: self.sums().map(|sum| sum.digest).fold(0, u64::wrapping_add),
@@ -190,7 +190,7 @@ impl Tally {
         self
     }
 
-    pub(super) fn spaces(&self) -> Vec<KeySpace> {
+    pub(crate) fn spaces(&self) -> Vec<KeySpace> {
         let raw = self.span.iter().map(|_| KeySpace::Raw);
         raw.chain(self.snapshot_ts.map(|_| KeySpace::Txn))
             .chain(self.etcd.first_key_value().map(|_| KeySpace::Etcd))
@@ -198,7 +198,7 @@ impl Tally {
     }
 
     /// The lines for the text report.
-    pub(in crate::backup) fn lines(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn lines(&self) -> impl Iterator<Item = String> {
         let line = |name: &str, sum: Sum, from: String| {
             format!(
                 "{name:9}{} keys {from}, digest {:016x}",
@@ -221,7 +221,7 @@ impl Tally {
     }
 
     /// The timestamp is a string, because many readers of JSON round such numbers.
-    pub(in crate::backup) fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         let digest = |sum: Sum| format!("{:016x}", sum.digest);
         let etcd = self.etcd.iter().map(|(name, of)| {
             json!({ "name": name.to_string(), "keys": of.sum.keys, "digest": digest(of.sum), "leases": of.leases, "revision": of.revision.to_string() })

@@ -1,34 +1,35 @@
 //! Backs up and restores the ACL users.
 
+use std::io::Read;
+use std::path::Path;
+
 use bytes::Bytes;
 use quorate_acl::{DEFAULT, Table, User};
 use quorate_client::Command;
 use quorate_client::resp::Reply;
+use quorate_migrate::{Cause, Existing, Failure};
 
-use super::Common;
-use super::cluster::Cluster;
-use crate::cli::Failure;
-use crate::kv::{text_of, unexpected};
-use crate::migrate::Existing;
+use crate::cluster::{Cluster, Settings, block_on, unexpected};
+use crate::reading::{about, verify};
 
 /// What to do about a user that may read all keys, but not the users.
-pub(crate) const USERS_ADVICE: &str = "grant this user +acl|save, or give --no-users";
+pub const USERS_ADVICE: &str = "grant this user +acl|save, or give --no-users";
 
 /// What a restore has done with the users of a backup.
-pub(super) struct Restored {
+pub struct Restored {
     /// The names of those that were created or replaced.
-    pub(super) names: Vec<String>,
+    pub names: Vec<String>,
     /// The names of those that the cluster had already, and that stay as they were.
     kept: Vec<String>,
     /// Whether `default` is now that of the backup, and takes no client without a password.
     has_locked: bool,
-    /// The names of those that were restored, can log in, and have no grant for etcd's or TiKV's keys.
+    /// The names of those that were restored, can log in, and have no grant for the backup's ordered keys.
     without_grants: Vec<String>,
 }
 
 impl Restored {
     /// The report, a sentence a line.
-    pub(super) fn lines(&self) -> Vec<String> {
+    pub fn lines(&self) -> Vec<String> {
         let mut lines = vec![match &self.names[..] {
             [] => "restored no user".to_owned(),
             names => format!("restored users: {}", names.join(" ")),
@@ -40,18 +41,18 @@ impl Restored {
     }
 
     /// Tells the operator, whose own login may just have ended, how to get in, and which users may need a grant.
-    pub(super) fn advise(&self, has_ordered_keys: bool) {
-        if has_ordered_keys && !self.without_grants.is_empty() {
-            eprintln!(
-                "quorate: note: these users have no access to etcd's and TiKV's keys, which needed no grant up to 0.1.5: {}. If one \
+    pub fn advise(&self, note: fn(&str)) {
+        if !self.without_grants.is_empty() {
+            note(&format!(
+                "note: these users have no access to etcd's and TiKV's keys, which needed no grant up to 0.1.5: {}. If one \
                  uses such keys, list all that it needs: ACL SETUSER NAME keyspaces=redis,raw,txn,etcd",
                 self.without_grants.join(" ")
-            );
+            ));
         }
         if self.has_locked {
-            eprintln!(
-                "quorate: note: the user `default` is now that of the backup. Log in as in the cluster that was backed up, with \
-                 --user and --password-file. If nobody can, restart one node with --reset-default-user and --requirepass-file"
+            note(
+                "note: the user `default` is now that of the backup. Log in as in the cluster that was backed up, with \
+                 --user and --password-file. If nobody can, restart one node with --reset-default-user and --requirepass-file",
             );
         }
     }
@@ -87,7 +88,7 @@ pub(super) async fn check_permitted(cluster: &Cluster) -> Result<(), Failure> {
         .ask(&Command::read("QUORATE").arg("USERS").arg("ADD"))
         .await
     {
-        Err(failure) if failure.message.contains("NOPERM") => Err(Failure::new(format!(
+        Err(failure) if failure.cause == Cause::Forbidden => Err(Failure::new(format!(
             "the backup's users cannot be restored: {}; grant this user +acl|setuser, or give --no-users; nothing was written",
             failure.message
         ))),
@@ -96,14 +97,22 @@ pub(super) async fn check_permitted(cluster: &Cluster) -> Result<(), Failure> {
 }
 
 /// Restores the users atomically. Nothing can be sent afterwards, because that may have ended this program's login.
-pub(super) async fn load(cluster: &Cluster, dump: &[u8], existing: Existing) -> Result<Restored, Failure> {
+pub(super) async fn load(
+    cluster: &Cluster,
+    dump: &[u8],
+    existing: Existing,
+    has_ordered_keys: bool,
+) -> Result<Restored, Failure> {
     let step = match existing {
         Existing::Keep => "ADD",
         Existing::Replace => "REPLACE",
     };
     // For the same reason it is not retried.
     let command = Command::plain("QUORATE").arg("USERS").arg(step).arg(dump);
-    let names = Vec::from_iter(text_of(&cluster.ask(&command).await?).lines().map(str::to_owned));
+    let names = match cluster.ask(&command).await? {
+        Reply::Bulk(lines) => Vec::from_iter(String::from_utf8_lossy(&lines).lines().map(str::to_owned)),
+        other => return Err(unexpected(&other)),
+    };
     let table = Table::default().decode_next(dump).unwrap_or_default();
     let name_of = |user: &User| user.name().escape_ascii().to_string();
     Ok(Restored {
@@ -112,7 +121,7 @@ pub(super) async fn load(cluster: &Cluster, dump: &[u8], existing: Existing) -> 
             .filter(|name| !names.contains(name))
             .collect(),
         without_grants: (table.users())
-            .filter(|user| user.lacks_grants() && user.accepts_certificate())
+            .filter(|user| has_ordered_keys && user.lacks_grants() && user.accepts_certificate())
             .map(name_of)
             .filter(|name| names.contains(name))
             .collect(),
@@ -121,20 +130,24 @@ pub(super) async fn load(cluster: &Cluster, dump: &[u8], existing: Existing) -> 
     })
 }
 
-/// `restore --users`
-pub(super) async fn restore(
-    dump: &[u8],
-    has_ordered_keys: bool,
-    existing: Option<Existing>,
-    common: &Common,
-) -> Result<(), Failure> {
-    let cluster = Cluster::connect(&common.target).await?;
-    let restored = load(&cluster, dump, existing.unwrap_or(Existing::Keep)).await?;
-    if common.json {
-        println!("{}", serde_json::json!({"users": restored.names}));
-    } else {
-        println!("{}", restored.lines().join("\n"));
-    }
-    restored.advise(has_ordered_keys);
-    Ok(())
+/// Restores the users of a backup, and no keys.
+///
+/// # Errors
+/// If the backup is damaged or has no users, or the cluster refuses them.
+pub fn restore_users(
+    settings: &Settings,
+    (input, path): (impl Read, &Path),
+    existing: Existing,
+) -> Result<Restored, Failure> {
+    let report = verify(input, path)?;
+    let dump = report.users.ok_or_else(|| about(path, "it has no users"))?;
+    block_on(async {
+        load(
+            &Cluster::connect(settings).await?,
+            &dump,
+            existing,
+            report.ordered.is_some(),
+        )
+        .await
+    })
 }

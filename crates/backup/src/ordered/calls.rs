@@ -2,11 +2,11 @@
 
 use quorate_client::Command;
 use quorate_client::resp::Reply;
+use quorate_migrate::Failure;
 use quorate_proto::ordered::{OrderedAnswer, OrderedRead, OrderedWrite, ScanPage};
 
-use crate::backup::cluster::Cluster;
-use crate::cli::Failure;
-use crate::kv::unexpected;
+use crate::cluster::Cluster;
+use crate::cluster::unexpected;
 
 pub(super) fn backup_step(step: &str) -> Command {
     Command::read("QUORATE").arg("BACKUP").arg("ORDERED").arg(step)

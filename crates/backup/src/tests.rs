@@ -125,7 +125,7 @@ fn the_bytes_of_version_1_are_those_of_the_example_in_the_documentation() {
     let bytes = file(&sample());
     let hex = |line: &[u8]| line.iter().map(|byte| format!("{byte:02x}")).collect::<String>() + "\n";
     let shown: String = bytes.chunks(48).map(hex).collect();
-    let page = include_str!("../../../../docs/internals/formats-backup.md");
+    let page = include_str!("../../../docs/internals/formats-backup.md");
     assert!(page.contains(&format!("```text\n{shown}```")), "\n{shown}");
     assert_eq!(read(&bytes).unwrap().keys, 5);
 }

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use quorate_client::Command;
+use quorate_migrate::Failure;
 use quorate_proto::ordered::{
     CheckStatus, Found, KeyRange, LockInfo, OrderedAnswer, OrderedError, OrderedPiece, OrderedRead,
     OrderedWrite, ReadAt, TxnStatus,
@@ -16,8 +17,7 @@ use quorate_proto::ordered::{
 
 use super::calls::{self, backup_step};
 use super::{Event, Reading};
-use crate::backup::cluster::Cluster;
-use crate::cli::Failure;
+use crate::cluster::Cluster;
 
 /// How long the safe point is held back without renewal. This bounds both how long a pipe may stall, and how long a
 /// killed backup keeps old versions alive.

@@ -10,7 +10,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use quorate_client::Command;
 use quorate_client::resp::Reply;
-use quorate_migrate::UserData;
+use quorate_migrate::{Cause, Existing, Failure, UserData};
 use quorate_model_redis::backup::slot_of_record;
 use quorate_proto::Record;
 use quorate_proto::ordered::OrderedPiece;
@@ -18,17 +18,16 @@ use quorate_request::{DATABASES_SLOT, SLOTS, Unsplittable};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, Settings, block_on};
 use super::contents::Contents;
 use super::format::{Piece, Reader, Refusal};
 use super::pace::Pace;
+use super::reading::{about, user_data_of, verify_file};
 use super::report::Report;
 use super::views::{View, with};
 use super::walk::{Timing, Walk};
-use super::{about, functions, ordered, users};
-use crate::cli::{Failure, UNKNOWN};
-use crate::kv::unexpected;
-use crate::migrate::Existing;
+use super::{functions, ordered, users};
+use crate::cluster::unexpected;
 
 /// The most pages in flight, and the most bytes. A single page may be larger.
 const PAGES_MAX: usize = 8;
@@ -48,8 +47,63 @@ enum Read {
     End(Box<Report>),
 }
 
+/// Restores a whole backup into a cluster without keys, and compares the result. `replace_ordered` first deletes the ordered
+/// keys that the cluster has.
+///
+/// # Errors
+/// With [`Cause::UnknownOutcome`] if the cluster may hold a part of the backup. Otherwise no key was written.
+pub fn restore_all(
+    settings: &Settings,
+    (file, path): (File, &Path),
+    with_users: bool,
+    replace_ordered: bool,
+) -> Result<Report, Failure> {
+    let is_file = file.metadata().is_ok_and(|about| about.is_file());
+    if replace_ordered && !is_file {
+        return Err(Failure::usage(
+            "--replace-ordered needs a file, which is verified before anything is deleted",
+        ));
+    }
+    block_on(async {
+        let cluster = Cluster::connect(settings).await?;
+        let (mut user_data, mut wanted) = (UserData { is_of_import: false }, None);
+        if is_file {
+            let report = verify_file(&file, path)?;
+            // These must show before anything is deleted.
+            if replace_ordered {
+                if with_users && report.users.as_ref().is_some_and(|dump| !users::is_empty(dump)) {
+                    users::check_permitted(&cluster).await?;
+                }
+                ordered::check_no_tenant_is_lost(&cluster, &report).await?;
+            }
+            (user_data, wanted) = (user_data_of(&report, settings.note), report.ordered);
+        }
+        if let Some(database) = occupied_database(&cluster).await? {
+            return Err(not_empty(database, is_file));
+        }
+        if replace_ordered {
+            let cleared = ordered::clear(&cluster, &wanted.unwrap_or_default()).await;
+            cleared.map_err(|failure| failure.because(Cause::UnknownOutcome))?;
+        }
+        check_no_ordered_keys(&cluster).await?;
+        restore(&cluster, (file, path), user_data, with_users, settings.rate).await
+    })
+}
+
+/// Whether the cluster has any of Redis's keys, so that [`restore_all`] would refuse it.
+///
+/// # Errors
+/// If the cluster cannot be read.
+pub fn has_keys(settings: &Settings) -> Result<bool, Failure> {
+    block_on(async {
+        Ok(occupied_database(&Cluster::connect(settings).await?)
+            .await?
+            .is_some())
+    })
+}
+
 /// A database that has keys, if there is one.
-pub(super) async fn occupied_database(cluster: &Cluster) -> Result<Option<usize>, Failure> {
+async fn occupied_database(cluster: &Cluster) -> Result<Option<usize>, Failure> {
     let mut walk = Walk::new(cluster, Pace::new("check", None), Timing::ShardByShard, 0);
     while walk.next().await?.is_some() {
         if let Some(database) = walk.contents.databases.iter().position(|keys| *keys > 0) {
@@ -61,7 +115,7 @@ pub(super) async fn occupied_database(cluster: &Cluster) -> Result<Option<usize>
 }
 
 /// The refusal of a cluster that has keys. It suggests deleting them only if the source is known to be sound.
-pub(super) fn not_empty(database: usize, is_verified: bool) -> Failure {
+fn not_empty(database: usize, is_verified: bool) -> Failure {
     let advice = if is_verified {
         format!("If they are what is left of a restore that was cut off, {START_OVER}")
     } else {
@@ -73,7 +127,7 @@ pub(super) fn not_empty(database: usize, is_verified: bool) -> Failure {
     ))
 }
 
-pub(super) async fn check_no_ordered_keys(cluster: &Cluster) -> Result<(), Failure> {
+async fn check_no_ordered_keys(cluster: &Cluster) -> Result<(), Failure> {
     match ordered::occupied(cluster).await?.first() {
         None => Ok(()),
         Some(space) => Err(Failure::new(format!(
@@ -83,7 +137,7 @@ pub(super) async fn check_no_ordered_keys(cluster: &Cluster) -> Result<(), Failu
     }
 }
 
-pub(super) async fn restore(
+async fn restore(
     cluster: &Cluster,
     (file, path): (File, &Path),
     user_data: UserData,
@@ -126,19 +180,17 @@ pub(super) async fn restore(
             "{}. The cluster may hold a part of the backup: {START_OVER}",
             failure.message
         ),
-        code: UNKNOWN,
-        ..failure
+        cause: Cause::UnknownOutcome,
     })?;
     // The users come last, because this program's login may not be among them.
     if let Some(dump) = dump {
-        let restored = users::load(cluster, &dump, Existing::Keep).await;
+        let restored = users::load(cluster, &dump, Existing::Keep, report.ordered.is_some()).await;
         report.restored_users = Some(restored.map_err(|failure| Failure {
             message: format!(
                 "{}. The cluster has all keys, but may lack the users that protect them: run `quorate restore --users`",
                 failure.message
             ),
-            code: UNKNOWN,
-            ..failure
+            cause: Cause::UnknownOutcome,
         })?);
     }
     Ok(report)
