@@ -1,8 +1,9 @@
 //! A node's errors keep the phrases on which released clients and tools act.
 
 use quorate_api::error_replies::{not_applied, not_read, unknown};
+use quorate_proto::UnknownReason;
 use quorate_storage::ShardId;
-use quorate_store::{Refusal, UnknownReason};
+use quorate_store::Refusal;
 use quorate_text::phrases::*;
 
 #[test]
