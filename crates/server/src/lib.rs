@@ -16,7 +16,7 @@
 //! | `address_book` | the peer addresses of the other stores |
 //! | `data_dir`, `held_store` | the directory's identity and formatting (P4, P7, P8); detects an unmounted disk |
 //! | `descriptors` | how many files and clients may be open |
-//! | `reactor` | the event loop: reads all input, hands it to the store, carries out its effects |
+//! | `reactor` | the event loop: reads all input, and carries out the I/O of a turn, whose steps are in [`quorate_worker`] |
 //! | `mailboxes` | the message queues between workers |
 //! | `calls` | typed calls into the workers, for front ends on other threads |
 //! | `grpc` | the ports and threads of the gRPC front end |

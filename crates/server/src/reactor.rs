@@ -1,9 +1,9 @@
 //! The reactor: a worker's event loop. It owns some of the client sockets and some of the shards. The first worker also
 //! owns the listening ports, the handshakes with peers, and the logins.
 //!
-//! One iteration of the loop is a *turn*. It reads all input and hands it to the store, sends Raft appends, applies
-//! committed entries and replies to clients. Then it writes and syncs the log once for all shards (group commit), and
-//! sends the acknowledgements that waited for the sync (`docs/internals/architecture.md`, "A turn").
+//! One iteration of the loop is a *turn*. The reactor reads all input and hands it to the store. The steps that follow are
+//! those of [`quorate_worker`], which the simulator runs too: they send Raft appends, apply committed entries, reply to clients,
+//! and write the log. `driver` carries out their I/O.
 //!
 //! Apart from polling, the thread normally blocks only on the log write, which moves to another thread when syncs are
 //! slow. Each submodule adds the reactor's methods for one subject.
@@ -14,22 +14,18 @@ mod calls;
 mod client_lists;
 mod clients;
 mod disk;
-mod exchange;
+mod driver;
 mod failover;
 mod group_commit;
+mod latency;
 mod memory;
-mod messages;
 mod monitors;
 mod peers;
 mod poller;
 mod ports;
 mod sentinel;
 mod settings;
-mod shard_channels;
-mod slice;
 mod stop;
-mod trackers;
-mod tracking;
 mod users;
 mod worker_links;
 mod workers;
@@ -40,20 +36,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mio::{Events, Poll, Token};
-use quorate_redis_shard::{RedisStore as _, Round};
 use quorate_resp::{ClientMemory, Election, LatencyEvent};
 use quorate_store::{Input, Registration, Store, StoreError, Times};
 use quorate_transport::WorkerLinks;
+use quorate_worker::Clients;
 
 use self::client_lists::ClientLists;
-use self::exchange::Exchange;
+use self::latency::CommandLatency;
 use self::memory::WorkerMemory;
-use self::messages::Subscribers;
 use self::monitors::Monitors;
 use self::poller::Poller;
-use self::slice::TimeSlice;
 use self::stop::Stop;
-use self::trackers::Trackers;
 use self::workers::Workers;
 use crate::calls::Calls;
 use crate::clock;
@@ -98,6 +91,7 @@ pub(crate) struct Parts {
     pub(crate) client_memory: Arc<ClientMemory>,
     pub(crate) account: Arc<Account>,
     pub(crate) ports: Ports,
+    pub(crate) clients: Clients,
     pub(crate) calls: Calls,
     pub(crate) links: Option<Links>,
     pub(crate) worker_links: WorkerLinks,
@@ -135,9 +129,10 @@ pub(crate) struct Reactor {
     // The clients.
     ports: Ports,
     connections: Connections,
-    exchange: Exchange,
-    subscribers: Subscribers,
-    trackers: Trackers,
+    /// A buffer for the places of the connections that may have input.
+    queued: Vec<usize>,
+    clients: Clients,
+    latency: CommandLatency,
     client_lists: ClientLists,
     monitors: Monitors,
     calls: Calls,
@@ -173,9 +168,9 @@ impl Reactor {
             ports: parts.ports,
             memory: WorkerMemory::new(parts.account),
             connections: Connections::new(FIRST_CLIENT_TOKEN, parts.client_memory, worker),
-            exchange: Exchange::default(),
-            subscribers: Subscribers::default(),
-            trackers: Trackers::default(),
+            queued: Vec::new(),
+            clients: parts.clients,
+            latency: CommandLatency::default(),
             client_lists: ClientLists::default(),
             monitors: Monitors::default(),
             calls: parts.calls,
@@ -222,7 +217,7 @@ impl Reactor {
             let events = self.poller.poll(timeout)?;
             self.take_events(&events)?;
             self.poller.give_back(events);
-            self.exchange.resume_replies(self.store.effects());
+            self.clients.resume_replies(self.store.effects());
             self.turn()?;
             if self.tick()? {
                 return Ok(());
@@ -230,20 +225,16 @@ impl Reactor {
         }
     }
 
-    /// Whether there is work that no event will announce, so that the poll must not block. Every queue that a turn
+    /// Whether there is work that no event will announce, so that the poll must not block. Every queue that the reactor
     /// drains must be listed here, or on a quiet node its contents would wait for the next tick.
     #[inline]
     fn has_work(&mut self) -> bool {
         self.connections.unfinished()
             || self.ports.has_more()
             || self.store.has_backlog()
-            || self.store.has_work()
-            || !self.store.effects().is_empty()
-            || !self.store.for_clients().is_empty()
+            || quorate_worker::has_work(self)
             || self.links.as_ref().is_some_and(Links::has_events)
             || !self.worker_links.events().is_empty()
-            || self.exchange.has_postponed()
-            || self.exchange.has_unsubmitted()
     }
 
     /// Reads everything that is ready, and hands it to the store.
@@ -262,12 +253,13 @@ impl Reactor {
                 _ => self.connections.note(event),
             }
         }
-        let mut queued = self.exchange.take_queued(&mut self.connections);
+        self.connections.take_queued(&mut self.queued);
+        let mut queued = std::mem::take(&mut self.queued);
         for &at in &queued {
             // Input that was read earlier runs first, so that a client that sends faster than it is served fills its
             // socket and not our memory. `self.times` was read after that input, as leases require (L1, L2).
             if self.connections.has_input(at) {
-                self.process(at)?;
+                quorate_worker::process(self, at)?;
             }
         }
         queued.retain(|&at| self.connections.read(at));
@@ -294,9 +286,10 @@ impl Reactor {
             self.accept();
         }
         for &at in &queued {
-            self.process(at)?;
+            quorate_worker::process(self, at)?;
         }
-        self.exchange.give_back_queued(queued);
+        queued.clear();
+        self.queued = queued;
         Ok(())
     }
 
@@ -305,67 +298,9 @@ impl Reactor {
         self.counters.turns += 1;
         self.store.begin_turn();
         self.check_memory();
-        if self.exchange.has_unsubmitted() {
-            self.submit_requests()?;
-        }
-        loop {
-            self.work()?;
-            self.gather()?;
-            if !self.write_log()? && !self.store.has_work() {
-                break;
-            }
-        }
+        quorate_worker::turn(self)?;
         self.memory.claims.clear();
-        self.update_view();
-        self.end_moved_subscriptions()?;
-        self.begin_jobs()
-    }
-
-    fn update_view(&mut self) {
-        self.view.update_routes(&self.store);
-        if let Some(map) = &mut self.grpc_map {
-            map.update(&self.store);
-        }
-        self.view.count_connections(self.tally());
-    }
-
-    /// Does everything that need not wait for the log.
-    fn work(&mut self) -> Result<(), RunError> {
-        let mut slice = TimeSlice::default();
-        while self.store.has_work() {
-            self.store.advance(self.times)?;
-            // Followers handle the appends while this node applies.
-            self.send();
-            self.store.apply(self.times)?;
-            self.reply(&mut slice)?;
-        }
-        self.follow_users()?;
-        self.send();
-        while let Some(message) = self.store.effects().panics.pop() {
-            tracing::error!(panic = %message, "a request has met a bug, and fails or runs again; the node keeps running; please report this");
-        }
-        if !self.store.effects().tasks.is_empty() {
-            let node = quorate_resp::ScriptNode {
-                view: self.view.for_scripts(self.times.mono_us),
-                audience: Arc::clone(self.store.audience()),
-                wall_ms: self.times.wall_ms,
-            };
-            for round in self.store.effects().tasks.drain(..).map(Round::from) {
-                let users = Arc::clone(&self.view.view().access.users);
-                self.scripts
-                    .begin(round, users, node.clone())
-                    .map_err(RunError::os("starting a thread for scripts"))?;
-            }
-        }
-        self.deliver()?;
-        self.reply(&mut slice)?;
-        self.update_addresses()?;
-        // A session that got a reply may have made its next request, which must not wait for this node's sync.
-        self.send();
-        // Before the sync, because finished replies need not wait for it.
-        self.connections.flush(self.poller.registry());
-        self.unsubscribe_closed()?;
-        self.begin_jobs()
+        Ok(())
     }
 
     fn take_jobs(&mut self) -> Result<(), RunError> {
@@ -384,34 +319,11 @@ impl Reactor {
                 Ended::Reply(id, reply) => {
                     let reply = reply?;
                     self.end_pending_action(id, move |writer| reply.write(writer))?;
-                    self.submit_requests()?;
+                    quorate_worker::submit_requests(self)?;
                 }
             }
         }
         Ok(())
-    }
-
-    #[inline]
-    fn begin_jobs(&mut self) -> Result<(), RunError> {
-        let jobs = &mut self.store.effects().jobs;
-        if jobs.is_empty() {
-            return Ok(());
-        }
-        self.jobs
-            .begin(jobs)
-            .map_err(RunError::os("starting a thread for jobs"))
-    }
-
-    /// Writes the turn's log operations. Returns whether they are durable already.
-    fn write_log(&mut self) -> Result<bool, RunError> {
-        let Some((token, took_us)) = self.disk.write(self.store.effects())? else {
-            return Ok(false);
-        };
-        self.times = clock::now();
-        // These replies were sent before the write.
-        self.end_answered(self.times.mono_us.saturating_sub(took_us));
-        self.store.handle(self.times, Input::LogWritten { token })?;
-        Ok(true)
     }
 
     /// Builds this worker's status report if one is due, and sends it to the first worker, which publishes the sum.
@@ -426,7 +338,7 @@ impl Reactor {
             peers: self.links.as_ref().map(Links::peers),
             circuits: self.links.as_ref().map(Links::circuits),
             worker_links: &self.worker_links,
-            latencies: self.exchange.latencies(),
+            latencies: &self.latency.histograms,
         };
         if let Some(report) = self.publisher.report(&sources, &mut self.counters) {
             self.ask(0, |first| {
@@ -444,7 +356,8 @@ impl Reactor {
             self.worker_links.free_buffers();
             self.workers.free_buffers();
             self.store.free_buffers();
-            self.exchange.free_buffers();
+            self.clients.free_buffers();
+            self.latency.answered.free_buffer();
             quorate_allocator::tidy();
         }
     }
@@ -467,7 +380,6 @@ impl Reactor {
         self.disk.check_space(&mut self.store, &self.config, self.times)?;
         self.keep_deferred();
         self.cancel_reads()?;
-        self.forget_closed_trackers()?;
         let sync_us = self.disk.log().take_longest_sync_us();
         if sync_us > 0 {
             self.store.log_synced(sync_us);
@@ -476,10 +388,8 @@ impl Reactor {
             processors: self.processors.read(self.times.mono_us),
             ..self.view.view().diagnosis.take_traffic()
         });
-        for (to, unsent) in self.take_unsent() {
-            self.store.still_sending(self.times, to, unsent);
-        }
-        self.store.handle(self.times, Input::Tick)?;
+        let unsent = self.take_unsent();
+        quorate_worker::tick(self, &unsent)?;
         self.expire_client_lists()?;
         self.monitors_tick()?;
         self.view

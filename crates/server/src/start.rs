@@ -168,6 +168,7 @@ impl Node {
                 client_memory: Arc::clone(&client_memory),
                 account: Arc::clone(&account),
                 ports: Ports::none(Arc::clone(&self.certificates)),
+                clients: quorate_worker::Clients::new(random_u128()?),
                 calls,
                 links: None,
                 worker_links: WorkerLinks::new(registry, FIRST_WORKER_LINK_TOKEN),

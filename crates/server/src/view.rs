@@ -46,8 +46,6 @@ pub(crate) struct ViewKeeper {
     view: NodeView,
     /// Version of the routes in the view.
     routes_version: u64,
-    /// Whether they have changed since [`ViewKeeper::take_route_change`].
-    have_routes_changed: bool,
     /// A copy of the view for the script threads, and the monotonic clock when it was made.
     for_scripts: Option<(Arc<NodeView>, u64)>,
     /// The view's slot routes, followed by the shards of all other key spaces.
@@ -154,7 +152,6 @@ impl ViewKeeper {
             releases: BTreeMap::new(),
             for_scripts: None,
             routes_version: store.routes_version(),
-            have_routes_changed: false,
             started: now,
             refusal: None,
             refreshes: 0,
@@ -311,13 +308,7 @@ impl ViewKeeper {
         }
     }
 
-    /// Whether the routes have changed since the last call.
-    pub(crate) fn take_route_change(&mut self) -> bool {
-        std::mem::take(&mut self.have_routes_changed)
-    }
-
     fn take_routes(&mut self, store: &Store) {
-        self.have_routes_changed = true;
         self.routes_version = store.routes_version();
         let (view, regions) = (&mut self.view, KeySpace::ALL.map(|space| store.regions(space)));
         view.routes = store.routes();

@@ -12,6 +12,7 @@ use quorate_proto::{ClientsMessage, ClientsQuery, PeerMessage, Seen, StopReport,
 use quorate_resp::{ClientSession, Pause, write_field};
 use quorate_storage::StoreId;
 use quorate_store::RequestId;
+use quorate_worker::Driver as _;
 
 use super::Reactor;
 use crate::calls;
@@ -398,7 +399,7 @@ impl Reactor {
                 self.end_question(question.id, Err(Fault::Unavailable.because(text)))?;
             }
             // The session may have continued with further commands.
-            self.submit_requests()?;
+            quorate_worker::submit_requests(self)?;
         }
         Ok(())
     }

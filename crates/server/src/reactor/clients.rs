@@ -1,17 +1,16 @@
-//! Serves RESP clients: accepts connections, runs their sessions, submits their requests to the store, and delivers the
-//! outcomes.
+//! Serves RESP clients: accepts their connections, and answers the commands that concern the node and not the store.
 
 use std::io::Write as _;
 
 use quorate_redis_shard::RedisStore as _;
 use quorate_resp::wire::{RespValue, Writer};
-use quorate_resp::{ClientContext, ClientSession, NodeCommand, Totals};
+use quorate_resp::{ClientSession, NodeCommand, Totals};
 use quorate_store::{ClientOutcome, Input, JobKind, ReplicaStatus, RequestId, worker_of};
+use quorate_worker::Driver as _;
 
 use super::Reactor;
 use super::client_lists::first_client_id;
 use super::ports::Accepted;
-use super::slice::TimeSlice;
 use crate::jobs::Ended;
 use crate::mailboxes::Assigned;
 use crate::node_command::{self, Question};
@@ -82,76 +81,6 @@ impl Reactor {
         self.view.count_connections(self.tally());
     }
 
-    /// Lets a session parse commands and hands their requests to the store, a few at a time, so that immediate replies
-    /// are delivered before further requests are made. A session that is still paused afterwards goes on in the next
-    /// event-loop turn.
-    pub(super) fn process(&mut self, at: usize) -> Result<(), RunError> {
-        let mut slice = TimeSlice::default();
-        loop {
-            self.with_session(at, |session, context| session.process(context));
-            self.submit_requests()?;
-            let is_over = match self.connections.get(at).map(|connection| &connection.session) {
-                Some(session) if session.has_slice() => slice.is_over_for_encoding(),
-                Some(session) if session.paused() => slice.is_over(),
-                _ => true,
-            };
-            if is_over {
-                return Ok(());
-            }
-            self.reply(&mut TimeSlice::default())?;
-        }
-    }
-
-    /// Runs `work` on the session that made a request. Does nothing if its connection is gone.
-    pub(super) fn complete(
-        &mut self,
-        id: RequestId,
-        work: impl FnOnce(&mut ClientSession, &mut ClientContext<'_>),
-    ) {
-        if let Some(at) = self.connections.place_of(ClientSession::connection_of(id)) {
-            self.with_session(at, work);
-        }
-    }
-
-    pub(super) fn with_session(
-        &mut self,
-        at: usize,
-        work: impl FnOnce(&mut ClientSession, &mut ClientContext<'_>),
-    ) {
-        let Some(connection) = self.connections.get(at) else {
-            return;
-        };
-        let session = &mut connection.session;
-        self.exchange
-            .run(session, self.view.view(), &mut self.store, self.times, work);
-        self.counters.commands += session.take_commands();
-        self.connections.touch(at);
-    }
-
-    /// Hands the sessions' requests to the store, and runs their pending actions and node commands, until none are
-    /// left.
-    pub(super) fn submit_requests(&mut self) -> Result<(), RunError> {
-        loop {
-            // Subscriptions go first, because a PUBLISH must count those that precede it in its pipeline.
-            if self.exchange.has_pending_actions() {
-                for action in self.exchange.take_subscriptions() {
-                    self.run_pending_action(action)?;
-                }
-            }
-            self.exchange
-                .submit(&mut self.store, &mut self.connections, self.times)?;
-            if !self.exchange.has_pending_actions() && !self.exchange.has_node_commands() {
-                return Ok(());
-            }
-            for action in self.exchange.take_pending_actions() {
-                self.run_pending_action(action)?;
-            }
-            for command in self.exchange.take_node_commands() {
-                self.run_node_command(&command)?;
-            }
-        }
-    }
-
     /// Drops the deferred reads of closed connections. A read is deferred when its client has no capacity for the
     /// answer yet.
     pub(super) fn keep_deferred(&mut self) {
@@ -176,7 +105,7 @@ impl Reactor {
         Ok(self.store.cancel_reads(self.times, has_gone)?)
     }
 
-    fn run_node_command(&mut self, command: &NodeCommand) -> Result<(), RunError> {
+    pub(super) fn run_node_command(&mut self, command: &NodeCommand) -> Result<(), RunError> {
         let id = command.id;
         match node_command::parse(command) {
             Ok(Question::Digest(shard)) => {
@@ -245,19 +174,6 @@ impl Reactor {
         })
     }
 
-    /// Records the latency of the commands that have been answered, with `now_us` as their end.
-    #[inline]
-    pub(super) fn end_answered(&mut self, now_us: u64) {
-        if self.exchange.has_answered() {
-            self.exchange.end_answered(
-                now_us,
-                self.times.wall_ms,
-                &self.view.view().diagnosis,
-                &self.connections,
-            );
-        }
-    }
-
     /// Completes a session's pending action with a reply, on whichever worker owns the session.
     pub(super) fn end_pending_action(
         &mut self,
@@ -278,60 +194,13 @@ impl Reactor {
         self.connections.worker_of(ClientSession::connection_of(id))
     }
 
-    /// Delivers the store's replies to the sessions, until the time slice is used up.
-    #[inline]
-    pub(super) fn reply(&mut self, slice: &mut TimeSlice) -> Result<(), RunError> {
-        if self.has_replies() {
-            self.bring_replies(slice)
-        } else {
-            Ok(())
-        }
-    }
-
-    fn has_replies(&mut self) -> bool {
-        !self.store.effects().replies.is_empty() || !self.store.effects().deferred.is_empty()
-    }
-
-    #[inline(never)]
-    fn bring_replies(&mut self, slice: &mut TimeSlice) -> Result<(), RunError> {
-        while self.has_replies() {
-            // Deferrals go first, because the replies may already include the answers to these reads.
-            if !self.store.effects().deferred.is_empty() {
-                for read in std::mem::take(&mut self.store.effects().deferred) {
-                    if read.id >= calls::FIRST_ID {
-                        self.calls.too_long(read.id);
-                    } else {
-                        self.complete(read.id, |session, _| session.defer(read));
-                    }
-                }
-            }
-            if slice.is_over() {
-                self.exchange.postpone_replies(self.store.effects());
-                break;
-            }
-            // The sessions continue with further commands, which need current permissions.
-            self.follow_users()?;
-            // Messages go first: a client that publishes to itself may unsubscribe as soon as it has the reply.
-            self.deliver()?;
-            let mut replies = self.exchange.take_replies(self.store.effects());
-            for (id, outcome) in replies.drain(..) {
-                if id >= calls::FIRST_ID {
-                    self.complete_sessionless(id, outcome)?;
-                    continue;
-                }
-                self.count_outcome(&outcome);
-                self.complete(id, |session, context| session.complete(id, outcome, context));
-            }
-            self.exchange.give_back_replies(replies);
-            // The replies may have let sessions go on, which then make new requests.
-            self.submit_requests()?;
-        }
-        Ok(())
-    }
-
     /// Handles the outcome of a typed call, or of a change of the users.
     #[cold]
-    fn complete_sessionless(&mut self, id: RequestId, outcome: ClientOutcome) -> Result<(), RunError> {
+    pub(super) fn complete_sessionless(
+        &mut self,
+        id: RequestId,
+        outcome: ClientOutcome,
+    ) -> Result<(), RunError> {
         if id == UNDER_WAY {
             self.users.change_ended(&outcome, self.times.mono_us);
             return self.run_changes();
@@ -345,7 +214,7 @@ impl Reactor {
     }
 
     #[inline]
-    fn count_outcome(&mut self, outcome: &ClientOutcome) {
+    pub(super) fn count_outcome(&mut self, outcome: &ClientOutcome) {
         match outcome {
             ClientOutcome::NotApplied(_) => self.counters.outcomes_not_applied += 1,
             ClientOutcome::Unknown(_) => self.counters.outcomes_unknown += 1,

@@ -36,8 +36,10 @@ impl Reactor {
     }
 
     fn announce_switch(&mut self, lost: &StoreInfo) {
-        self.announce(Sentinel::SWITCH_CHANNEL, |node| {
-            Some(node.sentinel.switch(lost, node.store_info(node.store)?))
-        });
+        let node = self.view.view();
+        if let Some(own) = node.store_info(node.store) {
+            let message = node.sentinel.switch(lost, own);
+            quorate_worker::announce(self, Sentinel::SWITCH_CHANNEL, message.as_bytes());
+        }
     }
 }

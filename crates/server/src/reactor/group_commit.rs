@@ -8,14 +8,17 @@ use std::time::Duration;
 use quorate_raft::{Entry, Payload};
 use quorate_storage::log::{LogBatch, LogOp};
 use quorate_store::LogToken;
+use quorate_worker::TimeSlice;
 
 use super::Reactor;
-use super::slice::TimeSlice;
+use crate::clock;
 use crate::mailboxes::MailboxState;
 use crate::run::RunError;
 
 /// The most polls before one sync.
 const POLLS_MAX: usize = 4;
+/// No further poll begins after this long. Other clients' long reads must not add up to a long delay.
+const GATHER_US: u64 = 500;
 
 impl Reactor {
     /// If several writes wait for the next sync, takes more input until none is ready.
@@ -25,7 +28,7 @@ impl Reactor {
         }
         let mut slice = TimeSlice::default();
         for _ in 0..POLLS_MAX {
-            if slice.is_over_for_gathering() {
+            if slice.has_lasted(GATHER_US, clock::mono_us()) {
                 break;
             }
             self.poller.yield_core(self.times.mono_us);
@@ -38,7 +41,7 @@ impl Reactor {
             if !came {
                 break;
             }
-            self.work()?;
+            quorate_worker::work(self)?;
         }
         Ok(())
     }

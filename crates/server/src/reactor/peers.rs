@@ -165,7 +165,7 @@ impl Reactor {
                 // Sessions may continue with further commands, which need current permissions.
                 self.follow_users()?;
                 self.hear_about_clients(from, *message)?;
-                self.submit_requests()?;
+                quorate_worker::submit_requests(self)?;
             }
         }
         if has_changed {

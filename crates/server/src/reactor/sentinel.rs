@@ -8,6 +8,7 @@ use std::sync::Arc;
 use quorate_proto::PeerMessage;
 use quorate_resp::{Election, SentinelEvent};
 use quorate_store::Store;
+use quorate_worker::Driver as _;
 
 pub(super) use self::probes::Probes;
 use super::Reactor;
@@ -90,7 +91,7 @@ impl Reactor {
             } else if events.iter().all(|event| session.deliver_event(event)) {
                 self.connections.touch(at);
             } else {
-                self.cut_off(at);
+                self.close_slow_reader(at);
             }
         }
     }

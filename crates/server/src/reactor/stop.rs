@@ -14,9 +14,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate_store::{Input, StoreError};
+use quorate_worker::TimeSlice;
 
 use super::Reactor;
-use super::slice::TimeSlice;
 use crate::mailboxes::Tally;
 use crate::run::RunError;
 
@@ -152,8 +152,8 @@ impl Reactor {
         // Clients that still wait get an error instead of a closed connection.
         self.store.abandon();
         self.send();
-        self.exchange.resume_replies(self.store.effects());
-        self.reply(&mut TimeSlice::default())?;
+        self.clients.resume_replies(self.store.effects());
+        quorate_worker::reply(self, &mut TimeSlice::default())?;
         self.connections.flush_all(self.poller.registry());
         self.stop.has_ended = true;
         self.check_mailbox(false);

@@ -1,14 +1,12 @@
-//! Keeps the sessions' logins and permissions in step with the cluster's users, and dispatches the sessions' pending
-//! actions.
+//! Keeps the sessions' logins and permissions in step with the cluster's users, and carries out the sessions' pending
+//! actions that concern the whole node.
 //!
 //! Codes such as U1 name rules in `docs/internals/rules.md`.
 
-use std::sync::Arc;
-
 use quorate_acl::{Change, SlowHash};
-use quorate_redis_shard::{RedisInput, RedisStore as _};
-use quorate_resp::{ClientSession, PendingAction, Refusal, describe_audience};
+use quorate_resp::{ClientSession, PendingAction, Refusal};
 use quorate_store::{RequestId, Standing};
+use quorate_worker::Driver as _;
 
 use super::Reactor;
 use crate::run::RunError;
@@ -90,23 +88,11 @@ impl Reactor {
             PendingAction::Totals { id } => {
                 self.on_worker(0, move |first| first.gather_totals(id, &Default::default()))?
             }
-            PendingAction::Subscription {
-                connection,
-                topic,
-                is_on,
-            } => self.subscribe(connection, topic, is_on)?,
-            PendingAction::Audience { id, args } => {
-                let audience = Arc::clone(self.store.audience());
-                self.end_pending_action(id, move |writer| describe_audience(&audience, &args, writer))?;
-            }
-            PendingAction::KeyEvents { id, events } => {
-                self.store
-                    .handle(self.times, RedisInput::KeyEvents(events).into())?;
-                self.view.update_routes(&self.store);
-                self.confirm(id)?;
-            }
-            PendingAction::Confirm { id } => self.confirm(id)?,
-            PendingAction::Tracking(action) => self.run_tracking_action(action)?,
+            PendingAction::Subscription { .. }
+            | PendingAction::Audience { .. }
+            | PendingAction::KeyEvents { .. }
+            | PendingAction::Confirm { .. }
+            | PendingAction::Tracking(_) => unreachable!("quorate-worker carries out {action:?}"),
         }
         Ok(())
     }
@@ -222,7 +208,7 @@ impl Reactor {
                 });
             }
         }
-        self.submit_requests()
+        quorate_worker::submit_requests(self)
     }
 
     pub(super) fn users_tick(&mut self) -> Result<(), RunError> {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use quorate_store::{Worker, WorkerMessage};
 use quorate_transport::{WorkerLink, WorkerLinks};
+use quorate_worker::Driver as _;
 
 use super::{Parts, Reactor};
 use crate::clock;
@@ -248,7 +249,7 @@ impl Reactor {
         for task in std::mem::take(&mut self.workers.tasks) {
             task(self)?;
         }
-        self.submit_requests()
+        quorate_worker::submit_requests(self)
     }
 
     pub(super) fn own_tally(&self) -> Tally {
@@ -256,7 +257,7 @@ impl Reactor {
             accepted: self.counters.connections_accepted,
             refused: self.counters.connections_refused,
             commands: self.counters.commands,
-            tracking: self.trackers.len() as u64,
+            tracking: self.clients.tracking() as u64,
             ..self.stop.add_to(self.connections.tally())
         }
     }

@@ -4,10 +4,10 @@
 //! | --- | --- |
 //! | `sim`, `event`, `queue` | shared state: the plan, virtual time, the event queue, randomness, the trace |
 //! | `node`, `disks`, `damage`, `clock`, `process`, `worker`, `turn`, `scripts`, `jobs` | a machine and the process on it |
+//! | `driver` | runs the production steps of a turn on a simulated worker |
 //! | `meter` | the processor time of a worker, if work has prices |
 //! | `network`, `slow_link`, `relaying`, `message`, `filter`, `batch_step` | connections and messages between nodes |
 //! | `clients`, `connections`, `sessions` | connections of Redis clients, and the server's sessions at their other end |
-//! | `listeners` | which connections subscribe, and which track keys |
 //! | `requests`, `translation`, `gathered` | requests as Redis commands, replies as outcomes, and how their writes are found in the logs |
 //! | `deadlines` | the check that every request is answered in time |
 //! | `views`, `controller` | accessors for leaders, members and the controller's state |
@@ -22,11 +22,11 @@ mod controller;
 mod damage;
 mod deadlines;
 mod disks;
+mod driver;
 mod event;
 mod filter;
 mod gathered;
 mod jobs;
-mod listeners;
 mod memory;
 mod message;
 mod meter;

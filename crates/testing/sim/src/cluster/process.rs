@@ -24,12 +24,13 @@ use quorate_store::{
 };
 use quorate_transport::PeerEvent;
 
+use super::driver::{self, ROUNDS_MAX};
 use super::memory::Memory;
 use super::meter::Meter;
 use super::relaying::Relaying;
 use super::sessions::{Arrival, Sessions};
 use super::turn::{Connection, Stop, Turn};
-use super::worker::{ROUNDS_MAX, Worker};
+use super::worker::Worker;
 use crate::prices::Prices;
 use crate::rng::Rng;
 
@@ -57,6 +58,8 @@ fn knows(store: &mut Store, peer: Identity, disk: &ModelDisk) -> Result<bool, St
 /// A running process.
 pub(crate) struct Process {
     pub(crate) workers: Vec<Worker>,
+    /// The client connections of each worker.
+    sessions: Vec<Sessions>,
     /// The monotonic time before which no tick may come (L1).
     pub(crate) next_tick_us: u64,
     /// A separate random stream for scheduling the workers.
@@ -169,15 +172,17 @@ impl Process {
             parts.collect(),
             times,
         )?;
+        let sessions = |_| Sessions::new(startup.identity, startup.machines, startup.process);
+        let sessions = stores.iter().map(sessions).collect();
         let workers = stores.into_iter().zip(logs).map(|(store, log)| {
-            let sessions = Sessions::new(startup.identity, startup.machines, startup.process);
             let queue = startup
                 .large_batch_bytes
                 .map_or_else(LogQueue::default, LogQueue::with_steps_from);
-            Worker::new(store, log, queue, sessions, startup.prices.map(Meter::new))
+            Worker::new(store, log, queue, startup.prices.map(Meter::new))
         });
         let mut process = Self {
             workers: workers.collect(),
+            sessions,
             next_tick_us: times.mono_us + startup.options.tick_us,
             rng: Rng::new(startup.process),
             links: BTreeMap::new(),
@@ -311,10 +316,7 @@ impl Process {
     /// Delivers a client's action to the worker that owns its connection.
     pub(super) fn arrive(&mut self, connection: Connection, arrival: Arrival) {
         let number = connection.0 as usize % self.workers.len();
-        self.workers[number]
-            .sessions
-            .arrivals
-            .push_back((connection, arrival));
+        self.workers[number].arrivals.push_back((connection, arrival));
     }
 
     /// Whether a peer has the incarnation that was first seen under its id. Records it at first contact (P7).
@@ -408,7 +410,7 @@ impl Process {
             let Some(number) = numbers.find(|number| self.workers[*number].is_runnable(times.mono_us)) else {
                 return Ok(());
             };
-            let worked = self.workers[number].work(times, turn);
+            let worked = driver::run(&mut self.workers[number], &mut self.sessions[number], times, turn);
             for (to, _) in &turn.sends[turn.senders.len()..] {
                 let is_open =
                     number == 0 || self.workers[number].store.link(*to) == self.links.get(to).copied();
@@ -417,6 +419,9 @@ impl Process {
             worked?;
             for (to, message) in std::mem::take(self.workers[number].store.mail()) {
                 self.workers[to].mail.push_back(message);
+            }
+            for (to, message) in self.sessions[number].redirects.drain(..) {
+                self.workers[to].redirects.push(message);
             }
             if turn.busy.is_some() {
                 return Ok(());

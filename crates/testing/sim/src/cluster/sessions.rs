@@ -1,35 +1,19 @@
-//! The server side of client connections. Each has a production [`ClientSession`], which runs within its worker's
-//! event-loop turn and may call the store's fast path, as in the server's reactor. Only the socket is simulated.
+//! The server side of client connections. Each has a production [`ClientSession`]; only its socket is simulated. The client
+//! reads all output at once.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_client_core::resp::decode;
-use quorate_proto::{ClientsQuery, ForwardBody, KeySpace, Op, Query, Traffic};
-use quorate_redis_shard::{Delivery, Notice, RedisInput, RedisStore as _};
+use quorate_proto::{ForwardBody, KeySpace, Op, Query, Topic};
+use quorate_redis_shard::RedisStore as _;
 use quorate_resp::system::{CpuTimes, System};
-use quorate_resp::{
-    ClientContext, ClientLimits, ClientSession, Message, NodeView, Numbering, Sentinel, StoreInfo,
-};
+use quorate_resp::{ClientLimits, ClientSession, NodeView, Numbering, Sentinel, StoreInfo};
 use quorate_storage::{Identity, StoreId};
-use quorate_store::{
-    ClientOutcome, ClientRequest, Deferred, FastPath, RequestId, RouteMode, ShardRoute, Store, Times,
-};
+use quorate_store::{ClientRequest, RouteMode, ShardRoute, Store, Times};
+use quorate_worker::{Clients, RedirectMessage};
 
 use super::gathered::{self, Tags};
-use super::listeners::{Listeners, Push};
-use super::turn::{Connection, Stop, Turn};
-
-/// Calls of [`ClientSession::process`] in a row after which a session counts as stuck in a loop.
-const CALLS_MAX: usize = 100_000;
-
-/// What a session needs of its worker.
-pub(super) trait Driver: FastPath + 'static {
-    fn store(&mut self) -> &mut Store;
-    /// Hands a request to the store. A read whose answer exceeds `room` bytes is deferred (backpressure).
-    fn submit(&mut self, times: Times, request: ClientRequest, room: Option<u32>) -> Result<(), Stop>;
-    /// Announces that a session waits for an outcome with this id, although it has submitted no such request.
-    fn expect_outcome(&mut self, times: Times, id: RequestId, timeout_ms: u32);
-}
+use super::turn::{Connection, Turn};
 
 /// What the client of a connection works with.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,90 +37,47 @@ pub(super) enum Arrival {
     Unblock,
 }
 
-struct Open {
-    session: ClientSession,
-    kind: ClientKind,
-    tags: Tags,
-    limits: ClientLimits,
+pub(super) struct Open {
+    pub(super) session: ClientSession,
+    pub(super) kind: ClientKind,
+    pub(super) tags: Tags,
+    pub(super) limits: ClientLimits,
     /// The beginning of a reply that the session writes in slices.
     partial: Vec<u8>,
-    is_hung_up: bool,
+    pub(super) is_hung_up: bool,
 }
 
 /// The client connections of one worker.
-#[derive(Default)]
 pub(super) struct Sessions {
-    pub(super) arrivals: VecDeque<(Connection, Arrival)>,
-    open: BTreeMap<Connection, Open>,
-    listeners: Listeners,
-    /// `None` only in the placeholder that a worker holds while its sessions run.
-    view: Option<Box<NodeView>>,
+    pub(super) open: BTreeMap<Connection, Open>,
+    /// The connections that have run since the last flush, or can go on without new input.
+    pub(super) touched: BTreeSet<Connection>,
+    /// The subscriptions of the connections that were closed since the last flush.
+    unsubscribed: Vec<(u32, Topic)>,
+    pub(super) clients: Clients,
+    /// Messages for other workers, each with its receiver.
+    pub(super) redirects: Vec<(usize, RedirectMessage)>,
+    pub(super) view: NodeView,
     routes_version: Option<u64>,
-    is_stopping: bool,
+    pub(super) is_stopping: bool,
 }
 
 impl Sessions {
     /// `machines` is the number of stores that the cluster may ever have, and `secret` differs for each process.
     pub(super) fn new(identity: Identity, machines: u64, secret: u64) -> Self {
         Self {
-            view: Some(Box::new(view_of(identity, machines, secret))),
-            ..Self::default()
+            open: BTreeMap::new(),
+            touched: BTreeSet::new(),
+            unsubscribed: Vec::new(),
+            clients: Clients::new(secret.into()),
+            redirects: Vec::new(),
+            view: view_of(identity, machines, secret),
+            routes_version: None,
+            is_stopping: false,
         }
     }
 
-    /// The commands that were sampled since the last call. The first worker's stand for those of the whole node.
-    pub(super) fn take_traffic(&self) -> Traffic {
-        self.view
-            .as_ref()
-            .map(|view| view.diagnosis.take_traffic())
-            .unwrap_or_default()
-    }
-
-    /// Runs what clients have sent since the last turn.
-    pub(super) fn take_arrivals(
-        &mut self,
-        driver: &mut impl Driver,
-        times: Times,
-        turn: &mut Turn,
-    ) -> Result<(), Stop> {
-        while let Some((connection, arrival)) = self.arrivals.pop_front() {
-            if let Arrival::Open(mode, kind) = arrival {
-                self.accept(connection, mode, kind, times);
-            }
-            let Some(open) = self.open.get_mut(&connection) else {
-                continue;
-            };
-            match &arrival {
-                Arrival::Bytes(bytes, limits) => {
-                    open.limits = *limits;
-                    open.session.receive(bytes);
-                    // As with a real socket, one read returns everything that has arrived.
-                    if matches!(self.arrivals.front(), Some((next, Arrival::Bytes(..))) if *next == connection)
-                    {
-                        continue;
-                    }
-                }
-                Arrival::HangUp => {
-                    open.is_hung_up = true;
-                    open.session.hang_up();
-                }
-                Arrival::Open(..) | Arrival::Unblock => {}
-            }
-            self.run(driver, connection, times, turn, |session, context| {
-                if matches!(arrival, Arrival::Unblock) {
-                    let query = ClientsQuery::Unblock {
-                        client: connection.0.into(),
-                        with_error: false,
-                    };
-                    session.answer(&query, context);
-                }
-                session.process(context);
-            })?;
-        }
-        Ok(())
-    }
-
-    fn accept(&mut self, connection: Connection, mode: RouteMode, kind: ClientKind, times: Times) {
+    pub(super) fn accept(&mut self, connection: Connection, mode: RouteMode, kind: ClientKind, times: Times) {
         let mut session = ClientSession::new(connection.0, String::new(), mode, times.wall_ms)
             .with_number(connection.0.into());
         if self.is_stopping {
@@ -153,118 +94,37 @@ impl Sessions {
         self.open.insert(connection, open);
     }
 
-    /// Begins the node's shutdown, which closes the connections of blocked clients.
-    pub(super) fn stop(
-        &mut self,
-        driver: &mut impl Driver,
-        times: Times,
-        turn: &mut Turn,
-    ) -> Result<(), Stop> {
-        self.is_stopping = true;
-        for connection in Vec::from_iter(self.open.keys().copied()) {
-            self.run(driver, connection, times, turn, |session, context| {
-                session.hang_up();
-                session.process(context);
-            })?;
+    pub(super) fn close(&mut self, connection: Connection, turn: &mut Turn) {
+        if let Some(open) = self.open.remove(&connection) {
+            let topics = open.session.topics();
+            self.unsubscribed
+                .extend(topics.map(|topic| (connection.0, topic.clone())));
+            turn.closed.push(connection);
         }
-        Ok(())
     }
 
-    /// Delivers the outcome of a request to its session.
-    pub(super) fn complete(
-        &mut self,
-        driver: &mut impl Driver,
-        times: Times,
-        turn: &mut Turn,
-        (connection, id): (Connection, RequestId),
-        outcome: ClientOutcome,
-    ) -> Result<(), Stop> {
-        let Some(open) = self.open.get_mut(&connection) else {
-            return Ok(());
-        };
-        let outcome = open.tags.remove(id, outcome);
-        self.run(driver, connection, times, turn, |session, context| {
-            session.complete(id, outcome, context)
-        })
-    }
-
-    /// Pushes invalidations and messages to their clients. Notices go first, so that no subscriber gets a message that
-    /// follows a gap.
-    pub(super) fn deliver(
-        &mut self,
-        driver: &mut impl Driver,
-        times: Times,
-        turn: &mut Turn,
-        (notices, published): (&[Notice], &[Delivery]),
-    ) -> Result<(), Stop> {
-        if self.listeners.is_empty() {
-            return Ok(());
-        }
-        let (events, mut pushes) = (driver.store().key_events(), Vec::new());
-        for notice in notices {
-            self.listeners.notify(notice, &mut pushes);
-        }
-        for entry in published {
-            self.listeners.publish(entry, events, &mut pushes);
-        }
-        for (connection, push) in pushes {
-            let mut stays_open = true;
-            self.run(driver, connection, times, turn, |session, context| {
-                stays_open = match &push {
-                    Push::Message {
-                        topic,
-                        channel,
-                        payload,
-                        until_ms,
-                    } => session.deliver(Message {
-                        topic,
-                        channel,
-                        payload,
-                        until_ms: *until_ms,
-                    }),
-                    Push::Invalidation(key) => {
-                        session.invalidate(key.as_ref().map(std::slice::from_ref), &context.node.access)
-                    }
-                    Push::Disconnection => false,
-                };
-            })?;
-            if !stays_open && self.open.remove(&connection).is_some() {
-                turn.closed.push(connection);
+    /// Closes the connections that are done. Returns the subscriptions of all that were closed since the last call.
+    pub(super) fn flush(&mut self, turn: &mut Turn) -> Vec<(u32, Topic)> {
+        for connection in std::mem::take(&mut self.touched) {
+            let Some(open) = self.open.get(&connection) else {
+                continue;
+            };
+            if open.can_go_on() {
+                self.touched.insert(connection);
+            } else if open.session.closing() || open.is_hung_up && open.session.has_answered() {
+                self.close(connection, turn);
             }
         }
-        Ok(())
+        std::mem::take(&mut self.unsubscribed)
     }
 
-    /// Hands a deferred read to its session, which decides when to resume it. A read without a session is resumed at
-    /// once.
-    pub(super) fn defer(
-        &mut self,
-        driver: &mut impl Driver,
-        times: Times,
-        turn: &mut Turn,
-        read: Deferred,
-    ) -> Result<(), Stop> {
-        let Some(connection) = Connection::of(read.id).filter(|of| self.open.contains_key(of)) else {
-            driver.store().resume(read, u32::MAX);
-            return Ok(());
-        };
-        turn.coverage.deferred_reads += 1;
-        self.run(driver, connection, times, turn, |session, _| session.defer(read))
+    /// Whether another turn has something to do for the connections.
+    pub(super) fn is_unfinished(&self) -> bool {
+        !self.touched.is_empty() || !self.unsubscribed.is_empty()
     }
 
-    /// Calls `work` on a session, then runs the session until it waits for the store or the client.
-    fn run(
-        &mut self,
-        driver: &mut impl Driver,
-        connection: Connection,
-        times: Times,
-        turn: &mut Turn,
-        work: impl FnOnce(&mut ClientSession, &mut ClientContext<'_>),
-    ) -> Result<(), Stop> {
-        let (Some(open), Some(view)) = (self.open.get_mut(&connection), self.view.as_deref_mut()) else {
-            return Ok(());
-        };
-        let store = driver.store();
+    pub(super) fn update_view(&mut self, store: &Store) {
+        let view = &mut self.view;
         if self.routes_version.replace(store.routes_version()) != Some(store.routes_version()) {
             (view.routes, view.regions) = (store.routes(), store.unsplittable_routes());
             let regions = KeySpace::ALL.map(|space| store.regions(space));
@@ -280,88 +140,18 @@ impl Sessions {
         }
         view.cluster_version = store.version();
         view.key_events = store.key_events();
-        view.config = open.limits;
-        open.session.set_time(times.mono_us);
-        let mut work = Some(work);
-        for _ in 0..CALLS_MAX {
-            let mut requests = Vec::new();
-            let mut context = ClientContext {
-                fast_path: Some(&mut *driver),
-                node: view,
-                wall_ms: times.wall_ms,
-                requests: &mut requests,
-                node_commands: &mut Vec::new(),
-            };
-            match work.take() {
-                Some(work) => work(&mut open.session, &mut context),
-                None => open.session.process(&mut context),
-            }
-            open.send_replies(connection, turn);
-            while let Some((read, bytes_max)) = open.session.resume() {
-                driver.store().resume(read, bytes_max);
-            }
-            for request in requests {
-                open.submit(driver, connection, times, turn, request)?;
-            }
-            let session = &mut open.session;
-            let actions = session.pending_actions().drain(..);
-            for input in actions.flat_map(|action| self.listeners.act(connection, action)) {
-                if let Some(&RedisInput::Confirm(id)) = RedisInput::of(&input) {
-                    driver.expect_outcome(times, id, open.limits.request_timeout_ms);
-                }
-                driver.store().handle(times, input)?;
-            }
-            if session.paused()
-                || session.release_ahead(usize::MAX)
-                || session.has_work() && session.can_run()
-            {
-                continue;
-            }
-            if session.closing() || open.is_hung_up && session.has_answered() {
-                self.open.remove(&connection);
-                turn.closed.push(connection);
-            }
-            return Ok(());
-        }
-        Err(Stop::Broken(format!(
-            "the session of {connection:?} does not come to an end"
-        )))
     }
 }
 
 impl Open {
-    fn submit(
-        &mut self,
-        driver: &mut impl Driver,
-        connection: Connection,
-        times: Times,
-        turn: &mut Turn,
-        mut request: ClientRequest,
-    ) -> Result<(), Stop> {
-        if self.kind == ClientKind::Requests {
-            if gathered::is_across_slots(&request.body) {
-                driver.expect_outcome(times, request.id, request.timeout_ms);
-                driver
-                    .store()
-                    .effects()
-                    .replies
-                    .push((request.id, gathered::REFUSED));
-                return Ok(());
-            }
-            let tagged = self.tags.add(&mut request);
-            turn.pipelines
-                .extend(tagged.map(|(tag, run)| (connection, tag, run)));
-        }
-        let is_read = matches!(request.body, ForwardBody::Read(_));
-        let room = is_read
-            .then(|| self.session.answer_limit_for(request.id))
-            .flatten();
-        note_request(connection, &request, turn);
-        driver.submit(times, request, room)
+    /// Whether the session can run further commands, or write more of a reply, without new input.
+    pub(super) fn can_go_on(&self) -> bool {
+        let session = &self.session;
+        session.paused() || session.can_release_ahead() || session.has_work() && session.can_run()
     }
 
     /// Decodes the session's output. The simulated client reads it at once.
-    fn send_replies(&mut self, connection: Connection, turn: &mut Turn) {
+    pub(super) fn send_replies(&mut self, connection: Connection, turn: &mut Turn) {
         self.partial.extend_from_slice(&self.session.output().split());
         if self.kind == ClientKind::Bytes {
             return turn.output.push((connection, std::mem::take(&mut self.partial)));
@@ -379,7 +169,7 @@ impl Open {
 }
 
 /// Counts a session's request, and keeps the commands of a write, by which it is found in the log later.
-fn note_request(connection: Connection, request: &ClientRequest, turn: &mut Turn) {
+pub(super) fn note_request(connection: Connection, request: &ClientRequest, turn: &mut Turn) {
     turn.coverage.session_requests += 1;
     match &request.body {
         body if gathered::is_across_slots(body) => turn.coverage.gathered_across_slots += 1,

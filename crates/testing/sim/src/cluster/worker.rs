@@ -1,49 +1,34 @@
-//! One worker of a simulated process: its store, its Raft log and its client sessions, driven as the server's reactor
-//! drives them.
+//! One worker of a simulated process: its store, its Raft log, and the input that waits for its next turn (iteration of the
+//! event loop), which `driver` runs.
 //!
-//! A turn (one iteration of the event loop) takes the pending inputs, then advances Raft, sends, applies and replies
-//! until nothing is left to do. Log batches go through the server's queue: small ones are written at once, a large one
-//! in steps between syncs. Syncs of the log and the engine complete in later events.
-//!
-//! Codes such as K4 name rules in `docs/internals/rules.md`.
+//! Log batches go through the server's queue: small ones are written at once, a large one in steps between syncs. Syncs of
+//! the log and the engine complete in later events.
 
+use std::borrow::{Borrow, BorrowMut};
 use std::collections::VecDeque;
 
 use quorate_member::{Durable, LogQueue};
-use quorate_proto::{Answer, ForwardBody, PeerMessage, PubSubMessage, Query, Unsent};
-use quorate_raft::Entry;
-use quorate_redis_shard::{RedisInput, RedisStore as _, Round};
+use quorate_proto::{Answer, ForwardBody, Query, Unsent};
 use quorate_storage::disk::{PrefixedDisk, SimDisk};
-use quorate_storage::engine::{BatchSeq, ModelDisk};
+use quorate_storage::engine::BatchSeq;
 use quorate_storage::log::RaftLog;
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::{
     ClientOutcome, ClientRequest, FastPath, Input, LogToken, ReadFrom, RequestId, Store, Target, Times,
     WorkerMessage,
 };
+use quorate_worker::RedirectMessage;
 
 use super::deadlines::Deadlines;
 use super::jobs::Jobs;
 use super::meter::Meter;
 use super::scripts::Rounds;
-use super::sessions::{Driver, Sessions};
-use super::turn::{Connection, QUIET_CHANNEL, Stop, Turn};
+use super::sessions::Arrival;
+use super::turn::{Connection, Stop, Turn};
 use crate::counts::Coverage;
-use crate::violation::Violation;
 
-/// Iterations within one turn after which the store counts as stuck in a loop.
-pub(super) const ROUNDS_MAX: usize = 1000;
 /// The limit for consecutive steps of log housekeeping that do not make the log smaller.
 const MAINTAIN_STEPS: usize = 3_000;
-
-/// Picks reads that are deferred once, as if their answers were too long. Scripted clients and operators have higher
-/// ids and are exempt.
-fn is_forced_to_defer(id: RequestId) -> bool {
-    id.0 < 1 << 61
-        && id
-            .0
-            .is_multiple_of(if Connection::of(id).is_some() { 2 } else { 4 })
-}
 
 pub(crate) struct Worker {
     pub(crate) store: Store,
@@ -55,15 +40,18 @@ pub(crate) struct Worker {
     /// does not take hundreds of syncs.
     steps: u64,
     /// Batches that became durable before an older one, until the next turn.
-    overtaken: Vec<(LogToken, Vec<ShardId>)>,
+    pub(super) overtaken: Vec<(LogToken, Vec<ShardId>)>,
     pub(super) inbox: VecDeque<Input>,
     pub(super) mail: VecDeque<WorkerMessage>,
-    pub(super) sessions: Sessions,
+    pub(super) redirects: Vec<RedirectMessage>,
+    pub(super) arrivals: VecDeque<(Connection, Arrival)>,
+    /// Whether its last turn has left work for another.
+    pub(super) is_unfinished: bool,
     pub(super) deadlines: Deadlines,
     /// Its messages that were waiting for a moving link when the latest tick became due, each with its store.
     pub(crate) unsent: Vec<(StoreId, Unsent)>,
     /// Coverage counts since the last turn.
-    coverage: Coverage,
+    pub(super) coverage: Coverage,
     pub(super) rounds: Rounds,
     pub(super) jobs: Jobs,
     /// The worker is descheduled until this monotonic time.
@@ -77,7 +65,6 @@ impl Worker {
         store: Store,
         log: RaftLog<PrefixedDisk<SimDisk>>,
         queue: LogQueue,
-        sessions: Sessions,
         meter: Option<Meter>,
     ) -> Self {
         Self {
@@ -89,7 +76,9 @@ impl Worker {
             overtaken: Vec::new(),
             inbox: VecDeque::new(),
             mail: VecDeque::new(),
-            sessions,
+            redirects: Vec::new(),
+            arrivals: VecDeque::new(),
+            is_unfinished: false,
             deadlines: Deadlines::default(),
             unsent: Vec::new(),
             coverage: Coverage::default(),
@@ -104,7 +93,9 @@ impl Worker {
         self.has_mail()
             || !self.inbox.is_empty()
             || !self.overtaken.is_empty()
-            || !self.sessions.arrivals.is_empty()
+            || !self.redirects.is_empty()
+            || !self.arrivals.is_empty()
+            || self.is_unfinished
             || !self.rounds.ended.is_empty()
             || !self.jobs.ended.is_empty()
             || self.store.has_work()
@@ -129,7 +120,7 @@ impl Worker {
 
     /// The named clients of scripted scenarios have no connection. Two in three of their requests are offered to the fast
     /// path, so that the scenarios cover both paths.
-    fn takes_fast_path(&mut self, times: Times, request: &ClientRequest) -> bool {
+    pub(super) fn takes_fast_path(&mut self, times: Times, request: &ClientRequest) -> bool {
         let &ClientRequest {
             id,
             stream,
@@ -166,192 +157,9 @@ impl Worker {
         }
     }
 
-    pub(super) fn work(&mut self, times: Times, turn: &mut Turn) -> Result<(), Stop> {
-        let before = self.store.engine().waiting_reads();
-        if let Some(meter) = &mut self.meter {
-            meter.begin(&self.inbox, &self.sessions.arrivals);
-        }
-        // The sessions borrow the rest of the worker while they run.
-        let mut sessions = std::mem::take(&mut self.sessions);
-        let result = self.run_store(&mut sessions, times, turn);
-        self.sessions = sessions;
-        turn.coverage += std::mem::take(&mut self.coverage);
-        result?;
-        if self.store.engine().waiting_reads() > before {
-            return Err(Stop::Broken("a turn may wait for the engine's disk (J5)".into()));
-        }
-        if let Some(meter) = &mut self.meter {
-            turn.busy = Some((self.store.worker().number, meter.end(turn, self.store.counters())));
-        }
-        Ok(())
-    }
-
-    fn run_store(&mut self, sessions: &mut Sessions, times: Times, turn: &mut Turn) -> Result<(), Stop> {
-        // Messages from other workers come before client requests (K4).
-        while let Some(message) = self.mail.pop_front() {
-            self.store.receive(times, message)?;
-        }
-        while let Some(input) = self.inbox.pop_front() {
-            match input {
-                Input::PeerUp { store, .. } | Input::RelayedPeerUp { store, .. } => {
-                    turn.peers.push((store, true))
-                }
-                Input::PeerDown { store } => turn.peers.push((store, false)),
-                Input::Tick => {
-                    self.store.report_traffic(|| sessions.take_traffic());
-                    for (to, unsent) in &self.unsent {
-                        self.store.still_sending(times, *to, *unsent);
-                    }
-                }
-                Input::Shutdown => sessions.stop(self, times, turn)?,
-                // A change of members or a split has no deadline.
-                Input::Client(ref request) if !matches!(request.body, ForwardBody::Manage(_)) => {
-                    self.deadlines.taken(
-                        request.id,
-                        (request.stream, request.target),
-                        times,
-                        request.timeout_ms,
-                    );
-                    if let Some(limit_ms) = request.limit_ms {
-                        self.deadlines
-                            .limit(request.id, times.mono_us + 1000 * u64::from(limit_ms));
-                    }
-                }
-                Input::Model(_) => match RedisInput::of(&input) {
-                    Some(RedisInput::Subscribers { topic, count }) if topic.name != QUIET_CHANNEL => {
-                        turn.subscribers.push(*count)
-                    }
-                    Some(RedisInput::Confirm(id)) => turn.confirm = Some(*id),
-                    _ => {}
-                },
-                Input::Peer {
-                    from,
-                    message: PeerMessage::PubSub(ref message),
-                } if matches!(
-                    **message,
-                    PubSubMessage::Subscribers { .. } | PubSubMessage::SubscribersListed
-                ) =>
-                {
-                    turn.peers_subscribers.push((from, (**message).clone()));
-                }
-                _ => {}
-            }
-            match input {
-                Input::Client(request) if is_forced_to_defer(request.id) && self.store.under_way() > 0 => {
-                    self.store.read_within(times, request, 0)?
-                }
-                Input::Client(request) if self.takes_fast_path(times, &request) => {}
-                input => self.store.handle(times, input)?,
-            }
-        }
-        for (token, shards) in self.overtaken.drain(..) {
-            turn.coverage.log_overtakes += 1;
-            self.store.log_overtaken(token, &shards)?;
-        }
-        sessions.take_arrivals(self, times, turn)?;
-        for result in self.rounds.ended.drain(..) {
-            self.store.round_ended(times, result)?;
-        }
-        for done in self.jobs.ended.drain(..) {
-            self.store.job_ended(times, done)?;
-        }
-        for _ in 0..ROUNDS_MAX {
-            // Like the server, advance only if the store reports work. Work that it fails to report is then delayed
-            // until a tick.
-            if self.store.has_work() {
-                self.advance_and_apply(times, turn)?;
-            }
-            self.reply(sessions, times, turn)?;
-            self.take_effects(turn)?;
-            if !self.store.has_work() {
-                return Ok(());
-            }
-        }
-        Err(Stop::Broken(format!("a turn does not end: {ROUNDS_MAX} rounds")))
-    }
-
-    fn advance_and_apply(&mut self, times: Times, turn: &mut Turn) -> Result<(), Stop> {
-        self.store.advance(times)?;
-        turn.sends.append(&mut self.store.effects().sends);
-        let mut observe = |shard, entry: &Entry| turn.applied.push((shard, entry.clone()));
-        self.store.apply_observed(times, &mut observe).map_err(|error| {
-            self.store
-                .entries_to_apply()
-                .for_each(|(shard, entry)| observe(shard, entry));
-            error.into()
-        })
-    }
-
-    /// Delivers the store's answers. Sessions then continue, and may get further answers at once.
-    fn reply(&mut self, sessions: &mut Sessions, times: Times, turn: &mut Turn) -> Result<(), Stop> {
-        for _ in 0..ROUNDS_MAX {
-            self.deliver(sessions, times, turn)?;
-            let effects = self.store.effects();
-            if effects.deferred.is_empty() && effects.replies.is_empty() {
-                return Ok(());
-            }
-            // Deferred reads come first, because their replies may be among the ones below.
-            for read in std::mem::take(&mut effects.deferred) {
-                sessions.defer(self, times, turn, read)?;
-            }
-            for (id, outcome) in std::mem::take(&mut self.store.effects().replies) {
-                let has_succeeded = matches!(outcome, ClientOutcome::Done(_));
-                match (self.deadlines.answered(id, has_succeeded), Connection::of(id)) {
-                    (_, None) => turn.replies.push((id, outcome)),
-                    (true, Some(connection)) => {
-                        sessions.complete(self, times, turn, (connection, id), outcome)?
-                    }
-                    (false, Some(_)) => {
-                        let detail = format!("request {} is answered again: {outcome:?}", id.0);
-                        return Err(Stop::Violation(Violation::new(
-                            "every request is answered once",
-                            detail,
-                        )));
-                    }
-                }
-            }
-        }
-        Err(Stop::Broken(format!("replies do not end: {ROUNDS_MAX} rounds")))
-    }
-
-    /// Delivers the store's notices and messages. As in the server, they go before the answers.
-    fn deliver(&mut self, sessions: &mut Sessions, times: Times, turn: &mut Turn) -> Result<(), Stop> {
-        let worker = self.store.worker();
-        loop {
-            let notices = std::mem::take(&mut self.store.for_clients().notices);
-            let published = std::mem::take(&mut self.store.for_clients().published);
-            if notices.is_empty() && published.is_empty() {
-                return Ok(());
-            }
-            sessions.deliver(self, times, turn, (&notices, &published))?;
-            turn.notices.extend(notices);
-            // Other workers may get the messages too. The subscribers without a connection are clients of the last.
-            if worker.number + 1 == worker.count {
-                turn.published
-                    .extend(published.into_iter().map(|delivery| delivery.published));
-            }
-        }
-    }
-
-    fn take_effects(&mut self, turn: &mut Turn) -> Result<(), Stop> {
-        let worker = self.store.worker();
-        let effects = self.store.effects();
-        if let Some(message) = effects
-            .panics
-            .drain(..)
-            .find(|message| message != ModelDisk::INJECTED_PANIC)
-        {
-            return Err(Stop::Broken(format!("a request has panicked (O4): {message}")));
-        }
-        turn.sends.append(&mut effects.sends);
-        let rounds = effects.tasks.drain(..).map(Round::from);
-        turn.rounds
-            .extend(rounds.map(|round| (worker.number, self.rounds.begin(round))));
-        let jobs = effects.jobs.drain(..);
-        turn.jobs
-            .extend(jobs.map(|job| (worker.number, self.jobs.begin(job))));
-        // The simulated network does not use the stores' addresses.
-        effects.stores = None;
+    /// Writes the store's log batches, and asks for their sync and for the engine's flush.
+    pub(super) fn write_log(&mut self, turn: &mut Turn) -> Result<(), Stop> {
+        let (worker, effects) = (self.store.worker(), self.store.effects());
         turn.make_durable
             .extend(effects.make_durable.take().map(|up_to| (worker.number, up_to)));
         for write in std::mem::take(&mut effects.log) {
@@ -470,28 +278,14 @@ impl FastPath for Worker {
     }
 }
 
-impl Driver for Worker {
-    fn store(&mut self) -> &mut Store {
+impl Borrow<Store> for Worker {
+    fn borrow(&self) -> &Store {
+        &self.store
+    }
+}
+
+impl BorrowMut<Store> for Worker {
+    fn borrow_mut(&mut self) -> &mut Store {
         &mut self.store
-    }
-
-    fn expect_outcome(&mut self, times: Times, id: RequestId, timeout_ms: u32) {
-        self.deadlines
-            .taken(id, (id.0, Target::Slot(0)), times, timeout_ms);
-    }
-
-    fn submit(&mut self, times: Times, request: ClientRequest, room: Option<u32>) -> Result<(), Stop> {
-        self.deadlines.taken(
-            request.id,
-            (request.stream, request.target),
-            times,
-            request.timeout_ms,
-        );
-        match room {
-            Some(_) if is_forced_to_defer(request.id) => self.store.read_within(times, request, 0)?,
-            Some(bytes_max) => self.store.read_within(times, request, bytes_max)?,
-            None => self.store.handle(times, Input::Client(request))?,
-        }
-        Ok(())
     }
 }

@@ -35,6 +35,7 @@ mod gathered;
 mod handovers;
 mod holds;
 mod links;
+mod listeners;
 mod messages;
 mod one_shard;
 mod order;
@@ -78,6 +79,7 @@ pub(crate) fn all() -> Vec<fn(u64) -> Played> {
         patterns::SCENES,
         order::SCENES,
         order_outages::SCENES,
+        listeners::SCENES,
     ]
     .concat()
 }

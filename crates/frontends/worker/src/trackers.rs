@@ -1,10 +1,10 @@
 //! The tracking table for client-side caching: which connections of a worker have read which keys.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{BuildHasher as _, RandomState};
 use std::ops::Bound;
 
 use bytes::Bytes;
+use siphasher::sip::SipHasher13;
 
 /// The most pairs of a key and a connection that has read it.
 const READS_MAX: usize = 250_000;
@@ -16,7 +16,7 @@ const PREFIX_BYTES_MAX: usize = 4 << 10;
 ///
 /// Invariant: `readers` and `reads` hold the same pairs.
 #[derive(Default)]
-pub(super) struct Trackers {
+pub(crate) struct Trackers {
     /// The keys that each connection has read. Every tracking connection has an entry.
     reads: BTreeMap<u32, BTreeSet<u64>>,
     readers: BTreeSet<(u64, u32)>,
@@ -24,20 +24,29 @@ pub(super) struct Trackers {
     broadcast: BTreeMap<u32, Vec<Bytes>>,
     /// Those of these connections that have each prefix. No set is empty.
     prefixes: BTreeMap<Bytes, BTreeSet<u32>>,
-    hasher: RandomState,
+    hasher: SipHasher13,
 }
 
 impl Trackers {
-    pub(super) fn len(&self) -> usize {
+    /// `secret` is the key of the hash.
+    pub(crate) fn new(secret: u128) -> Self {
+        Self {
+            hasher: SipHasher13::new_with_key(&secret.to_le_bytes()),
+            ..Self::default()
+        }
+    }
+
+    #[inline]
+    pub(crate) fn len(&self) -> usize {
         self.reads.len()
     }
 
-    pub(super) fn all(&self) -> Vec<u32> {
+    pub(crate) fn all(&self) -> Vec<u32> {
         self.reads.keys().copied().collect()
     }
 
     /// The connections in BCAST mode that have a prefix of one of these keys, each with those keys.
-    pub(super) fn broadcast(&self, keys: &[Bytes]) -> BTreeMap<u32, Vec<Bytes>> {
+    pub(crate) fn broadcast(&self, keys: &[Bytes]) -> BTreeMap<u32, Vec<Bytes>> {
         let mut found = BTreeMap::<u32, Vec<Bytes>>::new();
         for key in keys {
             for connection in self.with_prefix_of(key).flatten() {
@@ -78,7 +87,7 @@ impl Trackers {
     }
 
     /// Prefixes that cover the keys of all connections. One that is not in BCAST mode may read any key.
-    pub(super) fn prefixes(&self) -> Vec<Bytes> {
+    pub(crate) fn prefixes(&self) -> Vec<Bytes> {
         let are_few = self.prefixes.len() <= PREFIXES_MAX
             && self.prefixes.keys().map(Bytes::len).sum::<usize>() <= PREFIX_BYTES_MAX;
         if are_few && self.broadcast.len() == self.reads.len() {
@@ -89,7 +98,7 @@ impl Trackers {
     }
 
     /// Adds a connection, or changes its mode. With `prefixes` that is BCAST.
-    pub(super) fn add(&mut self, connection: u32, prefixes: Vec<Bytes>) {
+    pub(crate) fn add(&mut self, connection: u32, prefixes: Vec<Bytes>) {
         self.reads.entry(connection).or_default();
         self.end_broadcast(connection);
         for prefix in &prefixes {
@@ -112,7 +121,7 @@ impl Trackers {
         }
     }
 
-    pub(super) fn remove(&mut self, connection: u32) {
+    pub(crate) fn remove(&mut self, connection: u32) {
         self.forget_reads(connection);
         self.reads.remove(&connection);
         self.end_broadcast(connection);
@@ -121,8 +130,8 @@ impl Trackers {
     /// Records a read. If the table is then full, forgets the reads of the connection that has the most, and returns
     /// that connection so that its whole cache can be invalidated.
     #[must_use]
-    pub(super) fn read(&mut self, connection: u32, key: &[u8]) -> Option<u32> {
-        let hash = self.hasher.hash_one(key);
+    pub(crate) fn read(&mut self, connection: u32, key: &[u8]) -> Option<u32> {
+        let hash = self.hasher.hash(key);
         self.reads.get_mut(&connection)?.insert(hash);
         self.readers.insert((hash, connection));
         if self.readers.len() <= READS_MAX {
@@ -134,8 +143,8 @@ impl Trackers {
     }
 
     /// Removes and returns the connections that have read a key, apart from `except`.
-    pub(super) fn take_readers(&mut self, key: &[u8], except: Option<u32>) -> Vec<u32> {
-        let hash = self.hasher.hash_one(key);
+    pub(crate) fn take_readers(&mut self, key: &[u8], except: Option<u32>) -> Vec<u32> {
+        let hash = self.hasher.hash(key);
         let readers = self
             .readers
             .range((hash, 0)..=(hash, u32::MAX))
