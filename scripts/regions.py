@@ -10,7 +10,7 @@ import grpc  # type: ignore[import-untyped]
 import redis
 from nodes import Nodes, until
 
-sys.path.append(str(pathlib.Path(__file__).resolve().parent.parent / "crates/frontends/grpc/proto"))
+sys.path.append(str(pathlib.Path(__file__).resolve().parent.parent / "crates/frontends/tikv/proto"))
 OFFSETS = {"raw": 50, "txn": 150}
 OPTIONS = [("grpc.max_receive_message_length", -1), ("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1)]
 

@@ -9,7 +9,7 @@ mod channel;
 mod commands;
 mod etcd;
 mod grpc;
-#[path = "../../../crates/frontends/grpc/src/messages/mod.rs"]
+#[path = "../../../crates/frontends/tikv/src/messages/mod.rs"]
 mod messages;
 mod procstat;
 mod resp;

@@ -46,7 +46,7 @@ pub use error::Error;
 pub use format::{Checkpoint, PIECE_BYTES, Piece, Settings};
 pub use objects::{BucketFile, S3Options};
 pub use reader::Reader;
-pub use verify::Verdict;
+pub use verify::Findings;
 pub use writer::{IDLE_INTERVAL, Writer, WriterOptions};
 
 use objects::Objects;

@@ -18,13 +18,13 @@ const SMALL_REQUESTS_MAX: usize = 128;
 /// Only pieces up to this size are read that far ahead, to bound the memory.
 const SMALL_BYTES: u64 = 512 << 10;
 
-struct Request {
+struct Download {
     number: u64,
     bytes_max: u64,
     object: JoinHandle<Result<Option<Bytes>, Error>>,
 }
 
-impl Drop for Request {
+impl Drop for Download {
     fn drop(&mut self) {
         self.object.abort();
     }
@@ -35,7 +35,7 @@ pub struct Reader {
     archive: Archive,
     cluster: ClusterId,
     unrequested: Range<u64>,
-    requested: VecDeque<Request>,
+    requested: VecDeque<Download>,
     /// How many small pieces in a row a bucket has returned. The reader requests that many ahead.
     small_run: usize,
     /// The checksum of the piece that was returned last.
@@ -115,7 +115,7 @@ impl Reader {
             };
             let objects = self.archive.objects.clone();
             let object = tokio::spawn(async move { objects.get_up_to(&piece_name(number), bytes_max).await });
-            self.requested.push_back(Request {
+            self.requested.push_back(Download {
                 number,
                 bytes_max,
                 object,

@@ -12,7 +12,7 @@ const PROBLEMS_MAX: usize = 20;
 
 /// What a check of an archive has found.
 #[derive(Debug, Default)]
-pub struct Verdict {
+pub struct Findings {
     /// The cluster whose archive it is.
     pub cluster: ClusterId,
     /// The settings of the last writer, if it has recorded them.
@@ -31,7 +31,7 @@ pub struct Verdict {
     pub problem_count: u64,
 }
 
-impl Verdict {
+impl Findings {
     /// The periods between those that can be restored.
     pub fn holes(&self) -> Vec<RangeInclusive<u64>> {
         self.times
@@ -51,7 +51,7 @@ impl Verdict {
 impl Archive {
     /// Reads all pieces from the oldest checkpoint on. Losses are part of the verdict, and only a storage that cannot
     /// be read is an error. `progress` is told how many pieces are done, and of how many. A writer may be active.
-    pub async fn verify(&self, progress: impl Fn(u64, u64)) -> Result<Verdict, Error> {
+    pub async fn verify(&self, progress: impl Fn(u64, u64)) -> Result<Findings, Error> {
         loop {
             if let Some(verdict) = self
                 .verify_unless_pruned(&self.catalog().await?, &progress)
@@ -66,12 +66,12 @@ impl Archive {
         &self,
         catalog: &Catalog,
         progress: impl Fn(u64, u64),
-    ) -> Result<Option<Verdict>, Error> {
-        let mut verdict = Verdict {
+    ) -> Result<Option<Findings>, Error> {
+        let mut verdict = Findings {
             cluster: catalog.cluster,
             settings: catalog.settings(),
             checkpoints: catalog.checkpoints.len(),
-            ..Verdict::default()
+            ..Findings::default()
         };
         catalog.damaged.iter().for_each(|error| verdict.note(error));
         let Some(first) = catalog.checkpoints.first().map(|oldest| oldest.first) else {

@@ -20,10 +20,10 @@ pub(super) struct Destination {
     file: File,
     /// The number of bytes in `file` that are final.
     kept: u64,
-    place: Place,
+    place: Staging,
 }
 
-enum Place {
+enum Staging {
     /// A temporary file next to `path`, which replaces it at the end. It is removed if the backup fails.
     Temporary { temporary: TempPath, path: PathBuf },
     /// An unnamed temporary file, whose final bytes are copied to this stream.
@@ -76,7 +76,7 @@ impl Destination {
             name,
             file,
             kept: 0,
-            place: Place::Bucket(object),
+            place: Staging::Bucket(object),
         })
     }
 
@@ -86,7 +86,7 @@ impl Destination {
     }
 
     pub(super) fn is_stream(&self) -> bool {
-        matches!(self.place, Place::Stream(_))
+        matches!(self.place, Staging::Stream(_))
     }
 
     pub(super) fn file(&mut self) -> &mut File {
@@ -96,11 +96,11 @@ impl Destination {
     /// Marks everything written so far as final.
     pub(super) fn keep(&mut self) -> io::Result<()> {
         match &mut self.place {
-            Place::Temporary { .. } | Place::Bucket(_) => {
+            Staging::Temporary { .. } | Staging::Bucket(_) => {
                 self.kept = self.file.stream_position()?;
                 Ok(())
             }
-            Place::Stream(stream) => {
+            Staging::Stream(stream) => {
                 self.file.rewind()?;
                 io::copy(&mut self.file, stream)?;
                 // A pipe may still refer to the pages of the file, so the same one must not be written again.
@@ -120,23 +120,23 @@ impl Destination {
     pub(super) async fn finish(mut self) -> io::Result<()> {
         self.keep()?;
         match self.place {
-            Place::Temporary { temporary, path } => {
+            Staging::Temporary { temporary, path } => {
                 self.file.sync_all()?;
                 temporary.persist(&path)?;
                 File::open(folder_of(&path))?.sync_all()
             }
-            Place::Stream(stream) if stream.metadata()?.is_file() => stream.sync_all(),
-            Place::Stream(_) => Ok(()),
-            Place::Bucket(object) => object.upload(&self.file).await.map_err(io::Error::other),
+            Staging::Stream(stream) if stream.metadata()?.is_file() => stream.sync_all(),
+            Staging::Stream(_) => Ok(()),
+            Staging::Bucket(object) => object.upload(&self.file).await.map_err(io::Error::other),
         }
     }
 }
 
-fn stream(to: File) -> io::Result<(File, Place)> {
-    Ok((tempfile::tempfile()?, Place::Stream(to)))
+fn stream(to: File) -> io::Result<(File, Staging)> {
+    Ok((tempfile::tempfile()?, Staging::Stream(to)))
 }
 
-fn temporary(path: &Path) -> io::Result<(File, Place)> {
+fn temporary(path: &Path) -> io::Result<(File, Staging)> {
     // A symbolic link stays, and what it names is replaced.
     let path = fs::canonicalize(path).or_else(|_| std::path::absolute(path))?;
     let mut prefix = path.file_name().ok_or(io::ErrorKind::InvalidInput)?.to_owned();
@@ -147,7 +147,7 @@ fn temporary(path: &Path) -> io::Result<(File, Place)> {
         .tempfile_in(folder_of(&path));
     let (file, temporary) = created?.into_parts();
     remove_on_signal(temporary.to_path_buf())?;
-    Ok((file, Place::Temporary { temporary, path }))
+    Ok((file, Staging::Temporary { temporary, path }))
 }
 
 fn folder_of(path: &Path) -> &Path {

@@ -70,7 +70,7 @@ struct Shared {
 
 /// A command's arguments, with what is needed to route and retry it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Request<'a> {
+pub(crate) struct RoutedCommand<'a> {
     pub(crate) effect: Effect,
     /// The key that decides which shard the command is for.
     pub(crate) key: Option<&'a [u8]>,
@@ -167,12 +167,12 @@ impl Client {
     }
 
     /// Runs a command. An error reply of the server becomes an [`Error`].
-    pub(crate) async fn run(&self, request: Request<'_>) -> Result<Reply, Error> {
+    pub(crate) async fn run(&self, request: RoutedCommand<'_>) -> Result<Reply, Error> {
         self.run_after(&Frame::default(), request).await
     }
 
     /// Like [`Client::run`], but sends the commands in `queued` first in each attempt, as MULTI and EXEC need.
-    pub(crate) async fn run_after(&self, queued: &Frame, request: Request<'_>) -> Result<Reply, Error> {
+    pub(crate) async fn run_after(&self, queued: &Frame, request: RoutedCommand<'_>) -> Result<Reply, Error> {
         let slot = request.key.map(|key| self.shared.slot_of(key));
         self.run_at(slot, queued, request).await
     }
@@ -182,7 +182,7 @@ impl Client {
         &self,
         slot: Option<u16>,
         queued: &Frame,
-        request: Request<'_>,
+        request: RoutedCommand<'_>,
     ) -> Result<Reply, Error> {
         let shared = &self.shared;
         let deadline = shared.now() + self.deadline;
@@ -215,7 +215,11 @@ impl Client {
     /// Runs a command that may block on the node for `timeout`. It does not count against `in_flight_max`, because the
     /// write that would unblock it may need a permit. An unknown outcome carries no `WriteId`: a status query would see
     /// only the first of the node's attempts.
-    pub(crate) async fn run_blocking(&self, request: Request<'_>, timeout: Duration) -> Result<Reply, Error> {
+    pub(crate) async fn run_blocking(
+        &self,
+        request: RoutedCommand<'_>,
+        timeout: Duration,
+    ) -> Result<Reply, Error> {
         let shared = self.shared.clone();
         count(&shared.counting.commands);
         let (slot, times) = (

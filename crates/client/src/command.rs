@@ -3,7 +3,7 @@
 use quorate_client_core::{Effect, Usage, invalid};
 
 use crate::Error;
-use crate::client::{Client, Request};
+use crate::client::{Client, RoutedCommand};
 use crate::net::Frame;
 use crate::resp::Reply;
 
@@ -139,7 +139,7 @@ impl Client {
         }
         // Messages and scripts without keys go through the shard of the empty key.
         let keyless = (usage.effect == Some(Effect::Once)).then_some(&b""[..]);
-        let request = Request {
+        let request = RoutedCommand {
             effect: command.effect(),
             key: command.first_key().or(keyless),
             args: &words,

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use quorate_client_core::{Effect, unexpected};
 use tokio::task::JoinSet;
 
-use crate::client::{Client, Request};
+use crate::client::{Client, RoutedCommand};
 use crate::replies::{count, flag, int, value};
 use crate::resp::Reply;
 use crate::{Error, Reason, WriteId};
@@ -125,7 +125,7 @@ fn ms(time: Duration) -> Vec<u8> {
 impl Client {
     async fn ask(&self, effect: Effect, key: &[u8], args: &[&[u8]]) -> Result<Reply, Error> {
         let key = Some(key);
-        self.run(Request { effect, key, args }).await
+        self.run(RoutedCommand { effect, key, args }).await
     }
 
     async fn read(&self, name: &str, key: impl AsRef<[u8]>) -> Result<Reply, Error> {

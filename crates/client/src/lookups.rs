@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use quorate_client_core::Effect;
 
-use crate::client::{Client, Request};
+use crate::client::{Client, RoutedCommand};
 use crate::resp::Reply;
 use crate::slots::slot_of;
 use crate::{Error, Reason};
@@ -121,7 +121,7 @@ impl Client {
     async fn ask_controller(&self, words: &[&str]) -> Result<Reply, Error> {
         let mut args: Vec<&[u8]> = vec![b"QUORATE"];
         args.extend(words.iter().map(|word| word.as_bytes()));
-        let request = Request {
+        let request = RoutedCommand {
             effect: Effect::Read,
             key: None,
             args: &args,

@@ -29,7 +29,7 @@ pub use quorate_client_core::ordered::{Pair, Range, Raw, Snapshot, Transaction, 
 use quorate_client_core::{Effect, Moment};
 
 use crate::Error;
-use crate::client::{Client, Request};
+use crate::client::{Client, RoutedCommand};
 use crate::resp::Reply;
 
 impl Client {
@@ -49,7 +49,7 @@ impl Client {
 impl Link for Client {
     async fn call(&self, effect: Effect, words: &[Bytes]) -> Result<Reply, Error> {
         let args: Vec<&[u8]> = words.iter().map(|word| &word[..]).collect();
-        self.run(Request {
+        self.run(RoutedCommand {
             effect,
             key: None,
             args: &args,

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_client_core::{Effect, unexpected};
 
 use crate::Error;
-use crate::client::{Client, Request};
+use crate::client::{Client, RoutedCommand};
 use crate::resp::Reply;
 
 /// Iterates over the keys, page by page. [`Client::scan`] creates it.
@@ -61,7 +61,7 @@ impl Scan {
         if let Some(pattern) = &self.pattern {
             args.extend([&b"MATCH"[..], pattern]);
         }
-        let request = Request {
+        let request = RoutedCommand {
             effect: Effect::Read,
             key: None,
             args: &args,

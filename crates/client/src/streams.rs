@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_client_core::{Effect, unexpected};
 
-use crate::client::Request;
+use crate::client::RoutedCommand;
 use crate::replies::{count, items, string, tuple};
 use crate::resp::Reply;
 use crate::{Client, Command, Error, Wait};
@@ -101,7 +101,7 @@ impl Client {
 
     /// The id of the last entry, or [`EntryId::ZERO`] if there is none. All that is added from now on comes after it.
     pub async fn stream_last_id(&self, key: impl AsRef<[u8]>) -> Result<EntryId, Error> {
-        let request = Request {
+        let request = RoutedCommand {
             effect: Effect::Read,
             key: Some(key.as_ref()),
             args: &[b"XREVRANGE", key.as_ref(), b"+", b"-", b"COUNT", b"1"],

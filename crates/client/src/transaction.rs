@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_client_core::{Effect, invalid, unexpected};
 
-use crate::client::{Client, Request};
+use crate::client::{Client, RoutedCommand};
 use crate::net::Frame;
 use crate::resp::{self, Reply};
 use crate::{Command, Error};
@@ -84,7 +84,10 @@ impl Client {
         let only_reads = commands.iter().all(|command| command.effect() == Effect::Read);
         let effect = if only_reads { Effect::Read } else { Effect::Once };
         let args: &[&[u8]] = &[b"EXEC"];
-        match self.run_after(&queued, Request { effect, key, args }).await? {
+        match self
+            .run_after(&queued, RoutedCommand { effect, key, args })
+            .await?
+        {
             Reply::Array(replies) if replies.len() == commands.len() => Ok(Some(replies)),
             Reply::Nil => Ok(None),
             other => Err(unexpected(&other)),

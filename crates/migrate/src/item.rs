@@ -69,7 +69,7 @@ pub(crate) struct Part<V = Value> {
 #[derive(PartialEq, Debug)]
 pub(crate) struct Command {
     pub(crate) database: u64,
-    pub(crate) place: Place,
+    pub(crate) place: FilePosition,
     /// The command's name in upper case, and its arguments.
     pub(crate) words: Vec<Bytes>,
     /// The positions of the keys among the words.
@@ -102,16 +102,16 @@ impl Command {
 
 /// Where a command begins in its file.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
-pub(crate) enum Place {
+pub(crate) enum FilePosition {
     Line(u64),
     Offset(u64),
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for FilePosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Place::Line(line) => write!(f, "line {line}"),
-            Place::Offset(offset) => write!(f, "offset {offset}"),
+            FilePosition::Line(line) => write!(f, "line {line}"),
+            FilePosition::Offset(offset) => write!(f, "offset {offset}"),
         }
     }
 }
@@ -141,7 +141,7 @@ impl LeftOut {
     }
 
     /// A command that is left out. Only its name is shown, because arguments may be passwords.
-    pub(crate) fn command(reason: Reason, database: u64, place: Place, name: &[u8]) -> Self {
+    pub(crate) fn command(reason: Reason, database: u64, place: FilePosition, name: &[u8]) -> Self {
         Self {
             reason,
             database: Some(database),

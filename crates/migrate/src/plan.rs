@@ -15,7 +15,7 @@ use quorate_model_redis::commands;
 use serde::{Deserialize, Serialize};
 
 use crate::content::{Content, expire};
-use crate::item::{Command, Item, LeftOut, Part, Place, Reason, Subject, has_passed};
+use crate::item::{Command, FilePosition, Item, LeftOut, Part, Reason, Subject, has_passed};
 use crate::libraries;
 use crate::tally::{Outcome, Type};
 
@@ -58,7 +58,7 @@ pub(crate) struct Write {
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) enum Purpose {
     Key(Type),
-    Command(Place),
+    Command(FilePosition),
     Library {
         /// Whether it is acceptable that a library of this name exists already.
         may_exist: bool,

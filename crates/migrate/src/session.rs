@@ -1,6 +1,6 @@
 //! Sends a follower's transactions under `ONCE`, so that a cluster keeps their replies.
 //!
-//! A command can fail while the rest of its transaction commits. So a transaction stores its own [`Request`], and whoever
+//! A command can fail while the rest of its transaction commits. So a transaction stores its own [`CommitAttempt`], and whoever
 //! finds that after a broken connection or a crash can still learn of the error.
 
 use std::time::Instant;
@@ -14,29 +14,29 @@ use crate::link::{Link, LinkError, text_of};
 #[derive(Default)]
 pub(crate) struct Session {
     opened_at: Option<Instant>,
-    last: Request,
+    last: CommitAttempt,
 }
 
 /// Names one attempt to commit.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
-pub(crate) struct Request {
+pub(crate) struct CommitAttempt {
     session: String,
     seq: u64,
 }
 
 impl Session {
     /// Each attempt needs a new request, because one whose watch broke has used up its number.
-    pub(crate) fn next_request(&mut self, link: &mut Link) -> Result<Request, LinkError> {
+    pub(crate) fn next_request(&mut self, link: &mut Link) -> Result<CommitAttempt, LinkError> {
         if self.opened_at.is_none_or(|at| at.elapsed() >= SESSION_AGE_MAX) {
             let session = text_of(&link.expect("ONCE OPEN")?);
-            (self.last, self.opened_at) = (Request { session, seq: 0 }, Some(Instant::now()));
+            (self.last, self.opened_at) = (CommitAttempt { session, seq: 0 }, Some(Instant::now()));
         }
         self.last.seq += 1;
         Ok(self.last.clone())
     }
 }
 
-impl Request {
+impl CommitAttempt {
     /// Queues the EXEC. It frees the replies before those of `committed`, the last request that is known to have run.
     pub(crate) fn push_exec(&self, link: &mut Link, committed: &Self) {
         let lowest = if committed.session == self.session {

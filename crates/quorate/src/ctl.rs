@@ -139,7 +139,7 @@ enum Command {
     #[command(after_help = "Shows their keys, but no values. The user needs the right to SLOWLOG GET.")]
     Slowlog,
     #[command(flatten)]
-    Place(place::Place),
+    Place(place::PlaceCommand),
     /// Move all replicas off a store, so that it can be removed
     Drain(service::Drain),
     /// Cancel `drain`, so that the store can hold replicas again
@@ -204,7 +204,7 @@ impl Command {
             Self::Shards(which) => which.shard.as_mut(),
             Self::Split { shard, .. } => shard.as_mut(),
             Self::Transfer { shard, .. }
-            | Self::Place(place::Place::Move { shard, .. })
+            | Self::Place(place::PlaceCommand::Move { shard, .. })
             | Self::Replica(
                 Add { shard, .. } | Remove { shard, .. } | Move { shard, .. } | Abort { shard },
             ) => Some(shard),

@@ -9,12 +9,12 @@ use std::ffi::OsString;
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgMatches, Args as _, Command};
 
-use crate::kv::Place;
+use crate::kv::Connection;
 
 /// The shared flags, for the help of the program as a whole and for its completions.
 pub(crate) fn shared() -> Vec<Arg> {
     let json = Arg::new("json").long("json").action(ArgAction::SetTrue);
-    let flags = Place::augment_args(Command::new("")).arg(json.help("Print JSON"));
+    let flags = Connection::augment_args(Command::new("")).arg(json.help("Print JSON"));
     let flags = flags.get_arguments().cloned();
     // Only the command that uses a variable may object to its value.
     flags.map(|flag| flag.global(false).env(None)).collect()

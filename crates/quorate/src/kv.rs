@@ -65,7 +65,7 @@ pub(crate) fn with_any_node<T>(
 
 /// The nodes to ask, and the database of the keys.
 #[derive(Args, Clone, Debug)]
-pub struct Place {
+pub struct Connection {
     #[command(flatten)]
     pub(crate) target: Target,
     /// The database whose keys are meant, 0 to 15
@@ -83,7 +83,7 @@ struct KeyFlags {
     #[arg(long, help_heading = "Connection", value_parser = clap::value_parser!(u8).range(..16), value_name = "N")]
     select: Option<u8>,
     #[command(flatten)]
-    place: Place,
+    place: Connection,
 }
 
 impl KeyFlags {
@@ -161,13 +161,13 @@ pub(crate) fn ask(target: &Target, effect: Effect, words: &[&[u8]]) -> Result<Re
 }
 
 fn connect(target: &Target) -> Result<Client, Failure> {
-    connect_to(&Place {
+    connect_to(&Connection {
         target: target.clone(),
         database: 0,
     })
 }
 
-fn connect_to(Place { target, database }: &Place) -> Result<Client, Failure> {
+fn connect_to(Connection { target, database }: &Connection) -> Result<Client, Failure> {
     if target.endpoints.is_empty() {
         return Err(Failure::usage("--endpoints is empty"));
     }

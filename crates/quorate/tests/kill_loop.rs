@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use quorate_random::SplitMix64;
 
-use crate::support::tokens::{Fate, Gap, Load, Reader, Sent, Verdict, judge, slot_of_shard};
+use crate::support::tokens::{Fate, Gap, Load, Reader, Sent, TokenCheck, judge, slot_of_shard};
 use crate::support::{Cluster, SHARDS};
 
 const CLIENTS: usize = 16;
@@ -15,7 +15,7 @@ const EXTRA_CLIENTS: usize = 4;
 const RECOVERY: Duration = Duration::from_secs(30);
 
 struct Report {
-    verdict: Verdict,
+    verdict: TokenCheck,
     /// Gaps during the single kills. When all three nodes are killed at once, gaps say nothing about availability.
     gaps: Vec<Gap>,
     single_kills: Duration,

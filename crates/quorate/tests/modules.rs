@@ -26,7 +26,7 @@ const CHECKED: &[&str] = &[
 
 /// The store's folders and the files beside them. Each imports only those before it.
 const STORE_LAYERS: &str = "time api error shared opaque options records pending model io service outage workers host replica shards \
-                            requests snapshots membership replay repair users control start store models slot_model";
+                            requests snapshots membership replay repair users control start store plugin redis_hooks";
 
 /// The folders and files of the Redis model. Each imports only those before it.
 const REDIS_LAYERS: &str = "text error layout routing keys collections json bloom encodings key_stats gc ops commands apply \
@@ -519,29 +519,28 @@ fn the_store_knows_no_data_model() {
         Vec::from_iter(manifest.lines().filter(is_model)),
         ["quorate-model-common.workspace = true"]
     );
+}
 
-    let redis = [
-        "redis", "script", "lua", "channel", "subscri", "pubsub", "publish", "database", "watch",
+/// What only Redis's model needs of the store is a cost to every reader of it. Lower these figures when they fall.
+#[test]
+fn the_hooks_for_redis_do_not_grow() {
+    let source = |file| tokens(&fs::read_to_string(crates().join("cluster/store/src").join(file)).unwrap());
+    let count = |tokens: &[Token], wanted: &dyn Fn(&str) -> bool| {
+        tokens.iter().filter(|token| wanted(&token.text)).count()
+    };
+    let traits = [
+        "model/key_space_model.rs",
+        "model/redis.rs",
+        "model/shard_model.rs",
+        "model/io.rs",
+        "store/worker_model.rs",
     ];
-    let mut found = Vec::new();
-    let root = crates().join("cluster/store/src");
-    for File { name: file, .. } in Sources::read(&root).0 {
-        for line in fs::read_to_string(root.join(&file)).unwrap().lines() {
-            let code = line
-                .split("//")
-                .next()
-                .unwrap()
-                .to_lowercase()
-                .replace("descript", "");
-            found.extend(
-                redis
-                    .iter()
-                    .filter(|word| code.contains(**word))
-                    .map(|word| format!("{file}: {word}")),
-            );
-        }
-    }
-    assert!(found.is_empty(), "these should ask a model: {found:#?}");
+    let functions = count(&traits.map(source).concat(), &|word| word == "fn");
+    assert!(functions <= 114, "the hooks have {functions} functions");
+    let names = count(&source("redis_hooks.rs"), &|word| {
+        word.starts_with(char::is_uppercase)
+    });
+    assert!(names <= 86, "the hooks export {names} names");
 }
 
 /// Cargo does not look for tests where they are one program, so a file that nobody names would never run.

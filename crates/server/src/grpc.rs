@@ -1,4 +1,4 @@
-//! The gRPC ports: their sockets, TLS and threads. The protocols are in [`quorate_grpc`] and [`quorate_etcd`].
+//! The gRPC ports: their sockets, TLS and threads. The protocols are in [`quorate_tikv`] and [`quorate_etcd`].
 //!
 //! Each thread accepts connections on all ports. Its single-threaded runtime runs
 //! tasks in the order in which they become ready, so the responses from one reactor turn share a socket write.
@@ -17,9 +17,9 @@ use std::time::Duration;
 
 use quorate_api::ordered::Call;
 use quorate_api::{Audit, Outcome, Request, who};
-use quorate_grpc::{Disk, Ending, Map, Node, Pending, Socket, Unknown};
 use quorate_proto::KeySpace;
 use quorate_resp::Diagnosis;
+use quorate_tikv::{Disk, Ending, Map, Node, Pending, Socket, Unknown};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::{sleep, timeout};
@@ -273,7 +273,7 @@ async fn serve_connection(
                 caller,
                 is_encrypted,
             };
-            quorate_grpc::serve(socket, space, Box::new(client), Arc::clone(&metrics.memory)).await;
+            quorate_tikv::serve(socket, space, Box::new(client), Arc::clone(&metrics.memory)).await;
         }
         Protocol::Etcd(front_end) => {
             let login = name.map_or(quorate_etcd::Login::None, quorate_etcd::Login::Certificate);

@@ -33,5 +33,5 @@ pub use cluster::{ClusterHealth, all_stores};
 pub(crate) use copies::Copies;
 pub use facts::{ControllerLists, Lists, NodeReport, Reports};
 pub use saturation::{Saturation, WaitingClient};
-pub use verdict::{Finding, Level, Verdict};
+pub use verdict::{Finding, HealthVerdict, Level};
 pub use zones::zone_of;

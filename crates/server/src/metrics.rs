@@ -546,7 +546,7 @@ mod tests {
         shared
             .grpc
             .durations()
-            .insert(("RawGet", quorate_grpc::Ending::Ok), Histogram::default());
+            .insert(("RawGet", quorate_tikv::Ending::Ok), Histogram::default());
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/metrics.md");
         let page = std::fs::read_to_string(path).unwrap();
         let begin = page.find("| `quorate_").unwrap();

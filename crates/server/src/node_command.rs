@@ -200,7 +200,7 @@ mod tests {
             identity,
             1,
             StoreOptions::default(),
-            (quorate_models::MODELS, quorate_models::SERVICES),
+            (quorate_registry::MODELS, quorate_registry::SERVICES),
             parts,
             Times::default(),
         )

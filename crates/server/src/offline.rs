@@ -146,7 +146,7 @@ impl Offline {
         for report in reports {
             let others = others.get(&report.shard).map_or(&[][..], Vec::as_slice);
             let batch = recovery_offline::force(
-                quorate_models::MODELS,
+                quorate_registry::MODELS,
                 &self.engine,
                 report,
                 self.identity.store,

@@ -66,7 +66,7 @@ impl Node {
             identity,
             process,
             options,
-            (quorate_models::MODELS, quorate_models::SERVICES),
+            (quorate_registry::MODELS, quorate_registry::SERVICES),
             parts.collect(),
             clock::now(),
         )?;

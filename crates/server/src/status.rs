@@ -20,7 +20,7 @@ use serde::{Serialize, Serializer};
 use tokio::sync::{Notify, watch};
 
 use crate::grpc;
-use crate::health::{Copies, Saturation, Verdict};
+use crate::health::{Copies, HealthVerdict, Saturation};
 use crate::memory::Account;
 use crate::rates::History;
 
@@ -301,7 +301,7 @@ pub struct Shared {
     pub(crate) is_closing: watch::Sender<bool>,
     /// Notified at each request for the metrics.
     pub(crate) scraped: Notify,
-    verdict: Mutex<Option<(Verdict, Copies)>>,
+    verdict: Mutex<Option<(HealthVerdict, Copies)>>,
     history: Mutex<History>,
     stopping: AtomicBool,
     users: Mutex<Option<Arc<Table>>>,
@@ -352,7 +352,7 @@ impl Shared {
     }
 
     /// The last verdict on the cluster, if this node makes the one for the metrics.
-    pub(crate) fn verdict(&self) -> MutexGuard<'_, Option<(Verdict, Copies)>> {
+    pub(crate) fn verdict(&self) -> MutexGuard<'_, Option<(HealthVerdict, Copies)>> {
         self.verdict.lock()
     }
 

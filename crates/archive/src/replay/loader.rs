@@ -30,7 +30,7 @@ impl Loader {
     pub(super) fn new(checkpoint: Checkpoint, engine: Box<dyn Engine>, spool: Spool) -> Self {
         Self {
             chain: Chain::new(checkpoint),
-            replay: Replay::new(quorate_models::MODELS, engine),
+            replay: Replay::new(quorate_registry::MODELS, engine),
             spool,
             round: 0,
             superseded: Vec::new(),

@@ -74,7 +74,7 @@ impl World {
     pub(crate) fn new() -> Self {
         let mut world = Self {
             now_ms: 1_700_000_000_000,
-            cluster: Replay::new(quorate_models::MODELS, engine()),
+            cluster: Replay::new(quorate_registry::MODELS, engine()),
             logs: BTreeMap::new(),
             rounds: Vec::new(),
             records: Vec::new(),

@@ -11,7 +11,7 @@ use quorate_random::SplitMix64;
 
 use super::backoff;
 use super::routes::{Mode, Route, Routes};
-use super::verdict::{self, Verdict};
+use super::verdict::{self, ReplyMeaning};
 use crate::Moment;
 use crate::error::{Error, Reason};
 use crate::resp::Reply;
@@ -252,17 +252,17 @@ impl Call {
 
     fn replied(
         &mut self,
-        verdict: Verdict,
+        verdict: ReplyMeaning,
         route: &Route,
         now: Moment,
         routes: &mut Routes,
         rng: &mut SplitMix64,
     ) {
         match verdict {
-            Verdict::Done(reply) => self.ended = Some(Ok(reply)),
-            Verdict::Refused(error) => self.ended = Some(Err(Error::Refused(error))),
-            Verdict::NeverRuns => self.ended = Some(Err(Error::NotApplied(Reason::NeverRuns))),
-            Verdict::Moved { slot, addr } => {
+            ReplyMeaning::Done(reply) => self.ended = Some(Ok(reply)),
+            ReplyMeaning::Refused(error) => self.ended = Some(Err(Error::Refused(error))),
+            ReplyMeaning::NeverRuns => self.ended = Some(Err(Error::NotApplied(Reason::NeverRuns))),
+            ReplyMeaning::Moved { slot, addr } => {
                 routes.moved(slot, &addr, &route.addr);
                 self.avoid = None;
                 self.hints += 1;
@@ -272,21 +272,21 @@ impl Call {
                     self.wake_at = Some(now + backoff::wait(self.failures, rng));
                 }
             }
-            Verdict::NotApplied(reason) => self.attempt_failed(reason, route, now, rng),
-            Verdict::Unknown(reason) => self.attempt_may_have_run(reason, route, now, rng),
-            Verdict::Forgotten | Verdict::SessionFromFuture if self.effect != Effect::Once => {
+            ReplyMeaning::NotApplied(reason) => self.attempt_failed(reason, route, now, rng),
+            ReplyMeaning::Unknown(reason) => self.attempt_may_have_run(reason, route, now, rng),
+            ReplyMeaning::Forgotten | ReplyMeaning::SessionFromFuture if self.effect != Effect::Once => {
                 // This is a status request about the session of another write, which cannot be replaced.
                 self.ended = Some(Err(self.error(Reason::Forgotten)));
             }
-            Verdict::Forgotten if self.may_have_run.is_some() => {
+            ReplyMeaning::Forgotten if self.may_have_run.is_some() => {
                 self.may_have_run = Some(Reason::Forgotten);
                 self.ended = Some(Err(self.final_error()));
             }
-            Verdict::SessionFromFuture if self.may_have_run.is_some() => {
+            ReplyMeaning::SessionFromFuture if self.may_have_run.is_some() => {
                 self.ended = Some(Err(self.final_error()))
             }
             // No attempt ran, so the write can get another identity.
-            Verdict::Forgotten | Verdict::SessionFromFuture => {
+            ReplyMeaning::Forgotten | ReplyMeaning::SessionFromFuture => {
                 self.reopens = true;
                 self.attempt_failed(Reason::Forgotten, route, now, rng);
             }

@@ -8,7 +8,7 @@ use crate::slots::parse_moved;
 
 /// The meaning of a reply.
 #[derive(Clone, PartialEq, Debug)]
-pub(crate) enum Verdict {
+pub(crate) enum ReplyMeaning {
     /// The command ran.
     Done(Reply),
     /// The command is invalid or does not fit the key's value. Repeating it is useless.
@@ -33,23 +33,25 @@ pub(crate) enum Verdict {
 }
 
 /// Interprets a reply. `docs/guarantees.md` explains the errors.
-pub(crate) fn of(reply: Reply) -> Verdict {
+pub(crate) fn of(reply: Reply) -> ReplyMeaning {
     let text = match reply {
         Reply::Error(text) => text,
-        reply => return Verdict::Done(reply),
+        reply => return ReplyMeaning::Done(reply),
     };
     if let Some((slot, addr)) = parse_moved(&text) {
         let addr = addr.to_owned();
-        return Verdict::Moved { slot, addr };
+        return ReplyMeaning::Moved { slot, addr };
     }
     match text.split(' ').next().unwrap_or_default() {
-        "NOTAPPLIED" if text.contains(phrases::NEVER_RUNS) => Verdict::NeverRuns,
-        "NOTAPPLIED" | "CLUSTERDOWN" => Verdict::NotApplied(Reason::Server(text)),
-        "UNKNOWN" if text.starts_with(phrases::SESSION_FORGOTTEN) => Verdict::Forgotten,
-        "UNKNOWN" => Verdict::Unknown(Reason::Server(text)),
-        "ERR" if text.starts_with(phrases::SESSION_FROM_FUTURE) => Verdict::SessionFromFuture,
-        "ERR" if text.starts_with(phrases::TOO_MANY_CLIENTS) => Verdict::NotApplied(Reason::Server(text)),
-        _ => Verdict::Refused(ServerError(text)),
+        "NOTAPPLIED" if text.contains(phrases::NEVER_RUNS) => ReplyMeaning::NeverRuns,
+        "NOTAPPLIED" | "CLUSTERDOWN" => ReplyMeaning::NotApplied(Reason::Server(text)),
+        "UNKNOWN" if text.starts_with(phrases::SESSION_FORGOTTEN) => ReplyMeaning::Forgotten,
+        "UNKNOWN" => ReplyMeaning::Unknown(Reason::Server(text)),
+        "ERR" if text.starts_with(phrases::SESSION_FROM_FUTURE) => ReplyMeaning::SessionFromFuture,
+        "ERR" if text.starts_with(phrases::TOO_MANY_CLIENTS) => {
+            ReplyMeaning::NotApplied(Reason::Server(text))
+        }
+        _ => ReplyMeaning::Refused(ServerError(text)),
     }
 }
 
@@ -70,33 +72,33 @@ mod tests {
         let of = |text: &str| of(Reply::Error(text.into()));
         let server = |text: &str| Reason::Server(text.into());
         let busy = "NOTAPPLIED too many requests under way; the write was not applied";
-        assert_eq!(of(busy), Verdict::NotApplied(server(busy)));
+        assert_eq!(of(busy), ReplyMeaning::NotApplied(server(busy)));
         assert_eq!(
             of(
                 "NOTAPPLIED a STATUS of this session and number settled that it never runs; the write was not applied"
             ),
-            Verdict::NeverRuns
+            ReplyMeaning::NeverRuns
         );
         let unknown =
             "UNKNOWN no answer came within the deadline; the write may or may not have been applied";
-        assert_eq!(of(unknown), Verdict::Unknown(server(unknown)));
+        assert_eq!(of(unknown), ReplyMeaning::Unknown(server(unknown)));
         assert_eq!(
             of("UNKNOWN the shard has forgotten the session or this seq of it; the write did not run now"),
-            Verdict::Forgotten
+            ReplyMeaning::Forgotten
         );
         assert_eq!(
             of("ERR the session was opened in the future by more than 300 s"),
-            Verdict::SessionFromFuture
+            ReplyMeaning::SessionFromFuture
         );
         assert_eq!(
             of("MOVED 12182 10.0.0.1:7001"),
-            Verdict::Moved {
+            ReplyMeaning::Moved {
                 slot: 12182,
                 addr: "10.0.0.1:7001".into()
             }
         );
         for refused in ["ERR syntax error", "CROSSSLOT Keys", "MOVED here", "WRONGTYPE"] {
-            assert_eq!(of(refused), Verdict::Refused(ServerError(refused.into())));
+            assert_eq!(of(refused), ReplyMeaning::Refused(ServerError(refused.into())));
         }
     }
 }

@@ -253,11 +253,11 @@ impl Span {
         Unsplittable::database_at(self.first_slot())
     }
 
-    /// The [movable](Unsplittable::movable_at) key space, if this is the span of its dedicated shard.
+    /// The database's key space, if this is the span of its dedicated shard.
     #[must_use]
     #[inline]
-    pub fn movable(&self) -> Option<Unsplittable> {
-        Unsplittable::movable_at(self.first_slot())
+    pub fn database_space(&self) -> Option<Unsplittable> {
+        Unsplittable::database_space_at(self.first_slot())
     }
 
     /// Whether it has any of the slots that keys hash to.

@@ -32,20 +32,20 @@ pub enum Unsplittable {
 }
 
 impl Unsplittable {
-    /// The slot whose shard holds the [movable](Self::movable_at) key spaces until they get shards of their own.
+    /// The slot whose shard holds the databases 1 to 15 until they get shards of their own.
     pub const HOME_SLOT: u16 = crate::DATABASES_SLOT;
 
-    /// The key space with this slot, if it is *movable*: it begins inside the shard of [`Self::HOME_SLOT`], and a split can
-    /// give it a dedicated shard. Redis's databases from 1 on are movable, and coordinators are not.
+    /// The key space with this slot, if it is a database. That begins inside the shard of [`Self::HOME_SLOT`], and a split can
+    /// give it a dedicated shard.  
     #[must_use]
     #[inline]
-    pub fn movable_at(slot: u16) -> Option<Self> {
+    pub fn database_space_at(slot: u16) -> Option<Self> {
         Self::database_at(slot).map(Self::Database)
     }
 
-    /// The number that tells movable key spaces apart, from 1 to 15. `None` if this one is not movable.
+    /// The number that tells databases apart, from 1 to 15. `None` if this is a coordinator.
     #[must_use]
-    pub const fn movable_number(self) -> Option<u8> {
+    pub const fn database_number(self) -> Option<u8> {
         match self {
             Self::Database(number) => Some(number),
             Self::Coordinator | Self::FurtherCoordinator(_) => None,
@@ -142,8 +142,8 @@ impl fmt::Display for Unsplittable {
 pub struct UnsplittableSet(pub u16);
 
 impl UnsplittableSet {
-    /// Its [movable](Unsplittable::movable_at) key spaces, in ascending order.
-    pub fn movable(self) -> impl Iterator<Item = Unsplittable> {
+    /// The key spaces of its databases, in ascending order.
+    pub fn database_spaces(self) -> impl Iterator<Item = Unsplittable> {
         self.databases().map(Unsplittable::Database)
     }
 

@@ -8,17 +8,17 @@ use std::collections::VecDeque;
 
 use quorate_proto::{Call, ForwardBody, Manage};
 use quorate_request::{Address, Span};
-use quorate_store::models::{LeaderAction, Request};
+use quorate_store::plugin::{LeaderAction, LeaderRequest};
 
 /// The requests to create a key space that a leader keeps.
 #[derive(Default)]
 pub(crate) struct Creations {
-    waiting: VecDeque<Request>,
+    waiting: VecDeque<LeaderRequest>,
     /// A request whose border has just been fixed. It goes on before the store does anything else.
-    fixed: Option<Request>,
+    fixed: Option<LeaderRequest>,
 }
 
-fn address_of(request: &Request) -> Option<&Address> {
+fn address_of(request: &LeaderRequest) -> Option<&Address> {
     match request.call()? {
         Call::Opaque(call) => Some(&call.at),
         _ => None,
@@ -26,11 +26,11 @@ fn address_of(request: &Request) -> Option<&Address> {
 }
 
 impl Creations {
-    pub(crate) fn add(&mut self, request: Request) {
+    pub(crate) fn add(&mut self, request: LeaderRequest) {
         self.waiting.push_back(request);
     }
 
-    pub(crate) fn take_back(&mut self, which: &dyn Fn(&Request) -> bool) -> Vec<Request> {
+    pub(crate) fn take_back(&mut self, which: &dyn Fn(&LeaderRequest) -> bool) -> Vec<LeaderRequest> {
         let taken: VecDeque<_>;
         (taken, self.waiting) = std::mem::take(&mut self.waiting).into_iter().partition(which);
         taken.into()

@@ -8,7 +8,7 @@ use quorate_proto::{Answer, Call, OpaqueCall};
 use quorate_storage::ShardId;
 use quorate_storage::engine::{EngineError, View};
 use quorate_store::StoreError;
-use quorate_store::models::{DataModel, KeyRanges, Leader, ReadAnswer, ShardData};
+use quorate_store::plugin::{DataModel, KeyRanges, Leader, ReadAnswer, ShardData};
 use quorate_store::replay::Replay;
 
 use crate::leader::EtcdLeader;

@@ -10,7 +10,7 @@ use quorate_model_etcd::messages::inner::{
 };
 use quorate_model_etcd::{Error, GRACE_MS, Read, TTL_MIN, Write, decode_answer, id_of, is_for_leader};
 use quorate_proto::{Call, Feature};
-use quorate_store::models::{Leader, LeaderAction, LeaderEvent, LeaderState, OwnRequest, Request};
+use quorate_store::plugin::{Leader, LeaderAction, LeaderEvent, LeaderRequest, LeaderState, OwnRequest};
 use quorate_store::{ClientOutcome, Target};
 use siphasher::sip::SipHasher13;
 
@@ -37,7 +37,7 @@ pub(crate) struct EtcdLeader {
     /// Whether the key space is known to have taken account of its shard's forced recoveries.
     is_recovered: bool,
     /// The requests that wait until the revision has been raised after a forced recovery.
-    held: VecDeque<Request>,
+    held: VecDeque<LeaderRequest>,
     phase: Phase,
     /// The next lease to list.
     next_id: u64,
@@ -103,7 +103,7 @@ fn counts_overhead(shard: &LeaderState<'_>) -> bool {
     shard.cluster_version >= Feature::VersionOverhead.since()
 }
 
-fn is_recover(request: &Request) -> bool {
+fn is_recover(request: &LeaderRequest) -> bool {
     matches!(request.call(), Some(Call::Opaque(call)) if matches!(Write::decode(call), Some(Write::Recover(_))))
 }
 
@@ -215,7 +215,7 @@ impl EtcdLeader {
     }
 
     /// Takes note of a request, and completes it. Returns it unless it has to wait for a shard.
-    fn see(&mut self, shard: &LeaderState<'_>, mut request: Request) -> Option<Request> {
+    fn see(&mut self, shard: &LeaderState<'_>, mut request: LeaderRequest) -> Option<LeaderRequest> {
         let Some(call) = request.opaque_mut().filter(|call| is_for_leader(call)) else {
             return Some(request);
         };
@@ -324,7 +324,7 @@ impl EtcdLeader {
 }
 
 impl Leader for EtcdLeader {
-    fn intercept(&mut self, shard: &mut LeaderState<'_>, request: Request) -> Option<Request> {
+    fn intercept(&mut self, shard: &mut LeaderState<'_>, request: LeaderRequest) -> Option<LeaderRequest> {
         self.read_clock(request.since_us());
         if self.awaits_recovery(shard) && !is_recover(&request) {
             self.held.push_back(request);
@@ -333,7 +333,7 @@ impl Leader for EtcdLeader {
         self.see(shard, request)
     }
 
-    fn take_back(&mut self, which: &dyn Fn(&Request) -> bool) -> Vec<Request> {
+    fn take_back(&mut self, which: &dyn Fn(&LeaderRequest) -> bool) -> Vec<LeaderRequest> {
         let taken: VecDeque<_>;
         (taken, self.held) = std::mem::take(&mut self.held).into_iter().partition(which);
         taken.into_iter().chain(self.creations.take_back(which)).collect()

@@ -1,7 +1,7 @@
 //! Runs etcd's data model in the store.
 //!
 //! `quorate-model-etcd` has the calls as functions on rows. This crate implements the store's
-//! [traits](quorate_store::models) with them. A shard serves the key space whose name is the shard's first key.
+//! [traits](quorate_store::plugin) with them. A shard serves the key space whose name is the shard's first key.
 //!
 //! | file | what it does |
 //! | --- | --- |

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use quorate_model_etcd::Write;
-use quorate_store::models::LeaderState;
+use quorate_store::plugin::LeaderState;
 
 /// A lease, or `None` for all.
 type Changed = Option<i64>;

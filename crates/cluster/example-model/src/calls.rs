@@ -45,7 +45,7 @@ impl Entry {
 }
 
 /// A decoded request.
-pub(crate) enum Request<'a> {
+pub(crate) enum RegistryCall<'a> {
     Put {
         key: &'a Bytes,
         ttl_ms: u64,
@@ -57,7 +57,7 @@ pub(crate) enum Request<'a> {
     Get { key: &'a Bytes, unless: u64 },
 }
 
-impl<'a> Request<'a> {
+impl<'a> RegistryCall<'a> {
     /// Any peer can send any bytes, so a model must expect `None`.
     pub(crate) fn decode(call: Call<'a>) -> Option<Self> {
         let Call::Opaque(call) = call else { return None };

@@ -2,7 +2,7 @@
 //! fires too early or twice does no harm.
 
 use quorate_proto::Answer;
-use quorate_store::models::{Leader, LeaderAction, LeaderEvent, LeaderState, OwnRequest, Request};
+use quorate_store::plugin::{Leader, LeaderAction, LeaderEvent, LeaderRequest, LeaderState, OwnRequest};
 use quorate_store::{ClientOutcome, Target};
 
 use crate::calls;
@@ -23,14 +23,16 @@ pub(crate) struct Expiry {
 
 impl Leader for Expiry {
     /// Keeps no request, and only notes the deadlines of those that pass.
-    fn intercept(&mut self, _shard: &mut LeaderState<'_>, request: Request) -> Option<Request> {
-        if let Some(calls::Request::Put { ttl_ms, .. }) = request.call().and_then(calls::Request::decode) {
+    fn intercept(&mut self, _shard: &mut LeaderState<'_>, request: LeaderRequest) -> Option<LeaderRequest> {
+        if let Some(calls::RegistryCall::Put { ttl_ms, .. }) =
+            request.call().and_then(calls::RegistryCall::decode)
+        {
             self.next_ms = self.next_ms.min(self.now_ms.saturating_add(ttl_ms));
         }
         Some(request)
     }
 
-    fn take_back(&mut self, _which: &dyn Fn(&Request) -> bool) -> Vec<Request> {
+    fn take_back(&mut self, _which: &dyn Fn(&LeaderRequest) -> bool) -> Vec<LeaderRequest> {
         Vec::new()
     }
 

@@ -6,8 +6,8 @@
 //! | [`get`] | Answers the key's [`Entry`], or nil. |
 //! | [`watch`] | Like `get`, but while the key still has a given revision, the answer waits for a change. |
 //!
-//! `calls` encodes these as requests. `registry` is the state machine, a [`DataModel`](quorate_store::models::DataModel).
-//! `expiry` is a [`Leader`](quorate_store::models::Leader), which has expired keys removed in time. Everything else comes
+//! `calls` encodes these as requests. `registry` is the state machine, a [`DataModel`](quorate_store::plugin::DataModel).
+//! `expiry` is a [`Leader`](quorate_store::plugin::Leader), which has expired keys removed in time. Everything else comes
 //! from the store: replication, exactly-once writes, follower reads, splits, merges, snapshots and repair.
 
 mod calls;
@@ -16,10 +16,10 @@ mod registry;
 
 pub use calls::{Entry, get, put, watch};
 use quorate_request::KeySpace;
-use quorate_store::models::Model;
+use quorate_store::plugin::Model;
 
 /// The key space that the registry takes over.
 pub const KEY_SPACE: KeySpace = KeySpace::Raw;
 
-/// The model, for [`Models::ordered`](quorate_store::models::Models::ordered). It needs no [`Service`](quorate_store::models::Service).
+/// The model, for [`Models::ordered`](quorate_store::plugin::Models::ordered). It needs no [`Service`](quorate_store::plugin::Service).
 pub const REGISTRY: &dyn Model = &registry::Registry;

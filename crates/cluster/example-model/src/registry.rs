@@ -13,9 +13,9 @@ use quorate_model_common::layout::{HEADER_BYTES, malformed};
 use quorate_model_common::txn::Order;
 use quorate_proto::{Answer, Call, encode_pair};
 use quorate_storage::engine::{EngineError, View};
-use quorate_store::models::{DataModel, KeyRanges, Leader, ReadAnswer, ShardData};
+use quorate_store::plugin::{DataModel, KeyRanges, Leader, ReadAnswer, ShardData};
 
-use crate::calls::{Entry, Request};
+use crate::calls::{Entry, RegistryCall};
 use crate::expiry::Expiry;
 
 const ENTRIES: u8 = 0;
@@ -88,8 +88,8 @@ impl DataModel for Registry {
         stamp_ms: u64,
         call: Call<'_>,
     ) -> Result<Answer, EngineError> {
-        match Request::decode(call) {
-            Some(Request::Put { key, ttl_ms, value }) => {
+        match RegistryCall::decode(call) {
+            Some(RegistryCall::Put { key, ttl_ms, value }) => {
                 // The time comes from the log entry, so all replicas compute the same deadline.
                 let (revision, deadline_ms) =
                     (last_revision(txn, shard)? + 1, stamp_ms.saturating_add(ttl_ms));
@@ -109,13 +109,13 @@ impl DataModel for Registry {
                 }
                 Ok(Answer::Int(revision.cast_signed()))
             }
-            Some(Request::Expire) => Ok(Answer::Int(expire(txn, shard, stamp_ms)?.cast_signed())),
-            Some(Request::Get { .. }) | None => Ok(Answer::Nil),
+            Some(RegistryCall::Expire) => Ok(Answer::Int(expire(txn, shard, stamp_ms)?.cast_signed())),
+            Some(RegistryCall::Get { .. }) | None => Ok(Answer::Nil),
         }
     }
 
     fn read(&self, view: &dyn View, shard: ShardData<'_>, call: Call<'_>) -> Result<ReadAnswer, EngineError> {
-        let Some(Request::Get { key, unless }) = Request::decode(call) else {
+        let Some(RegistryCall::Get { key, unless }) = RegistryCall::decode(call) else {
             return Ok(ReadAnswer::Now(Answer::Nil));
         };
         // A key counts until the log removes it. If reads went by their own clocks, two replicas could disagree.

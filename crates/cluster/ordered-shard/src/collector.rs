@@ -20,7 +20,7 @@ use quorate_proto::ordered::{
 use quorate_proto::{
     Answer, ControlQuery, ForwardBody, KeySpace, Query, SafePointCommand, TIMESTAMP_COUNT_BITS,
 };
-use quorate_store::models::{Node, OwnRequest, Service, ServiceAction, ServiceEvent};
+use quorate_store::plugin::{Node, OwnRequest, Service, ServiceAction, ServiceEvent};
 use quorate_store::rsm::CONTROLLER;
 use quorate_store::{ClientOutcome, Counters, StoreOptions, Target, Times};
 

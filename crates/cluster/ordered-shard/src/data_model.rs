@@ -6,7 +6,7 @@ use quorate_model_common::layout::HEADER_BYTES;
 use quorate_model_ordered::{self as ordered, BackupCursor, Shard};
 use quorate_proto::{Answer, Call};
 use quorate_storage::engine::{EngineError, View};
-use quorate_store::models::{DataModel, KeyRanges, Leader, ReadAnswer, ShardData};
+use quorate_store::plugin::{DataModel, KeyRanges, Leader, ReadAnswer, ShardData};
 
 use crate::one_phase::OnePhaseCommits;
 

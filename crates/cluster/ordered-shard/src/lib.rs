@@ -1,7 +1,7 @@
 //! Runs the data model of TiKV's key spaces, `raw` and `txn`, in the store.
 //!
 //! `quorate-model-ordered` has the calls as functions on rows. This crate implements the store's
-//! [traits](quorate_store::models) with them, and adds what transactions need beyond one shard's rows:
+//! [traits](quorate_store::plugin) with them, and adds what transactions need beyond one shard's rows:
 //!
 //! | file | trait | what it does |
 //! | --- | --- | --- |
@@ -18,7 +18,7 @@ mod one_phase;
 mod timestamps;
 
 pub use data_model::Ordered;
-use quorate_store::models::Services;
+use quorate_store::plugin::Services;
 
 /// The services that its transactions need.
 pub const SERVICES: Services = || {

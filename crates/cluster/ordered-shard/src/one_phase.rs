@@ -21,7 +21,7 @@ use bytes::Bytes;
 use quorate_proto::ordered::{KeyRange, OnePhase, OrderedWrite};
 use quorate_proto::{Answer, Call, ForwardBody, Op, Query};
 use quorate_raft::Index;
-use quorate_store::models::{Leader, LeaderAction, LeaderEvent, LeaderState, OwnRequest, Request};
+use quorate_store::plugin::{Leader, LeaderAction, LeaderEvent, LeaderRequest, LeaderState, OwnRequest};
 use quorate_store::rsm::CONTROLLER;
 use quorate_store::{ClientOutcome, Target};
 
@@ -45,7 +45,7 @@ struct Mark {
 }
 
 struct Queued {
-    request: Request,
+    request: LeaderRequest,
     /// The number of the request for the commit's timestamp, until that is answered.
     awaits: Option<u64>,
 }
@@ -60,7 +60,7 @@ enum Wait {
     Queue,
 }
 
-fn commit_of(request: &mut Request) -> Option<&mut OnePhase> {
+fn commit_of(request: &mut LeaderRequest) -> Option<&mut OnePhase> {
     match request.op_mut()? {
         Op::Ordered(write) => match &mut **write {
             OrderedWrite::CommitInOnePhase(call) => Some(call),
@@ -71,7 +71,7 @@ fn commit_of(request: &mut Request) -> Option<&mut OnePhase> {
 }
 
 impl OnePhaseCommits {
-    fn wait_of(&self, request: &Request, applied: Index) -> Wait {
+    fn wait_of(&self, request: &LeaderRequest, applied: Index) -> Wait {
         if self.marks.is_empty() && self.queue.is_empty() {
             return Wait::Nothing;
         }
@@ -132,7 +132,7 @@ impl OnePhaseCommits {
     }
 
     /// Takes a request out of the queue. If it is a commit, its keys stay marked until `index` is applied.
-    fn remove(&mut self, position: usize, index: Index) -> Option<Request> {
+    fn remove(&mut self, position: usize, index: Index) -> Option<LeaderRequest> {
         let mut request = self.queue.remove(position)?.request;
         for mutation in commit_of(&mut request)
             .iter()
@@ -149,7 +149,11 @@ impl OnePhaseCommits {
 }
 
 impl Leader for OnePhaseCommits {
-    fn intercept(&mut self, shard: &mut LeaderState<'_>, mut request: Request) -> Option<Request> {
+    fn intercept(
+        &mut self,
+        shard: &mut LeaderState<'_>,
+        mut request: LeaderRequest,
+    ) -> Option<LeaderRequest> {
         let wait = self.wait_of(&request, shard.applied);
         let (mut keys, mut awaits) = (Vec::new(), None);
         if let Some(call) = commit_of(&mut request) {
@@ -179,7 +183,7 @@ impl Leader for OnePhaseCommits {
         None
     }
 
-    fn take_back(&mut self, which: &dyn Fn(&Request) -> bool) -> Vec<Request> {
+    fn take_back(&mut self, which: &dyn Fn(&LeaderRequest) -> bool) -> Vec<LeaderRequest> {
         let (mut taken, mut position) = (Vec::new(), 0);
         while let Some(queued) = self.queue.get(position) {
             if which(&queued.request) {

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use quorate_proto::{Answer, ForwardBody, OracleAnswer, OracleQuery, Query, TIMESTAMPS_MAX};
 use quorate_raft::{ReplicaId, Term};
 use quorate_storage::StoreId;
-use quorate_store::models::{Node, OwnRequest, Service, ServiceAction, ServiceEvent};
+use quorate_store::plugin::{Node, OwnRequest, Service, ServiceAction, ServiceEvent};
 use quorate_store::rsm::CONTROLLER;
 use quorate_store::{ClientOutcome, ClientRequest, Target, Times};
 

@@ -10,12 +10,12 @@ use quorate_proto::{Answer, Command, Feature, Finish, Op, Publication, Ran};
 use quorate_raft::Role;
 use quorate_storage::engine::EngineError;
 use quorate_store::Descriptor;
-use quorate_store::slot_model::{Execution, ModelNotes, ShardState, WorkingShard};
+use quorate_store::redis_hooks::{Execution, ModelNotes, ShardState, WorkingShard};
 
+use crate::databases::copying;
 use crate::execution::Execute as _;
-use crate::moving;
+use crate::expiry::pace::Swept;
 use crate::notes::{Note, Notes};
-use crate::pace::Swept;
 use crate::participant::prepared;
 use crate::pubsub::Outbox;
 use crate::replica::Redis;
@@ -67,7 +67,7 @@ impl Redis {
                 let slots = descriptor.span.slots();
                 kv::key_stats::step(txn, descriptor.spaces(), slots, kv::key_stats::STEP_ROWS)?;
             }
-            Op::MoveDatabase { database, rows } => moving::apply_step(batch, descriptor, *database, *rows)?,
+            Op::MoveDatabase { database, rows } => copying::apply_step(batch, descriptor, *database, *rows)?,
             Op::Ran(ran) => return self.apply_effects(batch, descriptor, ran),
             _ => {}
         }

@@ -7,7 +7,7 @@ use quorate_model_redis::{Generations, encodings};
 use quorate_proto::Op;
 use quorate_raft::Index;
 use quorate_storage::engine::EngineError;
-use quorate_store::slot_model::{Search, Searcher, ShardState, Tick};
+use quorate_store::redis_hooks::{Search, Searcher, ShardState, Tick};
 
 use crate::participant::locks::SlotLocks;
 

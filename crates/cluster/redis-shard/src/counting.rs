@@ -5,7 +5,7 @@ use quorate_model_redis::key_stats;
 use quorate_proto::Op;
 use quorate_raft::{Index, Term};
 use quorate_storage::engine::EngineError;
-use quorate_store::slot_model::{Search, Searcher, ShardState};
+use quorate_store::redis_hooks::{Search, Searcher, ShardState};
 
 #[derive(Debug, Default)]
 pub(crate) struct Counting {

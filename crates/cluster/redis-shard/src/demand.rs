@@ -8,7 +8,7 @@ use quorate_model_redis::scripts::{ScriptCall, scripted};
 use quorate_proto::{CrossShard, Op, Run, Work};
 use quorate_storage::engine::View;
 use quorate_store::Descriptor;
-use quorate_store::slot_model::{Demand, WORK_PER_ROW};
+use quorate_store::redis_hooks::{Demand, WORK_PER_ROW};
 use rustc_hash::FxHasher;
 
 /// The guess for a script that has not run here. A shard's window holds about eight of them. Scripts are measured before

@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use quorate_proto::KeyEvents;
 use quorate_raft::Role;
-use quorate_store::slot_model::{Found, ShardState};
+use quorate_store::redis_hooks::{Found, ShardState};
 use quorate_store::{Store, StoreError, Times};
 
-use crate::audience::Audience;
-use crate::code_cache::CodeCache;
 use crate::coordinator::decisions;
 use crate::messages::ForClients;
 use crate::participant::prepared;
+use crate::pubsub::audience::Audience;
 use crate::replica::Redis;
-use crate::tasks::{RoundEnd, RoundResult};
+use crate::scripts::code_cache::CodeCache;
+use crate::scripts::tasks::{RoundEnd, RoundResult};
 use crate::worker::scripts;
 use crate::worker::state::Worker;
 
@@ -69,7 +69,7 @@ impl RedisStore for Store {
                     context.io().counters().scripts += u64::from(matches!(found, Ok(Found::Answer(..))));
                     Ok(())
                 })?;
-                self.read_task_ended(times, &read, found)
+                self.script_read_ended(times, &read, found)
             }
             RoundEnd::Batch(mut passed) => self.with_worker_model(times, |worker, context| {
                 passed

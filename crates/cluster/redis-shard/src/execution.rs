@@ -9,7 +9,7 @@
 //! 5. It lists the changed keys for clients that cache them (E6).
 //!
 //! Committed entries come here through `shard`. Those include the effects of scripts and gathered pipelines (`Op::Ran`), and of a
-//! coordinator's batches (`Op::Finish`). A `round` also executes its writes before they are proposed, and keeps only the rows.
+//! coordinator's batches (`Op::Finish`). A `scripts::run_round` also executes its writes before they are proposed, and keeps only the rows.
 //!
 //! Codes such as S4 name rules in `docs/internals/rules.md`.
 
@@ -20,9 +20,9 @@ use quorate_model_redis::watches::Hidden;
 use quorate_proto::addressing::address_of_op;
 use quorate_proto::{Answer, Command, CoordinatorReason, Op, Outcome, Publication, Session, SessionWrite};
 use quorate_storage::engine::EngineError;
-use quorate_store::slot_model::Execution;
+use quorate_store::redis_hooks::Execution;
 
-use crate::moving_database::{MoveAction, action_for};
+use crate::databases::commands::{MoveAction, action_for};
 use crate::notes::{Note, Notes};
 
 /// If a command changes more keys than this, tracking clients drop their whole caches. Naming each would stall the

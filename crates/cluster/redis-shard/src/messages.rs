@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_proto::{KeyEvents, Published, Topic};
-use quorate_store::slot_model::Opaque;
+use quorate_store::redis_hooks::Opaque;
 use quorate_store::{Input, RequestId};
 
 /// What the clients of a worker have asked for. It becomes an [`Input`].

@@ -8,26 +8,30 @@ use quorate_proto::{
 };
 use quorate_request::{Address, Span};
 use quorate_storage::engine::{EngineError, View};
-use quorate_store::models::KeyRanges;
-use quorate_store::slot_model::{Demand, Found, Garbage, Model, Obstacle, RowKinds, ShardModel, SlotModel};
-use quorate_store::{Applied, ClientRequest, Descriptor, slot_model};
+use quorate_store::plugin::KeyRanges;
+use quorate_store::redis_hooks::{Demand, Found, Garbage, Model, Obstacle, RedisModel, RowKinds, ShardModel};
+use quorate_store::{Applied, ClientRequest, Descriptor, redis_hooks};
 
 use crate::coordinator::shard::DecisionLog;
-use crate::moving::database_of;
+use crate::databases::copying::database_of;
+use crate::demand;
 use crate::participant::prepared;
+use crate::reads::follower;
+use crate::reads::unapplied_writes::UnappliedWrites;
 use crate::replica::Redis;
-use crate::unapplied_writes::UnappliedWrites;
-use crate::{demand, following, missing_code, routing, rows};
+use crate::routing;
+use crate::rows;
+use crate::scripts::missing_code;
 
 /// Redis's keys, in 16384 hash slots.
 #[derive(Clone, Copy, Debug)]
 pub struct HashSlots;
 
 impl Model for HashSlots {
-    fn open(&'static self, of: &Descriptor, applied: Applied) -> Box<dyn ShardModel> {
-        match of.span.is_coordinator() {
-            true => Box::new(DecisionLog::new(of, applied)),
-            false => Box::new(Redis::new(of, applied)),
+    fn open(&'static self, descriptor: &Descriptor, applied: Applied) -> Box<dyn ShardModel> {
+        match descriptor.span.is_coordinator() {
+            true => Box::new(DecisionLog::new(descriptor, applied)),
+            false => Box::new(Redis::new(descriptor, applied)),
         }
     }
 
@@ -38,19 +42,19 @@ impl Model for HashSlots {
         wall_ms: u64,
         query: &Query,
     ) -> Result<Found, EngineError> {
-        following::serve_as_follower(view, shard, wall_ms, query)
+        follower::serve_as_follower(view, shard, wall_ms, query)
     }
 
     fn data(&self, spaces: Spaces, _: &Span) -> Vec<Garbage> {
         rows::data(spaces)
     }
 
-    fn sized_ranges(&self, of: &Descriptor) -> KeyRanges {
-        rows::sized_ranges(of)
+    fn sized_ranges(&self, descriptor: &Descriptor) -> KeyRanges {
+        rows::sized_ranges(descriptor)
     }
 
-    fn address_of_row(&self, of: &Descriptor, row: &[u8]) -> Option<Address> {
-        rows::address_of_row(of, row)
+    fn address_of_row(&self, descriptor: &Descriptor, row: &[u8]) -> Option<Address> {
+        rows::address_of_row(descriptor, row)
     }
 
     fn export(
@@ -67,16 +71,16 @@ impl Model for HashSlots {
         kv::import_key(space, exported)
     }
 
-    fn digest(&self, view: &dyn View, of: &Descriptor) -> Result<u64, EngineError> {
-        kv::digest(view, of.spaces())
+    fn digest(&self, view: &dyn View, descriptor: &Descriptor) -> Result<u64, EngineError> {
+        kv::digest(view, descriptor.spaces())
     }
 
-    fn has_prepared(&self, view: &dyn View, of: &Descriptor) -> Result<bool, EngineError> {
-        prepared::is_any(view, of)
+    fn has_prepared(&self, view: &dyn View, descriptor: &Descriptor) -> Result<bool, EngineError> {
+        prepared::is_any(view, descriptor)
     }
 
-    fn is_migrated(&self, view: &dyn View, of: &Descriptor) -> Result<bool, EngineError> {
-        rows::is_migrated(view, of)
+    fn is_migrated(&self, view: &dyn View, descriptor: &Descriptor) -> Result<bool, EngineError> {
+        rows::is_migrated(view, descriptor)
     }
 
     fn split(&self, txn: &mut Txn<'_>, parent: &Descriptor, child: &Descriptor) -> Result<(), EngineError> {
@@ -93,7 +97,7 @@ impl Model for HashSlots {
     }
 }
 
-impl SlotModel for HashSlots {
+impl RedisModel for HashSlots {
     fn frees_space(&self, run: &Run) -> bool {
         kv::commands::frees_space(&run.commands)
     }
@@ -111,7 +115,7 @@ impl SlotModel for HashSlots {
     }
 
     fn suits_follower(&self, query: &Query) -> bool {
-        following::suits_follower(query)
+        follower::suits_follower(query)
     }
 
     fn demand_of_commands(&self, view: &dyn View, shard: &Descriptor, op: &Op) -> Demand {
@@ -122,7 +126,7 @@ impl SlotModel for HashSlots {
         demand::of_transaction(request)
     }
 
-    fn unapplied_writes(&self) -> Box<dyn slot_model::UnappliedWrites> {
+    fn unapplied_writes(&self) -> Box<dyn redis_hooks::UnappliedWrites> {
         Box::<UnappliedWrites>::default()
     }
 
@@ -138,12 +142,12 @@ impl SlotModel for HashSlots {
         routing::readdress(request, destination);
     }
 
-    fn unsplittable_of_op(&self, op: &Op) -> Option<Unsplittable> {
-        dedicated::unsplittable_of_op(op)
+    fn database_of_op(&self, op: &Op) -> Option<Unsplittable> {
+        dedicated::database_of_op(op)
     }
 
-    fn unsplittable_of_query(&self, query: &Query) -> Option<Unsplittable> {
-        dedicated::unsplittable_of_query(query)
+    fn database_of_query(&self, query: &Query) -> Option<Unsplittable> {
+        dedicated::database_of_query(query)
     }
 
     fn expects_one_shard(&self, body: &ForwardBody) -> bool {

@@ -9,7 +9,7 @@ use quorate_model_redis::watches::{Before, Hidden};
 use quorate_proto::{Decide, EntryMark, Publication};
 use quorate_raft::Term;
 
-use crate::pace::Swept;
+use crate::expiry::pace::Swept;
 use crate::summary::Summary;
 
 /// What consecutive entries have left.

@@ -7,14 +7,14 @@ use bytes::Bytes;
 use quorate_model_redis::Generations;
 use quorate_proto::EntryMark;
 use quorate_raft::Index;
+use quorate_store::redis_hooks::ShardModel;
 use quorate_store::rsm::CONTROLLER;
-use quorate_store::slot_model::ShardModel;
 use quorate_store::{Applied, Descriptor};
 
 use crate::conversion::Conversion;
 use crate::counting::Counting;
-use crate::expiry::Expiry;
-use crate::moving::Moving;
+use crate::databases::copying::Moving;
+use crate::expiry::state::Expiry;
 use crate::pubsub::unknown_through;
 use crate::sequencer::Sequencer;
 

@@ -49,7 +49,7 @@ pub(crate) fn expects_one_shard(body: &ForwardBody) -> bool {
 
 /// Builds the request that asks whether a write has been applied. `None` for a write on the whole shard.
 pub(crate) fn question_about(op: &Op) -> Option<Op> {
-    if let (Op::RunIn(_), Some(space)) = (op, kv::dedicated::unsplittable_of_op(op)) {
+    if let (Op::RunIn(_), Some(space)) = (op, kv::dedicated::database_of_op(op)) {
         return Some(Op::SettleAt(space.address()));
     }
     let key = match op {

@@ -8,8 +8,8 @@ use quorate_proto::CommandError;
 use quorate_request::{Address, Span};
 use quorate_storage::engine::{EngineError, View};
 use quorate_store::Descriptor;
-use quorate_store::models::KeyRanges;
-use quorate_store::slot_model::{Garbage, Place, RowKinds};
+use quorate_store::plugin::KeyRanges;
+use quorate_store::redis_hooks::{Garbage, PageStart, RowKinds};
 
 pub(crate) const KINDS: RowKinds = RowKinds {
     data: &[
@@ -54,31 +54,31 @@ pub(crate) fn data(spaces: Spaces) -> Vec<Garbage> {
     by_slot.into_iter().chain([deadlines]).collect()
 }
 
-pub(crate) fn sized_ranges(of: &Descriptor) -> KeyRanges {
-    if of.span.is_coordinator() {
+pub(crate) fn sized_ranges(descriptor: &Descriptor) -> KeyRanges {
+    if descriptor.span.is_coordinator() {
         return Vec::new();
     }
     vec![
-        kv::own_keys(&of.spaces()),
-        kv::own_elements(&of.spaces()),
-        database_ranges::keys(of.sessions),
-        database_ranges::elements(of.sessions),
+        kv::own_keys(&descriptor.spaces()),
+        kv::own_elements(&descriptor.spaces()),
+        database_ranges::keys(descriptor.sessions),
+        database_ranges::elements(descriptor.sessions),
     ]
 }
 
 /// The slot of a row of database 0. The other databases stay with the shard's start.
-pub(crate) fn address_of_row(of: &Descriptor, row: &[u8]) -> Option<Address> {
+pub(crate) fn address_of_row(descriptor: &Descriptor, row: &[u8]) -> Option<Address> {
     let is_in = |(start, end): (Vec<u8>, Vec<u8>)| (&start[..]..&end[..]).contains(&row);
-    let has_slot = is_in(kv::data_range(of.space)) || is_in(kv::element_range(of.space));
+    let has_slot = is_in(kv::data_range(descriptor.space)) || is_in(kv::element_range(descriptor.space));
     has_slot
         .then(|| kv::slot_of_data_key(row))?
         .map(Address::from_slot)
 }
 
 /// Whether the first count of a shard's keys, and their conversion to new encodings, have ended.
-pub(crate) fn is_migrated(view: &dyn View, of: &Descriptor) -> Result<bool, EngineError> {
-    Ok(key_stats::is_complete(view, of.spaces())?
-        && Generations::new(of.sessions).stage(&Txn::new(view))? == Stage::Converted)
+pub(crate) fn is_migrated(view: &dyn View, descriptor: &Descriptor) -> Result<bool, EngineError> {
+    Ok(key_stats::is_complete(view, descriptor.spaces())?
+        && Generations::new(descriptor.sessions).stage(&Txn::new(view))? == Stage::Converted)
 }
 
 /// Whether a split can take a database out of the shard now. If so, whether it was staged; otherwise it is empty.
@@ -130,9 +130,9 @@ pub(crate) fn merge(
 }
 
 /// Where the backup of a shard begins, if it starts at `slot`.
-pub(crate) fn backup_place(of: &Descriptor, time: ReadTime, slot: u16) -> Place {
-    let state = (of.spaces(), time);
-    Place::new(
+pub(crate) fn backup_place(descriptor: &Descriptor, time: ReadTime, slot: u16) -> PageStart {
+    let state = (descriptor.spaces(), time);
+    PageStart::new(
         time.wall_ms,
         backup::Cursor::first(slot),
         move |view, span, from| {

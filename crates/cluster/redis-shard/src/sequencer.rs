@@ -11,14 +11,14 @@
 //! ```
 //!
 //! A request skips the stages that do not concern it. At the head of the main queue it may still have to let blocked
-//! clients go first (see `yielding`).
+//! clients go first (see `blocking::yielding`).
 //!
 //! The sequencer also keeps the clients that are blocked on keys
 //! (BLPOP and others), and the tables by which WATCH and optimistic reads are validated. All of this is in memory and
 //! valid for one term. Nothing that waits here is in the log, so it can always be sent elsewhere: see [`Interruption`].
 //!
-//! The methods for each subject are in `participant::gate` (locks), `rounds` (scripts), `waking` (blocked clients) and
-//! `watching` and `watch_handover` (WATCH).
+//! The methods for each subject are in `participant::gate` (locks), `scripts::scheduling` (scripts), `blocking::waking` (blocked clients) and
+//! `watches::table` and `watches::handover` (WATCH).
 //!
 //! Codes such as O4 name rules in `docs/internals/rules.md`.
 
@@ -29,23 +29,23 @@ use quorate_model_redis::{EntryTime, key_of_query, slots_of_query};
 use quorate_proto::{Answer, Delay, IntactWatch, LockSlots, Op, Outcome, Query};
 use quorate_raft::{Index, Term};
 use quorate_storage::engine::EngineError;
-use quorate_store::slot_model::{
+use quorate_store::redis_hooks::{
     Backlog, Held, Interception, Interruption, Io, PendingRead, QueuedWrite, Renew, ShardOutput, ShardState,
     Timeouts, Waiter, Waiting,
 };
 use quorate_store::{Descriptor, Times};
 
-use crate::function_leases::FunctionLeases;
-use crate::leftovers::{Leftovers, steps_of};
-use crate::overlay::Overlay;
+use crate::blocking::waits::Waits;
+use crate::blocking::yield_queue::YieldQueue;
 use crate::participant::locks::SlotLocks;
 use crate::participant::optimistic_reads::OptimisticReads;
 use crate::participant::written_slots::WrittenSlots;
-use crate::queue::Queue;
-use crate::script_reads::ScriptReads;
-use crate::waits::Waits;
-use crate::written_keys::WrittenKeys;
-use crate::yield_queue::YieldQueue;
+use crate::reads::written_keys::WrittenKeys;
+use crate::scripts::function_leases::FunctionLeases;
+use crate::scripts::gathered_rest::{Leftovers, steps_of};
+use crate::scripts::overlay::Overlay;
+use crate::scripts::queue::Queue;
+use crate::scripts::read_only::ScriptReads;
 
 #[derive(Default)]
 pub(crate) struct Sequencer {

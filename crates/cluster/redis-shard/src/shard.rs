@@ -11,15 +11,15 @@ use quorate_proto::{Answer, Command, IntactWatch, Op, Outcome, Query, Unsplittab
 use quorate_raft::{Index, Term};
 use quorate_request::Span;
 use quorate_storage::engine::{EngineError, View};
-use quorate_store::slot_model::{
+use quorate_store::redis_hooks::{
     Admission, Adoption, Backlog, Condition, Context, Execution, Held, Interception, Io, JobKind, Lookups,
     ModelNotes, Occasion, Opaque, Outdated, Pending, PendingRead, Released, Served, ShardEvent, ShardModel,
     ShardOutput, ShardState, Timeouts, WorkingShard,
 };
 use quorate_store::{Descriptor, Times};
 
+use crate::databases::copying::database_of;
 use crate::execution::Execute as _;
-use crate::moving::database_of;
 use crate::notes::{Note, Notes};
 use crate::replica::Redis;
 use crate::summary::Summary;
@@ -30,14 +30,14 @@ impl ShardModel for Redis {
         kv::is_spillable
     }
 
-    fn preload(&self, txn: &mut Txn<'_>, of: &Descriptor, commands: &[Command]) {
+    fn preload(&self, txn: &mut Txn<'_>, descriptor: &Descriptor, commands: &[Command]) {
         if !self.is_controller {
-            kv::preload(txn, of.space, &self.generations, commands);
+            kv::preload(txn, descriptor.space, &self.generations, commands);
         }
     }
 
-    fn prefetch(&self, view: &dyn View, of: &Descriptor, keys: &[Bytes]) {
-        let rows = Vec::from_iter(keys.iter().map(|key| kv::data_key(of.space, key)));
+    fn prefetch(&self, view: &dyn View, descriptor: &Descriptor, keys: &[Bytes]) {
+        let rows = Vec::from_iter(keys.iter().map(|key| kv::data_key(descriptor.space, key)));
         view.prefetch(&Vec::from_iter(rows.iter().map(Vec::as_slice)));
     }
 
@@ -60,8 +60,8 @@ impl ShardModel for Redis {
         notes.edit::<Notes>().summary = Some(Box::new(Summary::of(rows)));
     }
 
-    fn look_up(&self, of: &Descriptor, notes: &ModelNotes) -> Option<Lookups> {
-        let lookups = self.lookups(of, notes).filter(|_| !self.is_controller)?;
+    fn look_up(&self, descriptor: &Descriptor, notes: &ModelNotes) -> Option<Lookups> {
+        let lookups = self.lookups(descriptor, notes).filter(|_| !self.is_controller)?;
         Some(Box::new(move |before, notes| {
             let note = Note::Before(lookups.run(before)?);
             notes.edit::<Notes>().list.push(note);
@@ -91,11 +91,11 @@ impl ShardModel for Redis {
             .map(|()| 0)
     }
 
-    fn forget(&mut self, of: &Descriptor, what: Outdated) {
+    fn forget(&mut self, descriptor: &Descriptor, what: Outdated) {
         match what {
-            Outdated::CachedRows => self.forget_cached(of),
+            Outdated::CachedRows => self.forget_cached(descriptor),
             Outdated::Proposals => self.proposals_failed(),
-            Outdated::Entries(applied) => self.snapshot_installed(of, applied),
+            Outdated::Entries(applied) => self.snapshot_installed(descriptor, applied),
             Outdated::ClientsOf(store) => self.sequencer.peer_down(store),
             Outdated::Buffers(applied) => self.sequencer.free_buffers(applied),
         }
@@ -131,10 +131,16 @@ impl ShardModel for Redis {
         self.sequencer.interception(shard, query, in_order)
     }
 
-    fn last_write(&self, of: &Descriptor, applied: Index, query: &Query, in_order: bool) -> Option<Index> {
+    fn last_write(
+        &self,
+        descriptor: &Descriptor,
+        applied: Index,
+        query: &Query,
+        in_order: bool,
+    ) -> Option<Index> {
         match query {
             _ if !in_order => self.sequencer.logged_write(query, applied),
-            Query::LockSlots(lock) => self.sequencer.logged_write_of_slots(lock, of),
+            Query::LockSlots(lock) => self.sequencer.logged_write_of_slots(lock, descriptor),
             _ => None,
         }
     }
@@ -287,7 +293,7 @@ impl ShardModel for Redis {
         );
         Condition {
             is_busy: !sequencer.is_idle(),
-            runs_task: sequencer.queue.awaits_thread(),
+            runs_script: sequencer.queue.awaits_thread(),
             // Any read may be a WATCH.
             hands_over: sequencer.has_watches() || !shard.raft.reads().is_empty(),
             copied: copied.map(|current| Unsplittable::Database(current.database)),

@@ -21,7 +21,7 @@ impl RequestId {
     /// ones for requests of its own.
     pub const DRIVER_MAX: Self = Self(u64::MAX - (1 << 32));
 
-    /// The id, and the stream, of a [worker model's](crate::slot_model::WorkerModel) request with this number. Numbers repeat
+    /// The id, and the stream, of a [worker model's](crate::redis_hooks::WorkerModel) request with this number. Numbers repeat
     /// after 2^28.
     #[must_use]
     pub fn of_worker_model(number: u64) -> Self {
@@ -197,7 +197,7 @@ impl ClientRequest {
     }
 }
 
-/// A request that a model's [`Leader`](crate::models::Leader) or [`Service`](crate::models::Service) makes
+/// A request that a model's [`Leader`](crate::plugin::Leader) or [`Service`](crate::plugin::Service) makes
 /// of any shard, as a client would. It has no session, so a write must be harmless to repeat.
 #[derive(Clone, Debug)]
 pub struct OwnRequest {

@@ -124,7 +124,7 @@ pub enum Input {
         /// The new table.
         table: Bytes,
     },
-    /// Something for the [model of the hash slots](crate::slot_model::WorkerModel), from a client of this worker.
+    /// Something for the [model of the hash slots](crate::redis_hooks::WorkerModel), from a client of this worker.
     Model(Opaque),
     /// The driver has checked the space on the disk of the Raft log (H1).
     DiskSpace {

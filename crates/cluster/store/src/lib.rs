@@ -3,7 +3,7 @@
 //! The key space is divided into shards, each replicated by its own Raft group. A [`Store`] holds this node's replicas.
 //! It routes clients' requests to the leaders, replicates and applies writes, serves linearizable reads, and carries
 //! out splits, membership changes, snapshots and repairs. The controller, which places the shards, is itself the state
-//! machine of shard 0. To add a data model, see [`models`].
+//! machine of shard 0. To add a data model, see [`plugin`].
 //!
 //! A *driver* (a reactor thread of the server, or the simulator) passes the store [`Input`]s with the current time,
 //! performs the [`Effects`], and reports when they are done. Nothing here reads a clock, opens a socket or starts a
@@ -45,12 +45,13 @@ mod host;
 mod io;
 mod membership;
 mod model;
-pub mod models;
 mod opaque;
 mod options;
 mod outage;
 mod pending;
+pub mod plugin;
 mod records;
+pub mod redis_hooks;
 mod repair;
 pub mod replay;
 mod replica;
@@ -58,7 +59,6 @@ mod requests;
 mod service;
 mod shards;
 mod shared;
-pub mod slot_model;
 mod snapshots;
 mod start;
 mod store;

@@ -196,7 +196,7 @@ pub struct Policy {
     pub busy_us: u64,
     /// Whether shards are split to spread their load.
     pub split_by_load: bool,
-    /// Whether a busy movable key space, such as one of Redis's databases, gets a dedicated shard.
+    /// Whether a busy database gets a dedicated shard.
     pub dedicate_shards: bool,
     /// Microseconds for which two small neighbors must have had little load before they are merged. 0 means never.
     pub merge_after_us: u64,

@@ -86,7 +86,7 @@ impl Replay {
                 epoch: base.epoch,
                 conf_state: base.meta.conf_state,
                 membership: base.membership,
-                given_away: self.models.slots.given_away(&*self.engine, space)?,
+                given_away: self.models.redis.given_away(&*self.engine, space)?,
                 ..Descriptor::initial((shard, ReplicaId(0)), base.span, Vec::new(), space)
             },
             applied: Applied {

@@ -90,7 +90,7 @@ mod tests {
             b"user app on sanitize-payload keyspaces=raw,txn ~a* resetchannels -@all +get"
         );
         let may = |command| {
-            let request = crate::Request {
+            let request = crate::CheckedCommand {
                 command,
                 ..Default::default()
             };

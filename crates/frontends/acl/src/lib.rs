@@ -34,6 +34,6 @@ pub use catalog::{CATEGORIES, MODULE_CATEGORIES, commands_in};
 pub use login::{Login, Origin};
 pub use password::{Digest, SlowHash};
 pub use rule::{ChangeError, Rules};
-pub use selector::{Channels, Denial, Request, Rights, Selector, Space};
+pub use selector::{Channels, CheckedCommand, Denial, Rights, Selector, Space};
 pub use table::{Change, DEFAULT, Table};
 pub use user::{PLACEHOLDER, User};

@@ -38,7 +38,7 @@ pub struct Channels<'a> {
 
 /// What the ACL rules need to know of a command.
 #[derive(Debug, Default)]
-pub struct Request<'a> {
+pub struct CheckedCommand<'a> {
     /// The name in lower case; `container|subcommand` for a subcommand.
     pub command: &'a str,
     /// The first argument; empty if there is none.
@@ -196,7 +196,7 @@ impl Selector {
         self.keys.as_ref().is_none_or(|keys| keys.iter().any(has_all))
     }
 
-    pub(crate) fn authorize(&self, request: &Request<'_>) -> Result<(), Denial> {
+    pub(crate) fn authorize(&self, request: &CheckedCommand<'_>) -> Result<(), Denial> {
         if !self.commands.allow(request.command, request.first_argument) {
             return Err(Denial::Command);
         }

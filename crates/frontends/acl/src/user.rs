@@ -6,7 +6,7 @@ use quorate_proto::KeySpace;
 use crate::grants::{GRANT, Grants};
 use crate::password::{SlowHash, from_hex, hex};
 use crate::rule::{BINDING, Problem, Rule};
-use crate::selector::{Denial, Request, Rights, Selector, Space};
+use crate::selector::{CheckedCommand, Denial, Rights, Selector, Space};
 use crate::table::DEFAULT;
 
 /// What client libraries and their pools send on any connection, also on one that is only for `RAW` and `TXN`.
@@ -177,7 +177,7 @@ impl User {
     ///
     /// # Errors
     /// The part of the request that is not allowed.
-    pub fn authorize(&self, request: &Request<'_>) -> Result<(), Denial> {
+    pub fn authorize(&self, request: &CheckedCommand<'_>) -> Result<(), Denial> {
         let is_in_reach = match request.space {
             Space::Redis => self.has_redis() || self.etcd.is_none() && OF_POOLS.contains(&request.command),
             Space::Tikv => self.etcd.is_none(),
@@ -204,21 +204,27 @@ impl User {
 
     /// Whether the user may run a command that also reads keys which it does not name.
     #[must_use]
-    pub fn may_read_any_key(&self, request: &Request<'_>) -> bool {
+    pub fn may_read_any_key(&self, request: &CheckedCommand<'_>) -> bool {
         let mut selectors = self.selectors.iter();
         selectors.any(|selector| selector.reads_all_keys() && selector.authorize(request).is_ok())
     }
 
     /// Whether the user may run a command that writes keys which it does not name.
     #[must_use]
-    pub fn may_write_any_key(&self, request: &Request<'_>) -> bool {
+    pub fn may_write_any_key(&self, request: &CheckedCommand<'_>) -> bool {
         let mut selectors = self.selectors.iter();
         selectors.any(|selector| selector.writes_all_keys() && selector.authorize(request).is_ok())
     }
 
     /// Whether the user may run a command on all keys in `[start, end)`. An empty `end` is unbounded.
     #[must_use]
-    pub fn may_use_range(&self, request: &Request<'_>, start: &[u8], end: &[u8], needed: Rights) -> bool {
+    pub fn may_use_range(
+        &self,
+        request: &CheckedCommand<'_>,
+        start: &[u8],
+        end: &[u8],
+        needed: Rights,
+    ) -> bool {
         let mut selectors = self.selectors.iter();
         selectors.any(|selector| selector.covers(start, end, needed) && selector.authorize(request).is_ok())
     }

@@ -9,7 +9,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use quorate_acl::{Denial, Login, Origin, Request, SlowHash, Table, User};
+use quorate_acl::{CheckedCommand, Denial, Login, Origin, SlowHash, Table, User};
 use quorate_proto::{Feature, KeySpace};
 use quorate_store::Standing;
 
@@ -173,7 +173,7 @@ impl Access {
 /// # Errors
 /// The command, key or channel that the user's rules forbid.
 #[inline]
-pub fn authorize(user: &User, request: &Request<'_>) -> Result<(), Forbidden> {
+pub fn authorize(user: &User, request: &CheckedCommand<'_>) -> Result<(), Forbidden> {
     user.authorize(request).map_err(|denial| {
         let object = match denial {
             Denial::Command | Denial::KeySpace => request.command.as_bytes(),

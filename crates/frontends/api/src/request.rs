@@ -113,7 +113,7 @@ impl Request {
         };
         // TiKV's clients split their own regions, and need no grant for Redis to do so.
         let is_own_split = matches!(self, Self::SplitAt(space, _) if user.is_granted(*space));
-        let request = quorate_acl::Request {
+        let request = quorate_acl::CheckedCommand {
             command,
             first_argument: first_argument.as_bytes(),
             space: if is_own_split { Space::Tikv } else { Space::Redis },

@@ -8,8 +8,8 @@ use futures_util::stream;
 use h2::RecvStream;
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
-use quorate_grpc::Socket;
-use quorate_grpc::transport::{
+use quorate_tikv::Socket;
+use quorate_tikv::transport::{
     Budget, Inbox, Metered, Outbox, Service, only_request, refuse_web_pages, serve_connection,
 };
 use tokio::io::{AsyncBufReadExt, BufReader};

@@ -1,7 +1,7 @@
 //! The requests and responses of a streaming call, whether it came by gRPC or as JSON.
 
 use prost::Message;
-use quorate_grpc::transport::{Inbox, Outbox, Reply, decode};
+use quorate_tikv::transport::{Inbox, Outbox, Reply, decode};
 use tokio::sync::mpsc;
 use tonic::Status;
 

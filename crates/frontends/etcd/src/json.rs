@@ -13,8 +13,8 @@ use prost_reflect::{
     DescriptorPool, DeserializeOptions, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor,
     ReflectMessage, SerializeOptions, Value,
 };
-use quorate_grpc::transport::{Budget, Reply, Spool};
 use quorate_model_etcd::messages::DESCRIPTOR;
+use quorate_tikv::transport::{Budget, Reply, Spool};
 use tokio::sync::Semaphore;
 use tonic::Status;
 
@@ -275,10 +275,10 @@ mod tests {
     use std::pin::pin;
     use std::task::{Context, Poll, Waker};
 
-    use quorate_grpc::Memory;
     use quorate_model_etcd::messages::etcd::{
         KeyValue, LeaseTimeToLiveResponse, RangeResponse, ResponseHeader, ResponseOp, TxnResponse,
     };
+    use quorate_tikv::Memory;
     use serde_json::Value;
 
     use super::*;

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use prost::Message;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
-use quorate_grpc::transport::decode;
 use quorate_model_etcd::messages::etcd::{
     CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, Done, PutRequest, PutResponse, RequestOp,
     ResponseOp, TxnRequest, TxnResponse,
 };
 use quorate_model_etcd::messages::inner::State;
 use quorate_model_etcd::{Error, Operation, Read, Write, check_txn};
+use quorate_tikv::transport::decode;
 use tonic::Status;
 
 use crate::errors::refusal;

@@ -11,14 +11,14 @@ use futures_util::future::Either;
 use futures_util::stream::{FuturesOrdered, FuturesUnordered, StreamExt};
 use quorate_api::etcd::{Call, may_write_all};
 use quorate_api::ordered::ReadFrom;
-use quorate_grpc::Pending;
-use quorate_grpc::transport::{Reply, Spool};
 use quorate_model_etcd::messages::etcd::{
     Done, Empty, LeaseGrantRequest, LeaseGrantResponse, LeaseId, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
 };
 use quorate_model_etcd::messages::inner::{LeaseCall, LeaseStatus, LeasesPage, LeasesQuery, Revoke, State};
 use quorate_model_etcd::{Error, GRACE_MS, Read, Write, granted_ttl};
+use quorate_tikv::Pending;
+use quorate_tikv::transport::{Reply, Spool};
 use ring::rand::{SecureRandom, SystemRandom};
 use tokio::time::{Instant, timeout};
 use tonic::Status;

@@ -4,9 +4,9 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use quorate_api::ordered::ReadFrom;
-use quorate_grpc::transport::{Reply, decode};
-use quorate_grpc::{Ending, Pending};
 use quorate_model_etcd::Error;
+use quorate_tikv::transport::{Reply, decode};
+use quorate_tikv::{Ending, Pending};
 use tonic::{Code, Status};
 
 use crate::exchange::{Requests, Responses};

@@ -7,8 +7,8 @@ use std::time::Duration;
 use quorate_acl::{Digest, Origin, Table};
 use quorate_api::Outcome;
 use quorate_api::etcd::{Call, Destination};
-use quorate_grpc::{Ending, Pending};
 use quorate_model_etcd::Name;
+use quorate_tikv::{Ending, Pending};
 
 /// A place among the calls in progress, until it is dropped.
 pub type Permit = Arc<dyn Send + Sync>;

@@ -6,10 +6,10 @@
 //! nodes have served some pages meanwhile, it counts only their keys.
 
 use quorate_api::ordered::ReadFrom;
-use quorate_grpc::transport::{Reply, Spool};
 use quorate_model_etcd::messages::etcd::{KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget};
 use quorate_model_etcd::messages::inner::{RangePage, RangeQuery};
 use quorate_model_etcd::{Error, Keys, Read, check_range};
+use quorate_tikv::transport::{Reply, Spool};
 use tonic::Status;
 
 use crate::errors::{self, refusal};

@@ -98,7 +98,7 @@ async fn read_two(
 }
 
 /// Where a contender is in the line.
-enum Place {
+enum Position {
     /// Its key is gone. The flag says whether an older contender exists.
     Out(bool),
     First(Option<ResponseHeader>),
@@ -107,7 +107,7 @@ enum Place {
 }
 
 /// Its place at a revision, or now if that is 0.
-async fn place_of(session: &Session, holder: &LeaderKey, revision: i64) -> Result<Place, Status> {
+async fn place_of(session: &Session, holder: &LeaderKey, revision: i64) -> Result<Position, Status> {
     let own = RangeRequest {
         revision,
         ..get(&holder.key)
@@ -126,9 +126,9 @@ async fn place_of(session: &Session, holder: &LeaderKey, revision: i64) -> Resul
     let (header, [own, before]) = read_two(session, txn).await?;
     Ok(
         match (own.filter(|own| own.create_revision == holder.rev), before) {
-            (None, before) => Place::Out(before.is_some()),
-            (_, None) => Place::First(header),
-            (_, Some(before)) => Place::Behind(before, revision_of(&header)),
+            (None, before) => Position::Out(before.is_some()),
+            (_, None) => Position::First(header),
+            (_, Some(before)) => Position::Behind(before, revision_of(&header)),
         },
     )
 }
@@ -149,10 +149,10 @@ async fn through_outages<T, F: Future<Output = Result<T, Status>>>(
 }
 
 /// Waits until a contender is first or out.
-async fn await_turn(session: &Session, holder: &LeaderKey) -> Result<Place, Status> {
+async fn await_turn(session: &Session, holder: &LeaderKey) -> Result<Position, Status> {
     loop {
         match place_of(session, holder, 0).await? {
-            Place::Behind(before, revision) => {
+            Position::Behind(before, revision) => {
                 Changes::after(session, &get(&before.key), revision)?
                     .next()
                     .await?
@@ -164,7 +164,7 @@ async fn await_turn(session: &Session, holder: &LeaderKey) -> Result<Place, Stat
 
 /// Removes a contender's key, unless it has won.
 async fn withdraw(session: &Session, holder: &LeaderKey) -> Result<(), Status> {
-    while let Place::Behind(before, _) = place_of(session, holder, 0).await? {
+    while let Position::Behind(before, _) = place_of(session, holder, 0).await? {
         let txn = TxnRequest {
             compare: vec![
                 created(&holder.key, holder.rev),
@@ -185,7 +185,7 @@ async fn was_withdrawn(session: &Session, holder: &LeaderKey, revision: i64) -> 
     let mut changes = Changes::after(session, &get(&holder.key), revision)?;
     while let Some(revisions) = changes.next().await? {
         for revision in revisions {
-            if let Place::Out(was_behind) = place_of(session, holder, revision).await? {
+            if let Position::Out(was_behind) = place_of(session, holder, revision).await? {
                 return Ok(was_behind);
             }
         }
@@ -268,7 +268,7 @@ async fn contend(
             if_held(session, &holder, put(&holder, value.clone())).await?;
         }
         let place = match !must_proclaim && first.is_some_and(|first| first.key == holder.key) {
-            true => Ok(Place::First(joined.clone())),
+            true => Ok(Position::First(joined.clone())),
             false => through_outages(patient, || await_turn(patient, &holder)).await,
         };
         // After `Unavailable` the client repeats its call at another node, and should keep its place.
@@ -279,7 +279,7 @@ async fn contend(
                 .is_none_or(|status| status.code() == Code::Unavailable)
         });
         match place? {
-            Place::First(won) => return Ok(([joined, won], holder)),
+            Position::First(won) => return Ok(([joined, won], holder)),
             _ if existing.is_some() && was_withdrawn(patient, &holder, revision_of(&joined)).await? => {
                 is_again = true
             }

@@ -6,8 +6,8 @@ use std::sync::atomic::AtomicUsize;
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use quorate_api::etcd::Destination;
-use quorate_grpc::Memory;
 use quorate_model_etcd::Name;
+use quorate_tikv::Memory;
 
 use crate::node::{Facts, Node, Options};
 use crate::tenant::{Resources, Tenant};

@@ -5,10 +5,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use quorate_api::ordered::ReadFrom;
-use quorate_grpc::transport::Kept;
 use quorate_model_etcd::messages::etcd::Event;
 use quorate_model_etcd::messages::inner::{EventsPage, EventsQuery};
 use quorate_model_etcd::{Error, Read};
+use quorate_tikv::transport::Kept;
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 use tonic::Status;

@@ -12,8 +12,8 @@ use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use quorate_acl::Table;
 use quorate_api::etcd::{Call, Destination};
-use quorate_grpc::transport::{Usage, is_fair_share};
 use quorate_model_etcd::{Read, Write};
+use quorate_tikv::transport::{Usage, is_fair_share};
 use tokio::sync::Semaphore;
 
 use crate::feed::Feed;

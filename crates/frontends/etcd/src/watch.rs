@@ -13,12 +13,12 @@ use futures_util::FutureExt;
 use prost::Message;
 use quorate_acl::Table;
 use quorate_api::etcd::Call;
-use quorate_grpc::transport::Spool;
 use quorate_model_etcd::messages::etcd::{
     EventType, FilterType, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use quorate_model_etcd::messages::inner::EventsQuery;
 use quorate_model_etcd::{Error, Keys};
+use quorate_tikv::transport::Spool;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tonic::{Code, Status};
 

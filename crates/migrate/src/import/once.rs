@@ -94,14 +94,14 @@ impl Sessions {
 }
 
 /// Writes that are sent as one.
-struct Request<'w> {
+struct WriteGroup<'w> {
     /// The request's number within the batch.
     number: usize,
     /// The writes, each with its position in the batch.
     writes: Vec<(usize, &'w Write)>,
 }
 
-impl Request<'_> {
+impl WriteGroup<'_> {
     /// The request's only write, if it needs no transaction. A command with several keys is sent in one, because the
     /// shard would otherwise store a reply for each key.
     fn single(&self) -> Option<&Write> {
@@ -181,7 +181,7 @@ pub(crate) fn send(
     let timeout = cluster.timeout * (1 + (writes.iter().map(Write::bytes).sum::<usize>() >> 24) as u32);
     let mut replies = vec![None; writes.len()];
     for (database, requests) in &requests(writes) {
-        let exchange = |link: &mut Link, requests: &[&Request<'_>]| {
+        let exchange = |link: &mut Link, requests: &[&WriteGroup<'_>]| {
             link.set_timeout(timeout)?;
             // Not in the pipeline: if it were refused, the writes would go to another database.
             link.expect(&format!("SELECT {database}"))?;
@@ -220,7 +220,7 @@ struct Answers {
 }
 
 impl Answers {
-    fn of(requests: &[&Request<'_>], link: &mut Link, sessions: &Sessions) -> Result<Self, LinkError> {
+    fn of(requests: &[&WriteGroup<'_>], link: &mut Link, sessions: &Sessions) -> Result<Self, LinkError> {
         requests.iter().for_each(|request| request.push(link, sessions));
         let mut answers = Self::default();
         for request in requests {
@@ -244,7 +244,7 @@ impl Answers {
 }
 
 /// Divides a batch into requests, by database. An import that resumes relies on getting the same numbers again.
-fn requests(writes: &[Write]) -> BTreeMap<u64, Vec<Request<'_>>> {
+fn requests(writes: &[Write]) -> BTreeMap<u64, Vec<WriteGroup<'_>>> {
     let mut by_slot: BTreeMap<(u64, u16), Vec<_>> = BTreeMap::new();
     for (at, write) in writes.iter().enumerate() {
         by_slot
@@ -258,10 +258,10 @@ fn requests(writes: &[Write]) -> BTreeMap<u64, Vec<Request<'_>>> {
     let mut apart = Vec::from_iter(apart.into_iter().flatten().map(|write| vec![write]));
     // A RESTORE waits for the SETs before it, but not the other way round.
     apart.sort_by_key(|writes| writes[0].1.words[0] == "SET");
-    let mut databases: BTreeMap<u64, Vec<Request<'_>>> = BTreeMap::new();
+    let mut databases: BTreeMap<u64, Vec<WriteGroup<'_>>> = BTreeMap::new();
     for (number, writes) in apart.into_iter().chain(together).enumerate() {
         let requests = databases.entry(writes[0].1.database).or_default();
-        requests.push(Request { number, writes });
+        requests.push(WriteGroup { number, writes });
     }
     databases
 }

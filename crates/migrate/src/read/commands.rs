@@ -11,7 +11,7 @@ use quorate_resp::{Inspected, inspect};
 
 use super::parts::ReadOptions;
 use crate::input::Input;
-use crate::item::{Command, Item, LeftOut, Place, Reason, WORDS_MAX, parse, weight};
+use crate::item::{Command, FilePosition, Item, LeftOut, Reason, WORDS_MAX, parse, weight};
 
 /// The longest value, with each byte as `\xff`, and its key.
 const LINE_BYTES_MAX: usize = 4 * (VALUE_BYTES_MAX as usize + (1 << 20));
@@ -31,14 +31,14 @@ pub(super) struct Commands {
     /// The offset at which the RDB preamble ends, if there is one.
     pub(super) rdb_end: Option<u64>,
     /// The last line, if it has no line break.
-    pub(super) open_line: Option<Place>,
+    pub(super) open_line: Option<FilePosition>,
     /// Items of a completed transaction that were not returned yet.
     ready: VecDeque<Item>,
 }
 
 /// The words of a command. If it is too large they are only the first ones.
 struct Words {
-    place: Place,
+    place: FilePosition,
     all: Vec<Bytes>,
     is_whole: bool,
 }
@@ -50,7 +50,7 @@ impl Commands {
         options: ReadOptions,
     ) -> Result<Option<Item>, String> {
         // Where the open transaction began, the database there, and its size.
-        let mut open: Option<(Place, u64, usize)> = None;
+        let mut open: Option<(FilePosition, u64, usize)> = None;
         while open.is_some() || self.ready.is_empty() {
             let Some(words) = self.words(input, options.bytes_max)? else {
                 return match open {
@@ -162,16 +162,16 @@ impl Commands {
     fn line(&mut self, input: &mut Input<impl Read>) -> Result<Words, String> {
         self.lines += 1;
         let place = if self.is_binary {
-            Place::Offset(input.offset)
+            FilePosition::Offset(input.offset)
         } else {
-            Place::Line(self.lines)
+            FilePosition::Line(self.lines)
         };
         let line = input.line(LINE_BYTES_MAX).ok_or_else(|| match input.failure() {
             Some(error) => format!("cannot be read at {place}: {error}"),
             None => format!("{place}: the line is longer than {} MiB", LINE_BYTES_MAX >> 20),
         })?;
         let is_mark = line.len() == END_MARK_BYTES && line.iter().all(u8::is_ascii_hexdigit);
-        if is_mark && self.rdb_end.map(Place::Offset) == Some(place) {
+        if is_mark && self.rdb_end.map(FilePosition::Offset) == Some(place) {
             return Ok(Words {
                 place,
                 all: Vec::new(),
@@ -208,7 +208,7 @@ fn array(input: &mut Input<impl Read>, bytes_max: usize) -> Option<Words> {
         parse(input.line(32)?.strip_prefix(kind)?.strip_suffix(b"\r\n")?)
     }
     let mut words = Words {
-        place: Place::Offset(input.offset),
+        place: FilePosition::Offset(input.offset),
         all: Vec::new(),
         is_whole: true,
     };

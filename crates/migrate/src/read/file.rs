@@ -11,7 +11,7 @@ use super::parts::ReadOptions;
 use super::rdb::{HEADER_BYTES, Rdb};
 use crate::failure::Failure;
 use crate::input::Input;
-use crate::item::{Item, Place, now_ms};
+use crate::item::{FilePosition, Item, now_ms};
 use crate::observer::Progress;
 use crate::placeholders::Placeholders;
 
@@ -162,7 +162,7 @@ impl File {
     }
 
     /// The last line, if it has no line break.
-    pub(crate) fn open_line(&self) -> Option<Place> {
+    pub(crate) fn open_line(&self) -> Option<FilePosition> {
         self.commands.open_line
     }
 

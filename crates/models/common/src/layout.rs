@@ -172,7 +172,7 @@ pub const FIRST_STAGING_SPACE: Space = Space(1 << 31);
 
 const NUMBER_BITS: u32 = quorate_request::DATABASES.ilog2();
 
-/// The space in which the shard with the session space `sessions` stages a copy of the movable key space with this number.
+/// The space in which the shard with the session space `sessions` stages a copy of the database with this number.
 #[must_use]
 pub fn staging_space(sessions: Space, number: u8) -> Space {
     Space(FIRST_STAGING_SPACE.0 | sessions.0 << NUMBER_BITS | u32::from(number))

@@ -21,29 +21,29 @@ pub use crate::layout::staging::{MoveState, staging_space};
 
 /// The unsharded database that a write must be routed to, if any.
 #[must_use]
-pub fn unsplittable_of_op(op: &Op) -> Option<Unsplittable> {
+pub fn database_of_op(op: &Op) -> Option<Unsplittable> {
     match op {
         Op::RunIn(run_in) => unsplittable_of_run(run_in),
         Op::SettleAt(address) => Unsplittable::at(address.slot()),
         // The first byte of a record is its database.
-        Op::Load { records, .. } => unsplittable_of(*records.first()?),
+        Op::Load { records, .. } => database_of(*records.first()?),
         _ => None,
     }
 }
 
 /// The unsharded database that a read must be routed to, if any.
 #[must_use]
-pub fn unsplittable_of_query(query: &Query) -> Option<Unsplittable> {
+pub fn database_of_query(query: &Query) -> Option<Unsplittable> {
     match query {
         Query::RunIn(run_in) => unsplittable_of_run(run_in),
-        Query::ScanIn(page) | Query::Listing { page, .. } => unsplittable_of(page.database),
-        Query::Wait(wait) => unsplittable_of(wait.database),
+        Query::ScanIn(page) | Query::Listing { page, .. } => database_of(page.database),
+        Query::Wait(wait) => database_of(wait.database),
         Query::Leave { slot, .. } => Unsplittable::at(*slot),
         _ => None,
     }
 }
 
-fn unsplittable_of(database: u8) -> Option<Unsplittable> {
+fn database_of(database: u8) -> Option<Unsplittable> {
     (database > 0).then_some(Unsplittable::Database(database))
 }
 
@@ -53,7 +53,7 @@ fn unsplittable_of_run(RunIn { database, run }: &RunIn) -> Option<Unsplittable> 
             .commands
             .iter()
             .all(|command| StepView::of(command).is_common_to_databases());
-    unsplittable_of(*database).filter(|_| !stays)
+    database_of(*database).filter(|_| !stays)
 }
 
 /// The pairs of databases among 1 to 15 that these commands use together, if `selected` is selected.

@@ -14,7 +14,7 @@ use quorate_storage::{Incarnation, StoreId};
 use quorate_transport::{FRAME_BYTES_MAX_DEFAULT, PeerConfig, Peers, SystemResolver};
 
 use super::disk::DiskThread;
-use super::reactor::{Inbox, Published, Reactor, Request, Waiters};
+use super::reactor::{Inbox, Published, Reactor, ToReactor, Waiters};
 use super::stream::Queue;
 use super::{AppliedStream, Directory, Transport, lock};
 use crate::durable::Durable;
@@ -155,7 +155,7 @@ impl Handle {
     /// See [`StartError`]. After any error except [`StartError::Stopped`] the command is not applied.
     pub fn start(&self, command: impl Into<Bytes>) -> Result<Started, StartError> {
         let command = command.into();
-        self.ask(|answer| Request::Start(command, answer))
+        self.ask(|answer| ToReactor::Start(command, answer))
             .unwrap_or(Err(StartError::Stopped))
     }
 
@@ -181,7 +181,7 @@ impl Handle {
     /// See [`SnapshotError`].
     pub fn snapshot(&self, index: CommandIndex, state: impl Into<Bytes>) -> Result<(), SnapshotError> {
         let state = state.into();
-        self.ask(|answer| Request::Snapshot(index, state, answer))
+        self.ask(|answer| ToReactor::Snapshot(index, state, answer))
             .unwrap_or(Err(SnapshotError::Stopped))
     }
 
@@ -193,7 +193,7 @@ impl Handle {
     ///
     /// See [`ReadError`].
     pub fn read_barrier(&self) -> Result<CommandIndex, ReadError> {
-        self.ask(Request::Read).unwrap_or(Err(ReadError::Stopped))
+        self.ask(ToReactor::Read).unwrap_or(Err(ReadError::Stopped))
     }
 
     /// Changes the membership, and waits until the change is in effect here. Several changes go through a joint
@@ -205,7 +205,7 @@ impl Handle {
     /// See [`ChangeError`].
     pub fn change(&self, changes: impl Into<Vec<Change>>) -> Result<Membership, ChangeError> {
         let changes = changes.into();
-        self.ask(|answer| Request::Change(changes, answer))
+        self.ask(|answer| ToReactor::Change(changes, answer))
             .unwrap_or(Err(ChangeError::Stopped))
     }
 
@@ -262,7 +262,7 @@ impl Handle {
     ///
     /// See [`TransferError`].
     pub fn transfer(&self, to: NodeId) -> Result<(), TransferError> {
-        self.ask(|answer| Request::Transfer(to, answer))
+        self.ask(|answer| ToReactor::Transfer(to, answer))
             .unwrap_or(Err(TransferError::Stopped))
     }
 
@@ -279,7 +279,7 @@ impl Handle {
     }
 
     /// Sends a request to the node's thread, and waits for the answer. `None` if the thread has ended.
-    fn ask<T>(&self, request: impl FnOnce(SyncSender<T>) -> Request) -> Option<T> {
+    fn ask<T>(&self, request: impl FnOnce(SyncSender<T>) -> ToReactor) -> Option<T> {
         let (answer, answered) = sync_channel(1);
         self.member.inbox.push(request(answer));
         answered.recv().ok()
@@ -288,7 +288,7 @@ impl Handle {
 
 impl Member {
     fn stop(&self) {
-        self.inbox.push(Request::Stop);
+        self.inbox.push(ToReactor::Stop);
         let mut thread = lock(&self.thread);
         if let Some(thread) = thread.take() {
             // If the thread panicked, the panic has been printed.

@@ -26,7 +26,7 @@ const TIMER: Duration = Duration::from_millis(20);
 
 /// A request to the node's thread. If the member stops before it answers, the sender is dropped.
 #[derive(Debug)]
-pub(super) enum Request {
+pub(super) enum ToReactor {
     Start(Bytes, SyncSender<Result<Started, StartError>>),
     Snapshot(CommandIndex, Bytes, SyncSender<Result<(), SnapshotError>>),
     Change(Vec<Change>, SyncSender<Result<Membership, ChangeError>>),
@@ -38,7 +38,7 @@ pub(super) enum Request {
 /// Requests that the node's thread has not taken yet.
 #[derive(Debug)]
 pub(super) struct Inbox {
-    requests: Mutex<Option<Vec<Request>>>,
+    requests: Mutex<Option<Vec<ToReactor>>>,
     waker: Waker,
 }
 
@@ -51,7 +51,7 @@ impl Inbox {
     }
 
     /// Adds a request. Drops it if the member has stopped.
-    pub(super) fn push(&self, request: Request) {
+    pub(super) fn push(&self, request: ToReactor) {
         let mut requests = lock(&self.requests);
         let Some(requests) = requests.as_mut() else { return };
         requests.push(request);
@@ -65,7 +65,7 @@ impl Inbox {
         let _ = self.waker.wake();
     }
 
-    fn take(&self) -> Vec<Request> {
+    fn take(&self) -> Vec<ToReactor> {
         let mut requests = lock(&self.requests);
         requests.as_mut().map(std::mem::take).unwrap_or_default()
     }
@@ -162,7 +162,7 @@ impl Reactor {
             }
             self.machine.taken(self.queue.taken())?;
             for request in self.inbox.take() {
-                if matches!(request, Request::Stop) {
+                if matches!(request, ToReactor::Stop) {
                     return Ok(());
                 }
                 self.request(request)?;
@@ -192,24 +192,24 @@ impl Reactor {
         Ok(())
     }
 
-    fn request(&mut self, request: Request) -> Result<(), FatalError> {
+    fn request(&mut self, request: ToReactor) -> Result<(), FatalError> {
         // Sending fails only if the caller has stopped waiting.
         match request {
-            Request::Start(command, answer) => drop(answer.send(self.machine.start(&command))),
-            Request::Snapshot(index, data, answer) => drop(answer.send(self.machine.snapshot(index, data))),
-            Request::Change(changes, answer) => {
+            ToReactor::Start(command, answer) => drop(answer.send(self.machine.start(&command))),
+            ToReactor::Snapshot(index, data, answer) => drop(answer.send(self.machine.snapshot(index, data))),
+            ToReactor::Change(changes, answer) => {
                 let id = self.waiters.add(Waiter::Change(answer));
                 self.machine.change(id, &changes);
             }
-            Request::Transfer(to, answer) => {
+            ToReactor::Transfer(to, answer) => {
                 let id = self.waiters.add(Waiter::Transfer(answer));
                 self.machine.transfer(id, to)?;
             }
-            Request::Read(answer) => {
+            ToReactor::Read(answer) => {
                 let id = self.waiters.add(Waiter::Read(answer));
                 self.machine.read_barrier(id);
             }
-            Request::Stop => {}
+            ToReactor::Stop => {}
         }
         Ok(())
     }

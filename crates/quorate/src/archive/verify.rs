@@ -5,7 +5,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use indicatif::{HumanBytes, HumanCount, ProgressBar, ProgressFinish};
 use quorate_archive::replay::format_time;
-use quorate_archive::{Archive, Verdict};
+use quorate_archive::{Archive, Findings};
 use serde_json::{Value, json};
 
 use super::{about, block_on};
@@ -87,7 +87,7 @@ fn period(times: &RangeInclusive<u64>) -> String {
     )
 }
 
-fn text(verdict: &Verdict, seconds: f64) -> String {
+fn text(verdict: &Findings, seconds: f64) -> String {
     let done = if verdict.problem_count == 0 {
         "verified"
     } else {
@@ -114,7 +114,7 @@ fn text(verdict: &Verdict, seconds: f64) -> String {
     lines.join("\n")
 }
 
-fn json(verdict: &Verdict, seconds: f64) -> Value {
+fn json(verdict: &Findings, seconds: f64) -> Value {
     let range = |times: &RangeInclusive<u64>| {
         let (&from, &to) = (times.start(), times.end());
         json!({"from": format_time(from), "to": format_time(to), "from-ms": from, "to-ms": to})

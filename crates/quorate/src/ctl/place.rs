@@ -17,7 +17,7 @@ use crate::client::Reply;
 use crate::kv::{Effect, Target, unexpected};
 
 #[derive(Subcommand, Debug)]
-pub(super) enum Place {
+pub(super) enum PlaceCommand {
     /// Show the stores of each group, and the group of each shard
     #[command(
         visible_alias = "query",
@@ -123,13 +123,13 @@ pub(super) struct PlaceOptions {
     follow: Follow,
 }
 
-pub(super) fn run(target: &Target, place: Place, format: Format) -> Result<(), Failure> {
+pub(super) fn run(target: &Target, place: PlaceCommand, format: Format) -> Result<(), Failure> {
     let ids = |ids: Vec<u64>| ids.into_iter().map(|id| id.to_string());
     let (words, options): (Vec<String>, PlaceOptions) = match place {
-        Place::Config { num } => return config(target, u64::try_from(num).ok(), format),
-        Place::Moves { recent: false } => return moves::print(target, format),
-        Place::Moves { recent: true } => return moves::print_recent(target, format),
-        Place::Join { groups, options } => {
+        PlaceCommand::Config { num } => return config(target, u64::try_from(num).ok(), format),
+        PlaceCommand::Moves { recent: false } => return moves::print(target, format),
+        PlaceCommand::Moves { recent: true } => return moves::print_recent(target, format),
+        PlaceCommand::Join { groups, options } => {
             let mut words = vec!["JOIN".to_owned()];
             for (group, stores) in groups {
                 let stores = Vec::from_iter(ids(StoreName::ids(&stores, target)?));
@@ -137,14 +137,14 @@ pub(super) fn run(target: &Target, place: Place, format: Format) -> Result<(), F
             }
             (words, options)
         }
-        Place::Leave { groups, options } => (words("LEAVE", ids(groups)), options),
-        Place::Move {
+        PlaceCommand::Leave { groups, options } => (words("LEAVE", ids(groups)), options),
+        PlaceCommand::Move {
             shard,
             group,
             options,
         } => (words("MOVE", ids(vec![shard, group])), options),
-        Place::Rebalance { options } => (words("REBALANCE", ids(Vec::new())), options),
-        Place::Group(group) => {
+        PlaceCommand::Rebalance { options } => (words("REBALANCE", ids(Vec::new())), options),
+        PlaceCommand::Group(group) => {
             let mut options = PlaceOptions::default();
             let (group, verb, stores) = match group {
                 Group::Add { group, stores } => {

@@ -4,7 +4,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use quorate_migrate::unfinished_import;
 use quorate_server::health::{
-    ClusterHealth, ControllerLists, Level, Lists, NodeReport, Reports, Saturation, Verdict,
+    ClusterHealth, ControllerLists, HealthVerdict, Level, Lists, NodeReport, Reports, Saturation,
 };
 use quorate_server::json;
 
@@ -49,7 +49,7 @@ pub(super) fn run(target: &Target, format: Format) -> Result<(), Failure> {
     Ok(())
 }
 
-fn lines(verdict: &Verdict, format: Format) -> Vec<String> {
+fn lines(verdict: &HealthVerdict, format: Format) -> Vec<String> {
     let mut lines = Vec::from_iter(
         verdict
             .problems()
@@ -178,7 +178,7 @@ mod tests {
             kind: "store",
             text: "down".to_owned(),
         };
-        let verdict = Verdict {
+        let verdict = HealthVerdict {
             level,
             headline: "",
             findings: vec![finding; 8],

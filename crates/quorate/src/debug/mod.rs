@@ -241,7 +241,7 @@ fn digest(args: &DigestArgs) -> Result<(), Failure> {
         .filter(|report| args.shard.is_none_or(|shard| report.shard.0 == shard))
     {
         let Some(state) = &report.state else { continue };
-        let digest = (quorate_models::MODELS.of(&state.descriptor.span))
+        let digest = (quorate_registry::MODELS.of(&state.descriptor.span))
             .digest(offline.engine(), &state.descriptor)
             .map_err(|error| failure(offline.engine_failed(error)))?;
         rows.push((report.shard.0, state.applied.index.0, format!("{digest:016x}")));

@@ -3,7 +3,7 @@
 use quorate_client::resp::Reply;
 use quorate_model_redis::DATABASES;
 
-use super::{KeyFlags, Place, Target, text_of};
+use super::{Connection, KeyFlags, Target, text_of};
 use crate::cli::{Failure, NO_ANSWER};
 use crate::credentials::with_advice;
 
@@ -12,7 +12,7 @@ const NOTE_TIMEOUT_MS: u64 = 500;
 
 impl KeyFlags {
     /// The connection settings, with `--select` converted to the cluster's database number.
-    pub(super) fn place(&self) -> Result<Place, Failure> {
+    pub(super) fn place(&self) -> Result<Connection, Failure> {
         let mut place = self.place.clone();
         if let Some(shown) = self.select {
             if self.names_database()? {
@@ -42,7 +42,7 @@ impl KeyFlags {
     }
 
     fn names_database(&self) -> Result<bool, Failure> {
-        let Place { target, database } = &self.place;
+        let Connection { target, database } = &self.place;
         Ok(target.credentials.with(&target.endpoints, *database)?.1.database != 0)
     }
 }

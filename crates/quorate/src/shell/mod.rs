@@ -10,7 +10,7 @@ use rustyline::error::ReadlineError;
 
 use crate::cli::{FAILED, Failure, NO_ANSWER, UNKNOWN};
 use crate::client::Reply;
-use crate::kv::Place;
+use crate::kv::Connection;
 use crate::{output, replies};
 use prompt::Prompt;
 use session::Session;
@@ -53,7 +53,7 @@ pub(crate) struct ShellArgs {
     #[arg(long)]
     keep_going: bool,
     #[command(flatten)]
-    place: Place,
+    place: Connection,
 }
 
 /// Runs commands until the input ends.

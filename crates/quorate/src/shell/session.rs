@@ -7,7 +7,7 @@ use quorate_client::{Endpoint, Login};
 use super::help;
 use crate::cli::{Failure, UNKNOWN};
 use crate::client::{Client, Reply};
-use crate::kv::{Place, text_of, with_any_node};
+use crate::kv::{Connection, text_of, with_any_node};
 
 /// A connection that was idle this long is tested with PING first. If the command itself found it broken, its outcome
 /// would be unknown.
@@ -37,7 +37,7 @@ enum Transaction {
 }
 
 impl Session {
-    pub(super) fn new(Place { target, database }: &Place) -> Result<Self, Failure> {
+    pub(super) fn new(Connection { target, database }: &Connection) -> Result<Self, Failure> {
         let (nodes, common) = target.credentials.with(&target.endpoints, *database)?;
         Ok(Self {
             nodes,

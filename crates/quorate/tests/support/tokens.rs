@@ -320,7 +320,7 @@ impl Work {
 
 /// The result of the check.
 #[derive(Debug, Default)]
-pub struct Verdict {
+pub struct TokenCheck {
     pub acknowledged: u64,
     pub unknown: u64,
     /// Unknown tokens that were applied.
@@ -330,8 +330,8 @@ pub struct Verdict {
 }
 
 /// Compares the answers that the clients got with the values, which `read` returns for each key.
-pub fn judge(clients: &[Vec<Sent>], mut read: impl FnMut(&str) -> String) -> Verdict {
-    let mut verdict = Verdict::default();
+pub fn judge(clients: &[Vec<Sent>], mut read: impl FnMut(&str) -> String) -> TokenCheck {
+    let mut verdict = TokenCheck::default();
     // The numbers of each client in each key, in the order in which they are in the value.
     let mut found: BTreeMap<String, BTreeMap<usize, Vec<u64>>> = BTreeMap::new();
     let keys: BTreeSet<&String> = clients.iter().flatten().map(|sent| &sent.key).collect();
@@ -416,7 +416,7 @@ fn parse(token: &str) -> Option<(usize, u64)> {
     Some((client.parse().ok()?, n.parse().ok()?))
 }
 
-impl Verdict {
+impl TokenCheck {
     /// Panics with the first violations, if there are any.
     pub fn check(&self) {
         let first: Vec<&str> = self.violations.iter().take(20).map(String::as_str).collect();

@@ -52,7 +52,7 @@ wire! {
         pub written_bytes: u64,
         /// The part of `leader_us + replica_us` that each of the databases from 1 on causes, if the shard has several.
         /// Idle databases are left out.
-        pub movable_us: BTreeMap<u8, u64>,
+        pub database_us: BTreeMap<u8, u64>,
     }
 }
 

@@ -537,7 +537,7 @@ fn usage_in_heartbeats_comes_back_as_it_was() {
     beat.shards[2].usage = Some(ShardUsage {
         work: Some(ShardWork {
             leader_us: 9_000,
-            movable_us: [(3, 4_000)].into(),
+            database_us: [(3, 4_000)].into(),
             ..ShardWork::default()
         }),
         has_load_border: true,

@@ -173,7 +173,7 @@ impl Stream {
 }
 
 /// Where a message waits.
-enum Place {
+enum WaitingIn {
     Control,
     Short,
     Stream(StreamKey),
@@ -245,9 +245,9 @@ impl Backlog {
             is_in_pieces: length >= self.limits.long_bytes_min(),
         };
         let queue = match place {
-            Place::Control => &mut self.control,
-            Place::Short => &mut self.short,
-            Place::Stream(key) => {
+            WaitingIn::Control => &mut self.control,
+            WaitingIn::Short => &mut self.short,
+            WaitingIn::Stream(key) => {
                 let stream = self.streams.entry(key).or_insert_with(|| {
                     self.round.push_back(key);
                     Stream::default()
@@ -261,7 +261,7 @@ impl Backlog {
         true
     }
 
-    fn place_of(&self, handling: &Handling, length: usize) -> Place {
+    fn place_of(&self, handling: &Handling, length: usize) -> WaitingIn {
         let (key, follows) = match handling.order {
             Order::Free => (StreamKey::Unordered(length.max(1).ilog(4)), false),
             Order::Before(key) => (StreamKey::Ordered(key), false),
@@ -270,21 +270,23 @@ impl Backlog {
         // A flood of short messages with one key is bulk data too.
         let is_flood = follows && self.short.totals.bytes >= self.limits.piece_bytes;
         match handling.class {
-            _ if length >= LONG_BYTES_MIN || follows && self.streams.contains_key(&key) => Place::Stream(key),
-            Class::Control => Place::Control,
-            Class::Short => Place::Short,
-            _ if length <= self.limits.short_bytes && !is_flood => Place::Short,
-            _ => Place::Stream(key),
+            _ if length >= LONG_BYTES_MIN || follows && self.streams.contains_key(&key) => {
+                WaitingIn::Stream(key)
+            }
+            Class::Control => WaitingIn::Control,
+            Class::Short => WaitingIn::Short,
+            _ if length <= self.limits.short_bytes && !is_flood => WaitingIn::Short,
+            _ => WaitingIn::Stream(key),
         }
     }
 
     /// Decides whether a new message is dropped (N6). The first of a stream never is, however long it is.
-    fn drops(&mut self, place: &Place, handling: &Handling) -> bool {
+    fn drops(&mut self, place: &WaitingIn, handling: &Handling) -> bool {
         let (limit, streams) = (self.limits.backlog_bytes, self.streams.len());
         let stream = match place {
-            Place::Control => return self.control.totals.droppable >= limit / 4,
-            Place::Short => None,
-            Place::Stream(key) => self.streams.get_mut(key),
+            WaitingIn::Control => return self.control.totals.droppable >= limit / 4,
+            WaitingIn::Short => None,
+            WaitingIn::Stream(key) => self.streams.get_mut(key),
         };
         let Some(Stream { queue, has_gap, .. }) = stream else {
             return false;

@@ -42,11 +42,11 @@ pub(crate) fn put(out: &mut Vec<u8>, id: u32, message: &mut Encoded, length: usi
 /// for one of hundreds. So some places are kept for ever shorter messages, and the last for those of a single piece.
 #[derive(Default)]
 pub(crate) struct UnderWay {
-    places: Vec<Place>,
+    places: Vec<PartialMessage>,
     last_id: u32,
 }
 
-struct Place {
+struct PartialMessage {
     id: u32,
     length: usize,
     is_open: bool,
@@ -71,7 +71,7 @@ impl UnderWay {
     pub(crate) fn begin(&mut self, length: usize, piece_bytes: usize) -> u32 {
         self.last_id = self.last_id.wrapping_add(1);
         if length > piece_bytes {
-            self.places.push(Place {
+            self.places.push(PartialMessage {
                 id: self.last_id,
                 length,
                 is_open: self.has_open_place(),

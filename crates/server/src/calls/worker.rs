@@ -150,8 +150,8 @@ impl Calls {
                 continue;
             }
             match active.authorize(request, context, &mut steps) {
-                Ok(Verdict::Waits) => self.waiting.push(active),
-                Ok(Verdict::NeedsHash(credentials)) => {
+                Ok(LoginCheck::Waits) => self.waiting.push(active),
+                Ok(LoginCheck::NeedsHash(credentials)) => {
                     // The same format as for RESP connections, so that a host has one login limit across all front
                     // ends.
                     let address = active.call.caller.address.to_string();
@@ -164,7 +164,7 @@ impl Calls {
                     });
                     self.hashing.insert(id, active);
                 }
-                Ok(Verdict::Allowed(login)) => steps.extend(self.begin(active, login.as_ref(), context)),
+                Ok(LoginCheck::Allowed(login)) => steps.extend(self.begin(active, login.as_ref(), context)),
                 Err(denied) => {
                     active.call.requests.pop_front();
                     self.answer(active, Err(denied.into()));
@@ -351,7 +351,7 @@ struct ActiveCall {
     audit: Option<Audit>,
 }
 
-enum Verdict {
+enum LoginCheck {
     Waits,
     NeedsHash(Credentials),
     /// The node itself has no login.
@@ -366,17 +366,17 @@ impl ActiveCall {
         request: &Request,
         context: &CallContext<'_>,
         steps: &mut Vec<Step>,
-    ) -> Result<Verdict, Denied> {
+    ) -> Result<LoginCheck, Denied> {
         match context.access.admission() {
             Ok(Admission::Now) => {}
-            Ok(Admission::Later) => return Ok(Verdict::Waits),
+            Ok(Admission::Later) => return Ok(LoginCheck::Waits),
             Err(_) if matches!(request, Request::Etcd(_, call) if call.accepts_stale_users()) => {}
             Err(denied) => return Err(denied),
         }
         let origin = &self.call.caller.origin;
         let login = match &self.call.caller.login {
             None => context.access.log_in_without_password(origin)?,
-            Some(Proof::ThisNode) => return Ok(Verdict::Allowed(None)),
+            Some(Proof::ThisNode) => return Ok(LoginCheck::Allowed(None)),
             Some(Proof::Earlier(login)) => (login.under(&context.access.users))
                 .filter(|login| login.user().accepts_certificate())
                 .ok_or(Denied::WrongPassword)?,
@@ -390,7 +390,7 @@ impl ActiveCall {
             Some(Proof::Password(credentials @ (name, _))) => {
                 match context.access.log_in(name, self.hash, origin, context.wall_ms) {
                     Attempt::Accepted(login) => login,
-                    Attempt::NeedsHash => return Ok(Verdict::NeedsHash(credentials.clone())),
+                    Attempt::NeedsHash => return Ok(LoginCheck::NeedsHash(credentials.clone())),
                     Attempt::Rejected(denied) => {
                         steps.push(self.refused("auth", b"AUTH", name));
                         return Err(denied);
@@ -405,7 +405,7 @@ impl ActiveCall {
             steps.push(self.refused(forbidden.reason(), &forbidden.object, login.user().name()));
             return Err(Denied::Forbidden(forbidden));
         }
-        Ok(Verdict::Allowed(Some(login)))
+        Ok(LoginCheck::Allowed(Some(login)))
     }
 
     fn refused(&self, reason: &'static str, object: &[u8], user: &[u8]) -> Step {

@@ -7,9 +7,9 @@ use quorate_acl::Table;
 use quorate_api::etcd::{Call, Destination};
 use quorate_api::{Outcome, Request};
 use quorate_etcd::{Facts, Login, Node, Options, Permit};
-use quorate_grpc::{Ending, Pending};
 use quorate_model_etcd::Name;
 use quorate_proto::KeySpace;
+use quorate_tikv::{Ending, Pending};
 
 use super::{Server, UNDER_WAY_MAX};
 use crate::calls::{Caller, Proof};

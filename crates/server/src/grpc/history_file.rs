@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
-use quorate_grpc::Map;
 use quorate_storage::disk::whole_file;
+use quorate_tikv::Map;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;

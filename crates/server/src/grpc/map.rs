@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_grpc::{Map, Reach};
 use quorate_proto::KeySpace;
 use quorate_storage::StoreId;
 use quorate_store::Store;
+use quorate_tikv::{Map, Reach};
 use tokio::sync::watch;
 
 use super::history_file;

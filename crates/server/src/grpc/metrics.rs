@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::{Mutex, MutexGuard};
-use quorate_grpc::{Ending, Memory, Unknown};
 use quorate_resp::histogram::Histogram;
+use quorate_tikv::{Ending, Memory, Unknown};
 
 /// Clients choose the names of unknown calls and fields. So only this many are logged, each cut to this length.
 const UNKNOWN_NAMES_MAX: usize = 256;

@@ -6,7 +6,7 @@ use super::cluster::ClusterHealth;
 use super::disks;
 use super::replicas::{has_leader, has_majority, lack};
 use super::rows::{self, Fields as _, Row, ids, row};
-use super::verdict::{Level, Verdict};
+use super::verdict::{HealthVerdict, Level};
 
 impl ClusterHealth {
     /// The figures with which `ctl status` begins. `size` formats a number of bytes.
@@ -51,7 +51,7 @@ impl ClusterHealth {
     }
 
     /// The output of `ctl status --json`, and the body of `/v1/health`.
-    pub fn document(&self, verdict: &Verdict) -> Value {
+    pub fn document(&self, verdict: &HealthVerdict) -> Value {
         json!({
             "level": verdict.level,
             "headline": verdict.headline,

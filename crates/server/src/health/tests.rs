@@ -51,7 +51,7 @@ impl Facts {
         ClusterHealth::new(lists, |_| self.reports.clone())
     }
 
-    fn verdict(&self) -> Verdict {
+    fn verdict(&self) -> HealthVerdict {
         self.health().verdict()
     }
 

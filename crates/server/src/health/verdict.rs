@@ -46,7 +46,7 @@ pub struct Finding {
 
 /// The verdict on a cluster.
 #[derive(Clone, Debug)]
-pub struct Verdict {
+pub struct HealthVerdict {
     /// The level of the worst finding.
     pub level: Level,
     /// The verdict in a few words.
@@ -55,7 +55,7 @@ pub struct Verdict {
     pub findings: Vec<Finding>,
 }
 
-impl Verdict {
+impl HealthVerdict {
     /// The texts of the findings that are worse than warnings.
     pub fn problems(&self) -> Vec<&str> {
         self.texts(|level| level > Level::Warning)
@@ -89,8 +89,8 @@ impl Verdict {
 
 impl ClusterHealth {
     /// Applies all rules.
-    pub fn verdict(&self) -> Verdict {
-        let mut verdict = Verdict {
+    pub fn verdict(&self) -> HealthVerdict {
+        let mut verdict = HealthVerdict {
             level: Level::Well,
             headline: "",
             findings: Vec::new(),
@@ -126,7 +126,7 @@ impl ClusterHealth {
         verdict
     }
 
-    fn add_problems(&self, verdict: &mut Verdict) {
+    fn add_problems(&self, verdict: &mut HealthVerdict) {
         use Level::{Outage, Problem};
         let about = |noun: &str, ids: &BTreeSet<u64>, (one, several): (&str, &str), rest: &str| {
             (!ids.is_empty()).then(|| format!("{} {rest}", subject(noun, ids, one, several)))
@@ -205,7 +205,7 @@ impl ClusterHealth {
         );
     }
 
-    fn add_warnings(&self, verdict: &mut Verdict) {
+    fn add_warnings(&self, verdict: &mut HealthVerdict) {
         use Level::Warning;
         let saturated = self
             .reports

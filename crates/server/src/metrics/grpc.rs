@@ -106,7 +106,7 @@ impl Exposition {
         }
     }
 
-    pub(super) fn coprocessor(&mut self, pool: &quorate_grpc::Pool) {
+    pub(super) fn coprocessor(&mut self, pool: &quorate_tikv::Pool) {
         self.value(
             "quorate_coprocessor_rows_total",
             "Rows and index entries read for SQL statements.",

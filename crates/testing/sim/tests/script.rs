@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use quorate_sim::script::{MILLISECOND, MessageKind, Next, Passing, Verdict};
+use quorate_sim::script::{Fate, MILLISECOND, MessageKind, Next, Passing};
 use quorate_sim::{Call, Ended, Retry, SECOND, Setup, World};
 
 fn started(nodes: u64) -> (World, usize) {
@@ -124,9 +124,9 @@ fn filters_see_count_and_lose_messages_of_a_kind() {
     let filter = world.filter(move |passing: &Passing<'_>| {
         if passing.kind() == MessageKind::Append && passing.from == leader {
             *count.borrow_mut() += 1;
-            return Verdict::Drop;
+            return Fate::Drop;
         }
-        Verdict::Pass
+        Fate::Pass
     });
     let client = world.client("a");
     let call = Call::put("k", "1")

@@ -11,7 +11,7 @@ use quorate_proto::{
     Answer, ForwardBody, KeySpace, Manage, Op, PeerMessage, Run, ShardHeartbeat, ShardUsage,
 };
 use quorate_random::mix;
-use quorate_sim::script::{MILLISECOND, Verdict};
+use quorate_sim::script::{Fate, MILLISECOND};
 use quorate_sim::{SECOND, Setup, Violation, World};
 use quorate_storage::StoreId;
 use quorate_store::{ClientOutcome, RequestId, Target};
@@ -251,8 +251,8 @@ fn work_and_distances_are_reported(seed: u64) -> Played {
     let leader = world.await_leader(1)?;
     let (near, far) = ((leader + 1) % 3, (leader + 2) % 3);
     world.filter(move |passing| match [passing.from, passing.to].contains(&far) {
-        true => Verdict::Delay(FAR_US),
-        false => Verdict::Pass,
+        true => Fate::Delay(FAR_US),
+        false => Fate::Pass,
     });
     // 100 writes of 4 KB a second, of which database 2 has half, and databases 0 and 5 a quarter each.
     let line = format!("SET k {}", "v".repeat(4_000));
@@ -266,7 +266,7 @@ fn work_and_distances_are_reported(seed: u64) -> Played {
     assert!((350_000..450_000).contains(&work.written_bytes), "{work:?}");
     assert!(work.leader_us > 1_000 && work.replica_us > 2 * 1_000, "{work:?}");
     let percents = Vec::from_iter(
-        work.movable_us
+        work.database_us
             .iter()
             .map(|(of, us)| (*of, 100 * us / work.total_us())),
     );
@@ -321,9 +321,9 @@ fn send_snapshot(seed: u64, bytes_per_us: u64) -> Result<(u64, u64), Violation> 
                 chunks + 1,
                 waited_us + wait_us,
             ));
-            Verdict::Delay(delay_us)
+            Fate::Delay(delay_us)
         }
-        _ => Verdict::Pass,
+        _ => Fate::Pass,
     });
     world.rejoin(2);
     world.await_equal(1, 10 * SECOND)?;

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use quorate_proto::PeerMessage;
-use quorate_sim::script::{MILLISECOND, MessageKind, Passing, Verdict};
+use quorate_sim::script::{Fate, MILLISECOND, MessageKind, Passing};
 use quorate_sim::{Call, SECOND, Setup, World};
 
 const KEYS: usize = 120;
@@ -72,11 +72,7 @@ fn story_that_begins_with(first_bytes: usize, mut lose: impl FnMut(&Passing<'_>)
             let began = seen.span_us.map_or(passing.now_us, |(began, _)| began);
             seen.span_us = Some((began, passing.now_us));
         }
-        if lose(passing) {
-            Verdict::Drop
-        } else {
-            Verdict::Pass
-        }
+        if lose(passing) { Fate::Drop } else { Fate::Pass }
     });
     world.rejoin(away);
     Story {
@@ -242,7 +238,7 @@ fn snapshots_of_many_shards_take_turns() {
         {
             seen.borrow_mut().insert(chunk.id);
         }
-        Verdict::Pass
+        Fate::Pass
     });
     world.rejoin(away);
     // A snapshot takes memory from its beginning, although the rate limit may hold its first chunk back.

@@ -56,7 +56,7 @@ fn two_workers() -> [Store; 2] {
         identity,
         1,
         StoreOptions::default(),
-        (quorate_models::MODELS, quorate_models::SERVICES),
+        (quorate_registry::MODELS, quorate_registry::SERVICES),
         parts.collect(),
         TIMES,
     );

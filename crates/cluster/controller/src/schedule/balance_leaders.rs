@@ -15,41 +15,54 @@ use super::usage::work_of;
 use super::view::{ClusterView, Condition, ShardView};
 
 /// Members that could lead the shard instead of its leader.
-pub(super) fn targets(view: &ClusterView, of: &ShardView) -> impl Iterator<Item = StoreId> {
+pub(super) fn targets(view: &ClusterView, shard: &ShardView) -> impl Iterator<Item = StoreId> {
     let can = move |store: &StoreId| {
-        view.condition(*store) == Condition::Up && *store != of.leader && !of.avoid.contains(store)
+        view.condition(*store) == Condition::Up && *store != shard.leader && !shard.avoid.contains(store)
     };
-    let members = of.members.iter().filter(|member| !member.is_pending);
+    let members = shard.members.iter().filter(|member| !member.is_pending);
     members.map(|member| member.store).filter(can)
 }
 
 /// Whether a transfer to `to` neither undoes a recent one, nor gives a reason for another by load, distance or clients.
-fn is_harmless(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardView, to: StoreId) -> bool {
-    let (leader_us, follower_us) = work_of(view, of);
+fn is_harmless(view: &ClusterView, load: &Load, shard: ShardId, shard_view: &ShardView, to: StoreId) -> bool {
+    let (leader_us, follower_us) = work_of(view, shard_view);
     let keeps_work_even = load.group_of(view, shard).is_none_or(|group| {
         let usage = &load.usage;
-        usage.tolerates_work(view, &group.usage, (of.leader, to), leader_us - follower_us)
+        usage.tolerates_work(
+            view,
+            &group.usage,
+            (shard_view.leader, to),
+            leader_us - follower_us,
+        )
     });
-    let may_move = !of.figures.keeps_leader && !of.figures.has_followed_clients && !of.is_led_at_clients();
-    may_move && keeps_work_even && is_near(view, &Vec::from_iter(of.stores()), to)
+    let may_move = !shard_view.figures.keeps_leader
+        && !shard_view.figures.has_followed_clients
+        && !shard_view.is_led_at_clients();
+    may_move && keeps_work_even && is_near(view, &Vec::from_iter(shard_view.stores()), to)
 }
 
 /// Transfers the leadership if the leader's store is draining, or leads at least `DEAD_BAND` more shards than another
 /// member's store.
-pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardView) -> Option<Operator> {
-    let is_leaving = view.condition(of.leader) == Condition::Draining;
-    let has_fewer = |store: StoreId| load.leaders(store) + DEAD_BAND <= load.leaders(of.leader);
-    let is_wanted = |to: &StoreId| is_leaving || has_fewer(*to) && is_harmless(view, load, shard, of, *to);
-    let to = targets(view, of)
+pub(super) fn check(
+    view: &ClusterView,
+    load: &Load,
+    shard: ShardId,
+    shard_view: &ShardView,
+) -> Option<Operator> {
+    let is_leaving = view.condition(shard_view.leader) == Condition::Draining;
+    let has_fewer = |store: StoreId| load.leaders(store) + DEAD_BAND <= load.leaders(shard_view.leader);
+    let is_wanted =
+        |to: &StoreId| is_leaving || has_fewer(*to) && is_harmless(view, load, shard, shard_view, *to);
+    let to = targets(view, shard_view)
         .filter(is_wanted)
         .min_by_key(|store| (load.leaders(*store), *store))?;
     // A new leader of the controller has to learn the whole cluster again, so that shard is not moved for balance.
     // Neither is the one shard of a merged cluster: that would even out nothing, and may take it away from its clients.
-    let is_merged = !view.borders.removed.is_empty() && of.span.slot_count() == SLOTS;
-    let is_uneven = shard != CONTROLLER && !is_merged && improves_load(load, of, to);
+    let is_merged = !view.borders.removed.is_empty() && shard_view.span.slot_count() == SLOTS;
+    let is_uneven = shard != CONTROLLER && !is_merged && improves_load(load, shard_view, to);
     (is_leaving || is_uneven).then_some(Operator {
         shard,
-        epoch: of.epoch,
+        epoch: shard_view.epoch,
         task: Task::Leader { to },
         reason: if is_leaving {
             Reason::Draining

@@ -15,24 +15,37 @@ use super::view::{ClusterView, ShardView};
 pub(super) const DEAD_BAND: usize = 2;
 
 /// Whether one of the shard's stores holds clearly more bytes than the others of its group.
-pub(super) fn is_on_large_store(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardView) -> bool {
-    let group = load.group_of(view, shard).filter(|_| of.figures.bytes > 0);
+pub(super) fn is_on_large_store(
+    view: &ClusterView,
+    load: &Load,
+    shard: ShardId,
+    shard_view: &ShardView,
+) -> bool {
+    let group = load
+        .group_of(view, shard)
+        .filter(|_| shard_view.figures.bytes > 0);
     group.is_some_and(|group| {
-        of.stores()
+        shard_view
+            .stores()
             .any(|store| group.usage.bytes.is_high(load.usage.bytes(store)))
     })
 }
 
 /// Moves a replica from a store with clearly too many bytes to the one with the fewest, if that makes them more equal.
-pub(super) fn by_bytes(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardView) -> Option<Operator> {
+pub(super) fn by_bytes(
+    view: &ClusterView,
+    load: &Load,
+    shard: ShardId,
+    shard_view: &ShardView,
+) -> Option<Operator> {
     let levels = load.group_of(view, shard)?.usage.bytes;
     let bytes = |store: StoreId| load.usage.bytes(store);
-    let movable = Movable::of(view, load, shard, of)?;
+    let movable = Movable::of(view, load, shard, shard_view)?;
     let mut sources = movable.sources.clone();
     sources.retain(|store| levels.is_high(bytes(*store)));
     sources.sort_by_key(|store| Reverse((bytes(*store), *store)));
     sources.into_iter().find_map(|from| {
-        let helps = |to| levels.improves(bytes(from), bytes(to) + of.figures.bytes);
+        let helps = |to| levels.improves(bytes(from), bytes(to) + shard_view.figures.bytes);
         let targets = movable.targets(from, |to| helps(to) && movable.keeps_work_even(from, to));
         let to = targets.min_by_key(|store| (bytes(*store), *store))?;
         Some(movable.operator(from, to, Reason::Bytes))
@@ -41,12 +54,17 @@ pub(super) fn by_bytes(view: &ClusterView, load: &Load, shard: ShardId, of: &Sha
 
 /// Moves a replica from the shard's store with the most replicas to the store of its group with the fewest, if that
 /// makes the two more equal.
-pub(super) fn by_number(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardView) -> Option<Operator> {
-    let most = of.stores().map(|store| load.replicas(store)).max()?;
+pub(super) fn by_number(
+    view: &ClusterView,
+    load: &Load,
+    shard: ShardId,
+    shard_view: &ShardView,
+) -> Option<Operator> {
+    let most = shard_view.stores().map(|store| load.replicas(store)).max()?;
     if most < load.group_of(view, shard)?.fewest.saturating_add(DEAD_BAND) {
         return None;
     }
-    let movable = Movable::of(view, load, shard, of)?;
+    let movable = Movable::of(view, load, shard, shard_view)?;
     let mut sources = movable.sources.clone();
     sources.sort_by_key(|store| Reverse((load.replicas(*store), *store)));
     sources.into_iter().find_map(|from| {

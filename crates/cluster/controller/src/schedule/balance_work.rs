@@ -19,48 +19,59 @@ use super::{Operator, balance_leaders, far_leaders};
 const COPIED_BYTES_PER_US: u64 = 32;
 
 /// Transfers the leadership from an overloaded store to the member with the least work, if that is an improvement.
-pub(super) fn leader(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardView) -> Option<Operator> {
+pub(super) fn leader(
+    view: &ClusterView,
+    load: &Load,
+    shard: ShardId,
+    shard_view: &ShardView,
+) -> Option<Operator> {
     // A new leader of the controller has to learn the whole cluster again.
     let group = &load.group_of(view, shard).filter(|_| shard != CONTROLLER)?.usage;
-    let (leader_us, follower_us) = work_of(view, of);
-    let may_move = of.figures.is_measured
-        && !of.figures.keeps_leader
-        && !of.is_led_at_clients()
+    let (leader_us, follower_us) = work_of(view, shard_view);
+    let may_move = shard_view.figures.is_measured
+        && !shard_view.figures.keeps_leader
+        && !shard_view.is_led_at_clients()
         && leader_us > follower_us;
-    if !may_move || !load.usage.is_overloaded(view, group, of.leader) {
+    if !may_move || !load.usage.is_overloaded(view, group, shard_view.leader) {
         return None;
     }
     let work = |store, more_us| load.usage.work(view, group, store, more_us);
-    let members: Vec<StoreId> = of.stores().collect();
-    let targets = balance_leaders::targets(view, of).filter(|to| {
+    let members: Vec<StoreId> = shard_view.stores().collect();
+    let targets = balance_leaders::targets(view, shard_view).filter(|to| {
         group
             .work
-            .improves(work(of.leader, 0), work(*to, leader_us - follower_us))
+            .improves(work(shard_view.leader, 0), work(*to, leader_us - follower_us))
             && far_leaders::is_near(view, &members, *to)
     });
     let to = targets.min_by_key(|store| (work(*store, 0), *store))?;
-    Some(Operator::new(shard, of, Task::Leader { to }, Reason::Hot))
+    Some(Operator::new(shard, shard_view, Task::Leader { to }, Reason::Hot))
 }
 
 /// Moves a replica to the store with the least work, if that relieves the store which it leaves, or if the new member
 /// can then take the leadership from an overloaded store.
-pub(super) fn replica(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardView) -> Option<Operator> {
+pub(super) fn replica(
+    view: &ClusterView,
+    load: &Load,
+    shard: ShardId,
+    shard_view: &ShardView,
+) -> Option<Operator> {
     let group = &load.group_of(view, shard).filter(|_| shard != CONTROLLER)?.usage;
-    let wait_us = view.policy.load_window_us / 2 + of.figures.bytes / COPIED_BYTES_PER_US;
+    let wait_us = view.policy.load_window_us / 2 + shard_view.figures.bytes / COPIED_BYTES_PER_US;
     let needs_relief = |store: StoreId| {
         let has_lasted = view
             .stores
             .get(&store)
-            .is_some_and(|of| of.figures.overloaded_us >= wait_us);
+            .is_some_and(|shard_view| shard_view.figures.overloaded_us >= wait_us);
         has_lasted && load.usage.is_overloaded(view, group, store)
     };
-    let may_move = of.figures.is_measured && !of.figures.keeps_replicas;
-    if !may_move || !of.stores().any(needs_relief) || leader(view, load, shard, of).is_some() {
+    let may_move = shard_view.figures.is_measured && !shard_view.figures.keeps_replicas;
+    if !may_move || !shard_view.stores().any(needs_relief) || leader(view, load, shard, shard_view).is_some()
+    {
         return None;
     }
-    let (leader_us, follower_us) = work_of(view, of);
+    let (leader_us, follower_us) = work_of(view, shard_view);
     let work = |store, more_us| load.usage.work(view, group, store, more_us);
-    let movable = Movable::of(view, load, shard, of)?;
+    let movable = Movable::of(view, load, shard, shard_view)?;
     let mut sources = movable.sources.clone();
     sources.sort_by_key(|store| Reverse((work(*store, 0), *store)));
     let least_busy = |from, is_wanted: &dyn Fn(StoreId) -> bool| {
@@ -69,8 +80,14 @@ pub(super) fn replica(view: &ClusterView, load: &Load, shard: ShardId, of: &Shar
     };
     let for_leader = |from: StoreId| {
         let can_lead = |to: StoreId| {
-            let then: Vec<StoreId> = of.stores().filter(|store| *store != from).chain([to]).collect();
-            group.work.improves(work(of.leader, 0), work(to, leader_us))
+            let then: Vec<StoreId> = shard_view
+                .stores()
+                .filter(|store| *store != from)
+                .chain([to])
+                .collect();
+            group
+                .work
+                .improves(work(shard_view.leader, 0), work(to, leader_us))
                 && far_leaders::is_near(view, &then, to)
         };
         Some(movable.operator(from, least_busy(from, &can_lead)?, Reason::HotLeader))
@@ -79,11 +96,11 @@ pub(super) fn replica(view: &ClusterView, load: &Load, shard: ShardId, of: &Shar
         let helps = |to: StoreId| group.work.improves(work(from, 0), work(to, follower_us));
         Some(movable.operator(from, least_busy(from, &helps)?, Reason::Hot))
     };
-    let relieves_leader = needs_relief(of.leader)
-        && !of.figures.keeps_leader
-        && !of.is_led_at_clients()
+    let relieves_leader = needs_relief(shard_view.leader)
+        && !shard_view.figures.keeps_leader
+        && !shard_view.is_led_at_clients()
         && leader_us > follower_us;
-    let relieves = |store: &StoreId| *store != of.leader && follower_us > 0 && needs_relief(*store);
+    let relieves = |store: &StoreId| *store != shard_view.leader && follower_us > 0 && needs_relief(*store);
     let operator = sources
         .iter()
         .copied()

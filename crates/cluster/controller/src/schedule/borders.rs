@@ -11,7 +11,7 @@ use quorate_proto::{Reason, Task};
 use quorate_request::SLOTS;
 use quorate_storage::ShardId;
 
-use super::capacity::{Capacity, Verdict};
+use super::capacity::{Capacity, LoadAdvice};
 use super::damper::Damper;
 use super::load::Load;
 use super::traffic::{Sample, TrafficLog};
@@ -42,7 +42,7 @@ pub struct BorderPlan {
 /// What the controller's leader remembers in order to make the [`BorderPlan`].
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct BorderPlanner {
-    verdict: Verdict,
+    verdict: LoadAdvice,
     verdict_since_us: u64,
     /// Delays the next removal after borders had to come back.
     restorations: Damper,
@@ -77,13 +77,13 @@ impl BorderPlanner {
         }
         let lasted_us = now_us - self.verdict_since_us;
         let window_us = view.policy.load_window_us;
-        let needs_borders = !fits || verdict == Verdict::Spread && lasted_us >= window_us / 2;
+        let needs_borders = !fits || verdict == LoadAdvice::Spread && lasted_us >= window_us / 2;
         let may_merge = match verdict {
             // A burst stays in the samples for a whole window.
-            Verdict::Concentrate => lasted_us >= window_us * 3 / 2 || !wanted.is_empty(),
+            LoadAdvice::Concentrate => lasted_us >= window_us * 3 / 2 || !wanted.is_empty(),
             // Merges that have begun go on, also if the load pauses. The borders that remain would cost nearly as much as all.
-            Verdict::Keep => fits && view.policy.split_by_load && !wanted.is_empty(),
-            Verdict::Spread => false,
+            LoadAdvice::Keep => fits && view.policy.split_by_load && !wanted.is_empty(),
+            LoadAdvice::Spread => false,
         };
         view.borders.forbids_splits = !needs_borders || !wanted.is_empty();
         if !view.is_automatic || view.split_bytes == 0 {
@@ -101,7 +101,7 @@ impl BorderPlanner {
             && can_merge_all(view)
         {
             view.borders.next_merge = next_merge(view, &wanted);
-            if verdict == Verdict::Concentrate {
+            if verdict == LoadAdvice::Concentrate {
                 wanted.extend(crossed);
             }
         }
@@ -123,7 +123,7 @@ fn judge(
     traffic: &TrafficLog,
     capacity: &Capacity,
     borders: &BTreeSet<u16>,
-) -> (Verdict, Vec<u16>) {
+) -> (LoadAdvice, Vec<u16>) {
     let crosses_any = |sample: &Sample| {
         let nearest = borders.range(..=sample.command.last_slot).next_back();
         nearest.is_some_and(|border| sample.crosses(*border))
@@ -137,7 +137,7 @@ fn judge(
         && crossing().any(is_recent);
     match capacity.verdict(1.0, 1.0, 1.0 + CROSSING_COST * share) {
         // Only a saturated worker does not wait until the load has lasted for a window.
-        Verdict::Concentrate if !is_frequent || !view.is_busy => (Verdict::Keep, Vec::new()),
+        LoadAdvice::Concentrate if !is_frequent || !view.is_busy => (LoadAdvice::Keep, Vec::new()),
         verdict => {
             let automatic = view.slot_shards().filter(|(_, of)| of.figures.is_start_automatic);
             let is_crossed =
@@ -185,10 +185,19 @@ fn next_merge(view: &ClusterView, removed: &BTreeSet<u16>) -> Option<u16> {
 }
 
 /// Splits a shard at the middle one of the borders that were removed from it, if they are to be restored.
-pub(super) fn restore(view: &ClusterView, _: &Load, shard: ShardId, of: &ShardView) -> Option<Operator> {
-    let reason = view.borders.restore_for.filter(|_| of.span.has_hash_slots())?;
-    let slots = of.span.slots();
+pub(super) fn restore(
+    view: &ClusterView,
+    _: &Load,
+    shard: ShardId,
+    shard_view: &ShardView,
+) -> Option<Operator> {
+    let reason = view
+        .borders
+        .restore_for
+        .filter(|_| shard_view.span.has_hash_slots())?;
+    let slots = shard_view.span.slots();
     let inside = Vec::from_iter(view.borders.removed.range(slots.start + 1..slots.end));
     let slot = Some(**inside.get(inside.len() / 2)?);
-    splits::is_ready(view, shard, of).then(|| Operator::new(shard, of, Task::Split { slot }, reason))
+    splits::is_ready(view, shard, shard_view)
+        .then(|| Operator::new(shard, shard_view, Task::Split { slot }, reason))
 }

@@ -21,7 +21,7 @@ const SATURATED: f64 = 0.85;
 const GAIN_MIN: f64 = 1.25;
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(super) enum Verdict {
+pub(super) enum LoadAdvice {
     Concentrate,
     #[default]
     Keep,
@@ -94,18 +94,18 @@ impl Capacity {
     }
 
     /// Whether so many workers should lead this share of the load, if spreading it multiplies its work by `overhead`.
-    pub(super) fn verdict(&self, workers: f64, share: f64, overhead: f64) -> Verdict {
+    pub(super) fn verdict(&self, workers: f64, share: f64, overhead: f64) -> LoadAdvice {
         // The work of the busiest core, which limits the throughput.
         let even_us = self.total_us / self.cores;
         let concentrated_us = even_us.max(share * self.leaders_us / workers);
         let spread_us = even_us.max(self.gateway_us) * overhead;
         let (used, busiest) = self.used_cores;
         if concentrated_us < spread_us || share * used < RELAXED * workers {
-            Verdict::Concentrate
+            LoadAdvice::Concentrate
         } else if concentrated_us > GAIN_MIN * spread_us && busiest > SATURATED * workers {
-            Verdict::Spread
+            LoadAdvice::Spread
         } else {
-            Verdict::Keep
+            LoadAdvice::Keep
         }
     }
 }

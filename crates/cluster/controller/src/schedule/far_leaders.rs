@@ -52,14 +52,24 @@ pub(super) fn is_near(view: &ClusterView, members: &[StoreId], store: StoreId) -
 }
 
 /// Transfers the leadership to a member that is much nearer to a majority.
-pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardView) -> Option<Operator> {
-    let measured_us = |other| view.round_trips_us.get(&(of.leader, other)).copied().unwrap_or(0);
+pub(super) fn check(
+    view: &ClusterView,
+    load: &Load,
+    shard: ShardId,
+    shard_view: &ShardView,
+) -> Option<Operator> {
+    let measured_us = |other| {
+        view.round_trips_us
+            .get(&(shard_view.leader, other))
+            .copied()
+            .unwrap_or(0)
+    };
     // A busy leader's own queues can look like distance, and would follow the leadership wherever it goes.
-    if of.figures.keeps_leader || of.stores().all(|store| measured_us(store) <= FAR_US) {
+    if shard_view.figures.keeps_leader || shard_view.stores().all(|store| measured_us(store) <= FAR_US) {
         return None;
     }
-    let members: Vec<StoreId> = of.stores().collect();
-    let leader_us = distance_us(&members, of.leader, measured_us);
+    let members: Vec<StoreId> = shard_view.stores().collect();
+    let leader_us = distance_us(&members, shard_view.leader, measured_us);
     // A member whose distance is unknown gets a try, which measures it. But a new leader of the controller forgets the
     // measurements, so its tries might never end.
     let unknown_us = if shard == CONTROLLER { u64::MAX } else { 0 };
@@ -67,7 +77,7 @@ pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardV
         let own_us = expected_us(view, &members, *store, unknown_us);
         own_us.saturating_mul(2).saturating_add(FAR_US) < leader_us
     };
-    let targets = balance_leaders::targets(view, of).filter(is_nearer);
+    let targets = balance_leaders::targets(view, shard_view).filter(is_nearer);
     let to = targets.min_by_key(|store| (!is_near(view, &members, *store), load.leaders(*store), *store))?;
-    Some(Operator::new(shard, of, Task::Leader { to }, Reason::Far))
+    Some(Operator::new(shard, shard_view, Task::Leader { to }, Reason::Far))
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use quorate_proto::{Reason, Task};
 use quorate_storage::{ShardId, StoreId};
 
-use super::capacity::{Capacity, Verdict};
+use super::capacity::{Capacity, LoadAdvice};
 use super::load::Load;
 use super::traffic::{Sample, TrafficLog};
 use super::usage::IDLE_US;
@@ -99,19 +99,25 @@ pub(super) fn describe(view: &mut ClusterView, traffic: &TrafficLog, capacity: &
             let workers = view.stores.get(store).map_or(1, |of| of.figures.workers.max(1));
             // The store leads only the load of its own clients.
             match capacity.verdict(f64::from(workers), all.share(*store), FORWARDING_OVERHEAD) {
-                Verdict::Concentrate => true,
-                Verdict::Keep => *store == of.leader,
-                Verdict::Spread => false,
+                LoadAdvice::Concentrate => true,
+                LoadAdvice::Keep => *store == of.leader,
+                LoadAdvice::Spread => false,
             }
         };
         of.figures.clients_at = favored.filter(can_bear_it);
     }
 }
 
-pub(super) fn check(view: &ClusterView, _: &Load, shard: ShardId, of: &ShardView) -> Option<Operator> {
-    let to = of.figures.clients_at?;
-    let may_move = view.is_busy && !of.figures.keeps_leader && !of.figures.has_followed_clients;
-    let can_lead = balance_leaders::targets(view, of).any(|store| store == to)
-        && far_leaders::is_near(view, &Vec::from_iter(of.stores()), to);
-    (may_move && can_lead).then(|| Operator::new(shard, of, Task::Leader { to }, Reason::Clients))
+pub(super) fn check(
+    view: &ClusterView,
+    _: &Load,
+    shard: ShardId,
+    shard_view: &ShardView,
+) -> Option<Operator> {
+    let to = shard_view.figures.clients_at?;
+    let may_move =
+        view.is_busy && !shard_view.figures.keeps_leader && !shard_view.figures.has_followed_clients;
+    let can_lead = balance_leaders::targets(view, shard_view).any(|store| store == to)
+        && far_leaders::is_near(view, &Vec::from_iter(shard_view.stores()), to);
+    (may_move && can_lead).then(|| Operator::new(shard, shard_view, Task::Leader { to }, Reason::Clients))
 }

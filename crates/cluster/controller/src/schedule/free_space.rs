@@ -15,28 +15,35 @@ use super::usage::disk;
 use super::view::{ClusterView, Condition, ShardView};
 
 /// Replaces a replica on a disk that is filling by one on a store with room.
-pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardView) -> Option<Operator> {
+pub(super) fn check(
+    view: &ClusterView,
+    load: &Load,
+    shard: ShardId,
+    shard_view: &ShardView,
+) -> Option<Operator> {
     let room = |store: StoreId| disk(view, store).map_or(i64::MAX, |disk| disk.room_bytes);
-    let filling = of.stores().filter(|store| load.usage.is_filling(view, *store));
-    let from = filling.min_by_key(|store| (!of.lags(*store), room(*store), *store))?;
-    let others: Vec<StoreId> = of.stores().filter(|store| *store != from).collect();
+    let filling = shard_view
+        .stores()
+        .filter(|store| load.usage.is_filling(view, *store));
+    let from = filling.min_by_key(|store| (!shard_view.lags(*store), room(*store), *store))?;
+    let others: Vec<StoreId> = shard_view.stores().filter(|store| *store != from).collect();
     // The others keep the shard available during the change.
     let are_current = others
         .iter()
-        .all(|store| view.is_alive(*store) && !of.lags(*store));
-    if !are_current || is_only_copy(view, shard, of) {
+        .all(|store| view.is_alive(*store) && !shard_view.lags(*store));
+    if !are_current || is_only_copy(view, shard, shard_view) {
         return None;
     }
     // Once the disk is full, a tight target or a worse spread over zones is better than losing the store.
     let is_full = room(from) < 0;
     let can_take = |store: &StoreId| {
         let is_good = || {
-            load.usage.has_ample_room(view, *store, of)
+            load.usage.has_ample_room(view, *store, shard_view)
                 && view.same_zone(*store, &others) <= view.same_zone(from, &others)
         };
         view.condition(*store) == Condition::Up
-            && of.stores().all(|member| member != *store)
-            && (is_full && load.usage.has_room(view, *store, of, 1) || is_good())
+            && shard_view.stores().all(|member| member != *store)
+            && (is_full && load.usage.has_room(view, *store, shard_view, 1) || is_good())
     };
     let targets = load
         .group_of(view, shard)?
@@ -46,9 +53,9 @@ pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardV
         .filter(can_take);
     let to = targets.min_by_key(|store| {
         (
-            of.avoid.contains(store),
+            shard_view.avoid.contains(store),
             view.same_zone(*store, &others),
-            !load.usage.welcomes(view, *store, of),
+            !load.usage.has_room_for(view, *store, shard_view),
             load.usage.bytes(*store),
             load.replicas(*store),
             *store,
@@ -58,7 +65,7 @@ pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardV
         add: vec![to],
         remove: vec![from],
     };
-    Some(Operator::new(shard, of, task, Reason::Space))
+    Some(Operator::new(shard, shard_view, task, Reason::Space))
 }
 
 /// The removal that a filling store needs, if none of its replicas has anywhere to go. `shards` are those that could be

@@ -22,22 +22,27 @@ const DEAD_BAND: u64 = 8;
 
 /// Whether `to`, with the shard added, would have clearly less load than the current leader's store has now. Also true
 /// if the shard's load is negligible.
-pub(super) fn improves_load(load: &Load, of: &ShardView, to: StoreId) -> bool {
-    let before = load.served(of.leader);
-    let after = load.served(to).saturating_add(of.load);
-    of.load < COLD || after <= before - before / DEAD_BAND
+pub(super) fn improves_load(load: &Load, shard: &ShardView, to: StoreId) -> bool {
+    let before = load.served(shard.leader);
+    let after = load.served(to).saturating_add(shard.load);
+    shard.load < COLD || after <= before - before / DEAD_BAND
 }
 
 /// Transfers the leadership of a hot shard to the least loaded member, if that is an improvement.
-pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardView) -> Option<Operator> {
-    if of.load < HOT || shard == CONTROLLER {
+pub(super) fn check(
+    view: &ClusterView,
+    load: &Load,
+    shard: ShardId,
+    shard_view: &ShardView,
+) -> Option<Operator> {
+    if shard_view.load < HOT || shard == CONTROLLER {
         return None;
     }
-    let targets = balance_leaders::targets(view, of);
+    let targets = balance_leaders::targets(view, shard_view);
     let to: StoreId = targets.min_by_key(|store| (load.served(*store), *store))?;
-    improves_load(load, of, to).then_some(Operator {
+    improves_load(load, shard_view, to).then_some(Operator {
         shard,
-        epoch: of.epoch,
+        epoch: shard_view.epoch,
         task: Task::Leader { to },
         reason: Reason::Hot,
     })

@@ -57,7 +57,7 @@ impl Group {
 
     /// The target number of replicas for a shard of this group that has `held` now; see [`replicas_for`].
     pub(super) fn wanted(&self, view: &ClusterView, shard: ShardId, held: usize) -> usize {
-        replicas_for(view.full(shard), self.staying, held)
+        replicas_for(view.replicas_wanted(shard), self.staying, held)
     }
 }
 
@@ -151,25 +151,25 @@ impl Load {
         self.served.get(&store).copied().unwrap_or(0)
     }
 
-    pub(super) fn add_replica(&mut self, view: &ClusterView, of: &ShardView, store: StoreId) {
-        self.usage.add_replica(view, of, store);
+    pub(super) fn add_replica(&mut self, view: &ClusterView, shard: &ShardView, store: StoreId) {
+        self.usage.add_replica(view, shard, store);
         *self.replicas.entry(store).or_default() += 1;
     }
 
-    pub(super) fn remove_replica(&mut self, view: &ClusterView, of: &ShardView, store: StoreId) {
-        self.usage.remove_replica(view, of, store);
+    pub(super) fn remove_replica(&mut self, view: &ClusterView, shard: &ShardView, store: StoreId) {
+        self.usage.remove_replica(view, shard, store);
         let count = self.replicas.entry(store).or_default();
         *count = count.saturating_sub(1);
     }
 
     /// Accounts for a planned transfer of the shard's leadership to `to`.
-    pub(super) fn leads(&mut self, view: &ClusterView, of: &ShardView, to: StoreId) {
-        self.usage.leads(view, of, to);
-        let count = self.leaders.entry(of.leader).or_default();
+    pub(super) fn leads(&mut self, view: &ClusterView, shard: &ShardView, to: StoreId) {
+        self.usage.leads(view, shard, to);
+        let count = self.leaders.entry(shard.leader).or_default();
         *count = count.saturating_sub(1);
         *self.leaders.entry(to).or_default() += 1;
-        let served = self.served.entry(of.leader).or_default();
-        *served = served.saturating_sub(of.load);
-        *self.served.entry(to).or_default() += of.load;
+        let served = self.served.entry(shard.leader).or_default();
+        *served = served.saturating_sub(shard.load);
+        *self.served.entry(to).or_default() += shard.load;
     }
 }

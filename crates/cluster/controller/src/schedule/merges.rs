@@ -80,15 +80,15 @@ pub(super) fn pairs<'a>(view: &'a ClusterView, load: &Load) -> Vec<Pair<'a>> {
 }
 
 /// Whether the scheduler may merge the shard on its own, as far as that does not depend on the neighbor.
-fn may_merge(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardView) -> bool {
+fn may_merge(view: &ClusterView, load: &Load, shard: ShardId, shard_view: &ShardView) -> bool {
     let wait_us = view.policy.merge_after_us;
     let is_enabled = view.is_automatic && view.split_bytes > 0 && wait_us > 0;
     is_enabled
-        && of.figures.is_counted
-        && of.figures.quiet_us >= wait_us / EMPTY_WAIT_DIVISOR
+        && shard_view.figures.is_counted
+        && shard_view.figures.quiet_us >= wait_us / EMPTY_WAIT_DIVISOR
         && load
             .group_of(view, shard)
-            .is_some_and(|group| group.usage.is_quiet(of))
+            .is_some_and(|group| group.usage.is_quiet(shard_view))
 }
 
 fn is_due(

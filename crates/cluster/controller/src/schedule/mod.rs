@@ -99,10 +99,10 @@ pub struct Findings {
 }
 
 impl Operator {
-    fn new(shard: ShardId, of: &ShardView, task: Task, reason: Reason) -> Self {
+    fn new(shard: ShardId, shard_view: &ShardView, task: Task, reason: Reason) -> Self {
         Self {
             shard,
-            epoch: of.epoch,
+            epoch: shard_view.epoch,
             task,
             reason,
         }

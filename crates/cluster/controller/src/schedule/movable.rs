@@ -14,7 +14,7 @@ pub(super) struct Movable<'a> {
     view: &'a ClusterView,
     load: &'a Load,
     shard: ShardId,
-    of: &'a ShardView,
+    shard_view: &'a ShardView,
     group: &'a Group,
     members: Vec<StoreId>,
     /// The stores whose replica may move.
@@ -23,8 +23,8 @@ pub(super) struct Movable<'a> {
 
 /// Whether the shard has a single replica, and waits for more stores. It stays where it is: if such shards were spread
 /// over several stores, the failure of any of them would lose data.
-pub(super) fn is_only_copy(view: &ClusterView, shard: ShardId, of: &ShardView) -> bool {
-    of.members.len() == 1 && view.full(shard) > 1
+pub(super) fn is_only_copy(view: &ClusterView, shard: ShardId, shard_view: &ShardView) -> bool {
+    shard_view.members.len() == 1 && view.replicas_wanted(shard) > 1
 }
 
 impl<'a> Movable<'a> {
@@ -32,33 +32,36 @@ impl<'a> Movable<'a> {
         view: &'a ClusterView,
         load: &'a Load,
         shard: ShardId,
-        of: &'a ShardView,
+        shard_view: &'a ShardView,
     ) -> Option<Self> {
         let group = load.group_of(view, shard)?;
-        let members: Vec<StoreId> = of.stores().collect();
+        let members: Vec<StoreId> = shard_view.stores().collect();
         let is_sound = members
             .iter()
             .all(|store| view.condition(*store) == Condition::Up && group.has(*store));
         let is_complete = members.len() == group.wanted(view, shard, members.len());
-        if !is_sound || !is_complete || shard == CONTROLLER || is_only_copy(view, shard, of) {
+        if !is_sound || !is_complete || shard == CONTROLLER || is_only_copy(view, shard, shard_view) {
             return None;
         }
         // If a replica lags, move that one. Moving another would leave too few up-to-date replicas.
-        let lagging: Vec<StoreId> = of.stores().filter(|store| of.lags(*store)).collect();
+        let lagging: Vec<StoreId> = shard_view
+            .stores()
+            .filter(|store| shard_view.lags(*store))
+            .collect();
         let mut sources = match lagging.len() {
             0 => members.clone(),
             1 => lagging,
             _ => return None,
         };
         // A leader that is removed chooses its successor without regard to load.
-        if members.len() > 1 && work_of(view, of).0 > 0 {
-            sources.retain(|store| *store != of.leader);
+        if members.len() > 1 && work_of(view, shard_view).0 > 0 {
+            sources.retain(|store| *store != shard_view.leader);
         }
         Some(Self {
             view,
             load,
             shard,
-            of,
+            shard_view,
             group,
             members,
             sources,
@@ -73,21 +76,21 @@ impl<'a> Movable<'a> {
         is_wanted: impl Fn(StoreId) -> bool,
     ) -> impl Iterator<Item = StoreId> {
         let view = self.view;
-        let others: Vec<StoreId> = self.of.stores().filter(|store| *store != from).collect();
+        let others: Vec<StoreId> = self.shard_view.stores().filter(|store| *store != from).collect();
         self.group.stores.iter().copied().filter(move |store| {
             is_wanted(*store)
                 && view.condition(*store) == Condition::Up
                 && !self.members.contains(store)
-                && !self.of.avoid.contains(store)
-                && self.load.usage.welcomes(view, *store, self.of)
+                && !self.shard_view.avoid.contains(store)
+                && self.load.usage.has_room_for(view, *store, self.shard_view)
                 && view.same_zone(*store, &others) <= view.same_zone(from, &others)
         })
     }
 
     /// Whether the move gives no reason for another that balances load.
     pub(super) fn keeps_work_even(&self, from: StoreId, to: StoreId) -> bool {
-        let (leader_us, follower_us) = work_of(self.view, self.of);
-        let work_us = if from == self.of.leader {
+        let (leader_us, follower_us) = work_of(self.view, self.shard_view);
+        let work_us = if from == self.shard_view.leader {
             leader_us
         } else {
             follower_us
@@ -98,7 +101,7 @@ impl<'a> Movable<'a> {
 
     /// Whether the move gives no reason for another that balances bytes.
     pub(super) fn keeps_bytes_even(&self, from: StoreId, to: StoreId) -> bool {
-        let (usage, bytes) = (&self.load.usage, self.of.figures.bytes);
+        let (usage, bytes) = (&self.load.usage, self.shard_view.figures.bytes);
         bytes == 0 || (self.group.usage.bytes).tolerates(usage.bytes(from), usage.bytes(to) + bytes)
     }
 
@@ -107,6 +110,6 @@ impl<'a> Movable<'a> {
             add: vec![to],
             remove: vec![from],
         };
-        Operator::new(self.shard, self.of, task, reason)
+        Operator::new(self.shard, self.shard_view, task, reason)
     }
 }

@@ -10,27 +10,37 @@ use super::view::{ClusterView, Condition, ShardView};
 
 /// Returns an operator that repairs the shard, if it needs one. One operator fixes as many faults as there are stores
 /// for. A replica is removed only if it is surplus or gets a replacement.
-pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardView) -> Option<Operator> {
-    repair(view, load, shard, of, |store| {
-        load.usage.has_room(view, store, of, 0)
+pub(super) fn check(
+    view: &ClusterView,
+    load: &Load,
+    shard: ShardId,
+    shard_view: &ShardView,
+) -> Option<Operator> {
+    repair(view, load, shard, shard_view, |store| {
+        load.usage.has_room(view, store, shard_view, 0)
     })
 }
 
 /// The repair that the shard would get if disks had room for it, and does not get now.
-pub(super) fn blocked(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardView) -> Option<Operator> {
-    let wanted = repair(view, load, shard, of, |_| true)?;
-    check(view, load, shard, of).is_none().then_some(wanted)
+pub(super) fn blocked(
+    view: &ClusterView,
+    load: &Load,
+    shard: ShardId,
+    shard_view: &ShardView,
+) -> Option<Operator> {
+    let wanted = repair(view, load, shard, shard_view, |_| true)?;
+    check(view, load, shard, shard_view).is_none().then_some(wanted)
 }
 
 fn repair(
     view: &ClusterView,
     load: &Load,
     shard: ShardId,
-    of: &ShardView,
+    shard_view: &ShardView,
     has_room: impl Fn(StoreId) -> bool,
 ) -> Option<Operator> {
     let group = load.group_of(view, shard)?;
-    let members: Vec<StoreId> = of.members.iter().map(|member| member.store).collect();
+    let members: Vec<StoreId> = shard_view.members.iter().map(|member| member.store).collect();
     let wanted = group.wanted(view, shard, members.len());
     let is_in_group = |store: StoreId| group.has(store);
     // The reason why a member must be removed, if any.
@@ -47,13 +57,13 @@ fn repair(
     // store available now.
     let can_wait = members.iter().filter(|store| view.is_alive(**store)).count() >= wanted;
     let rank = |store: StoreId, stays: &[StoreId]| {
-        let (has_failed, neighbors) = (of.avoid.contains(&store), view.same_zone(store, stays));
+        let (has_failed, neighbors) = (shard_view.avoid.contains(&store), view.same_zone(store, stays));
         (
             has_failed && !can_wait,
             view.condition(store) == Condition::Slow,
             neighbors,
             has_failed,
-            !load.usage.welcomes(view, store, of),
+            !load.usage.has_room_for(view, store, shard_view),
             load.replicas(store),
             store,
         )
@@ -64,7 +74,7 @@ fn repair(
     let mut add = Vec::new();
     while stays.len() < wanted {
         let targets = group.stores.iter().copied().filter(|store| {
-            (can_join(view, of, *store) || is_last_resort(*store))
+            (can_join(view, shard_view, *store) || is_last_resort(*store))
                 && !stays.contains(store)
                 && has_room(*store)
         });
@@ -104,7 +114,7 @@ fn repair(
     remove.retain(|store| !keep.contains(store));
     stays.extend(keep);
     while stays.len() > wanted {
-        let worst = worst_member(view, load, &stays, of)?;
+        let worst = worst_member(view, load, &stays, shard_view)?;
         stays.retain(|store| *store != worst);
         remove.push(worst);
         reason = reason.or(Some(Reason::Extra));
@@ -114,32 +124,37 @@ fn repair(
     }
     // A removal without replacement requires all remaining members to be up and current.
     let is_sound = |store: &StoreId| {
-        !of.lags(*store) && matches!(view.condition(*store), Condition::Up | Condition::Draining)
+        !shard_view.lags(*store) && matches!(view.condition(*store), Condition::Up | Condition::Draining)
     };
     if add.is_empty() && !stays.iter().all(is_sound) {
         return None;
     }
-    if can_wait && is_worth_waiting(view, group, of, &stays) {
+    if can_wait && is_worth_waiting(view, group, shard_view, &stays) {
         return None;
     }
     let reason = reason.unwrap_or(Reason::Missing);
-    Some(Operator::new(shard, of, Task::Members { add, remove }, reason))
+    Some(Operator::new(
+        shard,
+        shard_view,
+        Task::Members { add, remove },
+        reason,
+    ))
 }
 
 /// Whether a store can get a new replica of the shard.
-fn can_join(view: &ClusterView, of: &ShardView, store: StoreId) -> bool {
-    let is_member = of.members.iter().any(|member| member.store == store);
+fn can_join(view: &ClusterView, shard: &ShardView, store: StoreId) -> bool {
+    let is_member = shard.members.iter().any(|member| member.store == store);
     view.condition(store) == Condition::Up && !is_member
 }
 
 /// The best member to remove: one whose store is not up, then one that lags, then one that shares its zone, then one
 /// on a disk that is filling, then the one on the store with the most replicas. The leader comes last.
-fn worst_member(view: &ClusterView, load: &Load, stays: &[StoreId], of: &ShardView) -> Option<StoreId> {
+fn worst_member(view: &ClusterView, load: &Load, stays: &[StoreId], shard: &ShardView) -> Option<StoreId> {
     stays.iter().copied().max_by_key(|store| {
         (
-            *store != of.leader,
+            *store != shard.leader,
             view.condition(*store) != Condition::Up,
-            of.lags(*store),
+            shard.lags(*store),
             view.same_zone(*store, stays),
             load.usage.is_filling(view, *store),
             load.replicas(*store),

@@ -242,17 +242,18 @@ impl<'a> Round<'a> {
     }
 
     /// How many replicas are missing, lagging, or on a store that is not up.
-    fn at_risk(&self, of: &ShardView) -> usize {
+    fn at_risk(&self, shard: &ShardView) -> usize {
         let is_of_use =
             |member: &&MemberView| !member.is_pending && self.view.condition(member.store) == Condition::Up;
         self.view
             .replicas
-            .saturating_sub(of.members.iter().filter(is_of_use).count())
+            .saturating_sub(shard.members.iter().filter(is_of_use).count())
     }
 
     /// The number of replicas on the fullest of its stores.
-    fn fullest(&self, of: &ShardView) -> usize {
-        of.stores()
+    fn fullest(&self, shard: &ShardView) -> usize {
+        shard
+            .stores()
             .map(|store| self.load.replicas(store))
             .max()
             .unwrap_or(0)
@@ -260,7 +261,7 @@ impl<'a> Round<'a> {
 
     /// Adds the operator if the limits allow it. Returns false if the limit for its kind is reached, so that the
     /// scheduler can stop.
-    fn take(&mut self, operator: Operator, of: &ShardView) -> bool {
+    fn take(&mut self, operator: Operator, shard: &ShardView) -> bool {
         let view = self.view;
         match &operator.task {
             Task::Members { add, remove } => {
@@ -276,14 +277,14 @@ impl<'a> Round<'a> {
                 }
                 self.changes += 1;
                 for store in add {
-                    self.load.add_replica(view, of, *store);
+                    self.load.add_replica(view, shard, *store);
                     *self.incoming.entry(*store).or_default() += 1;
                 }
                 for store in remove {
-                    self.load.remove_replica(view, of, *store);
+                    self.load.remove_replica(view, shard, *store);
                 }
-                if let Some(successor) = operator.successor(of.leader) {
-                    self.load.usage.leads(view, of, successor);
+                if let Some(successor) = operator.successor(shard.leader) {
+                    self.load.usage.leads(view, shard, successor);
                 }
                 self.count_fewest();
             }
@@ -292,7 +293,7 @@ impl<'a> Round<'a> {
                     return false;
                 }
                 self.transfers += 1;
-                self.load.leads(view, of, *to);
+                self.load.leads(view, shard, *to);
             }
             Task::Split { .. } | Task::Merge { .. } | Task::MoveDatabase { .. } => {
                 if self.border_changes >= self.limits.leaders {

@@ -30,8 +30,8 @@ fn are_enabled(view: &ClusterView) -> bool {
     view.is_busy && are_allowed(view)
 }
 
-pub(super) fn is_ready(view: &ClusterView, shard: ShardId, of: &ShardView) -> bool {
-    view.is_recorded(shard, of) && view.is_healthy(of) && !of.figures.keeps_borders
+pub(super) fn is_ready(view: &ClusterView, shard: ShardId, shard_view: &ShardView) -> bool {
+    view.is_recorded(shard, shard_view) && view.is_healthy(shard_view) && !shard_view.figures.keeps_borders
 }
 
 /// The shards of slots that must be halved for their groups to have enough of them.
@@ -69,29 +69,39 @@ pub(super) fn widest(view: &ClusterView, load: &Load) -> BTreeSet<ShardId> {
 }
 
 /// Halves a range of slots. Keys are hashed to slots, so that halves the load without any sampling.
-pub(super) fn halve(view: &ClusterView, _: &Load, shard: ShardId, of: &ShardView) -> Option<Operator> {
-    let slot = Some(of.span.middle().slot());
-    (of.span.can_split() && is_ready(view, shard, of))
-        .then(|| Operator::new(shard, of, Task::Split { slot }, Reason::Workers))
+pub(super) fn halve(
+    view: &ClusterView,
+    _: &Load,
+    shard: ShardId,
+    shard_view: &ShardView,
+) -> Option<Operator> {
+    let slot = Some(shard_view.span.middle().slot());
+    (shard_view.span.can_split() && is_ready(view, shard, shard_view))
+        .then(|| Operator::new(shard, shard_view, Task::Split { slot }, Reason::Workers))
 }
 
 /// Whether the shard has keys, and so much load that it should be divided.
-pub(super) fn is_too_busy(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardView) -> bool {
-    let has_keys = of.span.has_hash_slots() && !view.borders.forbids_splits
-        || of.span.key_space().is_some()
-        || of.span.database().is_some();
+pub(super) fn is_too_busy(view: &ClusterView, load: &Load, shard: ShardId, shard_view: &ShardView) -> bool {
+    let has_keys = shard_view.span.has_hash_slots() && !view.borders.forbids_splits
+        || shard_view.span.key_space().is_some()
+        || shard_view.span.database().is_some();
     let group = load
         .group_of(view, shard)
         .filter(|_| are_enabled(view) && has_keys);
-    group.is_some_and(|group| group.usage.workers > 1 && of.figures.leader_us > group.usage.split_us)
+    group.is_some_and(|group| group.usage.workers > 1 && shard_view.figures.leader_us > group.usage.split_us)
 }
 
 /// Divides a shard that is too busy: by moving a database out of it, or at the border that its leader has found.
-pub(super) fn by_load(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardView) -> Option<Operator> {
-    if !is_too_busy(view, load, shard, of) || !is_ready(view, shard, of) {
+pub(super) fn by_load(
+    view: &ClusterView,
+    load: &Load,
+    shard: ShardId,
+    shard_view: &ShardView,
+) -> Option<Operator> {
+    if !is_too_busy(view, load, shard, shard_view) || !is_ready(view, shard, shard_view) {
         return None;
     }
-    let (group, figures) = (&load.group_of(view, shard)?.usage, &of.figures);
+    let (group, figures) = (&load.group_of(view, shard)?.usage, &shard_view.figures);
     // The load of a shard that was just split is known only roughly.
     if !figures.is_measured && figures.leader_us <= group.split_us + group.split_us / 2 {
         return None;
@@ -109,5 +119,5 @@ pub(super) fn by_load(view: &ClusterView, load: &Load, shard: ShardId, of: &Shar
         }
         _ => return None,
     };
-    Some(Operator::new(shard, of, task, Reason::Busy))
+    Some(Operator::new(shard, shard_view, task, Reason::Busy))
 }

@@ -15,16 +15,21 @@ use super::load::{Group, Load};
 use super::view::{ClusterView, Condition, ShardView};
 
 /// Moves a replica from the shard's fullest zone to its emptiest, however many replicas the store there has already.
-pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardView) -> Option<Operator> {
+pub(super) fn check(
+    view: &ClusterView,
+    load: &Load,
+    shard: ShardId,
+    shard_view: &ShardView,
+) -> Option<Operator> {
     let group = load.group_of(view, shard).filter(|_| load.has_zones)?;
-    let members: Vec<StoreId> = of.members.iter().map(|member| member.store).collect();
+    let members: Vec<StoreId> = shard_view.members.iter().map(|member| member.store).collect();
     // Repairs come first, even if they are still waiting for a free slot under the limits.
     if members.len() != group.wanted(view, shard, members.len()) {
         return None;
     }
-    let is_unsound = |store: StoreId| of.lags(store) || view.condition(store) != Condition::Up;
+    let is_unsound = |store: StoreId| shard_view.lags(store) || view.condition(store) != Condition::Up;
     let from = members.iter().copied().max_by_key(|store| {
-        let follows = *store != of.leader;
+        let follows = *store != shard_view.leader;
         (
             is_unsound(*store),
             view.same_zone(*store, &members),
@@ -40,18 +45,24 @@ pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardV
     if neighbors == 0 || members.iter().any(|store| *store != from && is_unsound(*store)) {
         return None;
     }
-    let is_free = |store: &StoreId| !members.contains(store) && load.usage.has_ample_room(view, *store, of);
+    let is_free =
+        |store: &StoreId| !members.contains(store) && load.usage.has_ample_room(view, *store, shard_view);
     let emptier = group.up_by_zone.iter().filter_map(|stores| {
         let mut free = stores.iter().copied().filter(is_free).peekable();
         let there = view.same_zone(*free.peek()?, &members);
         (there < neighbors).then(|| free.map(move |store| (store, there)))
     });
-    let (to, _) = emptier
-        .flatten()
-        .min_by_key(|(store, there)| (of.avoid.contains(store), *there, load.replicas(*store), *store))?;
+    let (to, _) = emptier.flatten().min_by_key(|(store, there)| {
+        (
+            shard_view.avoid.contains(store),
+            *there,
+            load.replicas(*store),
+            *store,
+        )
+    })?;
     Some(Operator {
         shard,
-        epoch: of.epoch,
+        epoch: shard_view.epoch,
         task: Task::Members {
             add: vec![to],
             remove: vec![from],
@@ -62,13 +73,18 @@ pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardV
 
 /// Whether to postpone a change to the stores `then`: it would worsen the zone spread, and a store of the group that is
 /// temporarily unavailable or lagging would be a better choice.
-pub(super) fn is_worth_waiting(view: &ClusterView, group: &Group, of: &ShardView, then: &[StoreId]) -> bool {
-    let members: Vec<StoreId> = of.members.iter().map(|member| member.store).collect();
+pub(super) fn is_worth_waiting(
+    view: &ClusterView,
+    group: &Group,
+    shard: &ShardView,
+    then: &[StoreId],
+) -> bool {
+    let members: Vec<StoreId> = shard.members.iter().map(|member| member.store).collect();
     let after = crowding(view, then, then.len());
     let would_help = |store: &StoreId| {
         let is_expected = match view.condition(*store) {
             Condition::Slow | Condition::Away => true,
-            Condition::Up => of.lags(*store),
+            Condition::Up => shard.lags(*store),
             Condition::Draining | Condition::Down => false,
         };
         is_expected && !then.contains(store) && Some(&view.same_zone(*store, then)) < after.first()

@@ -397,7 +397,7 @@ impl ShardTrend {
     fn figures(&self, now_us: u64, window_us: u64, phase: Phase, last: &ShardHeartbeat) -> ShardFigures {
         let [leader_us, follower_us] = phase.figures(self.work);
         let usage = last.usage.as_ref();
-        let databases = last.work().into_iter().flat_map(|work| &work.movable_us);
+        let databases = last.work().into_iter().flat_map(|work| &work.database_us);
         let busiest = databases.max_by_key(|(_, work_us)| **work_us);
         ShardFigures {
             bytes: self.bytes,

@@ -86,8 +86,8 @@ impl GroupUsage {
     }
 
     /// Whether a shard has so little work that, merged with another such, it would still be far from too busy.
-    pub(super) fn is_quiet(&self, of: &ShardView) -> bool {
-        of.figures.leader_us < self.split_us / 4
+    pub(super) fn is_quiet(&self, shard: &ShardView) -> bool {
+        shard.figures.leader_us < self.split_us / 4
     }
 }
 
@@ -108,18 +108,18 @@ struct Tally {
 pub(super) struct Usage(BTreeMap<StoreId, Tally>);
 
 /// The work that a shard causes its leader and each follower, as far as it counts for balance.
-pub(super) fn work_of(view: &ClusterView, of: &ShardView) -> (u64, u64) {
-    if view.is_busy && of.figures.leader_us >= IDLE_US {
-        let leader_us = of.figures.leader_us;
-        (leader_us, of.figures.follower_us.min(leader_us))
+pub(super) fn work_of(view: &ClusterView, shard: &ShardView) -> (u64, u64) {
+    if view.is_busy && shard.figures.leader_us >= IDLE_US {
+        let leader_us = shard.figures.leader_us;
+        (leader_us, shard.figures.follower_us.min(leader_us))
     } else {
         (0, 0)
     }
 }
 
 /// The disk space that a new replica of the shard needs.
-pub(super) fn footprint(of: &ShardView) -> u64 {
-    of.figures.bytes + of.figures.bytes / 4
+pub(super) fn footprint(shard: &ShardView) -> u64 {
+    shard.figures.bytes + shard.figures.bytes / 4
 }
 
 /// How far chance may take an average of work from its true value. Requests that arrive at random give it a standard
@@ -183,34 +183,34 @@ impl Usage {
         self.0.entry(store).or_default()
     }
 
-    fn count(&mut self, view: &ClusterView, of: &ShardView, store: StoreId, is_arriving: bool) {
+    fn count(&mut self, view: &ClusterView, shard: &ShardView, store: StoreId, is_arriving: bool) {
         let tally = self.entry(store);
-        tally.work_us += work_of(view, of).1;
-        tally.bytes += of.figures.bytes;
-        tally.written_bytes += of.figures.written_bytes;
+        tally.work_us += work_of(view, shard).1;
+        tally.bytes += shard.figures.bytes;
+        tally.written_bytes += shard.figures.written_bytes;
         if is_arriving {
-            tally.arriving_bytes += footprint(of);
+            tally.arriving_bytes += footprint(shard);
         }
     }
 
     /// Accounts for a planned replica.
-    pub(super) fn add_replica(&mut self, view: &ClusterView, of: &ShardView, store: StoreId) {
-        self.count(view, of, store, true);
+    pub(super) fn add_replica(&mut self, view: &ClusterView, shard: &ShardView, store: StoreId) {
+        self.count(view, shard, store, true);
     }
 
     /// Accounts for the planned removal of a replica.
-    pub(super) fn remove_replica(&mut self, view: &ClusterView, of: &ShardView, store: StoreId) {
+    pub(super) fn remove_replica(&mut self, view: &ClusterView, shard: &ShardView, store: StoreId) {
         let tally = self.entry(store);
-        tally.work_us -= work_of(view, of).1;
-        tally.bytes -= of.figures.bytes;
-        tally.written_bytes -= of.figures.written_bytes;
-        tally.leaving_bytes += of.figures.bytes;
+        tally.work_us -= work_of(view, shard).1;
+        tally.bytes -= shard.figures.bytes;
+        tally.written_bytes -= shard.figures.written_bytes;
+        tally.leaving_bytes += shard.figures.bytes;
     }
 
     /// Accounts for a planned transfer of the shard's leadership to `to`.
-    pub(super) fn leads(&mut self, view: &ClusterView, of: &ShardView, to: StoreId) {
-        let (leader_us, follower_us) = work_of(view, of);
-        self.entry(of.leader).work_us -= leader_us - follower_us;
+    pub(super) fn leads(&mut self, view: &ClusterView, shard: &ShardView, to: StoreId) {
+        let (leader_us, follower_us) = work_of(view, shard);
+        self.entry(shard.leader).work_us -= leader_us - follower_us;
         self.entry(to).work_us += leader_us - follower_us;
     }
 
@@ -269,23 +269,29 @@ impl Usage {
 
     /// Whether the store would have `margins` times its margin left after it got a replica of the shard. With 0 the
     /// replica just fits; with 1 the store is not [filling](Self::is_filling) afterwards.
-    pub(super) fn has_room(&self, view: &ClusterView, store: StoreId, of: &ShardView, margins: u64) -> bool {
+    pub(super) fn has_room(
+        &self,
+        view: &ClusterView,
+        store: StoreId,
+        shard: &ShardView,
+        margins: u64,
+    ) -> bool {
         disk(view, store).is_none_or(|disk| {
-            let own_margin = of.figures.bytes / 8 + WARNING_SECONDS * of.figures.written_bytes;
-            let taken = self.tally(store).arriving_bytes + footprint(of);
+            let own_margin = shard.figures.bytes / 8 + WARNING_SECONDS * shard.figures.written_bytes;
+            let taken = self.tally(store).arriving_bytes + footprint(shard);
             let needed = taken + margins * (self.margin(store, disk) + own_margin);
             i128::from(disk.room_bytes) >= i128::from(needed)
         })
     }
 
     /// Whether the store can get a replica of the shard and stay far from filling.
-    pub(super) fn has_ample_room(&self, view: &ClusterView, store: StoreId, of: &ShardView) -> bool {
-        self.has_room(view, store, of, 2)
+    pub(super) fn has_ample_room(&self, view: &ClusterView, store: StoreId, shard: &ShardView) -> bool {
+        self.has_room(view, store, shard, 2)
     }
 
     /// Whether the store's disk allows it to get a replica that could as well stay where it is.
-    pub(super) fn welcomes(&self, view: &ClusterView, store: StoreId, of: &ShardView) -> bool {
-        self.has_ample_room(view, store, of) && disk(view, store).is_none_or(|disk| !disk.was_short)
+    pub(super) fn has_room_for(&self, view: &ClusterView, store: StoreId, shard: &ShardView) -> bool {
+        self.has_ample_room(view, store, shard) && disk(view, store).is_none_or(|disk| !disk.was_short)
     }
 }
 

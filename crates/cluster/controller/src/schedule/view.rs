@@ -160,7 +160,7 @@ impl ClusterView {
     }
 
     /// Replicas that a shard is to have if there are enough stores.
-    pub(super) fn full(&self, shard: ShardId) -> usize {
+    pub(super) fn replicas_wanted(&self, shard: ShardId) -> usize {
         match shard {
             CONTROLLER => CONTROLLER_REPLICAS,
             _ => self.replicas,
@@ -188,16 +188,16 @@ impl ClusterView {
     }
 
     /// Whether the config has the shard with its present span. It learns of splits and merges a little later.
-    pub(super) fn is_recorded(&self, shard: ShardId, of: &ShardView) -> bool {
+    pub(super) fn is_recorded(&self, shard: ShardId, shard_view: &ShardView) -> bool {
         self.config
             .shards
             .get(&shard)
-            .is_some_and(|place| place.span == of.span)
+            .is_some_and(|place| place.span == shard_view.span)
     }
 
     /// Whether all of a shard's replicas are current, and on stores that are up.
-    pub(super) fn is_healthy(&self, of: &ShardView) -> bool {
-        let mut members = of.members.iter();
+    pub(super) fn is_healthy(&self, shard: &ShardView) -> bool {
+        let mut members = shard.members.iter();
         members.all(|member| !member.is_pending && self.condition(member.store) == Condition::Up)
     }
 

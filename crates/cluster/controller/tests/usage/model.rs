@@ -390,16 +390,16 @@ impl Model {
         let (reads, mut writes) = self.requests(shard.space, &shard.keys);
         let has_databases = shard.space == Space::Slots && shard.keys.contains(&0);
         let databases = self.databases.iter().filter(|_| has_databases);
-        let movable_us: BTreeMap<u8, u64> = databases
+        let database_us: BTreeMap<u8, u64> = databases
             .map(|(number, rate)| (*number, 2 * REQUEST_US * rate))
             .collect();
-        writes += movable_us.values().sum::<u64>() / (2 * REQUEST_US);
+        writes += database_us.values().sum::<u64>() / (2 * REQUEST_US);
         let (reads, writes) = (self.noisy(reads), self.noisy(writes));
         let is_known = self.now_s >= shard.since_s + UNKNOWN_LOAD_S;
         let merges_into =
             |other: &Shard| matches!(other.change, Some((Manage::Merge { right, .. }, _)) if right.0 == id);
         let usage = ShardUsage {
-            has_load_border: movable_us.is_empty() && self.load_border(shard).is_some(),
+            has_load_border: database_us.is_empty() && self.load_border(shard).is_some(),
             is_start_automatic: shard.is_start_automatic,
             is_merging: matches!(shard.change, Some((Manage::Merge { .. }, _)))
                 || self.shards.values().any(merges_into),
@@ -407,7 +407,7 @@ impl Model {
                 leader_us: REQUEST_US * (reads + writes),
                 replica_us: REQUEST_US * writes,
                 written_bytes: self.value_bytes * writes,
-                movable_us,
+                database_us,
                 ..ShardWork::default()
             }),
         };

@@ -12,7 +12,7 @@ use quorate_model_redis::cross_shard::UnrecordedWrites;
 use quorate_model_redis::cross_shard::locks::LockSet;
 use quorate_proto::Lock;
 use quorate_storage::ShardId;
-use quorate_store::slot_model::Progress;
+use quorate_store::redis_hooks::Progress;
 
 use super::admitted::{Admitted, Kind};
 use super::batch::Batch;

@@ -18,7 +18,7 @@ use quorate_model_redis::cross_shard::{
 };
 use quorate_proto::{BatchId, FetchedRange, Lock, Outcome, RowRange, Work};
 use quorate_raft::Index;
-use quorate_store::slot_model::Cost;
+use quorate_store::redis_hooks::Cost;
 use quorate_store::{ClientOutcome, Refusal, Times};
 
 use super::admitted::Admitted;

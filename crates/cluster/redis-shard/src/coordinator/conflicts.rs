@@ -10,7 +10,7 @@ use super::io::{Environment, Outbox};
 use super::member::Member;
 use super::pace::Pace;
 
-/// A pass begins no transaction after 10 ms, so one that lasts this long is in a slow one.
+/// One execution of a batch starts no transaction after 10 ms. If it still runs after this long, a single transaction is slow.
 const SLOW_PASS_US: u64 = 50_000;
 
 impl Batch {

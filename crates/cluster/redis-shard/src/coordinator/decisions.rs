@@ -15,7 +15,7 @@ use quorate_proto::{BatchId, Decide, Op, Publication};
 use quorate_raft::Term;
 use quorate_storage::ShardId;
 use quorate_storage::engine::{EngineError, View};
-use quorate_store::slot_model::{Search, Searcher};
+use quorate_store::redis_hooks::{Search, Searcher};
 
 use super::io::Outbox;
 

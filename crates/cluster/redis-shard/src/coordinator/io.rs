@@ -11,7 +11,7 @@ use quorate_proto::{BatchId, Finish, ForwardBody, Op, Outcome};
 use quorate_raft::Index;
 use quorate_request::Address;
 use quorate_storage::ShardId;
-use quorate_store::slot_model::{Cost, Timeouts, Waiter};
+use quorate_store::redis_hooks::{Cost, Timeouts, Waiter};
 use quorate_store::{ClientRequest, RequestId, Target, Times};
 
 use super::pass::Pass;

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use quorate_proto::{Answer, BatchId};
 use quorate_raft::Term;
 use quorate_storage::ShardId;
-use quorate_store::slot_model::{Interruption, Progress, Timeouts};
+use quorate_store::redis_hooks::{Interruption, Progress, Timeouts};
 use quorate_store::{ClientOutcome, Times};
 
 use super::admission::MEMBERS_MAX;

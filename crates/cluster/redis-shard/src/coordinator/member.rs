@@ -9,7 +9,7 @@ use quorate_model_redis::cross_shard::locks::LockSet;
 use quorate_model_redis::cross_shard::{Fetched, Need, Transaction};
 use quorate_proto::{CrossShard, Delay, Outcome, Session, Work};
 use quorate_storage::{ShardId, StoreId};
-use quorate_store::slot_model::{Client, Cost, Deadline, Interruption, Progress, Renew, Timeouts, Waiter};
+use quorate_store::redis_hooks::{Client, Cost, Deadline, Interruption, Progress, Renew, Timeouts, Waiter};
 
 use super::io::{Environment, Outbox};
 

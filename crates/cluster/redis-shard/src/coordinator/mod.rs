@@ -58,7 +58,7 @@ use quorate_proto::{BatchId, Decide};
 use quorate_raft::Term;
 use quorate_storage::ShardId;
 use quorate_storage::engine::EngineError;
-use quorate_store::slot_model::{Held, Interruption, Renew, Searcher, Timeouts};
+use quorate_store::redis_hooks::{Held, Interruption, Renew, Searcher, Timeouts};
 use quorate_store::{ClientOutcome, RequestId, Times};
 
 use self::io::{Environment, Outbox, Output, Purpose};

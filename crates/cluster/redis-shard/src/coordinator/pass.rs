@@ -12,7 +12,7 @@ use quorate_model_redis::scripts::{Runner, Setting};
 use quorate_proto::{BatchId, KeyEvents};
 use quorate_storage::engine::EngineError;
 
-use crate::audience::Audience;
+use crate::pubsub::audience::Audience;
 
 pub(crate) struct Pass {
     pub(super) batch: BatchId,

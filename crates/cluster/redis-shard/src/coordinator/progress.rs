@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_proto::BatchId;
-use quorate_store::slot_model::{Renew, Timeouts};
+use quorate_store::redis_hooks::{Renew, Timeouts};
 
 use super::batch::Phase;
 use super::leader::Coordinator;

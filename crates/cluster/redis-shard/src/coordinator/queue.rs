@@ -13,7 +13,7 @@ use std::sync::Arc;
 use quorate_model_redis::cross_shard::Transaction;
 use quorate_proto::{CoordinatorReason, ForwardBody, Outcome, Query};
 use quorate_storage::ShardId;
-use quorate_store::slot_model::Progress;
+use quorate_store::redis_hooks::Progress;
 
 use super::io::{BACKGROUND, Environment, Outbox, Purpose, Timeout};
 use super::member::{Member, Origin};

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use quorate_model_common::Budgeted;
 use quorate_proto::{Answer, Command, EntryMark, Op, Outcome, Publication};
 use quorate_storage::engine::EngineError;
-use quorate_store::slot_model::{
+use quorate_store::redis_hooks::{
     Adoption, Context, Execution, Outdated, PendingRead, Served, ShardModel, ShardState, WorkingShard,
 };
 use quorate_store::{Applied, Descriptor};
@@ -27,9 +27,9 @@ pub(crate) struct DecisionLog {
 }
 
 impl DecisionLog {
-    pub(crate) fn new(of: &Descriptor, applied: Applied) -> Self {
+    pub(crate) fn new(descriptor: &Descriptor, applied: Applied) -> Self {
         Self {
-            last_published: unknown_through(of, applied),
+            last_published: unknown_through(descriptor, applied),
         }
     }
 }
@@ -97,9 +97,9 @@ impl ShardModel for DecisionLog {
         Ok(0)
     }
 
-    fn forget(&mut self, of: &Descriptor, what: Outdated) {
+    fn forget(&mut self, descriptor: &Descriptor, what: Outdated) {
         if let Outdated::Entries(applied) = what {
-            *self = Self::new(of, applied);
+            *self = Self::new(descriptor, applied);
         }
     }
 

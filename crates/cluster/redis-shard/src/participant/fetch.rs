@@ -6,11 +6,11 @@ use quorate_model_common::sessions::{Standing, standing};
 use quorate_model_redis::cross_shard::participant::Fetcher;
 use quorate_model_redis::{Generations, ReadTime};
 use quorate_proto::{Answer, Lock, LockSlots, LockedSlots, Op, Outcome, TimedLockedSlots, limits};
-use quorate_store::slot_model::{Context, Opener, Reading, Served};
+use quorate_store::redis_hooks::{Context, Opener, Reading, Served};
 
 use super::footprint::{self, slot_of_watch};
 use super::locks::{Phase, lock_token_of};
-use crate::finding::Finding;
+use crate::reads::job_results::Finding;
 use crate::rows::backup_place;
 use crate::sequencer::{Sequencer, next_time};
 use crate::two_phase::LockResult;

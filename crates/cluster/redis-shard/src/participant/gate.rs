@@ -11,19 +11,19 @@ use quorate_proto::{
 };
 use quorate_raft::{Entry, Payload};
 use quorate_storage::engine::EngineError;
-use quorate_store::slot_model::{
+use quorate_store::redis_hooks::{
     Interruption, JobKind, QueuedWrite, Released, Rows, Searcher, ShardState, Timeouts, Waiting, Wake,
 };
 
 use super::lock_queue::Parked;
 use super::locks::{Batch, Phase, SLOW_TICKS};
 use super::{footprint, prepared};
-use crate::ready_keys::UsedKeys;
+use crate::blocking::ready_keys::UsedKeys;
 use crate::sequencer::Sequencer;
 use crate::two_phase::{LockResult, Vote};
 
 /// What happens to an intercepted request.
-pub(super) enum Verdict {
+pub(super) enum Passage {
     /// The request joins the main queue, after all that passed before it.
     Pass,
     /// The request waits in the lock queue, until it can use what these locks protect.
@@ -95,13 +95,13 @@ impl Sequencer {
 
     /// Returns whether the request has to wait for locks.
     fn admit(&mut self, shard: &ShardState<'_>, (request, begun): Parked) -> bool {
-        let unless = |footprint: Option<Vec<Lock>>| footprint.map_or(Verdict::Pass, Verdict::Wait);
+        let unless = |footprint: Option<Vec<Lock>>| footprint.map_or(Passage::Pass, Passage::Wait);
         let verdict = match &request {
-            _ if self.locks.known_in != shard.raft.term() => Verdict::Wait(Vec::new()),
+            _ if self.locks.known_in != shard.raft.term() => Passage::Wait(Vec::new()),
             Waiting::Read(read) => match &read.query {
                 Query::LockSlots(lock) => self.mark(shard, lock, read.deadline.at_us()),
                 // The follower then forwards its reads to this leader, where those of unlocked keys can proceed.
-                Query::ReadIndex if self.locks.has_slow_batch() => Verdict::Answer(Answer::Nil),
+                Query::ReadIndex if self.locks.has_slow_batch() => Passage::Answer(Answer::Nil),
                 query => {
                     let follows = read.in_order && self.locks.queue.has(read.ordering_queue());
                     unless(self.locks.blocks_read(query, follows, begun))
@@ -115,18 +115,18 @@ impl Sequencer {
             },
         };
         match (verdict, request) {
-            (Verdict::Pass, Waiting::Write(queued)) => {
+            (Passage::Pass, Waiting::Write(queued)) => {
                 if let Some(queued) = self.waits.reservations.intercept(queued) {
                     self.queue.push(Waiting::Write(queued));
                 }
             }
-            (Verdict::Pass, read) => self.queue.push(read),
-            (Verdict::Wait(footprint), request) => {
+            (Passage::Pass, read) => self.queue.push(read),
+            (Passage::Wait(footprint), request) => {
                 self.locks.queue.push((request, begun), footprint);
                 return true;
             }
-            (Verdict::Answer(answer), Waiting::Read(read)) => self.output.answer(read.waiter, answer),
-            (Verdict::Answer(answer), Waiting::Write(queued)) => {
+            (Passage::Answer(answer), Waiting::Read(read)) => self.output.answer(read.waiter, answer),
+            (Passage::Answer(answer), Waiting::Write(queued)) => {
                 self.output.answer(queued.write.waiter, answer)
             }
         }
@@ -148,17 +148,17 @@ impl Sequencer {
     }
 
     /// C23: without the lock, the garbage marker might already be swept, or the generation be another value's.
-    fn take_stage(&mut self, shard: &ShardState<'_>, stage: &Stage) -> Verdict {
+    fn take_stage(&mut self, shard: &ShardState<'_>, stage: &Stage) -> Passage {
         let batch = self.locks.unbroken(shard, stage.batch, stage.lock_token);
         match batch.is_some_and(|batch| batch.was_granted([Lock::Slot(stage.at.slot())].into_iter())) {
-            true => Verdict::Pass,
-            false => Verdict::Answer(Vote::No.into()),
+            true => Passage::Pass,
+            false => Passage::Answer(Vote::No.into()),
         }
     }
 
-    fn take_prepare(&mut self, shard: &ShardState<'_>, prepare: &Prepare) -> Verdict {
+    fn take_prepare(&mut self, shard: &ShardState<'_>, prepare: &Prepare) -> Passage {
         let Some(batch) = self.locks.unbroken(shard, prepare.batch, prepare.lock_token) else {
-            return Verdict::Answer(Vote::No.into());
+            return Passage::Answer(Vote::No.into());
         };
         // Session rows and the generation counter (which numbers large collections) have no slot and no lock, so a
         // Prepare must not write them.
@@ -166,7 +166,7 @@ impl Sequencer {
         if !(footprint::slots_written_by(prepare).all(is_here)
             && batch.was_granted(footprint::written_by(prepare)))
         {
-            return Verdict::Answer(Vote::No.into());
+            return Passage::Answer(Vote::No.into());
         }
         batch.note_prepare(prepare);
         batch.written_keys = (!self.waits.is_empty()).then(|| {
@@ -176,28 +176,28 @@ impl Sequencer {
                 UsedKeys::of_rows(prepare.changes.iter().map(|(row, _)| row))
             }
         });
-        Verdict::Pass
+        Passage::Pass
     }
 
-    fn take_finish(&mut self, shard: &ShardState<'_>, finish: &Finish) -> Verdict {
+    fn take_finish(&mut self, shard: &ShardState<'_>, finish: &Finish) -> Passage {
         let position = self.locks.position(finish.batch);
         if let Some(batch) = position
             .map(|position| &mut self.locks.batches[position])
             .filter(|batch| !batch.is_unprepared())
         {
             batch.is_decided = true;
-            return Verdict::Pass;
+            return Passage::Pass;
         }
         // C9: only an applied Finish proves that no other leader has the prepared row.
         if finish.commits {
-            return Verdict::Pass;
+            return Passage::Pass;
         }
         // The batch's LockSlots may still be in flight, and must then be refused.
         self.locks.note_ended(finish.batch);
         if let Some(position) = position {
             self.end_batch(shard, position);
         }
-        Verdict::Answer(Answer::Ok)
+        Passage::Answer(Answer::Ok)
     }
 
     /// Handles a Release, after leadership was confirmed. Votes no if the lock was lost.

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use quorate_model_redis::cross_shard::locks::LockSet;
 use quorate_proto::{Lock, Query};
-use quorate_store::slot_model::{OrderingQueueId, Waiting};
+use quorate_store::redis_hooks::{OrderingQueueId, Waiting};
 
 /// A request, with the number of batches that had begun in its shard when it came.
 pub(super) type Parked = (Waiting, u64);

@@ -13,11 +13,11 @@ use quorate_proto::{BatchId, Lock, LockToken, Op, Prepare, Query, SessionWrite, 
 use quorate_raft::{Index, Term};
 use quorate_storage::ShardId;
 use quorate_store::Descriptor;
-use quorate_store::slot_model::{PendingRead, QueuedWrite, Search, ShardState, Timeouts, Waiting};
+use quorate_store::redis_hooks::{PendingRead, QueuedWrite, Search, ShardState, Timeouts, Waiting};
 
 use super::footprint;
 use super::lock_queue::LockQueue;
-use crate::ready_keys::UsedKeys;
+use crate::blocking::ready_keys::UsedKeys;
 
 /// A batch that has seen this many ticks has lasted a full tick interval, which takes a fault or a long script.
 pub(super) const SLOW_TICKS: u64 = 2;

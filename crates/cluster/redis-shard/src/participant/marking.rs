@@ -8,10 +8,10 @@
 
 use quorate_proto::{BatchId, Lock, LockSlots};
 use quorate_raft::Term;
-use quorate_store::slot_model::ShardState;
+use quorate_store::redis_hooks::ShardState;
 
 use super::footprint::asked_by;
-use super::gate::Verdict;
+use super::gate::Passage;
 use super::locks::{Batch, Phase, SlotLocks, lane_of, lock_token_of};
 use crate::sequencer::Sequencer;
 use crate::two_phase::LockResult;
@@ -32,7 +32,7 @@ fn supersedes(new: BatchId, old: BatchId) -> bool {
 
 impl Sequencer {
     /// Marks the locks of a `LockSlots`, so that later requests for them wait.
-    pub(super) fn mark(&mut self, shard: &ShardState<'_>, lock: &LockSlots, deadline_us: u64) -> Verdict {
+    pub(super) fn mark(&mut self, shard: &ShardState<'_>, lock: &LockSlots, deadline_us: u64) -> Passage {
         let (id, lane) = (lock.batch, lane_of(lock.batch));
         let is_new = |locks: &SlotLocks| {
             lock.lock_token.is_none() && Some(&id) > locks.ended.get(&lane) && locks.position(id).is_none()
@@ -47,14 +47,14 @@ impl Sequencer {
         let lock_token = lock.lock_token.unwrap_or(lock_token_of(shard));
         if is_new && let Some(other) = locks.batches.iter_mut().find(|other| lane_of(other.id) == lane) {
             if other.id > id {
-                return Verdict::Answer(LockResult::Lost.into());
+                return Passage::Answer(LockResult::Lost.into());
             }
             // It has the prepared row that this batch may need.
             other.is_awaited = true;
-            return Verdict::Wait(Vec::new());
+            return Passage::Wait(Vec::new());
         }
         if !is_new && locks.unbroken(shard, id, lock_token).is_none() || !shard.serves() {
-            return Verdict::Answer(LockResult::Lost.into());
+            return Passage::Answer(LockResult::Lost.into());
         }
 
         // C19: a follower reads several keys of a slot at any later index, so no part of a slot may then change alone.
@@ -81,10 +81,10 @@ impl Sequencer {
             }
         }
         if must_wait {
-            return Verdict::Wait(asked.into_iter().map(widened).collect());
+            return Passage::Wait(asked.into_iter().map(widened).collect());
         }
         if free.is_empty() && !refused.is_empty() {
-            return Verdict::Answer(LockResult::Busy.into());
+            return Passage::Answer(LockResult::Busy.into());
         }
 
         // The lock must not time out while the coordinator waits for this answer. It follows each renewal of the deadline.
@@ -101,7 +101,7 @@ impl Sequencer {
         batch.phase = phase;
         batch.marked.extend(free);
         batch.refused.extend(refused);
-        Verdict::Pass
+        Passage::Pass
     }
 }
 

@@ -15,9 +15,9 @@ use quorate_model_redis::{self as kv, KeyCounts, Read, ReadTime};
 use quorate_proto::{Answer, OptimisticAnswer, OptimisticRead, Query, ReadVersion, ValidateRead, limits};
 use quorate_raft::Index;
 use quorate_storage::engine::Engine;
-use quorate_store::slot_model::{Found, Reading, ShardState};
+use quorate_store::redis_hooks::{Found, Reading, ShardState};
 
-use crate::finding::Finding;
+use crate::reads::job_results::Finding;
 use crate::summary::Changes;
 
 /// Writes are no longer tracked after this many ticks without an optimistic read.

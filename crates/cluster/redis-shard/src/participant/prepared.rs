@@ -14,7 +14,7 @@ use quorate_model_redis::watches::Hidden;
 use quorate_proto::{BatchId, Feature, Finish, Op, Prepare, PreparedAnswer, Publication, Ran, Reply, Stage};
 use quorate_request::Address;
 use quorate_storage::engine::{Change, EngineError, View};
-use quorate_store::slot_model::Execution;
+use quorate_store::redis_hooks::Execution;
 use quorate_store::{Applied, Descriptor};
 
 use crate::execution::Execute as _;

@@ -9,7 +9,7 @@ use quorate_model_redis::KeyCounts;
 use quorate_proto::{EntryMark, PubSubMessage, Publication, Published};
 use quorate_raft::{Role, Term};
 use quorate_storage::{ShardId, StoreId};
-use quorate_store::slot_model::{PendingRead, Waiter};
+use quorate_store::redis_hooks::{PendingRead, Waiter};
 use quorate_store::{Applied, Descriptor, FIRST};
 
 use super::key_feed::Report;
@@ -104,8 +104,8 @@ impl Outbox {
 
 /// The last publishing entry to assume after a restart or a snapshot. The true one is unknown, so it is the last
 /// applied entry (E5). The first state of a merged shard stands for all that its two parts have published.
-pub(crate) fn unknown_through(of: &Descriptor, applied: Applied) -> EntryMark {
-    if applied.index <= FIRST.0 && !of.merge_state.is_merged {
+pub(crate) fn unknown_through(descriptor: &Descriptor, applied: Applied) -> EntryMark {
+    if applied.index <= FIRST.0 && !descriptor.merge_state.is_merged {
         return EntryMark::default();
     }
     EntryMark {

@@ -16,7 +16,7 @@ use quorate_proto::{EntryMark, PubSubMessage, Publication, Published, SkippedEnt
 use quorate_storage::{ShardId, StoreId};
 
 use super::sending::{send, tell_worker};
-use crate::audience::Audience;
+use crate::pubsub::audience::Audience;
 use crate::pubsub::worker_io::WorkerIo;
 
 /// All runs are sent after this many bytes of messages. A new leader can resend only what it keeps, so a receiver must not

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use quorate_proto::{PubSubMessage, Topic};
 use quorate_storage::StoreId;
 
-use crate::audience::Audience;
+use crate::pubsub::audience::Audience;
 
 #[derive(Debug, Default)]
 pub(super) struct IgnoredCounts(BTreeMap<StoreId, Reported>);

@@ -22,12 +22,12 @@ use bytes::Bytes;
 use quorate_proto::{Echo, Publication, Published, Topic, TopicKind};
 use quorate_raft::{Index, Term};
 use quorate_storage::{ShardId, StoreId};
-use quorate_store::slot_model::Wake;
+use quorate_store::redis_hooks::Wake;
 
 use super::key_sources::Source;
-use crate::audience::{Audience, each_channel};
 use crate::messages::{Delivery, Matches, Notice};
-use crate::patterns::Matcher;
+use crate::pubsub::audience::{Audience, each_channel};
+use crate::pubsub::patterns::Matcher;
 use crate::pubsub::worker_io::WorkerIo;
 
 /// The limits on holding messages back: the time in election timeouts, and the bytes that may accumulate.
@@ -130,7 +130,7 @@ struct Doubt {
     arrived_us: u64,
 }
 
-enum Verdict {
+enum MessageOrder {
     InOrder,
     InDoubt(Doubt),
     MayBeOvertaken,
@@ -224,16 +224,16 @@ impl Inbox {
         let (published, has_subscribers, mut doubt) = (&delivery.published, subscribed.is_some(), None);
         if let Some((oldest_us, newest_us)) = subscribed {
             match self.check_order(now_us, io.election_timeout_us(), published, sending, newest_us) {
-                Verdict::InOrder => {}
-                Verdict::InDoubt(found) => doubt = Some(found),
+                MessageOrder::InOrder => {}
+                MessageOrder::InDoubt(found) => doubt = Some(found),
                 // The entry will not be delivered. Whether anybody misses it remains to be seen.
-                Verdict::MayBeOvertaken if unmatched.is_some() => {
+                MessageOrder::MayBeOvertaken if unmatched.is_some() => {
                     let overtaken = Some(confirmed_us);
                     (unmatched, subscribed) = (Some(Unmatched { number, overtaken }), None);
                 }
                 // The entry was published before SUBSCRIBE was confirmed, so it can be dropped.
-                Verdict::MayBeOvertaken if confirmed_us <= oldest_us => return,
-                Verdict::MayBeOvertaken => {
+                MessageOrder::MayBeOvertaken if confirmed_us <= oldest_us => return,
+                MessageOrder::MayBeOvertaken => {
                     self.close(io);
                     return io.deliver(delivery);
                 }
@@ -325,7 +325,7 @@ impl Inbox {
         published: &Published,
         sending: Sending,
         subscribed_us: u64,
-    ) -> Verdict {
+    ) -> MessageOrder {
         let leader = self.leaders.entry(published.shard).or_default();
         // A lease is also needed once this leader is gone, to trust what its successor sends again.
         if leader
@@ -338,15 +338,15 @@ impl Inbox {
         }
         let mut arrivals = self.arrivals.into_iter().flatten();
         let Some((_, rival_us)) = arrivals.find(|(shard, _)| *shard != published.shard) else {
-            return Verdict::InOrder;
+            return MessageOrder::InOrder;
         };
         if (published.term, published.index) <= leader.through {
             // The entry was already applied when the leader answered a probe, so it may be of any age.
-            return Verdict::MayBeOvertaken;
+            return MessageOrder::MayBeOvertaken;
         }
         let margin_us = u64::from(leader.through.0 != sending.term) * DEPOSED_TIMEOUTS * timeout_us;
         if rival_us + margin_us < leader.asked_us {
-            return Verdict::InOrder;
+            return MessageOrder::InOrder;
         }
         let lease = leader.lease.as_ref();
         // Of earlier leaders only the last one can be known to have waited, and only if it knew the subscribers.
@@ -357,7 +357,7 @@ impl Inbox {
                     && now_us < lease.asked_us + REMEMBERED_TIMEOUTS * timeout_us
             });
         if !(sending.is_awaited && has_always_been_awaited) {
-            return Verdict::MayBeOvertaken;
+            return MessageOrder::MayBeOvertaken;
         }
         // The lease is renewed before it ends, so that a stream of messages is never held back.
         let lasts =
@@ -366,9 +366,9 @@ impl Inbox {
             (self.probed_us, self.wants_probe) = (now_us, true);
         }
         if lease.is_some_and(|lease| lease.covers(sending.term, rival_us, timeout_us)) {
-            return Verdict::InOrder;
+            return MessageOrder::InOrder;
         }
-        Verdict::InDoubt(Doubt {
+        MessageOrder::InDoubt(Doubt {
             term: sending.term,
             rival_us,
             arrived_us: now_us,

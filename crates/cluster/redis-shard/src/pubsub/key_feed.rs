@@ -12,7 +12,7 @@ use bytes::Bytes;
 use quorate_proto::ChangedKeys;
 use quorate_storage::StoreId;
 use quorate_store::RequestId;
-use quorate_store::slot_model::Waiter;
+use quorate_store::redis_hooks::Waiter;
 
 use super::key_sources::Source;
 use crate::messages::Notice;
@@ -92,13 +92,13 @@ pub(super) fn all_keys() -> Vec<Bytes> {
 #[derive(Debug, Default)]
 pub(super) struct KeyFeed {
     /// The last request of each worker of each store. No inner map is empty.
-    requests: BTreeMap<StoreId, BTreeMap<u8, Request>>,
+    requests: BTreeMap<StoreId, BTreeMap<u8, FeedRequest>>,
     /// The number of the last report to each store that has ever asked.
     numbers: BTreeMap<StoreId, u64>,
 }
 
 #[derive(Debug)]
-struct Request {
+struct FeedRequest {
     asked_us: u64,
     prefixes: Vec<Bytes>,
 }
@@ -119,7 +119,7 @@ impl KeyFeed {
             // Skip a number, so that the store notices the reports that it was not sent.
             *self.numbers.entry(store).or_default() += 1;
         }
-        workers.insert(worker, Request { asked_us, prefixes });
+        workers.insert(worker, FeedRequest { asked_us, prefixes });
     }
 
     /// Ends the reports to workers that have not asked since this time.

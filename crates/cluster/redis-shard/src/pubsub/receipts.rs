@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use quorate_proto::{Outcome, Receipt, ReceiptRequest, UnknownReason};
 use quorate_raft::{Index, Term};
 use quorate_storage::{ShardId, StoreId};
-use quorate_store::slot_model::{Deadline, Waiter};
+use quorate_store::redis_hooks::{Deadline, Waiter};
 
 /// Election timeouts after which a store that is connected and does not acknowledge is overdue. Its last lease was granted in
 /// the first of them and lasts for one, so it has expired by then.

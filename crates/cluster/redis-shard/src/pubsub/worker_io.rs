@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_proto::{Answer, Feature, PeerMessage, Topic};
 use quorate_storage::StoreId;
 use quorate_storage::engine::EngineError;
-use quorate_store::slot_model::{Io, Opaque, Searcher};
+use quorate_store::redis_hooks::{Io, Opaque, Searcher};
 use quorate_store::{ClientOutcome, RequestId};
 
 use crate::messages::{Delivery, ForClients, Notice};

@@ -5,7 +5,7 @@
 use quorate_proto::{ForwardBody, Op, Outcome, PeerMessage, Query, UnknownReason, WatchTable};
 use quorate_storage::ShardId;
 use quorate_storage::engine::EngineError;
-use quorate_store::slot_model::{
+use quorate_store::redis_hooks::{
     Deadline, Held, Interruption, Io, Notifications, Served, ShardModel, ShardState, Waiter, WorkerContext,
     WorkerEvent, WorkerModel, WorkerStart, WorkerStatus,
 };
@@ -14,14 +14,14 @@ use quorate_store::{ClientOutcome, RequestId, StoreError};
 use super::publishing::progress;
 use super::scripts;
 use super::state::Worker;
-use crate::listings::Listings;
-use crate::long_replies::LongReplies;
 use crate::pubsub::PubSub;
+use crate::pubsub::receivers;
 use crate::pubsub::worker_io::CountChanged;
-use crate::receivers;
+use crate::reads::listings::Listings;
+use crate::reads::long_replies::LongReplies;
 use crate::replica::Redis;
 use crate::requester::Requester;
-use crate::watching::bound_watches;
+use crate::watches::table::bound_watches;
 
 /// Makes the Redis model's state at a worker.
 ///

@@ -6,13 +6,13 @@
 use quorate_proto::{Answer, ForwardBody, Op, Outcome, Query, Unsplittable};
 use quorate_storage::ShardId;
 use quorate_store::StoreError;
-use quorate_store::slot_model::{Coordinated, Io, Replicas, WorkerContext};
+use quorate_store::redis_hooks::{Coordinated, Io, Replicas, WorkerContext};
 
 use super::state::Worker;
 use crate::coordinator::growth;
 use crate::coordinator::io::Environment;
 use crate::coordinator::member::Member;
-use crate::tasks::RoundOf;
+use crate::scripts::tasks::RoundOf;
 
 /// A batch that has made no progress for this many election timeouts is no longer reported as pending.
 const STALLED_TIMEOUTS: u64 = 2;
@@ -90,7 +90,7 @@ impl Worker {
             context.propose(shard, decide);
         }
         for pass in output.passes {
-            context.io().begin_task(RoundOf::Batch(pass).into_task());
+            context.io().begin_script(RoundOf::Batch(pass).into_task());
         }
         for request in output.requests {
             context.ask(request);

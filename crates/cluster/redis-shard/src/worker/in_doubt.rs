@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use quorate_proto::{BatchId, Finish, ForwardBody, Op, Query};
-use quorate_store::slot_model::{Replicas, ShardModel, WorkerContext};
+use quorate_store::redis_hooks::{Replicas, ShardModel, WorkerContext};
 use quorate_store::{ClientOutcome, ClientRequest, RequestId, Target};
 
 use crate::replica::Redis;

@@ -10,7 +10,7 @@ use quorate_raft::Role;
 use quorate_request::Span;
 use quorate_storage::engine::EngineError;
 use quorate_storage::{ShardId, StoreId};
-use quorate_store::slot_model::{ChangedKeys, Deadline, Io, ShardModel, ShardState, Waiter, WorkerContext};
+use quorate_store::redis_hooks::{ChangedKeys, Deadline, Io, ShardModel, ShardState, Waiter, WorkerContext};
 
 use super::state::Worker;
 use crate::coordinator::shard::DecisionLog;

@@ -2,13 +2,13 @@
 
 use quorate_storage::ShardId;
 use quorate_store::StoreError;
-use quorate_store::slot_model::{Io, LookAhead, ShardState, WorkerContext};
+use quorate_store::redis_hooks::{Io, LookAhead, ShardState, WorkerContext};
 
 use crate::pubsub::PubSub;
 use crate::replica::Redis;
-use crate::round::ShardRoundResult;
+use crate::scripts::run_round::ShardRoundResult;
+use crate::scripts::tasks::RoundOf;
 use crate::sequencer::Sequencer;
-use crate::tasks::RoundOf;
 
 /// Calls the sequencer of a shard, if its replica is here.
 pub(super) fn with_sequencer<T>(
@@ -35,7 +35,7 @@ pub(super) fn begin_round(
     let times = context.times;
     with_sequencer(context, shard, |sequencer, io, shard| {
         let (round, overlay) = sequencer.begin_round(io, (shard, pubsub), times, look_ahead, is_out_of_space);
-        io.begin_task(RoundOf::Shard(round, overlay).into_task());
+        io.begin_script(RoundOf::Shard(round, overlay).into_task());
     });
     Ok(())
 }

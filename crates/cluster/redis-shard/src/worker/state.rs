@@ -7,12 +7,12 @@ use std::any::Any;
 use quorate_proto::Decide;
 
 use super::in_doubt::InDoubt;
-use crate::code_cache::CodeCache;
 use crate::coordinator::Coordinators;
-use crate::listings::Listings;
-use crate::long_replies::LongReplies;
 use crate::messages::ForClients;
 use crate::pubsub::{Outbox, PubSub};
+use crate::reads::listings::Listings;
+use crate::reads::long_replies::LongReplies;
+use crate::scripts::code_cache::CodeCache;
 
 pub(crate) struct Worker {
     pub(crate) pubsub: PubSub,

@@ -28,7 +28,7 @@ use super::state::Control;
 use crate::host::Host;
 use crate::host::pending_actions::Instruction;
 use crate::io::HEARTBEAT_EVERY_TICKS;
-use crate::model::movable;
+use crate::model::databases;
 use crate::model::rsm::{CONTROLLER, Leadership};
 use crate::repair::recovery::{reports_after_ms, survivors};
 use crate::replica::Replica;
@@ -334,7 +334,7 @@ impl Control {
             }
         }
         for recovery in self.machine.recoveries(leadership, store) {
-            let dedicated = movable::taken_from(&recovery.span, self.machine.own_shards(leadership));
+            let dedicated = databases::taken_from(&recovery.span, self.machine.own_shards(leadership));
             let recovery = Box::new(recovery);
             if store == host.id() {
                 host.actions.instruct(Instruction::Recover(recovery, dedicated));

@@ -46,13 +46,13 @@ impl Control {
         &mut *self.machine
     }
 
-    /// Loads the state machine from the engine if `of` describes a replica of shard 0. Called at startup and after a
+    /// Loads the state machine from the engine if `descriptor` describes a replica of shard 0. Called at startup and after a
     /// snapshot.
-    pub(crate) fn load(&mut self, view: &dyn View, of: &Descriptor) -> Result<(), EngineError> {
-        if of.shard != CONTROLLER {
+    pub(crate) fn load(&mut self, view: &dyn View, descriptor: &Descriptor) -> Result<(), EngineError> {
+        if descriptor.shard != CONTROLLER {
             return Ok(());
         }
-        let rows: Vec<Pair> = rows(view, of.sessions)?;
+        let rows: Vec<Pair> = rows(view, descriptor.sessions)?;
         self.machine.load(&rows).map_err(|reason| EngineError {
             reason: format!("the controller's rows: {reason}"),
             ..damaged("controller")

@@ -97,7 +97,7 @@ impl Io for Host {
         Host::renew(self, waiter, deadline, progress_us, now_us);
     }
 
-    fn begin_task(&mut self, task: Task) {
+    fn begin_script(&mut self, task: Task) {
         self.out.tasks.push(task);
     }
 

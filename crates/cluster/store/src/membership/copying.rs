@@ -53,10 +53,10 @@ pub(crate) struct Copy {
 }
 
 impl Copy {
-    pub(crate) fn new(models: Models, of: &Descriptor, to: Space) -> Self {
+    pub(crate) fn new(models: Models, descriptor: &Descriptor, to: Space) -> Self {
         Self {
-            shard: of.shard,
-            rows: RowCopy::new(models, of, to),
+            shard: descriptor.shard,
+            rows: RowCopy::new(models, descriptor, to),
             cleared: None,
             changed: BTreeSet::new(),
             job: Search::default(),
@@ -155,27 +155,27 @@ impl Copies {
     pub(crate) fn request(
         &mut self,
         host: &mut Host,
-        of: &Descriptor,
+        descriptor: &Descriptor,
         neighbor: &Descriptor,
     ) -> Result<MergeBody, EngineError> {
         let to = neighbor.space;
         // A shard has one copy. If merges with both of its neighbors asked in turns, each would begin it anew for ever.
         let is_recent =
             |asked: &LastRequest| host.ticks() < asked.tick + u64::from(host.options.election_ticks);
-        if (self.0.get(&of.shard))
+        if (self.0.get(&descriptor.shard))
             .is_some_and(|(_, asked)| asked.neighbor != neighbor.shard && is_recent(asked))
         {
             return Ok(MergeBody::Refused);
         }
-        let mut copy = match self.0.remove(&of.shard) {
-            Some((copy, _)) if copy.rows.is_of(of) && copy.target() == to => copy,
+        let mut copy = match self.0.remove(&descriptor.shard) {
+            Some((copy, _)) if copy.rows.is_of(descriptor) && copy.target() == to => copy,
             outdated => {
                 outdated.map_or(Ok(()), |(copy, _)| copy.abandon(host))?;
-                Copy::new(host.models, of, to)
+                Copy::new(host.models, descriptor, to)
             }
         };
         // Waiting for another copy could deadlock, since other stores may have begun the two in the other order.
-        if host.spaces.undeleted.is_contested(to, of.shard)
+        if host.spaces.undeleted.is_contested(to, descriptor.shard)
             || copy.changed.len() + copy.in_job > CHANGED_ROWS_MAX
             || copy.has_missed_rows
         {
@@ -188,7 +188,8 @@ impl Copies {
         }
         let is_done = copy.has_caught_up() && is_flushed;
         let (tick, neighbor) = (host.ticks(), neighbor.shard);
-        self.0.insert(of.shard, (copy, LastRequest { tick, neighbor }));
+        self.0
+            .insert(descriptor.shard, (copy, LastRequest { tick, neighbor }));
         Ok(MergeBody::Copying { is_done })
     }
 
@@ -257,9 +258,13 @@ impl Copies {
     }
 
     /// Ends the copy of a shard whose merge is decided. Returns its target if it is complete; that stays claimed.
-    pub(crate) fn take(&mut self, host: &mut Host, of: &Descriptor) -> Result<Option<Space>, EngineError> {
-        match self.0.remove(&of.shard) {
-            Some((copy, _)) if copy.rows.is_of(of) && copy.is_complete() && !copy.has_missed_rows => {
+    pub(crate) fn take(
+        &mut self,
+        host: &mut Host,
+        descriptor: &Descriptor,
+    ) -> Result<Option<Space>, EngineError> {
+        match self.0.remove(&descriptor.shard) {
+            Some((copy, _)) if copy.rows.is_of(descriptor) && copy.is_complete() && !copy.has_missed_rows => {
                 Ok(Some(copy.target()))
             }
             Some((copy, _)) => copy.abandon(host).map(|()| None),

@@ -1,4 +1,4 @@
-//! Gives a movable key space that has keys a dedicated shard, on the leader of the home shard (rules I; see `model::movable`).
+//! Gives a database that has keys a dedicated shard, on the leader of the home shard (rules I; see `model::databases`).
 //!
 //! 1. A request, by an operator or by the controller, has the model propose the first step. From then on the move is
 //!    replicated state.

@@ -235,12 +235,12 @@ pub(crate) fn remove(
 }
 
 /// The changes that delete a replica's records.
-pub(super) fn removals(of: &Descriptor) -> Vec<(Bytes, Option<Bytes>)> {
+pub(super) fn removals(descriptor: &Descriptor) -> Vec<(Bytes, Option<Bytes>)> {
     vec![
-        removed(of.record()),
-        removed(Applied::default().record(of.shard)),
-        mark_record(of.shard, None),
-        Forced::removed(of.shard),
+        removed(descriptor.record()),
+        removed(Applied::default().record(descriptor.shard)),
+        mark_record(descriptor.shard, None),
+        Forced::removed(descriptor.shard),
     ]
 }
 

@@ -34,7 +34,7 @@ use crate::host::Host;
 use crate::pending::waiters::NewWrite;
 use crate::records::descriptor::Descriptor;
 use crate::replica::apply::no_op_change;
-use crate::replica::steps::{MembershipStep, Place, can_roll_back, is_settled, next_step, wanted_by};
+use crate::replica::steps::{MembershipStep, ReplicaAt, can_roll_back, is_settled, next_step, wanted_by};
 use crate::shards::Shards;
 use crate::time::Times;
 
@@ -46,7 +46,7 @@ const REMOVAL_TIMEOUTS: u64 = 10;
 
 /// A configuration change that only sets the wanted voters. It carries them as a membership whose other fields are
 /// ignored.
-fn wanted_change(wanted: Vec<Place>) -> ConfChange {
+fn wanted_change(wanted: Vec<ReplicaAt>) -> ConfChange {
     let membership = Membership {
         wanted,
         ..Membership::default()
@@ -117,7 +117,8 @@ pub(crate) fn manage(
             return Ok(());
         }
         Manage::SplitAt(border) => {
-            let Some(moved) = crate::model::movable::split_off_at(shards[replica_index].descriptor(), border)
+            let Some(moved) =
+                crate::model::databases::split_off_at(shards[replica_index].descriptor(), border)
             else {
                 return request_split(host, shards, times, replica_index, Some(border), None, write);
             };
@@ -158,11 +159,11 @@ pub(crate) fn manage(
 }
 
 /// Whether a request asks for the border at which the shard begins, and that was made automatically.
-fn names_automatic_start(of: &Descriptor, request: &Manage) -> bool {
-    of.merge_state.is_start_automatic
+fn names_automatic_start(descriptor: &Descriptor, request: &Manage) -> bool {
+    descriptor.merge_state.is_start_automatic
         && match request {
-            Manage::Split { slot: Some(slot), .. } => Address::from_slot(*slot) == *of.span.start(),
-            Manage::SplitAt(border) => border == of.span.start(),
+            Manage::Split { slot: Some(slot), .. } => Address::from_slot(*slot) == *descriptor.span.start(),
+            Manage::SplitAt(border) => border == descriptor.span.start(),
             _ => false,
         }
 }

@@ -38,7 +38,7 @@ use quorate_storage::{ShardId, StoreId};
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::durability::Next;
-use crate::model::{Models, ShardEvent, movable};
+use crate::model::{Models, ShardEvent, databases};
 use crate::pending::jobs::{JobKind, Wake};
 use crate::records::descriptor::{Applied, Descriptor, FIRST};
 use crate::replica::Replica;
@@ -66,7 +66,7 @@ pub(super) fn check(descriptor: &Descriptor, split: &Split) -> Result<(), Comman
         return Err(CommandError::ShardChanged);
     }
     if descriptor.span.split_at(&split.border).is_none()
-        && movable::split_off_at(descriptor, &split.border).is_none()
+        && databases::split_off_at(descriptor, &split.border).is_none()
         || split.border.key().is_some_and(|key| key.len() > KEY_BYTES_MAX)
     {
         return Err(CommandError::SlotNotInside);
@@ -132,7 +132,7 @@ pub(crate) fn execute(
         false => check(&parent, split),
     };
     Ok(
-        match checked.and(movable::check_split(models, view, &parent, &split.border)?) {
+        match checked.and(databases::check_split(models, view, &parent, &split.border)?) {
             Ok(staged) => {
                 let child = child_of(&parent, split, here, staged.unwrap_or(table));
                 Ok(halves(models, view, parent, sessions, child)?)
@@ -396,13 +396,13 @@ mod tests {
         cluster.descriptors(StoreId(1)).remove(2)
     }
 
-    fn split(of: &Descriptor, slot: u16) -> Split {
+    fn split(descriptor: &Descriptor, slot: u16) -> Split {
         Split {
             is_automatic: false,
             border: quorate_request::Address::from_slot(slot),
             child: ShardId(50),
             replicas: (1..=3).map(|n| (ReplicaId(60 + n), StoreId(n))).collect(),
-            epoch: of.epoch,
+            epoch: descriptor.epoch,
         }
     }
 

@@ -18,7 +18,7 @@ use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::pending_actions::{Purpose, RequestEvent};
 use crate::io::HEARTBEAT_EVERY_TICKS;
-use crate::model::{Measurement, movable};
+use crate::model::{Measurement, databases};
 use crate::pending::deadline::Deadline;
 use crate::pending::search::{Rows, Search};
 use crate::pending::waiters::{NewWrite, Waiter};
@@ -99,7 +99,7 @@ fn can_split(shards: &Shards, replica_index: usize, border: Option<&Address>) ->
         return Err(CommandError::ChangeUnderWay);
     }
     let border = border.cloned().unwrap_or_else(|| descriptor.span.middle());
-    if descriptor.span.split_at(&border).is_none() && movable::split_off_at(descriptor, &border).is_none() {
+    if descriptor.span.split_at(&border).is_none() && databases::split_off_at(descriptor, &border).is_none() {
         return Err(CommandError::SlotNotInside);
     }
     Ok(())

@@ -13,9 +13,9 @@ use quorate_proto::{
 };
 use quorate_raft::{Index, SnapshotMeta, Storage as _, Term};
 
-use super::backup_views::{Opener, Place};
+use super::backup_views::{Opener, PageStart};
 use super::context::Context;
-use super::models::Models;
+use super::registry::Models;
 use super::rsm::CONTROLLER;
 use super::verdicts::Served;
 use crate::records::descriptor::Descriptor;
@@ -51,12 +51,12 @@ pub(super) fn serve(models: Models, context: &Context<'_>, query: ArchiveQuery) 
 }
 
 /// Describes a shard to an archiver, without any entries.
-pub(crate) fn empty_page(of: &Descriptor, applied: Index) -> LogPage {
+pub(crate) fn empty_page(descriptor: &Descriptor, applied: Index) -> LogPage {
     LogPage {
         entries: Vec::new(),
-        epoch: of.epoch,
-        span: of.span.clone(),
-        given_away: of.given_away.0,
+        epoch: descriptor.epoch,
+        span: descriptor.span.clone(),
+        given_away: descriptor.given_away.0,
         applied,
     }
 }
@@ -77,7 +77,7 @@ fn open_base(models: Models, context: &Context<'_>) -> Answer {
     let (descriptor, applied) = (context.shard.descriptor, context.shard.applied);
     let (model, spaces) = (models.of(&descriptor.span), descriptor.spaces());
     // A base has the rows as a Raft snapshot carries them.
-    let first = Place::new(
+    let first = PageStart::new(
         context.times.wall_ms,
         None,
         move |view, span, after: &Option<Bytes>| {

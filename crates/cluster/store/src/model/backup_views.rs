@@ -45,8 +45,8 @@ struct Opened {
 struct Pages {
     read: u64,
     /// Where the last page that was read begins, and where the next one does.
-    last: Option<Place>,
-    next: Option<Place>,
+    last: Option<PageStart>,
+    next: Option<PageStart>,
 }
 
 /// Who opens a view.
@@ -59,15 +59,15 @@ pub enum Opener {
 }
 
 /// Where a page of a backup begins, as the function that reads it.
-pub struct Place {
+pub struct PageStart {
     /// The time by which the pages leave out what has expired.
     pub(super) wall_ms: u64,
     read: Box<ReadPage>,
 }
 
-type ReadPage = dyn Fn(&dyn View, &Span) -> Result<(Bytes, Option<Place>), EngineError> + Send;
+type ReadPage = dyn Fn(&dyn View, &Span) -> Result<(Bytes, Option<PageStart>), EngineError> + Send;
 
-impl Place {
+impl PageStart {
     /// The place at a model's `cursor`. `read` returns the page of a span that begins there, and the next cursor if there is one.
     pub fn new<C: Send + 'static>(
         wall_ms: u64,
@@ -97,7 +97,7 @@ impl BackupViews {
     pub(crate) fn add(
         &mut self,
         engine: &dyn Engine,
-        first: Place,
+        first: PageStart,
         moment: Moment,
         by: Opener,
         now_us: u64,
@@ -133,7 +133,7 @@ impl BackupViews {
     pub(crate) fn open(
         &mut self,
         engine: &dyn Engine,
-        first: Place,
+        first: PageStart,
         (moment, given_away): (Moment, UnsplittableSet),
         by: Opener,
         now_us: u64,

@@ -10,7 +10,7 @@ use quorate_raft::{Index, Role};
 use quorate_request::Address;
 use quorate_storage::engine::Engine;
 
-use super::backup_views::{Opener, Place};
+use super::backup_views::{Opener, PageStart};
 use super::services::Services;
 use super::verdicts::Served;
 use crate::pending::waiters::PendingRead;
@@ -77,14 +77,14 @@ pub struct Context<'a> {
     pub engine: &'a dyn Engine,
     /// What the reads of all models share.
     pub services: &'a mut Services,
-    /// The [`WorkerModel`](crate::slot_model::WorkerModel).
+    /// The [`WorkerModel`](crate::redis_hooks::WorkerModel).
     pub worker: &'a mut dyn Any,
 }
 
 impl Context<'_> {
     /// Answers a step of a backup that reads the shard from `start` on. The first page of a new view begins at `first`.
     #[must_use]
-    pub fn serve_backup(&self, start: &Address, step: BackupStep, first: Place) -> Served {
+    pub fn serve_backup(&self, start: &Address, step: BackupStep, first: PageStart) -> Served {
         if step == BackupStep::Open {
             return Served::answer(self.open_view(start, first, Opener::Client));
         }
@@ -98,7 +98,7 @@ impl Context<'_> {
     }
 
     /// What a view shows that is opened now.
-    pub(super) fn moment(&self, start: &Address, first: &Place) -> Moment {
+    pub(super) fn moment(&self, start: &Address, first: &PageStart) -> Moment {
         // B1: the span is that of the state in the view, whatever the client knows of splits.
         Moment {
             cluster: self.services.cluster,
@@ -111,7 +111,7 @@ impl Context<'_> {
 
     /// Opens a view for a backup of the shard from `start` on, and answers as a backup tool expects.
     #[must_use]
-    pub fn open_view(&self, start: &Address, first: Place, by: Opener) -> Answer {
+    pub fn open_view(&self, start: &Address, first: PageStart, by: Opener) -> Answer {
         let shown = (self.moment(start, &first), self.shard.descriptor.given_away);
         self.services
             .backup_views

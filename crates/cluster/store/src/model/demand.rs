@@ -9,7 +9,7 @@ use quorate_proto::{ForwardBody, Op};
 use quorate_storage::engine::View;
 use rustc_hash::FxHasher;
 
-use super::models::Models;
+use super::registry::Models;
 use crate::pending::cost::Demand;
 use crate::records::descriptor::Descriptor;
 
@@ -26,7 +26,7 @@ pub(crate) fn of_body(
     body: &ForwardBody,
 ) -> Option<Demand> {
     match (cross_shard(body), body) {
-        (Some(request), _) => Some(models.slots.demand_of_transaction(request)),
+        (Some(request), _) => Some(models.redis.demand_of_transaction(request)),
         (None, ForwardBody::Write(op)) => Some(of_write(models, view, shard, op)),
         (None, ForwardBody::Read(_) | ForwardBody::Manage(_)) => None,
     }
@@ -35,7 +35,7 @@ pub(crate) fn of_body(
 #[inline]
 pub(crate) fn of_write(models: Models, view: &dyn View, shard: &Descriptor, op: &Op) -> Demand {
     if op.commands().is_some() {
-        return models.slots.demand_of_commands(view, shard, op);
+        return models.redis.demand_of_commands(view, shard, op);
     }
     let mut kind = FxHasher::default();
     let items = match op.call() {

@@ -5,7 +5,7 @@ use quorate_proto::{Op, Query};
 use quorate_storage::engine::EngineError;
 
 use super::context::{Context, ShardState};
-use super::models::Models;
+use super::registry::Models;
 use super::rsm::{CONTROLLER, StateMachine};
 use super::shard_model::ShardModel;
 use super::verdicts::{Admission, Served};

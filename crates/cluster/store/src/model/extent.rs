@@ -5,7 +5,7 @@ use quorate_proto::ordered::KeyRange;
 use quorate_proto::{Op, Query, Unsplittable};
 use quorate_request::{Address, Span};
 
-use super::models::Models;
+use super::registry::Models;
 
 /// Only so many keys of a request are looked at, because that happens on the reactor.
 const KEYS_MAX: usize = 64;
@@ -15,8 +15,8 @@ const KEYS_MAX: usize = 64;
 pub(crate) struct Extent {
     pub(crate) first: Address,
     pub(crate) last: Address,
-    /// The number of the movable key space that the request belongs to, if any.
-    pub(crate) movable: Option<u8>,
+    /// The number of the database that the request belongs to, if any.
+    pub(crate) database: Option<u8>,
 }
 
 impl Extent {
@@ -24,14 +24,14 @@ impl Extent {
     pub(crate) fn of_op(models: Models, span: &Span, op: &Op) -> Option<Self> {
         match op.call() {
             Some(write) => Self::of_keys(span, write.keys().map(|key| &key[..])),
-            None => Self::of_slots(slots_of_op(op), models.slots.unsplittable_of_op(op)),
+            None => Self::of_slots(slots_of_op(op), models.redis.database_of_op(op)),
         }
     }
 
     /// `None` if the read names no keys.
     pub(crate) fn of_query(models: Models, span: &Span, query: &Query) -> Option<Self> {
         let Some(read) = query.call() else {
-            return Self::of_slots(slots_of_query(query), models.slots.unsplittable_of_query(query));
+            return Self::of_slots(slots_of_query(query), models.redis.database_of_query(query));
         };
         // Clients cut an open range off at the shard's borders, which say nothing about where the scan ends.
         let ends = read
@@ -46,7 +46,7 @@ impl Extent {
         Self {
             first: Address::from_slot(slot),
             last: Address::from_slot(slot),
-            movable: None,
+            database: None,
         }
     }
 
@@ -55,7 +55,7 @@ impl Extent {
         Some(Self {
             first: Address::from_slot(first),
             last: Address::from_slot(last),
-            movable: space.and_then(Unsplittable::movable_number),
+            database: space.and_then(Unsplittable::database_number),
         })
     }
 
@@ -64,7 +64,7 @@ impl Extent {
         Some(Self {
             first: Address::from_key(space, first),
             last: Address::from_key(space, last),
-            movable: None,
+            database: None,
         })
     }
 }

@@ -85,7 +85,7 @@ pub trait Io: Searcher {
     fn renew(&mut self, waiter: &Waiter, deadline: &mut Deadline, progress_us: u64, now_us: u64);
 
     /// Hands work to the driver.
-    fn begin_task(&mut self, task: Task);
+    fn begin_script(&mut self, task: Task);
 
     /// Writes a row that belongs to no shard. It will be durable soon.
     fn keep(&mut self, key: Bytes, value: Bytes) -> Result<(), EngineError>;
@@ -100,7 +100,7 @@ pub trait Io: Searcher {
     fn note_panic(&mut self, panic: EngineError);
 }
 
-/// What the store must know of a [`WorkerModel`](crate::slot_model::WorkerModel) on its busiest paths. It keeps a copy, and
+/// What the store must know of a [`WorkerModel`](crate::redis_hooks::WorkerModel) on its busiest paths. It keeps a copy, and
 /// renews that after each event.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "they are independent")]
@@ -113,10 +113,10 @@ pub struct WorkerStatus {
     pub is_delivering: bool,
     /// Whether it withholds any answer.
     pub withholds_answers: bool,
-    /// Whether it needs [`WorkerEvent::Poll`](crate::slot_model::WorkerEvent::Poll).
+    /// Whether it needs [`WorkerEvent::Poll`](crate::redis_hooks::WorkerEvent::Poll).
     pub needs_poll: bool,
-    /// Whether it needs [`WorkerEvent::Proposing`](crate::slot_model::WorkerEvent::Proposing).
+    /// Whether it needs [`WorkerEvent::Proposing`](crate::redis_hooks::WorkerEvent::Proposing).
     pub has_proposals: bool,
-    /// When it needs an [alarm](crate::slot_model::WorkerModel::alarm), by the monotonic clock.
+    /// When it needs an [alarm](crate::redis_hooks::WorkerModel::alarm), by the monotonic clock.
     pub alarm_us: Option<u64>,
 }

@@ -13,7 +13,7 @@ use crate::records::descriptor::{Applied, Descriptor};
 
 /// The data model of a key space. It has no state, and its methods may run on any thread.
 ///
-/// Every [`DataModel`](crate::models::DataModel) is one. Implement this directly only for a model that needs rows of several
+/// Every [`DataModel`](crate::plugin::DataModel) is one. Implement this directly only for a model that needs rows of several
 /// kinds, or a [`ShardModel`] of its own.
 ///
 /// A shard has two key prefixes (*spaces*): one for its data, which it shares with its neighbors after a split, and one of
@@ -21,9 +21,9 @@ use crate::records::descriptor::{Applied, Descriptor};
 #[allow(clippy::missing_errors_doc, reason = "the trait's documentation has them")]
 pub trait Model: Sync {
     /// Makes the state for a replica that has applied its log up to `applied`, or for a job that works on a copy of one.
-    fn open(&'static self, of: &Descriptor, applied: Applied) -> Box<dyn ShardModel>;
+    fn open(&'static self, descriptor: &Descriptor, applied: Applied) -> Box<dyn ShardModel>;
 
-    /// See [`DataModel::owns_borders`](crate::models::DataModel::owns_borders).
+    /// See [`DataModel::owns_borders`](crate::plugin::DataModel::owns_borders).
     fn owns_borders(&self) -> bool {
         false
     }
@@ -41,11 +41,11 @@ pub trait Model: Sync {
     fn data(&self, spaces: Spaces, span: &Span) -> Vec<Garbage>;
 
     /// The ranges of the engine that count towards a shard's size.
-    fn sized_ranges(&self, of: &Descriptor) -> KeyRanges;
+    fn sized_ranges(&self, descriptor: &Descriptor) -> KeyRanges;
 
     /// The address that decides on which side of a split a row of those ranges ends up. `None` if it stays with the shard's
     /// start.
-    fn address_of_row(&self, of: &Descriptor, row: &[u8]) -> Option<Address>;
+    fn address_of_row(&self, descriptor: &Descriptor, row: &[u8]) -> Option<Address>;
 
     /// Exports about `bytes_max` bytes of the rows after `after` for a Raft snapshot, without their spaces. That includes
     /// the table of sessions.
@@ -61,15 +61,15 @@ pub trait Model: Sync {
     fn import_key(&self, space: Space, exported: &[u8]) -> Option<Vec<u8>>;
 
     /// A digest of all rows that [`Model::export`] has. Replicas of different releases must compute the same.
-    fn digest(&self, view: &dyn View, of: &Descriptor) -> Result<u64, EngineError>;
+    fn digest(&self, view: &dyn View, descriptor: &Descriptor) -> Result<u64, EngineError>;
 
     /// Whether the shard has voted in a two-phase commit that is not finished. It can then neither split nor merge.
-    fn has_prepared(&self, _view: &dyn View, _of: &Descriptor) -> Result<bool, EngineError> {
+    fn has_prepared(&self, _view: &dyn View, _descriptor: &Descriptor) -> Result<bool, EngineError> {
         Ok(false)
     }
 
     /// Whether the shard's rows are all in the newest format. Until then it cannot merge.
-    fn is_migrated(&self, _view: &dyn View, _of: &Descriptor) -> Result<bool, EngineError> {
+    fn is_migrated(&self, _view: &dyn View, _descriptor: &Descriptor) -> Result<bool, EngineError> {
         Ok(true)
     }
 

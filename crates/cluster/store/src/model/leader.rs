@@ -17,11 +17,11 @@ use crate::pending::waiting::Waiting;
 pub trait Leader: Send {
     /// Sees each request of the shard after it was admitted, and before it is proposed or confirmed. Returns it to let it
     /// go on now, or keeps it. A request that [is in order](Request::is_in_order) must not pass any that were kept.
-    fn intercept(&mut self, shard: &mut LeaderState<'_>, request: Request) -> Option<Request>;
+    fn intercept(&mut self, shard: &mut LeaderState<'_>, request: LeaderRequest) -> Option<LeaderRequest>;
 
     /// Gives up the kept requests that `which` selects. The store tells their clients that they were not applied: their
     /// time is over, the term has ended, or the node stops.
-    fn take_back(&mut self, which: &dyn Fn(&Request) -> bool) -> Vec<Request>;
+    fn take_back(&mut self, which: &dyn Fn(&LeaderRequest) -> bool) -> Vec<LeaderRequest>;
 
     /// Takes an event.
     fn on(&mut self, shard: &mut LeaderState<'_>, event: LeaderEvent<'_>);
@@ -71,9 +71,9 @@ pub enum LeaderEvent<'a> {
 #[derive(Debug)]
 pub enum LeaderAction {
     /// Lets a kept request go on. A read then sees all writes that have gone on before it.
-    Release(Request),
+    Release(LeaderRequest),
     /// Returns a kept request to its node, which tries it again.
-    Retry(Request),
+    Retry(LeaderRequest),
     /// Sends a request.
     Ask(OwnRequest),
     /// Forbids the scheduler to merge the shard with the one before it. This takes effect in the log, before the next write.
@@ -84,12 +84,12 @@ pub enum LeaderAction {
 
 /// A client's read or write at its shard's leader. Nothing of it is in the log yet.
 #[derive(Debug)]
-pub struct Request {
+pub struct LeaderRequest {
     pub(crate) waiting: Waiting,
     pub(crate) awaits: Awaits,
 }
 
-impl Request {
+impl LeaderRequest {
     /// The request as a call of the model. The store has requests of its own, for example to forget sessions.
     #[must_use]
     pub fn call(&self) -> Option<Call<'_>> {
@@ -107,7 +107,7 @@ impl Request {
         }
     }
 
-    /// The call of a read or a write, if it is opaque. As with [`Request::op_mut`], the leader may add to it.
+    /// The call of a read or a write, if it is opaque. As with [`LeaderRequest::op_mut`], the leader may add to it.
     pub fn opaque_mut(&mut self) -> Option<&mut OpaqueCall> {
         match &mut self.waiting {
             Waiting::Read(PendingRead {

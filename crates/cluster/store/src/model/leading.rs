@@ -14,7 +14,7 @@ use quorate_storage::ShardId;
 use super::context::ShardState;
 use super::data_model::DataModel;
 use super::io::Io;
-use super::leader::{Leader, LeaderAction, LeaderEvent, LeaderState, Request};
+use super::leader::{Leader, LeaderAction, LeaderEvent, LeaderRequest, LeaderState};
 use super::shard_events::{ShardEvent, ShardOutput};
 use super::verdicts::{Awaits, Released};
 use crate::api::Target;
@@ -178,9 +178,9 @@ impl Tenure {
     }
 
     /// Returns the request unless the leader keeps it.
-    fn intercept(&mut self, state: &mut LeaderState<'_>, waiting: Waiting) -> Option<Request> {
+    fn intercept(&mut self, state: &mut LeaderState<'_>, waiting: Waiting) -> Option<LeaderRequest> {
         let rows = rows_of(&waiting);
-        let mut request = Request {
+        let mut request = LeaderRequest {
             waiting,
             awaits: Awaits::Committed,
         };
@@ -237,7 +237,7 @@ impl Tenure {
         requests
     }
 
-    fn forget(&mut self, request: &Request) {
+    fn forget(&mut self, request: &LeaderRequest) {
         (self.kept, self.kept_rows) = (self.kept - 1, self.kept_rows - rows_of(&request.waiting));
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_request::Address;
 use quorate_storage::engine::{EngineError, View};
 
-use super::models::Models;
+use super::registry::Models;
 use crate::records::descriptor::Descriptor;
 
 /// The size of a shard at one moment: its keys and values, with old versions and with garbage that awaits a sweep.
@@ -21,16 +21,20 @@ pub(crate) struct Measurement {
 
 impl Measurement {
     /// Measures a shard. On a snapshot of the engine, the work does not grow with the shard's size.
-    pub(crate) fn take(models: Models, view: &dyn View, of: &Descriptor) -> Result<Self, EngineError> {
-        let (mut all, model) = (Self::default(), models.of(&of.span));
-        for (start, end) in model.sized_ranges(of) {
+    pub(crate) fn take(
+        models: Models,
+        view: &dyn View,
+        descriptor: &Descriptor,
+    ) -> Result<Self, EngineError> {
+        let (mut all, model) = (Self::default(), models.of(&descriptor.span));
+        for (start, end) in model.sized_ranges(descriptor) {
             let sample = view.sample_size(&start, &end)?;
             all.rows_read += sample.rows_read;
             all.is_rough |= sample.is_rough;
             for (row, bytes) in sample.points {
                 let address = model
-                    .address_of_row(of, &row)
-                    .unwrap_or_else(|| of.span.start().clone());
+                    .address_of_row(descriptor, &row)
+                    .unwrap_or_else(|| descriptor.span.start().clone());
                 *all.histogram.entry(address).or_default() += bytes;
             }
         }

@@ -29,11 +29,11 @@ pub(crate) fn are_neighbors(left: &Descriptor, right: &Descriptor) -> bool {
 fn bytes_within(
     model: &dyn Model,
     view: &dyn View,
-    of: &Descriptor,
+    descriptor: &Descriptor,
     limit: u64,
 ) -> Result<Option<u64>, EngineError> {
     let mut bytes = 0;
-    for (start, end) in model.sized_ranges(of) {
+    for (start, end) in model.sized_ranges(descriptor) {
         for pair in view.scan(&start, &end) {
             let (key, value) = pair?;
             bytes += (key.len() + value.len()) as u64;

@@ -1,14 +1,14 @@
 //! What requests, log entries and rows mean is left to data models (docs/adr/0017). This folder has the traits by which the
-//! store calls them, and what they are given and return. [`crate::models`] and [`crate::slot_model`] make these public.
+//! store calls them, and what they are given and return. [`crate::plugin`] and [`crate::redis_hooks`] make these public.
 //!
 //! | file | contents |
 //! | --- | --- |
 //! | `key_space_model` | [`Model`]: the rows of a key space's shards, for snapshots, splits, merges and deletion |
-//! | `slot_model` | what the model of the hash slots adds to that: commands, coordinators and movable key spaces |
+//! | `redis` | what the model of the hash slots adds to that: commands, coordinators and databases |
 //! | `shard_model`, `shard_events` | [`ShardModel`]: a model's state at one replica |
 //! | `data_model`, `leader` | two simpler traits, which are enough for an ordered key space |
 //! | `ordered`, `leading` | the store's side of those: it makes a [`Model`] of any `DataModel` |
-//! | `models` | [`Models`]: the model of each key space, and the properties of requests that depend on one |
+//! | `registry` | [`Models`]: the model of each key space, and the properties of requests that depend on one |
 //! | `context`, `verdicts`, `notes`, `io` | a model's inputs and outputs |
 //! | `execution`, `working_shard` | what surrounds every write: its transaction, and its session's answer |
 //! | `dispatch` | keeps the store's own requests from the model |
@@ -22,13 +22,14 @@
 //! | `measurement` | the size of a shard, and where its bytes lie |
 //! | `garbage`, `shard_rows` | the rows to delete after a flush, or when a replica ends |
 //! | `merge`, `row_copy` | joining the rows of two shards |
-//! | `movable` | giving a movable key space a dedicated shard |
+//! | `databases` | giving a database a dedicated shard |
 
 mod archive;
 pub(crate) mod backup_views;
 pub(crate) mod context;
 mod controller;
 pub(crate) mod data_model;
+pub(crate) mod databases;
 pub(crate) mod demand;
 pub(crate) mod dispatch;
 pub(crate) mod execution;
@@ -40,18 +41,17 @@ pub(crate) mod leader;
 mod leading;
 mod measurement;
 pub(crate) mod merge;
-pub(crate) mod models;
-pub(crate) mod movable;
 pub(crate) mod notes;
 mod ordered;
 pub(crate) mod reading;
+pub(crate) mod redis;
+pub(crate) mod registry;
 pub(crate) mod row_copy;
 pub mod rsm;
 pub(crate) mod services;
 pub(crate) mod shard_events;
 pub(crate) mod shard_model;
 pub(crate) mod shard_rows;
-pub(crate) mod slot_model;
 pub(crate) mod verdicts;
 pub(crate) mod working_shard;
 
@@ -61,9 +61,9 @@ pub(crate) use execution::{Execution, Notifications};
 pub(crate) use extent::Extent;
 pub(crate) use key_space_model::Model;
 pub(crate) use measurement::Measurement;
-pub(crate) use models::Models;
 pub(crate) use notes::{Lookups, ModelNotes, Note};
 pub(crate) use reading::{Found, Reading};
+pub(crate) use registry::Models;
 pub(crate) use services::Services;
 pub(crate) use shard_events::{Occasion, Outdated, ShardEvent, ShardOutput, Tick};
 pub(crate) use shard_model::ShardModel;

@@ -14,7 +14,7 @@ use quorate_request::{Address, Span};
 use quorate_storage::engine::{EngineError, View};
 use siphasher::sip::SipHasher13;
 
-use super::backup_views::Place;
+use super::backup_views::PageStart;
 use super::context::{Context, ShardState};
 use super::data_model::{DataModel, KeyRanges, ReadAnswer, ShardData};
 use super::execution::Execution;
@@ -63,12 +63,15 @@ impl<T: DataModel> Model for T {
         ranges.map(|range| Garbage::Keys(space, range)).collect()
     }
 
-    fn sized_ranges(&self, of: &Descriptor) -> KeyRanges {
-        self.ranges(data_of(of))
+    fn sized_ranges(&self, descriptor: &Descriptor) -> KeyRanges {
+        self.ranges(data_of(descriptor))
     }
 
-    fn address_of_row(&self, of: &Descriptor, row: &[u8]) -> Option<Address> {
-        Some(Address::from_key(of.span.key_space()?, &self.key_of_row(row)?))
+    fn address_of_row(&self, descriptor: &Descriptor, row: &[u8]) -> Option<Address> {
+        Some(Address::from_key(
+            descriptor.span.key_space()?,
+            &self.key_of_row(row)?,
+        ))
     }
 
     fn export(
@@ -109,12 +112,12 @@ impl<T: DataModel> Model for T {
         is_known.then_some(row)
     }
 
-    fn digest(&self, view: &dyn View, of: &Descriptor) -> Result<u64, EngineError> {
+    fn digest(&self, view: &dyn View, descriptor: &Descriptor) -> Result<u64, EngineError> {
         let mut hasher = SipHasher13::new_with_key(b"quorate/ordered1");
-        for range in self.ranges(data_of(of)) {
+        for range in self.ranges(data_of(descriptor)) {
             hash_rows(&mut hasher, view, &range)?;
         }
-        Ok(hasher.finish() ^ digest_of_sessions(view, of.sessions)?)
+        Ok(hasher.finish() ^ digest_of_sessions(view, descriptor.sessions)?)
     }
 
     fn split(&self, txn: &mut Txn<'_>, parent: &Descriptor, child: &Descriptor) -> Result<(), EngineError> {
@@ -173,7 +176,7 @@ impl ShardModel for OrderedShard {
         let (model, of, applied) = (self.model, context.shard.descriptor, *context.shard.applied);
         if let Query::RawBackup { start, step } = &pending.query {
             let space = of.space;
-            let first = Place::new(context.times.wall_ms, Bytes::new(), move |view, span, cursor| {
+            let first = PageStart::new(context.times.wall_ms, Bytes::new(), move |view, span, cursor| {
                 model.backup_page(view, ShardData { space, span }, cursor)
             });
             return Ok(context.serve_backup(start, *step, first));
@@ -254,10 +257,10 @@ impl ShardModel for OrderedShard {
     }
 }
 
-fn data_of(of: &Descriptor) -> ShardData<'_> {
+fn data_of(descriptor: &Descriptor) -> ShardData<'_> {
     ShardData {
-        space: of.space,
-        span: &of.span,
+        space: descriptor.space,
+        span: &descriptor.span,
     }
 }
 

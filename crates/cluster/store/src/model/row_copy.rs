@@ -12,7 +12,7 @@ use quorate_request::Span;
 use quorate_storage::engine::{EngineError, View, WriteBatch};
 
 use super::garbage::Garbage;
-use super::models::Models;
+use super::registry::Models;
 use super::shard_rows::data_in;
 use crate::records::descriptor::Descriptor;
 
@@ -34,22 +34,22 @@ pub(crate) struct RowCopy {
 }
 
 /// The spaces of a shard, restricted to its own span even if no other shard shares them yet.
-fn own_part(of: &Descriptor) -> Spaces {
+fn own_part(descriptor: &Descriptor) -> Spaces {
     let shared = Descriptor {
         is_shared: true,
-        ..of.clone()
+        ..descriptor.clone()
     };
     shared.spaces()
 }
 
 impl RowCopy {
-    pub(crate) fn new(models: Models, of: &Descriptor, to: Space) -> Self {
-        let from = own_part(of);
-        let rows = data_in(models, from, &of.span);
+    pub(crate) fn new(models: Models, descriptor: &Descriptor, to: Space) -> Self {
+        let from = own_part(descriptor);
+        let rows = data_in(models, from, &descriptor.span);
         Self {
             models,
             from,
-            span: of.span.clone(),
+            span: descriptor.span.clone(),
             to,
             rest: rows.iter().map(|rows| rows.range().clone()).collect(),
             rows,
@@ -61,8 +61,8 @@ impl RowCopy {
     }
 
     /// Whether the shard still has the rows that this copies. A flush, a snapshot or a split ends that.
-    pub(crate) fn is_of(&self, of: &Descriptor) -> bool {
-        self.from.data == of.space && self.span == of.span
+    pub(crate) fn is_of(&self, descriptor: &Descriptor) -> bool {
+        self.from.data == descriptor.space && self.span == descriptor.span
     }
 
     /// Whether all ranges are done.

@@ -59,7 +59,7 @@ pub enum Occasion {
     EndOfTurn,
     /// Entries were applied, which the model [awaits](Pending::awaits_entries).
     Applied,
-    /// A job has ended that the model has begun with [`Wake::Model`](crate::slot_model::Wake::Model).
+    /// A job has ended that the model has begun with [`Wake::Model`](crate::redis_hooks::Wake::Model).
     JobEnded,
     /// A tick, at a leader that takes requests.
     Tick(Tick),
@@ -143,7 +143,7 @@ pub struct Condition {
     /// It needs ticks, so the shard must not hibernate (Z1).
     pub is_busy: bool,
     /// Kept requests wait for work on another thread. That counts as progress (O5).
-    pub runs_task: bool,
+    pub runs_script: bool,
     /// It may have something to [hand over](ShardEvent::HandOver), which is complete once the log is applied and the reads are
     /// served.
     pub hands_over: bool,

@@ -57,10 +57,10 @@ pub trait ShardModel: Any + Send {
     }
 
     /// Reads at once what the commands of an entry will read one by one. It must change no result.
-    fn preload(&self, _txn: &mut Txn<'_>, _of: &Descriptor, _commands: &[Command]) {}
+    fn preload(&self, _txn: &mut Txn<'_>, _descriptor: &Descriptor, _commands: &[Command]) {}
 
     /// Has `view` [prefetch](View::prefetch) the rows of these keys, which a job's commands will read.
-    fn prefetch(&self, _view: &dyn View, _of: &Descriptor, _keys: &[Bytes]) {}
+    fn prefetch(&self, _view: &dyn View, _descriptor: &Descriptor, _keys: &[Bytes]) {}
 
     /// Executes a committed command, through [`Execution::once`]. Returns its outcome, and the keys that it has changed if
     /// those are [tracked](super::Notifications::tracks_keys). `None` stands for all keys.
@@ -85,11 +85,11 @@ pub trait ShardModel: Any + Send {
     fn summarize(&self, _rows: &[(Bytes, Option<Bytes>)], _notes: &mut ModelNotes) {}
 
     /// What must still be read of the state before a run with these notes, before that takes effect.
-    fn look_up(&self, _of: &Descriptor, _notes: &ModelNotes) -> Option<Lookups> {
+    fn look_up(&self, _descriptor: &Descriptor, _notes: &ModelNotes) -> Option<Lookups> {
         None
     }
 
-    /// A run of entries takes effect. `worker` is the [`WorkerModel`](crate::slot_model::WorkerModel). Returns how many rows
+    /// A run of entries takes effect. `worker` is the [`WorkerModel`](crate::redis_hooks::WorkerModel). Returns how many rows
     /// the notes still have. The store frees many on another thread.
     fn adopt(
         &mut self,
@@ -101,7 +101,7 @@ pub trait ShardModel: Any + Send {
     }
 
     /// Drops what is no longer true, or no longer needed.
-    fn forget(&mut self, _of: &Descriptor, _what: Outdated) {}
+    fn forget(&mut self, _descriptor: &Descriptor, _what: Outdated) {}
 
     /// Whether the leader takes a write now.
     fn admit(&mut self, _shard: &ShardState<'_>, _now_us: u64, _op: &Op) -> Admission {
@@ -135,7 +135,7 @@ pub trait ShardModel: Any + Send {
     /// and without it for the whole log. Any other waits only for a short time (R8).
     fn last_write(
         &self,
-        _of: &Descriptor,
+        _descriptor: &Descriptor,
         _applied: Index,
         _query: &Query,
         _in_order: bool,

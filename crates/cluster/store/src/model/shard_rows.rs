@@ -9,10 +9,10 @@ use quorate_model_common::{Space, Spaces, layout};
 use quorate_request::{KeySpace, Span, UnsplittableSet};
 use quorate_storage::engine::{EngineError, View};
 
+use super::databases::staging_spaces;
 use super::garbage::Garbage;
-use super::models::Models;
-use super::movable::staging_spaces;
-use super::slot_model::RowKind;
+use super::redis::RowKind;
+use super::registry::Models;
 use crate::records::descriptor::Descriptor;
 
 const ORDERED: RowKind = |space| range_of(layout::ORDERED, space);
@@ -22,7 +22,7 @@ fn own_kinds(models: Models) -> impl Iterator<Item = RowKind> {
     let of_store: [RowKind; 3] = [session_range, answer_range, control_range];
     of_store
         .into_iter()
-        .chain(models.slots.row_kinds().own.iter().copied())
+        .chain(models.redis.row_kinds().own.iter().copied())
 }
 
 /// The data of a shard.
@@ -47,10 +47,15 @@ pub(crate) fn all_of(models: Models, spaces: Spaces, span: &Span) -> Vec<Garbage
 }
 
 /// All keys of a replica that ends.
-pub(crate) fn of_replica(models: Models, of: &Descriptor) -> Vec<Garbage> {
+pub(crate) fn of_replica(models: Models, descriptor: &Descriptor) -> Vec<Garbage> {
     [
-        all_of(models, of.spaces(), &of.span),
-        staged_by(models, of.sessions, &of.span, of.given_away),
+        all_of(models, descriptor.spaces(), &descriptor.span),
+        staged_by(
+            models,
+            descriptor.sessions,
+            &descriptor.span,
+            descriptor.given_away,
+        ),
     ]
     .concat()
 }
@@ -66,7 +71,7 @@ pub(crate) fn staged_by(
     let neighbors = spaces.chunk_by(|one, next| one.0 + 1 == next.0);
     let ranges = |spaces: &[Space]| {
         let (first, last) = (spaces[0], spaces[spaces.len() - 1]);
-        let kinds = models.slots.row_kinds().staged.iter();
+        let kinds = models.redis.row_kinds().staged.iter();
         kinds.map(move |range| Garbage::Keys(first, (range(first).0, range(last).1)))
     };
     neighbors.flat_map(ranges).collect()
@@ -84,7 +89,7 @@ pub(crate) fn unreferenced(
         .iter()
         .flat_map(|of| staging_spaces(of.sessions, &of.span, of.given_away));
     let staging = Vec::from_iter(staging);
-    let data_kinds = models.slots.row_kinds().data.iter().copied().chain([ORDERED]);
+    let data_kinds = models.redis.row_kinds().data.iter().copied().chain([ORDERED]);
     let kinds = data_kinds
         .map(|kind| (kind, true))
         .chain(own_kinds(models).map(|kind| (kind, false)));

@@ -41,7 +41,7 @@ pub enum Served {
     Reading(Box<Reading>),
     /// The rows must be read by a job of this kind.
     Job(Box<Reading>, JobKind),
-    /// The driver must run this [task](crate::slot_model::Task). The store sets the flag once nobody waits for its result.
+    /// The driver must run this [task](crate::redis_hooks::Task). The store sets the flag once nobody waits for its result.
     Task(Box<dyn Any + Send>, Arc<AtomicBool>),
     /// The model answers the read itself, possibly much later. It gets it once the earlier reads of its connection are answered.
     Kept,
@@ -70,7 +70,7 @@ pub enum Released {
     /// A write that its node must route again after a split.
     Moved(QueuedWrite),
     /// Nothing more until Raft has the writes so far. The worker's model then gets
-    /// [`WorkerEvent::Logged`](crate::slot_model::WorkerEvent::Logged).
+    /// [`WorkerEvent::Logged`](crate::redis_hooks::WorkerEvent::Logged).
     OnceLogged,
     /// The next write [is incomplete](QueuedWrite::is_incomplete). The store tells the worker's model, and then asks again.
     OnceComplete,

@@ -20,7 +20,7 @@ const CLIENTS_MAX: usize = 3;
 pub struct Saturation {
     /// For how many milliseconds the shard had been saturated.
     pub for_ms: u64,
-    /// The writes that waited for admission or for a model's task, and the reads that waited for a thread.
+    /// The writes that waited for admission or for a script, and the reads that waited for a thread.
     pub requests: u64,
     /// How long the oldest of them had waited, in milliseconds.
     pub waited_ms: u64,

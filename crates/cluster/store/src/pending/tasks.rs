@@ -1,5 +1,4 @@
-//! Tasks: work of a model that the driver (the server or the simulator) runs with something that only it has, such as an
-//! interpreter. Unlike a job, a task means nothing to the store.
+//! A *task* runs Lua scripts. The driver (the server or the simulator) has the interpreters, so the store only passes the task on.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -12,20 +11,20 @@ use super::waiters::ReadPlace;
 pub struct Task {
     /// The work.
     pub work: Box<dyn Any + Send>,
-    /// Set if the task serves a read. The driver passes it to [`Store::read_task_ended`](crate::Store::read_task_ended).
-    pub read: Option<TaskRead>,
+    /// Set if the task serves a read. The driver passes it to [`Store::script_read_ended`](crate::Store::script_read_ended).
+    pub read: Option<ScriptTaskRead>,
 }
 
 /// Names the read that a task serves.
 #[derive(Debug)]
-pub struct TaskRead {
+pub struct ScriptTaskRead {
     pub(crate) place: ReadPlace,
     /// Tells the task from an earlier one for the same read.
     is_cancelled: Arc<AtomicBool>,
 }
 
 /// The claim to the result of a read's task. Dropping it sets the flag that stops the task.
-pub(crate) struct AwaitedTask(Arc<AtomicBool>);
+pub(crate) struct AwaitedScript(Arc<AtomicBool>);
 
 impl Task {
     /// Makes the task for the read at `place`.
@@ -33,20 +32,20 @@ impl Task {
         work: Box<dyn Any + Send>,
         is_cancelled: Arc<AtomicBool>,
         place: ReadPlace,
-    ) -> (Self, AwaitedTask) {
-        let awaited = AwaitedTask(Arc::clone(&is_cancelled));
-        let read = Some(TaskRead { place, is_cancelled });
+    ) -> (Self, AwaitedScript) {
+        let awaited = AwaitedScript(Arc::clone(&is_cancelled));
+        let read = Some(ScriptTaskRead { place, is_cancelled });
         (Self { work, read }, awaited)
     }
 }
 
-impl AwaitedTask {
-    pub(crate) fn is_for(&self, read: &TaskRead) -> bool {
+impl AwaitedScript {
+    pub(crate) fn is_for(&self, read: &ScriptTaskRead) -> bool {
         Arc::ptr_eq(&self.0, &read.is_cancelled)
     }
 }
 
-impl Drop for AwaitedTask {
+impl Drop for AwaitedScript {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }

@@ -235,6 +235,6 @@ pub struct QueuedWrite {
     pub in_order: bool,
     /// The shard's version when the write arrived.
     pub version: u64,
-    /// Whether the worker's model has yet to [complete](crate::slot_model::WorkerModel::complete) it.
+    /// Whether the worker's model has yet to [complete](crate::redis_hooks::WorkerModel::complete) it.
     pub is_incomplete: bool,
 }

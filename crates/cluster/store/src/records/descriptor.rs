@@ -145,7 +145,7 @@ impl Descriptor {
     pub fn has(&self, address: &Address) -> bool {
         self.shard == ShardId(0)
             || self.span.contains(address)
-            || address.slot() == Unsplittable::HOME_SLOT && self.span.movable().is_some()
+            || address.slot() == Unsplittable::HOME_SLOT && self.span.database_space().is_some()
     }
 
     /// The address of a request's unsplittable key space, if that has moved from this shard to a dedicated one.

@@ -109,8 +109,8 @@ pub(crate) fn mark_lost<'a>(
 }
 
 /// Whether damage that names no shard may have destroyed all records of a replica.
-pub(crate) fn may_be_erased(of: &Descriptor, logs: &[&Recovered]) -> bool {
-    logs.iter().any(|log| log.unlisted_quarantined) && records_of(of, logs).is_none()
+pub(crate) fn may_be_erased(descriptor: &Descriptor, logs: &[&Recovered]) -> bool {
+    logs.iter().any(|log| log.unlisted_quarantined) && records_of(descriptor, logs).is_none()
 }
 
 /// For a bootstrap replica in a recreated engine: the term for its rebuild mark, or `None` if its log can simply be
@@ -127,7 +127,7 @@ pub(crate) fn mark_in_new_engine(first: &Descriptor, logs: &[&Recovered]) -> Opt
     (may_be_unfinished || was_forced).then_some(state.term)
 }
 
-fn records_of<'a>(of: &Descriptor, logs: &[&'a Recovered]) -> Option<&'a RecoveredShard> {
-    let mut records = logs.iter().filter_map(|log| log.shards.get(&of.shard));
-    records.find(|log| log.replica == Some(of.replica))
+fn records_of<'a>(descriptor: &Descriptor, logs: &[&'a Recovered]) -> Option<&'a RecoveredShard> {
+    let mut records = logs.iter().filter_map(|log| log.shards.get(&descriptor.shard));
+    records.find(|log| log.replica == Some(descriptor.replica))
 }

@@ -34,7 +34,7 @@ use crate::records::marks::{fresh_state, load_mark, mark_record};
 use crate::replica::Replica;
 use crate::replica::consensus::new_core;
 use crate::replica::stage::{Stage, Untrusted, VotersTerm};
-use crate::replica::steps::Place;
+use crate::replica::steps::ReplicaAt;
 use crate::shards::Shards;
 use crate::shards::shard_map::ask_about_shard;
 
@@ -100,7 +100,7 @@ pub(crate) fn at_open(is_damaged: bool, mark: Option<Term>, term: Term) -> (Stag
 struct Voters {
     conf_ver: u64,
     /// A quorum is a majority of each of these sets. Empty if the replica knows no membership.
-    sets: Vec<Vec<Place>>,
+    sets: Vec<Vec<ReplicaAt>>,
     own: ReplicaId,
 }
 
@@ -111,13 +111,14 @@ impl Voters {
             // A report does not say how far a change has progressed. So assume that both the old and the wanted set
             // vote, provided that all their replicas are members.
             Some((conf_ver, reported)) => {
-                let may_vote = |set: &&Vec<Place>| set.iter().all(|place| reported.members.contains(place));
+                let may_vote =
+                    |set: &&Vec<ReplicaAt>| set.iter().all(|place| reported.members.contains(place));
                 let sets = [&reported.before, &reported.wanted].into_iter().filter(may_vote);
                 (*conf_ver, sets.cloned().collect::<Vec<_>>())
             }
             None => {
                 let conf = &descriptor.conf_state;
-                let places = |ids: &Vec<ReplicaId>| -> Vec<Place> {
+                let places = |ids: &Vec<ReplicaId>| -> Vec<ReplicaAt> {
                     let members = descriptor.membership.members.iter().copied();
                     members.filter(|(id, _)| ids.contains(id)).collect()
                 };
@@ -133,13 +134,14 @@ impl Voters {
         }
     }
 
-    fn others(&self) -> BTreeSet<Place> {
+    fn others(&self) -> BTreeSet<ReplicaAt> {
         let all = self.sets.iter().flatten().copied();
         all.filter(|(id, _)| *id != self.own).collect()
     }
 
     fn is_quorum(&self, counts: impl Fn(ReplicaId) -> bool) -> bool {
-        let is_majority = |set: &Vec<Place>| 2 * set.iter().filter(|(id, _)| counts(*id)).count() > set.len();
+        let is_majority =
+            |set: &Vec<ReplicaAt>| 2 * set.iter().filter(|(id, _)| counts(*id)).count() > set.len();
         !self.sets.is_empty() && self.sets.iter().all(is_majority)
     }
 
@@ -150,7 +152,7 @@ impl Voters {
     }
 
     /// The other voters for which `is_sound` does not hold yet.
-    fn missing<'a>(&'a self, answers: &'a Answers) -> impl Iterator<Item = Place> + 'a {
+    fn missing<'a>(&'a self, answers: &'a Answers) -> impl Iterator<Item = ReplicaAt> + 'a {
         let others = self.others().into_iter();
         others.filter(move |(id, _)| !self.is_sound(answers, *id))
     }
@@ -158,7 +160,8 @@ impl Voters {
     /// Whether the answers cover every term in which the replica may have voted or acknowledged.
     fn have_answered(&self, answers: &Answers) -> bool {
         // A newer membership may have other voters, whose terms would have to count too.
-        let has_answered = |(id, _): &Place| answers.get(id).is_some_and(|of| of.conf_ver <= self.conf_ver);
+        let has_answered =
+            |(id, _): &ReplicaAt| answers.get(id).is_some_and(|of| of.conf_ver <= self.conf_ver);
         self.others().iter().all(has_answered) && self.is_quorum(|id| self.is_sound(answers, id))
     }
 }

@@ -26,7 +26,7 @@ use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::durability::Next;
 use crate::io::HEARTBEAT_EVERY_TICKS;
-use crate::model::movable::{self, GivenUp};
+use crate::model::databases::{self, GivenUp};
 use crate::model::rsm::CONTROLLER;
 use crate::model::shard_rows::data_in;
 use crate::records::descriptor::{Applied, Descriptor, FIRST};
@@ -237,7 +237,7 @@ fn force(
     let (basis, before) = ((replica.applied().index, dedicated), replica.descriptor().clone());
     let models = host.models;
     let found = replica.giving_up.run(host, move |rows| {
-        movable::give_up(models, rows, &before, dedicated).map(|given_up| (basis, given_up))
+        databases::give_up(models, rows, &before, dedicated).map(|given_up| (basis, given_up))
     })?;
     // The rows may have to be read by a job. The instruction is repeated after the next heartbeat.
     let Some((_, given_up)) = found.filter(|(read_for, _)| *read_for == basis) else {
@@ -354,11 +354,11 @@ fn create_empty(
     };
     let mut txn = Txn::new(&*host.engine);
     sessions::put_totals(&mut txn, space, &totals);
-    if let Some(moved) = descriptor.span.movable() {
-        host.models.slots.begin_dedicated(&mut txn, space, moved);
+    if let Some(moved) = descriptor.span.database_space() {
+        host.models.redis.begin_dedicated(&mut txn, space, moved);
     }
     // The new space (key prefix) has no rows to read.
-    let given_up = movable::give_up(host.models, &Excerpt::default(), &descriptor, dedicated)?;
+    let given_up = databases::give_up(host.models, &Excerpt::default(), &descriptor, dedicated)?;
     descriptor.given_away = given_up.given_away;
     for (key, value) in [descriptor.record(), applied.record(shard)] {
         txn.put(key, value);

@@ -9,7 +9,7 @@ use quorate_storage::engine::{View, WriteBatch};
 use quorate_storage::{ShardId, StoreId};
 
 use crate::model::Models;
-use crate::model::movable::give_up;
+use crate::model::databases::give_up;
 use crate::records::forced::{Forced, runs, sole_member};
 use crate::repair::inspect::ShardReport;
 use crate::repair::recovery::forcing_batch;

@@ -58,7 +58,7 @@ impl Replica {
                 examined: Index(0),
                 answered: Index(0),
                 obstacle: Index(0),
-                writes: self.models.slots.unapplied_writes(),
+                writes: self.models.redis.unapplied_writes(),
                 sessions: Default::default(),
             })
         });
@@ -122,7 +122,7 @@ impl Replica {
         if !properties::always_succeeds(op)
             || self
                 .models
-                .slots
+                .redis
                 .moved_address_of_op(&self.descriptor, op)
                 .is_some()
         {

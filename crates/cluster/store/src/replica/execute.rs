@@ -379,7 +379,7 @@ impl<'a> Run<'a> {
         // If the address is gone, the leader proposed the entry before it had applied a split.
         if let Some(address) = self
             .models
-            .slots
+            .redis
             .moved_address_of_op(&self.shard.descriptor, &command.op)
         {
             // The outcome is replaced when the write is answered.

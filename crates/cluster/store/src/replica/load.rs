@@ -150,21 +150,20 @@ impl ShardLoad {
         self.known(tenure).map(|counts| counts.requests())
     }
 
-    /// The shard's work, once it has been counted for long enough in this tenure. It is divided among the movable key
-    /// spaces only if the shard `is_home`.
+    /// The shard's work, once it has been counted for long enough in this tenure. It is divided among the databases only if the shard `is_home`.
     pub(super) fn work(&self, tenure: Tenure, is_home: bool) -> Option<ShardWork> {
         let counts = self.known(tenure)?;
         let leader_us =
             REQUEST_US * counts.requests() + counts.read_rows + counts.written_bytes / SENT_BYTES_PER_US;
         let replica_us =
             WRITE_US * counts.writes + counts.applied_rows + counts.written_bytes / STORED_BYTES_PER_US;
-        let movable_us = is_home.then(|| self.sample.by_movable(leader_us + replica_us));
+        let database_us = is_home.then(|| self.sample.by_database(leader_us + replica_us));
         Some(ShardWork {
             leader_us,
             replica_us,
             coordinator_us: TRANSACTION_US * counts.transactions,
             written_bytes: counts.written_bytes,
-            movable_us: movable_us.unwrap_or_default(),
+            database_us: database_us.unwrap_or_default(),
         })
     }
 

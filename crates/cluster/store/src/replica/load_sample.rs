@@ -151,10 +151,10 @@ impl LoadSample {
     }
 
     /// Divides `total` among the databases from 1 on, by their shares of the last window.
-    pub(super) fn by_movable(&self, total: u64) -> BTreeMap<u8, u64> {
+    pub(super) fn by_database(&self, total: u64) -> BTreeMap<u8, u64> {
         let mut weights = BTreeMap::<u8, u64>::new();
         for (extent, weight) in &self.previous.0 {
-            if let Some(number) = extent.movable {
+            if let Some(number) = extent.database {
                 *weights.entry(number).or_default() += weight;
             }
         }

@@ -149,7 +149,7 @@ pub(crate) fn unite(
         epoch: merge.epoch(),
         space,
         is_shared: true,
-        // The shard of slot 0 stores the movable key spaces that have no shard of their own, and is never a right one.
+        // The shard of slot 0 stores the databases that have no shard of their own, and is never a right one.
         given_away: left.given_away,
         merge_state: MergeState {
             is_start_automatic: left.merge_state.is_start_automatic,

@@ -94,8 +94,8 @@ use quorate_storage::StoreId;
 use rustc_hash::FxHashMap;
 
 use crate::host::Host;
-use crate::model::movable::GivenUp;
-use crate::model::slot_model::UnappliedWrites;
+use crate::model::databases::GivenUp;
+use crate::model::redis::UnappliedWrites;
 use crate::model::{Models, Outdated, ShardModel};
 use crate::outage::Outage;
 use crate::pending::search::Search;

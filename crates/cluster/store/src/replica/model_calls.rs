@@ -194,8 +194,8 @@ impl Replica {
         let (timeouts, log_us) = (host.timeouts(times), self.progress_us());
         self.proposed.end_late(host, timeouts, log_us, self.outage);
         if !self.admission.is_empty() {
-            // A task has a time limit of its own.
-            let queue_us = log_us.max(if self.condition().runs_task {
+            // A script has a time limit of its own.
+            let queue_us = log_us.max(if self.condition().runs_script {
                 timeouts.running_us
             } else {
                 0

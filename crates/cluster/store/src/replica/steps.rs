@@ -25,7 +25,7 @@ use quorate_storage::StoreId;
 pub(crate) const REPLICAS_MAX: usize = 9;
 
 /// A replica and its store.
-pub(crate) type Place = (ReplicaId, StoreId);
+pub(crate) type ReplicaAt = (ReplicaId, StoreId);
 
 /// The next step of a leader.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -52,7 +52,7 @@ fn change(transition: ConfChangeTransition, changes: Vec<ConfChangeSingle>) -> M
     })
 }
 
-fn has(places: &[Place], replica: ReplicaId) -> bool {
+fn has(places: &[ReplicaAt], replica: ReplicaId) -> bool {
     places.iter().any(|(id, _)| *id == replica)
 }
 
@@ -170,7 +170,7 @@ pub(crate) fn wanted_by(
     conf: &ConfState,
     membership: &Membership,
     request: &Manage,
-) -> Result<Vec<Place>, CommandError> {
+) -> Result<Vec<ReplicaAt>, CommandError> {
     let (add, remove) = match request {
         Manage::Change { add, remove } => (add, remove),
         Manage::Abort if is_settled(conf, membership) => return Err(CommandError::NoChange),
@@ -222,7 +222,7 @@ fn last_replica(membership: &Membership) -> ReplicaId {
     membership.last_replica
 }
 
-fn check(wanted: &[Place]) -> Result<(), CommandError> {
+fn check(wanted: &[ReplicaAt]) -> Result<(), CommandError> {
     match wanted.len() {
         0 => Err(CommandError::LastReplica),
         count if count > REPLICAS_MAX => Err(CommandError::TooManyReplicas),
@@ -239,7 +239,7 @@ fn check(wanted: &[Place]) -> Result<(), CommandError> {
 pub(crate) fn set_wanted(
     conf: &ConfState,
     membership: &mut Membership,
-    mut wanted: Vec<Place>,
+    mut wanted: Vec<ReplicaAt>,
 ) -> Result<(), CommandError> {
     wanted.sort_unstable();
     check(&wanted)?;
@@ -248,7 +248,7 @@ pub(crate) fn set_wanted(
         if !is_member && *id <= last_replica(membership) {
             return Err(CommandError::ReplicaIdUsed);
         }
-        let elsewhere = |(other, on): &Place| on == store && other != id;
+        let elsewhere = |(other, on): &ReplicaAt| on == store && other != id;
         let is_taken = wanted[..at]
             .iter()
             .any(|other| other.1 == *store || other.0 == *id);
@@ -294,7 +294,7 @@ pub(crate) fn update_members(membership: &mut Membership, conf: &ConfState) {
             .iter()
             .any(|list| list.contains(&id))
     };
-    let come: Vec<Place> = wanted
+    let come: Vec<ReplicaAt> = wanted
         .iter()
         .copied()
         .filter(|(id, _)| is_in(*id) && !has(members, *id))

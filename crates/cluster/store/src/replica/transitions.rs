@@ -154,7 +154,7 @@ impl Replica {
         narrow(&mut self.descriptor, child);
         self.sessions = kept;
         self.model.forget(&self.descriptor, Outdated::CachedRows);
-        if child.span.movable().is_some() {
+        if child.span.database_space().is_some() {
             // The split has ended a move and left garbage, so the leader must look for background work anew.
             self.model.forget(&self.descriptor, Outdated::Proposals);
         }

@@ -8,7 +8,7 @@ use quorate_request::Address;
 use super::Replica;
 use super::load::Tenure;
 use super::size::Subject;
-use crate::model::movable;
+use crate::model::databases;
 
 impl Replica {
     pub(crate) fn tenure(&self) -> Tenure {
@@ -26,7 +26,7 @@ impl Replica {
     }
 
     pub(crate) fn usage(&self) -> ShardUsage {
-        let is_home = movable::is_home(&self.descriptor.span);
+        let is_home = databases::is_home(&self.descriptor.span);
         ShardUsage {
             work: self.load.work(self.tenure(), is_home),
             has_load_border: self.load_border().is_some(),

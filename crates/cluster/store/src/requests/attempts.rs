@@ -151,7 +151,7 @@ impl Requests {
         if reason == CoordinatorReason::Conflict {
             self.queues.note_conflict(host, routed.ticket().ordering_queue);
         }
-        match host.models.slots.route_again(&routed.request, reason) {
+        match host.models.redis.route_again(&routed.request, reason) {
             Some(destination) => {
                 routed.readdress(host, destination);
                 self.queues.wait_again(routed);
@@ -259,7 +259,7 @@ impl Requests {
         // again.
         let body = &routed.request.body;
         let leader = leader.filter(|_| {
-            host.models.slots.unsplittable_of(body).is_none() || shards.dedicated_place(body).is_some()
+            host.models.redis.database_of(body).is_none() || shards.dedicated_place(body).is_some()
         });
         self.queues.retry_at(queue, leader);
     }

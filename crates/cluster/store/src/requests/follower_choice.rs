@@ -6,23 +6,32 @@
 //!
 //! Codes such as R7 name rules in `docs/internals/rules.md`.
 
-use quorate_storage::StoreId;
+use quorate_storage::{ShardId, StoreId};
 
 use crate::api::{ClientRequest, ReadFrom};
 use crate::host::Host;
 use crate::shards::Shards;
-use crate::shards::router::Place;
+use crate::shards::router::ShardLocation;
 
-/// If the local replica should serve the request instead of `leader`, returns the pseudo store id that represents that
-/// replica in ordering queues.
+/// Who serves a request. An ordering queue has requests in flight at only one of these at a time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Server {
+    /// The store that is thought to lead the request's shard.
+    Leader(StoreId),
+    /// This store's follower of a shard. The two shards of a split do not order their reads with each other, and stale reads
+    /// would overtake reads that wait for a read index. So each shard and kind of read counts as a server of its own.
+    LocalFollower { shard: ShardId, is_stale: bool },
+}
+
+/// The local follower, if it should serve the request instead of `leader`.
 #[inline]
 pub(super) fn follower_for(
     host: &Host,
     shards: &Shards,
-    place: Option<Place>,
+    place: Option<ShardLocation>,
     leader: Option<StoreId>,
     request: &ClientRequest,
-) -> Option<StoreId> {
+) -> Option<Server> {
     let is_wanted = match request.read_from {
         ReadFrom::Leader => false,
         ReadFrom::Follower => leader? != host.id(),
@@ -32,8 +41,8 @@ pub(super) fn follower_for(
         return None;
     }
     let (shard, _) = shards.epoch_of(place?)?;
-    // One id per shard and kind of read: the two shards of a split do not order their reads with each other, and stale
-    // reads would overtake reads that wait for a read index.
-    let queue = shard.0 << 1 | u64::from(request.read_from == ReadFrom::Stale);
-    shards.is_in_store(shard).then_some(StoreId(u64::MAX - queue))
+    let is_stale = request.read_from == ReadFrom::Stale;
+    shards
+        .is_in_store(shard)
+        .then_some(Server::LocalFollower { shard, is_stale })
 }

@@ -1,8 +1,8 @@
 //! Sends reads to the replica on this node, and on to the leader if that cannot answer them.
 
 use quorate_proto::{ForwardBody, Outcome};
-use quorate_storage::StoreId;
 
+use super::follower_choice::Server;
 use super::gateway::{Forward, Requests};
 use crate::api::{ReadFrom, RouteMode};
 use crate::host::Host;
@@ -10,7 +10,7 @@ use crate::host::pending_actions::RequestEvent;
 use crate::pending::routed::Routed;
 use crate::pending::waiters::FollowerRead;
 use crate::shards::Shards;
-use crate::shards::router::Place;
+use crate::shards::router::ShardLocation;
 use crate::workers::notes::Note;
 
 impl Requests {
@@ -20,7 +20,7 @@ impl Requests {
         &mut self,
         host: &mut Host,
         shards: &Shards,
-        (place, follower): (Place, StoreId),
+        (place, follower): (ShardLocation, Server),
         routed: Routed,
     ) {
         let (Some((shard, _)), ForwardBody::Read(query)) = (shards.epoch_of(place), &routed.request.body)

@@ -5,6 +5,7 @@
 use quorate_proto::{Epoch, ForwardBody, Outcome, PeerMessage, Request, Response, UnknownReason};
 use quorate_storage::StoreId;
 
+use super::follower_choice::Server;
 use super::forward_windows::counted_bytes;
 use super::gateway::{Forward, Requests};
 use crate::api::Refusal;
@@ -12,7 +13,7 @@ use crate::host::Host;
 use crate::host::pending_actions::RequestEvent;
 use crate::pending::routed::Routed;
 use crate::shards::Shards;
-use crate::shards::router::Place;
+use crate::shards::router::ShardLocation;
 use crate::time::Times;
 
 impl Requests {
@@ -22,7 +23,7 @@ impl Requests {
         host: &mut Host,
         shards: &Shards,
         times: Times,
-        (place, to): (Place, StoreId),
+        (place, to): (ShardLocation, StoreId),
         in_order: bool,
         routed: Box<Routed>,
     ) {
@@ -40,7 +41,7 @@ impl Requests {
             self.queues.examined(ticket.ordering_queue);
             return;
         }
-        self.queues.sent(&ticket, to);
+        self.queues.sent(&ticket, Server::Leader(to));
         let id = self.next_forward(ticket.ordering_queue);
         // Use the epoch that the other worker has. Other stores may have reported a split that it has not applied, and
         // it would keep refusing the newer epoch.

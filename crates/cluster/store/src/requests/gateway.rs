@@ -18,9 +18,9 @@ use quorate_proto::{
 use quorate_request::Address;
 use quorate_storage::{ShardId, StoreId};
 
-use super::follower_choice::follower_for;
+use super::follower_choice::{Server, follower_for};
 use super::forward_windows::ForwardWindows;
-use super::ordering_queues::{OrderingQueues, Verdict, shard_version};
+use super::ordering_queues::{Clearance, OrderingQueues, shard_version};
 use super::own_sessions::OwnSessions;
 use super::prerequisites::Prerequisites;
 use super::reply_sources::ReplySources;
@@ -28,13 +28,13 @@ use super::{returned, spread};
 use crate::api::{ClientOutcome, ClientRequest, Refusal, RequestId, RouteMode, Target};
 use crate::host::Host;
 use crate::model::Models;
-use crate::model::slot_model::Obstacle;
+use crate::model::redis::Obstacle;
 use crate::pending::deadline::Deadline;
 use crate::pending::routed::{AnswerLimit, OrderingQueueKey, Routed, ShardVersion, Ticket};
 use crate::pending::waiters::{ForLeader, Waiter};
 use crate::records::descriptor::Descriptor;
 use crate::shards::Shards;
-use crate::shards::router::Place;
+use crate::shards::router::ShardLocation;
 use crate::time::Times;
 use crate::workers::division::Worker;
 
@@ -197,11 +197,9 @@ impl Requests {
         let place = shards.place_for(&routed.request);
         routed.shard_version = shard_version(host, shards, place, &routed.request);
         let ticket = routed.ticket();
-        let to = self.store_to_ask(host, shards, place, &ticket);
-        let to = follower_for(host, shards, place, to, &routed.request).or(to);
-        let to = self.required_store(host, &routed.request.body).or(to);
+        let to = self.server_for(host, shards, place, &routed);
         match self.queues.arrive(&ticket, to) {
-            Verdict::Wait => {
+            Clearance::Wait => {
                 self.queues.wait(*routed);
                 None
             }
@@ -240,7 +238,10 @@ impl Requests {
             shows_no_data: false,
             shard_version: Some(ShardVersion::new(shard.shard, shard.epoch.version)),
         };
-        if !self.queues.try_write(&ticket, host.id(), shard.span.movable()) {
+        if !self
+            .queues
+            .try_write(&ticket, host.id(), shard.span.database_space())
+        {
             return None;
         }
         self.under_way += 1;
@@ -259,12 +260,12 @@ impl Requests {
         &self,
         host: &Host,
         shards: &Shards,
-        place: Option<Place>,
+        place: Option<ShardLocation>,
         ticket: &Ticket,
     ) -> Option<StoreId> {
         match place? {
-            Place::Here(replica_index) => self.place_of_leader(host, shards, replica_index, ticket),
-            Place::Elsewhere(shard) => {
+            ShardLocation::Here(replica_index) => self.place_of_leader(host, shards, replica_index, ticket),
+            ShardLocation::Elsewhere(shard) => {
                 let is_reachable = |store| store != host.id() && host.peers.is_up(store);
                 let hint = self.queues.hint(ticket.ordering_queue);
                 match shards.neighbor(shard).map(|neighbor| neighbor.leader) {
@@ -301,6 +302,22 @@ impl Requests {
             .filter(|store| *store != own && host.peers.is_up(*store))
     }
 
+    /// Who is to serve a request now. `None` while no store is known that could.
+    #[inline(always)]
+    fn server_for(
+        &self,
+        host: &Host,
+        shards: &Shards,
+        place: Option<ShardLocation>,
+        routed: &Routed,
+    ) -> Option<Server> {
+        if let Some(store) = self.required_store(host, &routed.request.body) {
+            return Some(Server::Leader(store));
+        }
+        let leader = self.store_to_ask(host, shards, place, &routed.ticket());
+        follower_for(host, shards, place, leader, &routed.request).or(leader.map(Server::Leader))
+    }
+
     /// Sends a request whose turn has come to `to`. Returns it instead if a replica of this worker is to take it.
     #[inline(always)]
     fn dispatch(
@@ -308,16 +325,16 @@ impl Requests {
         host: &mut Host,
         shards: &Shards,
         times: Times,
-        place: Option<Place>,
-        to: Option<StoreId>,
-        (mut routed, verdict): (Box<Routed>, Verdict),
+        place: Option<ShardLocation>,
+        to: Option<Server>,
+        (mut routed, verdict): (Box<Routed>, Clearance),
     ) -> Option<ForLeader> {
         let ticket = routed.ticket();
-        if verdict == Verdict::Overtaken && routed.settle(&self.queues.question_about) {
+        if verdict == Clearance::Overtaken && routed.settle(&self.queues.question_about) {
             self.queues.wait(*routed);
             return None;
         }
-        let (Some(to), Some(place), Verdict::Go { in_order }) = (to, place, verdict) else {
+        let (Some(to), Some(place), Clearance::Go { in_order }) = (to, place, verdict) else {
             self.end_waiting(host, &routed, Refusal::Overtaken);
             self.queues.examined(ticket.ordering_queue);
             return None;
@@ -329,23 +346,24 @@ impl Requests {
         }
         if shards.has_dedicated_shards()
             && shards.dedicated_place(&routed.request.body).is_some()
-            && let Some(obstacle) = host.models.slots.obstacle(&routed.request.body)
+            && let Some(obstacle) = host.models.redis.obstacle(&routed.request.body)
         {
             return self.hold_back(host, shards, times, *routed, obstacle);
         }
+        let Server::Leader(to) = to else {
+            self.send_to_follower(host, shards, (place, to), *routed);
+            return None;
+        };
         if to == host.id() {
             // If the log entry has only the request's effects, the request cannot be retried from it. With a
             // session, the original request is kept.
             if host.models.needs_session(&routed.request.body) {
                 self.give_session(host, shards, times, place, &mut routed);
             }
-            if let Place::Here(replica_index) = place {
-                self.queues.sent(&ticket, to);
+            if let ShardLocation::Here(replica_index) = place {
+                self.queues.sent(&ticket, Server::Leader(to));
                 return Some(ForLeader::new(replica_index, to, in_order, routed));
             }
-        } else if follower_for(host, shards, Some(place), Some(to), &routed.request).is_some() {
-            self.send_to_follower(host, shards, (place, to), *routed);
-            return None;
         } else if routed.request.mode == RouteMode::Redirect
             && shards.dedicated_place(&routed.request.body).is_none()
         {
@@ -384,7 +402,7 @@ impl Requests {
         }
         if let Some(destination) = host
             .models
-            .slots
+            .redis
             .route_again(&routed.request, CoordinatorReason::StoredCode)
         {
             routed.readdress(host, destination);
@@ -417,7 +435,7 @@ impl Requests {
         host: &mut Host,
         shards: &Shards,
         times: Times,
-        place: Place,
+        place: ShardLocation,
         routed: &mut Routed,
     ) {
         if !matches!(&routed.request.body, ForwardBody::Write(op) if !properties::is_step_of_batch(op)) {
@@ -426,11 +444,11 @@ impl Requests {
         let home =
             addressing::slot_of_answer(&routed.request.body).and_then(|slot| shards.place_of_slot(slot));
         let (shard, shard_ms) = match home.unwrap_or(place) {
-            Place::Here(replica_index) => {
+            ShardLocation::Here(replica_index) => {
                 let replica = &shards[replica_index];
                 (replica.descriptor().shard, replica.session_ms())
             }
-            Place::Elsewhere(shard) => {
+            ShardLocation::Elsewhere(shard) => {
                 let told = shards.reported(shard);
                 (shard, told.map_or(0, |info| info.session_ms))
             }
@@ -468,9 +486,7 @@ impl Requests {
                         break;
                     };
                     let place = shards.place_for(&first.request);
-                    let to = self.store_to_ask(host, shards, place, &first.ticket());
-                    let to = follower_for(host, shards, place, to, &first.request).or(to);
-                    let to = self.required_store(host, &first.request.body).or(to);
+                    let to = self.server_for(host, shards, place, first);
                     let version = shard_version(host, shards, place, &first.request);
                     self.queues.route_first_by(ordering_queue, version);
                     let Some((routed, verdict)) = self.queues.take_first(ordering_queue, to) else {

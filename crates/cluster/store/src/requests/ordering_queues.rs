@@ -40,6 +40,8 @@ use std::collections::{BTreeSet, VecDeque};
 
 use quorate_proto::{ForwardBody, Op, Unsplittable};
 use quorate_storage::StoreId;
+
+use super::follower_choice::Server;
 use rustc_hash::FxHashMap;
 
 use crate::api::Deferred;
@@ -80,7 +82,7 @@ impl Routed {
 
 /// Whether a request may be sent now.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Verdict {
+pub(crate) enum Clearance {
     /// Yes. `in_order` is set if earlier requests are in flight.
     Go { in_order: bool },
     /// Not yet.
@@ -104,8 +106,8 @@ pub(crate) struct OrderingQueue {
     writes: u32,
     /// How many of the writes in flight are questions, which only ask whether an earlier attempt was applied.
     questions: u32,
-    /// The store to which the requests in flight were sent (rule 1).
-    at: StoreId,
+    /// Where the requests in flight were sent (rule 1).
+    at: Server,
     /// The [`Routed::shard_version`] of the requests in flight (rule 1).
     shard_version: Option<ShardVersion>,
     /// The highest order (sequence number) among the requests in flight.
@@ -140,7 +142,7 @@ impl OrderingQueue {
             reads: 0,
             writes: 0,
             questions: 0,
-            at: StoreId(0),
+            at: Server::Leader(StoreId(0)),
             shard_version: None,
             newest: 0,
             decided: 0,
@@ -162,12 +164,12 @@ impl OrderingQueue {
     }
 
     /// Whether the next waiting request may go to `to`.
-    fn check(&self, ticket: &Ticket, to: Option<StoreId>) -> Verdict {
+    fn check(&self, ticket: &Ticket, to: Option<Server>) -> Clearance {
         if ticket.order < self.decided && !ticket.settles {
-            return Verdict::Overtaken;
+            return Clearance::Overtaken;
         }
         let Some(to) = to.filter(|_| !self.held) else {
-            return Verdict::Wait;
+            return Clearance::Wait;
         };
         let busy = self.is_busy();
         let is_early = !ticket.settles && (ticket.order < self.newest || self.questions > 0);
@@ -175,9 +177,9 @@ impl OrderingQueue {
         if busy && (self.at != to || !has_same_version || is_early || self.is_exclusive)
             || ticket.write && self.reads > 0
         {
-            return Verdict::Wait;
+            return Clearance::Wait;
         }
-        Verdict::Go { in_order: busy }
+        Clearance::Go { in_order: busy }
     }
 }
 
@@ -211,13 +213,13 @@ impl OrderingQueues {
 
     /// Whether a new request may be sent to its leader at `to`.
     #[inline]
-    pub(crate) fn arrive(&mut self, ticket: &Ticket, to: Option<StoreId>) -> Verdict {
+    pub(crate) fn arrive(&mut self, ticket: &Ticket, to: Option<Server>) -> Clearance {
         let queue = self.get_or_create(ticket.ordering_queue);
         // Rule 3.
         if queue.waiting.is_empty() {
             queue.check(ticket, to)
         } else {
-            Verdict::Wait
+            Clearance::Wait
         }
     }
 
@@ -232,7 +234,10 @@ impl OrderingQueues {
         let may_send = |queue: &OrderingQueue| {
             queue.waiting.is_empty()
                 && queue.dedicated == dedicated
-                && matches!(queue.check(ticket, Some(to)), Verdict::Go { .. })
+                && matches!(
+                    queue.check(ticket, Some(Server::Leader(to))),
+                    Clearance::Go { .. }
+                )
         };
         let queue = match self.queues.entry(ticket.ordering_queue) {
             Entry::Vacant(free) => free.insert(OrderingQueue {
@@ -242,7 +247,7 @@ impl OrderingQueues {
             Entry::Occupied(found) if may_send(found.get()) => found.into_mut(),
             Entry::Occupied(_) => return false,
         };
-        (queue.writes, queue.at, queue.newest) = (queue.writes + 1, to, ticket.order);
+        (queue.writes, queue.at, queue.newest) = (queue.writes + 1, Server::Leader(to), ticket.order);
         queue.shard_version = ticket.shard_version;
         true
     }
@@ -313,8 +318,8 @@ impl OrderingQueues {
     pub(crate) fn take_first(
         &mut self,
         key: OrderingQueueKey,
-        to: Option<StoreId>,
-    ) -> Option<(Routed, Verdict)> {
+        to: Option<Server>,
+    ) -> Option<(Routed, Clearance)> {
         let queue = self
             .queues
             .get_mut(&key)
@@ -324,7 +329,7 @@ impl OrderingQueues {
             .front()
             .filter(|first| first.room != AnswerLimit::Deferred)?;
         let verdict = queue.check(&first.ticket(), to);
-        if verdict == Verdict::Wait {
+        if verdict == Clearance::Wait {
             return None;
         }
         let mut first = queue.waiting.pop_front()?;
@@ -333,7 +338,7 @@ impl OrderingQueues {
     }
 
     /// Records that a request was sent to `to`.
-    pub(crate) fn sent(&mut self, ticket: &Ticket, to: StoreId) {
+    pub(crate) fn sent(&mut self, ticket: &Ticket, to: Server) {
         let queue = self.get_or_create(ticket.ordering_queue);
         debug_assert!(
             !queue.is_busy() || queue.at == to && (ticket.settles || queue.newest <= ticket.order),

@@ -12,7 +12,7 @@ use quorate_proto::ForwardBody;
 
 use super::ordering_queues::OrderingQueues;
 use crate::api::{ClientOutcome, ClientRequest, RequestId, Requester};
-use crate::model::slot_model::Prerequisite;
+use crate::model::redis::Prerequisite;
 use crate::pending::routed::OrderingQueueKey;
 use crate::shards::Shards;
 
@@ -42,7 +42,7 @@ impl Prerequisites {
     ) -> ClientRequest {
         self.sent += 1;
         let id = Requester::Prerequisites.id(self.sent);
-        // The requests of all movable key spaces name the home slot.
+        // The requests of all databases name the home slot.
         let request = ClientRequest::own(id, queue.target, read, TIMEOUT_MS);
         self.under_way.insert(
             id,

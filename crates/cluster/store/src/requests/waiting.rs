@@ -13,7 +13,7 @@ use crate::host::pending_actions::RequestEvent;
 use crate::outage::Outage;
 use crate::pending::routed::{OrderingQueueKey, Routed};
 use crate::shards::Shards;
-use crate::shards::router::Place;
+use crate::shards::router::ShardLocation;
 use crate::time::Times;
 
 impl Requests {
@@ -103,7 +103,7 @@ impl Requests {
                 .first(queue)
                 .and_then(|first| shards.place_for(&first.request))
             {
-                Some(Place::Here(replica_index)) => shards[replica_index].resumption_progress_us(),
+                Some(ShardLocation::Here(replica_index)) => shards[replica_index].resumption_progress_us(),
                 _ => outage.map_or(0, |outage| outage.progress_us()),
             };
             if self.queues.note_progress(queue, progress_us)
@@ -207,9 +207,9 @@ impl Requests {
         queue: OrderingQueueKey,
     ) -> Option<Outage> {
         match shards.place_for(&self.queues.first(queue)?.request)? {
-            Place::Here(replica_index) => shards[replica_index].outage(),
-            Place::Elsewhere(shard) if shards.is_in_store(shard) => shards.outage_of(shard),
-            Place::Elsewhere(shard) => self.queues.is_idle(queue).then(|| {
+            ShardLocation::Here(replica_index) => shards[replica_index].outage(),
+            ShardLocation::Elsewhere(shard) if shards.is_in_store(shard) => shards.outage_of(shard),
+            ShardLocation::Elsewhere(shard) => self.queues.is_idle(queue).then(|| {
                 let has_majority = shards
                     .reach_elsewhere(host, shard)
                     .is_some_and(|(reachable, of)| 2 * reachable > of);

@@ -27,7 +27,7 @@ use crate::outage::Outage;
 use crate::records::descriptor::Descriptor;
 use crate::records::tombstone::Tombstone;
 use crate::replica::Replica;
-use crate::shards::router::{Place, Router};
+use crate::shards::router::{Router, ShardLocation};
 use crate::workers::neighbors::{Change, Neighbor};
 
 /// This worker's replicas and routing table.
@@ -157,8 +157,8 @@ impl Shards {
     /// The shard that has an address, if that is known.
     pub(crate) fn shard_with(&self, address: &Address) -> Option<ShardId> {
         Some(match self.router.place_at(address)? {
-            Place::Here(replica_index) => self[replica_index].descriptor().shard,
-            Place::Elsewhere(shard) => shard,
+            ShardLocation::Here(replica_index) => self[replica_index].descriptor().shard,
+            ShardLocation::Elsewhere(shard) => shard,
         })
     }
 
@@ -228,7 +228,7 @@ impl Shards {
 
     /// Where a request is served; `None` if that is not known.
     #[inline]
-    pub(crate) fn place_for(&self, request: &ClientRequest) -> Option<Place> {
+    pub(crate) fn place_for(&self, request: &ClientRequest) -> Option<ShardLocation> {
         match request.target {
             Target::Key { .. } => self.place_by_key(request),
             // The controller has answered; see `requests::merge_answers`.
@@ -250,20 +250,20 @@ impl Shards {
     }
 
     /// Where a request is served if its key space has a dedicated shard. A `MOVED` reply cannot name such a shard.
-    pub(crate) fn dedicated_place(&self, body: &ForwardBody) -> Option<Place> {
+    pub(crate) fn dedicated_place(&self, body: &ForwardBody) -> Option<ShardLocation> {
         if !self.router.has_dedicated_shards() {
             return None;
         }
         self.router
-            .place_at(&self.models.slots.unsplittable_of(body)?.address())
+            .place_at(&self.models.redis.database_of(body)?.address())
     }
 
-    /// The movable key space of a request, if that has a dedicated shard.
+    /// The database of a request, if that has a dedicated shard.
     pub(crate) fn moved_key_space(&self, body: &ForwardBody) -> Option<Unsplittable> {
-        let address = self.models.slots.unsplittable_of(body)?.address();
+        let address = self.models.redis.database_of(body)?.address();
         self.router
             .place_at(&address)
-            .and(Unsplittable::movable_at(address.slot()))
+            .and(Unsplittable::database_space_at(address.slot()))
     }
 
     #[inline]
@@ -274,7 +274,7 @@ impl Shards {
     /// The shard that has a slot, and all its slots as of [`Shards::epoch_of`]. `None` while that range is known to be
     /// outdated, because a newer shard has a part of it.
     #[cold]
-    fn whole_shard_at(&self, slot: u16) -> Option<(Place, Range<u16>)> {
+    fn whole_shard_at(&self, slot: u16) -> Option<(ShardLocation, Range<u16>)> {
         let place = self.place_of_slot(slot)?;
         let (shard, epoch) = self.epoch_of(place)?;
         let slots = match self.get(shard).map(Replica::descriptor) {
@@ -298,23 +298,23 @@ impl Shards {
         }
     }
 
-    fn place_by_key(&self, request: &ClientRequest) -> Option<Place> {
+    fn place_by_key(&self, request: &ClientRequest) -> Option<ShardLocation> {
         self.router.place_at(&addressing::address_of_body(&request.body)?)
     }
 
     /// See [`Router::runs_in`].
-    pub(crate) fn runs_in(&self, space: impl Into<OnDemand>) -> impl Iterator<Item = (Span, Place)> {
+    pub(crate) fn runs_in(&self, space: impl Into<OnDemand>) -> impl Iterator<Item = (Span, ShardLocation)> {
         self.router.runs_in(space.into())
     }
 
     /// The unsplittable key spaces whose dedicated shard is known, in order.
-    pub(crate) fn unsplittables(&self) -> impl Iterator<Item = (Unsplittable, Place)> + '_ {
+    pub(crate) fn unsplittables(&self) -> impl Iterator<Item = (Unsplittable, ShardLocation)> + '_ {
         Unsplittable::all()
             .filter_map(|unsplittable| Some((unsplittable, self.runs_in(unsplittable).next()?.1)))
     }
 
     /// The spans of slots whose place is known, in order.
-    pub(crate) fn runs(&self) -> impl Iterator<Item = (Span, Place)> + '_ {
+    pub(crate) fn runs(&self) -> impl Iterator<Item = (Span, ShardLocation)> + '_ {
         self.router.runs()
     }
 
@@ -330,19 +330,19 @@ impl Shards {
 
     pub(crate) fn shard_of(&self, request: &ClientRequest) -> Option<ShardId> {
         Some(match self.place_for(request)? {
-            Place::Here(replica_index) => self[replica_index].descriptor().shard,
-            Place::Elsewhere(shard) => shard,
+            ShardLocation::Here(replica_index) => self[replica_index].descriptor().shard,
+            ShardLocation::Elsewhere(shard) => shard,
         })
     }
 
-    pub(crate) fn place_of_slot(&self, slot: u16) -> Option<Place> {
+    pub(crate) fn place_of_slot(&self, slot: u16) -> Option<ShardLocation> {
         self.router.place_of(Target::Slot(slot))
     }
 
     pub(crate) fn shard_at(&self, slot: u16) -> Option<ShardId> {
         Some(match self.place_of_slot(slot)? {
-            Place::Here(replica_index) => self[replica_index].descriptor().shard,
-            Place::Elsewhere(shard) => shard,
+            ShardLocation::Here(replica_index) => self[replica_index].descriptor().shard,
+            ShardLocation::Elsewhere(shard) => shard,
         })
     }
 
@@ -353,9 +353,9 @@ impl Shards {
     }
 
     /// A shard and the epoch that requests for it carry.
-    pub(crate) fn epoch_of(&self, place: Place) -> Option<(ShardId, Epoch)> {
+    pub(crate) fn epoch_of(&self, place: ShardLocation) -> Option<(ShardId, Epoch)> {
         match place {
-            Place::Here(replica_index) => {
+            ShardLocation::Here(replica_index) => {
                 let descriptor = self[replica_index].descriptor();
                 // The replica may not have applied a split that other stores report.
                 let told = self.reported(descriptor.shard).map(|info| info.epoch);
@@ -364,7 +364,7 @@ impl Shards {
                     .unwrap_or(descriptor.epoch);
                 Some((descriptor.shard, epoch))
             }
-            Place::Elsewhere(shard) => self.reported(shard).map(|info| (shard, info.epoch)),
+            ShardLocation::Elsewhere(shard) => self.reported(shard).map(|info| (shard, info.epoch)),
         }
     }
 
@@ -383,11 +383,11 @@ impl Shards {
     pub(crate) fn stale_epoch(&self, replica_index: usize, address: Option<Address>) -> Outcome {
         let replica = &self[replica_index];
         let report_on = |address: Address| match self.router.place_at(&address)? {
-            Place::Here(other) if other != replica_index => self[other].info(),
-            Place::Here(_) => None,
-            Place::Elsewhere(shard) => self.reported(shard).cloned(),
+            ShardLocation::Here(other) if other != replica_index => self[other].info(),
+            ShardLocation::Here(_) => None,
+            ShardLocation::Elsewhere(shard) => self.reported(shard).cloned(),
         };
-        let given_away = replica.descriptor().given_away.movable();
+        let given_away = replica.descriptor().given_away.database_spaces();
         let dedicated = given_away.map(Unsplittable::address);
         let others = address.into_iter().chain(dedicated).filter_map(report_on);
         Outcome::StaleEpoch {

@@ -12,7 +12,7 @@ use crate::replica::Replica;
 
 /// Where a shard is served.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Place {
+pub(crate) enum ShardLocation {
     /// A replica of this worker, by its index in `Shards`.
     Here(usize),
     /// Another worker or other stores hold the shard.
@@ -25,7 +25,7 @@ struct Claim {
     shard: ShardId,
     version: u64,
     span: Span,
-    place: Place,
+    place: ShardLocation,
 }
 
 /// A routing table built from this worker's replicas and the reports of other stores.
@@ -35,11 +35,11 @@ struct Claim {
 #[derive(Debug, Default)]
 pub(crate) struct Router {
     /// The place of every slot, so that routing a request is one lookup.
-    by_slot: Vec<Option<Place>>,
+    by_slot: Vec<Option<ShardLocation>>,
     /// The slots at which the place changes, ascending.
     edges: Vec<u16>,
     /// The addresses of the other key spaces at which the place changes, and the place from there on.
-    by_key: BTreeMap<Address, Option<Place>>,
+    by_key: BTreeMap<Address, Option<ShardLocation>>,
     has_dedicated_shards: bool,
     here: Vec<Claim>,
     by_shard: BTreeMap<ShardId, usize>,
@@ -69,7 +69,7 @@ impl Router {
                     shard: descriptor.shard,
                     version: descriptor.epoch.version,
                     span: descriptor.span.clone(),
-                    place: Place::Here(replica_index),
+                    place: ShardLocation::Here(replica_index),
                 });
             }
         }
@@ -90,8 +90,8 @@ impl Router {
         let versions: BTreeMap<_, _> = claims.iter().map(|claim| (claim.shard, claim)).collect();
         let successor = |shard: ShardId, span: &Span, version: u64| {
             let new = match self.place_at(span.start())? {
-                Place::Here(replica_index) => self.shard_by_index[replica_index],
-                Place::Elsewhere(shard) => shard,
+                ShardLocation::Here(replica_index) => self.shard_by_index[replica_index],
+                ShardLocation::Elsewhere(shard) => shard,
             };
             let claim = versions.get(&new)?;
             (claim.version > version && replaces((new, &claim.span), (shard, span))).then_some(new)
@@ -122,7 +122,10 @@ impl Router {
         let is_newer = |info: &&ShardInfo| match self.by_shard.get(&info.shard) {
             None => true,
             Some(at) => {
-                let own = self.here.iter().find(|claim| claim.place == Place::Here(*at));
+                let own = self
+                    .here
+                    .iter()
+                    .find(|claim| claim.place == ShardLocation::Here(*at));
                 own.is_none_or(|own| own.version < info.epoch.version)
             }
         };
@@ -132,8 +135,8 @@ impl Router {
             span: info.span.clone(),
             // A replica that has not applied a split still knows the shard's leader.
             place: match self.by_shard.get(&info.shard) {
-                Some(at) => Place::Here(*at),
-                None => Place::Elsewhere(info.shard),
+                Some(at) => ShardLocation::Here(*at),
+                None => ShardLocation::Elsewhere(info.shard),
             },
         });
         let mut claims: Vec<Claim> = told.chain(self.here.iter().cloned()).collect();
@@ -143,7 +146,7 @@ impl Router {
         self.by_slot.resize(usize::from(SLOTS), None);
         self.edges.clear();
         self.by_key.clear();
-        self.has_dedicated_shards = claims.iter().any(|claim| claim.span.movable().is_some());
+        self.has_dedicated_shards = claims.iter().any(|claim| claim.span.database_space().is_some());
         for claim in &claims {
             if OnDemand::of(&claim.span).is_some() {
                 self.assign(&claim.span, claim.place);
@@ -160,7 +163,7 @@ impl Router {
     }
 
     /// Assigns a span of keys to a place, overriding earlier assignments.
-    fn assign(&mut self, span: &Span, place: Place) {
+    fn assign(&mut self, span: &Span, place: ShardLocation) {
         if span.is_empty() {
             return;
         }
@@ -174,7 +177,7 @@ impl Router {
     }
 
     /// The spans of a key space whose place is known, in order.
-    pub(crate) fn runs_in(&self, space: OnDemand) -> impl Iterator<Item = (Span, Place)> + '_ {
+    pub(crate) fn runs_in(&self, space: OnDemand) -> impl Iterator<Item = (Span, ShardLocation)> + '_ {
         let whole = space.span();
         let borders = self.by_key.range(whole.start()..=whole.end());
         borders
@@ -193,25 +196,25 @@ impl Router {
 
     /// Where an address is served; `None` if that is not known.
     #[inline]
-    pub(crate) fn place_at(&self, address: &Address) -> Option<Place> {
+    pub(crate) fn place_at(&self, address: &Address) -> Option<ShardLocation> {
         match address.key_space() {
             None => self.place_of(Target::Slot(address.slot())),
             Some(_) => self.place_beyond_slots(address),
         }
     }
 
-    fn place_beyond_slots(&self, address: &Address) -> Option<Place> {
+    fn place_beyond_slots(&self, address: &Address) -> Option<ShardLocation> {
         *self.by_key.range(..=address).next_back()?.1
     }
 
     #[cold]
-    fn place_of_unsplittable(&self, slot: u16) -> Option<Place> {
+    fn place_of_unsplittable(&self, slot: u16) -> Option<ShardLocation> {
         self.place_beyond_slots(&Address::from_slot(slot))
     }
 
     /// Where a target is served; `None` if that is not known.
     #[inline]
-    pub(crate) fn place_of(&self, target: Target) -> Option<Place> {
+    pub(crate) fn place_of(&self, target: Target) -> Option<ShardLocation> {
         match target {
             Target::Slot(slot) | Target::Slots { start: slot, .. } => {
                 match self.by_slot.get(usize::from(slot)) {
@@ -222,17 +225,17 @@ impl Router {
             // The key is in the request.
             Target::Key { .. } => None,
             Target::Shard(shard) => match self.by_shard.get(&shard) {
-                Some(at) => Some(Place::Here(*at)),
+                Some(at) => Some(ShardLocation::Here(*at)),
                 None => self
                     .reported
                     .contains_key(&shard)
-                    .then_some(Place::Elsewhere(shard)),
+                    .then_some(ShardLocation::Elsewhere(shard)),
             },
         }
     }
 
     /// The spans whose place is known, in order.
-    pub(crate) fn runs(&self) -> impl Iterator<Item = (Span, Place)> + '_ {
+    pub(crate) fn runs(&self) -> impl Iterator<Item = (Span, ShardLocation)> + '_ {
         self.edges.windows(2).filter_map(|run| {
             self.by_slot[usize::from(run[0])].map(|place| (Span::from_slots(run[0]..run[1]), place))
         })
@@ -336,7 +339,7 @@ mod tests {
                 shard: ShardId(1),
                 version: 2,
                 span: Span::from_slots(0..50),
-                place: Place::Here(0),
+                place: ShardLocation::Here(0),
             }],
             by_shard: BTreeMap::from([(ShardId(1), 0)]),
             ..Router::default()
@@ -350,10 +353,10 @@ mod tests {
         let mut router = router();
         router.take_reports([told(1, 1, (0, 100))]);
         let places = |router: &Router| [10, 60].map(|slot| router.place_of(Target::Slot(slot)));
-        assert_eq!(places(&router), [Some(Place::Here(0)), None]);
+        assert_eq!(places(&router), [Some(ShardLocation::Here(0)), None]);
         router.take_reports([told(7, 2, (50, 100))]);
-        let elsewhere = Some(Place::Elsewhere(ShardId(7)));
-        assert_eq!(places(&router), [Some(Place::Here(0)), elsewhere]);
+        let elsewhere = Some(ShardLocation::Elsewhere(ShardId(7)));
+        assert_eq!(places(&router), [Some(ShardLocation::Here(0)), elsewhere]);
     }
 
     #[test]
@@ -362,8 +365,8 @@ mod tests {
         router.take_reports([told(1, 3, (0, 30))]);
         router.take_reports([told(7, 3, (30, 50))]);
         let places = [10, 40].map(|slot| router.place_of(Target::Slot(slot)));
-        let elsewhere = Some(Place::Elsewhere(ShardId(7)));
-        assert_eq!(places, [Some(Place::Here(0)), elsewhere]);
+        let elsewhere = Some(ShardLocation::Elsewhere(ShardId(7)));
+        assert_eq!(places, [Some(ShardLocation::Here(0)), elsewhere]);
     }
 
     /// Shard 9 has the first address of the replica here, and of the reported shard 7.

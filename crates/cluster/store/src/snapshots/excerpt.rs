@@ -23,7 +23,7 @@ impl Excerpt {
     /// Copies the needed rows from a chunk that is being staged in `space`.
     pub(super) fn add(&mut self, models: Models, shard: ShardId, space: Space, pairs: &[Pair]) {
         let (totals, _) = sessions::totals_record(space, &SessionTotals::default());
-        let given_away = models.slots.row_of_given_away(space);
+        let given_away = models.redis.row_of_given_away(space);
         let needed = pairs
             .iter()
             .filter(|(key, _)| shard == CONTROLLER || *key == totals || *key == given_away);

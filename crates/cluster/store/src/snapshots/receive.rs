@@ -220,7 +220,7 @@ impl Snapshots {
         let (old, span) = (replica.descriptor().spaces(), replica.descriptor().span.clone());
         let old_copy = staged_by(host.models, old.sessions, &span, replica.descriptor().given_away);
         let sessions = sessions::totals(&staged.excerpt, staged.space)?;
-        let given_away = host.models.slots.given_away(&staged.excerpt, staged.space)?;
+        let given_away = host.models.redis.given_away(&staged.excerpt, staged.space)?;
         let skipped = replica.adopt_snapshot(staged.space, staged.header, sessions, given_away);
         let records = [replica.descriptor().record(), replica.applied().record(shard)];
         let records = records.into_iter().map(|(key, value)| (key, Some(value)));

@@ -268,7 +268,7 @@ impl Store {
             Some(prepared) => host.engine.write_prepared(prepared, rows)?,
         };
         for spaces in std::mem::take(&mut batch.dropped) {
-            host.drop_data(seq, ShardId(0), host.models.slots.data(spaces, &Span::ALL_SLOTS));
+            host.drop_data(seq, ShardId(0), host.models.redis.data(spaces, &Span::ALL_SLOTS));
         }
         if std::mem::take(&mut batch.has_notes) || !batch.changed.is_empty() {
             let changed = batch.changed.drain(..).map(|(keys, write)| ChangedKeys {

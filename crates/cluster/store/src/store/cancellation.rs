@@ -1,6 +1,6 @@
 //! Ends the long reads whose callers have gone (J6), also on the stores and workers to which they were forwarded.
 //!
-//! Only reads that wait for a job or a task are ended, since all others take a bounded time. They end as if they had timed out, so
+//! Only reads that wait for a job or a script are ended, since all others take a bounded time. They end as if they had timed out, so
 //! their outcomes take the usual way back. A forwarded read may not have become a job yet when its cancellation arrives, and
 //! that may be lost. So it is repeated at each tick until the read has an outcome.
 //!

@@ -16,7 +16,7 @@ use crate::pending::routed::{OrderingQueueKey, Routed, Ticket};
 use crate::pending::waiters::{NewWrite, QueuedWrite, Waiter};
 use crate::pending::waiting::Waiting;
 use crate::replica::reads::ReadPolicy;
-use crate::shards::router::Place;
+use crate::shards::router::ShardLocation;
 use crate::time::Times;
 
 /// The budget of a read of single values. It is so small that it is not charged to this event-loop iteration's.
@@ -25,8 +25,8 @@ const POINT_ROWS_MAX: u64 = 64;
 impl Store {
     /// The index of the replica at `place`, if it is here and takes requests as the leader.
     #[inline]
-    fn leader_at(&self, place: Option<Place>) -> Option<usize> {
-        let Place::Here(replica_index) = place? else {
+    fn leader_at(&self, place: Option<ShardLocation>) -> Option<usize> {
+        let ShardLocation::Here(replica_index) = place? else {
             return None;
         };
         self.shards[replica_index]
@@ -177,14 +177,14 @@ impl Store {
         let dedicated = self
             .host
             .models
-            .slots
-            .unsplittable_of_query(query)
+            .redis
+            .database_of_query(query)
             .and_then(|space| Some(self.shards.runs_in(space).next()?.1));
         let replica_index = self.leader_at(dedicated.or_else(|| self.shards.place_of_slot(slot)))?;
         if self
             .host
             .models
-            .slots
+            .redis
             .moved_address(self.shards[replica_index].descriptor(), query)
             .is_some()
             || !self.may_read(times, replica_index, queue, query)

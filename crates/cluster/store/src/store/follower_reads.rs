@@ -195,7 +195,7 @@ fn serve(context: &mut ReadContext<'_>, read: &FollowerRead, wall_ms: u64) -> Re
     let can_serve = |replica: &&Replica| {
         replica.is_readable()
             && models
-                .slots
+                .redis
                 .moved_address(replica.descriptor(), &read.query)
                 .is_none()
     };

@@ -1,4 +1,4 @@
-//! Delivers the result of a finished background job or task, and resumes the component that waits for it.
+//! Delivers the result of a finished background job or script, and resumes the component that waits for it.
 
 use quorate_storage::engine::EngineError;
 
@@ -7,7 +7,7 @@ use super::worker_model::WorkerEvent;
 use crate::error::StoreError;
 use crate::model::{Found, Occasion};
 use crate::pending::jobs::{JobDone, Wake};
-use crate::pending::tasks::TaskRead;
+use crate::pending::tasks::ScriptTaskRead;
 use crate::time::Times;
 
 impl Store {
@@ -16,10 +16,10 @@ impl Store {
     /// # Errors
     ///
     /// As [`Store::handle`].
-    pub fn read_task_ended(
+    pub fn script_read_ended(
         &mut self,
         times: Times,
-        read: &TaskRead,
+        read: &ScriptTaskRead,
         found: Result<Found, EngineError>,
     ) -> Result<(), StoreError> {
         let (mut context, queue, _) = self.read_context();

@@ -21,7 +21,7 @@
 //! | `read_queue`, `read_turns` | serve confirmed reads, long and cold ones by jobs for which tenants and clients take turns |
 //! | `cancellation` | ends the long reads whose callers have gone |
 //! | `long_polls` | delays the answers of reads that wait for a change |
-//! | `models`, `model_services`, `model_requests` | drive the models of the ordered key spaces |
+//! | `service_calls`, `model_services`, `model_requests` | drive the models of the ordered key spaces |
 //! | `oracle` | offers transaction timestamps |
 //! | `reader` | the ways by which the answer of a read goes back |
 //! | `read_context` | the components that serving a read borrows from the store |
@@ -63,7 +63,6 @@ mod merge_decisions;
 mod merges;
 mod model_requests;
 mod model_services;
-mod models;
 mod open;
 mod oracle;
 mod peers;
@@ -73,6 +72,7 @@ mod read_turns;
 mod reader;
 mod regions;
 mod releases;
+mod service_calls;
 mod status;
 mod tick;
 mod turn;

@@ -159,7 +159,7 @@ impl Store {
                 users: UserCopy::load(&*engine)?,
                 control: Control::new(machine, copies::load(&*engine)?),
                 services: Services::new(identity, first_id, first.map(|first| &first.services)),
-                worker_model: (services.slots)(start)?,
+                worker_model: (services.redis)(start)?,
                 host: Host::new(
                     Process::new(identity, process, times.mono_us),
                     Team::new(worker, common.clone()),

@@ -29,7 +29,7 @@ use crate::host::Host;
 use crate::model::{Found, Reading, Served, ShardEvent};
 use crate::pending::fair_queue::Backlog;
 use crate::pending::jobs::{Awaited, JobKind, Wake};
-use crate::pending::tasks::{AwaitedTask, Task, TaskRead};
+use crate::pending::tasks::{AwaitedScript, ScriptTaskRead, Task};
 use crate::pending::waiters::{PendingRead, ReadGroup, ReadPlace};
 use crate::pending::waiting::{Interruption, Waiting};
 use crate::time::Times;
@@ -53,7 +53,7 @@ enum State {
     /// A job reads the rows.
     Job(AwaitedJob, JobKind),
     /// The driver runs the model's task.
-    Task(AwaitedTask),
+    Task(AwaitedScript),
     /// The read is served again once `index` is applied, or at `tick` if that comes first.
     AwaitsWrite { index: Index, tick: u64 },
     /// The read waits only for the reads before it.
@@ -87,7 +87,7 @@ impl ReadQueue {
         let descriptor = context.shards[replica_index].descriptor();
         let shard = descriptor.shard;
         // R2: the shard may have been split since the read came.
-        let served = match context.host.models.slots.moved_address(descriptor, &read.query) {
+        let served = match context.host.models.redis.moved_address(descriptor, &read.query) {
             Some(address) => {
                 let outcome = context.shards.stale_epoch(replica_index, Some(address));
                 context.host.answer(read.waiter.retrying(read.request), outcome);
@@ -264,7 +264,7 @@ impl ReadQueue {
         &mut self,
         context: &mut ReadContext<'_>,
         times: Times,
-        read: &TaskRead,
+        read: &ScriptTaskRead,
         found: Result<Found, EngineError>,
     ) -> Result<(), EngineError> {
         let place = read.place;
@@ -439,7 +439,7 @@ impl ReadQueue {
         self.serve_again(context, times)
     }
 
-    /// J6: ends the reads that wait for a job or a task, if their callers have gone.
+    /// J6: ends the reads that wait for a job or a script, if their callers have gone.
     pub(super) fn cancel(
         &mut self,
         context: &mut ReadContext<'_>,

@@ -4,7 +4,7 @@ use quorate_proto::{KeySpace, OnDemand, Region};
 use quorate_request::Span;
 
 use super::Store;
-use crate::shards::router::Place;
+use crate::shards::router::ShardLocation;
 
 impl Store {
     /// Requests the creation of a key space, as soon as the cluster's version allows it. The first request for it does
@@ -18,12 +18,13 @@ impl Store {
     pub fn regions(&self, space: KeySpace) -> Vec<Region> {
         // Omit a region whose split is known only from its child. A shorter span under the old version would end
         // clients' scans early, and they would resume at the old border.
-        let region = |(span, place): (Span, Place)| self.region_of(place).filter(|found| found.span == span);
+        let region =
+            |(span, place): (Span, ShardLocation)| self.region_of(place).filter(|found| found.span == span);
         self.shards.runs_in(space).filter_map(region).collect()
     }
 
     /// Describes a region from the local replica, unless other stores have reported a split that it has not applied.
-    fn region_of(&self, place: Place) -> Option<Region> {
+    fn region_of(&self, place: ShardLocation) -> Option<Region> {
         let (shard, epoch) = self.shards.epoch_of(place)?;
         let (span, membership) = match self.descriptor(shard).filter(|own| own.epoch == epoch) {
             Some(own) => (&own.span, &own.membership),

@@ -49,7 +49,7 @@ impl Store {
                     let moved = self
                         .host
                         .models
-                        .slots
+                        .redis
                         .moved_address_of_op(self.shards[replica_index].descriptor(), &queued.op);
                     let outcome = self.shards.stale_epoch(replica_index, moved);
                     let write = queued.write;

@@ -26,7 +26,7 @@ use crate::records::descriptor::{self, Applied, Descriptor};
 use crate::repair::rebuild::RebuildStatus;
 use crate::replica::Replica;
 use crate::replica::steps::is_settled;
-use crate::shards::router::Place;
+use crate::shards::router::ShardLocation;
 use crate::time::Times;
 
 /// The status of one replica, for operators.
@@ -112,9 +112,9 @@ impl Store {
             .collect()
     }
 
-    fn route_of(&self, span: Span, place: Place) -> Option<ShardRoute> {
+    fn route_of(&self, span: Span, place: ShardLocation) -> Option<ShardRoute> {
         let (shard, leader, membership) = match place {
-            Place::Here(replica_index) => {
+            ShardLocation::Here(replica_index) => {
                 let replica = &self.shards[replica_index];
                 let descriptor = replica.descriptor();
                 (
@@ -123,7 +123,7 @@ impl Store {
                     &descriptor.membership,
                 )
             }
-            Place::Elsewhere(shard) => {
+            ShardLocation::Elsewhere(shard) => {
                 let info = self.shards.reported(shard)?;
                 (shard, self.shards.leader_of(shard), &info.membership)
             }

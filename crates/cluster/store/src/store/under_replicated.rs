@@ -9,7 +9,7 @@ use crate::model::rsm::CONTROLLER;
 use crate::records::descriptor::Descriptor;
 use crate::replica::Replica;
 use crate::replica::members::is_pending;
-use crate::shards::router::Place;
+use crate::shards::router::ShardLocation;
 use crate::start::first_placement::CONTROLLER_REPLICAS;
 use crate::workers::division::FIRST_WORKER;
 
@@ -26,10 +26,10 @@ pub fn replicas_wanted(shard: ShardId, replicas: u8) -> u8 {
 
 /// How many voters are on stores for which `counts` holds. In a joint configuration, the smaller number of its two
 /// halves.
-pub(crate) fn voters(of: &Descriptor, counts: impl Fn(StoreId) -> bool) -> usize {
-    let conf = &of.conf_state;
+pub(crate) fn voters(descriptor: &Descriptor, counts: impl Fn(StoreId) -> bool) -> usize {
+    let conf = &descriptor.conf_state;
     let half = |voters: &[ReplicaId]| {
-        let stores = voters.iter().filter_map(|replica| of.store_of(*replica));
+        let stores = voters.iter().filter_map(|replica| descriptor.store_of(*replica));
         stores.filter(|store| counts(*store)).count()
     };
     let incoming = half(&conf.voters);
@@ -92,8 +92,8 @@ impl Store {
             .runs()
             .chain(others)
             .filter_map(|(_, place)| match place {
-                Place::Here(_) => None,
-                Place::Elsewhere(shard) => (!self.shards.is_in_store(shard)).then_some(shard),
+                ShardLocation::Here(_) => None,
+                ShardLocation::Elsewhere(shard) => (!self.shards.is_in_store(shard)).then_some(shard),
             });
         let controller = (!self.shards.is_in_store(CONTROLLER)).then_some(CONTROLLER);
         let told = elsewhere

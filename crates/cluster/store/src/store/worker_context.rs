@@ -1,4 +1,4 @@
-//! [`WorkerContext`]: all that a [`WorkerModel`](crate::slot_model::WorkerModel) may see of its store, and do to it.
+//! [`WorkerContext`]: all that a [`WorkerModel`](crate::redis_hooks::WorkerModel) may see of its store, and do to it.
 //!
 //! Codes such as O5 name rules in `docs/internals/rules.md`.
 

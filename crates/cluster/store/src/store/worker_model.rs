@@ -54,7 +54,7 @@ pub trait WorkerModel: Any + Send {
     fn resigns(&mut self, io: &mut dyn Io, replica: (&mut dyn ShardModel, ShardState<'_>));
 
     /// Adds to a write what only its leader's node knows. Returns false if that would take too long now. The shard's model
-    /// then [keeps](crate::slot_model::QueuedWrite::is_incomplete) the write.
+    /// then [keeps](crate::redis_hooks::QueuedWrite::is_incomplete) the write.
     fn complete(&self, io: &mut dyn Io, op: &mut Op) -> bool;
 
     /// Serves a request that [continues a read](quorate_proto::continuation), if the snapshot for it is here.
@@ -89,7 +89,7 @@ pub trait WorkerModel: Any + Send {
 #[derive(Clone, Copy)]
 pub struct WorkerModels {
     /// Makes a worker's state for the model of the hash slots.
-    pub slots: fn(WorkerStart<'_>) -> Result<Box<dyn WorkerModel>, EngineError>,
+    pub redis: fn(WorkerStart<'_>) -> Result<Box<dyn WorkerModel>, EngineError>,
     /// The services of the ordered key spaces.
     pub ordered: Services,
 }
@@ -136,7 +136,7 @@ pub enum WorkerEvent<'a> {
 
     /// The rows are written of entries on which a shard's model has had notes, or whose keys are tracked. Their answers follow.
     Written(Vec<ChangedKeys<'a>>),
-    /// Raft has all writes that a leader has taken, after [`Released::OnceLogged`](crate::slot_model::Released::OnceLogged).
+    /// Raft has all writes that a leader has taken, after [`Released::OnceLogged`](crate::redis_hooks::Released::OnceLogged).
     Logged {
         /// The shard.
         shard: ShardId,
@@ -145,9 +145,9 @@ pub enum WorkerEvent<'a> {
         /// Whether the shard refuses writes that need space (H1).
         is_out_of_space: bool,
     },
-    /// A shard's model has said [`Released::OnceComplete`](crate::slot_model::Released::OnceComplete).
+    /// A shard's model has said [`Released::OnceComplete`](crate::redis_hooks::Released::OnceComplete).
     Incomplete(ShardId),
-    /// A job has ended that the model has begun with [`Wake::WorkerModel`](crate::slot_model::Wake::WorkerModel).
+    /// A job has ended that the model has begun with [`Wake::WorkerModel`](crate::redis_hooks::Wake::WorkerModel).
     JobEnded,
     /// The leader of a coordinator's shard has admitted a request.
     Coordinate(Coordinated),

@@ -53,28 +53,31 @@ impl Registry {
     }
 
     /// Lists a replica that the engine held when the store was opened.
-    pub(crate) fn found(&mut self, of: &Descriptor) {
+    pub(crate) fn found(&mut self, descriptor: &Descriptor) {
         let listed = Listed {
-            replica: of.replica,
-            span: of.span.clone(),
+            replica: descriptor.replica,
+            span: descriptor.span.clone(),
             claimed: Span::NONE,
             is_awaiting_start: false,
-            frozen_for: of.frozen().map(|frozen| frozen.merge.merged),
+            frozen_for: descriptor.frozen().map(|frozen| frozen.merge.merged),
         };
-        self.listed.insert(of.shard, listed);
+        self.listed.insert(descriptor.shard, listed);
     }
 
     /// Records a descriptor that was just written to the engine. Panics if its span overlaps another replica's.
-    pub(crate) fn written(&mut self, of: &Descriptor) {
-        let mut others = self.listed.iter().filter(|(shard, _)| **shard != of.shard);
-        let other = others.find(|(_, other)| other.span.overlaps(&of.span));
+    pub(crate) fn written(&mut self, descriptor: &Descriptor) {
+        let mut others = self
+            .listed
+            .iter()
+            .filter(|(shard, _)| **shard != descriptor.shard);
+        let other = others.find(|(_, other)| other.span.overlaps(&descriptor.span));
         assert!(
             other.is_none(),
             "{} of shard {} lie in another one of this store: {other:?}",
-            of.span,
-            of.shard
+            descriptor.span,
+            descriptor.shard
         );
-        self.found(of);
+        self.found(descriptor);
     }
 
     /// Sets whether a replica is waiting for its worker to learn of the split that created it.

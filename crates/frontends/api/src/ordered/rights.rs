@@ -2,7 +2,7 @@
 //! keys and its range.
 
 use bytes::Bytes;
-use quorate_acl::{Denial, Request, Rights, Space, User};
+use quorate_acl::{CheckedCommand, Denial, Rights, Space, User};
 use quorate_proto::ordered::{Change, KeyRange, OnePhase, OrderedRead, OrderedWrite};
 use quorate_proto::{ControlCommand, ForwardBody, KeySpace, Op, Query, SafePointCommand};
 
@@ -151,11 +151,11 @@ pub(crate) fn may_in<'a>(
         write: command != "get",
     };
     let keys = keys.into_iter().map(|key| (&key[..], rights)).collect();
-    let request = Request {
+    let request = CheckedCommand {
         command,
         keys,
         space,
-        ..Request::default()
+        ..CheckedCommand::default()
     };
     gate::authorize(user, &request)?;
     match range {

@@ -2,7 +2,7 @@
 //!
 //! Quorate's own commands need the permission of the closest Redis command, or one named after their subcommand.
 
-use quorate_acl::{Channels, Denial, Request, Rights, Space, User};
+use quorate_acl::{Channels, CheckedCommand, Denial, Rights, Space, User};
 use quorate_api::survey_right;
 use quorate_proto::{Subject, Topic, TopicKind};
 
@@ -21,10 +21,10 @@ pub(crate) enum Refused {
 /// Checks that a user may run a command with these arguments.
 pub(crate) fn check(user: &User, spec: &CommandSpec, args: &Args) -> Result<(), Refused> {
     let first_argument = args.iter().nth(1).unwrap_or_default();
-    let mut request = Request {
+    let mut request = CheckedCommand {
         command: spec.name,
         first_argument,
-        ..Request::default()
+        ..CheckedCommand::default()
     };
     let subcommand;
     match spec.name {
@@ -183,7 +183,7 @@ pub(crate) fn may_subscribe(user: &User, topic: &Topic) -> bool {
         names: vec![&topic.name],
         are_patterns: topic.kind == TopicKind::Pattern,
     };
-    user.authorize(&Request {
+    user.authorize(&CheckedCommand {
         space: Space::Redis,
         command,
         first_argument: &topic.name,
@@ -193,7 +193,7 @@ pub(crate) fn may_subscribe(user: &User, topic: &Topic) -> bool {
     .is_ok()
 }
 
-fn check_request(user: &User, request: &Request<'_>) -> Result<(), Refused> {
+fn check_request(user: &User, request: &CheckedCommand<'_>) -> Result<(), Refused> {
     quorate_api::authorize(user, request)
         .map_err(|forbidden| Refused::Denied(forbidden.denial, forbidden.object))
 }

@@ -6,7 +6,7 @@
 
 use quorate_model_redis::request::Access;
 use quorate_proto::{Answer, ForwardBody, Query};
-use quorate_store::slot_model::OrderingQueueKey;
+use quorate_store::redis_hooks::OrderingQueueKey;
 use quorate_store::{FastPath, ReadFrom, Target, Times};
 
 use super::dispatch::REQUESTS_PER_CALL;

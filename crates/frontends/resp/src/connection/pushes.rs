@@ -11,7 +11,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use quorate_acl::Request;
+use quorate_acl::CheckedCommand;
 use quorate_api::Access;
 use quorate_model_redis::glob_match;
 use quorate_proto::{Topic, TopicKind};
@@ -180,9 +180,9 @@ impl ClientSession {
     #[must_use]
     pub fn show(&mut self, feed: &[u8]) -> bool {
         // The user's ACL rules may have changed since MONITOR was sent.
-        let request = Request {
+        let request = CheckedCommand {
             command: "monitor",
-            ..Request::default()
+            ..CheckedCommand::default()
         };
         let login = self.client.auth.login();
         let is_allowed = login.is_some_and(|login| login.user().authorize(&request).is_ok());

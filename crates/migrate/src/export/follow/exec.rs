@@ -8,7 +8,7 @@ use crate::export::changes::Transaction;
 use crate::export::share::Share;
 use crate::link::{Link, LinkError, text_of};
 use crate::remote::checked_reply;
-use crate::session::Request;
+use crate::session::CommitAttempt;
 
 /// Besides its changes, each transaction deletes the guard and writes the marker.
 pub(super) const EXTRA_WRITES: u64 = 2;
@@ -28,7 +28,7 @@ pub(super) fn send(
     share: &Share,
     transaction: &Transaction,
     marker: Option<&Marker>,
-    committed: &Request,
+    committed: &CommitAttempt,
 ) -> Result<Option<Outcome>, LinkError> {
     // After a SELECT that fails inside a transaction, the next commands would run in the wrong database. After a MULTI that
     // fails, they would run one by one. So both are checked before any write is sent.

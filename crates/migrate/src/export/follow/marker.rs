@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::audit::Audit;
 use crate::link::{Link, LinkError};
 use crate::remote::checked_reply;
-use crate::session::Request;
+use crate::session::CommitAttempt;
 
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub(super) struct Marker {
@@ -38,7 +38,7 @@ pub(super) struct Marker {
 #[serde(rename_all = "snake_case")]
 pub(super) enum Receipt {
     /// A Quorate cluster has kept the replies.
-    Once(Request),
+    Once(CommitAttempt),
     /// A Redis has counted the failure.
     CommandStats,
 }

@@ -23,7 +23,7 @@ use crate::item::Key;
 use crate::libraries::{self, Libraries};
 use crate::redis::Server;
 use crate::remote::{Remote, checked_reply};
-use crate::session::{Request, Session};
+use crate::session::{CommitAttempt, Session};
 
 /// The size of the transactions of a copy.
 const COPY_BYTES: usize = 256 << 10;
@@ -47,7 +47,7 @@ pub(super) struct Target {
     sequence: u64,
     session: Session,
     /// The session's last request that has run.
-    committed: Request,
+    committed: CommitAttempt,
 }
 
 /// The result of one attempt to commit.
@@ -75,7 +75,7 @@ impl Target {
                 process: RandomState::new().hash_one(0),
                 sequence: 0,
                 session: Session::default(),
-                committed: Request::default(),
+                committed: CommitAttempt::default(),
             };
             target.read_marker().map(|()| target)
         };

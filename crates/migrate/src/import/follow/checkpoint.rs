@@ -7,7 +7,7 @@ use super::peers::Peers;
 use super::source::Master;
 use crate::audit::Audit;
 use crate::plan::Choices;
-use crate::session::Request;
+use crate::session::CommitAttempt;
 use crate::tally::Tally;
 
 /// The prefix of the keys that a follower keeps in the cluster until the cutover.
@@ -38,7 +38,7 @@ pub(super) struct Checkpoint {
     pub(super) audit: Option<Audit>,
     /// When it was written, by the cluster's clock. `None` before its first commit.
     pub(super) written_ms: Option<i64>,
-    pub(super) written_by: Request,
+    pub(super) written_by: CommitAttempt,
     /// Whether that transaction wrote more than the checkpoint.
     pub(super) has_changes: bool,
 }

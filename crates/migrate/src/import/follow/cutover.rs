@@ -38,7 +38,7 @@ pub(super) struct Cutover {
     blocked_since: Option<Instant>,
 }
 
-pub(super) enum Verdict {
+pub(super) enum CutoverState {
     Behind,
     CaughtUp,
     /// The source, or a server that may have taken its place, has been out of reach for too long, for this reason.
@@ -79,7 +79,7 @@ impl Cutover {
         ignored: &[String],
         checkpoint: &mut Checkpoint,
         is_connected: bool,
-    ) -> Result<Verdict, Halt> {
+    ) -> Result<CutoverState, Halt> {
         let why = match self.has_caught_up(url, checkpoint) {
             Ok(true) if self.quiet_since() + QUIET <= self.asked => {
                 return self.confirm(url, ignored, checkpoint);
@@ -87,14 +87,14 @@ impl Cutover {
             Ok(true) => return self.await_quiet(),
             Ok(false) if is_connected => {
                 self.blocked_since = None;
-                return Ok(Verdict::Behind);
+                return Ok(CutoverState::Behind);
             }
             Ok(false) => "a master is not connected".to_owned(),
             Err(Halt::Failed(failure)) => failure.message,
             Err(halt) => return Err(halt),
         };
         if self.has_patience() {
-            return Ok(Verdict::Behind);
+            return Ok(CutoverState::Behind);
         }
         // While a master is alive, a later cutover can be complete.
         if is_connected && checkpoint.masters.iter().any(Master::is_of_cluster) {
@@ -102,19 +102,19 @@ impl Cutover {
         }
         match concern(url, ignored, checkpoint) {
             Some(second @ Concern::SecondMaster(_)) => Err(refusal(second)),
-            _ => Ok(Verdict::SourceLost(why)),
+            _ => Ok(CutoverState::SourceLost(why)),
         }
     }
 
     /// The goals are reached, but were asked for too soon after a write.
-    fn await_quiet(&mut self) -> Result<Verdict, Halt> {
+    fn await_quiet(&mut self) -> Result<CutoverState, Halt> {
         if self.quiet_since() > *self.caught_up.get_or_insert_with(Instant::now) + WRITES_MAX {
             return Err(refusal("the source is still being written to; stop its clients"));
         }
         if self.quiet_since().elapsed() >= QUIET {
             self.goals = None;
         }
-        Ok(Verdict::Behind)
+        Ok(CutoverState::Behind)
     }
 
     /// Makes sure that the followed masters, whose streams are applied, are still the source's only ones.
@@ -123,16 +123,16 @@ impl Cutover {
         url: &Endpoint,
         ignored: &[String],
         checkpoint: &mut Checkpoint,
-    ) -> Result<Verdict, Halt> {
+    ) -> Result<CutoverState, Halt> {
         match concern(url, ignored, checkpoint) {
-            None => Ok(Verdict::CaughtUp),
+            None => Ok(CutoverState::CaughtUp),
             // Sentinel may yet demote the old master, and a replica may be restarting.
             Some(_) if self.has_patience() => {
                 std::thread::sleep(ASK_AGAIN_AFTER);
-                Ok(Verdict::Behind)
+                Ok(CutoverState::Behind)
             }
             Some(second @ Concern::SecondMaster(_)) => Err(refusal(second)),
-            Some(silent @ Concern::Silent { .. }) => Ok(Verdict::SourceLost(silent.to_string())),
+            Some(silent @ Concern::Silent { .. }) => Ok(CutoverState::SourceLost(silent.to_string())),
         }
     }
 

@@ -10,7 +10,7 @@ use quorate_client::Endpoint;
 
 use super::batch::Batch;
 use super::checkpoint::Phase;
-use super::cutover::{Cutover, Verdict};
+use super::cutover::{Cutover, CutoverState};
 use super::halt::Halt;
 use super::monitor::Monitor;
 use super::streams::Streams;
@@ -145,9 +145,9 @@ impl Follower<'_> {
             }
             self.observer.progress(Progress::default(), text);
             match self.judge(streams.lag().is_some())? {
-                Verdict::Behind => {}
-                Verdict::CaughtUp => return Ok(End::CaughtUp),
-                Verdict::SourceLost(why) => {
+                CutoverState::Behind => {}
+                CutoverState::CaughtUp => return Ok(End::CaughtUp),
+                CutoverState::SourceLost(why) => {
                     streams.close();
                     while !streams.is_drained {
                         self.apply(&mut streams)?;
@@ -220,9 +220,9 @@ impl Follower<'_> {
         }
     }
 
-    fn judge(&mut self, is_connected: bool) -> Result<Verdict, Halt> {
+    fn judge(&mut self, is_connected: bool) -> Result<CutoverState, Halt> {
         if !self.is_stopping() {
-            return Ok(Verdict::Behind);
+            return Ok(CutoverState::Behind);
         }
         let (ignored, checkpoint) = (&self.settings.ignored_servers, &mut self.target.checkpoint);
         self.cutover.judge(self.url, ignored, checkpoint, is_connected)
@@ -253,7 +253,7 @@ impl Follower<'_> {
                     last_warning = failure.message;
                 }
             }
-            if let Verdict::SourceLost(_) = self.judge(false)? {
+            if let CutoverState::SourceLost(_) = self.judge(false)? {
                 return Ok(Some(End::SourceLost(last_warning)));
             }
             std::thread::sleep(RETRY_AFTER);

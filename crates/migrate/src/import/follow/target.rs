@@ -18,7 +18,7 @@ use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::item::now_ms;
 use crate::link::{Link, LinkError, text_of};
-use crate::session::{Request, Session};
+use crate::session::{CommitAttempt, Session};
 
 /// An idle follower rewrites the checkpoint this often, which shows others that it is alive.
 const HEARTBEAT: Duration = Duration::from_millis(500);
@@ -169,7 +169,7 @@ impl Target {
         let timeout = self.cluster.timeout * (1 + (batch.bytes() >> 24) as u32);
         let databases = Vec::from_iter(batch.commands.iter().map(|(database, _)| *database));
         let commands = with_selects(batch.commands, sharded);
-        let mut attempts: Vec<(Vec<u8>, Request)> = Vec::new();
+        let mut attempts: Vec<(Vec<u8>, CommitAttempt)> = Vec::new();
         let outcome = self.cluster.retry(|link| {
             link.set_timeout(timeout)?;
             let (found, skew_ms) = watch(link, sharded)?;
@@ -295,8 +295,8 @@ pub(super) fn watch(link: &mut Link, sharded: u64) -> Result<(Option<Vec<u8>>, i
 /// Sends the transaction, and returns its replies. The inner error says why the cluster will never take it.
 fn execute(
     link: &mut Link,
-    (checkpoint, request): &(Vec<u8>, Request),
-    committed: &Request,
+    (checkpoint, request): &(Vec<u8>, CommitAttempt),
+    committed: &CommitAttempt,
     commands: &[Vec<Bytes>],
 ) -> Result<Result<Vec<Reply>, String>, LinkError> {
     link.push(&[b"MULTI"]);

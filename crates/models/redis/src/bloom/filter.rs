@@ -45,13 +45,13 @@ struct Page {
 
 /// A byte of a layer.
 #[derive(Clone, Copy)]
-struct Place {
+struct LayerByte {
     page: u64,
     page_bytes: usize,
     within: usize,
 }
 
-impl Place {
+impl LayerByte {
     fn new(layer_start: u64, layer: &Layer, byte: u64) -> Self {
         let first = byte - byte % PAGE_BYTES;
         Self {
@@ -63,7 +63,7 @@ impl Place {
 }
 
 impl Page {
-    fn byte(&self, place: Place) -> u8 {
+    fn byte(&self, place: LayerByte) -> u8 {
         self.new
             .as_deref()
             .unwrap_or(&self.old)
@@ -73,7 +73,7 @@ impl Page {
     }
 
     /// The bytes from a place to the end of the page.
-    fn rest_mut(&mut self, place: Place) -> &mut [u8] {
+    fn rest_mut(&mut self, place: LayerByte) -> &mut [u8] {
         let bytes = self.new.get_or_insert_with(|| self.old.to_vec());
         bytes.resize(place.page_bytes, 0);
         &mut bytes[place.within..]
@@ -91,10 +91,10 @@ impl Hashes {
     }
 
     /// The item's bits in a layer, each as a byte and a mask.
-    fn bits(self, layer_start: u64, layer: Layer) -> impl Iterator<Item = (Place, u8)> {
+    fn bits(self, layer_start: u64, layer: Layer) -> impl Iterator<Item = (LayerByte, u8)> {
         (0..u64::from(layer.hashes)).map(move |nth| {
             let bit = self.0.wrapping_add(nth.wrapping_mul(self.1)) % layer.bits;
-            (Place::new(layer_start, &layer, bit / 8), 1 << (bit % 8))
+            (LayerByte::new(layer_start, &layer, bit / 8), 1 << (bit % 8))
         })
     }
 }
@@ -120,7 +120,7 @@ impl Header {
         let (start, layer) = self.layer_at(offset).ok_or_else(misplaced)?;
         page::bytes_of(
             row.unwrap_or_default(),
-            Place::new(start, &layer, offset - start).page_bytes,
+            LayerByte::new(start, &layer, offset - start).page_bytes,
         )
     }
 
@@ -207,7 +207,7 @@ impl Filter {
         self.header.bytes().min(self.stored_pages * PAGE_BYTES)
     }
 
-    fn page(&mut self, keys: &Keys<'_, '_>, place: Place) -> Result<&mut Page, Stop> {
+    fn page(&mut self, keys: &Keys<'_, '_>, place: LayerByte) -> Result<&mut Page, Stop> {
         self.probes += 1;
         if self.probes > PROBES_MAX || self.pages.len() > PAGES_MAX {
             return Err(
@@ -359,10 +359,10 @@ impl Filter {
             .layer_at(offset)
             .filter(|(start, layer)| end <= start + layer.bytes());
         let (start, layer) = found.ok_or(Failure::new("ERR the chunk does not fit into the filter"))?;
-        let pages = (Place::new(start, &layer, offset - start).page..end).step_by(PAGE_BYTES as usize);
+        let pages = (LayerByte::new(start, &layer, offset - start).page..end).step_by(PAGE_BYTES as usize);
         keys.look_ahead(pages, |page| self.rows.get(keys, &name(page)))?;
         while !bytes.is_empty() {
-            let place = Place::new(start, &layer, end - bytes.len() as u64 - start);
+            let place = LayerByte::new(start, &layer, end - bytes.len() as u64 - start);
             let rest = self.page(keys, place)?.rest_mut(place);
             let (part, later) = bytes.split_at(rest.len().min(bytes.len()));
             rest[..part.len()].copy_from_slice(part);

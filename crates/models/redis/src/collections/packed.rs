@@ -24,7 +24,7 @@ pub(crate) struct Packed {
 }
 
 /// Where a pair lies in the encoding. It ends with its value.
-struct Place {
+struct PairOffsets {
     start: usize,
     member: Range<usize>,
     value: Range<usize>,
@@ -33,7 +33,7 @@ struct Place {
 impl Packed {
     pub(super) fn decode(encoded: Bytes) -> Result<Self, EngineError> {
         let (mut count, mut bytes, mut end) = (0, 0, 0);
-        for Place { member, value, .. } in places(&encoded) {
+        for PairOffsets { member, value, .. } in places(&encoded) {
             (count, bytes, end) = (count + 1, bytes + member.len() + value.len(), value.end);
         }
         if end < encoded.len() {
@@ -76,7 +76,7 @@ impl Packed {
         &self,
         mut visitor: impl FnMut(&[u8], &[u8]) -> Result<bool, EngineError>,
     ) -> Result<bool, EngineError> {
-        for Place { member, value, .. } in places(&self.encoded) {
+        for PairOffsets { member, value, .. } in places(&self.encoded) {
             if !visitor(&self.encoded[member], &self.encoded[value])? {
                 return Ok(false);
             }
@@ -105,12 +105,12 @@ impl Packed {
         self.replace(Some(place), None)
     }
 
-    fn find(&self, member: &[u8]) -> Option<Place> {
+    fn find(&self, member: &[u8]) -> Option<PairOffsets> {
         places(&self.encoded).find(|place| self.encoded[place.member.clone()] == *member)
     }
 
     /// Replaces a pair, or else the empty range at the end. Returns the old value.
-    fn replace(&mut self, old: Option<Place>, new: Option<(&[u8], &[u8])>) -> Option<Bytes> {
+    fn replace(&mut self, old: Option<PairOffsets>, new: Option<(&[u8], &[u8])>) -> Option<Bytes> {
         /// Two lengths of a small collection, as varints.
         const LENGTHS_BYTES_MAX: usize = 4;
         let (length, new_bytes) = (
@@ -128,18 +128,18 @@ impl Packed {
         }
         encoded.extend_from_slice(&self.encoded[gap.end..]);
         let before = std::mem::replace(&mut self.encoded, encoded.into());
-        let Place { member, value, .. } = old?;
+        let PairOffsets { member, value, .. } = old?;
         (self.count, self.bytes) = (self.count - 1, self.bytes - member.len() - value.len());
         // Copied, or each value that a command collects would keep a version of the whole collection.
         Some(Bytes::copy_from_slice(&before[value]))
     }
 }
 
-fn places(encoded: &Bytes) -> impl Iterator<Item = Place> {
+fn places(encoded: &Bytes) -> impl Iterator<Item = PairOffsets> {
     let mut next = 0;
     std::iter::from_fn(move || {
         let [member, value] = (next < encoded.len()).then(|| pair_at(encoded, next))??;
         let start = std::mem::replace(&mut next, value.end);
-        Some(Place { start, member, value })
+        Some(PairOffsets { start, member, value })
     })
 }

@@ -22,7 +22,7 @@ use crate::layout::{
 };
 use crate::scripts::effects::SizeLimit;
 use crate::scripts::gathered::{self, Replies};
-use crate::scripts::{self, Place, Runner, ScriptCall, Setting};
+use crate::scripts::{self, Runner, ScriptCall, ScriptSite, Setting};
 use crate::sessions::{AnswersPerKey, fingerprint, fingerprint_of_run};
 use crate::text::integer;
 use crate::txn::Txn;
@@ -242,7 +242,7 @@ impl Transaction {
                 }
                 let verdicts = watch_verdicts(earlier, view, setting, *watched_in, run)?;
                 let size_limit = SizeLimit::new(setting.budget, runner.bytes_max());
-                let mut place = Place::cross_shard(*database, &view.clock, size_limit);
+                let mut place = ScriptSite::cross_shard(*database, &view.clock, size_limit);
                 place.copies = (setting.cluster_version >= Feature::Budgets.since()).then_some(&view.copies);
                 match scripts::run_on(txn, setting, &mut place, (*watched_in, &verdicts), run, runner)? {
                     Some((reply, publications)) => (Answer::Reply(reply), publications),

@@ -1,5 +1,5 @@
-//! The measures by which a leader sizes its sweeps: how much future garbage writes leave, how much a search may take
-//! on, and whether it has left any behind.
+//! Limits for garbage collection. The leader scans for expired keys and deleted collections, and proposes entries that remove
+//! them. This file counts how much garbage writes leave, and how many rows one scan may collect.
 
 use std::ops::AddAssign;
 

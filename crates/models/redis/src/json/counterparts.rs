@@ -42,12 +42,12 @@ fn add_within<'n>(
         let (inside, later) = targets.split_at(targets.partition_point(|next| next.start < child.end()));
         if !inside.is_empty() {
             work.spend(CHILD_STEPS)?;
-            wanted.insert(Place::of(old, index, child), (child, inside));
+            wanted.insert(ChildKey::of(old, index, child), (child, inside));
         }
         targets = later;
     }
     for (index, child) in new.children().enumerate() {
-        if let Some((before, inside)) = wanted.remove(&Place::of(new, index, child)) {
+        if let Some((before, inside)) = wanted.remove(&ChildKey::of(new, index, child)) {
             add_within(before, inside, child, found, work)?;
         }
     }
@@ -56,12 +56,12 @@ fn add_within<'n>(
 
 /// Where a child is in its parent.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Place<'a> {
+enum ChildKey<'a> {
     Name(&'a [u8]),
     Index(usize),
 }
 
-impl<'a> Place<'a> {
+impl<'a> ChildKey<'a> {
     fn of(parent: Node<'_>, index: usize, child: Node<'a>) -> Self {
         match parent.kind() {
             Type::Object => Self::Name(child.name),

@@ -18,7 +18,7 @@ use super::effects::{self, SizeLimit};
 use super::gathered;
 use super::misses::MissedCommands;
 use super::scope::{FreeSlots, Scope};
-use super::shard::{Place, Reading, Runner, Setting, Shard, published_bytes};
+use super::shard::{Reading, Runner, ScriptSite, Setting, Shard, published_bytes};
 use crate::commands::{self, functions};
 use crate::error::Stop;
 use crate::keys::{Keys, Time};
@@ -47,7 +47,7 @@ pub fn run(
 ) -> Result<Option<Ran>, EngineError> {
     let scope = Scope::new(slot, run, free);
     let size_limit = SizeLimit::new(setting.budget, runner.bytes_max());
-    let begin = Place::new(database, Some(&scope), None, size_limit);
+    let begin = ScriptSite::new(database, Some(&scope), None, size_limit);
     let (mut txn, mut place) = (Txn::new(state), begin);
     let (watched, counts) = ((database, &run.watched[..]), *setting.counts.borrow());
     let mut effects = None;
@@ -64,7 +64,7 @@ pub fn run(
         && !(setting.is_out_of_space && setting.adds_data.get())
     {
         let (recording, mut txn) = (Recording::default(), Txn::new(state));
-        let mut again = Place {
+        let mut again = ScriptSite {
             recording: Some(&recording),
             ..begin
         };
@@ -112,7 +112,7 @@ fn portable(slot: u16, changes: Vec<Change>, publications: Vec<Publication>, rep
 }
 
 /// The effects of a request that was too large.
-fn refusal(slot: u16, place: &Place<'_>) -> Ran {
+fn refusal(slot: u16, place: &ScriptSite<'_>) -> Ran {
     match place.excess {
         Some(excess) => nothing(slot, excess.to_string().as_bytes()),
         None => nothing(slot, TOO_MUCH),
@@ -132,9 +132,9 @@ pub fn read(
     runner: &mut dyn Runner,
 ) -> Result<Option<Read>, EngineError> {
     let (reading, scope) = (Reading::default(), Scope::new(slot, run, free));
-    let mut place = Place {
+    let mut place = ScriptSite {
         reading: Some(&reading),
-        ..Place::new(
+        ..ScriptSite::new(
             database,
             Some(&scope),
             None,
@@ -157,7 +157,7 @@ pub fn read(
 pub(crate) fn run_on(
     txn: &mut Txn<'_>,
     setting: Setting<'_>,
-    place: &mut Place<'_>,
+    place: &mut ScriptSite<'_>,
     (watched_in, verdicts): (u8, &[(Bytes, u128)]),
     run: &Run,
     runner: &mut dyn Runner,
@@ -175,7 +175,7 @@ pub(crate) fn run_on(
         }
         Ok(Ok(true))
     };
-    let mut watched = Place {
+    let mut watched = ScriptSite {
         database: watched_in,
         ..*place
     };
@@ -246,7 +246,7 @@ pub(crate) fn run_on(
 fn run_steps(
     txn: &mut Txn<'_>,
     setting: Setting<'_>,
-    place: &mut Place<'_>,
+    place: &mut ScriptSite<'_>,
     pipeline: &Run,
     runner: &mut dyn Runner,
 ) -> Result<Option<(Reply, Vec<Publication>)>, EngineError> {
@@ -344,7 +344,7 @@ fn step<T>(
     txn: &mut Txn<'_>,
     publications: &mut Vec<Publication>,
     setting: Setting<'_>,
-    place: &mut Place<'_>,
+    place: &mut ScriptSite<'_>,
     seed: u64,
     work: impl FnOnce(&mut Shard<'_, '_>) -> Result<Result<T, Vec<u8>>, Stop>,
 ) -> Result<Result<T, Vec<u8>>, EngineError> {
@@ -379,7 +379,7 @@ fn step_on<T>(
     txn: &mut Txn<'_>,
     publications: &mut Vec<Publication>,
     setting: Setting<'_>,
-    place: &mut Place<'_>,
+    place: &mut ScriptSite<'_>,
     seed: u64,
     work: impl FnOnce(&mut Shard<'_, '_>) -> Result<Result<T, Vec<u8>>, Stop>,
 ) -> Result<Result<T, Vec<u8>>, EngineError> {

@@ -29,5 +29,5 @@ pub use effects::apply;
 pub(crate) use execution::run_on;
 pub use execution::{nothing, read, run};
 pub use scope::{FreeSlots, Scope};
-pub(crate) use shard::Place;
+pub(crate) use shard::ScriptSite;
 pub use shard::{READ_ONLY, Runner, Setting, Shard};

@@ -131,7 +131,7 @@ pub(super) struct Reading {
 
 /// Where commands run, and the state that is carried from one command to the next.
 #[derive(Clone, Copy)]
-pub(crate) struct Place<'c> {
+pub(crate) struct ScriptSite<'c> {
     /// The selected database.
     pub(super) database: u8,
     /// The keys that scripts may use at a shard; `None` at the coordinator.
@@ -157,7 +157,7 @@ pub(crate) struct Place<'c> {
     pub(super) size_limit: SizeLimit,
 }
 
-impl<'c> Place<'c> {
+impl<'c> ScriptSite<'c> {
     pub(crate) fn cross_shard(database: u8, clock: &'c TransactionClock<'c>, size_limit: SizeLimit) -> Self {
         Self::new(database, None, Some(clock), size_limit)
     }

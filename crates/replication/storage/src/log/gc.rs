@@ -20,7 +20,7 @@ use std::io;
 use super::LogError;
 use super::encoder::{Encoder, RelocatedRun};
 use super::frame::{self, FIXED_LEN, Frame, Parsed};
-use super::index::{Place, ShardState};
+use super::index::{RecordPosition, ShardState};
 use super::op::{self, DamageNote, Op};
 use super::pool::at;
 use super::raft_log::RaftLog;
@@ -263,7 +263,7 @@ impl<D: Disk> RaftLog<D> {
         let place = self.reserve(self.encoder.len())?;
         for (n, run) in runs.iter().enumerate() {
             let bytes = (run.end - run.start) as u64;
-            let at = Place {
+            let at = RecordPosition {
                 offset: place.offset + self.encoder.start_of(n),
                 ..place
             };
@@ -279,7 +279,10 @@ impl<D: Disk> RaftLog<D> {
                 continue;
             };
             for (index, raw) in run.raw() {
-                if !self.index.is_live(run.shard, index, Place { segment, offset }) {
+                if !self
+                    .index
+                    .is_live(run.shard, index, RecordPosition { segment, offset })
+                {
                     continue;
                 }
                 let start = entries.len();

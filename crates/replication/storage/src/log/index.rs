@@ -18,7 +18,7 @@ const STATE_LIVE_BYTES: u64 = 64;
 
 /// The position of a record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Place {
+pub(super) struct RecordPosition {
     pub(super) segment: u64,
     pub(super) offset: u64,
 }
@@ -159,7 +159,14 @@ impl LogIndex {
         first.0 > base && first.0 <= last + 1
     }
 
-    pub(super) fn append(&mut self, shard: ShardId, first: Index, last: Index, bytes: u64, place: Place) {
+    pub(super) fn append(
+        &mut self,
+        shard: ShardId,
+        first: Index,
+        last: Index,
+        bytes: u64,
+        place: RecordPosition,
+    ) {
         let entry = self.shards.entry(shard).or_default();
         let (first, last) = (first.0, last.0);
         self.live.add(place.segment, bytes);
@@ -173,7 +180,7 @@ impl LogIndex {
                 entry.cut(&mut self.live, first, u64::MAX);
             }
         }
-        let Place {
+        let RecordPosition {
             segment,
             offset: from,
         } = place;
@@ -187,7 +194,14 @@ impl LogIndex {
     }
 
     /// Records that these entries were moved to `place`. Unlike an append, this keeps later entries.
-    pub(super) fn relocated(&mut self, shard: ShardId, first: Index, last: Index, bytes: u64, place: Place) {
+    pub(super) fn relocated(
+        &mut self,
+        shard: ShardId,
+        first: Index,
+        last: Index,
+        bytes: u64,
+        place: RecordPosition,
+    ) {
         let entry = self.shards.entry(shard).or_default();
         let (first, last) = (first.0, last.0);
         entry.cut(&mut self.live, first, last);
@@ -202,7 +216,7 @@ impl LogIndex {
             before.bytes += bytes;
             return;
         }
-        let Place {
+        let RecordPosition {
             segment,
             offset: from,
         } = place;
@@ -325,7 +339,7 @@ impl LogIndex {
     }
 
     /// Whether the entry that was read at `place` is the live one.
-    pub(super) fn is_live(&self, shard: ShardId, index: Index, place: Place) -> bool {
+    pub(super) fn is_live(&self, shard: ShardId, index: Index, place: RecordPosition) -> bool {
         let Some(shard) = self.shards.get(&shard) else {
             return false;
         };
@@ -402,11 +416,11 @@ mod tests {
 
     const SHARD: ShardId = ShardId(1);
 
-    fn at(segment: u64, offset: u64) -> Place {
-        Place { segment, offset }
+    fn at(segment: u64, offset: u64) -> RecordPosition {
+        RecordPosition { segment, offset }
     }
 
-    fn append(index: &mut LogIndex, first: u64, last: u64, place: Place) {
+    fn append(index: &mut LogIndex, first: u64, last: u64, place: RecordPosition) {
         index.append(SHARD, Index(first), Index(last), (last - first + 1) * 10, place);
     }
 

@@ -13,7 +13,7 @@
 
 use super::encoder::Encoder;
 use super::frame::{ALIGN, FIXED_LEN};
-use super::index::Place;
+use super::index::RecordPosition;
 use super::raft_log::{RaftLog, failing};
 use super::segment::{BEGIN_LEN, FRAMES_AT};
 use super::{LogBatch, LogError, LogOp};
@@ -32,7 +32,7 @@ pub(super) struct LargeBatch {
     encoder: Encoder,
     shards: Vec<ShardId>,
     /// The frame's position, once space is reserved.
-    place: Option<Place>,
+    place: Option<RecordPosition>,
     /// The offset in the frame up to which it is durable, apart from its head.
     written: usize,
 }
@@ -149,7 +149,7 @@ impl<D: Disk> RaftLog<D> {
     }
 
     /// Chooses the large frame's position, leaving a gap for other batches.
-    fn place_large_batch(&self, len: u64) -> Place {
+    fn place_large_batch(&self, len: u64) -> RecordPosition {
         let current = self.current();
         let available = (current.len - current.end - len) / ALIGN * ALIGN;
         let gap = if available < FIXED_LEN as u64 {
@@ -157,7 +157,7 @@ impl<D: Disk> RaftLog<D> {
         } else {
             available.min(GAP_BYTES)
         };
-        Place {
+        RecordPosition {
             segment: current.sequence,
             offset: current.end + gap,
         }
@@ -182,13 +182,13 @@ impl<D: Disk> RaftLog<D> {
         &mut self,
         batch: &LogBatch,
         mut large_batch: LargeBatch,
-        place: Place,
+        place: RecordPosition,
         head: usize,
     ) -> Result<(), LogError> {
         let end = self.current().end;
         if end < place.offset {
             self.encoder.filler(large_batch.shards[0], place.offset - end);
-            self.write_frame_and_zeros(Place { offset: end, ..place }, 0)?;
+            self.write_frame_and_zeros(RecordPosition { offset: end, ..place }, 0)?;
             debug_assert_eq!(self.current().end, place.offset, "the gap is filled");
         }
         self.index_batch(batch, &large_batch.encoder, place)?;

@@ -9,7 +9,7 @@ use std::io;
 use super::bounds::Bounds;
 use super::encoder::Encoder;
 use super::gc::Pass;
-use super::index::{LogIndex, Place};
+use super::index::{LogIndex, RecordPosition};
 use super::large_batch::LargeBatch;
 use super::pool::{Pool, Prepared};
 use super::segment::{self, BEGIN_AT, BEGIN_LEN, Begin, FRAMES_AT, Link, Segment};
@@ -119,7 +119,7 @@ impl<D: Disk> RaftLog<D> {
         &mut self,
         batch: &LogBatch,
         encoder: &Encoder,
-        place: Place,
+        place: RecordPosition,
     ) -> Result<(), LogError> {
         self.written_since_pass = self.written_since_pass.saturating_add(encoder.len());
         self.is_at_rest = false;
@@ -133,7 +133,7 @@ impl<D: Disk> RaftLog<D> {
             self.index_op(
                 op,
                 end - start,
-                Place {
+                RecordPosition {
                     offset: place.offset + start,
                     ..place
                 },
@@ -144,7 +144,7 @@ impl<D: Disk> RaftLog<D> {
 
     /// Checks one operation against the index and enters it. On an error nothing was written, and the log is
     /// poisoned, so the half-entered batch does not matter.
-    fn index_op(&mut self, op: &LogOp, bytes: u64, place: Place) -> Result<(), LogError> {
+    fn index_op(&mut self, op: &LogOp, bytes: u64, place: RecordPosition) -> Result<(), LogError> {
         let shard = op.shard();
         match op {
             LogOp::Append { entries, .. } => {
@@ -181,13 +181,13 @@ impl<D: Disk> RaftLog<D> {
     }
 
     /// Finds space for a frame of `len` bytes, rotating to a new segment if necessary.
-    pub(super) fn reserve(&mut self, len: u64) -> Result<Place, LogError> {
+    pub(super) fn reserve(&mut self, len: u64) -> Result<RecordPosition, LogError> {
         let current = self.current();
         if current.end + len > current.len {
             self.rotate(len)?;
         }
         let current = self.current();
-        Ok(Place {
+        Ok(RecordPosition {
             segment: current.sequence,
             offset: current.end,
         })
@@ -229,7 +229,7 @@ impl<D: Disk> RaftLog<D> {
     ///
     /// A frame that begins a block fills the rest of it with zeros. To write only a part of a block that is not in memory,
     /// the system would read it first, and the sync would take twice as long.
-    pub(super) fn write_frame(&mut self, place: Place) -> Result<(), LogError> {
+    pub(super) fn write_frame(&mut self, place: RecordPosition) -> Result<(), LogError> {
         let end = place.offset + self.encoder.len();
         let block_end = end.next_multiple_of(BLOCK_BYTES).min(self.current().len);
         let begins_block = place.offset.next_multiple_of(BLOCK_BYTES) < end;
@@ -238,7 +238,11 @@ impl<D: Disk> RaftLog<D> {
         self.write_frame_and_zeros(place, if is_filled { block_end - end } else { 0 })
     }
 
-    pub(super) fn write_frame_and_zeros(&mut self, place: Place, zeros: u64) -> Result<(), LogError> {
+    pub(super) fn write_frame_and_zeros(
+        &mut self,
+        place: RecordPosition,
+        zeros: u64,
+    ) -> Result<(), LogError> {
         let len = self.encoder.len();
         let begin = self.begins_at(place).then(|| self.begin_record());
         // Like `current`, but without borrowing all of `self`.
@@ -259,7 +263,7 @@ impl<D: Disk> RaftLog<D> {
 
     /// Whether a frame at this position must be written with the segment's begin record. A segment created by recovery
     /// already has one, and a non-zero `synced`.
-    pub(super) fn begins_at(&self, place: Place) -> bool {
+    pub(super) fn begins_at(&self, place: RecordPosition) -> bool {
         place.offset == FRAMES_AT && self.synced == 0
     }
 

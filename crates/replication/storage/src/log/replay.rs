@@ -8,7 +8,7 @@ use quorate_raft::{Entry, Index};
 
 use super::entries::Entries;
 use super::frame::{self, Frame};
-use super::index::{LogIndex, Place};
+use super::index::{LogIndex, RecordPosition};
 use super::op::{self, DamageNote, HolePlace, Op, Run};
 use super::recover::damaged;
 use super::scan::Hole;
@@ -46,7 +46,7 @@ impl Replay {
                 let reason = format!("the record at offset {} cannot be read", frame.offset);
                 return Err(damaged(&segment::name(segment), &reason));
             };
-            let place = Place {
+            let place = RecordPosition {
                 segment,
                 offset: at - frame.offset + offset,
             };
@@ -58,7 +58,7 @@ impl Replay {
         Ok(())
     }
 
-    fn op(&mut self, op: &Op<'_>, place: Place) -> Option<()> {
+    fn op(&mut self, op: &Op<'_>, place: RecordPosition) -> Option<()> {
         match op {
             Op::Append(run) => {
                 let entries = self.entries.entry(run.shard).or_default();

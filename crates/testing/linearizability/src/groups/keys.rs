@@ -37,11 +37,11 @@ pub struct Held {
     pub can_expire: bool,
 }
 
-type Place = (u8, Bytes);
+type DatabaseKey = (u8, Bytes);
 
 /// The keys of a group, each with its database.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
-pub struct GroupState(BTreeMap<Place, Held>);
+pub struct GroupState(BTreeMap<DatabaseKey, Held>);
 
 /// A type of collection.
 trait Collection: Default {
@@ -159,7 +159,7 @@ impl GroupState {
         })
     }
 
-    fn on_any_type(&mut self, place: Place, name: &str, arguments: &[Bytes]) -> Option<Reply> {
+    fn on_any_type(&mut self, place: DatabaseKey, name: &str, arguments: &[Bytes]) -> Option<Reply> {
         let (database, (key, rest)) = (place.0, arguments.split_first()?);
         Some(match (name, rest) {
             ("set", [text]) => {
@@ -242,7 +242,7 @@ impl GroupState {
 
     /// RPOPLPUSH. It pushes before it pops, so that rotating a one-element list does not delete the key and its
     /// deadline.
-    fn move_last(&mut self, from: Place, to: Place) -> Reply {
+    fn move_last(&mut self, from: DatabaseKey, to: DatabaseKey) -> Reply {
         let last = |list: &mut List| list.back().cloned().map_or(Reply::Nil, Reply::Text);
         let element = match self.change(from.clone(), last) {
             Reply::Text(element) => element,
@@ -270,7 +270,7 @@ impl GroupState {
     }
 
     /// Changes or reads a collection, an empty one if there is no such key.
-    fn change<T: Collection>(&mut self, place: Place, change: impl FnOnce(&mut T) -> Reply) -> Reply {
+    fn change<T: Collection>(&mut self, place: DatabaseKey, change: impl FnOnce(&mut T) -> Reply) -> Reply {
         let Some(held) = self.0.get_mut(&place) else {
             let mut new = T::default();
             let reply = change(&mut new);
@@ -296,7 +296,7 @@ impl GroupState {
         reply
     }
 
-    fn number(&mut self, place: &Place, increment: bool) -> Reply {
+    fn number(&mut self, place: &DatabaseKey, increment: bool) -> Reply {
         match self.0.get_mut(place).map(|held| &mut held.value) {
             Some(Value::Number(i64::MAX)) if increment => Reply::Error("ERR".into()),
             Some(Value::Number(number)) if increment => {
@@ -322,7 +322,7 @@ impl GroupState {
 
     /// Adds this state to `next`, with every combination of expired keys.
     pub(super) fn vanish(self, next: &mut Vec<Self>) {
-        let can_expire: Vec<Place> = self
+        let can_expire: Vec<DatabaseKey> = self
             .0
             .iter()
             .filter(|(_, held)| held.can_expire)

@@ -151,7 +151,7 @@ mod session_streams;
 mod sizes;
 #[path = "../../../sim/tests/slow_links.rs"]
 mod slow_links;
-#[path = "../../../../cluster/models/tests/store"]
+#[path = "../../../../cluster/registry/tests/store"]
 #[allow(dead_code, reason = "other tests use the rest")]
 mod store {
     pub(crate) mod archives;

@@ -89,7 +89,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "O1: the entry of a script that was refused as late is proposed for the write before it",
         suite: "holds",
         check: "a large entry of a round is proposed only for its own script",
-        file: "crates/cluster/redis-shard/src/rounds.rs",
+        file: "crates/cluster/redis-shard/src/scripts/scheduling.rs",
         original: "last: result.last.filter(|_| `is_whole`)",
         replacement: "true",
     },

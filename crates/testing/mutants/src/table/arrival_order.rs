@@ -35,7 +35,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "fast-read-passes-a-logged-write",
         breaks: "R8: a read on the fast path overtakes a write to its key that is in the log",
         check: "a read on the fast path follows",
-        file: "crates/cluster/redis-shard/src/key_reads.rs",
+        file: "crates/cluster/redis-shard/src/reads/key_reads.rs",
         original: ".is_some_and(|index| `index.min(shard.last_taken()) > shard.applied.index`)",
         replacement: "index < shard.applied.index && false",
         ..BASE

@@ -187,7 +187,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "O6: KEYS begins again because a shard has another leader",
         suite: "batches",
         check: "a command has the reply that the scene expects",
-        file: "crates/cluster/redis-shard/src/listings.rs",
+        file: "crates/cluster/redis-shard/src/reads/listings.rs",
         original: "`kept.is_in_use` && (kept.slots",
         replacement: "false",
     },

@@ -42,7 +42,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "C1: a GET shows a slot before a transaction that other shards have committed",
         suite: "holds",
         check: "a prepared slot closes",
-        file: "crates/cluster/redis-shard/src/key_reads.rs",
+        file: "crates/cluster/redis-shard/src/reads/key_reads.rs",
         original: "`self.sequencer.interception(shard, query, false) != Interception::No`",
         replacement: "self.sequencer.has_queued_write(query)",
     },

@@ -49,7 +49,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "R6: a follower answers that a key is gone before the log has removed it",
         suite: "follower-scenes",
         check: "an expired key goes to the leader",
-        file: "crates/cluster/redis-shard/src/following.rs",
+        file: "crates/cluster/redis-shard/src/reads/follower.rs",
         original: "Read::ExpiredByWall { .. } => `Found::FOR_LEADER`,",
         replacement: "if matches!(query, Query::Get { .. }) { Found::Answer(Answer::Nil, counts) } \
                       else { Found::FOR_LEADER }",

@@ -69,7 +69,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "C1: one prepared slot stops the expiry of all others",
         suite: "holds",
         check: "sweeps leave held slots alone",
-        file: "crates/cluster/redis-shard/src/sweeps.rs",
+        file: "crates/cluster/redis-shard/src/expiry/sweeps.rs",
         original: "`!self.sequencer.locks.is_stalled(kv::slot_of(key))`",
         replacement: "true",
     },

@@ -119,8 +119,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "a write behind a database's split runs in the old shard",
         suite: "databases",
         check: "no write stays behind",
-        file: "crates/cluster/store/src/model/slot_model.rs",
-        original: "shard.gave_away(|| `unsplittable_of(op)`)",
+        file: "crates/cluster/store/src/model/redis.rs",
+        original: "shard.gave_away(|| `database_of(op)`)",
         replacement: "None",
     },
     Mutant {
@@ -140,7 +140,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "databases",
         check: "shard",
         file: "crates/cluster/store/src/snapshots/receive.rs",
-        original: "`host.models.slots.given_away(&staged.excerpt, staged.space)?`",
+        original: "`host.models.redis.given_away(&staged.excerpt, staged.space)?`",
         replacement: "Default::default()",
     },
     Mutant {
@@ -149,7 +149,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "a survivor that has missed the split of a database accepts keys for it, which nobody can read",
         suite: "databases",
         check: "left == right",
-        file: "crates/cluster/store/src/model/movable.rs",
+        file: "crates/cluster/store/src/model/databases.rs",
         original: "if `!given_away.contains(missed)` {",
         replacement: "false",
     },

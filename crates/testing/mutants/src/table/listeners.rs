@@ -39,7 +39,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "E5: a message is delivered although the one before it is lost",
         suite: "scenes",
         check: "subscriptions end if messages are lost",
-        file: "crates/cluster/redis-shard/src/pubsub.rs",
+        file: "crates/cluster/redis-shard/src/pubsub/mod.rs",
         original: "check_gap(io, published.shard, `after`,",
         replacement: "EntryMark::default()",
     },

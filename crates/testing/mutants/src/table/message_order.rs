@@ -119,7 +119,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "E12: the new shard of a split publishes ahead of the old one",
         suite: "batches",
         check: "a subscriber gets messages in the order of their commands",
-        file: "crates/cluster/redis-shard/src/rounds.rs",
+        file: "crates/cluster/redis-shard/src/scripts/scheduling.rs",
         original: "Op::Split(_)) && `!may_split`",
         replacement: "false",
     },

@@ -65,8 +65,8 @@ mod zones;
 /// - `batches`: races of transactions over shards, `crates/testing/sim/tests/batches`
 /// - `controller`: its state machine records splits and recoveries, `crates/cluster/controller/tests/orders.rs` and `recoveries.rs`
 /// - `core`: groups of bare Raft cores that also change members, `crates/raft/tests/safety`
-/// - `health`: which replicas count as current, and whether a node may stop, `crates/cluster/models/tests/store/health.rs`
-/// - `holds`: the scenes of holds, jobs and the fast path, `crates/cluster/models/tests/store`
+/// - `health`: which replicas count as current, and whether a node may stop, `crates/cluster/registry/tests/store/health.rs`
+/// - `holds`: the scenes of holds, jobs and the fast path, `crates/cluster/registry/tests/store`
 /// - `databases`: a database gets a shard of its own, `crates/testing/sim/tests/lab/databases.rs`
 /// - `etcd-clients`: etcd's front end, with clients that hold locks and watch, `crates/testing/sim/tests/lab/etcd_clients`
 /// - `etcd-key-spaces`: creations and deletions, `crates/testing/sim/tests/lab/etcd_key_spaces.rs`

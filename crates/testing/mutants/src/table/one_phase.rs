@@ -116,7 +116,7 @@ pub(super) const SECOND_PLACES: &[Mutant] = &[
     },
     Mutant {
         name: "marks-outlive-their-term",
-        file: "crates/cluster/store/src/store/models.rs",
+        file: "crates/cluster/store/src/store/service_calls.rs",
         original: "Some(replica_index) if `self.shards[replica_index].raft.term() == term` =>",
         replacement: "self.shards[replica_index].raft.term() >= term",
         ..MUTANTS[0]

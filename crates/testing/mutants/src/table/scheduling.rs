@@ -40,7 +40,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "usage",
         check: "no disk fills up",
         file: "crates/cluster/controller/src/schedule/movable.rs",
-        original: "`self.load.usage.welcomes(view, *store, self.of)`",
+        original: "`self.load.usage.has_room_for(view, *store, self.of)`",
         replacement: "true",
     },
     Mutant {

@@ -9,13 +9,13 @@ const BASE: Mutant = Mutant {
     breaks: "",
     suite: "batches",
     check: "a command has the reply that the scene expects",
-    file: "crates/cluster/redis-shard/src/rounds.rs",
+    file: "crates/cluster/redis-shard/src/scripts/scheduling.rs",
     original: "",
     replacement: "",
 };
 
 const LEASES: Mutant = Mutant {
-    file: "crates/cluster/redis-shard/src/function_leases.rs",
+    file: "crates/cluster/redis-shard/src/scripts/function_leases.rs",
     ..BASE
 };
 
@@ -54,7 +54,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         name: "overlay-is-not-counted",
         breaks: "X1: a script's DBSIZE leaves out uncommitted keys",
-        file: "crates/cluster/redis-shard/src/overlay.rs",
+        file: "crates/cluster/redis-shard/src/scripts/overlay.rs",
         original: "`self.changes(counted.start, counted.end).map(share).sum()`",
         replacement: "Ok(0)",
         ..BASE
@@ -86,7 +86,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         name: "cached-code-never-expires",
         breaks: "X5: a node that cannot renew its cached code goes on using it",
-        file: "crates/cluster/redis-shard/src/code_cache.rs",
+        file: "crates/cluster/redis-shard/src/scripts/code_cache.rs",
         original: "(`now_us < cached.valid_until_us`).then_some",
         replacement: "true",
         ..BASE

@@ -172,7 +172,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "splits",
         check: "clients see a linearizable history",
         file: "crates/cluster/store/src/replica/execute.rs",
-        original: "= `self.models.slots.moved_address_of_op(&self.shard.descriptor, &command.op)` {",
+        original: "= `self.models.redis.moved_address_of_op(&self.shard.descriptor, &command.op)` {",
         replacement: "None",
     },
     Mutant {

@@ -35,7 +35,7 @@ const SHOWN_BEFORE: usize = 5;
 /// The requests on all groups.
 #[derive(Debug, Default)]
 pub(super) struct Groups {
-    requests: BTreeMap<RequestId, Request>,
+    requests: BTreeMap<RequestId, CheckedRun>,
     /// The write requests, by seed.
     writes: BTreeMap<u64, RequestId>,
     /// The last WATCH of each group in each database.
@@ -43,7 +43,7 @@ pub(super) struct Groups {
 }
 
 #[derive(Debug)]
-struct Request {
+struct CheckedRun {
     /// Times are in nanoseconds, and the key is the group's name.
     operation: Operation,
     database: u8,
@@ -78,7 +78,7 @@ impl Groups {
         if is_write {
             self.writes.insert(run.seed, id);
         }
-        let request = Request {
+        let request = CheckedRun {
             operation: Operation {
                 client,
                 key: group,
@@ -101,7 +101,7 @@ impl Groups {
 
     /// Records an answer. Requests that are not on a key group are ignored.
     pub(super) fn answered(&mut self, at: u64, id: RequestId, outcome: &ClientOutcome) {
-        let Some(Request {
+        let Some(CheckedRun {
             operation,
             run,
             database,
@@ -155,7 +155,7 @@ impl Groups {
                 .0
                 .push((applied_ns, write));
         }
-        for Request {
+        for CheckedRun {
             operation, is_write, ..
         } in self.requests.values()
         {
@@ -235,7 +235,7 @@ impl Groups {
     }
 }
 
-impl Request {
+impl CheckedRun {
     /// Checks the client's outcome against the answer computed from the log, and returns the completed operation.
     fn ran(&self, applied_ns: u64, answer: &Answer) -> Result<Operation, Violation> {
         let answer = replies(&self.run, answer);

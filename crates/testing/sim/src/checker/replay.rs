@@ -45,7 +45,7 @@ impl Shard {
         let mut used = pairs
             .flatten()
             .map(Unsplittable::Database)
-            .chain(kv::dedicated::unsplittable_of_op(op));
+            .chain(kv::dedicated::database_of_op(op));
         used.all(|database| self.databases.contains(database))
     }
 }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_store::slot_model::OrderingQueueKey;
+use quorate_store::redis_hooks::OrderingQueueKey;
 use quorate_store::{RequestId, Target, Times};
 
 use super::turn::Stop;

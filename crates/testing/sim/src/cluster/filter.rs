@@ -213,7 +213,7 @@ impl MessageKind {
 
 /// A filter's decision about a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Verdict {
+pub enum Fate {
     /// Leave the message to the network's random behaviour.
     Pass,
     /// Drop the message.
@@ -228,7 +228,7 @@ pub enum Verdict {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FilterId(u64);
 
-type Filter = Box<dyn FnMut(&Passing<'_>) -> Verdict>;
+type Filter = Box<dyn FnMut(&Passing<'_>) -> Fate>;
 
 /// All filters, in the order in which they were added.
 #[derive(Default)]
@@ -239,7 +239,7 @@ pub(crate) struct Filters {
 
 impl Filters {
     /// Adds a filter after the existing ones.
-    pub(crate) fn add(&mut self, filter: impl FnMut(&Passing<'_>) -> Verdict + 'static) -> FilterId {
+    pub(crate) fn add(&mut self, filter: impl FnMut(&Passing<'_>) -> Fate + 'static) -> FilterId {
         self.next_id += 1;
         let id = FilterId(self.next_id);
         self.filters.push((id, Box::new(filter)));
@@ -251,13 +251,13 @@ impl Filters {
     }
 
     /// The first verdict other than `Pass`, if any.
-    pub(crate) fn verdict(&mut self, passing: &Passing<'_>) -> Verdict {
+    pub(crate) fn verdict(&mut self, passing: &Passing<'_>) -> Fate {
         for (_, filter) in &mut self.filters {
             let verdict = filter(passing);
-            if verdict != Verdict::Pass {
+            if verdict != Fate::Pass {
                 return verdict;
             }
         }
-        Verdict::Pass
+        Fate::Pass
     }
 }

@@ -1,7 +1,7 @@
 //! Counts a process's memory as the server does, and fails the run if it exceeds the plan's limit (A14, A15).
 //!
 //! All nodes share one heap here, which also holds their disks. So the count is made of what the stores report and what their jobs
-//! claim. `crates/cluster/models/tests/budget` checks that those claims cover what is really allocated.
+//! claim. `crates/cluster/registry/tests/budget` checks that those claims cover what is really allocated.
 //!
 //! Codes such as A14 name rules in `docs/internals/rules.md`.
 

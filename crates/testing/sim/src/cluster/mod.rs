@@ -64,7 +64,7 @@ pub use event::Ticket;
 pub(crate) use event::{
     Asker, CallStep, Due, Event, FaultStep, FinalTask, OrderedStep, PlacementStep, QueueStep, Step,
 };
-pub use filter::{FilterId, MessageKind, Passing, Verdict};
+pub use filter::{Fate, FilterId, MessageKind, Passing};
 pub(crate) use gathered::tag_and_replies;
 pub(crate) use network::Network;
 pub use network::{LinkFailure, Traffic};

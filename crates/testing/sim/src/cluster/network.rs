@@ -22,7 +22,7 @@ use quorate_storage::StoreId;
 use quorate_transport::Pushed;
 
 use super::event::Event;
-use super::filter::{Filters, Passing, Verdict};
+use super::filter::{Fate, Filters, Passing};
 use super::message::{self, Channel};
 use super::node::node_of;
 use super::sim::Sim;
@@ -430,10 +430,10 @@ impl Network {
             to,
             message: &message,
         }) {
-            Verdict::Pass => {}
-            Verdict::Drop => arrivals = Arrivals::lost(),
-            Verdict::Delay(us) => arrivals.at_us = arrivals.at_us.map(|at| at.map(|at| at + us)),
-            Verdict::Repeat(us) => arrivals.at_us[1] = arrivals.at_us[0].map(|at| at + us),
+            Fate::Pass => {}
+            Fate::Drop => arrivals = Arrivals::lost(),
+            Fate::Delay(us) => arrivals.at_us = arrivals.at_us.map(|at| at.map(|at| at + us)),
+            Fate::Repeat(us) => arrivals.at_us[1] = arrivals.at_us[0].map(|at| at + us),
         }
         let kind = message::kind(&message);
         let words = [4, from as u64, to as u64, kind, arrivals.count() as u64];

@@ -17,7 +17,7 @@ use quorate_storage::disk::{Disk, SimDisk, is_down};
 use quorate_storage::engine::{Engine, ModelDisk, ModelEngine};
 use quorate_storage::log::{LogOptions, LogSet, OpenError};
 use quorate_storage::{Identity, ShardId, StoreId};
-use quorate_store::models::{Models, WorkerModels};
+use quorate_store::plugin::{Models, WorkerModels};
 use quorate_store::rsm::StateMachine;
 use quorate_store::{
     Bootstrap, Counters, Input, Registration, ReplicaStatus, Store, StoreOptions, Times, worker_of,

@@ -10,7 +10,7 @@ use quorate_raft::Role;
 use quorate_request::Span;
 use quorate_storage::ShardId;
 use quorate_store::SLOTS;
-use quorate_store::models::Models;
+use quorate_store::plugin::Models;
 use quorate_store::rsm::CONTROLLER;
 
 use crate::cluster::{Cluster, Node, Process};

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_acl::{Change, Login, Request, Rights, Rules, Table};
+use quorate_acl::{Change, CheckedCommand, Login, Rights, Rules, Table};
 use quorate_proto::Answer;
 use quorate_store::{ClientOutcome, Input, RequestId, Standing};
 
@@ -266,10 +266,10 @@ fn may_read(login: &Login, key: u64) -> bool {
     )];
     login
         .user()
-        .authorize(&Request {
+        .authorize(&CheckedCommand {
             command: "get",
             keys,
-            ..Request::default()
+            ..CheckedCommand::default()
         })
         .is_ok()
 }

@@ -36,7 +36,7 @@ const PROGRESS_OF_MOVE: u64 = u64::MAX - 35;
 const CHUNK_BYTES: u64 = 16 << 10;
 
 /// The slot of a row, or `None` outside database 0.
-type Place = Option<u16>;
+type SlotOfRow = Option<u16>;
 
 #[derive(Debug)]
 enum Use {
@@ -54,7 +54,7 @@ struct Scan<'a> {
     /// The last generation that was given out.
     last: u64,
     is_converted: bool,
-    uses: BTreeMap<(Place, u64), Use>,
+    uses: BTreeMap<(SlotOfRow, u64), Use>,
 }
 
 /// Checks a replica's rows. Returns how many collections are stored in several rows.
@@ -123,7 +123,7 @@ impl Scan<'_> {
         self.claim(SCRIPTS, None, Use::Database)
     }
 
-    fn claim(&mut self, generation: u64, place: Place, used: Use) -> Result<(), Violation> {
+    fn claim(&mut self, generation: u64, place: SlotOfRow, used: Use) -> Result<(), Violation> {
         let detail = match self.uses.get(&(place, generation)) {
             Some(other) => format!("generation {generation} is {other:?} and {used:?}"),
             None if self.last < generation && generation < SCRIPTS && generation != PROGRESS_OF_MOVE => {
@@ -200,7 +200,7 @@ impl Scan<'_> {
         Ok(generation != SCRIPTS && matches!(self.uses.get(&(None, generation)), Some(Use::Database)))
     }
 
-    fn collection(&mut self, place: Place, kind: Kind, payload: &[u8]) -> Result<(), Violation> {
+    fn collection(&mut self, place: SlotOfRow, kind: Kind, payload: &[u8]) -> Result<(), Violation> {
         if kind == Kind::String || payload.first() != Some(&1) {
             return Ok(());
         }
@@ -228,7 +228,7 @@ impl Scan<'_> {
     }
 
     /// Checks a tree. Returns the numbers of its entries and of its rows.
-    fn tree(&self, place: Place, generation: u64, tree: &[u8]) -> Result<(u64, u64), Violation> {
+    fn tree(&self, place: SlotOfRow, generation: u64, tree: &[u8]) -> Result<(u64, u64), Violation> {
         let prefix = match place {
             Some(slot) => [&b"e"[..], &self.spaces.data.0.to_be_bytes(), &slot.to_be_bytes()].concat(),
             None => [&b"E"[..], &self.spaces.sessions.0.to_be_bytes()].concat(),
@@ -274,7 +274,7 @@ fn orphan(row: &[u8]) -> Violation {
 }
 
 /// Rows of database 0 have a lowercase kind byte, and only they have a slot.
-fn place_of(row: &[u8]) -> Result<Place, Violation> {
+fn place_of(row: &[u8]) -> Result<SlotOfRow, Violation> {
     let slot = u16::from_be_bytes(field(row, HEADER)?);
     Ok(row[0].is_ascii_lowercase().then_some(slot))
 }

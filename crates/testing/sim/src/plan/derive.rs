@@ -109,7 +109,7 @@ impl Plan {
         let has_idle_periods = profile != Profile::Calm && (1..=3).contains(&store.sleep_after_ticks);
         let is_whole = is_full && options.is_whole();
         let mut plan = Self {
-            models: (quorate_models::MODELS, quorate_models::SERVICES),
+            models: (quorate_registry::MODELS, quorate_registry::SERVICES),
             nodes,
             first: first_stores(seed, nodes, is_placed),
             spares,

@@ -21,7 +21,7 @@ use quorate_proto::limits::SizeLimits;
 use quorate_proto::{Labels, ZONE};
 use quorate_resp::ClientLimits;
 use quorate_storage::log::LogOptions;
-use quorate_store::models::{Models, WorkerModels};
+use quorate_store::plugin::{Models, WorkerModels};
 use quorate_store::{LeaseTiming, StoreOptions};
 use quorate_transport::QueueLimits;
 

@@ -7,7 +7,7 @@ use quorate_proto::PeerMessage;
 use quorate_storage::ShardId;
 use quorate_store::Input;
 
-use crate::cluster::{Death, Event, FilterId, FramePart, LinkFailure, Loss, Passing, Verdict};
+use crate::cluster::{Death, Event, Fate, FilterId, FramePart, LinkFailure, Loss, Passing};
 use crate::violation::Violation;
 use crate::world::World;
 
@@ -352,7 +352,7 @@ impl World {
     }
 
     /// Adds a filter for all messages between nodes, after the existing filters.
-    pub fn filter(&mut self, filter: impl FnMut(&Passing<'_>) -> Verdict + 'static) -> FilterId {
+    pub fn filter(&mut self, filter: impl FnMut(&Passing<'_>) -> Fate + 'static) -> FilterId {
         self.cluster.network.filters.add(filter)
     }
 

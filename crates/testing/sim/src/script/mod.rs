@@ -46,7 +46,7 @@ mod setup;
 mod transactions;
 
 pub use crate::cluster::{
-    BatchStep, Connection, FilterId, FramePart, LinkFailure, MessageKind, Passing, Ticket, Verdict,
+    BatchStep, Connection, Fate, FilterId, FramePart, LinkFailure, MessageKind, Passing, Ticket,
 };
 pub use crate::queues::Commands;
 pub use call::{Call, CallId, ClientId, Ended, Next, Operation, Program, Retry};

@@ -97,7 +97,7 @@ pub(super) fn has_slot(body: &ForwardBody) -> bool {
 /// The database whose shard keeps the answer of a write, which may be a dedicated shard. `None` in database 0.
 pub(super) fn database_of(body: &ForwardBody) -> Option<u8> {
     let ForwardBody::Write(op) = body else { return None };
-    Unsplittable::database_at(kv::dedicated::unsplittable_of_op(op)?.slot())
+    Unsplittable::database_at(kv::dedicated::database_of_op(op)?.slot())
 }
 
 /// A write that is about to be resent.

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use quorate_proto::{Answer, ForwardBody, Manage, Outcome, PeerMessage, Query};
-use quorate_sim::script::{FilterId, MILLISECOND, MessageKind, Verdict};
+use quorate_sim::script::{Fate, FilterId, MILLISECOND, MessageKind};
 use quorate_sim::{SECOND, Setup, Violation};
 use quorate_storage::StoreId;
 
@@ -47,11 +47,11 @@ impl Stage {
     }
 
     /// Delays or drops the answers from the leader of `a` to [`B`], which include its wake-ups.
-    fn hinder_wakeups(&mut self, verdict: Verdict) -> FilterId {
+    fn hinder_wakeups(&mut self, verdict: Fate) -> FilterId {
         self.world
             .filter(move |passing| match (passing.from, passing.to, passing.kind()) {
                 (A, B, MessageKind::Response) => verdict,
-                _ => Verdict::Pass,
+                _ => Fate::Pass,
             })
     }
 
@@ -71,7 +71,7 @@ impl Stage {
 fn each_blocking_command_is_served_before_a_deletion(seed: u64) -> Played {
     const ENTRY: [&str; 2] = ["[[a [[1-1 [f x]]]]]", "1"];
     let mut stage = stage(seed)?;
-    stage.hinder_wakeups(Verdict::Delay(20 * MILLISECOND));
+    stage.hinder_wakeups(Fate::Delay(20 * MILLISECOND));
     for (blocking, push, replies) in [
         ("blpop a 2", "rpush a x", ["[a x]", "0"]),
         ("once @ 1 blpop a 2", "rpush a x", ["[a x]", "0"]),
@@ -111,7 +111,7 @@ fn each_blocking_command_is_served_before_a_deletion(seed: u64) -> Played {
 
 fn no_route_overtakes_a_blocked_client(seed: u64) -> Played {
     let mut stage = stage(seed)?;
-    stage.hinder_wakeups(Verdict::Delay(20 * MILLISECOND));
+    stage.hinder_wakeups(Fate::Delay(20 * MILLISECOND));
     // The commands after these are gathered, for the shard or for the coordinator.
     let (at_shard, at_coordinator) = (
         "eval return~1 1 a; eval return~1 1 a",
@@ -163,7 +163,7 @@ fn no_route_overtakes_a_blocked_client(seed: u64) -> Played {
 /// Regression test (seed 19 of the route `one-shard`): the script takes longer than a write may yield.
 fn writes_behind_a_slow_script_do_not_overtake_it(seed: u64) -> Played {
     let mut stage = stage(seed)?;
-    stage.hinder_wakeups(Verdict::Delay(20 * MILLISECOND));
+    stage.hinder_wakeups(Fate::Delay(20 * MILLISECOND));
     for (node, script, pipeline) in [
         (A, "eval return~1 1 a", "rpush a x; del a"),
         (
@@ -237,7 +237,7 @@ fn clients_of_other_databases_are_served_first(seed: u64) -> Played {
     for shard in stage.world.shards().to_vec() {
         stage.world.transfer_leader(shard, A)?;
     }
-    stage.hinder_wakeups(Verdict::Delay(20 * MILLISECOND));
+    stage.hinder_wakeups(Fate::Delay(20 * MILLISECOND));
     for select in ["select 1", "select 2"] {
         for (next, reply) in [
             ("del a", "0"),
@@ -296,7 +296,7 @@ fn a_silent_node_delays_only_its_keys_and_not_for_long(seed: u64) -> Played {
         for _ in 0..clients {
             stage.block(B, "blpop a 0")?;
         }
-        stage.hinder_wakeups(Verdict::Drop);
+        stage.hinder_wakeups(Fate::Drop);
         stage.check(A, "rpush a x", "1")?;
         let (pop, began_us) = (stage.send(A, next), stage.world.now_us());
         for other in [
@@ -322,7 +322,7 @@ fn a_silent_node_delays_only_its_keys_and_not_for_long(seed: u64) -> Played {
 fn a_write_that_has_yielded_respects_locks_and_its_pipeline(seed: u64) -> Played {
     let mut stage = stage(seed)?;
     let client = stage.block(B, "blpop a 2")?;
-    stage.hinder_wakeups(Verdict::Delay(100 * MILLISECOND));
+    stage.hinder_wakeups(Fate::Delay(100 * MILLISECOND));
     let writes = stage.send(A, "rpush a x; del a {a}2 {a}3; set {a}3 y; get {a}3");
     stage.pass(40)?;
     stage.slow_commits(stage.decider, 200);
@@ -383,7 +383,7 @@ fn a_burst_of_pushes_takes_a_few_trips(seed: u64) -> Played {
 fn scripts_join_a_burst_only_if_they_push(seed: u64) -> Played {
     let mut stage = Stage::punctual(seed)?;
     stage.check(A, &format!("{PUSH_SCRIPT} 1 a; {DELETE_SCRIPT} 1 a"), "1")?;
-    stage.hinder_wakeups(Verdict::Delay(300 * MILLISECOND));
+    stage.hinder_wakeups(Fate::Delay(300 * MILLISECOND));
     for (keys, script) in ["1 a", "2 a c"]
         .into_iter()
         .flat_map(|keys| [(keys, DELETE_SCRIPT), (keys, PUSH_SCRIPT)])
@@ -431,9 +431,9 @@ fn a_client_is_served_at_once_after_its_node_has_got_a_replica(seed: u64) -> Pla
     let mut is_created = false;
     let silence = stage.world.filter(move |passing| {
         if passing.to == A && is_raft_of(passing, SHARD_B) && std::mem::replace(&mut is_created, true) {
-            Verdict::Drop
+            Fate::Drop
         } else {
-            Verdict::Pass
+            Fate::Pass
         }
     });
     stage.world.wish(B, SHARD_B, change(own, Vec::new()));
@@ -458,7 +458,7 @@ fn a_client_has_one_wait_for_each_shard(seed: u64) -> Played {
     stage.world.filter(move |passing| {
         let is_wait = matches!(passing.message, PeerMessage::Request(request) if matches!(request.body, ForwardBody::Read(Query::Wait(_))));
         counted.update(|count| count + u32::from(is_wait));
-        Verdict::Pass
+        Fate::Pass
     });
     let queues = String::from_iter((0..2_000).map(|nth| format!("queue:{nth} ")));
     let client = stage.block(COORDINATOR, &format!("brpop {queues}5"))?;

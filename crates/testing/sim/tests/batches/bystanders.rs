@@ -1,7 +1,7 @@
 //! Counts the round trips of an MSET while another client's transaction is slow. The cluster is quiet and has its default
 //! settings, and the MSET is first sent together with the slow request.
 
-use quorate_sim::script::{BatchStep, MILLISECOND, Verdict};
+use quorate_sim::script::{BatchStep, Fate, MILLISECOND};
 use quorate_sim::{SECOND, Violation, World};
 
 use super::Played;
@@ -32,7 +32,7 @@ fn delayed(seed: u64, far_trips: u64) -> Result<Stage, Violation> {
     stage.check(A, &format!("mset{links}"), "OK")?;
     stage.world.filter(move |passing| {
         let is_far = [passing.from, passing.to].contains(&B);
-        Verdict::Delay(if is_far { far_trips } else { 1 } * TRIP_US / 2)
+        Fate::Delay(if is_far { far_trips } else { 1 } * TRIP_US / 2)
     });
     stage.world.run_for(10 * TRIP_US)?;
     // The network has not always been so slow, so the coordinator has to learn how long its commits take now.

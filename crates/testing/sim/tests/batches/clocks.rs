@@ -2,7 +2,7 @@
 
 use quorate_sim::Violation;
 use quorate_sim::script::BatchStep::LockSlots;
-use quorate_sim::script::Verdict;
+use quorate_sim::script::Fate;
 
 use super::Played;
 use super::stage::{A, B, COORDINATOR, Stage, asks, expect};
@@ -217,7 +217,7 @@ fn a_slow_answer_does_not_hide_a_wrong_clock(seed: u64) -> Played {
 /// Every shard is written all the time, so each slot that the script needs asks for a later time, and so for another key.
 fn a_script_ends_although_its_keys_are_named_after_the_time(seed: u64) -> Played {
     let mut stage = stage_with(seed, (B, 0))?;
-    stage.world.filter(|_| Verdict::Delay(2_000));
+    stage.world.filter(|_| Fate::Delay(2_000));
     let sent = stage.send(
         A,
         &format!("eval {NOW}return~redis.call('incr','at:'..now) 2 a b"),

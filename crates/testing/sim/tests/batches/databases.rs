@@ -4,7 +4,7 @@
 //! The rules are listed in `docs/internals/rules.md`.
 
 use quorate_proto::Manage;
-use quorate_sim::script::{BatchStep, MILLISECOND, MessageKind, Verdict};
+use quorate_sim::script::{BatchStep, Fate, MILLISECOND, MessageKind};
 use quorate_sim::{SECOND, Setup, Violation, World};
 use quorate_storage::ShardId;
 
@@ -395,8 +395,8 @@ fn pipelines_keep_their_order_while_a_database_leaves(seed: u64) -> Played {
     let late = stage
         .world
         .filter(|passing| match (passing.from, passing.kind()) {
-            (A, MessageKind::Request) => Verdict::Delay(20 * MILLISECOND),
-            _ => Verdict::Pass,
+            (A, MessageKind::Request) => Fate::Delay(20 * MILLISECOND),
+            _ => Fate::Pass,
         });
     let moves = "eval redis.call('set',KEYS[1],1)~return~redis.call('move',KEYS[1],1) 1";
     let mut clients = Vec::new();
@@ -522,8 +522,8 @@ fn stored_code_stays_known_while_its_database_moves(seed: u64) -> Played {
     for database in [1, 2] {
         let slow = stage.slow_commits(HOME, 8);
         let late = stage.world.filter(|passing| match passing.to {
-            A if is_raft_of(passing, HOME) => Verdict::Delay(20 * MILLISECOND),
-            _ => Verdict::Pass,
+            A if is_raft_of(passing, HOME) => Fate::Delay(20 * MILLISECOND),
+            _ => Fate::Pass,
         });
         stage.begin_move(database)?;
         let (mut sent, mut rounds_left) = (Vec::new(), 2);

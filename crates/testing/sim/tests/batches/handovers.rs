@@ -1,7 +1,7 @@
 //! A watch stays intact when its key gets another leader by plan, and still breaks if the key is written (V5).
 
 use quorate_proto::{Manage, MergeBody, PeerMessage};
-use quorate_sim::script::{MessageKind, Verdict};
+use quorate_sim::script::{Fate, MessageKind};
 use quorate_sim::{SECOND, Setup, Violation};
 use quorate_storage::ShardId;
 
@@ -95,8 +95,8 @@ fn a_watch_outlasts_a_merge_whose_leader_is_not_elected(seed: u64) -> Played {
     let meanwhile = |stage: &mut Stage| {
         let decider = stage.decider;
         let unheard = stage.world.filter(move |passing| match passing.message {
-            PeerMessage::Raft(envelope) if passing.from == B && envelope.shard.0 > decider => Verdict::Drop,
-            _ => Verdict::Pass,
+            PeerMessage::Raft(envelope) if passing.from == B && envelope.shard.0 > decider => Fate::Drop,
+            _ => Fate::Pass,
         });
         merge_as_left(stage)?;
         let merged = *stage.world.shards().last().unwrap();
@@ -110,8 +110,8 @@ fn a_watch_outlasts_a_merge_whose_leader_is_not_elected(seed: u64) -> Played {
 fn a_watch_outlasts_a_merge_that_is_rolled_back(seed: u64) -> Played {
     let meanwhile = |stage: &mut Stage| {
         stage.world.filter(|passing| match passing.message {
-            PeerMessage::Merge(message) if matches!(message.body, MergeBody::Ready { .. }) => Verdict::Drop,
-            _ => Verdict::Pass,
+            PeerMessage::Merge(message) if matches!(message.body, MergeBody::Ready { .. }) => Fate::Drop,
+            _ => Fate::Pass,
         });
         stage.pass(500)?;
         let (right, is_automatic) = (ShardId(2), false);
@@ -137,9 +137,9 @@ fn a_transaction_that_is_proposed_behind_a_split_keeps_its_watch(seed: u64) -> P
     expect(&stage.reply(client)?, "OK")?;
     let uncommitted = stage.world.filter(|passing| {
         if is_raft_of(passing, SHARD_B) {
-            Verdict::Drop
+            Fate::Drop
         } else {
-            Verdict::Pass
+            Fate::Pass
         }
     });
     let (slot, ids) = (Some(1_000), None);
@@ -208,8 +208,8 @@ fn a_leader_that_returns_knows_what_became_of_its_watches(seed: u64) -> Played {
 
 fn lose_watches(stage: &mut Stage) {
     stage.world.filter(|passing| match passing.kind() {
-        MessageKind::Watches => Verdict::Drop,
-        _ => Verdict::Pass,
+        MessageKind::Watches => Fate::Drop,
+        _ => Fate::Pass,
     });
 }
 

@@ -1,7 +1,7 @@
 //! Scripted tests of cross-shard transactions on a network in which one link is cut, or all are slow.
 
 use quorate_sim::script::BatchStep::Finish;
-use quorate_sim::script::{LinkFailure, MILLISECOND, MessageKind, Verdict};
+use quorate_sim::script::{Fate, LinkFailure, MILLISECOND, MessageKind};
 use quorate_sim::{SECOND, Setup};
 
 use super::Played;
@@ -85,8 +85,8 @@ fn a_write_that_was_never_proposed_is_not_applied(seed: u64) -> Played {
     let finish = stage.leave_prepared(INCREMENT, "[1 1]")?;
     for delay_ms in [0, 8, 30, 60] {
         let slow = stage.world.filter(move |passing| match passing.kind() {
-            MessageKind::Request | MessageKind::Response => Verdict::Delay(delay_ms * MILLISECOND),
-            _ => Verdict::Pass,
+            MessageKind::Request | MessageKind::Response => Fate::Delay(delay_ms * MILLISECOND),
+            _ => Fate::Pass,
         });
         let mut writes = Vec::new();
         for _ in 0..8 {

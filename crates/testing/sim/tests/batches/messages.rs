@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use quorate_model_redis::{self as kv, KeyEvents};
 use quorate_proto::{PeerMessage, PubSubMessage, Publication, Run, Topic, TopicKind};
-use quorate_sim::script::{Commands, Connection, FilterId, MILLISECOND, MessageKind, Verdict};
+use quorate_sim::script::{Commands, Connection, Fate, FilterId, MILLISECOND, MessageKind};
 use quorate_sim::{SECOND, Setup, Violation};
 use quorate_store::ClientOutcome;
 
@@ -89,8 +89,8 @@ fn subscribe(stage: &mut Stage, node: usize) {
 /// Makes the messages of publish/subscribe from one node to another late. They keep their order.
 fn delay(stage: &mut Stage, link: (usize, usize), ms: u64) -> FilterId {
     stage.world.filter(move |passing| match passing.kind() {
-        MessageKind::PubSub if (passing.from, passing.to) == link => Verdict::Delay(ms * MILLISECOND),
-        _ => Verdict::Pass,
+        MessageKind::PubSub if (passing.from, passing.to) == link => Fate::Delay(ms * MILLISECOND),
+        _ => Fate::Pass,
     })
 }
 
@@ -311,9 +311,9 @@ fn a_repeat_is_not_answered_ahead_of_its_message(seed: u64) -> Played {
     stage
         .world
         .filter(|passing| match (passing.kind(), passing.from, passing.to) {
-            (MessageKind::PubSub, A, 4) => Verdict::Drop,
-            (MessageKind::PubSub, _, 4) => Verdict::Delay(60 * MILLISECOND),
-            _ => Verdict::Pass,
+            (MessageKind::PubSub, A, 4) => Fate::Drop,
+            (MessageKind::PubSub, _, 4) => Fate::Delay(60 * MILLISECOND),
+            _ => Fate::Pass,
         });
     let first = stage.send(3, "multi; set a 1; publish chain 1; exec");
     stage.pass(60)?;
@@ -493,7 +493,7 @@ fn messages_that_nobody_listens_to_need_no_receipts(seed: u64) -> Played {
     stage.world.filter(|passing| {
         let asks = matches!(passing.message, PeerMessage::PubSub(message) if matches!(**message, PubSubMessage::ReceiptRequest(_)));
         assert!(!asks, "only matching subscribers are waited for");
-        Verdict::Pass
+        Fate::Pass
     });
     let mut publishers = Publishers::on(&[A, B]);
     publishers.run(&mut stage, 200)?;
@@ -507,11 +507,11 @@ fn an_answer_waits_for_the_worker_that_has_the_subscriber(seed: u64) -> Played {
     stage.world.filter(|passing| match passing.message {
         PeerMessage::PubSub(message) => match **message {
             PubSubMessage::Receipt(receipt) if receipt.worker + 1 == receipt.workers => {
-                Verdict::Delay(100 * MILLISECOND)
+                Fate::Delay(100 * MILLISECOND)
             }
-            _ => Verdict::Pass,
+            _ => Fate::Pass,
         },
-        _ => Verdict::Pass,
+        _ => Fate::Pass,
     });
     let began_us = stage.world.now_us();
     stage.check(A, "multi; set a 1; publish news x; exec", "[OK 1]")?;
@@ -528,8 +528,8 @@ fn an_answer_waits_for_the_worker_that_has_the_subscriber(seed: u64) -> Played {
 fn a_withheld_answer_ends_at_its_deadline(seed: u64) -> Played {
     let mut stage = begin(Setup::new(3), seed, &[B])?;
     stage.world.filter(|passing| match passing.message {
-        PeerMessage::PubSub(message) if matches!(**message, PubSubMessage::Receipt(_)) => Verdict::Drop,
-        _ => Verdict::Pass,
+        PeerMessage::PubSub(message) if matches!(**message, PubSubMessage::Receipt(_)) => Fate::Drop,
+        _ => Fate::Pass,
     });
     let commands = Commands {
         limit_ms: None,

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use quorate_sim::script::BatchStep::LockSlots;
-use quorate_sim::script::{MILLISECOND, Verdict};
+use quorate_sim::script::{Fate, MILLISECOND};
 use quorate_sim::{Setup, Violation};
 
 use super::Played;
@@ -74,7 +74,7 @@ fn the_undeclared_keys_of_a_known_script_take_no_trip(seed: u64) -> Played {
     let counted = Rc::clone(&requests);
     stage.world.filter(move |passing| {
         counted.update(|count| count + u32::from(passing.to == B && asks(passing, LockSlots)));
-        Verdict::Pass
+        Fate::Pass
     });
     for (reply, trips) in [("11", "2"), ("21", "1"), ("31", "1"), ("41", "1")] {
         stage.check(A, &ADD_JOB.replace("job:", "{f}job:"), reply)?;
@@ -120,9 +120,7 @@ fn stage_with_chain(seed: u64, delay_ms: u64) -> Result<Stage, Violation> {
     let mut stage = Stage::steady(setup, seed)?;
     let links = String::from_iter((0..LINKS).map(|at| format!(" link:{at} {}", at + 1)));
     stage.check(A, &format!("mset{links}"), "OK")?;
-    stage
-        .world
-        .filter(move |_| Verdict::Delay(delay_ms * MILLISECOND));
+    stage.world.filter(move |_| Fate::Delay(delay_ms * MILLISECOND));
     Ok(stage)
 }
 

@@ -1,7 +1,7 @@
 //! Clients do not notice where replicas are, or that shards split and merge (O6 in `docs/internals/rules.md`).
 
 use quorate_proto::{ForwardBody, Manage, MergeBody, Op, PeerMessage, Query};
-use quorate_sim::script::{MILLISECOND, MessageKind, Passing, Verdict};
+use quorate_sim::script::{Fate, MILLISECOND, MessageKind, Passing};
 use quorate_sim::{SECOND, Setup, Violation};
 use quorate_storage::{ShardId, StoreId};
 
@@ -152,8 +152,8 @@ fn a_flush_by_shards_follows_a_split(seed: u64) -> Played {
 fn a_flush_by_shards_follows_a_merge(seed: u64) -> Played {
     let (mut stage, client) = without_atomic_flushes(seed, A)?;
     let unready = stage.world.filter(|passing| match passing.message {
-        PeerMessage::Merge(message) if matches!(message.body, MergeBody::Ready { .. }) => Verdict::Drop,
-        _ => Verdict::Pass,
+        PeerMessage::Merge(message) if matches!(message.body, MergeBody::Ready { .. }) => Fate::Drop,
+        _ => Fate::Pass,
     });
     stage.world.wish(B, SHARD_B, MERGE);
     stage.pass(300)?;
@@ -256,8 +256,8 @@ fn a_merge_does_not_wait_for_a_transaction_that_waits_for_it(seed: u64) -> Playe
 fn a_new_shard_waits_for_votes_that_take_longer_than_a_tick(seed: u64) -> Played {
     let mut stage = filled(seed)?;
     stage.world.filter(|passing| match passing.kind() {
-        MessageKind::VoteResponse => Verdict::Delay(70 * MILLISECOND),
-        _ => Verdict::Pass,
+        MessageKind::VoteResponse => Fate::Delay(70 * MILLISECOND),
+        _ => Fate::Pass,
     });
     stage.world.wish(B, SHARD_B, SPLIT);
     stage

@@ -1,7 +1,7 @@
 //! Read-only scripts are reads (rule X6 in `docs/internals/rules.md`), and cached code costs no round trip but is never
 //! outdated (X5).
 
-use quorate_sim::script::{BatchStep, MILLISECOND, MessageKind, Verdict};
+use quorate_sim::script::{BatchStep, Fate, MILLISECOND, MessageKind};
 use quorate_sim::{Setup, Violation};
 
 use super::Played;
@@ -233,8 +233,8 @@ fn a_new_leader_respects_the_leases_of_the_old_one(seed: u64) -> Played {
 fn no_lease_is_granted_while_a_change_is_in_the_log(seed: u64) -> Played {
     let mut stage = leased(seed)?;
     let stalled = stage.world.filter(|passing| match passing.kind() {
-        MessageKind::Append if is_raft_of(passing, SHARD_B) => Verdict::Drop,
-        _ => Verdict::Pass,
+        MessageKind::Append if is_raft_of(passing, SHARD_B) => Fate::Drop,
+        _ => Fate::Pass,
     });
     let loading = stage.send(B, &load(2));
     stage.pass(2_500)?;

@@ -2,7 +2,7 @@
 //! entries of their own slots (C2).
 
 use quorate_sim::Violation;
-use quorate_sim::script::{FilterId, MILLISECOND, MessageKind, Verdict};
+use quorate_sim::script::{Fate, FilterId, MILLISECOND, MessageKind};
 
 use super::Played;
 use super::stage::{A, B, SHARD_A, SHARD_B, Sent, Stage, expect, is_raft_of};
@@ -24,8 +24,8 @@ scenes! {
 /// Lets no entry of a shard be committed. Heartbeats pass, so its leader keeps its lease.
 fn stall(stage: &mut Stage, shard: u64) -> FilterId {
     stage.world.filter(move |passing| match passing.kind() {
-        MessageKind::Append if is_raft_of(passing, shard) => Verdict::Drop,
-        _ => Verdict::Pass,
+        MessageKind::Append if is_raft_of(passing, shard) => Fate::Drop,
+        _ => Fate::Pass,
     })
 }
 
@@ -170,9 +170,9 @@ fn a_script_does_not_see_entries_that_another_leader_has_replaced(seed: u64) -> 
         let is_cut = is_raft_of(passing, SHARD_A) && [passing.from, passing.to].contains(&A);
         // The old leader learns of its successor only when the filter is gone.
         if is_cut || passing.from == A && passing.kind() == MessageKind::Request {
-            Verdict::Drop
+            Fate::Drop
         } else {
-            Verdict::Pass
+            Fate::Pass
         }
     });
     let sent = send_each(&mut stage, A, [COUNT, COUNT, COUNT])?;

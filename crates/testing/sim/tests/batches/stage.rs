@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use quorate_proto::PeerMessage;
 use quorate_raft::MessageBody;
-use quorate_sim::script::{BatchStep, Connection, FilterId, MILLISECOND, MessageKind, Passing, Verdict};
+use quorate_sim::script::{BatchStep, Connection, Fate, FilterId, MILLISECOND, MessageKind, Passing};
 use quorate_sim::{SECOND, Setup, Violation, World};
 
 use super::Played;
@@ -181,11 +181,11 @@ impl Stage {
         let kept = Rc::clone(&messages);
         let filter = self.world.filter(move |passing| {
             if !which(passing) {
-                return Verdict::Pass;
+                return Fate::Pass;
             }
             kept.borrow_mut()
                 .push((passing.from, passing.to, passing.message.clone()));
-            Verdict::Drop
+            Fate::Drop
         });
         Detained(filter, messages)
     }
@@ -231,8 +231,8 @@ impl Stage {
     /// From now on, the entries of a shard take so long to be committed.
     pub(super) fn slow_commits(&mut self, shard: u64, ms: u64) -> FilterId {
         self.world.filter(move |passing| match passing.kind() {
-            MessageKind::AppendResponse if is_raft_of(passing, shard) => Verdict::Delay(ms * MILLISECOND),
-            _ => Verdict::Pass,
+            MessageKind::AppendResponse if is_raft_of(passing, shard) => Fate::Delay(ms * MILLISECOND),
+            _ => Fate::Pass,
         })
     }
 
@@ -242,7 +242,7 @@ impl Stage {
         &mut self,
         work: impl FnOnce(&mut Self) -> Result<T, Violation>,
     ) -> Result<(T, u64), Violation> {
-        let delay = self.world.filter(|_| Verdict::Delay(TRIP_US / 2));
+        let delay = self.world.filter(|_| Fate::Delay(TRIP_US / 2));
         self.world.run_for(4 * TRIP_US)?;
         let began_us = self.world.now_us();
         let result = work(self)?;

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use quorate_sim::script::{MILLISECOND, MessageKind, Next, Verdict};
+use quorate_sim::script::{Fate, MILLISECOND, MessageKind, Next};
 use quorate_sim::{Call, Ended, Retry, SECOND, Setup, World};
 
 use super::support::{BUG_SEEDS, Chance, close, row};
@@ -468,9 +468,9 @@ fn x_20_a_late_timeout_now() {
         world.filter(move |passing| {
             if passing.kind() == MessageKind::TimeoutNow {
                 count.set(count.get() + 1);
-                return Verdict::Delay(late_us);
+                return Fate::Delay(late_us);
             }
-            Verdict::Pass
+            Fate::Pass
         });
         write_and_read(&mut world, &majority, leader, &stop);
         world.run_for(SECOND / 2)?;

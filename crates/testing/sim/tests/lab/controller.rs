@@ -3,7 +3,7 @@
 use quorate_proto::{
     ControlQuery, ForwardBody, Query, ShardLookup, StoreState, decode_shards, decode_store_rows,
 };
-use quorate_sim::script::{ClientId, MILLISECOND, MessageKind, Verdict};
+use quorate_sim::script::{ClientId, Fate, MILLISECOND, MessageKind};
 use quorate_sim::{Call, SECOND, Setup, Violation, World};
 use quorate_storage::{ShardId, StoreId};
 
@@ -126,11 +126,7 @@ fn hb_12_what_a_deposed_leader_said_comes_late() {
         let late_us = SECOND + chance.below(SECOND);
         world.filter(move |passing| {
             let is_late = passing.kind() == MessageKind::StoreHeartbeat && passing.from == deposed;
-            if is_late {
-                Verdict::Delay(late_us)
-            } else {
-                Verdict::Pass
-            }
+            if is_late { Fate::Delay(late_us) } else { Fate::Pass }
         });
         let told = |world: &World| {
             world

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use quorate_proto::{Answer, PlacementCommand};
-use quorate_sim::script::{MILLISECOND, MessageKind, Next, Verdict};
+use quorate_sim::script::{Fate, MILLISECOND, MessageKind, Next};
 use quorate_sim::{Ended, Retry, SECOND, Setup, Violation};
 use quorate_storage::ShardId;
 
@@ -158,9 +158,9 @@ fn s_38_a_deposed_controller_is_fenced_off() {
             let delay = groups.world.filter(move |passing| {
                 let is_answer = passing.kind() == MessageKind::StoreHeartbeatAnswer;
                 if is_answer && passing.from == old {
-                    Verdict::Delay(late_us)
+                    Fate::Delay(late_us)
                 } else {
-                    Verdict::Pass
+                    Fate::Pass
                 }
             });
             groups.place(change)?;

@@ -9,7 +9,7 @@ use quorate_model_redis as kv;
 use quorate_proto::{Answer, ForwardBody, Manage, Op, PeerMessage, Reply, Run, Unsplittable};
 use quorate_raft::{MessageBody, Payload};
 use quorate_request::DATABASES_SLOT;
-use quorate_sim::script::{MILLISECOND, Passing, Verdict};
+use quorate_sim::script::{Fate, MILLISECOND, Passing};
 use quorate_sim::{SECOND, Setup, Violation, World};
 use quorate_store::{ClientOutcome, RequestId, Target};
 
@@ -75,9 +75,9 @@ fn is_recovered_from_before_the_split(seed: u64) -> Result<(), Violation> {
     world.await_equal(FIRST, PATIENCE_US)?;
     let filter = world.filter(move |passing| {
         if passing.to == survivor && passing.shard().is_some_and(|shard| shard.0 > 0) {
-            Verdict::Drop
+            Fate::Drop
         } else {
-            Verdict::Pass
+            Fate::Pass
         }
     });
     ask(&mut world, command(4, "del deleted"))?;
@@ -109,7 +109,7 @@ fn writes_follow_in_the_log(world: &mut World, database: u8) -> Result<(), Viola
     let seen = Rc::clone(&is_proposed);
     let filter = world.filter(move |passing| {
         seen.set(seen.get() || appends_split(passing));
-        Verdict::Pass
+        Fate::Pass
     });
     let asked = world.request(leader, TARGET, split(database));
     world.wait_until("the split is proposed", PATIENCE_US, |_| is_proposed.get())?;
@@ -168,9 +168,9 @@ fn a_replica_lags(world: &mut World, chance: &mut Chance) -> Result<(), Violatio
     let late = holders.find(|node| *node != leader).expect("there are three");
     let filter = world.filter(move |passing| {
         if passing.to == late && passing.shard().is_some_and(|shard| shard.0 == FIRST) {
-            Verdict::Drop
+            Fate::Drop
         } else {
-            Verdict::Pass
+            Fate::Pass
         }
     });
     let filling = vec![command(9, "incr n"); 60 * chance.below(2) as usize];

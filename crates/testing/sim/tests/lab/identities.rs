@@ -8,7 +8,7 @@ use quorate_proto::{
     SplitIds,
 };
 use quorate_raft::{Index, Message, MessageBody, ReplicaId, Term};
-use quorate_sim::script::{MILLISECOND, Verdict};
+use quorate_sim::script::{Fate, MILLISECOND};
 use quorate_sim::{Call, SECOND, Setup, Violation, World};
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::ClientOutcome;
@@ -56,9 +56,9 @@ fn repeat_late(world: &mut World, gone: usize) {
         let is_raft = matches!(passing.message, PeerMessage::Raft(_));
         let is_its = passing.from == gone || passing.to == gone;
         if is_raft && is_its && passing.shard() == Some(ShardId(1)) {
-            Verdict::Repeat(LATE_US)
+            Fate::Repeat(LATE_US)
         } else {
-            Verdict::Pass
+            Fate::Pass
         }
     });
 }
@@ -89,7 +89,7 @@ fn overhear(world: &mut World, listens: usize) -> Rc<RefCell<Option<Heartbeat>>>
         {
             *keep.borrow_mut() = Some(Heartbeat::clone(beat));
         }
-        Verdict::Pass
+        Fate::Pass
     });
     heard
 }

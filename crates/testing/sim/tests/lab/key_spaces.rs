@@ -11,7 +11,7 @@ use quorate_proto::{
 };
 use quorate_request::KeySpace::{Raw, Txn};
 use quorate_request::{Address, KeySpace};
-use quorate_sim::script::{MILLISECOND, MessageKind, Verdict};
+use quorate_sim::script::{Fate, MILLISECOND, MessageKind};
 use quorate_sim::{SECOND, Setup, Violation, World};
 use quorate_storage::StoreId;
 use quorate_store::rsm::CONTROLLER;
@@ -62,8 +62,8 @@ fn a_key_space_begins_once(seed: u64) -> Result<(), Violation> {
     timestamp(&mut world)?;
     let deaf = chance.below(5) as usize;
     world.filter(move |passing| match passing.kind() {
-        MessageKind::FirstRegion if passing.to == deaf => Verdict::Drop,
-        _ => Verdict::Pass,
+        MessageKind::FirstRegion if passing.to == deaf => Fate::Drop,
+        _ => Fate::Pass,
     });
     world.run_for(2 * SECOND)?;
     assert_eq!(world.shards(), [0, 1], "nothing is made unasked");
@@ -312,9 +312,9 @@ fn timestamps_need_a_quorum_and_can_be_raised(seed: u64) -> Result<(), Violation
     let leader = world.await_leader(0)?;
     let filter = world.filter(move |passing| {
         if passing.to == leader {
-            Verdict::Drop
+            Fate::Drop
         } else {
-            Verdict::Pass
+            Fate::Pass
         }
     });
     // The largest request is an ordinary read, whereas small ones share a round of their node.

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use quorate_model_redis::slot_of;
 use quorate_proto::{Answer, CommandError, LossRow, Recovery};
 use quorate_raft::Index;
-use quorate_sim::script::{CallId, MILLISECOND, MessageKind, Verdict};
+use quorate_sim::script::{CallId, Fate, MILLISECOND, MessageKind};
 use quorate_sim::{Call, SECOND, Setup, Violation, World};
 use quorate_storage::StoreId;
 
@@ -378,9 +378,9 @@ fn recover(
         // Drop the messages to and from one chosen survivor, until its earlier report has expired.
         let keeper = node_of(recoveries[chance.below(recoveries.len() as u64) as usize].store);
         let late = world.filter(move |passing| match passing.kind() {
-            MessageKind::Survivors if passing.from == keeper => Verdict::Drop,
-            MessageKind::Recover if passing.to == keeper => Verdict::Drop,
-            _ => Verdict::Pass,
+            MessageKind::Survivors if passing.from == keeper => Fate::Drop,
+            MessageKind::Recover if passing.to == keeper => Fate::Drop,
+            _ => Fate::Pass,
         });
         let ended = world.recover(operator, lost, recoveries.to_vec())?;
         assert_eq!(ended.answer(), Some(&Answer::Ok));

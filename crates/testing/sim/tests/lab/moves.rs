@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use quorate_proto::{Answer, CommandError, Manage};
-use quorate_sim::script::{ClientId, MILLISECOND, MessageKind, Next, Verdict};
+use quorate_sim::script::{ClientId, Fate, MILLISECOND, MessageKind, Next};
 use quorate_sim::{Call, Ended, Retry, SECOND, Setup, Violation, World};
 use quorate_storage::StoreId;
 use quorate_store::ClientOutcome;
@@ -275,9 +275,9 @@ fn x_03_a_replica_that_is_removed_at_once() {
             let speaks = matches!(passing.kind(), MessageKind::Append | MessageKind::Heartbeat);
             let shard = passing.shard().map(|shard| shard.0);
             if speaks && passing.to == 3 && shard == Some(1) {
-                Verdict::Delay(3 * SECOND)
+                Fate::Delay(3 * SECOND)
             } else {
-                Verdict::Pass
+                Fate::Pass
             }
         });
         ask(&mut world, 0, &change(&[3], &[]))?;

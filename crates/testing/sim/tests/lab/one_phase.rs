@@ -7,7 +7,7 @@ use quorate_proto::ordered::{
 };
 use quorate_proto::{Answer, ForwardBody, PeerMessage, Query};
 use quorate_request::KeySpace::Txn;
-use quorate_sim::script::{FilterId, MILLISECOND, Verdict};
+use quorate_sim::script::{Fate, FilterId, MILLISECOND};
 use quorate_sim::{SECOND, Violation, World};
 use quorate_storage::ShardId;
 use quorate_store::{RequestId, Target};
@@ -97,8 +97,8 @@ impl Scene {
     fn delay_timestamps(&mut self, us: u64) -> FilterId {
         let link = (self.oracle, self.leader);
         self.world.filter(move |passing| match passing.message {
-            PeerMessage::Response(_) if (passing.from, passing.to) == link => Verdict::Delay(us),
-            _ => Verdict::Pass,
+            PeerMessage::Response(_) if (passing.from, passing.to) == link => Fate::Delay(us),
+            _ => Fate::Pass,
         })
     }
 
@@ -145,9 +145,9 @@ fn later_requests_see_the_commit(seed: u64) -> Played {
             false => scene.delay_timestamps(LATE_US),
             true => scene.world.filter(move |passing| match passing.message {
                 PeerMessage::Raft(raft) if (passing.from, raft.shard) == (leader, shard) => {
-                    Verdict::Delay(LATE_US)
+                    Fate::Delay(LATE_US)
                 }
-                _ => Verdict::Pass,
+                _ => Fate::Pass,
             }),
         };
         let applied = scene.world.replica(leader, shard.0).expect("it leads").applied;
@@ -264,10 +264,8 @@ fn reads_go_on_without_the_oracle(seed: u64) -> Played {
     let mut scene = Scene::new(seed)?;
     let leader = scene.leader;
     let filter = scene.world.filter(move |passing| match passing.message {
-        PeerMessage::Request(request) if (passing.from, request.shard) == (leader, ShardId(0)) => {
-            Verdict::Drop
-        }
-        _ => Verdict::Pass,
+        PeerMessage::Request(request) if (passing.from, request.shard) == (leader, ShardId(0)) => Fate::Drop,
+        _ => Fate::Pass,
     });
     let (commit, ts) = scene.commit(&[1])?;
     let read = send(&mut scene.world, leader, get(ts, 1));
@@ -286,7 +284,7 @@ fn timestamps_take_one_round_trip(seed: u64) -> Played {
     let Scene {
         mut world, oracle, ..
     } = Scene::new(seed)?;
-    let filter = world.filter(|_| Verdict::Delay(ONE_WAY_US));
+    let filter = world.filter(|_| Fate::Delay(ONE_WAY_US));
     let by_round = |world: &World| world.counters(oracle).expect("it is up").reads_by_round;
     let (before, mut asked) = (by_round(&world), Vec::new());
     for _ in 0..4 {
@@ -318,9 +316,9 @@ fn a_deposed_oracle_gives_nothing(seed: u64) -> Played {
         ..
     } = Scene::new(seed)?;
     let filter = world.filter(move |passing| match passing.message {
-        PeerMessage::Response(_) => Verdict::Pass,
-        _ if passing.to == oracle => Verdict::Drop,
-        _ => Verdict::Pass,
+        PeerMessage::Response(_) => Fate::Pass,
+        _ if passing.to == oracle => Fate::Drop,
+        _ => Fate::Pass,
     });
     let resumes_us = world.now_us() + 2 * SECOND;
     world.pause(oracle, 2 * SECOND);
@@ -344,9 +342,9 @@ fn a_request_that_outlives_its_deadline_in_a_round_ends_at_the_next_tick(seed: u
     timestamp(&mut world)?;
     let deaf = world.filter(move |passing| {
         if passing.to == oracle {
-            Verdict::Drop
+            Fate::Drop
         } else {
-            Verdict::Pass
+            Fate::Pass
         }
     });
     let request = send(&mut world, oracle, new_timestamp());

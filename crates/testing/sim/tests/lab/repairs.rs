@@ -2,7 +2,7 @@
 //! however often it restarts, and it must be rebuilt even though no scheduler runs.
 
 use quorate_proto::{Manage, PeerMessage};
-use quorate_sim::script::{FramePart, MILLISECOND, MessageKind, Verdict};
+use quorate_sim::script::{Fate, FramePart, MILLISECOND, MessageKind};
 use quorate_sim::{Call, SECOND, Setup, Violation, World};
 use quorate_storage::StoreId;
 use quorate_store::RebuildStatus;
@@ -87,9 +87,9 @@ fn lose_engine_then_headers(world: &mut World, node: usize) -> bool {
 fn lose_in_turn(world: &mut World, node: usize, [first, second]: [Loss; 2]) -> bool {
     let filter = world.filter(move |passing| {
         if passing.to == node {
-            Verdict::Drop
+            Fate::Drop
         } else {
-            Verdict::Pass
+            Fate::Pass
         }
     });
     assert!(first(world, node));
@@ -213,9 +213,9 @@ fn terms_come_before_members(seed: u64) -> Result<(), Violation> {
     for is_lost in losses {
         let filter = world.filter(move |passing| {
             if is_lost(passing.message) {
-                Verdict::Drop
+                Fate::Drop
             } else {
-                Verdict::Pass
+                Fate::Pass
             }
         });
         world.run_for(500 * MILLISECOND)?;
@@ -235,8 +235,8 @@ fn the_engine_is_lost_twice(seed: u64) -> Result<(), Violation> {
     let mut world = Setup::new(3).seed(seed).log_entries(16).start();
     fill(&mut world)?;
     let filter = world.filter(|passing| match passing.kind() {
-        MessageKind::Append | MessageKind::SnapshotChunk if passing.to == 0 => Verdict::Drop,
-        _ => Verdict::Pass,
+        MessageKind::Append | MessageKind::SnapshotChunk if passing.to == 0 => Fate::Drop,
+        _ => Fate::Pass,
     });
     let rebuild = |world: &World| world.replica(0, FIRST).and_then(|of| of.rebuild.clone());
     assert!(world.lose_engine(0));
@@ -264,9 +264,9 @@ fn lose_the_log_twice(seed: u64) -> Result<(), Violation> {
     let mut world = Setup::new(3).seed(seed).start();
     fill(&mut world)?;
     let filter = world.filter(|passing| match passing.message {
-        PeerMessage::TermAnswer(_) => Verdict::Drop,
-        _ if passing.kind() == MessageKind::SnapshotChunk => Verdict::Drop,
-        _ => Verdict::Pass,
+        PeerMessage::TermAnswer(_) => Fate::Drop,
+        _ if passing.kind() == MessageKind::SnapshotChunk => Fate::Drop,
+        _ => Fate::Pass,
     });
     assert!(world.lose_log(0));
     world.start_all();
@@ -291,8 +291,8 @@ fn lose_the_log_of_a_spare_node(seed: u64, power_fails_in: Option<u64>) -> Resul
         .find(|node| world.status(*node).is_empty())
         .expect("one has none");
     let filter = world.filter(|passing| match passing.kind() {
-        MessageKind::SnapshotChunk => Verdict::Drop,
-        _ => Verdict::Pass,
+        MessageKind::SnapshotChunk => Fate::Drop,
+        _ => Fate::Pass,
     });
     let (leader, add) = (world.await_leader(FIRST)?, vec![StoreId(spare as u64 + 1)]);
     world.wish(

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_model_redis as kv;
 use quorate_proto::{Answer, CommandError, Expiry, ForwardBody, Manage, Op, Query, SetCondition, SetExpiry};
 use quorate_request::Span;
-use quorate_sim::script::{MILLISECOND, MessageKind, Verdict};
+use quorate_sim::script::{Fate, MILLISECOND, MessageKind};
 use quorate_sim::{Call, Ended, Retry, SECOND, Setup, Violation, World};
 use quorate_storage::StoreId;
 use quorate_store::ClientOutcome;
@@ -187,9 +187,9 @@ fn x_02_the_right_side_comes_before_the_left_applied_the_split() {
                 let is_left = passing.shard().map(|shard| shard.0) == Some(1);
                 let kinds = [MessageKind::Append, MessageKind::SnapshotChunk];
                 if passing.to == away && is_left && kinds.contains(&passing.kind()) {
-                    Verdict::Drop
+                    Fate::Drop
                 } else {
-                    Verdict::Pass
+                    Fate::Pass
                 }
             });
             let child = split(&mut world, leader, 1, 9000)?;
@@ -244,9 +244,9 @@ fn x_03_a_new_shards_replica_is_removed_before_the_split_comes() {
             let deaf = world.filter(move |passing| {
                 let is_left = passing.shard().map(|shard| shard.0) == Some(1);
                 if passing.to == away && is_left && passing.kind() == MessageKind::Append {
-                    Verdict::Drop
+                    Fate::Drop
                 } else {
-                    Verdict::Pass
+                    Fate::Pass
                 }
             });
             let child = split(&mut world, leader, 1, 9000)?;
@@ -284,9 +284,9 @@ fn x_12_a_read_from_before_a_split() {
         let late = world.filter(move |passing| {
             let is_left = passing.shard().map(|shard| shard.0) == Some(1);
             if passing.to == leader && is_left && passing.kind() == MessageKind::HeartbeatResponse {
-                Verdict::Drop
+                Fate::Drop
             } else {
-                Verdict::Pass
+                Fate::Pass
             }
         });
         let get = Call::get("foo").via(leader).attempt_ms(20_000).within_ms(30_000);

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use quorate_proto::ordered::{Column, OrderedAnswer, OrderedWrite};
 use quorate_request::KeySpace::Raw;
-use quorate_sim::script::{MILLISECOND, Next, Verdict};
+use quorate_sim::script::{Fate, MILLISECOND, Next};
 use quorate_sim::{Call, Ended, SECOND, Setup, Violation, World};
 use quorate_store::Counters;
 
@@ -82,9 +82,9 @@ fn leaders_leave_a_far_node() {
         let far = world.await_leader(0)?;
         world.filter(move |passing| {
             if passing.from == far || passing.to == far {
-                Verdict::Delay(15 * MILLISECOND)
+                Fate::Delay(15 * MILLISECOND)
             } else {
-                Verdict::Pass
+                Fate::Pass
             }
         });
         world.wait_until("a leader moves for its distance", PATIENCE_US, |world| {

@@ -2,7 +2,7 @@
 
 use quorate_proto::{PeerMessage, PubSubMessage};
 use quorate_redis_shard::Notice;
-use quorate_sim::script::Verdict;
+use quorate_sim::script::Fate;
 use quorate_sim::{SECOND, Violation};
 
 use super::scene::{ELECTED_US, SOON_US, Scene};
@@ -83,8 +83,8 @@ fn each_change_is_reported_once_and_its_writer_knows_it(seed: u64) -> Result<(),
     let [leader, tracker, other] = scene.nodes;
     // Here any response may overtake a report, and then the writer is not known.
     scene.world.filter(|passing| match passing.message {
-        PeerMessage::Response(_) => Verdict::Delay(SOON_US / 10),
-        _ => Verdict::Pass,
+        PeerMessage::Response(_) => Fate::Delay(SOON_US / 10),
+        _ => Fate::Pass,
     });
     for node in scene.nodes {
         let mut write = scene.commands(&["set {t}a 1"]);
@@ -131,7 +131,7 @@ fn writes_of_one_batch_are_told_apart(seed: u64) -> Result<(), Violation> {
 fn no_cache_stays_stale_after_a_change_of_leader(seed: u64) -> Result<(), Violation> {
     let mut scene = begin(seed)?;
     let [leader, tracker, other] = scene.nodes;
-    let mute = scene.meddle((leader, tracker), |_| Verdict::Drop);
+    let mute = scene.meddle((leader, tracker), |_| Fate::Drop);
     overwrite(&mut scene)?;
     // The next leader applies the write as a follower.
     scene.world.run_for(SOON_US)?;
@@ -146,8 +146,8 @@ fn no_cache_stays_stale_after_a_lost_report(seed: u64) -> Result<(), Violation> 
     let [leader, tracker, _] = scene.nodes;
     for is_followed in [false, true] {
         let lossy = scene.meddle((leader, tracker), |message| match message {
-            PubSubMessage::Changed { .. } => Verdict::Drop,
-            _ => Verdict::Pass,
+            PubSubMessage::Changed { .. } => Fate::Drop,
+            _ => Fate::Pass,
         });
         overwrite(&mut scene)?;
         scene.world.run_for(SOON_US / 10)?;
@@ -164,7 +164,7 @@ fn no_cache_stays_stale_while_a_leader_is_silent(seed: u64) -> Result<(), Violat
     let mut scene = begin(seed)?;
     let [leader, tracker, _] = scene.nodes;
     // Reads are still answered, so the cache fills again.
-    let mute = scene.meddle((tracker, leader), |_| Verdict::Drop);
+    let mute = scene.meddle((tracker, leader), |_| Fate::Drop);
     for _ in 0..3 {
         overwrite(&mut scene)?;
         expect_dropped(&mut scene)?;
@@ -227,7 +227,7 @@ fn only_keys_with_the_tracked_prefixes_are_sent(seed: u64) -> Result<(), Violati
 fn no_cache_stays_stale_while_a_leader_has_not_heard_of_a_prefix(seed: u64) -> Result<(), Violation> {
     let mut scene = begin_with_prefix(seed)?;
     let [leader, node, _] = scene.nodes;
-    let slow = scene.meddle((node, leader), |_| Verdict::Delay(5 * SOON_US));
+    let slow = scene.meddle((node, leader), |_| Fate::Delay(5 * SOON_US));
     scene.world.track_prefixes(node, &["{t}a", "{t}c"]);
     scene.confirm(node)?;
     overwrite(&mut scene)?;

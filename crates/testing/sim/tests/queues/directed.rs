@@ -2,7 +2,7 @@
 
 use quorate_proto::{PeerMessage, PubSubMessage, Publication};
 use quorate_redis_shard::Notice;
-use quorate_sim::script::Verdict;
+use quorate_sim::script::Fate;
 use quorate_sim::{SECOND, Setup, Violation};
 
 use super::scene::{ELECTED_US, SOON_US, Scene};
@@ -111,7 +111,7 @@ fn a_worker_without_a_matching_subscriber_gets_no_message(seed: u64) -> Result<(
 fn a_subscription_that_a_leader_has_not_heard_of_misses_nothing_silently(seed: u64) -> Result<(), Violation> {
     let mut scene = begin(Setup::new(3), seed)?;
     let [leader, node, _] = scene.nodes;
-    scene.meddle((node, leader), |_| Verdict::Delay(SECOND));
+    scene.meddle((node, leader), |_| Fate::Delay(SECOND));
     scene.listen(&[node], "news")?;
     publish(&mut scene, "news", "missed")?;
     scene.world.run_for(2 * SECOND)?;
@@ -135,8 +135,8 @@ fn a_subscription_made_while_its_node_is_ignored_gets_its_messages(seed: u64) ->
     let mut scene = begin(Setup::new(3), seed)?;
     let [leader, node, _] = scene.nodes;
     let filter = scene.world.filter(move |passing| match passing.message {
-        PeerMessage::Users(_) if (passing.from, passing.to) == (node, leader) => Verdict::Drop,
-        _ => Verdict::Pass,
+        PeerMessage::Users(_) if (passing.from, passing.to) == (node, leader) => Fate::Drop,
+        _ => Fate::Pass,
     });
     scene.world.change_users(leader, 1);
     scene.world.run_for(3 * SECOND)?;
@@ -153,8 +153,8 @@ fn a_loss_among_skipped_messages_is_noticed(seed: u64) -> Result<(), Violation> 
     let [leader, node, _] = scene.nodes;
     publish(&mut scene, "news", "skipped")?;
     let filter = scene.meddle((leader, node), |message| match message {
-        PubSubMessage::Ordered { .. } => Verdict::Drop,
-        _ => Verdict::Pass,
+        PubSubMessage::Ordered { .. } => Fate::Drop,
+        _ => Fate::Pass,
     });
     scene.send(leader, "publish other dropped");
     scene.send(leader, "publish news skipped");
@@ -183,10 +183,10 @@ fn a_failover_resends_nothing_from_before_a_subscription(seed: u64) -> Result<()
 fn a_failover_after_many_skipped_messages_ends_no_subscription(seed: u64) -> Result<(), Violation> {
     let mut scene = begin(Setup::new(3).no_log_gc(), seed)?;
     let [leader, node, other] = scene.nodes;
-    scene.meddle((node, leader), |_| Verdict::Drop);
+    scene.meddle((node, leader), |_| Fate::Drop);
     scene.meddle((node, other), |message| match message {
-        PubSubMessage::Probe(_) => Verdict::Delay(SECOND),
-        _ => Verdict::Pass,
+        PubSubMessage::Probe(_) => Fate::Delay(SECOND),
+        _ => Fate::Pass,
     });
     for _ in 0..9 {
         publish(&mut scene, "news", &"x".repeat(600 << 10))?;

@@ -2,7 +2,7 @@
 
 use quorate_model_redis::KeyEvents;
 use quorate_proto::{Publication, Topic, TopicKind};
-use quorate_sim::script::{MessageKind, Verdict};
+use quorate_sim::script::{Fate, MessageKind};
 use quorate_sim::{SECOND, Violation};
 
 use super::scene::{ELECTED_US, SOON_US, Scene};
@@ -54,9 +54,9 @@ fn a_message_outlives_a_leader_that_dies_before_it_sends(seed: u64) -> Result<()
     scene.world.run_for(SOON_US)?;
     scene.world.filter(move |passing| {
         if passing.from == leader && passing.kind() == MessageKind::PubSub {
-            Verdict::Drop
+            Fate::Drop
         } else {
-            Verdict::Pass
+            Fate::Pass
         }
     });
     // The others have applied the first of these, and do not know that the second is committed.
@@ -87,7 +87,7 @@ fn a_message_that_is_not_committed_is_never_delivered(seed: u64) -> Result<(), V
     let [leader, others @ ..] = scene.nodes;
     let deaf = scene.world.filter(move |passing| {
         let may_pass = passing.from != leader || passing.kind() == MessageKind::PubSub;
-        if may_pass { Verdict::Pass } else { Verdict::Drop }
+        if may_pass { Fate::Pass } else { Fate::Drop }
     });
     let mut lost = scene.commands(&["publish news lost"]);
     lost.timeout_ms = 100;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_model_redis as kv;
 use quorate_proto::{Answer, PeerMessage, PubSubMessage, Run, Session, Token, Topic, TopicKind};
-use quorate_sim::script::{Commands, FilterId, MILLISECOND, Ticket, Verdict};
+use quorate_sim::script::{Commands, Fate, FilterId, MILLISECOND, Ticket};
 use quorate_sim::{SECOND, Setup, Violation, World};
 use quorate_store::ClientOutcome;
 
@@ -213,10 +213,10 @@ impl Scene {
     }
 
     /// Adds a filter for the pub/sub messages from one node to another.
-    pub(super) fn meddle(&mut self, link: (usize, usize), judge: fn(&PubSubMessage) -> Verdict) -> FilterId {
+    pub(super) fn meddle(&mut self, link: (usize, usize), judge: fn(&PubSubMessage) -> Fate) -> FilterId {
         self.world.filter(move |passing| match passing.message {
             PeerMessage::PubSub(message) if (passing.from, passing.to) == link => judge(message),
-            _ => Verdict::Pass,
+            _ => Fate::Pass,
         })
     }
 

@@ -2,7 +2,7 @@
 
 use quorate_proto::{PeerMessage, Topic, TopicKind};
 use quorate_raft::Role;
-use quorate_sim::script::{MILLISECOND, MessageKind, Verdict};
+use quorate_sim::script::{Fate, MILLISECOND, MessageKind};
 use quorate_sim::{SECOND, Setup, Violation, World};
 
 use super::scene::{SOON_US, Scene};
@@ -98,8 +98,8 @@ fn x_23_followers_elect_when_their_leader_restarts_at_once(seed: u64) -> Result<
     let leader = scene.nodes[0];
     // Drop the old leader's pre-votes, which would wake the followers.
     let mute = scene.world.filter(move |passing| match passing.kind() {
-        MessageKind::PreVote if passing.from == leader => Verdict::Drop,
-        _ => Verdict::Pass,
+        MessageKind::PreVote if passing.from == leader => Fate::Drop,
+        _ => Fate::Pass,
     });
     scene.world.crash(leader);
     scene.world.start_node(leader);
@@ -117,8 +117,8 @@ fn x_23_a_follower_that_lags_keeps_the_shard_awake(seed: u64) -> Result<(), Viol
     let mut scene = Scene::asleep(drowsy(), seed)?;
     let [leader, lagging, _] = scene.nodes;
     let starved = scene.world.filter(move |passing| match passing.kind() {
-        MessageKind::Append if passing.to == lagging => Verdict::Drop,
-        _ => Verdict::Pass,
+        MessageKind::Append if passing.to == lagging => Fate::Drop,
+        _ => Fate::Pass,
     });
     scene.ask(leader, "set {t}k v", "OK")?;
     scene.world.run_for(2 * TICK_US)?;
@@ -144,15 +144,13 @@ fn silence_is_noticed_as_soon_as_without_sleep(seed: u64) -> Result<(), Violatio
                 PeerMessage::CoalescedHeartbeat(coalesced_heartbeat) if passing.from == leader => {
                     has_company |= coalesced_heartbeat.worker > 0;
                     if coalesced_heartbeat.worker == u8::from(has_company) {
-                        Verdict::Drop
+                        Fate::Drop
                     } else {
-                        Verdict::Pass
+                        Fate::Pass
                     }
                 }
-                PeerMessage::Raft(envelope) if passing.from == leader && envelope.shard.0 == 1 => {
-                    Verdict::Drop
-                }
-                _ => Verdict::Pass,
+                PeerMessage::Raft(envelope) if passing.from == leader && envelope.shard.0 == 1 => Fate::Drop,
+                _ => Fate::Pass,
             });
         },
     ];
@@ -199,8 +197,8 @@ fn lost_coalesced_heartbeats_wake_and_cause_no_election(seed: u64) -> Result<(),
     for (sender, for_us) in [(0, 2 * TICK_US), (1, 2 * TICK_US), (1, SECOND)] {
         let from = scene.nodes[sender];
         let lossy = scene.world.filter(move |passing| match passing.kind() {
-            MessageKind::CoalescedHeartbeat if passing.from == from => Verdict::Drop,
-            _ => Verdict::Pass,
+            MessageKind::CoalescedHeartbeat if passing.from == from => Fate::Drop,
+            _ => Fate::Pass,
         });
         scene.world.run_for(for_us + MILLISECOND)?;
         scene.world.unfilter(lossy);

@@ -4,7 +4,7 @@
 use quorate_model_redis::KeyEvents;
 use quorate_proto::{Topic, TopicKind};
 use quorate_redis_shard::Notice;
-use quorate_sim::script::Verdict;
+use quorate_sim::script::Fate;
 use quorate_sim::{SECOND, Violation};
 
 use super::scene::{ELECTED_US, SOON_US, Scene};
@@ -57,7 +57,7 @@ fn what_is_confirmed_is_known_to_a_distant_leader(seed: u64) -> Result<(), Viola
     let mut scene = Scene::new(seed)?;
     let [leader, node, _] = scene.nodes;
     for from in scene.nodes {
-        scene.meddle((from, leader), |_| Verdict::Delay(SOON_US / 2));
+        scene.meddle((from, leader), |_| Fate::Delay(SOON_US / 2));
     }
     scene.listen(&[node], "*")?;
     scene.ask(leader, "publish news a", "1")?;
@@ -78,7 +78,7 @@ fn a_silent_store_holds_up_one_confirmation(seed: u64) -> Result<(), Violation> 
     let mut scene = Scene::new(seed)?;
     let [_, node, silent] = scene.nodes;
     for _ in 0..2 {
-        let mute = scene.meddle((silent, node), |_| Verdict::Drop);
+        let mute = scene.meddle((silent, node), |_| Fate::Drop);
         let took_us = [subscribe(&mut scene)?, scene.confirm(node)?];
         assert!(
             took_us[0] > SOON_US && took_us[1] < SOON_US,
@@ -111,7 +111,7 @@ fn a_long_outage_ends_subscriptions_only_if_messages_were_lost(seed: u64) -> Res
 fn no_message_is_delivered_behind_an_untold_gap(seed: u64) -> Result<(), Violation> {
     let mut scene = begin(seed)?;
     let [leader, node, _] = scene.nodes;
-    let mute = scene.meddle((leader, node), |_| Verdict::Drop);
+    let mute = scene.meddle((leader, node), |_| Fate::Drop);
     publish(&mut scene, leader)?;
     scene.world.run_for(SOON_US)?;
     scene.world.unfilter(mute);

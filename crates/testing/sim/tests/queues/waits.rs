@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use quorate_proto::Manage;
-use quorate_sim::script::{FilterId, MILLISECOND, MessageKind, Ticket, Verdict};
+use quorate_sim::script::{Fate, FilterId, MILLISECOND, MessageKind, Ticket};
 use quorate_sim::{SECOND, Setup, Violation};
 use quorate_storage::StoreId;
 
@@ -47,12 +47,12 @@ fn serve(scene: &mut Scene, line: &[Ticket]) -> Result<(), Violation> {
 }
 
 /// A node gets the leader's answers late, or never.
-fn hinder_answers(scene: &mut Scene, to: usize, verdict: Verdict) -> FilterId {
+fn hinder_answers(scene: &mut Scene, to: usize, verdict: Fate) -> FilterId {
     scene.world.filter(move |passing| {
         if passing.to == to && passing.kind() == MessageKind::Response {
             verdict
         } else {
-            Verdict::Pass
+            Fate::Pass
         }
     })
 }
@@ -76,7 +76,7 @@ fn who_comes_later_does_not_overtake(seed: u64) -> Result<(), Violation> {
     let mut scene = Scene::new(seed)?;
     let [leader, far, _] = scene.nodes;
     let first = scene.block(far, POP)?;
-    hinder_answers(&mut scene, far, Verdict::Delay(SOON_US));
+    hinder_answers(&mut scene, far, Fate::Delay(SOON_US));
     scene.ask(leader, "rpush {t}q a", "1")?;
     let second = scene.block(leader, POP)?;
     scene.expect(first, SECOND, "{t}q a")?;
@@ -154,7 +154,7 @@ fn a_turn_that_is_not_used_goes_to_the_next(seed: u64) -> Result<(), Violation> 
     let mut scene = Scene::new(seed)?;
     let line = line::<2>(&mut scene)?;
     let [leader, deaf, _] = scene.nodes;
-    hinder_answers(&mut scene, deaf, Verdict::Drop);
+    hinder_answers(&mut scene, deaf, Fate::Drop);
     scene.ask(leader, "rpush {t}q a", "1")?;
     scene.expect(line[1], SECOND, "{t}q a")?;
     scene.world.crash(deaf);
@@ -168,7 +168,7 @@ fn a_repeat_gets_the_element_whose_reply_was_lost(seed: u64) -> Result<(), Viola
     let ticket = scene.repeat(first, &once);
     scene.world.run_for(SOON_US)?;
     // Its first attempt finds nothing, because its reservation expires, and a plain pop takes the element.
-    let slow = hinder_answers(&mut scene, first, Verdict::Delay(7 * SOON_US));
+    let slow = hinder_answers(&mut scene, first, Fate::Delay(7 * SOON_US));
     scene.ask(leader, "rpush {t}q a", "1")?;
     scene.ask(leader, "lpop {t}q", "a")?;
     scene.world.unfilter(slow);
@@ -187,7 +187,7 @@ fn a_repeat_that_gives_up_ends_the_first_attempt_too(seed: u64) -> Result<(), Vi
     let [leader, first, second] = scene.nodes;
     let once = scene.once("blpop {t}q 0.2");
     // The first attempt is woken, and hears of it late.
-    hinder_answers(&mut scene, first, Verdict::Delay(SECOND));
+    hinder_answers(&mut scene, first, Fate::Delay(SECOND));
     let ticket = scene.repeat(first, &once);
     scene.world.run_for(SOON_US)?;
     scene.world.vanish(ticket);
@@ -246,7 +246,7 @@ fn those_who_are_woken_together_pop_in_order(seed: u64) -> Result<(), Violation>
     let mut scene = Scene::new(seed)?;
     let line = line::<2>(&mut scene)?;
     let [leader, far, _] = scene.nodes;
-    hinder_answers(&mut scene, far, Verdict::Delay(SOON_US));
+    hinder_answers(&mut scene, far, Fate::Delay(SOON_US));
     scene.ask(leader, "rpush {t}q a b", "2")?;
     scene.expect(line[0], SECOND, "{t}q a")?;
     scene.expect(line[1], SECOND, "{t}q b")?;
@@ -264,7 +264,7 @@ fn a_pop_that_is_held_too_long_gives_no_error(seed: u64) -> Result<(), Violation
         hurried.timeout_ms = 150;
         let second = scene.world.send(scene.nodes[node], hurried);
         scene.world.run_for(SOON_US)?;
-        hinder_answers(&mut scene, deaf, Verdict::Drop);
+        hinder_answers(&mut scene, deaf, Fate::Drop);
         scene.ask(leader, "rpush {t}q a b", "2")?;
         scene.expect(second, SECOND, "{t}q a")?;
         scene.world.crash(deaf);

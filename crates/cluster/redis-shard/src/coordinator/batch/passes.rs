@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use quorate_model_redis::cross_shard::{LocalTime, RecentKeys, Signals};
 use quorate_store::Times;
-use quorate_store::slot_model::yields_until_us;
+use quorate_store::redis_hooks::yields_until_us;
 
 use super::{Batch, Phase};
 use crate::coordinator::io::{Environment, Outbox};

@@ -2,7 +2,7 @@ use quorate_raft::ConfChangeTransition;
 
 use super::*;
 
-fn places(ids: &[(u64, u64)]) -> Vec<Place> {
+fn places(ids: &[(u64, u64)]) -> Vec<ReplicaAt> {
     ids.iter()
         .map(|(id, on)| (ReplicaId(*id), StoreId(*on)))
         .collect()

@@ -80,7 +80,7 @@ impl OrderingQueue {
             coordinators: coordinators.reachable(),
             required_coordinator: self.required_coordinator(routed, coordinators.is_contended(host)),
         };
-        let destination = host.models.slots.route(&routed.request.body, &attempt);
+        let destination = host.models.redis.route(&routed.request.body, &attempt);
         let tries_shard = matches!(destination, Some(Destination::Shard(_)));
         // The question whether a write was applied goes where that write went, so it leaves the queue as it is.
         if routed.in_question.is_none()
@@ -118,7 +118,7 @@ impl OrderingQueue {
 impl Routed {
     /// Addresses the next attempt. A request that was once given to a coordinator is never tried at a shard again.
     pub(crate) fn readdress(&mut self, host: &mut Host, destination: Destination) {
-        host.models.slots.readdress(&mut self.request, destination);
+        host.models.redis.readdress(&mut self.request, destination);
         let is_new = destination.is_coordinator() && !std::mem::replace(&mut self.needs_coordinator, true);
         if is_new && self.request.target == COORDINATOR && !self.request.id.is_own() {
             host.counters.commands_across_shards += 1;

@@ -1,6 +1,6 @@
-//! Keeps a connection's order across movable key spaces that are in different shards (I6).
+//! Keeps a connection's order across databases that are in different shards (I6).
 //!
-//! A movable key space, such as one of Redis's databases 1 to 15, is in the shard of the home slot until it gets a dedicated
+//! A database is in the shard of the home slot until it gets a dedicated
 //! shard. All requests for them name the home slot, so they share an ordering queue. A shard keeps the order of those that it
 //! gets, but two shards know nothing of each other, even if one store leads both. So a request for another shard waits until
 //! those in flight have ended.

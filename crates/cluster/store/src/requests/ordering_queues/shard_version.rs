@@ -10,14 +10,14 @@ use crate::api::{ClientRequest, Target};
 use crate::host::Host;
 use crate::pending::routed::ShardVersion;
 use crate::shards::Shards;
-use crate::shards::router::Place;
+use crate::shards::router::ShardLocation;
 
 /// The [`Routed::shard_version`](crate::pending::routed::Routed::shard_version) of a request that goes to `place`.
 #[inline]
 pub(crate) fn shard_version(
     host: &Host,
     shards: &Shards,
-    place: Option<Place>,
+    place: Option<ShardLocation>,
     request: &ClientRequest,
 ) -> Option<ShardVersion> {
     if request.target == Target::Slot(Unsplittable::HOME_SLOT)
@@ -34,16 +34,16 @@ pub(crate) fn shard_version(
         .map_or(epoch, |neighbor| neighbor.descriptor.epoch)
         .version;
     if request.target == Target::Slot(Unsplittable::HOME_SLOT) {
-        let in_doubt = movable_in_doubt(host, shards, shard, version, request);
+        let in_doubt = database_in_doubt(host, shards, shard, version, request);
         return Some(ShardVersion::new(shard, version ^ u64::from(in_doubt) << 24));
     }
     Some(ShardVersion::new(shard, version))
 }
 
-/// The number of the request's movable key space if the shard may have given that away in this version, and otherwise 0. A
+/// The number of the request's database if the shard may have given that away in this version, and otherwise 0. A
 /// worker can learn of the version before it learns of the dedicated shard. The leader then returns the requests for that key
 /// space, and would run later ones for another (I8).
-fn movable_in_doubt(
+fn database_in_doubt(
     host: &Host,
     shards: &Shards,
     shard: ShardId,
@@ -53,14 +53,14 @@ fn movable_in_doubt(
     let known = shards
         .descriptor_of(shard)
         .filter(|known| known.epoch.version == version);
-    let space = host.models.slots.unsplittable_of(&request.body);
+    let space = host.models.redis.database_of(&request.body);
     let in_doubt = space.filter(|space| known.is_none_or(|known| known.given_away.contains(*space)));
-    in_doubt.and_then(Unsplittable::movable_number).unwrap_or(0)
+    in_doubt.and_then(Unsplittable::database_number).unwrap_or(0)
 }
 
 /// Whether a request was made before a key space moved, and goes to the coordinator or may have to. Its connection does
 /// not expect that, and so has not kept the later requests back.
 fn may_end_at_coordinator(host: &Host, shards: &Shards, request: &ClientRequest) -> bool {
     addressing::cross_shard(&request.body).is_some()
-        || shards.has_dedicated_shards() && host.models.slots.expects_one_shard(&request.body)
+        || shards.has_dedicated_shards() && host.models.redis.expects_one_shard(&request.body)
 }

@@ -14,8 +14,8 @@ const THERE: Option<StoreId> = Some(StoreId(2));
 fn question() -> QuestionAbout {
     Box::new(|op| op.keys().next().cloned().map(|key| Op::Settle { key }))
 }
-const GO_ALONE: Verdict = Verdict::Go { in_order: false };
-const GO_BEHIND: Verdict = Verdict::Go { in_order: true };
+const GO_ALONE: Clearance = Clearance::Go { in_order: false };
+const GO_BEHIND: Clearance = Clearance::Go { in_order: true };
 
 fn routed(order: u64, body: ForwardBody) -> Routed {
     Routed {
@@ -51,11 +51,12 @@ fn read(order: u64) -> Routed {
 }
 
 /// A request arrives, and is sent if it may.
-fn come(queues: &mut OrderingQueues, routed: Routed, to: Option<StoreId>) -> Verdict {
+fn come(queues: &mut OrderingQueues, routed: Routed, to: Option<StoreId>) -> Clearance {
+    let to = to.map(Server::Leader);
     let ticket = routed.ticket();
     let verdict = queues.arrive(&ticket, to);
     match verdict {
-        Verdict::Go { .. } => queues.sent(&ticket, to.unwrap()),
+        Clearance::Go { .. } => queues.sent(&ticket, to.unwrap()),
         _ => queues.wait(routed),
     }
     verdict
@@ -64,16 +65,17 @@ fn come(queues: &mut OrderingQueues, routed: Routed, to: Option<StoreId>) -> Ver
 /// Sends waiting requests as far as they may go. Returns the orders of those that were sent, and of those that never
 /// will be.
 fn go_on(queues: &mut OrderingQueues, to: Option<StoreId>) -> (Vec<u64>, Vec<u64>) {
+    let to = to.map(Server::Leader);
     let (mut gone, mut overtaken) = (vec![], vec![]);
     for key in queues.take_ready() {
         while let Some((routed, verdict)) = queues.take_first(key, to) {
             match verdict {
-                Verdict::Go { .. } => {
+                Clearance::Go { .. } => {
                     queues.sent(&routed.ticket(), to.unwrap());
                     gone.push(routed.order);
                 }
-                Verdict::Overtaken => overtaken.push(routed.order),
-                Verdict::Wait => unreachable!(),
+                Clearance::Overtaken => overtaken.push(routed.order),
+                Clearance::Wait => unreachable!(),
             }
         }
         queues.examined(key);
@@ -98,10 +100,10 @@ fn writes_and_reads_behind_them_are_sent_at_once_and_an_empty_ordering_queue_is_
 fn a_write_waits_for_the_reads_before_it() {
     let mut queues = OrderingQueues::new(question());
     assert_eq!(come(&mut queues, read(1), HERE), GO_ALONE);
-    assert_eq!(come(&mut queues, write(2), HERE), Verdict::Wait);
+    assert_eq!(come(&mut queues, write(2), HERE), Clearance::Wait);
     assert_eq!(
         come(&mut queues, read(3), HERE),
-        Verdict::Wait,
+        Clearance::Wait,
         "behind the write"
     );
     queues.ended(&read(1).ticket(), true);
@@ -113,7 +115,7 @@ fn a_request_for_another_store_waits_until_the_first_one_has_answered_all() {
     let mut queues = OrderingQueues::new(question());
     come(&mut queues, write(1), HERE);
     come(&mut queues, write(2), HERE);
-    assert_eq!(come(&mut queues, write(3), THERE), Verdict::Wait);
+    assert_eq!(come(&mut queues, write(3), THERE), Clearance::Wait);
     queues.ended(&write(1).ticket(), true);
     assert_eq!(go_on(&mut queues, THERE), (vec![], vec![]));
     queues.ended(&write(2).ticket(), false);
@@ -127,7 +129,7 @@ fn returned_requests_are_sent_again_in_order_when_all_are_back() {
         come(&mut queues, write(order), HERE);
     }
     queues.returned(write(2), THERE);
-    assert_eq!(come(&mut queues, write(4), HERE), Verdict::Wait);
+    assert_eq!(come(&mut queues, write(4), HERE), Clearance::Wait);
     assert_eq!(
         go_on(&mut queues, THERE),
         (vec![], vec![]),
@@ -165,7 +167,7 @@ fn a_request_waits_until_another_attempt_is_worth_it() {
     come(&mut queues, write(1), HERE);
     queues.returned(write(1), None);
     assert_eq!(go_on(&mut queues, HERE), (vec![], vec![]));
-    assert_eq!(come(&mut queues, write(2), HERE), Verdict::Wait);
+    assert_eq!(come(&mut queues, write(2), HERE), Clearance::Wait);
     let [key] = queues.waiting_keys()[..] else {
         panic!()
     };

@@ -1,7 +1,7 @@
 //! A search area, and the geohash cells that cover it.
 
 use super::angle::cos;
-use super::cell::{Cell, FINEST, Place};
+use super::cell::{Cell, Coordinates, FINEST};
 use super::distance::{RADIUS_METRES, degrees, metres, radians};
 
 /// Half of the equator. A cell of size n is 2^(n-1) times narrower.
@@ -17,7 +17,7 @@ pub(super) enum Shape {
 /// A shape centered on a place.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Area {
-    pub(super) center: Place,
+    pub(super) center: Coordinates,
     pub(super) shape: Shape,
     /// How many metres the unit of the shape has.
     pub(super) unit: f64,
@@ -25,17 +25,17 @@ pub(super) struct Area {
 
 impl Area {
     /// The distance of a place from the center; `None` if it is outside the area.
-    pub(super) fn distance_inside(&self, place: Place) -> Option<f64> {
+    pub(super) fn distance_inside(&self, place: Coordinates) -> Option<f64> {
         match self.shape {
             Shape::Circle { radius } => {
                 Some(metres(self.center, place)).filter(|distance| *distance <= radius * self.unit)
             }
             Shape::Box { width, height } => {
-                let shifted = Place {
+                let shifted = Coordinates {
                     longitude: self.center.longitude,
                     ..place
                 };
-                let above = Place {
+                let above = Coordinates {
                     latitude: self.center.latitude,
                     ..place
                 };
@@ -89,7 +89,7 @@ impl Area {
             Shape::Circle { radius } => (radius, radius),
             Shape::Box { width, height } => (width / 2.0, height / 2.0),
         };
-        let Place { longitude, latitude } = self.center;
+        let Coordinates { longitude, latitude } = self.center;
         let north = degrees(self.unit * height / RADIUS_METRES);
         // Degrees of longitude are shortest at the end that is nearer to a pole.
         let end = if latitude < 0.0 {

@@ -16,12 +16,12 @@ const LATITUDES: Range = (-85.051_128_78, 85.051_128_78);
 
 /// A place, in degrees.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Place {
+pub(super) struct Coordinates {
     pub(super) longitude: f64,
     pub(super) latitude: f64,
 }
 
-impl Place {
+impl Coordinates {
     pub(super) fn is_on_the_map(self) -> bool {
         (LONGITUDES.0..=LONGITUDES.1).contains(&self.longitude)
             && (LATITUDES.0..=LATITUDES.1).contains(&self.latitude)
@@ -53,17 +53,17 @@ pub(super) struct Cell {
 
 impl Cell {
     /// The smallest cell around a place.
-    pub(super) fn of(place: Place) -> Self {
+    pub(super) fn of(place: Coordinates) -> Self {
         Self::around(place, FINEST)
     }
 
     /// The cell of this size around a place.
-    pub(super) fn around(place: Place, size: u32) -> Self {
+    pub(super) fn around(place: Coordinates, size: u32) -> Self {
         Self::in_grid(place, size, LONGITUDES, LATITUDES)
     }
 
     /// At most nine cells of one size that cover a box.
-    pub(super) fn covering(south_west: Place, north_east: Place) -> Vec<Self> {
+    pub(super) fn covering(south_west: Coordinates, north_east: Coordinates) -> Vec<Self> {
         let mut size = FINEST;
         loop {
             let (first, last) = (Self::around(south_west, size), Self::around(north_east, size));
@@ -75,7 +75,7 @@ impl Cell {
         }
     }
 
-    fn in_grid(place: Place, size: u32, longitudes: Range, latitudes: Range) -> Self {
+    fn in_grid(place: Coordinates, size: u32, longitudes: Range, latitudes: Range) -> Self {
         let index = |at: f64, (min, max): Range| ((at - min) / (max - min) * count(size)) as u32;
         Self {
             column: index(place.longitude, longitudes),
@@ -152,7 +152,7 @@ fn gather(bits: u64) -> u32 {
 
 /// The standard geohash string of a place: its cell in a grid that reaches the poles, with 5 bits per
 /// character. 52 bits are not enough for the eleventh character, which is always 0.
-pub(super) fn name_of(place: Place) -> [u8; 11] {
+pub(super) fn name_of(place: Coordinates) -> [u8; 11] {
     const LETTERS: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
     let bits = Cell::in_grid(place, FINEST, (-180.0, 180.0), (-90.0, 90.0)).score();
     std::array::from_fn(|at| match at {

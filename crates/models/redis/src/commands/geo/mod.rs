@@ -11,7 +11,7 @@ pub(super) mod search;
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
-use self::cell::{Cell, Place};
+use self::cell::{Cell, Coordinates};
 use super::{Args, Done, Failure, Function, commands, sorted_set};
 use crate::collections::SortedSet;
 use crate::keys::Keys;
@@ -49,15 +49,15 @@ commands! {
 }
 
 /// Parses longitude and latitude from two arguments.
-fn place(args: &Args<'_>, at: usize) -> Result<Place, Failure> {
-    let place = Place {
+fn place(args: &Args<'_>, at: usize) -> Result<Coordinates, Failure> {
+    let place = Coordinates {
         longitude: args.float(at)?,
         latitude: args.float(at + 1)?,
     };
     if place.is_on_the_map() {
         return Ok(place);
     }
-    let Place { longitude, latitude } = place;
+    let Coordinates { longitude, latitude } = place;
     Err(format!("ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}").into())
 }
 
@@ -98,7 +98,7 @@ fn distance_between(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyW
     let scores = (set.score(keys, args.get(2)?)?, set.score(keys, args.get(3)?)?);
     match scores {
         (Some(from), Some(to)) => {
-            let metres = distance::metres(Place::of_score(from), Place::of_score(to));
+            let metres = distance::metres(Coordinates::of_score(from), Coordinates::of_score(to));
             put_distance(reply, metres / unit);
         }
         _ => reply.nil(),
@@ -113,7 +113,7 @@ fn names(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> D
     reply.array(args.len() - 2);
     for member in args.from(2) {
         match set.score(keys, member)? {
-            Some(score) => reply.bulk(&cell::name_of(Place::of_score(score))),
+            Some(score) => reply.bulk(&cell::name_of(Coordinates::of_score(score))),
             None => reply.nil(),
         }
     }
@@ -127,7 +127,7 @@ fn places(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
     reply.array(args.len() - 2);
     for member in args.from(2) {
         match set.score(keys, member)? {
-            Some(score) => put_place(keys, reply, Place::of_score(score)),
+            Some(score) => put_place(keys, reply, Coordinates::of_score(score)),
             None => reply.nil_array(),
         }
     }
@@ -138,7 +138,7 @@ fn put_distance(reply: &mut ReplyWriter, distance: f64) {
     reply.bulk(format!("{distance:.4}").as_bytes());
 }
 
-fn put_place(keys: &Keys<'_, '_>, reply: &mut ReplyWriter, place: Place) {
+fn put_place(keys: &Keys<'_, '_>, reply: &mut ReplyWriter, place: Coordinates) {
     reply.array(2);
     for degrees in [place.longitude, place.latitude] {
         if keys.follows_redis_8() {

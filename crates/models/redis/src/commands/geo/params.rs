@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::area::Shape;
-use super::cell::Place;
+use super::cell::Coordinates;
 use super::polygon::Polygon;
 use super::{place, unit};
 use crate::collections::{Collection as _, SortedSet};
@@ -24,7 +24,7 @@ pub(super) enum Syntax {
 /// The parameters of a search.
 pub(super) struct Params {
     pub(super) syntax: Syntax,
-    pub(super) center: Option<Place>,
+    pub(super) center: Option<Coordinates>,
     pub(super) shape: Option<Shape>,
     /// It takes the place of the center and the shape.
     pub(super) polygon: Option<Polygon>,
@@ -152,7 +152,7 @@ impl Params {
         } else if has("frommember", 1) && !has_place {
             self.from_member = true;
             self.center = Some(if set.is_empty() {
-                Place::default()
+                Coordinates::default()
             } else {
                 place_of(keys, set, args.get(at + 1)?)?
             });
@@ -201,10 +201,10 @@ impl Params {
     }
 }
 
-pub(super) fn place_of(keys: &Keys<'_, '_>, set: &SortedSet, member: &[u8]) -> Result<Place, Stop> {
+pub(super) fn place_of(keys: &Keys<'_, '_>, set: &SortedSet, member: &[u8]) -> Result<Coordinates, Stop> {
     let score = set.score(keys, member)?;
     Ok(score
-        .map(Place::of_score)
+        .map(Coordinates::of_score)
         .ok_or(Failure::new("ERR could not decode requested zset member"))?)
 }
 

@@ -1,13 +1,13 @@
 //! The area of Valkey's BYPOLYGON. Its edges are straight lines in the plane of longitudes and latitudes.
 
-use super::cell::{Cell, Place};
+use super::cell::{Cell, Coordinates};
 use super::place;
 use crate::commands::{Args, Failure, Words};
 
 /// Each candidate is tested against each edge.
 const VERTICES_MAX: i64 = 10_000;
 
-pub(super) struct Polygon(pub(super) Vec<Place>);
+pub(super) struct Polygon(pub(super) Vec<Coordinates>);
 
 /// Whether BYPOLYGON is among the options from this position on.
 pub(super) fn is_asked(args: &dyn Words, from: usize) -> bool {
@@ -35,7 +35,7 @@ impl Polygon {
     }
 
     /// Ray casting: whether a line from the place to the east crosses an odd number of edges.
-    pub(super) fn contains(&self, place: Place) -> bool {
+    pub(super) fn contains(&self, place: Coordinates) -> bool {
         let edges = self.0.iter().zip(self.0.iter().cycle().skip(1));
         edges.fold(false, |is_odd, (from, to)| {
             let [(x, y), (x0, y0), (x1, y1)] = [place, *from, *to].map(|at| (at.longitude, at.latitude));
@@ -44,7 +44,7 @@ impl Polygon {
     }
 
     /// The place from which distances count: on the surface, above the three-dimensional mean of the vertices.
-    pub(super) fn center(&self) -> Place {
+    pub(super) fn center(&self) -> Coordinates {
         let (mut x, mut y, mut z) = (0.0, 0.0, 0.0);
         for vertex in &self.0 {
             let (longitude, latitude) = (vertex.longitude.to_radians(), vertex.latitude.to_radians());
@@ -52,7 +52,7 @@ impl Polygon {
             y += libm::cos(latitude) * libm::sin(longitude);
             z += libm::sin(latitude);
         }
-        Place {
+        Coordinates {
             longitude: libm::atan2(y, x).to_degrees(),
             latitude: libm::atan2(z, libm::hypot(x, y)).to_degrees(),
         }
@@ -61,7 +61,7 @@ impl Polygon {
     /// The cells that may contain places of the polygon.
     pub(super) fn cells(&self) -> Vec<Cell> {
         let corner = |pick: fn(f64, f64) -> f64| {
-            self.0.iter().fold(self.0[0], |corner, vertex| Place {
+            self.0.iter().fold(self.0[0], |corner, vertex| Coordinates {
                 longitude: pick(corner.longitude, vertex.longitude),
                 latitude: pick(corner.latitude, vertex.latitude),
             })

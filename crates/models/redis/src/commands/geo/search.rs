@@ -5,7 +5,7 @@ use quorate_proto::ReplyWriter;
 use quorate_storage::engine::EngineError;
 
 use super::area::Area;
-use super::cell::{Cell, Place};
+use super::cell::{Cell, Coordinates};
 use super::distance::metres;
 use super::params::{Params, Syntax, place_of};
 use super::{place, polygon, put_distance, put_place};
@@ -107,7 +107,7 @@ const PRUNED_FROM: usize = 256;
 struct Found {
     member: Bytes,
     score: f64,
-    place: Place,
+    place: Coordinates,
     metres: f64,
 }
 
@@ -319,7 +319,7 @@ fn visit_cells(
     keys: &Keys<'_, '_>,
     set: &SortedSet,
     cells: Vec<Cell>,
-    distance_inside: impl Fn(Place) -> Result<Option<f64>, EngineError>,
+    distance_inside: impl Fn(Coordinates) -> Result<Option<f64>, EngineError>,
     mut visit: impl FnMut(Found) -> Result<bool, EngineError>,
 ) -> Result<bool, EngineError> {
     for cell in cells {
@@ -329,7 +329,7 @@ fn visit_cells(
             if score >= end as f64 {
                 break;
             }
-            let place = Place::of_score(score);
+            let place = Coordinates::of_score(score);
             if let Some(metres) = distance_inside(place)?
                 && !visit(Found {
                     member,

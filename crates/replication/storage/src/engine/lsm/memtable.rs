@@ -24,7 +24,7 @@ use std::sync::{Arc, LazyLock, Mutex, RwLock, RwLockReadGuard};
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use self::arena::Place;
+use self::arena::RecordOffset;
 pub(super) use self::cursor::MemtableCursor;
 use self::order::Order;
 use self::stripe::Stripe;
@@ -58,7 +58,7 @@ impl Hash {
 #[derive(Clone, Copy, Default)]
 struct Row {
     stripe: usize,
-    place: Place,
+    place: RecordOffset,
 }
 
 /// Read locks on some stripes of a memtable.

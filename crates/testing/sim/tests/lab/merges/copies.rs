@@ -1,7 +1,7 @@
 //! Merges of two large shards, one of which is copied while it serves (F8).
 
 use quorate_proto::{Answer, ForwardBody, Manage, Op};
-use quorate_sim::script::{MILLISECOND, MessageKind, Verdict};
+use quorate_sim::script::{Fate, MILLISECOND, MessageKind};
 use quorate_sim::{Call, SECOND, Setup, Violation, World};
 use quorate_storage::ShardId;
 
@@ -124,8 +124,8 @@ pub(super) fn two_copies_into_one_space_do_not_wait_for_each_other(seed: u64) ->
     world.transfer_leader(half, 1)?;
     world.run_for(2 * SECOND)?;
     let slow = world.filter(|passing| match passing.kind() {
-        MessageKind::Merge => Verdict::Delay(50 * MILLISECOND),
-        _ => Verdict::Pass,
+        MessageKind::Merge => Fate::Delay(50 * MILLISECOND),
+        _ => Fate::Pass,
     });
     let requests = [(0, first, 2), (1, half, 3)].map(|(node, left, right)| {
         let (right, is_automatic) = (ShardId(right), false);

@@ -5,7 +5,7 @@ mod races;
 
 use quorate_proto::ordered::{KeyRange, OrderedAnswer, OrderedError, OrderedRead, OrderedWrite};
 use quorate_proto::{Answer, CommandError, KeySpace, Manage, MergeBody, PeerMessage};
-use quorate_sim::script::{MILLISECOND, MessageKind, Verdict};
+use quorate_sim::script::{Fate, MILLISECOND, MessageKind};
 use quorate_sim::{Call, Retry, SECOND, Setup, Violation, World};
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::ClientOutcome;
@@ -249,9 +249,9 @@ fn a_merge_is_rolled_back_if_one_replica_is_not_ready(seed: u64) -> Result<(), V
                     }
                 ) =>
         {
-            Verdict::Drop
+            Fate::Drop
         }
-        _ => Verdict::Pass,
+        _ => Fate::Pass,
     });
     begin_merge(&mut world, 1, 2)?;
     append_to_all(&mut world, "b")?;
@@ -299,9 +299,9 @@ fn miss_the_decision(
             .all(|shard| world.replica(away, *shard).is_some_and(|of| of.frozen))
     })?;
     let deaf = world.filter(move |passing| match passing.kind() {
-        MessageKind::Merge => Verdict::Pass,
-        _ if passing.to == away => Verdict::Drop,
-        _ => Verdict::Pass,
+        MessageKind::Merge => Fate::Pass,
+        _ if passing.to == away => Fate::Drop,
+        _ => Fate::Pass,
     });
     world.wait_until("the others merge", PATIENCE_US, |world| {
         !world.shards().contains(&1)
@@ -418,8 +418,8 @@ fn a_forced_recovery_thaws_frozen_shards(seed: u64) -> Result<(), Violation> {
     }
     append_to_all(&mut world, "a")?;
     world.filter(|passing| match passing.message {
-        PeerMessage::Merge(message) if matches!(message.body, MergeBody::Ready { .. }) => Verdict::Drop,
-        _ => Verdict::Pass,
+        PeerMessage::Merge(message) if matches!(message.body, MergeBody::Ready { .. }) => Fate::Drop,
+        _ => Fate::Pass,
     });
     begin_merge(&mut world, 1, 2)?;
     let are_frozen = |world: &World| STEPS[0](world, survivor) && STEPS[1](world, survivor);

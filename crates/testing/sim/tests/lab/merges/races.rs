@@ -4,7 +4,7 @@
 use quorate_model_redis::slot_of;
 use quorate_proto::{Answer, ControlQuery, ForwardBody, Manage, MergeBody, Op, PeerMessage, Query};
 use quorate_request::Address;
-use quorate_sim::script::{Connection, FilterId, MILLISECOND, MessageKind, Verdict};
+use quorate_sim::script::{Connection, Fate, FilterId, MILLISECOND, MessageKind};
 use quorate_sim::{Call, SECOND, Setup, Violation, World};
 use quorate_storage::ShardId;
 use quorate_store::{ClientOutcome, Refusal, Target};
@@ -38,8 +38,8 @@ fn connect(world: &mut World) -> Result<Connection, Violation> {
 /// Begins to merge two shards, and holds that up when all replicas are frozen, until the filter is removed.
 fn freeze_both(world: &mut World, [left, right]: [u64; 2]) -> Result<FilterId, Violation> {
     let unready = world.filter(|passing| match passing.message {
-        PeerMessage::Merge(message) if matches!(message.body, MergeBody::Ready { .. }) => Verdict::Drop,
-        _ => Verdict::Pass,
+        PeerMessage::Merge(message) if matches!(message.body, MergeBody::Ready { .. }) => Fate::Drop,
+        _ => Fate::Pass,
     });
     begin_merge(world, left, right)?;
     world.run_for(300 * MILLISECOND)?;
@@ -75,9 +75,9 @@ pub(super) fn fill_set(world: &mut World, key: &str, members: usize) -> Result<(
 fn withhold(world: &mut World, kind: MessageKind, shard: u64, to: usize) -> FilterId {
     world.filter(move |passing| {
         if (passing.kind(), passing.shard(), passing.to) == (kind, Some(ShardId(shard)), to) {
-            Verdict::Drop
+            Fate::Drop
         } else {
-            Verdict::Pass
+            Fate::Pass
         }
     })
 }
@@ -119,9 +119,9 @@ pub(super) fn a_frozen_leader_serves_no_read_under_its_lease(seed: u64) -> Resul
     let unready = freeze_both(&mut world, [1, 2])?;
     world.unfilter(unready);
     let deafness = world.filter(move |passing| match passing.kind() {
-        MessageKind::Merge => Verdict::Pass,
-        _ if passing.to == deaf => Verdict::Drop,
-        _ => Verdict::Pass,
+        MessageKind::Merge => Fate::Pass,
+        _ if passing.to == deaf => Fate::Drop,
+        _ => Fate::Pass,
     });
     world.wait_until("the others merge", SECOND, |world| !world.shards().contains(&1))?;
     let written = world.ask(client, Call::put(&key, "new").via(left_leader))?;
@@ -192,10 +192,10 @@ pub(super) fn replicas_without_state_learn_of_their_merge(seed: u64) -> Result<(
     let unready = freeze_both(&mut world, [1, child])?;
     let late = world.filter(move |passing| match passing.kind() {
         MessageKind::AppendResponse if passing.to == leader && passing.shard() == Some(ShardId(1)) => {
-            Verdict::Drop
+            Fate::Drop
         }
-        MessageKind::SnapshotChunk if passing.to == lost => Verdict::Drop,
-        _ => Verdict::Pass,
+        MessageKind::SnapshotChunk if passing.to == lost => Fate::Drop,
+        _ => Fate::Pass,
     });
     world.unfilter(unready);
     world.run_for(100 * MILLISECOND)?;
@@ -224,8 +224,8 @@ pub(super) fn a_write_behind_the_freeze_runs_only_in_the_merged_shard(seed: u64)
     let last = |world: &World, node| world.replica(node, 1).map(|left| left.last);
     let before = last(&world, leader);
     let slow = world.filter(|passing| match (passing.kind(), passing.shard()) {
-        (MessageKind::AppendResponse, Some(ShardId(1))) => Verdict::Delay(50 * MILLISECOND),
-        _ => Verdict::Pass,
+        (MessageKind::AppendResponse, Some(ShardId(1))) => Fate::Delay(50 * MILLISECOND),
+        _ => Fate::Pass,
     });
     let (right, is_automatic) = (ShardId(2), false);
     world.wish(leader, 1, Manage::Merge { right, is_automatic });
@@ -342,9 +342,9 @@ pub(super) fn a_merge_is_not_called_done_while_the_border_is_there(seed: u64) ->
 
     let appends = world.filter(|passing| match passing.message {
         PeerMessage::Raft(envelope) if envelope.shard.0 == 1 && passing.kind() == MessageKind::Append => {
-            Verdict::Drop
+            Fate::Drop
         }
-        _ => Verdict::Pass,
+        _ => Fate::Pass,
     });
     let (slot, ids) = (Some(SLOT), None);
     world.wish(2, 1, Manage::Split { slot, ids });
@@ -355,8 +355,8 @@ pub(super) fn a_merge_is_not_called_done_while_the_border_is_there(seed: u64) ->
         rows.iter().any(|row| row.last.shard.0 == 1)
     })?;
     let heartbeats = world.filter(|passing| match passing.message {
-        PeerMessage::Heartbeat(_) => Verdict::Drop,
-        _ => Verdict::Pass,
+        PeerMessage::Heartbeat(_) => Fate::Drop,
+        _ => Fate::Pass,
     });
     world.unfilter(appends);
     world.wait_until("the shard is split", PATIENCE_US, |world| {

@@ -3,8 +3,8 @@
 const CHUNK_BYTES: usize = 64 << 10;
 
 /// Where a record begins: its chunk, and its offset there.
-pub(super) type Place = u32;
-pub(super) const NOWHERE: Place = Place::MAX;
+pub(super) type RecordOffset = u32;
+pub(super) const NOWHERE: RecordOffset = RecordOffset::MAX;
 
 #[derive(Default)]
 pub(super) struct Arena {
@@ -23,7 +23,7 @@ impl Arena {
 
     /// Reserves `len` bytes. Returns the record's place, and the chunk to which the caller must append it.
     #[inline(always)]
-    pub(super) fn allocate(&mut self, len: usize) -> (Place, &mut Vec<u8>) {
+    pub(super) fn allocate(&mut self, len: usize) -> (RecordOffset, &mut Vec<u8>) {
         self.bytes += len;
         let at = if len <= self.left {
             self.left -= len;
@@ -32,7 +32,7 @@ impl Arena {
             self.add_chunk(len)
         };
         let chunk = &mut self.chunks[at];
-        ((at * CHUNK_BYTES + chunk.len()) as Place, chunk)
+        ((at * CHUNK_BYTES + chunk.len()) as RecordOffset, chunk)
     }
 
     /// Adds a chunk and returns its index. A large record gets a chunk of its own.
@@ -54,12 +54,12 @@ impl Arena {
 
     /// The bytes from the start of a record to the end of its chunk.
     #[inline]
-    pub(super) fn at(&self, place: Place) -> &[u8] {
+    pub(super) fn at(&self, place: RecordOffset) -> &[u8] {
         &self.chunks[place as usize / CHUNK_BYTES][place as usize % CHUNK_BYTES..]
     }
 
     #[inline]
-    pub(super) fn at_mut(&mut self, place: Place) -> &mut [u8] {
+    pub(super) fn at_mut(&mut self, place: RecordOffset) -> &mut [u8] {
         &mut self.chunks[place as usize / CHUNK_BYTES][place as usize % CHUNK_BYTES..]
     }
 }

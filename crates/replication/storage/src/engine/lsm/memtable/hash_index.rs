@@ -2,7 +2,7 @@
 //!
 //! A lookup touches one cache line, where a SwissTable touches two in sequence. Nothing is ever removed.
 
-use super::arena::{NOWHERE, Place};
+use super::arena::{NOWHERE, RecordOffset};
 
 /// What the table takes for a key, on average: it is between three eighths and three quarters full.
 pub(super) const KEY_BYTES: usize = 15;
@@ -16,7 +16,7 @@ const FREE: Slot = Slot {
 struct Slot {
     /// Storing the hash lets the table grow without reading the keys.
     hash: u32,
-    place: Place,
+    place: RecordOffset,
 }
 
 #[derive(Default)]
@@ -29,7 +29,7 @@ pub(super) struct HashIndex {
 impl HashIndex {
     /// The first place with this hash that `is_match` accepts.
     #[inline(always)]
-    pub(super) fn find(&self, hash: u32, is_match: impl Fn(Place) -> bool) -> Option<Place> {
+    pub(super) fn find(&self, hash: u32, is_match: impl Fn(RecordOffset) -> bool) -> Option<RecordOffset> {
         let mut at = hash as usize;
         loop {
             let slot = self.slot(at).filter(|slot| slot.place != NOWHERE)?;
@@ -48,7 +48,7 @@ impl HashIndex {
 
     /// Adds the place of a key that is not in the table yet.
     #[inline]
-    pub(super) fn insert(&mut self, hash: u32, place: Place) {
+    pub(super) fn insert(&mut self, hash: u32, place: RecordOffset) {
         self.len += 1;
         if 4 * self.len > 3 * self.slots.len() {
             self.grow();

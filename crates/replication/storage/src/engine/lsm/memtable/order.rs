@@ -7,7 +7,7 @@
 
 use std::hint::black_box;
 
-use super::arena::Place;
+use super::arena::RecordOffset;
 use super::{Memtable, Row, STRIPES};
 use crate::engine::lsm::group::GROUP_KEYS;
 use crate::engine::lsm::keys::{head, word};
@@ -29,7 +29,7 @@ pub(super) const KEY_BYTES: usize = size_of::<Node>() / (FANOUT * 2 / 3);
 struct Entry {
     head: u128,
     next_word: u64,
-    place: Place,
+    place: RecordOffset,
     /// The key's stripe, plus `STRIPES` times the child of an inner node.
     links: u32,
 }

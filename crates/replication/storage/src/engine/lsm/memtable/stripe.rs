@@ -10,7 +10,7 @@
 
 use bytes::Bytes;
 
-use super::arena::{Arena, NOWHERE, Place};
+use super::arena::{Arena, NOWHERE, RecordOffset};
 use super::hash_index::HashIndex;
 
 const KEY_HEADER: usize = 6;
@@ -49,7 +49,7 @@ impl<'a> Value<'a> {
 
 #[derive(Clone, Copy)]
 struct Version {
-    older: Place,
+    older: RecordOffset,
     capacity: u32,
     len: u32,
     batch: u64,
@@ -80,7 +80,7 @@ impl Version {
 
 /// What a change has done to its key.
 pub(super) enum Outcome {
-    Added(Place),
+    Added(RecordOffset),
     /// It was deleted, and has a value again.
     Revived,
     Replaced,
@@ -141,7 +141,7 @@ impl Stripe {
     }
 
     /// Adds a version to an existing key, and unlinks the versions that no reader can see.
-    fn add_version(&mut self, key: Place, mut new: Version, value: &[u8], pins: &[u64]) -> Outcome {
+    fn add_version(&mut self, key: RecordOffset, mut new: Version, value: &[u8], pins: &[u64]) -> Outcome {
         let (mut kept, mut replaced_in) = (key, new.batch);
         let (mut free, mut has_grown, mut last_len) = (None, false, None);
         let mut place = link(self.arena.at(key));
@@ -182,7 +182,7 @@ impl Stripe {
     }
 
     #[inline(always)]
-    fn find(&self, hash: u32, key: &[u8]) -> Option<Place> {
+    fn find(&self, hash: u32, key: &[u8]) -> Option<RecordOffset> {
         self.keys.find(hash, |place| self.key(place) == key)
     }
 
@@ -194,13 +194,13 @@ impl Stripe {
 
     /// The place of some key with this hash.
     #[inline(always)]
-    pub(super) fn guess(&self, hash: u32) -> Option<Place> {
+    pub(super) fn guess(&self, hash: u32) -> Option<RecordOffset> {
         self.keys.find(hash, |_| true)
     }
 
     /// The next version after a key or version record. The oldest version returns itself.
     #[inline(always)]
-    pub(super) fn follow(&self, record: Place) -> Place {
+    pub(super) fn follow(&self, record: RecordOffset) -> RecordOffset {
         let next = link(self.arena.at(record));
         std::hint::select_unpredictable(next == NOWHERE, record, next)
     }
@@ -211,14 +211,14 @@ impl Stripe {
     }
 
     #[inline(always)]
-    pub(super) fn key(&self, place: Place) -> &[u8] {
+    pub(super) fn key(&self, place: RecordOffset) -> &[u8] {
         let (header, rest) = self.arena.at(place).split_at(KEY_HEADER);
         &rest[..u16::from_ne_bytes(field(header, 4)).into()]
     }
 
     /// The key's value as of `batch`. `None` if the key was first written later.
     #[inline(always)]
-    pub(super) fn value(&self, key: Place, batch: u64) -> Option<Value<'_>> {
+    pub(super) fn value(&self, key: RecordOffset, batch: u64) -> Option<Value<'_>> {
         let mut place = link(self.arena.at(key));
         while place != NOWHERE {
             let record = self.arena.at(place);
@@ -243,11 +243,11 @@ fn field<const N: usize>(record: &[u8], at: usize) -> [u8; N] {
 
 /// Both kinds of record begin with the place of the next version.
 #[inline]
-fn link(record: &[u8]) -> Place {
-    Place::from_ne_bytes(field(record, 0))
+fn link(record: &[u8]) -> RecordOffset {
+    RecordOffset::from_ne_bytes(field(record, 0))
 }
 
 #[inline]
-fn set_link(record: &mut [u8], place: Place) {
+fn set_link(record: &mut [u8], place: RecordOffset) {
     record[..4].copy_from_slice(&place.to_ne_bytes());
 }

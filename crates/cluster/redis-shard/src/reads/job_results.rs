@@ -1,0 +1,31 @@
+//! What a read can find on another thread that only the leader's state can turn into an answer.
+//!
+//! Codes such as T2 name rules in `docs/internals/rules.md`.
+
+use bytes::Bytes;
+use quorate_model_common::Spaces;
+use quorate_model_redis::{Part, ReadTime};
+use quorate_proto::Answer;
+use quorate_storage::engine::Snapshot;
+use quorate_store::redis_hooks::Found;
+
+pub(crate) enum Finding {
+    /// A key of a database has expired, and must be removed first (T2).
+    Expired(u8, Bytes),
+    /// The beginning of a long reply, and the state from which the rest is to be read.
+    FirstPart(Part, Snapshot, (Spaces, ReadTime)),
+    /// The fingerprints of a WATCH, and the marks that its keys got when the view was taken.
+    Watched(Answer, Vec<u128>),
+    /// The rows for a `LockSlots`.
+    Fetched(Answer),
+}
+
+impl From<Finding> for Found {
+    fn from(finding: Finding) -> Self {
+        let bytes = match &finding {
+            Finding::FirstPart(part, ..) => part.tokens.as_bytes().len(),
+            _ => 0,
+        };
+        Self::ForModel(Box::new(finding), bytes)
+    }
+}

@@ -1,0 +1,142 @@
+//! Completes a request that was made for the shard of slot 0, but has to go to a dedicated shard (I7).
+//!
+//! Scripts and libraries are stored only in the shard of slot 0. A call in one of that shard's databases carries no code,
+//! because the shard looks it up. If the database moves before the call has run, its node must add the code.
+//!
+//! Codes such as I7 name rules in `docs/internals/rules.md`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use quorate_model_redis::commands::cached_code::CodeKind;
+use quorate_model_redis::commands::functions::Code;
+use quorate_model_redis::request::wire::BodyView;
+use quorate_model_redis::request::{ScriptCall, View};
+use quorate_proto::{Answer, ForwardBody, Op, Query, Reply, RunIn, Token};
+use quorate_store::redis_hooks::{Completion, Obstacle};
+
+/// The most code that is added to one request. A message between nodes has this much room beside the largest request.
+const ADDED_BYTES_MAX: usize = 32 << 20;
+
+/// Examines a request for a dedicated shard. It needs the shard of slot 0 if it reads or changes the stored code, or if its calls
+/// have too much code.
+pub(crate) fn obstacle(body: &ForwardBody) -> Option<Obstacle> {
+    let request = BodyView::of(body)?;
+    let calls = || request.scripts().filter(ScriptCall::expects_stored_code);
+    let added_bytes: usize = calls().filter_map(|call| call.source).map(Bytes::len).sum();
+    if added_bytes > ADDED_BYTES_MAX || request.steps().any(|step| step.is_on_stored_code()) {
+        return Some(Obstacle::NeedsHome);
+    }
+    let mut lacking = calls()
+        .filter(|call| call.source.is_none())
+        .map(|call| name_of(&call));
+    let (kind, first) = lacking.next()?;
+    let mut names = BTreeSet::from([first]);
+    if kind == CodeKind::Function {
+        // All functions of a transaction are read at one moment, so that they are from one version of their library.
+        names.extend(lacking.filter_map(|(other, name)| (other == kind).then_some(name)));
+    }
+    let fetch = CodeFetch { kind, names };
+    let read = fetch.request();
+    let prerequisite = move |answer: &Answer| -> Option<Completion> {
+        let Answer::Reply(reply) = answer else { return None };
+        let fetched = fetch.decode(reply)?;
+        Some(Box::new(move |body| fetched.add_to(body)))
+    };
+    Some(Obstacle::Lacks(read, Box::new(prerequisite)))
+}
+
+/// A read of the text of one script, or of the libraries of some functions.
+#[derive(Debug)]
+struct CodeFetch {
+    kind: CodeKind,
+    /// The digest of the script, or the names of the functions.
+    names: BTreeSet<Bytes>,
+}
+
+impl CodeFetch {
+    /// The request for the shard of slot 0.
+    fn request(&self) -> ForwardBody {
+        self.kind.fetch(self.names.iter().cloned())
+    }
+
+    /// Decodes the reply; `None` if it is an error.
+    fn decode(self, reply: &Reply) -> Option<FetchedCode> {
+        let mut tokens = reply.tokens().peekable();
+        if matches!(tokens.peek(), Some(Token::Error(_))) {
+            return None;
+        }
+        let mut strings = tokens.filter_map(|token| match token {
+            Token::Bulk(bytes) => Some(bytes),
+            _ => None,
+        });
+        let mut code_of = |name: &Bytes| {
+            let digest = match self.kind {
+                CodeKind::Script => name.clone(),
+                CodeKind::Function => strings.next()?,
+            };
+            let text = strings.next().filter(|text| !text.is_empty())?;
+            Some(Code { digest, text })
+        };
+        let by_name = self.names.iter().map(|name| (name.clone(), code_of(name)));
+        Some(FetchedCode {
+            kind: self.kind,
+            by_name: by_name.collect(),
+        })
+    }
+}
+
+/// What a [`CodeFetch`] has found.
+#[derive(Debug)]
+struct FetchedCode {
+    kind: CodeKind,
+    /// `None` for a script or function that does not exist.
+    by_name: BTreeMap<Bytes, Option<Code>>,
+}
+
+impl FetchedCode {
+    /// Completes those calls of a request that lack this code. The request keeps its fingerprint, so its session still
+    /// recognizes an earlier attempt.
+    fn add_to(&self, body: &mut ForwardBody) {
+        let run_in: &mut RunIn = match body {
+            ForwardBody::Write(Op::RunIn(boxed)) => boxed.as_mut(),
+            ForwardBody::Read(Query::RunIn(run_in)) => run_in,
+            _ => return,
+        };
+        for command in &mut run_in.run.commands {
+            if let Some(completed) = ScriptCall::of(command).and_then(|call| self.complete(call)) {
+                *command = completed;
+            }
+        }
+    }
+
+    fn complete(&self, call: ScriptCall<'_>) -> Option<Vec<Bytes>> {
+        let (kind, name) = name_of(&call);
+        if kind != self.kind || !call.expects_stored_code() || call.source.is_some() {
+            return None;
+        }
+        if let Some(Code { digest, text }) = self.by_name.get(&name)? {
+            let source = Some(text);
+            return Some(
+                ScriptCall {
+                    source,
+                    digest,
+                    ..call
+                }
+                .command(),
+            );
+        }
+        // Without the flag the call goes to its shard, which replies that the code is unknown.
+        let mut caller = call.caller.to_vec();
+        caller[0] &= !ScriptCall::EXPECTS_STORED_CODE;
+        let caller = &Bytes::from(caller);
+        Some(ScriptCall { caller, ..call }.command())
+    }
+}
+
+fn name_of(call: &ScriptCall<'_>) -> (CodeKind, Bytes) {
+    match call.function {
+        Some(function) => (CodeKind::Function, function.clone()),
+        None => (CodeKind::Script, call.digest.clone()),
+    }
+}
