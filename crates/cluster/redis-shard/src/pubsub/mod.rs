@@ -371,6 +371,9 @@ impl PubSub {
         kept.map(|(_, link)| {
             let mut link = link.clone();
             link.published.is_late = true;
+            // E11: a store may have restarted since it gave its receipt. The write is answered, so others can have overtaken it.
+            let (shard, entry) = (link.published.shard, (link.published.term, link.published.index));
+            (link.awaited).retain(|store| self.receipts.awaits(shard, entry, *store));
             link
         })
         .collect()

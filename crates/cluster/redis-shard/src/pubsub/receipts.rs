@@ -74,6 +74,7 @@ struct Overdue {
 struct Wait {
     /// Only a request sent after this time covers these entries.
     after_us: u64,
+    first: (Term, Index),
     last: (Term, Index),
     /// The stores that have not acknowledged.
     stores: BTreeSet<StoreId>,
@@ -146,16 +147,23 @@ impl Receipts {
         let waits = self.waits.entry(shard).or_default();
         match waits.back_mut().filter(|wait| wait.after_us == self.asked_us) {
             Some(wait) => {
-                wait.last = entry.max(wait.last);
+                (wait.first, wait.last) = (entry.min(wait.first), entry.max(wait.last));
                 wait.stores.append(&mut stores);
             }
             None => waits.push_back(Wait {
                 after_us: self.asked_us,
+                first: entry,
                 last: entry,
                 stores,
                 answers: Vec::new(),
             }),
         }
+    }
+
+    /// Whether the answer to an entry still waits for the receipt of `store`.
+    pub(super) fn awaits(&self, shard: ShardId, entry: (Term, Index), store: StoreId) -> bool {
+        let mut waits = self.waits.get(&shard).into_iter().flatten();
+        waits.any(|wait| (wait.first..=wait.last).contains(&entry) && wait.stores.contains(&store))
     }
 
     /// Whether no shard waits for a receipt.

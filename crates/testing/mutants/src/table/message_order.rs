@@ -85,6 +85,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         area: "messages",
+        name: "answered-entry-is-resent-as-awaited",
+        breaks: "E11: a store that has restarted takes old messages of two shards for ones in their order",
+        suite: "batches",
+        check: "a command has the reply that the scene expects",
+        file: "crates/cluster/redis-shard/src/pubsub/mod.rs",
+        original: "`self.receipts.awaits(shard, entry, *store)`",
+        replacement: "true",
+    },
+    Mutant {
+        area: "messages",
         name: "batch-publishes-through-its-shards",
         breaks: "E12: each shard publishes its part of a batch when it finishes",
         suite: "batches",

@@ -1,15 +1,17 @@
 //! Scripted tests of a worker's tables of subscribers and of tracked keys, on real connections (rules E).
 
+use quorate_model_redis::KeyEvents;
 use quorate_sim::Violation;
 
 use super::Played;
-use super::stage::{A, B, Sent, Stage, expect};
+use super::stage::{A, B, COORDINATOR, Sent, Stage, expect};
 
 scenes! {
     a_subscriber_that_leaves_takes_no_other_with_it
     every_reader_of_a_key_is_told_of_its_change_once
     a_broadcast_has_the_keys_of_its_prefixes
     noloop_hides_only_the_own_writes
+    a_restarted_node_keeps_the_order_of_resent_messages
 }
 
 /// What a connection has got after its first `skipped` replies.
@@ -105,5 +107,37 @@ fn noloop_hides_only_the_own_writes(seed: u64) -> Played {
     expect(&invalidated(&mut stage, target)?, "")?;
     stage.check(A, "set b 2", "OK")?;
     expect(&invalidated(&mut stage, target)?, "b")?;
+    stage.end()
+}
+
+/// A node gives its receipts, restarts with its clock behind, and gets a subscriber before its peers connect.
+fn a_restarted_node_keeps_the_order_of_resent_messages(seed: u64) -> Played {
+    let mut stage = Stage::new(seed)?;
+    stage.world.set_key_events(A, KeyEvents::parse(b"K$").unwrap());
+    let old = stage.send(COORDINATOR, "psubscribe *");
+    stage.reply(old)?;
+    stage.pass(1_000)?;
+    for key in ["{a}1", "{b}2", "{a}3", "{b}4"] {
+        stage.check(A, &format!("set {key} x"), "OK")?;
+    }
+    stage.world.crash(COORDINATOR);
+    stage.world.isolate(COORDINATOR);
+    stage.world.jump_wall_clock(COORDINATOR, -3_000);
+    stage.world.start_node(COORDINATOR);
+    stage.pass(50)?;
+    let connection = stage.world.connect_for_bytes(COORDINATOR).unwrap();
+    stage.world.say(connection, &[vec!["psubscribe", "*"]]);
+    stage.pass(20)?;
+    stage.world.rejoin(COORDINATOR);
+    stage.pass(2_000)?;
+    let bytes = stage.world.receive(connection).unwrap_or_default();
+    let text = String::from_utf8_lossy(&bytes);
+    let got = Vec::from_iter(text.lines().filter_map(|line| Some(line.split_once('}')?.1)));
+    let sorted = Vec::from_iter(
+        ["1", "2", "3", "4"]
+            .into_iter()
+            .filter(|number| got.contains(number)),
+    );
+    expect(&got.join(" "), &sorted.join(" "))?;
     stage.end()
 }
