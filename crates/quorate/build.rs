@@ -11,6 +11,14 @@ fn main() {
     let version = env!("CARGO_PKG_VERSION");
     // `cargo run` passes this on to the node, which would take a name with `QUORATE_` for a misspelt setting.
     println!("cargo::rustc-env=VERSION_AND_COMMIT={version} ({commit})");
+    println!("cargo::rustc-check-cfg=cfg(unoptimized)");
+    if is_development_build() {
+        println!("cargo::rustc-cfg=unoptimized");
+    }
+}
+
+fn is_development_build() -> bool {
+    env::var("PROFILE").as_deref() == Ok("debug")
 }
 
 /// The commit from `QUORATE_COMMIT`, for builds without the repository, as in a container.
@@ -29,7 +37,7 @@ fn of_package() -> Option<String> {
 
 fn of_checkout() -> Option<String> {
     // Skip this in debug builds, where every commit would otherwise recompile the package and its tests.
-    if env::var("PROFILE").as_deref() == Ok("debug") {
+    if is_development_build() {
         return Some("development build".to_owned());
     }
     // Make sure that this is our repository, and not another one into which the sources were copied.

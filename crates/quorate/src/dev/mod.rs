@@ -284,6 +284,9 @@ fn print_hints(nodes: &[Node], mode: RedisMode) {
         ),
         None => println!("etcd's API is off, because its ports are taken; choose others with --base-port"),
     }
+    if cfg!(unoptimized) {
+        println!("\nThis build is not optimized. To measure speed, build with `cargo build --release`.");
+    }
     println!(
         "\nWatch the cluster at http://127.0.0.1:{}/",
         nodes[0].ports().http
