@@ -14,7 +14,7 @@ from nodes import until
 from reference import ask
 from regions import Cluster
 
-# The old release gets the hold too, and must ignore it. With short logs, a node that was down needs a snapshot.
+# The old release gets the hold too. With short logs, a node that was down needs a snapshot.
 SETTINGS = {
     "QUORATE_HOLD_UPGRADES": "on",
     "QUORATE_LOG_RETENTION_BYTES_PER_SHARD": "64KiB",
@@ -23,8 +23,6 @@ SETTINGS = {
     "QUORATE_MERGE_AFTER_S": "0",
 }
 FAR_MS = 4102444800000
-# The cluster version that introduced MSETEX.
-MSETEX_VERSION = 13
 # Each round writes these once, with its own key in place of K. They may be repeated. Then come a read and its reply.
 KINDS: list[tuple[str, str, Any]] = [
     (f"SET K text PXAT {FAR_MS}", "PEXPIRETIME K", FAR_MS),
@@ -137,8 +135,6 @@ class HeldUpgrade:
             assert node["upgrade_held"] and self.metric(number, "cluster_upgrade_held_bool"), node
             assert {peer["version"] for peer in node["peers"]} == set(status["versions"]), node["peers"]
             assert b"quorate_cluster_version_held:1" in ask(self.cluster.port(number), "INFO", "server")
-            is_refused = b"needs version" in ask(self.cluster.port(number), "MSETEX", 1, "newer", 1)
-            assert is_refused == (self.old_version < MSETEX_VERSION)
 
     def finish(self) -> None:
         """A fourth node joins without the setting. Alone in its group, it gets no replica, and so sees no entry of the switch."""

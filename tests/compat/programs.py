@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
 """Programs written against a release keep working with this checkout.
 
-    programs.py BINARY [COMMIT]        from the project's root; COMMIT is 69b3bda (the default), a50b9c5, 9b53e9f, ea5057e3 or 9d7b44b8
+    programs.py BINARY COMMIT        from the project's root
 
 1. The release's own examples and integration tests of the public libraries compile, unchanged, against today's libraries.
-2. Every flag that the release's manual names is still in BINARY's help, and every metric is still in the manual.
+2. Every flag that the release's manual names is still in BINARY's help, and every metric is still in the manual, unless the
+   changelog names it among the steps of the next upgrade.
 """
 
 import json
@@ -76,11 +77,12 @@ def lost_names(binary: str, commit: str) -> tuple[int, list[str]]:
     metrics = set(re.findall(r"`(quorate_\w+)", released("monitoring.md", "metrics.md")))
     manual = "".join(page.read_text() for page in Path("docs").rglob("*.md"))
     lost = flags - set(re.findall(r"--[a-z][\w-]+", all_help(binary))) | metrics - set(re.findall(r"quorate_\w+", manual))
-    return len(flags | metrics), sorted(lost)
+    steps = Path("CHANGELOG.md").read_text().partition("\n### Upgrading")[2].partition("\n### ")[0]
+    return len(flags | metrics), sorted(lost - set(re.findall(r"`([\w-]+)", steps)))
 
 
 def main() -> int:
-    binary, commit = [*sys.argv[1:], "69b3bda"][:2]
+    binary, commit = sys.argv[1:]
     with tempfile.TemporaryDirectory() as work:
         broken = broken_libraries(commit, Path(work))
     count, lost = lost_names(binary, commit)

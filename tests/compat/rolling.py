@@ -4,9 +4,7 @@
 usage: rolling.py OLD NEW
 
 Three nodes of OLD, twelve clients that append numbered tokens under load; each node is stopped (SIGTERM) and started again with NEW.
-No client may see an error, no token may be lost or doubled, and the cluster must serve while two versions are mixed. The error
-"the node is shutting down", which 44adfc6 sends, is counted apart if OLD and NEW differ; `rolling.py NEW NEW` allows no error at all.
-`.ci/full upgrade` builds each earlier release and runs this with it.
+No client may see an error, no token may be lost or doubled, and the cluster must serve while two versions are mixed.
 """
 
 import pathlib
@@ -99,11 +97,7 @@ try:
     for c, sent in written.items():
         if reader("GET", f"tokens:{c}") != "".join(f"{i}," for i in range(sent)).encode():
             wrong.append(c)
-    own = [error for error in errors if old != new and "the node is shutting down" in error]
-    errors = [error for error in errors if error not in own]
-    print(
-        f"{sum(written.values())} writes, {len(errors)} errors, {len(own)} of the old version's own, {len(wrong)} of 12 lists lost or doubled something"
-    )
+    print(f"{sum(written.values())} writes, {len(errors)} errors, {len(wrong)} of 12 lists lost or doubled something")
     print("\n".join(errors[:5]), end="\n" if errors else "")
     sys.exit(bool(errors or wrong))
 finally:
