@@ -164,18 +164,14 @@ fn a_cut_link_is_a_problem_and_the_node_between_must_not_stop() {
 }
 
 #[test]
-fn a_new_cluster_says_loading_until_it_has_its_version() {
+fn a_new_cluster_has_the_newest_version_before_all_founders_have_started() {
     let mut cluster = Cluster::prepare(3, &[]);
     cluster.nodes[..2]
         .iter_mut()
         .for_each(crate::support::Node::start);
     cluster.wait_ready();
     let mut client = cluster.client(0);
-    let early = ask(&mut client, "HSET h a 1");
-    assert!(
-        matches!(&early, Reply::Error(why) if why.starts_with("LOADING ")),
-        "{early:?}"
-    );
+    assert_eq!(ask(&mut client, "HSET h a 1"), Reply::Int(1));
     cluster.nodes[2].start();
     says(
         &cluster,
@@ -185,7 +181,7 @@ fn a_new_cluster_says_loading_until_it_has_its_version() {
         &format!(", cluster version {CLUSTER_VERSION_MAX}\n"),
     );
     for (at, node) in cluster.nodes.iter().enumerate() {
-        assert_eq!(ask(&mut cluster.client(at), "HLEN h"), Reply::Int(0));
+        assert_eq!(ask(&mut cluster.client(at), "HLEN h"), Reply::Int(1));
         until("the metric has the version", || {
             metric(node, "cluster_version_number") == f64::from(CLUSTER_VERSION_MAX)
         });

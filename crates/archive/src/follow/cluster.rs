@@ -252,7 +252,7 @@ async fn ask(client: &Client, command: Command) -> Result<Reply, Error> {
 
 fn error_of(error: ClientError) -> Error {
     match error {
-        ClientError::Refused(why) => Error::Refused(why.to_string()),
+        ClientError::Refused(why) if why.code() != "LOADING" => Error::Refused(why.to_string()),
         error => Error::Unavailable(error.to_string()),
     }
 }

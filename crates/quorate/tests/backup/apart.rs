@@ -6,7 +6,7 @@ use quorate::client::Reply;
 use serde_json::{Value, json};
 
 use super::{done, everything, insist, is_forgotten, items, open_session, patient, say, start, tool};
-use crate::support::control::{answered, ctl};
+use crate::support::control::ctl;
 use crate::support::{Cluster, LONG_TIMEOUTS, ask, bulk, ok, until};
 
 fn set_apart(cluster: &Cluster, database: u8) -> Value {
@@ -94,15 +94,10 @@ fn clients_go_on_in_a_database_that_has_left_for_another_node() {
     assert!(matches!(ask(&mut client, "MOVE n 1"), Reply::Error(text) if text.contains("of its own")));
     say(&mut client, "QUORATE MODE proxy");
 
-    assert_eq!(say(&mut client, "QUORATE ATOMIC"), bulk("on"));
-    for state in ["on", "off"] {
-        assert_eq!(answered(&cluster, 0, &format!("atomic {state}")).1.trim(), state);
-        assert_eq!(ask(&mut cluster.client(1), "QUORATE ATOMIC"), bulk(state));
-        for line in ["SELECT 0", "SET k v", "SELECT 1", "SET k v", "FLUSHALL"] {
-            say(&mut client, line);
-        }
-        assert_eq!(everything(&cluster), []);
+    for line in ["SELECT 0", "SET k v", "SELECT 1", "SET k v", "FLUSHALL"] {
+        say(&mut client, line);
     }
+    assert_eq!(everything(&cluster), []);
     until("the coordinator is listed, and counts for no data", || {
         let status: Value = serde_json::from_str(&ctl(&cluster, 0, "status --json").1).unwrap_or_default();
         ctl(&cluster, 0, "shards").1.contains("coordinator") && status["shards"] == 3

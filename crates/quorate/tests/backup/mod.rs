@@ -86,7 +86,7 @@ fn insist(client: &mut Client, words: &[&[u8]]) -> Reply {
     let mut reply = Reply::Nil;
     until("an answer", || {
         reply = client.command(words).unwrap();
-        let passes = ["NOTAPPLIED", "CLUSTERDOWN", "UNKNOWN", "LOADING"];
+        let passes = ["NOTAPPLIED", "CLUSTERDOWN", "UNKNOWN"];
         !matches!(&reply, Reply::Error(text) if passes.iter().any(|code| text.starts_with(code)))
     });
     assert!(!matches!(reply, Reply::Error(_)), "{reply:?}");

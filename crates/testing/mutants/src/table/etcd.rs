@@ -210,7 +210,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "etcd-clients",
         check: "a holder keeps its key",
         file: "crates/frontends/etcd/src/recipes.rs",
-        original: "-> Result<(), Status> { ``while let Place::Behind",
+        original: "-> Result<(), Status> { ``while let Position::Behind",
         replacement: "return if_held(session, holder, delete(&holder.key)).await.map(drop);",
     },
     Mutant {

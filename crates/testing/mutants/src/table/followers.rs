@@ -60,8 +60,17 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "R7: a read goes to a follower while its connection's write is with the leader",
         suite: "followers",
         check: "a connection's requests take effect in order",
-        file: "crates/cluster/store/src/requests/follower_choice.rs",
-        original: ".then_some(`StoreId(u64::MAX - queue)`)",
-        replacement: "leader.unwrap_or(StoreId(u64::MAX - queue))",
+        file: "crates/cluster/store/src/requests/ordering_queues.rs",
+        original: "if busy && (`self.at != to` ||",
+        replacement: "self.at != to && !(self.writes > 0 && matches!(to, Server::LocalFollower { .. }))",
     },
 ];
+
+/// Further places of the mutants above.
+pub(super) const SECOND_PLACES: &[Mutant] = &[Mutant {
+    name: "follower-read-overtakes-a-write",
+    file: "crates/cluster/store/src/requests/ordering_queues.rs",
+    original: "|| `queue.at == to` &&",
+    replacement: "true",
+    ..MUTANTS[0]
+}];

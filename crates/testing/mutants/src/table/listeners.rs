@@ -50,7 +50,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "scenes",
         check: "subscriptions end if messages are lost",
         file: "crates/cluster/redis-shard/src/pubsub/chain.rs",
-        original: "if `applied.index <= FIRST.0` && !of.merge_state.is_merged {",
+        original: "if `applied.index <= FIRST.0` && !descriptor.merge_state.is_merged {",
         replacement: "true",
     },
     Mutant {

@@ -180,7 +180,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "merges",
         check: "equal positions have equal digests",
         file: "crates/cluster/store/src/model/row_copy.rs",
-        original: "`self.from.data == of.space` && self.span == of.span",
+        original: "`self.from.data == descriptor.space` && self.span == descriptor.span",
         replacement: "true",
     },
     Mutant {
@@ -200,7 +200,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "merges",
         check: "both merges are answered",
         file: "crates/cluster/store/src/membership/copying.rs",
-        original: "`host.spaces.undeleted.is_contested(to, of.shard)`",
+        original: "`host.spaces.undeleted.is_contested(to, descriptor.shard)`",
         replacement: "false",
     },
     Mutant {

@@ -217,5 +217,11 @@ pub fn mutants() -> Vec<Mutant> {
 /// All texts that are replaced: one for each mutant, and another one for a bug that takes two.
 #[must_use]
 pub fn places() -> Vec<Mutant> {
-    [&mutants(), consensus::SECOND_PLACES, one_phase::SECOND_PLACES].concat()
+    [
+        &mutants(),
+        consensus::SECOND_PLACES,
+        followers::SECOND_PLACES,
+        one_phase::SECOND_PLACES,
+    ]
+    .concat()
 }

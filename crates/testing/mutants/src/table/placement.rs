@@ -260,7 +260,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "placement",
         check: "the schedulers make no shard less safe",
         file: "crates/cluster/controller/src/schedule/movable.rs",
-        original: "`of.members.len() == 1` && view.full(shard) > 1",
+        original: "`shard_view.members.len() == 1` && view.replicas_wanted(shard) > 1",
         replacement: "false",
     },
     Mutant {

@@ -40,7 +40,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "usage",
         check: "no disk fills up",
         file: "crates/cluster/controller/src/schedule/movable.rs",
-        original: "`self.load.usage.has_room_for(view, *store, self.of)`",
+        original: "`self.load.usage.has_room_for(view, *store, self.shard_view)`",
         replacement: "true",
     },
     Mutant {
@@ -100,7 +100,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "usage",
         check: "only small, quiet neighbors merge",
         file: "crates/cluster/controller/src/schedule/usage.rs",
-        original: "`of.figures.leader_us < self.split_us / 4`",
+        original: "`shard.figures.leader_us < self.split_us / 4`",
         replacement: "true",
     },
     Mutant {
@@ -160,7 +160,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "usage",
         check: "the schedulers come to rest",
         file: "crates/cluster/controller/src/schedule/far_leaders.rs",
-        original: "`of.figures.keeps_leader` ||",
+        original: "`shard_view.figures.keeps_leader` ||",
         replacement: "false",
     },
     Mutant {

@@ -125,9 +125,9 @@ fn commands_on_all_shards_outlast_merges_and_splits(seed: u64) -> Played {
 }
 
 /// Returns a connection to `node` too, because the simulator opens none afterwards.
-fn without_atomic_flushes(seed: u64, node: usize) -> Result<(Stage, Sent), Violation> {
+fn in_cluster_mode(seed: u64, node: usize) -> Result<(Stage, Sent), Violation> {
     let mut stage = filled(seed)?;
-    let client = stage.send(node, "quorate atomic off");
+    let client = stage.send(node, "quorate mode cluster");
     expect(&stage.reply(client)?, "OK")?;
     stage.pass(1_000)?;
     Ok((stage, client))
@@ -136,12 +136,12 @@ fn without_atomic_flushes(seed: u64, node: usize) -> Result<(Stage, Sent), Viola
 /// The split gives `b` away, and is proposed before the flush arrives.
 fn a_flush_by_shards_follows_a_split(seed: u64) -> Played {
     for node in [A, B] {
-        let (mut stage, client) = without_atomic_flushes(seed, node)?;
+        let (mut stage, client) = in_cluster_mode(seed, node)?;
         let slow = stage.slow_commits(SHARD_B, 200);
         stage.world.wish(B, SHARD_B, SPLIT);
         stage.pass(100)?;
-        let client = stage.send_more(client, "flushall; exists a b c; quorate atomic on");
-        expect(&stage.replies(client)?.join(" "), "OK OK 0 OK")?;
+        let client = stage.send_more(client, "flushall; quorate mode proxy; exists a b c");
+        expect(&stage.replies(client)?.join(" "), "OK OK OK 0")?;
         stage.world.unfilter(slow);
         assert_eq!(stage.world.slots_of(SHARD_B), (0, 1_000));
         stage.end()?;
@@ -150,17 +150,17 @@ fn a_flush_by_shards_follows_a_split(seed: u64) -> Played {
 }
 
 fn a_flush_by_shards_follows_a_merge(seed: u64) -> Played {
-    let (mut stage, client) = without_atomic_flushes(seed, A)?;
+    let (mut stage, client) = in_cluster_mode(seed, A)?;
     let unready = stage.world.filter(|passing| match passing.message {
         PeerMessage::Merge(message) if matches!(message.body, MergeBody::Ready { .. }) => Fate::Drop,
         _ => Fate::Pass,
     });
     stage.world.wish(B, SHARD_B, MERGE);
     stage.pass(300)?;
-    let client = stage.send_more(client, "flushdb; exists a b c; quorate atomic on");
+    let client = stage.send_more(client, "flushdb; quorate mode proxy; exists a b c");
     stage.pass(20)?;
     stage.world.unfilter(unready);
-    expect(&stage.replies(client)?.join(" "), "OK OK 0 OK")?;
+    expect(&stage.replies(client)?.join(" "), "OK OK OK 0")?;
     assert!(!stage.world.shards().contains(&SHARD_B));
     stage.end()
 }
@@ -176,11 +176,11 @@ fn body_of<'a>(passing: &Passing<'a>) -> Option<&'a ForwardBody> {
 fn a_flush_by_shards_empties_each_slot_once_if_only_one_half_of_a_merge_was_flushed(seed: u64) -> Played {
     let mut stage = filled(seed)?;
     let writer = stage.send(A, "ping");
-    let client = stage.send(A, "quorate atomic off");
+    let client = stage.send(A, "quorate mode cluster");
     expect(&stage.reply(client)?, "OK")?;
     stage.pass(1_000)?;
     let flush = stage.detain(|passing| body_of(passing) == Some(&ForwardBody::Write(Op::Flush)));
-    let client = stage.send_more(client, "flushdb; mget a b c; quorate atomic on");
+    let client = stage.send_more(client, "flushdb; quorate mode proxy; mget a b c");
     stage.reach(&flush)?;
     stage.pass(100)?;
     let writer = stage.send_more(writer, "incr c");
@@ -190,7 +190,7 @@ fn a_flush_by_shards_empties_each_slot_once_if_only_one_half_of_a_merge_was_flus
         !world.shards().contains(&SHARD_B)
     })?;
     stage.deliver(flush);
-    expect(&stage.replies(client)?.join(" "), "OK OK [nil nil 1] OK")?;
+    expect(&stage.replies(client)?.join(" "), "OK OK OK [nil nil 1]")?;
     stage.end()
 }
 
