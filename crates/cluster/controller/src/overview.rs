@@ -15,7 +15,7 @@ use quorate_store::rsm::{CONTROLLER, Leadership};
 
 use crate::liveness::Liveness;
 use crate::recovery::Survivors;
-use crate::schedule::{self, COLD, Cluster, END_US, IDLE_US, Journal, Operators, SchedulerInputs, Trends};
+use crate::schedule::{self,   Cluster, END_US, IDLE_US, Journal, Operators, SchedulerInputs, Trends};
 use crate::shard_map::{Known, ShardMap};
 
 /// Microseconds for which a store must have been draining before it can be removed. By then, any replica that was being
@@ -57,9 +57,6 @@ pub struct Overview {
     idle_inputs: Option<SchedulerInputs>,
     /// Until when runs may be skipped. Free space and the time without load change although no shard reports.
     idle_until_us: u64,
-    /// Whether all shards had a negligible load in that run. If so, changes of load below that threshold can be
-    /// ignored.
-    were_all_cold: bool,
 }
 
 impl Overview {
@@ -82,7 +79,6 @@ impl Overview {
             round_us: None,
             idle_inputs: None,
             idle_until_us: 0,
-            were_all_cold: false,
         }
     }
 
@@ -116,7 +112,7 @@ impl Overview {
             if !self
                 .map
                 .get(shard.shard)
-                .is_some_and(|known| is_placed_alike(known, shard, self.were_all_cold))
+                .is_some_and(|known| is_placed_alike(known, shard ))
             {
                 self.idle_inputs = None;
             }
@@ -238,7 +234,6 @@ impl Overview {
             return;
         }
         let mut view = schedule::seen(now_us, cluster, &self.map, &self.liveness);
-        self.were_all_cold = view.shards.values().all(|of| of.load < COLD);
         for (span, row) in self.operators.settle(now_us, &view, counters) {
             self.trends.note_ended(now_us, &span, &row);
             // A completed split is listed when the new shard reports, like those that leaders make on their own.
@@ -318,14 +313,11 @@ impl Overview {
     }
 }
 
-/// Whether a report changes nothing that the schedulers must see at once. Sizes can wait, and so can the controller's
-/// own number of requests, which includes heartbeats and always varies a little.
-fn is_placed_alike(known: &Known, told: &ShardHeartbeat, were_all_cold: bool) -> bool {
+/// Whether a report changes nothing that the schedulers must see at once. The sizes of idle shards can wait.
+fn is_placed_alike(known: &Known, told: &ShardHeartbeat ) -> bool {
     let last = &known.last;
-    let is_alike = |load| load == known.load || were_all_cold && load < COLD;
     let is_idle = told.work().is_none_or(|work| work.total_us() < IDLE_US);
     (last.epoch, last.leader, &last.members) == (told.epoch, told.leader, &told.members)
-        && (told.shard == CONTROLLER || told.load.is_none_or(is_alike))
         && (is_idle || last.usage == told.usage)
 }
 

@@ -5,7 +5,6 @@
 mod commands;
 mod configs;
 mod heartbeats;
-mod hot_shards;
 mod key_spaces;
 mod operators;
 mod orders;

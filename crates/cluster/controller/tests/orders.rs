@@ -266,38 +266,3 @@ fn a_store_that_an_operator_puts_something_on_is_not_removed() {
     }
 }
 
-/// Rounds are skipped while they would find the same as the last one.
-#[test]
-fn each_load_that_matters_brings_a_round() {
-    // Store 1 leads the first two shards. The first gets hot; or it is, and its cold neighbour tips the balance.
-    for (before, after) in [([10, 200], [600, 200]), ([600, 0], [600, 200])] {
-        let mut hosted = Hosted::registered(4);
-        let mut orders_with = |seconds, loads: [u64; 2]| {
-            let led = |id: u16, stores: [u64; 3], load| ShardHeartbeat {
-                load: Some(load),
-                ..shard(id.into(), (4096 * (id - 1), 4096 * id), &stores, 1)
-            };
-            let orders = told(
-                &mut hosted,
-                seconds,
-                1,
-                vec![led(1, ALL, loads[0]), led(2, ALL, loads[1])],
-            );
-            told(
-                &mut hosted,
-                seconds,
-                2,
-                vec![shard(0, (0, 0), &[2, 1, 5], 1), led(3, [2, 1, 5], 0)],
-            );
-            told(&mut hosted, seconds, 5, vec![led(4, [5, 1, 2], 0)]);
-            Vec::from_iter(orders.into_iter().map(|order| (order.shard, order.wish)))
-        };
-        for seconds in 0..5 {
-            assert_eq!(orders_with(seconds, before), []);
-        }
-        assert_eq!(
-            orders_with(5, after),
-            [(ShardId(1), Manage::Transfer { to: StoreId(2) })]
-        );
-    }
-}

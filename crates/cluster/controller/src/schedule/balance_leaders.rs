@@ -9,7 +9,6 @@ use quorate_store::rsm::CONTROLLER;
 use super::Operator;
 use super::balance_shards::DEAD_BAND;
 use super::far_leaders::is_near;
-use super::hot_shards::improves_load;
 use super::load::Load;
 use super::usage::work_of;
 use super::view::{ClusterView, Condition, ShardView};
@@ -59,7 +58,7 @@ pub(super) fn check(
     // A new leader of the controller has to learn the whole cluster again, so that shard is not moved for balance.
     // Neither is the one shard of a merged cluster: that would even out nothing, and may take it away from its clients.
     let is_merged = !view.borders.removed.is_empty() && shard_view.span.slot_count() == SLOTS;
-    let is_uneven = shard != CONTROLLER && !is_merged && improves_load(load, shard_view, to);
+    let is_uneven = shard != CONTROLLER && !is_merged  ;
     (is_leaving || is_uneven).then_some(Operator {
         shard,
         epoch: shard_view.epoch,

@@ -68,8 +68,7 @@ pub(super) struct Load {
     replicas: BTreeMap<StoreId, usize>,
     /// Leaders by store.
     leaders: BTreeMap<StoreId, usize>,
-    /// Operations per second on the shards that a store leads.
-    served: BTreeMap<StoreId, u64>,
+ u64>,
     /// Work, bytes and space by store.
     pub(super) usage: Usage,
     /// The groups of the config.
@@ -97,7 +96,6 @@ impl Load {
         let mut totals = BTreeMap::<Option<GroupId>, (u64, u64)>::new();
         for (id, shard) in &view.shards {
             *load.leaders.entry(shard.leader).or_default() += 1;
-            *load.served.entry(shard.leader).or_default() += shard.load;
             for member in &shard.members {
                 *load.replicas.entry(member.store).or_default() += 1;
             }
@@ -147,9 +145,6 @@ impl Load {
         self.leaders.get(&store).copied().unwrap_or(0)
     }
 
-    pub(super) fn served(&self, store: StoreId) -> u64 {
-        self.served.get(&store).copied().unwrap_or(0)
-    }
 
     pub(super) fn add_replica(&mut self, view: &ClusterView, shard: &ShardView, store: StoreId) {
         self.usage.add_replica(view, shard, store);
@@ -168,8 +163,5 @@ impl Load {
         let count = self.leaders.entry(shard.leader).or_default();
         *count = count.saturating_sub(1);
         *self.leaders.entry(to).or_default() += 1;
-        let served = self.served.entry(shard.leader).or_default();
-        *served = served.saturating_sub(shard.load);
-        *self.served.entry(to).or_default() += shard.load;
     }
 }

@@ -11,7 +11,7 @@
 //! 5. `splits`: there are enough shards to spread the load;
 //! 6. `merges`: small neighbors become one shard if they are quiet, or if `borders` finds that commands use both;
 //! 7. `follow_clients`: a shard is led where its commands arrive;
-//! 8. `balance_work`, or `hot_shards` before an upgrade is finished: no store has much more load than the others;
+//! 8. `balance_work`: no store has much more load than the others;
 //! 9. `balance_shards`: stores hold about equally many bytes, and equally many replicas;
 //! 10. `balance_leaders`: stores lead equally many shards.
 //!
@@ -39,7 +39,6 @@ mod far_leaders;
 mod figures;
 mod follow_clients;
 mod free_space;
-mod hot_shards;
 mod journal;
 mod load;
 mod merges;
@@ -64,7 +63,6 @@ use quorate_store::rsm::Limits;
 
 pub use borders::BorderPlan;
 pub use figures::{Disk, RoundTrips, ShardFigures, StoreFigures};
-pub(crate) use hot_shards::COLD;
 pub(crate) use journal::Journal;
 pub(crate) use merges::are_neighbors;
 pub use operators::{BEGIN_US, END_US, Operators, REST_US, RETURN_US, Running};

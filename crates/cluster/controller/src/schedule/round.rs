@@ -13,7 +13,7 @@ use super::usage::{disk, footprint, work_of};
 use super::view::{ClusterView, Condition, MemberView, ShardView};
 use super::{
     Findings, Operator, balance_leaders, balance_shards, balance_work, borders, far_leaders, follow_clients,
-    free_space, hot_shards, merges, replicas, splits, spread_zones,
+    free_space,   merges, replicas, splits, spread_zones,
 };
 
 type Check = fn(&ClusterView, &Load, ShardId, &ShardView) -> Option<Operator>;
@@ -39,7 +39,6 @@ pub(super) fn run(view: &ClusterView, limits: &Limits) -> (Vec<Operator>, Findin
         });
         round.run(&largest, balance_shards::by_bytes);
         round.run(&shards, balance_shards::by_number);
-        round.run(&shards, hot_shards::check);
         round.run(&shards, balance_leaders::check);
     } else {
         round.merge();

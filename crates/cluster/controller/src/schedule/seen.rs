@@ -96,7 +96,7 @@ pub fn seen(now_us: u64, cluster: &Cluster<'_>, map: &ShardMap, liveness: &Liven
     let is_up = |store: StoreId| liveness.state(now_us, store) == StoreState::Up;
     let shards = map.all().filter_map(|known| {
         let last = &known.last;
-        let mut view = shard_view(last, known.load)?;
+        let mut view = shard_view(last)?;
         view.is_resting = !is_up(view.leader) || view.is_merging;
         Some((last.shard, view))
     });
@@ -120,7 +120,7 @@ pub fn seen(now_us: u64, cluster: &Cluster<'_>, map: &ShardMap, liveness: &Liven
     }
 }
 
-fn shard_view(last: &ShardHeartbeat, load: u64) -> Option<ShardView> {
+fn shard_view(last: &ShardHeartbeat) -> Option<ShardView> {
     let stays = last
         .members
         .iter()
@@ -144,7 +144,6 @@ fn shard_view(last: &ShardHeartbeat, load: u64) -> Option<ShardView> {
         leader: last.leader_store()?,
         members: stays.map(member).collect(),
         is_changing: last.members.iter().any(|member| member.role != MemberRole::Voter),
-        load,
         is_resting: false,
         avoid: BTreeSet::new(),
     })

@@ -293,8 +293,6 @@ impl Trends {
             if let Some((trend, known)) = self.of_span(&of.span).zip(map.get(*shard)) {
                 of.figures = trend.figures(now_us, window_us, phase, &known.last);
             }
-            // The figures replace the number of requests.
-            of.load = 0;
         }
         self.traffic.update(now_us, view, map);
         let capacity = Capacity::of(view, &self.traffic);

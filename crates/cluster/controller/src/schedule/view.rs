@@ -76,8 +76,6 @@ pub struct ShardView {
     pub is_changing: bool,
     /// Whether the shard takes part in a merge.
     pub is_merging: bool,
-    /// Reads and writes per second, as long as the cluster's version is too old for `figures`. Afterwards 0.
-    pub load: u64,
     /// Its size and work.
     pub figures: ShardFigures,
     /// Whether the shard is left alone for now, because its last operator failed, it is being merged, or its leader is

@@ -67,7 +67,6 @@ pub(crate) fn add_shard(view: &mut ClusterView, stores: &[u64]) -> ShardId {
         successor: None,
         is_changing: false,
         is_merging: false,
-        load: 0,
         figures: ShardFigures::default(),
         is_resting: false,
         avoid: BTreeSet::new(),
