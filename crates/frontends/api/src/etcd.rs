@@ -244,6 +244,5 @@ fn may_use(user: &User, name: &Name, command: &str, key: &Bytes, range_end: &Byt
 /// Whether a write has failed because a disk is full, for which etcd's clients know an error of its own.
 #[must_use]
 pub fn is_disk_full(failed: &Failed) -> bool {
-    let text = error_replies::not_applied(Refusal::DiskFull);
-    failed.text.as_bytes() == AsRef::<[u8]>::as_ref(&text)
+    failed.refusal == Some(Refusal::DiskFull)
 }
