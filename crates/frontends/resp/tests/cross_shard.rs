@@ -125,7 +125,7 @@ fn waves(node: &mut Harness, mut outcome: impl FnMut(&ClientRequest) -> ClientOu
 #[cfg_attr(test, test)]
 fn a_pipeline_waits_where_its_order_asks_for_it() {
     for (pipeline, expected) in [
-        ("SET a 1; SET b 1; GET c", ["abc", "abc", "a b c"]),
+        ("SET a 1; SET b 1; GET c", ["abc", "abc", "a bc"]),
         (
             "HSET a f 1; LPUSH q a; HSET b f 1; LPUSH q b",
             ["aqbq", "ab qq", "a q b q"],

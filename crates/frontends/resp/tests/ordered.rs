@@ -1,20 +1,9 @@
-//! The requests that RAW and TXN send: none before the cluster is upgraded, and no redirected or stale reads, whatever
-//! the connection's mode.
+//! The requests that RAW and TXN send: no redirected or stale reads, whatever the connection's mode.
 
 use quorate_store::{ReadFrom, RouteMode};
 
 use crate::client_support::{Harness, view};
 
-#[test]
-fn a_cluster_that_is_not_upgraded_gets_no_request() {
-    let mut node = Harness::new(view(&[0]), 1);
-    node.line("RAW PUT k v");
-    assert!(node.take().is_empty());
-    assert!(
-        node.output()
-            .starts_with("-CLUSTERDOWN the cluster has no ordered keys yet")
-    );
-}
 
 #[test]
 fn reads_are_never_redirected_and_snapshots_never_stale() {

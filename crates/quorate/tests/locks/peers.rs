@@ -72,7 +72,7 @@ fn an_open_cluster_is_locked_node_by_node_and_clients_see_no_error() {
                 node.start();
                 cluster.wait_ready();
                 until("all are connected", || {
-                    metric(&cluster.nodes[at], "peer_connected_count") == 2.0
+                    metric(&cluster.nodes[at], "peer_connected") == 2.0
                 });
                 until("the cluster has the password", || {
                     log(&cluster.nodes[1]).contains("user changed")

@@ -125,7 +125,7 @@ fn ten_thousand_half_handshakes_keep_nobody_out() {
     open[0].set_read_timeout(Some(6 * TIMEOUT)).unwrap();
     open[0].read_to_end(&mut Vec::new()).unwrap();
     until("all are closed", || {
-        metric(node, "client_connections_open_count") == 1.0
+        metric(node, "client_connections_open") == 1.0
     });
     assert!(log(node).lines().count() < 60, "{}", log(node));
 }

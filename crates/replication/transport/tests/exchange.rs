@@ -251,7 +251,7 @@ fn a_connection_stays_open_however_much_waits_while_its_peer_reads() {
 #[test]
 fn a_peer_that_sends_but_takes_nothing_is_dropped() {
     let mut net = Net::default();
-    let mut peer = by_hand(&mut net, (1, 2));
+    let mut peer = by_hand(&mut net, (19, 19));
     assert!(net.node(1).send(2, Channel::Raft, &response(1, 60 << 20)));
     let began_us = net.now_us;
     net.until("the end of the connection", |net| {

@@ -101,7 +101,7 @@ fn piece(id: u32, left: u32, bytes: &[u8]) -> Vec<u8> {
 #[test]
 fn pieces_by_hand_are_put_together() {
     let mut net = Net::default();
-    let mut peer = by_hand(&mut net, (1, 2));
+    let mut peer = by_hand(&mut net, (19, 19));
     let (long, mut bytes, mut short) = (response(4, 1000), vec![], vec![]);
     long.encode(&mut bytes);
     response(5, 1).encode(&mut short);
@@ -133,7 +133,7 @@ fn damaged_and_impossible_pieces_break_the_connection() {
         ("too long", too_long),
     ] {
         let mut net = Net::default();
-        let mut peer = by_hand(&mut net, (1, 2));
+        let mut peer = by_hand(&mut net, (19, 19));
         peer.write(&bytes);
         net.until(what, |net| net.node(1).downs(2) == 1);
         assert_eq!(net.node(1).messages(), [], "{what}");

@@ -139,7 +139,7 @@ fn a_version_from_the_future_is_told_what_is_spoken_here() {
     );
     assert_eq!(
         answer[..9],
-        [b'Q', b'R', b'T', b'P', 3, 1, 0, CLUSTER_VERSION_MAX as u8, 0],
+        [b'Q', b'R', b'T', b'P', 3, 19, 0, CLUSTER_VERSION_MAX as u8, 0],
         "a refusal in the frozen form"
     );
     assert_eq!(answer[17], 1, "about the version");

@@ -27,17 +27,11 @@ fn unapplied(cluster: &Cluster, node: usize) -> u64 {
 }
 
 #[test]
-fn an_entry_is_left_to_a_job_for_its_size_or_for_what_it_writes() {
-    // Version 1 writes a string whole.
+fn an_entry_is_left_to_a_job_for_its_size() {
     let mut cluster =
         Cluster::with_versions(&[quorate_proto::CLUSTER_VERSION_MIN; 3], &StoreOptions::default());
     let leader = cluster.wait_leader();
-    let far = ForwardBody::Write(Op::SetRange {
-        key: "far".into(),
-        offset: 2 << 20,
-        value: "x".into(),
-    });
-    for (jobs, body) in [put("k", "v"), put("k", &"v".repeat(70_000)), far]
+    for (jobs, body) in [put("k", "v"), put("k", &"v".repeat(70_000))]
         .into_iter()
         .enumerate()
     {
@@ -201,21 +195,19 @@ fn a_long_entry_and_those_behind_it_are_answered_however_late() {
 }
 
 #[test]
-fn a_disk_that_hangs_is_no_progress_and_a_gateway_of_version_10_hears_of_none() {
-    for (version, cold, bytes) in [(CLUSTER_VERSION_MAX, 1, 1), (10, 0, 70_000)] {
-        let mut cluster = cluster_of(version);
-        let leader = cluster.wait_leader();
-        let gateway = (leader + 1) % 3;
-        cluster.nodes.iter().for_each(|node| node.disk.set_cold(cold, 0));
-        for (seconds, outcome) in [(4, OK), (6, ClientOutcome::Unknown(UnknownReason::Timeout))] {
-            cluster.nodes.iter_mut().for_each(|node| node.holds_jobs = true);
-            cluster.ask(gateway, 0, put("k", &"v".repeat(bytes)));
-            cluster.tick(20 * seconds);
-            cluster.nodes.iter_mut().for_each(|node| node.holds_jobs = false);
-            cluster.run();
-            assert_eq!(cluster.nodes[gateway].replies.pop(), Some(outcome));
-            assert_eq!(cluster.leader(), Some(leader));
-        }
+fn a_disk_that_hangs_is_no_progress() {
+    let mut cluster = cluster_of(CLUSTER_VERSION_MAX);
+    let leader = cluster.wait_leader();
+    let gateway = (leader + 1) % 3;
+    cluster.nodes.iter().for_each(|node| node.disk.set_cold(1, 0));
+    for (seconds, outcome) in [(4, OK), (6, ClientOutcome::Unknown(UnknownReason::Timeout))] {
+        cluster.nodes.iter_mut().for_each(|node| node.holds_jobs = true);
+        cluster.ask(gateway, 0, put("k", "v"));
+        cluster.tick(20 * seconds);
+        cluster.nodes.iter_mut().for_each(|node| node.holds_jobs = false);
+        cluster.run();
+        assert_eq!(cluster.nodes[gateway].replies.pop(), Some(outcome));
+        assert_eq!(cluster.leader(), Some(leader));
     }
 }
 

@@ -27,17 +27,14 @@ fn get(key: &str) -> ForwardBody {
     })
 }
 
-/// Three stores that have switched to the newest version. Returns the places of the leader and of another store.
-fn switched() -> (Cluster, [usize; 2]) {
+/// Three stores. Returns the places of the leader and of another store.
+fn started() -> (Cluster, [usize; 2]) {
     let options = StoreOptions {
         low_space_bytes: 0,
         ..StoreOptions::default()
     };
     let mut cluster = Cluster::new(3, &options);
     let leader = cluster.wait_leader();
-    cluster.wait("a switch", |cluster| {
-        cluster.nodes.iter().all(|node| node.store.version() == 2)
-    });
     (cluster, [leader, (leader + 1) % 3])
 }
 
@@ -47,7 +44,7 @@ const GONE: Outcome = Outcome::Done(Answer::Nil);
 #[test]
 fn t1_a_ttl_is_right_as_soon_as_the_clock_is() {
     for ahead_ms in [300_000, HOUR_MS, DAY_MS] {
-        let (mut cluster, [leader, other]) = switched();
+        let (mut cluster, [leader, other]) = started();
         cluster.times.wall_ms += ahead_ms;
         cluster.put(other, leader, "meanwhile", "value");
         cluster.tick(7 * SECOND);
@@ -70,7 +67,7 @@ fn t1_a_ttl_is_right_as_soon_as_the_clock_is() {
 
 #[test]
 fn t2_a_key_that_a_read_called_gone_is_gone_for_a_leader_whose_clock_is_behind() {
-    let (mut cluster, [leader, other]) = switched();
+    let (mut cluster, [leader, other]) = started();
     for key in ["asked", "left"] {
         let done = cluster.forward(other, leader, put_for(key, 60_000), |_| {});
         assert_eq!(done, Outcome::Done(Answer::Ok));
@@ -84,7 +81,7 @@ fn t2_a_key_that_a_read_called_gone_is_gone_for_a_leader_whose_clock_is_behind()
 
 #[test]
 fn t3_a_clock_that_is_ahead_for_a_moment_sweeps_nothing_away() {
-    let (mut cluster, [leader, other]) = switched();
+    let (mut cluster, [leader, other]) = started();
     let client = session_id(cluster.times.wall_ms, 7);
     let write = |cluster: &mut Cluster, seq| {
         cluster.forward(other, leader, put("counted", "value"), |request| {
@@ -110,7 +107,7 @@ fn t3_a_clock_that_is_ahead_for_a_moment_sweeps_nothing_away() {
 
 #[test]
 fn t3_a_clock_that_was_set_right_is_believed_after_a_while() {
-    let (mut cluster, [leader, other]) = switched();
+    let (mut cluster, [leader, other]) = started();
     let done = cluster.forward(other, leader, put_for("k", 60_000), |_| {});
     assert_eq!(done, Outcome::Done(Answer::Ok));
     cluster.times.wall_ms += HOUR_MS;
@@ -128,7 +125,7 @@ fn t3_a_clock_that_was_set_right_is_believed_after_a_while() {
 /// time. A new leader judged them by its wall clock until it had taken a write, and so took none.
 #[test]
 fn s1_a_new_leader_accepts_sessions_opened_at_the_time_of_its_shard() {
-    let (mut cluster, [first, other]) = switched();
+    let (mut cluster, [first, other]) = started();
     cluster.times.wall_ms += HOUR_MS;
     cluster.put(other, first, "meanwhile", "value");
     let client = session_id(cluster.times.wall_ms, 7);

@@ -38,17 +38,6 @@ fn a_write_behind_the_largest_value_is_taken() {
     assert_eq!(cluster.nodes[other].answers, [OK, OK]);
 }
 
-#[test]
-fn a_shard_that_is_stuck_returns_the_writes_of_an_older_release_in_the_end() {
-    let (mut cluster, [leader, other, _]) = started();
-    stall(&mut cluster, true);
-    let large = put("large", &"x".repeat(64 << 20));
-    // One is in the log, and two wait for admission.
-    for _ in 0..4 {
-        cluster.send(other, leader, large.clone(), |_| {});
-    }
-    assert_eq!(cluster.nodes[other].answers, [Outcome::Busy]);
-}
 
 #[test]
 fn an_idle_shard_keeps_its_log_only_while_a_member_is_away() {

@@ -52,7 +52,7 @@ fn information_commands_answer_plausibly() {
     let info = node.ask(&mut store, "INFO");
     for field in [
         "# Server",
-        "redis_version:7.0.15",
+        "redis_version:7.4.0",
         "quorate_version:0.1.0",
         "tcp_port:7001",
         "role:master",

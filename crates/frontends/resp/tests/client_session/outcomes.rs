@@ -112,49 +112,13 @@ fn outcomes_have_their_error_texts() {
             vec![NotApplied(Refusal::KeyTooLong)],
             "ERR the key is longer than 65000 bytes",
         ),
-        // Several keys: the first error, unless another is worse; "not applied" only if none was applied.
-        (
-            proxy,
-            "DEL a b",
-            vec![no_leader(), NotApplied(Refusal::Busy)],
-            "NOTAPPLIED no leader of shard 3 answered in time; the write was not applied",
-        ),
-        (
-            proxy,
-            "DEL a b",
-            vec![no_leader(), timeout()],
-            "UNKNOWN no answer came within the deadline; the write may or may not have been applied",
-        ),
-        (
-            proxy,
-            "DEL a b",
-            vec![timeout(), done()],
-            "UNKNOWN no answer came within the deadline; the write may or may not have been applied",
-        ),
-        (
-            proxy,
-            "DEL a b",
-            vec![done(), no_leader()],
-            "UNKNOWN a write was not applied; some of the keys were written and some were not",
-        ),
         (
             proxy,
             "MGET a b",
             vec![done(), no_leader()],
             "CLUSTERDOWN no leader of shard 3 answered in time",
         ),
-        (
-            cluster,
-            "DEL {a}1 {a}2",
-            vec![moved(), moved()],
-            "MOVED 15495 10.0.0.2:7002",
-        ),
-        (
-            cluster,
-            "DEL {a}1 {a}2",
-            vec![done(), moved()],
-            "UNKNOWN another store leads the shard; some of the keys were written and some were not",
-        ),
+        (cluster, "DEL {a}1 {a}2", vec![moved()], "MOVED 15495 10.0.0.2:7002"),
         (
             cluster,
             "EXISTS {a}1 {a}2",

@@ -66,10 +66,12 @@ impl FakeStore {
             ForwardBody::Manage(_) => Answer::Ok,
             // One engine needs no coordinator.
             ForwardBody::Read(Query::CrossShard(across)) | ForwardBody::Write(Op::CrossShard(across)) => {
-                let Work::Run { database, run, .. } = across.work.clone() else {
-                    panic!("{across:?} needs a real store")
-                };
-                self.answer(&with(run.into_body(database, true)), wall_ms)
+                match across.work.clone() {
+    Work::Run { database, run, .. } => self.answer(&with(run.into_body(database, true)), wall_ms),
+    Work::Each(pairs) => self.answer(&with(ForwardBody::Write(Op::Each(pairs))), wall_ms),
+    // Its listings read the present state.
+    Work::Moment { .. } => Answer::Ok,
+}
             }
             ForwardBody::Read(Query::OptimisticRead(look)) => {
                 let key = look.keys[0].clone();

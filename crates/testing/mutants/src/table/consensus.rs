@@ -382,14 +382,14 @@ pub(super) const SECOND_PLACES: &[Mutant] = &[
         // The request must come to the replica that has stepped down, and be answered there.
         name: "lease-kept-after-stepping-down",
         file: "crates/cluster/store/src/requests/gateway.rs",
-        original: "let ticket = routed.ticket(); let to = `self.store_to_ask(host, shards, place, &ticket)`;",
+        original: "let ticket = routed.ticket(); let to = `self.server_for(host, shards, place, &routed)`;",
         replacement: "let has_old_lease = |at: usize| {
                 let before = quorate_raft::Term(shards[at].raft.term().0.saturating_sub(1));
                 shards[at].lease.holds(before, host.options.lease_us(), times.mono_us)
             };
             match place {
-                Some(Place::Here(at)) if !ticket.write && has_old_lease(at) => Some(host.id()),
-                _ => self.store_to_ask(host, shards, place, &ticket),
+                Some(ShardLocation::Here(at)) if !ticket.write && has_old_lease(at) => Some(Server::Leader(host.id())),
+                _ => self.server_for(host, shards, place, &routed),
             }",
         ..MUTANTS[0]
     },

@@ -273,6 +273,8 @@ fn failure_of(text: &str) -> Option<ClientOutcome> {
             Some(ClientOutcome::Unknown(reason.unwrap_or(UnknownReason::Timeout)))
         }
         "NOTAPPLIED" | "CLUSTERDOWN" => Some(ClientOutcome::NotApplied(refusal.unwrap_or(Refusal::Busy))),
+        // A command of the transaction was redirected.
+        _ if text.starts_with("EXECABORT") => Some(ClientOutcome::NotApplied(Refusal::Busy)),
         _ => refusal.map(ClientOutcome::NotApplied),
     }
 }

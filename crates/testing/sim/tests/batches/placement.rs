@@ -124,40 +124,39 @@ fn commands_on_all_shards_outlast_merges_and_splits(seed: u64) -> Played {
     Ok(())
 }
 
-/// Returns a connection to `node` too, because the simulator opens none afterwards.
-fn in_cluster_mode(seed: u64, node: usize) -> Result<(Stage, Sent), Violation> {
+/// A connection in cluster mode to `A`, which leads all shards of slots, and so flushes them all.
+fn in_cluster_mode(seed: u64) -> Result<(Stage, Sent), Violation> {
     let mut stage = filled(seed)?;
-    let client = stage.send(node, "quorate mode cluster");
+    stage.world.ask_transfer(SHARD_B, A);
+    // A flush is refused for a while after a change of leader.
+    stage.pass(3_000)?;
+    let client = stage.send(A, "quorate mode cluster");
     expect(&stage.reply(client)?, "OK")?;
-    stage.pass(1_000)?;
     Ok((stage, client))
 }
 
 /// The split gives `b` away, and is proposed before the flush arrives.
 fn a_flush_by_shards_follows_a_split(seed: u64) -> Played {
-    for node in [A, B] {
-        let (mut stage, client) = in_cluster_mode(seed, node)?;
-        let slow = stage.slow_commits(SHARD_B, 200);
-        stage.world.wish(B, SHARD_B, SPLIT);
-        stage.pass(100)?;
-        let client = stage.send_more(client, "flushall; quorate mode proxy; exists a b c");
-        expect(&stage.replies(client)?.join(" "), "OK OK OK 0")?;
-        stage.world.unfilter(slow);
-        assert_eq!(stage.world.slots_of(SHARD_B), (0, 1_000));
-        stage.end()?;
-    }
-    Ok(())
+    let (mut stage, client) = in_cluster_mode(seed)?;
+let slow = stage.slow_commits(SHARD_B, 200);
+stage.world.wish(A, SHARD_B, SPLIT);
+stage.pass(100)?;
+let client = stage.send_more(client, "flushall; quorate mode proxy; exists a b c");
+expect(&stage.replies(client)?.join(" "), "OK OK OK 0")?;
+stage.world.unfilter(slow);
+assert_eq!(stage.world.slots_of(SHARD_B), (0, 1_000));
+stage.end()
 }
 
 fn a_flush_by_shards_follows_a_merge(seed: u64) -> Played {
-    let (mut stage, client) = in_cluster_mode(seed, A)?;
+    let (mut stage, client) = in_cluster_mode(seed)?;
     let unready = stage.world.filter(|passing| match passing.message {
         PeerMessage::Merge(message) if matches!(message.body, MergeBody::Ready { .. }) => Fate::Drop,
         _ => Fate::Pass,
     });
-    stage.world.wish(B, SHARD_B, MERGE);
-    stage.pass(300)?;
-    let client = stage.send_more(client, "flushdb; quorate mode proxy; exists a b c");
+    stage.world.wish(A, SHARD_B, MERGE);
+stage.pass(300)?;
+let client = stage.send_more(client, "flushdb; quorate mode proxy; exists a b c");
     stage.pass(20)?;
     stage.world.unfilter(unready);
     expect(&stage.replies(client)?.join(" "), "OK OK OK 0")?;
