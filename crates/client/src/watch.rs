@@ -38,7 +38,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// See [`Error`]. [`Error::Refused`] without keys, and until the cluster has switched to version 8.
+    /// See [`Error`]. [`Error::Refused`] without keys.
     pub async fn watch(&self, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Result<Watch, Error> {
         let keys: Vec<Bytes> = keys
             .into_iter()

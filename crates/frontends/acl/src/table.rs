@@ -160,8 +160,7 @@ impl Table {
         Ok(table)
     }
 
-    /// Records `wall_ms` in each user whose rules differ from those in `before`. Older releases cannot decode that
-    /// field.
+    /// Records `wall_ms` in each user whose rules differ from those in `before`.
     pub fn date_rules(&mut self, before: &Self, wall_ms: u64) {
         for earlier in before.users() {
             if let Some(user) = self

@@ -135,6 +135,6 @@ pub use routing::{
     address_of_body, address_of_op, address_of_query, has_several_slots, key_of_query, keys_of_query,
     longest_key, slot_of_op, slot_of_query, slots_of_op, slots_of_query, slots_of_run,
 };
-pub use snapshot::{digest, export, import_key, is_own_row};
+pub use snapshot::{digest, export, import_key};
 pub use text::glob::{glob_literals, glob_match, glob_match_within};
 pub use txn::{Budget, Order, Savepoint, Txn};

@@ -210,8 +210,6 @@ impl Wait {
     pub const GRACE_MS: u32 = 2_000;
 }
 
-impl Query {}
-
 /// Expiry statistics of the keys that a scan has counted.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Tally {

@@ -99,8 +99,6 @@ struct Search {
     opening: Option<Route>,
 }
 
-impl Direct {}
-
 impl Circuits {
     /// Creates the state. `process` must be random for each start, so that circuit ids differ from those of earlier
     /// processes.

@@ -28,7 +28,7 @@ pub(crate) struct Copies {
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct Archive {
     pub(crate) id: String,
-    /// Empty if only the age is known, as with older releases or without the controller.
+    /// Empty if only the age is known, as without the controller.
     pub(crate) destination: String,
     pub(crate) age_seconds: u64,
     restorable: bool,

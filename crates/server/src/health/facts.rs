@@ -46,7 +46,7 @@ pub type Reports = BTreeMap<u64, Result<NodeReport, String>>;
 pub struct NodeReport {
     /// Its release.
     pub version: String,
-    /// The version of the cluster as the node knows it, and the newest that it supports. Older releases tell neither.
+    /// The version of the cluster as the node knows it, and the newest that it supports.  
     pub cluster_versions: Option<(u64, u64)>,
     /// Whether it supports a newer cluster version, which waits for an operator.
     pub is_upgrade_held: bool,

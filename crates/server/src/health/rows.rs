@@ -9,8 +9,7 @@ use serde_json::{Map, Value};
 /// A store, a shard or another item of a list, with named fields.
 pub type Row = Map<String, Value>;
 
-/// Accessors for fields that may be missing: older nodes list fewer, as does a node that answers instead of the
-/// controller.
+/// Accessors for fields that may be missing: a node that answers instead of the controller lists fewer.
 #[allow(missing_docs, reason = "the methods are named after what they return")]
 pub trait Fields {
     fn number(&self, name: &str) -> Option<u64>;

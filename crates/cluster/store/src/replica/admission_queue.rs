@@ -27,8 +27,6 @@ pub(super) struct Queued {
     pub(super) since_us: u64,
 }
 
-impl Queued {}
-
 impl AdmissionQueue {
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {

@@ -100,11 +100,3 @@ pub fn drop_answers(
     Ok(dropped)
 }
 
-/// Whether a row of the engine is that of a session with a dropped answer, which older releases cannot read.
-#[must_use]
-pub fn has_dropped_answer(key: &[u8], value: &Bytes) -> bool {
-    let is_dropped = |kept: &Kept| matches!(kept, Kept::Here(row) if row.answer == Answer::Dropped);
-    key.first() == Some(&SESSION)
-        && client_of(key).is_some()
-        && SessionRow::decode(value).is_ok_and(|row| row.held.iter().any(|held| is_dropped(&held.kept)))
-}

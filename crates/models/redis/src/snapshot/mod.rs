@@ -5,4 +5,4 @@ mod digest;
 mod transfer;
 
 pub use self::digest::digest;
-pub use self::transfer::{export, import_key, is_own_row};
+pub use self::transfer::{export, import_key};

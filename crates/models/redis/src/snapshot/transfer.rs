@@ -84,12 +84,6 @@ pub fn export<V: View + ?Sized>(
     Ok(Exported { pairs, more: None })
 }
 
-/// Whether a row of a data space belongs to a shard, given that it is in the shard's ranges or in the expiry index, which all
-/// shards of the space share.
-#[must_use]
-pub fn is_own_row(spaces: &Spaces, row: &Bytes) -> bool {
-    row[0] != EXPIRY || split_expiry_key(row).is_some_and(|(_, key)| is_own(spaces, &key))
-}
 
 /// The engine key of a relative key. `None` if it is malformed. That includes a data key whose slot or hash is wrong,
 /// because no read would ever find it.

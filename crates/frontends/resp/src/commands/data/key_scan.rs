@@ -1,7 +1,7 @@
 //! Iterates over the keys of many shards, one page per request, for SCAN, KEYS and DBSIZE.
 //!
 //! Keys are ordered by slot and hash, so a position in that order serves as the cursor on any node. KEYS and DBSIZE
-//! read from snapshots (a listing) where the cluster supports that, and restart if a shard loses its snapshot. In
+//! read from snapshots (a listing), and restart if a shard loses its snapshot. In
 //! cluster mode the cursor of SCAN also has a stamp, a hash of the shards' leaders, by which a later call notices that
 //! they have changed.
 //!

@@ -55,8 +55,6 @@ pub(crate) struct Rules {
     pub(crate) is_tracking: bool,
 }
 
-impl Rules {}
-
 /// Invariants: `held` is sorted by entry id, and comes after `in_flight`. `held_slots` and `waits` count its requests.
 #[derive(Debug, Default)]
 pub(crate) struct Pipeline {
