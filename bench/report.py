@@ -45,6 +45,10 @@ def ratio(factor: float) -> str:
 def page_of(part: str) -> pathlib.Path:
     pages = {
         "trips": "internals/round-trips.md",
+        "single": "internals/benchmarks.md",
+        "documents": "internals/benchmarks.md",
+        "keys": "internals/benchmarks.md",
+        "simulated": "internals/benchmarks.md",
         "pipelines": "internals/benchmarks.md",
         "backlogs": "internals/benchmarks.md",
     }

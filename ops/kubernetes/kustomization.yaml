@@ -5,7 +5,7 @@ resources:
   - statefulset.yaml
   - services.yaml
   - policies.yaml
-# A continuous archive in a bucket: see docs/archive.md.
+# A continuous archive in a bucket: see docs/backup.md.
 # components: [archive]
 images:
   # Name a release's image here, or one that you have pushed.

@@ -10,7 +10,7 @@ spec:
       app.kubernetes.io/name: quorate-archive
   policyTypes: [Ingress]
 ---
-# It has no rights in Kubernetes. A cloud role for the bucket can be bound to it; see docs/archive.md.
+# It has no rights in Kubernetes. A cloud role for the bucket can be bound to it; see docs/backup.md.
 apiVersion: v1
 kind: ServiceAccount
 metadata:

@@ -1,4 +1,4 @@
-//! Parses the time of `restore --at`, in the forms that `docs/archive.md` lists.
+//! Parses the time of `restore --at`, in the forms that `docs/backup.md` lists.
 //!
 //! Nothing is guessed: a restore to a time that is off by some hours looks like a success.
 

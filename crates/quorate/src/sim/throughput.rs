@@ -1,4 +1,4 @@
-//! `sim throughput`: measures the throughput of simulated clusters. See docs/performance.md.
+//! `sim throughput`: measures the throughput of simulated clusters. See docs/internals/benchmarks.md.
 
 use clap::{Args, value_parser};
 use quorate_proto::CLUSTER_VERSION_MAX;
@@ -21,7 +21,7 @@ use crate::cli::Failure;
 
 Each cluster has default settings, and settles under a light load. Then all clients send as fast as they are answered. \
                   Workers take as long for their work as those of real nodes. The results do not depend on this machine. \
-                  See docs/performance.md.")]
+                  See docs/internals/benchmarks.md.")]
 pub(super) struct ThroughputArgs {
     /// Loads to measure, separated by commas [default: all]
     #[arg(long, value_name = "LOADS", value_delimiter = ',')]

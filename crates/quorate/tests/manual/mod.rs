@@ -55,14 +55,12 @@ pages! {
     start: "docs/start.md", "needs redis-py";
     operations: "docs/operations.md", "needs curl";
     backup: "docs/backup.md", "needs redis-cli";
-    archive: "docs/archive.md", "needs redis-cli";
     http: "docs/http.md", "needs curl";
     monitoring: "docs/monitoring.md", "needs curl";
     placement: "docs/placement.md";
     ordered: "docs/ordered.md", "needs Python 3.11 with tikv-client";
     repair: "docs/repair.md";
     migrate: "docs/migrate.md", "needs redis-server, redis-cli";
-    cutover: "docs/cutover.md", "needs redis-server, redis-cli";
     security: "docs/security.md", "needs redis-cli, curl, redis-py";
 }
 

@@ -75,7 +75,7 @@ spec:
             defaultMode: 0440
         {{- end }}
 ---
-# It has no rights in Kubernetes. A cloud role for the bucket can be bound to it; see docs/archive.md.
+# It has no rights in Kubernetes. A cloud role for the bucket can be bound to it; see docs/backup.md.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
