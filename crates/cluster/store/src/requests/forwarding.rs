@@ -27,7 +27,7 @@ impl Requests {
         in_order: bool,
         routed: Box<Routed>,
     ) {
-        let Some((shard, epoch)) = shards.epoch_of(place) else {
+        let Some((shard, epoch)) = shards.epoch_for(place, routed.request.target) else {
             unreachable!("{place:?} was looked up in this turn")
         };
         let ticket = routed.ticket();

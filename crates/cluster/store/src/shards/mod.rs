@@ -368,6 +368,26 @@ impl Shards {
         }
     }
 
+    /// Like [`Self::epoch_of`], for a request with this target.
+    ///
+    /// After a split, the slots of the new shard are routed to the old one until the new one is known. Their requests keep the
+    /// old epoch, so that the leader returns them on arrival. Otherwise later requests of their connection would overtake them.
+    #[inline]
+    pub(crate) fn epoch_for(&self, place: ShardLocation, target: Target) -> Option<(ShardId, Epoch)> {
+        let (shard, epoch) = self.epoch_of(place)?;
+        if let (ShardLocation::Here(replica_index), Target::Slot(slot)) = (place, target)
+            && let own = self[replica_index].descriptor()
+            && own.epoch.version < epoch.version
+            && own.has_slot(slot)
+            && self
+                .reported(shard)
+                .is_some_and(|told| !told.span.slots().contains(&slot))
+        {
+            return Some((shard, own.epoch));
+        }
+        Some((shard, epoch))
+    }
+
     /// See [`Router::store_for`].
     pub(crate) fn store_for(
         &self,

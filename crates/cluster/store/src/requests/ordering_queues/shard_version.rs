@@ -25,7 +25,7 @@ pub(crate) fn shard_version(
     {
         return None;
     }
-    let (shard, epoch) = shards.epoch_of(place?)?;
+    let (shard, epoch) = shards.epoch_for(place?, request.target)?;
     // A request for another worker of this store carries that worker's epoch.
     let neighbor = shards
         .neighbor(shard)
