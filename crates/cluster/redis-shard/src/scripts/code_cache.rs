@@ -58,6 +58,8 @@ struct Cached {
     is_read_only: bool,
     valid_until_us: u64,
     called_us: u64,
+    /// Whether a request has found or stored the script since the last renewal was sent.
+    is_added_since_renewal: bool,
 }
 
 impl CodeCache {
@@ -84,6 +86,7 @@ impl CodeCache {
         cached.digest = digest;
         cached.valid_until_us = cached.valid_until_us.max(asked_us + SCRIPT_US);
         cached.called_us = cached.called_us.max(asked_us);
+        cached.is_added_since_renewal = true;
     }
 
     /// Drops all scripts, because this node sends a SCRIPT FLUSH.
@@ -141,7 +144,14 @@ impl CodeCache {
         };
         for (name, confirmed) in names.iter().zip(Confirmed::all_of(reply)) {
             let Some(confirmed) = confirmed else {
-                table.names.remove(name);
+                // The shard may have stored the script after it answered.
+                if table
+                    .names
+                    .get(name)
+                    .is_some_and(|cached| !cached.is_added_since_renewal)
+                {
+                    table.names.remove(name);
+                }
                 continue;
             };
             if let Some(text) = &confirmed.text {
@@ -210,6 +220,7 @@ impl Table {
         let renewed = BTreeSet::from_iter(latest.map(|(_, name)| name.clone()));
         self.names
             .retain(|name, cached| renewed.contains(name) || now_us < cached.valid_until_us);
+        (self.names.values_mut()).for_each(|cached| cached.is_added_since_renewal = false);
         let digests = BTreeSet::from_iter(self.names.values().map(|cached| &cached.digest));
         self.texts.retain(|digest, _| digests.contains(digest));
         self.bytes = self.texts.values().map(Bytes::len).sum();
