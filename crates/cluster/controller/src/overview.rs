@@ -11,11 +11,11 @@ use quorate_raft::Term;
 use quorate_request::Address;
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::Counters;
-use quorate_store::rsm::{CONTROLLER, Leadership};
+use quorate_store::rsm::Leadership;
 
 use crate::liveness::Liveness;
 use crate::recovery::Survivors;
-use crate::schedule::{self,   Cluster, END_US, IDLE_US, Journal, Operators, SchedulerInputs, Trends};
+use crate::schedule::{self, Cluster, END_US, IDLE_US, Journal, Operators, SchedulerInputs, Trends};
 use crate::shard_map::{Known, ShardMap};
 
 /// Microseconds for which a store must have been draining before it can be removed. By then, any replica that was being
@@ -112,7 +112,7 @@ impl Overview {
             if !self
                 .map
                 .get(shard.shard)
-                .is_some_and(|known| is_placed_alike(known, shard ))
+                .is_some_and(|known| is_placed_alike(known, shard))
             {
                 self.idle_inputs = None;
             }
@@ -314,7 +314,7 @@ impl Overview {
 }
 
 /// Whether a report changes nothing that the schedulers must see at once. The sizes of idle shards can wait.
-fn is_placed_alike(known: &Known, told: &ShardHeartbeat ) -> bool {
+fn is_placed_alike(known: &Known, told: &ShardHeartbeat) -> bool {
     let last = &known.last;
     let is_idle = told.work().is_none_or(|work| work.total_us() < IDLE_US);
     (last.epoch, last.leader, &last.members) == (told.epoch, told.leader, &told.members)

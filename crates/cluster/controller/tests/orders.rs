@@ -265,4 +265,3 @@ fn a_store_that_an_operator_puts_something_on_is_not_removed() {
         assert_eq!(prechecked(&hosted, seconds), holds, "after {seconds} s");
     }
 }
-

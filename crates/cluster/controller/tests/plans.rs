@@ -249,7 +249,14 @@ fn moves_are_what_is_elsewhere_or_on_its_way() {
         2,
         &[member(6, Voter, false), member(2, Voter, false)],
     );
-    assert_eq!(moves(&hosted), [MoveRow { reason: Some(quorate_proto::Reason::Misplaced), ..row(&[6], &[], &[]) }], "it has to go");
+    assert_eq!(
+        moves(&hosted),
+        [MoveRow {
+            reason: Some(quorate_proto::Reason::Misplaced),
+            ..row(&[6], &[], &[])
+        }],
+        "it has to go"
+    );
     // With a new replica id (M3).
     let back = |role, is_pending| ShardMember {
         replica: ReplicaId(110),

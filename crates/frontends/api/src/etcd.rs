@@ -12,7 +12,6 @@ use quorate_proto::ordered::KeyRange;
 use quorate_proto::{Answer, ForwardBody};
 use quorate_store::{ReadFrom, Refusal};
 
-use crate::error_replies;
 use crate::field::{Field, Row};
 use crate::gate::Forbidden;
 use crate::ordered::may_in;

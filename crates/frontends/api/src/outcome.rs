@@ -38,8 +38,8 @@ pub struct Failed {
     pub fault: Fault,
     /// The message for people. It is the error that a Redis client would get.
     pub text: String,
-/// Why the store has not applied a write, if that is the failure.
-pub refusal: Option<Refusal>,
+    /// Why the store has not applied a write, if that is the failure.
+    pub refusal: Option<Refusal>,
 }
 
 /// What a caller can do about a failure. Only after [`Fault::Unknown`] can the request have taken effect (O1).
@@ -63,8 +63,8 @@ impl Fault {
         Failed {
             fault: self,
             text: String::from_utf8_lossy(text.as_ref()).into_owned(),
-refusal: None,
-}
+            refusal: None,
+        }
     }
 }
 
@@ -133,9 +133,10 @@ impl Expected {
             (Self::Change, ClientOutcome::Done(Answer::Int(num))) => Ok(Done::Config(num)),
             (Self::Change, ClientOutcome::Done(_)) => Ok(Done::Ok),
             (Self::Read | Self::Write, ClientOutcome::Done(answer)) => Ok(Done::Answer(answer)),
-            (Self::Change | Self::Write, NotApplied(why)) => {
-                Err(Failed { refusal: Some(why), ..fault(why).because(error_replies::not_applied(why)) })
-            }
+            (Self::Change | Self::Write, NotApplied(why)) => Err(Failed {
+                refusal: Some(why),
+                ..fault(why).because(error_replies::not_applied(why))
+            }),
             (Self::Change | Self::Write, Unknown(why)) => {
                 Err(Fault::Unknown.because(error_replies::unknown(why)))
             }

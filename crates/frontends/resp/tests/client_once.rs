@@ -40,7 +40,7 @@ fn open_gives_ids_that_hold_the_time_and_differ() {
     for id in ids {
         let id = u128::from_str_radix(id, 16).unwrap();
         // The first four bits mark an id that has an owner.
-assert_eq!(opened_ms(id << 4 >> 4), harness.wall_ms);
+        assert_eq!(opened_ms(id << 4 >> 4), harness.wall_ms);
     }
     let mut other_connection = Harness::new(view(&[0]), 8);
     other_connection.line("ONCE OPEN");
@@ -73,7 +73,6 @@ fn a_write_carries_its_identity_and_gets_its_usual_reply() {
     harness.complete(&requests[0], ClientOutcome::Done(Answer::Nil));
     assert_eq!(harness.output(), ":0\r\n");
 }
-
 
 #[test]
 fn a_write_in_a_refused_transaction_is_not_sent_and_once_begins_none() {
@@ -136,7 +135,9 @@ fn invalid_requests_get_an_error() {
         assert!(output.starts_with(text), "{line}: {output}");
     }
     assert_eq!(
-        sessions(&format!("ONCE {ID} 3 DEL{}", " k".repeat(1024))).len(), 1);
+        sessions(&format!("ONCE {ID} 3 DEL{}", " k".repeat(1024))).len(),
+        1
+    );
 }
 
 #[test]

@@ -4,7 +4,6 @@ use quorate_store::{ReadFrom, RouteMode};
 
 use crate::client_support::{Harness, view};
 
-
 #[test]
 fn reads_are_never_redirected_and_snapshots_never_stale() {
     for (line, from) in [

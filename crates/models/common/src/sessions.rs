@@ -45,7 +45,7 @@ use quorate_proto::{
 use quorate_request::{Address, HELD_MAX, opened_ms};
 use quorate_storage::engine::{EngineError, View};
 
-pub use self::oversized::{drop_answers,   oversized};
+pub use self::oversized::{drop_answers, oversized};
 pub use self::splits::{copy, divide, unite};
 use crate::layout::{Space, answer_key, client_of, malformed, session_key, session_range, totals_key};
 use crate::txn::{Order, Txn};

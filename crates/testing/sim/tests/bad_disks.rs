@@ -280,8 +280,12 @@ fn a_store_whose_disk_hangs_is_replaced_and_comes_back(seed: u64) -> Played {
     let mut stage = Stage::new(seed, 4)?;
     let (healthy_us, terms, bad, good) = (stage.p90_us(), stage.terms(), stage.bad, stage.good);
     let lacking = |world: &World| world.first_worker(good).unwrap().under_replicated();
-    stage.world.wait_until("all replicas are counted", 10 * SECOND, |world| lacking(world) == Some(0))?;
-stage.world.stall_disk(bad, 32 * SECOND);
+    stage
+        .world
+        .wait_until("all replicas are counted", 10 * SECOND, |world| {
+            lacking(world) == Some(0)
+        })?;
+    stage.world.stall_disk(bad, 32 * SECOND);
     stage.world.run_for(6 * SECOND)?;
     let held = stage.world.status(bad).len() as u64;
     stage.keep(

@@ -58,7 +58,7 @@ pub(super) fn check(
     // A new leader of the controller has to learn the whole cluster again, so that shard is not moved for balance.
     // Neither is the one shard of a merged cluster: that would even out nothing, and may take it away from its clients.
     let is_merged = !view.borders.removed.is_empty() && shard_view.span.slot_count() == SLOTS;
-    let is_uneven = shard != CONTROLLER && !is_merged  ;
+    let is_uneven = shard != CONTROLLER && !is_merged;
     (is_leaving || is_uneven).then_some(Operator {
         shard,
         epoch: shard_view.epoch,

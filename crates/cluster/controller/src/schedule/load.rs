@@ -68,7 +68,6 @@ pub(super) struct Load {
     replicas: BTreeMap<StoreId, usize>,
     /// Leaders by store.
     leaders: BTreeMap<StoreId, usize>,
- u64>,
     /// Work, bytes and space by store.
     pub(super) usage: Usage,
     /// The groups of the config.
@@ -144,7 +143,6 @@ impl Load {
     pub(super) fn leaders(&self, store: StoreId) -> usize {
         self.leaders.get(&store).copied().unwrap_or(0)
     }
-
 
     pub(super) fn add_replica(&mut self, view: &ClusterView, shard: &ShardView, store: StoreId) {
         self.usage.add_replica(view, shard, store);

@@ -13,7 +13,7 @@ use super::usage::{disk, footprint, work_of};
 use super::view::{ClusterView, Condition, MemberView, ShardView};
 use super::{
     Findings, Operator, balance_leaders, balance_shards, balance_work, borders, far_leaders, follow_clients,
-    free_space,   merges, replicas, splits, spread_zones,
+    free_space, merges, replicas, splits, spread_zones,
 };
 
 type Check = fn(&ClusterView, &Load, ShardId, &ShardView) -> Option<Operator>;

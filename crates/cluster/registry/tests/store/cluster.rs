@@ -293,11 +293,15 @@ impl Cluster {
             epoch,
             timeout_ms: 5_000,
             in_order: false,
-            sender: Some(quorate_proto::Sender { client: Some(1), timeout_ms: 5_000, spare_ms: None }),
-session: None,
-body,
-};
-change(&mut request);
+            sender: Some(quorate_proto::Sender {
+                client: Some(1),
+                timeout_ms: 5_000,
+                spare_ms: None,
+            }),
+            session: None,
+            body,
+        };
+        change(&mut request);
         self.peer(to, from as u64 + 1, PeerMessage::Request(request));
     }
 

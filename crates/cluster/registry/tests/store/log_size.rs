@@ -38,7 +38,6 @@ fn a_write_behind_the_largest_value_is_taken() {
     assert_eq!(cluster.nodes[other].answers, [OK, OK]);
 }
 
-
 #[test]
 fn an_idle_shard_keeps_its_log_only_while_a_member_is_away() {
     let (mut cluster, [leader, other, away]) = started();

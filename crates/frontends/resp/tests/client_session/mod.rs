@@ -20,9 +20,9 @@ const SHARDS: [u16; 5] = [0, 3000, 6000, 9000, 12_000];
 
 fn harness() -> (Harness, FakeStore) {
     let mut view = view(&SHARDS);
-// Only a real store runs gathered pipelines.
-view.config.pipeline_order = quorate_resp::PipelineOrder::Slot;
-let store = FakeStore::new(view.routes.clone());
+    // Only a real store runs gathered pipelines.
+    view.config.pipeline_order = quorate_resp::PipelineOrder::Slot;
+    let store = FakeStore::new(view.routes.clone());
     (Harness::new(view, 7), store)
 }
 
@@ -290,7 +290,13 @@ fn a_command_of_very_many_keys_is_sent_a_window_at_a_time() {
     let (mut node, mut store) = harness();
     node.view.config.pipeline_depth_max = 8;
     let keys: Vec<String> = (0..100).map(|key| format!("k{key}")).collect();
-node.send(format!("QUORATE READS stale\r\nEXISTS {}\r\nSET k99 later\r\nGET k99\r\n", keys.join(" ")).as_bytes());
+    node.send(
+        format!(
+            "QUORATE READS stale\r\nEXISTS {}\r\nSET k99 later\r\nGET k99\r\n",
+            keys.join(" ")
+        )
+        .as_bytes(),
+    );
     assert_eq!(node.requests.len(), 8);
     let mut seen_max = 0;
     let mut answered = 0;

@@ -118,7 +118,12 @@ fn outcomes_have_their_error_texts() {
             vec![done(), no_leader()],
             "CLUSTERDOWN no leader of shard 3 answered in time",
         ),
-        (cluster, "DEL {a}1 {a}2", vec![moved()], "MOVED 15495 10.0.0.2:7002"),
+        (
+            cluster,
+            "DEL {a}1 {a}2",
+            vec![moved()],
+            "MOVED 15495 10.0.0.2:7002",
+        ),
         (
             cluster,
             "EXISTS {a}1 {a}2",

@@ -302,10 +302,10 @@ fn walks_cover_slots_whose_shard_is_not_known_yet() {
 #[test]
 fn a_flush_is_not_repeated_on_slots_that_were_merged_after_it() {
     let (mut node, mut store) = in_cluster_mode(0);
-(0..SHARDS.len()).for_each(|shard| node.view.routes[shard].leader = Some(StoreId(1)));
-node.view.leaders = Default::default();
-node.ask(&mut store, "PING");
-node.line("FLUSHDB");
+    (0..SHARDS.len()).for_each(|shard| node.view.routes[shard].leader = Some(StoreId(1)));
+    node.view.leaders = Default::default();
+    node.ask(&mut store, "PING");
+    node.line("FLUSHDB");
     let merged = Refusal::ShardEndsAt(node.view.routes[1].span.slots().end);
     let requests = node.take();
     node.complete(&requests[0], ClientOutcome::NotApplied(merged));
@@ -339,9 +339,9 @@ fn walks_fail_without_shards_and_without_progress() {
     assert_eq!(node.output(), "-CLUSTERDOWN no shard holds the slot\r\n");
 
     let (mut node, _) = harness();
-node.line("KEYS *");
-let snapshot = node.take().remove(0);
-node.complete(&snapshot, ClientOutcome::Done(Answer::Ok));
+    node.line("KEYS *");
+    let snapshot = node.take().remove(0);
+    node.complete(&snapshot, ClientOutcome::Done(Answer::Ok));
     let stuck = Answer::Page {
         next: Some(Default::default()),
         keys: vec![],

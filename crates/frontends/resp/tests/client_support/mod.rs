@@ -67,11 +67,14 @@ impl FakeStore {
             // One engine needs no coordinator.
             ForwardBody::Read(Query::CrossShard(across)) | ForwardBody::Write(Op::CrossShard(across)) => {
                 match across.work.clone() {
-    Work::Run { database, run, .. } => self.answer(&with(run.into_body(database, true)), wall_ms),
-    Work::Each(pairs) => self.answer(&with(ForwardBody::Write(Op::Each(pairs))), wall_ms),
-    // Its listings read the present state.
-    Work::Moment { .. } => Answer::Ok,
-}
+                    Work::Run { database, run, .. } => {
+                        self.answer(&with(run.into_body(database, true)), wall_ms)
+                    }
+                    Work::Each(pairs) => self.answer(&with(ForwardBody::Write(Op::Each(pairs))), wall_ms),
+                    // Its listings read the present state.
+                    Work::Moment { .. } => Answer::Ok,
+                    Work::Settle { .. } => panic!("{across:?} needs a real store"),
+                }
             }
             ForwardBody::Read(Query::OptimisticRead(look)) => {
                 let key = look.keys[0].clone();

@@ -9,12 +9,11 @@
 
 use std::cmp::Reverse;
 
-use bytes::Bytes;
 use quorate_proto::{Answer, AnswerId, AnswerRow, Kept, SessionRow, SessionTotals};
 use quorate_storage::engine::{EngineError, View};
 
 use super::{OpenSession, own_row_bytes, session_bytes};
-use crate::layout::{SESSION, Space, answer_key, client_of, malformed, session_range};
+use crate::layout::{Space, answer_key, client_of, malformed, session_range};
 use crate::txn::Txn;
 
 /// A session's share is this fraction of the table's limit. With a smaller share, the answers in flight of a node's own
@@ -99,4 +98,3 @@ pub fn drop_answers(
     }
     Ok(dropped)
 }
-

@@ -84,7 +84,6 @@ pub fn export<V: View + ?Sized>(
     Ok(Exported { pairs, more: None })
 }
 
-
 /// The engine key of a relative key. `None` if it is malformed. That includes a data key whose slot or hash is wrong,
 /// because no read would ever find it.
 #[must_use]

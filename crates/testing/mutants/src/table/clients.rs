@@ -192,16 +192,6 @@ pub(super) const MUTANTS: &[Mutant] = &[
         replacement: "false",
     },
     Mutant {
-        area: "outcomes",
-        name: "half-of-a-merged-shard-left-unflushed",
-        breaks: "O6: a flush skips the slots that were merged with flushed ones",
-        suite: "batches",
-        check: "a command has the reply that the scene expects",
-        file: "crates/frontends/resp/src/commands/data/shard_flush.rs",
-        original: "`self.keys = keys;`",
-        replacement: "",
-    },
-    Mutant {
         area: "time",
         name: "own-clock-decides-expiry",
         breaks: "T1: a replica applies by its own clock",

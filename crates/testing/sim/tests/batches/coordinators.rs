@@ -234,6 +234,8 @@ fn recover_second_coordinator(seed: u64, holders: &[usize], kept: &str) -> Playe
     stage.check(A, "mget {a}x {c}x", "[nil nil] | [1 1]")?;
     // This needs every lock of every shard.
     stage.check(A, "multi; get b; flushdb; exec", "[nil OK]")?;
+    // A transaction that met those locks would go to the first coordinator.
+    stage.pass(200)?;
     let log_end = |stage: &Stage| stage.world.replica(keeper, second).unwrap().last;
     for node in [A, B, COORDINATOR] {
         let before = log_end(&stage);

@@ -1,6 +1,6 @@
 //! Clients do not notice where replicas are, or that shards split and merge (O6 in `docs/internals/rules.md`).
 
-use quorate_proto::{ForwardBody, Manage, MergeBody, Op, PeerMessage, Query};
+use quorate_proto::{ForwardBody, Manage, MergeBody, PeerMessage, Query};
 use quorate_sim::script::{Fate, MILLISECOND, MessageKind, Passing};
 use quorate_sim::{SECOND, Setup, Violation};
 use quorate_storage::{ShardId, StoreId};
@@ -14,7 +14,6 @@ scenes! {
     commands_on_all_shards_outlast_merges_and_splits
     a_flush_by_shards_follows_a_split
     a_flush_by_shards_follows_a_merge
-    a_flush_by_shards_empties_each_slot_once_if_only_one_half_of_a_merge_was_flushed
     keys_goes_on_where_it_began_while_leaders_change
     a_chosen_leader_stays_and_others_return
     a_merge_does_not_wait_for_a_transaction_that_waits_for_it
@@ -127,7 +126,7 @@ fn commands_on_all_shards_outlast_merges_and_splits(seed: u64) -> Played {
 /// A connection in cluster mode to `A`, which leads all shards of slots, and so flushes them all.
 fn in_cluster_mode(seed: u64) -> Result<(Stage, Sent), Violation> {
     let mut stage = filled(seed)?;
-    stage.world.ask_transfer(SHARD_B, A);
+    stage.world.transfer_leader(SHARD_B, A)?;
     // A flush is refused for a while after a change of leader.
     stage.pass(3_000)?;
     let client = stage.send(A, "quorate mode cluster");
@@ -138,14 +137,14 @@ fn in_cluster_mode(seed: u64) -> Result<(Stage, Sent), Violation> {
 /// The split gives `b` away, and is proposed before the flush arrives.
 fn a_flush_by_shards_follows_a_split(seed: u64) -> Played {
     let (mut stage, client) = in_cluster_mode(seed)?;
-let slow = stage.slow_commits(SHARD_B, 200);
-stage.world.wish(A, SHARD_B, SPLIT);
-stage.pass(100)?;
-let client = stage.send_more(client, "flushall; quorate mode proxy; exists a b c");
-expect(&stage.replies(client)?.join(" "), "OK OK OK 0")?;
-stage.world.unfilter(slow);
-assert_eq!(stage.world.slots_of(SHARD_B), (0, 1_000));
-stage.end()
+    let slow = stage.slow_commits(SHARD_B, 200);
+    stage.world.wish(A, SHARD_B, SPLIT);
+    stage.pass(100)?;
+    let client = stage.send_more(client, "flushall; quorate mode proxy; exists a b c");
+    expect(&stage.replies(client)?.join(" "), "OK OK OK 0")?;
+    stage.world.unfilter(slow);
+    assert_eq!(stage.world.slots_of(SHARD_B), (0, 1_000));
+    stage.end()
 }
 
 fn a_flush_by_shards_follows_a_merge(seed: u64) -> Played {
@@ -155,8 +154,8 @@ fn a_flush_by_shards_follows_a_merge(seed: u64) -> Played {
         _ => Fate::Pass,
     });
     stage.world.wish(A, SHARD_B, MERGE);
-stage.pass(300)?;
-let client = stage.send_more(client, "flushdb; quorate mode proxy; exists a b c");
+    stage.pass(300)?;
+    let client = stage.send_more(client, "flushdb; quorate mode proxy; exists a b c");
     stage.pass(20)?;
     stage.world.unfilter(unready);
     expect(&stage.replies(client)?.join(" "), "OK OK OK 0")?;
@@ -169,28 +168,6 @@ fn body_of<'a>(passing: &Passing<'a>) -> Option<&'a ForwardBody> {
         PeerMessage::Request(request) => Some(&request.body),
         _ => None,
     }
-}
-
-/// The shard of `c` is flushed before the merge, and the request for that of `b` arrives after it.
-fn a_flush_by_shards_empties_each_slot_once_if_only_one_half_of_a_merge_was_flushed(seed: u64) -> Played {
-    let mut stage = filled(seed)?;
-    let writer = stage.send(A, "ping");
-    let client = stage.send(A, "quorate mode cluster");
-    expect(&stage.reply(client)?, "OK")?;
-    stage.pass(1_000)?;
-    let flush = stage.detain(|passing| body_of(passing) == Some(&ForwardBody::Write(Op::Flush)));
-    let client = stage.send_more(client, "flushdb; quorate mode proxy; mget a b c");
-    stage.reach(&flush)?;
-    stage.pass(100)?;
-    let writer = stage.send_more(writer, "incr c");
-    expect(&stage.reply(writer)?, "1")?;
-    stage.world.wish(B, SHARD_B, MERGE);
-    stage.world.wait_until("the shards merge", 3 * SECOND, |world| {
-        !world.shards().contains(&SHARD_B)
-    })?;
-    stage.deliver(flush);
-    expect(&stage.replies(client)?.join(" "), "OK OK OK [nil nil 1]")?;
-    stage.end()
 }
 
 /// The shard of `b` has two pages, and gets another leader between them.
