@@ -1,4 +1,11 @@
-//! Requests of this node's clients, and their outcomes.
+//! The store's interface for this node's clients: the requests that a front end submits, and how they end.
+//!
+//! A result has four forms on its way back:
+//!
+//! - An `Answer` is the value that a read or write has produced.
+//! - An `Outcome` is how one attempt at a shard ended: with an answer, or for example with "not the leader".
+//! - A `ClientOutcome` is how the request ended, after all retries.
+//! - A *reply* is what the front end encodes from that for its client.
 //!
 //! Codes such as O1 name rules in `docs/internals/rules.md`.
 
@@ -157,7 +164,7 @@ pub struct ClientRequest {
     pub timeout_ms: u32,
     /// Milliseconds after which the request ends despite progress, for a client that has a deadline of its own.
     pub limit_ms: Option<u32>,
-    /// Who takes turns with other clients (A6), if that is not the stream. It must be the same for a stream's requests.
+    /// The client's number for fair queueing (A6), if that is not the stream. It must be the same for a stream's requests.
     pub client: Option<u64>,
 }
 
@@ -190,7 +197,7 @@ impl ClientRequest {
         }
     }
 
-    /// The number under which the request takes turns. The store's own requests take none.
+    /// The client's number for fair queueing. `None` for the store's own requests, which are not queued.
     #[inline]
     pub(crate) fn client_number(&self) -> Option<u64> {
         (!self.id.is_own()).then(|| self.client.unwrap_or(self.stream & !Self::ACROSS_SLOTS))

@@ -1,5 +1,6 @@
 //! Time as the store sees it. The store reads no clock itself; the driver (the server or the simulator) passes the time
-//! in with every call.
+//! in with every call. Two helpers for background expiry are here too: the *steady clock*, a wall clock that ignores brief
+//! jumps forward, and a cached time before which nothing expires.
 //!
 //! The rules are listed in `docs/internals/rules.md`.
 

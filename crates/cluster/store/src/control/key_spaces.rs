@@ -1,5 +1,5 @@
-//! Asks the controller to create on-demand key spaces (such as `raw` and `txn`) that are needed here and have no known
-//! shard yet.
+//! Some key spaces, such as `raw` and `txn`, get their first shard only when they are needed. This asks the controller
+//! (shard 0) to create those that this store wants, and asks again until a shard of each is known.
 
 use std::collections::BTreeMap;
 

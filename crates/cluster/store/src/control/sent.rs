@@ -1,5 +1,6 @@
-//! Bookkeeping for incremental heartbeats: which one is in flight, and which shard reports the controller has
-//! acknowledged.
+//! Bookkeeping for the heartbeats in which a store reports its shards to the controller (`heartbeats`; these are not
+//! Raft's). They carry mostly changes, so this tracks which one is in flight, and which reports are acknowledged. Sizes and
+//! loads are rounded before they are compared, so that small changes cause no report.
 
 use std::collections::{BTreeMap, BTreeSet};
 

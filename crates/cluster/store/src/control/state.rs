@@ -1,4 +1,6 @@
-//! The controller's state machine, and what this store exchanges with the controller.
+//! `Control`: this store's state towards the controller (shard 0, which places the shards, like TiKV's Placement Driver).
+//! It has the heartbeats and commands that the store sends there, and the controller's own state machine, which is in use
+//! if this store has a replica of shard 0.
 
 use std::collections::BTreeMap;
 

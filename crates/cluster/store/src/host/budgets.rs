@@ -1,4 +1,5 @@
-//! The memory budgets that other stores can afford. A leader writes the least into its entries (A13).
+//! Tracks each other store's *budget*: the memory that it can afford for applying one write. A leader logs the least of
+//! them with a write, so that all replicas refuse the same oversized writes (A13).
 //!
 //! Each store tells its peers what it can afford when they connect. It passes on what it has heard of others, so that a store
 //! that restarts while another is down does not have to assume the worst of that one.

@@ -1,4 +1,5 @@
-//! The limits of a write: the [budget](super::budgets) in its entry (A13), and the size from which its rows spill (A14).
+//! The memory limits for applying a write. Its [budget](super::budgets) is what the smallest store can afford, and is logged
+//! in its entry (A13). Beyond a certain size, its rows and answers *spill* to temporary files (A14).
 //!
 //! Codes such as A13 name rules in `docs/internals/rules.md`.
 

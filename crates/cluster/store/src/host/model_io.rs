@@ -1,4 +1,5 @@
-//! Implements the interface through which a model reaches other stores, other workers and the driver.
+//! Implements `Io` for the store's `Host`. Through that trait a data model (the code that gives commands their meaning)
+//! answers requests, and reaches other stores, other workers and the driver (the server or the simulator).
 
 use bytes::Bytes;
 use quorate_model_common::metrics::Counters;

@@ -6,7 +6,7 @@ use quorate_storage::Identity;
 
 pub(crate) struct Process {
     identity: Identity,
-    /// Unique per process, so that ids made by an earlier process are never taken for this one's (R1).
+    /// Unique per process, so that ids made by an earlier process are never mistaken for this one's (R1).
     number: u64,
     started_us: u64,
     /// The time since which no earlier process of this store has run (L2). Not after `started_us`.

@@ -1,4 +1,5 @@
-//! Renews the deadlines of requests that wait here, and tells the nodes of their clients, which keep deadlines too (O5).
+//! A request times out only if what it waits for makes no progress (O5). This file renews the deadline of a request that
+//! waits here, and reports that to its client's node, which keeps a deadline too.
 //!
 //! Codes such as O5 name rules in `docs/internals/rules.md`.
 

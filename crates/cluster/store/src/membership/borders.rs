@@ -1,5 +1,7 @@
-//! Hands the border at a shard's start to the scheduler, which may then remove it when commands cross it (M10 in
-//! `docs/internals/rules.md`).
+//! Allows the scheduler to merge the shards with which a cluster began (M10 in `docs/internals/rules.md`).
+//!
+//! A *border* is the slot at which a shard starts. Once the shard's leader has *released* it by a log entry, the scheduler
+//! may remove it when commands cross it.
 
 use quorate_proto::{MergeStep, Op};
 

@@ -1,4 +1,5 @@
-//! Gives a database that has keys a dedicated shard, on the leader of the home shard (rules I; see `model::databases`).
+//! Moves one of Redis's databases 1 to 15, with its keys, into a *dedicated* shard of its own (rules I; see
+//! `model::databases`). This runs on the leader of the *home shard*, which has slot 0 and in which these databases begin.
 //!
 //! 1. A request, by an operator or by the controller, has the model propose the first step. From then on the move is
 //!    replicated state.

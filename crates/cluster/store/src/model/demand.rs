@@ -1,4 +1,5 @@
-//! Describes requests to admission control: which earlier ones they resemble, and how much work they may be.
+//! Describes a request as a `Demand`, from which admission control estimates its cost (`pending/cost.rs`). A demand has a
+//! *kind*, a hash that similar requests share, so that their measured costs can be reused, and a first guess at the work.
 
 use std::hash::{Hash as _, Hasher};
 use std::mem::discriminant;

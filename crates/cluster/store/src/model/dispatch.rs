@@ -1,4 +1,5 @@
-//! Gives a request at a leader to its shard's model, unless it is for the controller or an archiver.
+//! Chooses who checks a write or serves a read at a shard's leader: the controller's state machine, the code that serves
+//! the archiver, or otherwise the shard's data model, which gives commands their meaning.
 
 use quorate_model_common::Budgeted;
 use quorate_proto::{Op, Query};

@@ -1,4 +1,5 @@
-//! [`Garbage`]: a set of rows in the engine, as the store deletes or copies it.
+//! [`Garbage`]: describes a set of rows (key-value pairs) in the storage engine, such as those of a flushed or removed
+//! shard, so that they can be deleted in steps. Despite the name, it also describes rows that are to be copied.
 
 use bytes::Bytes;
 use quorate_model_common::Space;

@@ -1,4 +1,6 @@
-//! Runs the [`Leader`] of an ordered shard, and accounts for the requests that wait for it.
+//! Runs a data model's [`Leader`] for a shard of ordered keys. That is the model's in-memory state at the Raft leader, made
+//! anew for each term. It sees each request, and may *keep* it and *release* it later. This file counts the kept requests,
+//! and ends them when they time out or the term is over.
 //!
 //! To the store this is a [`ShardModel`](super::ShardModel) that intercepts every request. Most are released in the same
 //! iteration of the event loop.

@@ -1,4 +1,5 @@
-//! What the reads of all models of a worker share.
+//! The state that all reads of a worker share, whatever their shard and data model: the counts of keyspace hits and misses,
+//! and the engine snapshots (*views*) that backups have open. It is unrelated to the trait `Service`.
 
 use quorate_model_common::counts::KeyCounts;
 use quorate_proto::{Answer, ArchiveQuery, ForwardBody, Outcome, Query};

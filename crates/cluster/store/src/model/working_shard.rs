@@ -1,4 +1,5 @@
-//! A shard's state besides its rows, while entries are being executed.
+//! The working copy of a shard's metadata (its descriptor and applied position) while log entries are being executed.
+//! Also allocates *spaces*: the key prefixes in the engine to which a flush switches a shard.
 
 use std::borrow::Cow;
 

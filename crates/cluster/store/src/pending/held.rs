@@ -1,4 +1,5 @@
-//! The cost of the requests that a leader has admitted, and that wait in its model instead of its log.
+//! For admission control: the cost of the requests that a leader has admitted, but that its data model *holds* back from
+//! the Raft log. Cost is counted in rows, each about a microsecond of work. The *window* is the most that may be unapplied.
 //!
 //! Some hold up every later write, as a script does, and so count against the shard's window. Others wait to one side,
 //! for a lock or in a coordinator, while the shard goes on. Those count only against their own client (A8). Otherwise one

@@ -11,7 +11,7 @@ use super::deadline::Deadline;
 use super::fair_queue::Client;
 use crate::api::{ClientRequest, RequestId, Target};
 
-/// Identifies an ordering queue.
+/// Identifies an ordering queue: the requests of one stream (a connection) for one target, which must keep their order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct OrderingQueueKey {
     pub(crate) stream: u64,
@@ -51,7 +51,7 @@ impl ShardVersion {
     }
 }
 
-/// The size limit for a read's answer (rule 6).
+/// The size limit for a read's answer (rule 6 of `ordering_queues`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum AnswerLimit {
     Any,
@@ -130,7 +130,7 @@ impl Routed {
         (election_timeout_us / 2).min(self.deadline.timeout_us() / 4)
     }
 
-    /// Who takes turns for this request at `store`, which is its own node.
+    /// The request's client, for fair queueing. `store` is this node.
     #[inline]
     pub(crate) fn client(&self, store: StoreId) -> Option<Client> {
         self.request
@@ -167,10 +167,10 @@ pub struct Ticket {
     pub(crate) order: u64,
     /// Whether it is not a read.
     pub write: bool,
-    /// Whether the request only asks if an earlier attempt was applied (rule 2).
+    /// Whether the request only asks if an earlier attempt was applied (rule 2 of `ordering_queues`).
     pub(crate) settles: bool,
     /// Whether its client gets no data from it, as from the wait of a blocking command. Earlier requests may then still be
-    /// repeated after it (rule 2).
+    /// repeated after it (rule 2 of `ordering_queues`).
     pub(crate) shows_no_data: bool,
     /// See [`Routed::shard_version`].
     pub(crate) shard_version: Option<ShardVersion>,

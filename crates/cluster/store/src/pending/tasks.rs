@@ -1,4 +1,5 @@
-//! A *task* runs Lua scripts. The driver (the server or the simulator) has the interpreters, so the store only passes the task on.
+//! A *task* is work of a data model that runs Lua scripts. The driver (the server or the simulator) has the interpreters,
+//! so the store only passes the task on. If it serves a read, the store keeps a handle by which it can cancel it.
 
 use std::any::Any;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
-//! Reads and writes that a replica has taken, and the receivers of their outcomes.
+//! The types in which a replica keeps reads and writes until they end. Each has a `Waiter`, which says who gets the outcome:
+//! a client of this node, a peer that forwarded the request, or nobody.
+//!
+//! An *ordering queue* has the requests of one connection for one slot, which must take effect in order.
 //!
 //! Codes such as T2 name rules in `docs/internals/rules.md`.
 
@@ -44,8 +47,9 @@ impl OrderingQueueId {
 pub enum Waiter {
     /// A client of this node.
     Client(Ticket),
-    /// A client of this node whose request may be tried again: a write with an exactly-once session or with inheritance,
-    /// or see [`Waiter::retrying`].
+    /// A client of this node whose whole request is kept, because it may go on after this attempt. That is a write with an
+    /// exactly-once session, a transaction with watched keys (which cannot be retried from its log entry), or a request to
+    /// merge shards. See also [`Waiter::retrying`].
     Session(Box<Routed>),
     /// Clients of this node whose blind writes are packed into one operation, in their order.
     BlindWrites(Vec<Ticket>),
@@ -74,7 +78,7 @@ pub(crate) struct ForLeader {
     pub(crate) replica_index: usize,
     pub(crate) waiter: Waiter,
     pub(crate) deadline: Deadline,
-    /// `None` for a store's own request, which takes no turns (A7).
+    /// The client, for fair queueing. `None` for a store's own request, which is not queued (A7).
     pub(crate) client: Option<Client>,
     /// Whether earlier requests of the connection are in flight, which this one must not overtake.
     pub(crate) in_order: bool,
@@ -111,7 +115,7 @@ pub struct NewWrite {
     pub deadline: Deadline,
     /// Who is charged for it; `None` for the store's own.
     pub client: Option<Client>,
-    /// The cost at which it was admitted; zero if it has taken no turn.
+    /// The cost at which it was admitted; zero if it has bypassed admission control.
     pub cost: Cost,
     /// The client's request, which is tried elsewhere if the core refuses it. A write on the fast path has none.
     pub request: Option<Box<Routed>>,

@@ -1,4 +1,5 @@
-//! Admission control at a shard's leader (rules A6 to A11): work waits before the log, and clients take turns by cost.
+//! Admission control at a shard's leader (rules A6 to A11): under load, writes wait before they enter the Raft log, and
+//! clients are served fairly by cost. Cost is estimated in *rows*; a row is about a microsecond of work.
 //!
 //! A write in the log holds up all later ones, and can only be applied or end as unknown. So the leader admits writes only
 //! while the cost of those that are not applied yet is below its [window](super::window). The others wait here, where they

@@ -1,4 +1,5 @@
-//! The requests that wait for admission to a shard. `admission` decides when they may go.
+//! The requests that wait at a shard's leader because it has too much unapplied work to admit them to its log. Clients
+//! are served fairly, by the cost of their requests. `admission` decides when the next one may go.
 //!
 //! Codes such as A10 name rules in `docs/internals/rules.md`.
 
@@ -15,7 +16,8 @@ pub(crate) struct AdmissionQueue {
     pub(super) version: u64,
     /// Whether a request waits whose turn it is. New ones must then not take the room that becomes free.
     pub(super) is_contended: bool,
-    /// Set when the model was last surveyed, and raised with each admission since. So it may be too high, but not too low.
+    /// The cost of admitted requests that wait in the shard's model. It is counted now and then, and raised with each
+    /// admission in between. So it may be too high, but not too low.
     pub(crate) held: Held,
     /// A tick in which the leader waited for its majority, and the cost that it has admitted in it.
     pub(super) paced: (u64, u64),

@@ -49,7 +49,8 @@ pub(crate) enum JobOutput {
     NeedsMachine(Fetched),
 }
 
-/// A job's run, prepared so that the reactor can adopt it without iterating over its rows.
+/// The result of a job's *run* (consecutive entries that it has executed), prepared so that the reactor (the event loop's
+/// thread) can adopt it without iterating over its rows.
 pub(crate) struct PreparedRun {
     pub(crate) executed: Executed,
     pub(crate) rows: PreparedBatch,

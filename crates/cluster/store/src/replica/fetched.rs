@@ -1,5 +1,6 @@
-//! Rows that a job reads ahead for an entry that only the reactor can apply. They are handed over directly, because the
-//! engine's caches might evict them first (J5).
+//! Lets an entry of the controller be applied without waiting for the disk. Only the reactor (the event loop's thread) has
+//! the controller's state machine, so a background job first reads the rows that the entry needs. They are handed over
+//! directly, because the engine's caches might evict them first (J5).
 //!
 //! Codes such as J5 name rules in `docs/internals/rules.md`.
 

@@ -1,4 +1,5 @@
-//! What a replica remembers of its own and its followers' progress. `progress` keeps it up to date.
+//! When a replica's Raft log last made progress, and which followers are behind in applying it. Requests do not time out
+//! while the log moves, and a leader admits fewer writes while its majority lags. `progress` has that logic.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,5 @@
-//! The members of a shard and whether they keep up, for reports.
+//! Lists a shard's Raft members with their roles, and says whether each keeps up with the leader's log. Also passes ticks
+//! and the leader's commit index to `lag`, which measures that.
 
 use quorate_proto::{MemberRole, ShardMember};
 use quorate_raft::{MessageBody, ProgressState, ProgressView, ReplicaId, Term};

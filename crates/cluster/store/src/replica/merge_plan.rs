@@ -1,5 +1,5 @@
-//! What a replica knows of a merge that is under way, and the plan by which its leader drives it. The plan is in memory,
-//! and valid for one term. `merge` outlines the protocol.
+//! What a replica knows of a merge of its shard with a neighbor, and the plan by which its leader drives that. The plan is
+//! in memory, and valid for one term. `merge` outlines the protocol.
 
 use quorate_proto::{Epoch, MergeState};
 

@@ -3,7 +3,8 @@
 //! A write is admitted (`admission`), taken (`writes`), proposed with the other writes of the same event-loop iteration (a "turn"), and
 //! appended to the log (`persist`). Once committed it waits in the `backlog`, is executed against the storage engine
 //! (`execute`), and takes effect and is answered (`apply`). A read skips the log: the leader confirms its leadership by
-//! a lease or a read index (`reads`).
+//! a lease or a read index (`reads`). A plain SET of a local client usually takes the fast path (`store/fast_path.rs`):
+//! if the leader has room for it, it goes straight to `writes`, and never enters the admission queue.
 //!
 //! In these files "the core" is the Raft state machine of `quorate_raft`, "the model" gives commands their meaning, a
 //! "row" is a key-value pair in the engine, and a "job" runs on a thread pool. Codes such as (L1) name rules in
@@ -262,9 +263,9 @@ pub(crate) struct Replica {
     pub(crate) released_border_in: Option<Term>,
     /// Set while no leader of the shard can be reached.
     outage: Option<Outage>,
-    /// The leader and role at the end of the last turn.
+    /// The leader and role when `Store::advance` last processed the replica.
     seen: (Option<ReplicaId>, Role),
-    /// Whether the replica is on the list of those that the next turn processes.
+    /// Whether the replica is on the list of those that the next `Store::advance` processes.
     dirty: bool,
 }
 
@@ -541,7 +542,7 @@ impl Replica {
         self.model.forget(&self.descriptor, Outdated::Proposals);
     }
 
-    /// Whether the Raft core has work, or the leader or role has changed since the last turn.
+    /// Whether the Raft core has work, or the leader or role has changed since `Store::advance` last saw it.
     pub(crate) fn needs_turn(&self) -> bool {
         self.raft.has_ready() || self.seen != (self.raft.leader(), self.raft.role())
     }
@@ -555,7 +556,7 @@ impl Replica {
         self.dirty
     }
 
-    /// Schedules the replica for the next turn.
+    /// Lists the replica for the next `Store::advance`, which may still be in this turn.
     pub(crate) fn mark_dirty(&mut self, host: &mut Host) {
         if !self.dirty {
             self.dirty = true;

@@ -1,5 +1,8 @@
-//! Calls a replica's [`ShardModel`], and does what it asks. The model may hold requests back before they enter the log, so this
-//! file also ends the waits of requests that cannot go on.
+//! Calls a replica's [`ShardModel`], which gives the shard's commands their meaning, and does what it asks: answers
+//! requests, and proposes background writes such as the removal of expired keys.
+//!
+//! The model may make requests wait before they enter the Raft log, for example for a lock. So this file also ends the
+//! replica's waiting requests when they time out, or when it loses its leadership.
 //!
 //! Codes such as C5 name rules in `docs/internals/rules.md`.
 

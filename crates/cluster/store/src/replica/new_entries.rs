@@ -1,10 +1,13 @@
-//! The entries that a leader will propose at the end of this event-loop iteration, and the writes in them.
+//! Collects a leader's new writes into Raft log entries, until `Store::advance` proposes them.
 //!
 //! Consecutive small writes of clients share an entry, whichever node they come from. Each keeps its own session and gets
 //! its own outcome (S8), so nothing but the cost depends on which writes share one.
 //!
 //! Blind writes (such as plain SETs) of this node's clients have no session and always succeed. Consecutive ones are packed
 //! further, into one operation with one outcome, which spares every replica decoding them one by one.
+//!
+//! So a SET changes its type on the way. The front end parses it into an `Op::Set` (its *compact form*). If that has no
+//! condition and returns no value, the fast path views it as a `BlindWrite`, and a *batch* of those is logged as `Op::Sets`.
 //!
 //! Codes such as S8 name rules in `docs/internals/rules.md`.
 
@@ -35,7 +38,7 @@ pub(super) struct NewEntries {
     open_weight: usize,
     /// The writes in their order, each with the number of entries before its own.
     writes: Vec<(usize, NewWrite)>,
-    /// Their cost.
+    /// Their estimated cost, in rows (a row is about a microsecond of work).
     rows: u64,
 }
 

@@ -1,4 +1,8 @@
-//! The writes that a leader has proposed, until the entries at their indexes decide their outcomes (O1).
+//! The writes that a leader has proposed to Raft, and whose clients wait for an outcome (O1).
+//!
+//! The entry that is applied at a write's index decides it. If that has the write's term, the write gets its result.
+//! Otherwise another leader has replaced the entry, so the write did not run and may be retried. A write that times out,
+//! or that a snapshot skips, has an unknown outcome.
 //!
 //! Codes such as O1 name rules in `docs/internals/rules.md`.
 
@@ -22,7 +26,7 @@ pub(crate) struct ProposedWrites {
     /// that lost the end of its log and leads again may propose at an index at which an older write still waits. An entry has
     /// either all of its writes here, or none.
     pending: VecDeque<PendingWrite>,
-    /// Their cost.
+    /// Their estimated cost, in rows (a row is about a microsecond of work).
     pending_rows: u64,
 }
 

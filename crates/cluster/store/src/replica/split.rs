@@ -1,5 +1,5 @@
-//! Computes the rows that a split writes. This reads the whole exactly-once session table, so it runs in a background
-//! job.
+//! Computes the rows (key-value pairs of the engine) that the split of a shard writes; `membership/split.rs` describes the
+//! whole split. This reads the shard's whole table of exactly-once sessions, so it runs in a background job.
 
 use quorate_model_common::{Txn, sessions};
 use quorate_proto::{CommandError, OnDemand, SessionTotals};

@@ -1,4 +1,5 @@
-//! What a leader reports about its shard's size, load and borders.
+//! What a shard's leader reports to the controller, whose schedulers split, merge and move shards: its load, and whether
+//! it has a *border* (a slot or key) at which a split would divide that load.
 //!
 //! Codes such as M8 name rules in `docs/internals/rules.md`.
 
@@ -11,6 +12,7 @@ use super::size::Subject;
 use crate::model::databases;
 
 impl Replica {
+    /// The Raft term and the shard's version, for which load figures are valid. An election, split or merge changes it.
     pub(crate) fn tenure(&self) -> Tenure {
         (self.raft.term(), self.descriptor.epoch.version)
     }

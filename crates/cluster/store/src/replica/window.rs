@@ -1,4 +1,5 @@
-//! A shard's *window*: how much cost its leader admits before any of it is applied (A6).
+//! Sizes a shard's *window*: how much unapplied work its leader admits to the Raft log (A6). Further writes wait in
+//! `admission`. The work, or cost, is estimated in *rows*; a row is about a microsecond.
 //!
 //! The window should hold what the shard finishes in [`TARGET_US`], on top of what is in flight when nothing queues. Less
 //! would leave the pipeline from the leader to its followers idle. More would only make each write wait longer in the log,

@@ -1,7 +1,8 @@
 //! A leader's writes, from their arrival until their entries are applied.
 //!
-//! Writes are stamped with the shard's time and encoded as they arrive, and proposed together at the end of the
-//! event-loop iteration. Each then waits in `proposed`.
+//! A write is *taken* when it arrives: it is encoded, and stamped with the shard's time (the leader's wall clock, but never
+//! going back). Its cost is estimated in *rows*, each about a microsecond of work. Writes are proposed together in each
+//! event-loop iteration (a "turn"). Each then waits in `proposed`.
 //!
 //! Codes such as T1 name rules in `docs/internals/rules.md`.
 
@@ -158,7 +159,8 @@ impl Replica {
         }
     }
 
-    /// Gives a cost to a write that has taken no turn, and to the effects of a request that the leader has run.
+    /// Estimates the cost of a write that admission control has not priced, or that carries the effects of a request that
+    /// the leader has already run, such as a script.
     #[inline]
     fn price(&self, host: &Host, op: &Op, write: &mut NewWrite) {
         if write.cost.rows() == 0 || properties::is_effects(op) {
@@ -175,8 +177,11 @@ impl Replica {
         self.proposed.rows() + self.writes.new.rows()
     }
 
-    /// Whether a blind write may join a batch of them. Not if an earlier leader's split may be in the log before it: the whole batch would be
-    /// refused for one key, and later writes of the other keys would overtake it.
+    /// Whether a blind write (such as a plain SET) may be packed into one operation with others.
+    ///
+    /// Not before this leader has applied an entry of its own term. Until then the log may have an unapplied split of an
+    /// earlier leader. The whole operation would be refused for one key that has moved, and later writes of its other keys
+    /// would overtake it.
     #[inline]
     pub(crate) fn can_pack_blind_write(&self, deadline: Deadline) -> bool {
         let keeps_slots = self.applied.term == self.raft.term();

@@ -1,4 +1,5 @@
-//! Sends reads to the replica on this node, and on to the leader if that cannot answer them.
+//! Follower reads, on the side of the client's worker: sends a read to this node's replica of its shard, and on to the
+//! leader if that cannot answer. `follower_choice` selects such reads, and `store/follower_reads.rs` serves them.
 
 use quorate_proto::{ForwardBody, Outcome};
 

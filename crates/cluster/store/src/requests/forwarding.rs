@@ -1,4 +1,6 @@
-//! Sends requests to leaders on other stores and workers, and keeps them until they are answered.
+//! Forwards clients' requests to leaders on other nodes, or on other workers (threads) of this one. Each *forward* is kept
+//! until it is answered or given up, and its deadline is extended while the leader reports progress. Large writes may
+//! first wait for their *window*, which limits the bytes in flight to a shard (`forward_windows`).
 //!
 //! Codes such as O3 name rules in `docs/internals/rules.md`.
 

@@ -1,4 +1,7 @@
-//! Passes the requests for a leader through its admission control (rules A6 to A11; see `replica::admission`).
+//! Passes the requests for a shard's leader through its admission control (rules A6 to A11; see `replica::admission`).
+//!
+//! A leader admits writes while the estimated cost of its unapplied ones is below a limit, the *window*. Otherwise they
+//! wait in a queue that serves clients fairly. *Held* requests are admitted, but wait in the data model, as for a lock.
 //!
 //! The rules are listed in `docs/internals/rules.md`.
 

@@ -1,9 +1,10 @@
-//! The apply loop: applies committed entries of all shards without stalling the reactor thread (rules A).
+//! The apply loop: applies committed entries of all shards without stalling the reactor, the event loop's thread (rules A).
 //!
-//! Each turn (one iteration of the event loop) has a budget of rows, which `apply_queue` shares among the shards. Each
-//! shard takes one step: it executes a run of entries, applies a membership change, or adopts the result of its
-//! background job. Entries that exceed the budget or need the disk go to such a job. The steps on the reactor share one
-//! write batch of the engine, and their clients are answered after it is written.
+//! Each turn (one iteration of that loop) has a budget of work, counted in *rows* (key-value pairs of the engine), which
+//! `apply_queue` shares among the shards. Each shard takes one step: it executes a *run* (consecutive entries), applies a
+//! membership change, or adopts the result of its background job. Entries that exceed the budget or need the disk go to
+//! such a job. The steps on the reactor share one write batch of the engine, and their clients are answered after it is
+//! written.
 //!
 //! Codes such as A5 name rules in `docs/internals/rules.md`.
 
@@ -36,7 +37,8 @@ use crate::replica::split::PreparedSplit;
 use crate::time::Times;
 
 impl Store {
-    /// Ends a turn: applies committed entries, and answers the requests that waited for them.
+    /// Applies committed entries within the turn's budget, and answers the requests that waited for them. The driver calls
+    /// it after each `advance`, so it may run several times in a turn.
     pub fn apply(&mut self, times: Times) -> Result<(), StoreError> {
         self.apply_observed(times, |_, _| {})
     }
@@ -171,8 +173,8 @@ impl Store {
         Ok(rows)
     }
 
-    /// Answers the blind writes that wait behind a leader's job (A12), unless clients must hear of writes before they are
-    /// answered: through tracking (E6), or as keyspace events (E9).
+    /// Answers committed blind writes (such as plain SETs) before they are applied, while the leader's apply job waits for
+    /// the disk (A12). Does nothing if invalidations (E6) or keyspace events (E9) must be delivered before the answers.
     #[cold]
     pub(super) fn answer_early(&mut self, replica_index: usize) -> Result<(), StoreError> {
         let Notifications {
@@ -381,6 +383,7 @@ impl Store {
         Ok(())
     }
 
+    /// Sends the outcome of a write to whoever waits for it.
     #[inline]
     fn answer_write(&mut self, replica_index: usize, waiter: Waiter, outcome: Outcome, deadline: Deadline) {
         // A local client's answer skips the queue of pending actions, unless it would overtake something there.
@@ -390,6 +393,8 @@ impl Store {
                 self.requests
                     .finish(&mut self.host, &ticket, ClientOutcome::Done(answer));
             }
+            // All others, including packed SETs (`Waiter::BlindWrites`). If Pub/Sub messages of the shard's applied entries
+            // are still being delivered, the answer waits for them.
             (waiter, outcome) => {
                 let shard = self.shards[replica_index].descriptor().shard;
                 self.read_context()

@@ -1,5 +1,5 @@
-//! Round-robin scheduling of the shards that have entries to apply, within a budget of rows per event-loop iteration
-//! (A4).
+//! Chooses which shard applies committed entries next, so that none stalls the event loop (A4). Each iteration of the loop
+//! (a "turn") has a budget of work, counted in rows (key-value pairs of the engine). The shards share it round-robin.
 //!
 //! Codes such as A4 name rules in `docs/internals/rules.md`.
 

@@ -1,4 +1,6 @@
-//! Connects the logs that are kept for an archive (`archive_hold`, `ended_logs`) to the store's replicas and requests.
+//! Keeps Raft log entries until the archiver (the continuous backup) has copied them, and answers its requests for entries
+//! that a shard's leader no longer has. This file joins the two parts: `archive_hold` delays log compaction, and
+//! `ended_logs` keeps the logs of replicas that were merged or moved away.
 
 use quorate_proto::{Answer, ArchiveAnswer, ArchiveQuery, ForwardBody, Frozen, Query};
 use quorate_raft::Storage as _;

@@ -1,4 +1,5 @@
-//! The last step of a leadership transfer. It waits for what clients would otherwise lose:
+//! The last step of a leadership transfer: delays Raft's `TimeoutNow`, by half an election timeout at most, until the old
+//! leader has finished what clients would otherwise lose. A *coordinator* commits cross-shard transactions in *batches*.
 //!
 //! - A coordinator's decided batches get their replies (C21). A coordinator that loses its leadership can only say that their
 //!   outcome is unknown. A node finds out what became of the writes under its own sessions. But a pipeline under a client's

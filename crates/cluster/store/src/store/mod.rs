@@ -4,7 +4,10 @@
 //! turn it passes inputs to [`Store::handle`], then calls [`Store::advance`], which produces Raft messages and log
 //! writes, and [`Store::apply`], which applies committed entries and produces answers. It sends the messages between
 //! the two calls, so that followers work while the leader applies, and syncs the log after both. All shards share that
-//! sync (group commit).
+//! sync (group commit). `advance` and `apply` are repeated within the turn for as long as the store has work.
+//!
+//! A plain GET or SET whose shard this worker leads usually skips `handle`, routing and the admission queue: the driver
+//! offers it to `FastPath` first (see `fast_path`).
 //!
 //! Each component owns its state, and gets the shared `Host` as an argument. When one finds work for another, it queues
 //! a pending action in the `Host`, and `run_queues` dispatches it before the call returns.
@@ -134,7 +137,8 @@ use crate::users::UserCopy;
 use crate::workers::division::FIRST_WORKER;
 use crate::workers::notes::{Note, Path};
 
-/// All shards of one node, or those of one of its workers ([`Store::open`]).
+/// The shard replicas of one worker ([`Store::open`]). A node has one `Store` for each worker, and together they are one
+/// store (`StoreId`) to the cluster.
 pub struct Store {
     host: Host,
     shards: Shards,
@@ -157,7 +161,9 @@ pub struct Store {
     assemblies: Assemblies,
     copies: Copies,
     spilled_answers: SpilledAnswers,
+    /// A wall clock that ignores brief jumps forward, for background expiry.
     steady_clock: SteadyClock,
+    /// Measures the sizes of the shards that this worker leads.
     survey: Survey,
     worker_sync: WorkerSync,
     hibernation: Hibernation,

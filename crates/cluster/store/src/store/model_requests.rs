@@ -1,4 +1,5 @@
-//! Remembers the requests that the models' leaders and services make, so that each outcome gets back to its sender.
+//! Tracks the requests that data models make of shards on their own, so that each outcome gets back to its sender. That is
+//! a model's `Leader` (its state at one shard's leader) or its `Service` (its state at a worker); see `plugin.rs`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The models' [`Service`]s of a worker, and what they may know of their node.
+//! Holds a worker's [`Service`]s: the parts of data models that belong to no single shard. A service may intercept a
+//! client's request before it is routed, and keep it until it answers or releases it. `ThisNode` is its view of the node.
 
 use quorate_model_common::metrics::Counters;
 use quorate_proto::{Answer, ControlQuery};

@@ -1,4 +1,5 @@
-//! Answers the queries by which a node fetches transaction timestamps in one round trip, at the replicas of shard 0 (D5).
+//! Hands out transaction timestamps in one round trip, at the replicas of the controller (shard 0; D5). The leader *offers*
+//! timestamps without confirming its leadership. The other replicas report their terms, so that the asking node can.
 //!
 //! Codes such as D5 name rules in `docs/internals/rules.md`.
 

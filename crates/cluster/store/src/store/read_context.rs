@@ -130,7 +130,7 @@ impl ReadContext<'_> {
         }
     }
 
-    /// E9: answers a request once the messages that its shard's model has sent so far are delivered.
+    /// Answers a request once the Pub/Sub messages of its shard's applied entries are delivered, which is usually at once.
     #[inline]
     pub(super) fn answer_after_delivery(
         &mut self,

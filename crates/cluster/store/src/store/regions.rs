@@ -1,4 +1,5 @@
-//! The regions of the ordered key spaces, as this worker knows them. Just after a start or a split some may be missing.
+//! Lists the *regions* (TiKV's word for shards) of the ordered key spaces, such as `raw` and `txn`, as this worker knows
+//! them, so that clients can route. Just after a start or a split some may be missing.
 
 use quorate_proto::{KeySpace, OnDemand, Region};
 use quorate_request::Span;

@@ -1,4 +1,5 @@
-//! Takes the requests that a shard's model has kept at the leader, and now lets go.
+//! Continues the requests that a shard's data model has made wait at the leader, for example for a lock or behind a script.
+//! When the model *releases* them, writes go on to the Raft log, and reads are confirmed and served.
 //!
 //! Codes such as E12 name rules in `docs/internals/rules.md`.
 
@@ -73,7 +74,7 @@ impl Store {
                 && self.worker_model.has_delivered(replica.descriptor().shard)
     }
 
-    /// Follows [`Released::OnceLogged`], at the end of the replica's turn.
+    /// Tells the worker's model that all writes taken so far are in the Raft log, after [`Released::OnceLogged`].
     pub(super) fn report_logged(&mut self, times: Times, replica_index: usize) -> Result<(), StoreError> {
         let replica = &mut self.shards[replica_index];
         if replica.log_rows() > LOG_ROWS_MAX {

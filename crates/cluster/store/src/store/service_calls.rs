@@ -1,5 +1,6 @@
-//! Drives the services of the ordered key spaces, and sends the requests that services and leaders make of their own (see
-//! [`crate::plugin`]).
+//! Calls the data models' *services*, which may intercept clients' requests before they are routed, and carries out their
+//! actions. Also sends the requests that a model makes on its own, from a service or at a shard's leader, and returns
+//! their outcomes. See [`crate::plugin`].
 
 use super::Store;
 use super::model_requests::Sender;

@@ -57,6 +57,7 @@ impl Store {
             dedication::tick(host, shards, times, replica_index)?;
             borders::release_first_border(host, &mut shards[replica_index], times);
             shards.map_tick(host, times, replica_index);
+            // Offset by the index, so that work which is due every few ticks is spread over them.
             let turn = host.ticks() + replica_index as u64;
             shards[replica_index].work_in_background(host, times, turn, now_ms)?;
             shards[replica_index].expire_sessions(host, times, now_ms)?;

@@ -1,4 +1,4 @@
-//! The Raft "ready" loop, which runs at the end of each event-loop iteration (a "turn").
+//! The Raft "ready" loop, which runs after the input of each event-loop iteration (a "turn"), and again while there is work.
 //!
 //! For every replica with work it admits waiting writes, proposes the new ones, sends the messages, adds the new entries to one shared log
 //! write, and queues the committed entries to be applied. Responses that acknowledge entries or votes are sent only
@@ -21,7 +21,8 @@ use crate::service::ServiceEvent;
 use crate::time::Times;
 
 impl Store {
-    /// Ends a turn: collects the messages and log writes of all replicas.
+    /// Proposes the writes taken so far, and collects the messages and log writes of all replicas that have work. The
+    /// driver calls this and then `apply`, and repeats both within a turn while `has_work` holds.
     pub fn advance(&mut self, times: Times) -> Result<(), StoreError> {
         self.dispatch_ready(times)?;
         if self.follower_reads.has_new() {
@@ -109,6 +110,8 @@ impl Store {
         Ok(())
     }
 
+    /// Carries out one `Ready` of a replica's Raft core: sends its messages, adds its entries to `writes` or installs its
+    /// snapshot, and queues its committed entries to be applied.
     fn take_ready(
         &mut self,
         times: Times,
@@ -176,6 +179,8 @@ impl Store {
         Ok(())
     }
 
+    /// Takes the driver's report that all log writes up to `token` are durable. Sends the Raft responses that waited for
+    /// them, and continues the multi-step changes on disk that did (see `host::durability`).
     pub(super) fn log_written(&mut self, times: Times, token: LogToken) -> Result<(), StoreError> {
         self.host.health.syncs.written(token);
         for nth in 0..self.shards.awake_indexes().len() {

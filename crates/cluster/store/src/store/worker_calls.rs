@@ -1,4 +1,6 @@
-//! Calls the [`WorkerModel`], for the store and for the driver (the server or the simulator), which knows its type.
+//! Calls the [`WorkerModel`], which has the Redis features that span shards, such as transactions and Pub/Sub. The store
+//! passes it events, and the requests for a *coordinator*: a shard without keys that runs cross-shard transactions.
+//! The driver (the server or the simulator) knows the model's type, and gets direct access to it.
 
 use std::any::Any;
 

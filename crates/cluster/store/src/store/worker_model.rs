@@ -1,4 +1,7 @@
-//! [`WorkerModel`]: what the model of the hash slots keeps in memory at one worker, apart from any one shard.
+//! [`WorkerModel`]: the store's interface to the Redis features that span shards, such as transactions and Pub/Sub.
+//!
+//! The store only replicates; a *model* gives commands their meaning. Each worker (an event loop that owns some shards) has
+//! one value of this trait, which the model of Redis's hash slots implements.
 //!
 //! Codes such as E9 name rules in `docs/internals/rules.md`.
 
@@ -53,8 +56,9 @@ pub trait WorkerModel: Any + Send {
     /// A replica here is about to give up its leadership, in a transfer or a merge.
     fn resigns(&mut self, io: &mut dyn Io, replica: (&mut dyn ShardModel, ShardState<'_>));
 
-    /// Adds to a write what only its leader's node knows. Returns false if that would take too long now. The shard's model
-    /// then [keeps](crate::redis_hooks::QueuedWrite::is_incomplete) the write.
+    /// Fills in the parts of a write that only the leader's node knows, before it is proposed: for PUBLISH, the number of
+    /// receivers. Returns false if that would take too long now. The shard's model then
+    /// [keeps](crate::redis_hooks::QueuedWrite::is_incomplete) the write.
     fn complete(&self, io: &mut dyn Io, op: &mut Op) -> bool;
 
     /// Serves a request that [continues a read](quorate_proto::continuation), if the snapshot for it is here.

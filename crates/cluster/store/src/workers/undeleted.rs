@@ -1,4 +1,7 @@
-//! Keeps count of the rows that belong to no shard, for all workers of a store.
+//! Keeps the deletion of abandoned rows from racing with a merge of shards, across all workers of a store.
+//!
+//! A *space* is a key prefix in the storage engine. A merge copies one shard's rows into its neighbor's space. It must
+//! *claim* that space first, which fails while the space has undeleted garbage or another shard's claim.
 //!
 //! Codes such as F4 name rules in `docs/internals/rules.md`.
 

@@ -1,4 +1,6 @@
-//! Tells which requests of an ordering queue may be in flight together while their shard splits or merges (rule 1).
+//! Keeps a pipeline in order while its shard splits or merges (rule 1 of `ordering_queues`). Each request is tagged with
+//! the shard and version by which it is routed. Requests of one ordering queue (a connection's requests for a slot) may be
+//! in flight together only if their tags are equal.
 //!
 //! Codes such as I8 name rules in `docs/internals/rules.md`.
 
@@ -35,6 +37,7 @@ pub(crate) fn shard_version(
         .version;
     if request.target == Target::Slot(Unsplittable::HOME_SLOT) {
         let in_doubt = database_in_doubt(host, shards, shard, version, request);
+        // Mixes in the database's number, so that a database which may have moved gets a tag of its own.
         return Some(ShardVersion::new(shard, version ^ u64::from(in_doubt) << 24));
     }
     Some(ShardVersion::new(shard, version))
