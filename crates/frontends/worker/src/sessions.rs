@@ -1,5 +1,5 @@
-//! The way between a worker's client sessions and its store: runs the sessions, submits their requests, and brings them the
-//! outcomes.
+//! Connects a worker's sessions (the states of its Redis connections) to its store (its shard replicas): runs the sessions,
+//! submits their requests, and brings them the outcomes. `at` is a connection's index in the driver's table.
 
 use std::sync::Arc;
 
@@ -15,6 +15,9 @@ use crate::{messages, tracking};
 /// Lets a session parse commands and hands their requests to the store, a few at a time, so that immediate replies are
 /// delivered before further requests are made. If the session is still paused afterwards, the driver calls this again in its
 /// next iteration.
+///
+/// A GET or SET whose shard this worker leads usually makes no request: it reaches the store within `session.process`,
+/// through `FastPath`.
 pub fn process<D: Driver>(driver: &mut D, at: usize) -> Result<(), D::Error> {
     let mut slice = TimeSlice::default();
     loop {

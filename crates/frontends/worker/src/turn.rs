@@ -1,7 +1,8 @@
 //! The order of the steps in a turn: one iteration of a worker's event loop.
 //!
-//! A turn sends Raft's appends, applies committed entries and replies to clients. Only then does it write the log, once for
-//! all shards (group commit), so that followers and clients need not wait for this node's sync.
+//! A turn sends Raft's appends for new writes. It then applies the entries that are committed, which a quorum has synced
+//! already, and replies to their clients. Only then does it write the new entries to its own log, once for all shards
+//! (group commit), so that neither the followers nor those clients wait for this sync.
 
 use quorate_proto::Unsent;
 use quorate_redis_shard::RedisStore as _;
