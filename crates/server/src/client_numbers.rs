@@ -1,4 +1,5 @@
-//! The numbers by which clients take turns at a shard, and by which a saturated shard names them.
+//! Gives each client a number. A busy shard uses it to share its capacity fairly among clients, and to tell operators
+//! which clients cause its load.
 //!
 //! A Redis connection has its `CLIENT ID`. The calls of one gRPC or HTTP connection share a number that is made of its
 //! address, so that a leader on another node can name it too.

@@ -1,7 +1,9 @@
-//! The gRPC ports: their sockets, TLS and threads. The protocols are in [`quorate_tikv`] and [`quorate_etcd`].
+//! The node's gRPC ports, for clients of TiKV and etcd: their sockets, TLS and threads. The protocols are in
+//! [`quorate_tikv`] and [`quorate_etcd`], which reach the node through adapters: `Client` below, and the module `etcd`.
+//! The adapters pass each request to a worker (an event loop that owns shards) as a *typed call*; see `calls.rs`.
 //!
-//! Each thread accepts connections on all ports. Its single-threaded runtime runs
-//! tasks in the order in which they become ready, so the responses from one reactor turn share a socket write.
+//! Each thread accepts connections on all ports. Its single-threaded runtime runs futures in the order in which they
+//! become ready, so the responses from one iteration of a worker's loop share a socket write.
 
 mod etcd;
 mod history_file;
@@ -64,6 +66,7 @@ impl Drop for Threads {
 /// What all connections share.
 struct Server {
     dispatcher: Dispatcher,
+    /// The newest routing table: the regions (shards of ordered keys) and the stores' gRPC addresses.
     map: watch::Receiver<Arc<Map>>,
     shared: Arc<Shared>,
     certificates: Arc<Certificates>,
@@ -82,7 +85,7 @@ enum Protocol {
     Etcd(Arc<quorate_etcd::Server>),
 }
 
-/// Binds the ports and serves them.
+/// Binds the ports and serves them. `keeper` publishes the routing table, which the first worker keeps up to date.
 pub(crate) fn spawn(
     config: &ServerConfig,
     workers: &[CallSender],
@@ -131,6 +134,7 @@ pub(crate) fn spawn(
         listeners.push((protocol, descriptors::listen(port.listen).map_err(failed)?));
         tracing::info!(key_space = %port.space, address = %port.listen, connections_max, "serving gRPC");
     }
+    // The future that saves the regions' history in the data directory. Only the first thread gets it.
     let mut saving = Some(history_file::keep_saved(config.data.clone(), keeper.subscribe()));
     let threads = (0..config.grpc_threads.max(workers.len()))
         .map(|_| start_thread(&server, &listeners, saving.take()))
@@ -294,6 +298,7 @@ async fn serve_connection(
     Ok(())
 }
 
+/// The node as `quorate_tikv` sees it from one connection. It makes that connection's calls under its login.
 struct Client {
     server: Arc<Server>,
     caller: Caller,

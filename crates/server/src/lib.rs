@@ -6,6 +6,19 @@
 //! threads of their own. This crate decides nothing about consensus or data. It moves bytes, reads clocks and carries
 //! out the store's effects.
 //!
+//! To the cluster, a *store* is a node with its data directory, named by a `StoreId`. Within the node, each worker has a
+//! `Store` value of its own, with some of that store's shards.
+//!
+//! A plain SET takes this route if the worker that has the connection also leads the key's shard:
+//!
+//! 1. `Reactor::take_events` reads the socket, and calls `quorate_worker::process`.
+//! 2. `ClientSession::process` (in `quorate_resp`) parses the command, and hands it to the store's `FastPath::write`.
+//! 3. `Store::advance` proposes it to Raft. The worker sends the appends, and `Driver::write_log` syncs the local log.
+//! 4. Once a quorum has the entry, `Store::apply` writes the key to the storage engine, and reports the outcome.
+//! 5. `ClientSession::complete` encodes the reply, and `Connections::flush` writes it to the socket.
+//!
+//! If the fast path declines in step 2, the SET becomes a `ClientRequest`, which `Store::handle` routes to the leader.
+//!
 //! | module | duty |
 //! | --- | --- |
 //! | [`config`] | the settings of a node |

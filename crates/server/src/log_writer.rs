@@ -241,6 +241,7 @@ impl LogWriter {
         }
     }
 
+    /// Decides whether writes run inline or on the thread: as configured, or by the average time of recent writes.
     fn place(&mut self) {
         let average = self.shared.average_us.load(Ordering::Relaxed);
         self.on_thread = match self.placement {

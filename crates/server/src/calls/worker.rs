@@ -1,4 +1,5 @@
-//! The worker's side of typed calls: authenticates the caller, authorizes each request, and sends back the outcomes.
+//! The worker's side of *typed calls*, by which the HTTP and gRPC threads send it requests: authenticates the caller,
+//! authorizes each request, and sends back the outcomes.
 //!
 //! [`Calls`] does not touch the store. It returns [`Step`]s, which the reactor carries out.
 //!

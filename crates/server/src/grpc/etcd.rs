@@ -1,4 +1,4 @@
-//! The node as the front end for etcd's clients sees it.
+//! The adapter through which the etcd front end (`quorate_etcd`) reaches this node.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Drives the [`LogQueue`] on the log's thread: takes the lock, syncs, and measures.
+//! The log thread's writes to the Raft log. [`LogQueue`] chooses their order: it writes a very large batch in steps, and
+//! lets small batches of other shards pass it. This wrapper takes the log's lock, syncs, and records the statistics.
 
 use quorate_member::{Durable, LogQueue, LogWrite};
 use quorate_storage::log::LogError;

@@ -1,4 +1,7 @@
-//! Carries out the steps of typed calls (HTTP and gRPC requests) that need the store or the users.
+//! Runs the requests of the HTTP and gRPC threads (*typed calls*) on a worker's event loop, the reactor.
+//!
+//! `calls/worker.rs` decides each call's next step. This file carries it out: it submits a request to the store, checks a
+//! password, changes the ACL users, or asks all nodes.
 //!
 //! Codes such as U1 name rules in `docs/internals/rules.md`.
 

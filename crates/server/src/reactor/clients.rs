@@ -1,4 +1,8 @@
-//! Serves RESP clients: accepts their connections, and answers the commands that concern the node and not the store.
+//! The part of a worker's event loop (the reactor) that looks after Redis clients.
+//!
+//! It accepts connections and assigns them to workers, cancels the reads of clients that have gone, and answers the
+//! commands about the node itself (`QUORATE STATUS`, the totals of `INFO`), which collect figures from every worker.
+//! It also delivers the outcomes that belong to no Redis connection: those of HTTP and gRPC calls, and of ACL changes.
 
 use std::io::Write as _;
 

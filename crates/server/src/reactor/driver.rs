@@ -1,4 +1,7 @@
-//! Gives the steps of a turn ([`quorate_worker`]) the reactor's sockets, threads and clocks.
+//! Connects the steps of a worker's event loop to real sockets, files, threads and clocks.
+//!
+//! [`quorate_worker`] has the order of those steps, and does all I/O through its trait `Driver`, so that the simulator can
+//! run it too. This is the server's implementation. `at` and "place" mean a connection's index in `Connections`.
 
 use std::sync::Arc;
 

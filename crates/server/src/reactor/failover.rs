@@ -1,5 +1,5 @@
-//! Failover for clients that use Redis Sentinel: calls them to this node when theirs is lost, and sends them away when
-//! this node cannot serve.
+//! Makes clients that use Redis Sentinel fail over. When another node is lost, this node publishes a switch of the master
+//! from that node to itself. When this node cannot serve, it closes its clients' connections, so that they ask a Sentinel.
 
 use quorate_resp::{Sentinel, StoreInfo};
 

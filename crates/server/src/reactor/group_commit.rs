@@ -1,7 +1,8 @@
-//! Lets more writes share a sync of the log, by polling briefly before it.
+//! Group commit: before a worker syncs its Raft log, it polls briefly for further writes that can share the sync.
 //!
-//! A node that syncs at once blocks while the clients and peers on its cores are about to send their next writes. So it
-//! first yields its core to them. That can cost a whole time slice of the scheduler, so a single write is never delayed.
+//! A sync blocks the worker, while clients and peers on the same cores may be about to send their next writes. So the
+//! worker yields its core to them before each poll. That can cost a whole time slice of the scheduler, so it is done only
+//! if several writes are waiting already.
 
 use std::time::Duration;
 
@@ -47,7 +48,7 @@ impl Reactor {
     }
 }
 
-/// Looks into entries too, because the writes that a shard takes in one turn share an entry.
+/// Whether the pending log batches have more than one write. One entry may have several, so entries are examined too.
 fn has_several_writes(log: &[(LogToken, LogBatch)]) -> bool {
     let is_shared = |entry: &Entry| match &entry.payload {
         Payload::Normal(data) => quorate_proto::has_several_writes(data),

@@ -1,5 +1,5 @@
-//! Measures how long a worker's commands take. A command ends at the first reading of the clock after its reply, so that
-//! none needs a reading of its own.
+//! Measures how long a worker's Redis commands take, for the latency histograms and SLOWLOG. To save a clock reading per
+//! command, a command counts as ended at the event loop's first reading after its reply.
 
 use quorate_resp::LatencyEvent;
 use quorate_resp::latency::{Answered, Latencies, Throttle};

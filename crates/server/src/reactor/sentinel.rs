@@ -1,5 +1,6 @@
-//! Drives the election of the master that the Sentinel port names, and publishes its events there. The first worker runs
-//! the election, if the node has such a port.
+//! Lets the node act as a Redis Sentinel, on a port of its own. Sentinel's clients expect one master, so the nodes elect
+//! one to name to them; this is not a Raft election. If the node has such a port, its first worker drives the election
+//! here, and all workers publish the resulting events to their Sentinel clients.
 
 mod probes;
 

@@ -1,5 +1,8 @@
-//! Keeps the sessions' logins and permissions in step with the cluster's users, and carries out the sessions' pending
-//! actions that concern the whole node.
+//! The part of a worker's event loop (the reactor) that handles ACL users: it adopts changes of the replicated users,
+//! checks passwords, submits changes, and keeps `ACL LOG`. It also adopts reloaded certificates and logs security warnings.
+//!
+//! A session (a client connection's state) leaves work that it cannot do itself as a *pending action*. Those that concern
+//! the whole node are dispatched here. The *standing* of the users says whether this node's copy is known to be current.
 //!
 //! Codes such as U1 name rules in `docs/internals/rules.md`.
 

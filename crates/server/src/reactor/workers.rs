@@ -1,4 +1,6 @@
-//! Runs the node's workers on their threads, and passes messages and tasks between them.
+//! Runs the node's workers (event loops that each own some shards and clients) on their threads, and passes messages
+//! between them. A *task* here is a closure that one worker sends for another to run. A *tally* is a worker's counts of
+//! connections and commands.
 //!
 //! Codes such as P2 name rules in `docs/internals/rules.md`.
 
