@@ -358,7 +358,9 @@ impl ClientSession {
     ) -> Handled {
         match (spec.handler, &spec.route) {
             (Some(handler), _) => handler(&mut CommandContext::new(self, ctx), args),
-            // GET and SET need no handler, so they do not pay for building its context.
+            // `Short` commands have a parser for their *compact form*: for SET, `parse_set` in the Redis model's
+            // `commands/string.rs`, which yields an `Op::Set`. The store may pack plain ones (`BlindWrite`) into an `Op::Sets`.
+            // They need no handler, so they do not pay for building its context.
             (None, Route::Short(parse)) if self.client.routing.database == 0 => {
                 match parse(args, ctx.wall_ms) {
                     Ok(Compact::Read(query)) => self.read(ctx, spec, args, query),

@@ -1,4 +1,5 @@
-//! A request before the session (a connection's state) has given it an id, a timeout and a routing mode.
+//! A *part*: a request for the store as a command builds it, with a target and a body. A command may make one or several.
+//! The session (a connection's state) then adds an id, a timeout and a routing mode, of which the part can override some.
 
 use quorate_model_redis::request::router;
 use quorate_model_redis::request::{Request, wire};

@@ -1,6 +1,7 @@
 //! Keeps a connection's commands behind an earlier MGET or EXISTS on their slots (Q4).
 //!
-//! Such a read is optimistic, and is repeated if its validation fails. The repeat must not see a later command's effects.
+//! Such a read of several slots takes no locks. It *validates* afterwards that its values existed together, and is repeated
+//! if that fails. The repeat must not see a later command's effects.
 //!
 //! Codes such as Q4 name rules in `docs/internals/rules.md`.
 

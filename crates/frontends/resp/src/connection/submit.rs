@@ -1,7 +1,8 @@
-//! The way of a command that makes one request on keys: it is built, addressed, and sent unless it has to wait.
+//! Builds, addresses and sends the store's request for a Redis command that needs only one, or tries the fast path for it.
 //!
-//! A request that must follow an earlier one of the connection stays typed in the `pipeline`, which may gather it with others.
-//! A compact operation such as GET or SET names its slot, and becomes a typed request only if it has to wait.
+//! A request's *footprint* says which earlier requests of the connection it must follow. If it has to wait, the `pipeline`
+//! keeps it *typed* (as a `Request`, not yet encoded), so that it can be gathered with others into one request.
+//! Commands such as GET and SET come parsed (in *compact form*), and become typed requests only if they have to wait.
 //!
 //! Codes such as O8 name rules in `docs/internals/rules.md`.
 

@@ -1,4 +1,5 @@
-//! A request while the pipeline holds it back, or keeps it for another attempt.
+//! A *held* request: one that a connection has built but not sent, because it must follow an earlier request of its
+//! pipeline, or that it keeps for another attempt. Its `footprint` says which requests it must follow.
 
 use quorate_model_redis::request::Request;
 use quorate_proto::{CoordinatorReason, Destination, ForwardBody, Op};

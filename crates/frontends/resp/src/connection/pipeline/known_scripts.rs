@@ -1,4 +1,7 @@
-//! What a connection has learned about its scripts: which ones leave their slot, and which ones cannot.
+//! What a connection has learned about its Lua scripts, in order to route and pipeline them.
+//!
+//! A script *leaves* its slot if it uses keys of another. Its shard then returns it, and it goes to the coordinator of
+//! cross-shard transactions; later calls go there at once. A script *stays* if its text proves that it cannot leave.
 
 use std::collections::{BTreeMap, BTreeSet};
 
