@@ -1,4 +1,6 @@
-//! Receives the requests of a call from HTTP/2 through tonic, and charges them to the memory budget.
+//! Reads the request messages of a gRPC call from its HTTP/2 stream, and has tonic decode them. The memory for a large
+//! message is reserved (*charged*) in its connection's budget before tonic allocates it, so that clients cannot exhaust the
+//! node's memory. The etcd front end uses this too.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -102,7 +104,8 @@ impl Body for Metered {
     type Data = Bytes;
     type Error = Status;
 
-    /// No frame has bytes of two messages.
+    /// Ends each frame at the end of a message, if not before. `Inbox` drops its decoder after every message, and would
+    /// lose any bytes of the next one that the decoder had buffered.
     fn poll_frame(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -127,6 +130,7 @@ impl Body for Metered {
                 .map_err(broken)?;
         }
         let (passed, announced) = meter.position.advance(&meter.unread);
+        // tonic itself refuses a longer message. `charge` fails if the budget is used up, and is `None` for a small message.
         if announced <= meter.bytes_max
             && let Some(charge) = meter.budget.charge(announced)?
         {
@@ -150,7 +154,7 @@ impl Position {
     fn advance(&mut self, mut chunk: &[u8]) -> (usize, usize) {
         let of_prefix = chunk.len().min(PREFIX_BYTES - self.prefix_bytes);
         for _ in 0..of_prefix {
-            // The last byte shifts the flag out.
+            // Five bytes go into a `u32`: the last shifts out the first (the compression flag), which leaves the length.
             self.left = (self.left << 8) | u32::from(chunk.get_u8());
         }
         self.prefix_bytes += of_prefix;
