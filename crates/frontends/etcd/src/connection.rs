@@ -1,4 +1,5 @@
-//! Serves a client's connection, by HTTP/2 or HTTP/1.1. A call's content type tells gRPC from the JSON gateway.
+//! Serves one connection of an etcd client. As in etcd, one port speaks both gRPC and the JSON gateway (the same API as JSON
+//! over HTTP). The first bytes tell HTTP/2 from HTTP/1.1, and within HTTP/2 a call's content type tells gRPC from JSON.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -32,6 +33,7 @@ pub async fn serve(socket: Box<dyn Socket>, server: Arc<Server>, caller: Caller,
     let Ok(Ok(first)) = timeout(FIRST_BYTES_MAX, socket.fill_buf()).await else {
         return;
     };
+    // An HTTP/2 client begins with the preface `PRI * HTTP/2.0`. The gateway's HTTP/1.1 methods do not begin with `PR`.
     let (is_http2, memory) = (first.starts_with(b"PR"), Arc::clone(&server.memory));
     let session = |budget, is_closing| Session {
         tenant: Arc::clone(&server.anonymous),
@@ -57,7 +59,8 @@ pub async fn serve(socket: Box<dyn Socket>, server: Arc<Server>, caller: Caller,
 impl Service for Session {
     /// A client's watches, renewals and waits for locks each keep a stream.
     const STREAMS_MAX: u32 = 4_096;
-    /// Go's client renews all its leases at once.
+    /// Go's client renews all its leases at once. With this set, the transport narrows each stream's flow control window
+    /// and allows more unread frames, so that `h2` does not close the connection at such a burst of tiny messages.
     const HAS_BURSTS: bool = true;
 
     async fn call(&self, request: http::Request<RecvStream>, outbox: &mut Outbox) -> Result<(), Status> {
@@ -97,6 +100,7 @@ impl Service for Session {
 
     /// Each call brings its own login, so only a connection beyond its tenant's share is closed.
     async fn is_unwanted(&self) -> bool {
+        // `slot` is one of the connections that a tenant may have. The first call sets it, to `None` if none was left.
         matches!(self.slot.get(), Some(None))
     }
 }
