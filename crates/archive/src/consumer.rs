@@ -1,4 +1,6 @@
-//! What an archiver shares with the thread that replays its pieces for a following export.
+//! The state that two threads of `export --follow` share, which keeps a Redis (the *target*) up to date with the cluster.
+//! The archiver copies the shards' logs into *pieces* (stored objects), and the *consumer* replays them. Through this state
+//! the archiver wakes the consumer, waits if it lags, and learns how much of the archive must be kept.
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};

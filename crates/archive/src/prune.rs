@@ -1,4 +1,5 @@
-//! Deletes the part of an archive that no retained time needs.
+//! Deletes the oldest part of an archive, which no time within the retention period needs. An archive is a sequence of
+//! numbered objects (*pieces*). A restore begins at a *checkpoint*, so all pieces before the oldest needed one can go.
 
 use tokio::task::JoinSet;
 

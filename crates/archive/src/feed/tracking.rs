@@ -1,4 +1,5 @@
-//! Tells the cluster that a following export has ended, or has lost its target.
+//! Tells the cluster that an `export --follow` has ended, so that nodes keep no more log entries for it, or that it has lost
+//! its *target* (the Redis that it writes to). Also finds exports that have stopped advancing.
 //!
 //! The cluster knows an export by a random id. Its name, the target's URL, may be shared: two sites can each call their
 //! standby `127.0.0.1:6379`.

@@ -1,4 +1,5 @@
-//! Reads the bases that a checkpoint lacks, one shard at a time.
+//! The archiver's reading of *bases* (snapshots of whole shards), page by page and one shard at a time, between its *rounds*
+//! over the shards' logs. A *checkpoint*, from which a restore can begin, needs a base of every shard.
 
 use quorate_storage::ShardId;
 

@@ -1,4 +1,6 @@
-//! Reads the leaders' clocks, and acts on a wrong one (Y8 and Y9 in `docs/internals/rules.md`).
+//! Compares the archiver's wall clock with those of some shards' leaders, since a restore goes by both (Y8 and Y9 in
+//! `docs/internals/rules.md`). While the archiver's clock is not trusted, no *round* (one reading of all shards' logs) gets a
+//! time, so the archive's newest restorable time stands still.
 
 use tokio::task::JoinSet;
 

@@ -1,4 +1,5 @@
-//! The archiver's requests to the cluster. Whichever node the client has chosen forwards them.
+//! The archiver's requests to a real cluster, mostly `QUORATE ARCHIVE` commands: it lists shards, reads their logs and
+//! snapshots (*bases*), and reports its progress. The node to which the client is connected forwards them.
 
 use std::time::Duration;
 

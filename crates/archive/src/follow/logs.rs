@@ -1,4 +1,5 @@
-//! Runs a round, which reads the logs of all shards.
+//! Runs one *round* of the archiver: reads the new Raft log entries of every shard, also of those that a merge has ended,
+//! and dumps the ACL users if need be. This file makes the requests; `progress` turns the answers into the archive's records.
 
 use std::collections::VecDeque;
 

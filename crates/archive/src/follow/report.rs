@@ -1,4 +1,5 @@
-//! Reports the archive's restorable times to the cluster.
+//! Reports to the cluster's controller which times the archive can restore. Nodes show that to operators, and keep the log
+//! entries that are not archived yet.
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! What the archiver asks of a cluster. Tests answer it from memory.
+//! What the archiver asks of a cluster, as a trait, so that tests can answer from memory. A *base* is a shard's whole state,
+//! which is read in pages from a *view*: a snapshot that its leader keeps open.
 
 use bytes::Bytes;
 use quorate_proto::{ArchiveReport, Base, FirstRegion, LogPage, Merge};

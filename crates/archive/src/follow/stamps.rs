@@ -1,4 +1,5 @@
-//! Identifies a log entry across clusters. A rebuilt cluster may repeat its index and term, but writes it at another time.
+//! Identifies a Raft log entry by its index, term and *stamp* (its leader's time), so that the archiver notices a cluster
+//! that was rebuilt under the same id. Such a cluster may repeat an index and term, but writes them at another time.
 
 use quorate_proto::{ArchiveRecord, stamp_of};
 use quorate_raft::{Entry, Index, Payload, Term};

@@ -1,6 +1,7 @@
-//! Decides when the archiver dumps the users, and which dumps it records.
+//! Decides when the archiver dumps the cluster's ACL users, and which dumps it records.
 //!
-//! The users are in no archived log. Each round only reads their number of changes, since a dump is audited.
+//! The users are in no archived log. Every dump appears in the audit log, so each *round* (one reading of all shards' logs)
+//! reads only their number of changes, and dumps them if that is new or a checkpoint needs them.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
-//! Objects in an S3 bucket, through the library `object_store`.
+//! Stores an archive's objects, or a single large file such as a backup, in an S3 bucket, through `object_store`.
+//!
+//! Each method makes one attempt within a time limit. It classifies a failure as a transient, throttled or permanent
+//! `Fault`, by which the parent module decides whether to retry.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -90,6 +93,7 @@ impl Bucket {
             reason = "the other provider needs more than a C compiler to build"
         )]
         let _ = rustls::crypto::ring::default_provider().install_default();
+        // The library must not retry: the parent module does, for buckets and directories alike.
         let retry = RetryConfig {
             max_retries: 0,
             ..RetryConfig::default()
@@ -107,6 +111,8 @@ impl Bucket {
         })
     }
 
+    /// Reads an object; `None` if it does not exist. One that is larger than `bytes_max` is not downloaded and comes back
+    /// empty, which its decoder reports as damage.
     pub(super) async fn get(&self, name: &str, bytes_max: u64) -> Result<Option<Bytes>, Fault> {
         let Some(found) = if_present(self.in_time(0, self.store.get(&self.path(name))).await?)? else {
             return Ok(None);
@@ -121,6 +127,7 @@ impl Bucket {
         if_present(self.in_time(0, self.store.head(&self.path(name))).await?)
     }
 
+    /// Writes an object unless its name is taken, by a conditional PUT. Returns whether it was written.
     pub(super) async fn create(&self, name: &str, object: Bytes) -> Result<bool, Fault> {
         let (path, bytes) = (self.path(name), object.len() as u64);
         let request = self.store.put_opts(&path, object.into(), PutMode::Create.into());

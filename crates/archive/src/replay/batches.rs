@@ -1,4 +1,6 @@
-//! Makes every cross-shard batch whole or absent at the cut (Y3).
+//! Keeps a restore from containing half of a cross-shard transaction (Y3). The *cut* is where each shard's log ends for the
+//! restore, and the *window* has the entries around it. Transactions commit in *batches*, by two-phase commit: a Prepare
+//! in each shard, a Decide in the coordinator's log, and a Finish in each shard. A *lane* runs its batches one at a time.
 //!
 //! A committed batch is absent if its Decide or one of its Prepares lies beyond the cut, and so are the later batches of
 //! its lane. A shard's log is shortened to end before the Finish of an absent batch, since later entries may rest on what

@@ -1,4 +1,5 @@
-//! The cut: where each shard's log ends for a restore.
+//! The *cut*: where each shard's log ends for a restore to a given time. The archiver reads all logs in numbered *rounds*.
+//! The cut is looked for in the *window*: the entries of the rounds around that time.
 //!
 //! An entry's time is its leader's wall clock. The archiver's rounds bound it on both sides (Y2), so a leader whose clock
 //! is wrong by hours moves the cut by a round at most.

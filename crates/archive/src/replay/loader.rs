@@ -1,4 +1,6 @@
-//! Takes the records from one checkpoint on: it loads the bases into the engine, and spools the entries and merges.
+//! The first stage of a restore: takes an archive's records from a *checkpoint* on, where every shard has a *base* (a
+//! snapshot). It loads the bases into a temporary engine, and keeps the log entries and merges in the *spool* until they are
+//! applied, by shard and by *round* (one reading of all logs by the archiver).
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,7 @@
-//! Takes the pieces of an archive in order, applies what lies before the window, and at the end makes the cut.
+//! Drives a restore to a given time, from an archive's *pieces* (stored objects) in order.
+//!
+//! The archiver has read all logs in *rounds*. Entries of rounds well before the time are applied at once. The rounds around
+//! it are the *window*, in which `finish` chooses the *cut*: where each log ends, so that no transaction is torn.
 
 use quorate_proto::ArchiveRecord;
 use quorate_storage::ClusterId;

@@ -1,4 +1,5 @@
-//! The result of a replay, read as the parts of a backup.
+//! The cluster's data as a replay of an archive has rebuilt it for some time. It is read out in the parts of an ordinary
+//! backup: ordered keys, Redis keys, functions and users.
 
 use bytes::Bytes;
 use quorate_ordered_shard::offline;

@@ -1,4 +1,5 @@
-//! Finds the times that an archive can restore, without applying its entries.
+//! Finds the ranges of time that an archive can restore, without applying its entries. From each *checkpoint* (where every
+//! shard has a snapshot), a `Chain` follows the archive's objects (*pieces*) until one is missing or a log has a gap.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;

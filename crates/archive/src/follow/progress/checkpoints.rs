@@ -1,4 +1,6 @@
-//! Collects a checkpoint: a base of every shard, from which a restore can begin.
+//! The archiver's bookkeeping for a *checkpoint*: a *base* (snapshot) of every shard, from which a restore can begin.
+//! A *piece* is one stored object of the archive, a *cursor* is the last archived entry of a shard, and a *break* is a gap
+//! in a shard's entries, after which a new checkpoint is needed.
 
 use bytes::Bytes;
 use quorate_proto::{ArchiveCursor, ArchiveRecord, Base, NextCheckpoint};

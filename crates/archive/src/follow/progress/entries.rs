@@ -1,4 +1,5 @@
-//! Takes the next entries of a shard's log, or records a break if they do not continue the archived ones (Y7).
+//! Adds the next Raft log entries of a shard to the archive. If they do not continue the archived ones, it records a *break*,
+//! after which the shard needs a new snapshot (Y7). A *round* is one reading of all shards' logs.
 //!
 //! Codes such as Y7 name rules in `docs/internals/rules.md`.
 

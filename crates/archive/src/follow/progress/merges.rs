@@ -1,4 +1,5 @@
-//! Reads the last entries of the two shards that a merge has ended, and then follows the merged shard (F6).
+//! Continues an archive across a merge of two shards: takes the last log entries of both, and then follows the merged shard
+//! from its first entry (F6). The archiver suspects a merge when the cluster no longer lists a shard.
 //!
 //! Codes such as F6 name rules in `docs/internals/rules.md`.
 

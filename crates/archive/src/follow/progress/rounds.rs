@@ -1,4 +1,6 @@
-//! A round reads the logs of all shards once. It is complete if the shards that have answered had all keys (Y5).
+//! Decides whether a *round*, in which the archiver reads the logs of all shards once, is complete: the shards that have
+//! answered must cover all keys (Y5). Only complete rounds advance the time that the archive can restore. If a shard's
+//! entries cannot be continued, a *break* is recorded, and a new *checkpoint* (a snapshot of every shard) is needed.
 //!
 //! Codes such as Y5 name rules in `docs/internals/rules.md`.
 

@@ -1,5 +1,5 @@
-//! Chooses the logs that a round reads. The child of a split and the first shard of a new key space are followed from
-//! their first entries, so they need no base from the cluster.
+//! Chooses the shards whose logs the archiver reads in a *round* (one reading of all logs). The child of a split and the
+//! first shard of a new key space are followed from their first entries, so they need no snapshot (*base*).
 
 use quorate_proto::{ArchiveRecord, Base, Epoch, FirstRegion, Membership};
 use quorate_raft::{ConfState, SnapshotMeta};

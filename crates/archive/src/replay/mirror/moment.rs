@@ -1,4 +1,5 @@
-//! The state of a cluster's Redis keys at one consistent cut.
+//! A *moment*: a snapshot of a cluster's Redis keys, replayed from an archive up to a point at which no transaction is torn.
+//! `export --follow` takes its target from one moment to the next.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
