@@ -1,4 +1,7 @@
-//! `ctl stores`: lists the stores and their health.
+//! `quorate ctl stores`: lists the cluster's stores (its nodes) and their health, or all that is known of one.
+//!
+//! The list comes from the controller, or without one from the node that is asked. A `Row` is one record of such a list.
+//! A *group* is a set of stores to which shards are assigned, not a Raft group; the controller's *config* lists them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -71,7 +74,8 @@ fn ungrouped(stores: &[Row], config: &Row) -> BTreeMap<u64, usize> {
     waiting
 }
 
-/// A group forms when as many stores name it as a shard has replicas. One that has as many was dissolved by hand.
+/// A note for each group that lacks stores. A group forms once as many stores name it as a shard has replicas. If enough
+/// do and it still does not exist, an operator must have dissolved it, so it gets no note.
 fn waiting_notes(waiting: &BTreeMap<u64, usize>, replicas: usize) -> Vec<String> {
     let note = |(group, count): (&u64, &usize)| {
         let missing = replicas.checked_sub(*count).filter(|missing| *missing > 0)?;
@@ -155,6 +159,7 @@ fn line(store: &Row, config: &Row, format: Format) -> Line {
     }
     let some = |name: &str| store.number(name).filter(|count| *count > 0);
     let silence = store.number("silent-ms").filter(|ms| *ms >= SILENCE_MS);
+    // `pending` counts the replicas that their leaders cannot count on. Learners are shown as "changing" instead.
     let behind = some("pending")
         .unwrap_or(0)
         .saturating_sub(some("learners").unwrap_or(0));
