@@ -1,4 +1,5 @@
-//! The writes of one transaction in the cluster.
+//! The writes that `import --follow` commits to the cluster in one transaction: commands replayed from the source Redis,
+//! and updates of the *index*, a sorted set in which the import lists keys that have expiry times or need a later check.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
-//! All that a follower needs to resume. It is stored in the cluster as JSON, by the transaction whose changes it describes.
+//! All that the *follower* (the process of `import --follow`, not a Raft follower) needs to resume, above all its offset in
+//! each Redis master's replication stream. It is stored in the cluster as JSON, by the transaction whose changes it
+//! describes. The *cutover* is the end of the import, after which clients use the cluster.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,5 +1,6 @@
-//! Decides, after a follower was told to stop, whether it has caught up with its source, and the source's
-//! writers have stopped.
+//! Decides whether `import --follow`, once told to stop, may *cut over*: end the import, so that clients can move from the
+//! source Redis to the cluster. The source's writers must have stopped, and the import must have applied each master's
+//! replication stream up to its *goal*: the end of that stream, as asked after the signal.
 
 use std::time::{Duration, Instant};
 

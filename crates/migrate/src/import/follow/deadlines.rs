@@ -1,4 +1,5 @@
-//! Keeps the cluster from expiring a key while the command that renews it may still be on its way.
+//! During `import --follow`, keeps the cluster from expiring a key while the source Redis's command that renews it may still
+//! be on its way. A *deadline* is an expiry time. The true ones are restored at the *cutover*, which ends the import.
 //!
 //! A near deadline is *withheld*: it is written [`SHIFT_MS`] later. Unlike a deadline that is stored elsewhere, it then
 //! follows its key through RENAME, KEEPTTL and all other commands. Deadlines beyond a horizon are written as they are,

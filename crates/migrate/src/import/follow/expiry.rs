@@ -1,5 +1,8 @@
-//! Walks the [index of deadlines](super::deadlines): to withhold those that come near, to release those that a nearer horizon
-//! no longer covers, and to install all at the cutover.
+//! Maintains expiry times (*deadlines*) during `import --follow`. Those before a moving *horizon* are *withheld*: stored far
+//! in the future, so that only the source Redis expires keys.
+//!
+//! This walks the [index of deadlines](super::deadlines): to withhold those that come near, to release those that a nearer
+//! horizon no longer covers, and to install all true ones at the *cutover*, which ends the import.
 
 use std::ops::{Range, RangeInclusive};
 

@@ -1,4 +1,5 @@
-//! The follower's loop: it takes events from the masters' streams, and commits them in batches until the cutover.
+//! The main loop of `import --follow`. The *follower* (this process, not a Raft follower) takes events from the Redis
+//! masters' replication streams, and commits them to the cluster in batches until the *cutover*, which ends the import.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The reasons for which a follower stops applying its source's changes.
+//! Why `import --follow` (the *follower*) stops applying the changes of its source Redis, and whether it then needs a new
+//! full copy.
 
 use crate::failure::Failure;
 use crate::link::LinkError;

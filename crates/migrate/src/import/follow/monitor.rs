@@ -1,4 +1,6 @@
-//! Asks the source's [servers](super::peers) in the background, so that one that does not answer delays no change.
+//! During `import --follow`, polls the source Redis's [servers](super::peers) on another thread, so that one that does not
+//! answer delays no change. The answers reveal a *concern* (a second master, or a silent server), and up to which time on
+//! the source's clock all changes are applied. A *round* asks each server once.
 
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};

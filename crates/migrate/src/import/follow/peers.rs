@@ -1,4 +1,4 @@
-//! Detects a failover that the followed master has not noticed.
+//! During `import --follow` (the *follower*), detects a failover in the source Redis that the replicated master has missed.
 //!
 //! A master whose replica is promoted goes on calling itself a master: for seconds under Sentinel, and for good after a
 //! `REPLICAOF NO ONE`. It also stops listing that replica. So the follower remembers every server of the source that it has

@@ -1,4 +1,5 @@
-//! Compares the [suspect keys](super::suspects) with the source at the cutover, and copies those that differ.
+//! At the end of `import --follow` (the *cutover*), compares the [suspect keys](super::suspects), whose replay may not have
+//! been exact, with the source Redis, and copies those that differ.
 //!
 //! The source's writers have stopped by then, so what it holds is the end of its stream.
 

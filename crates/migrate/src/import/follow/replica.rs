@@ -1,4 +1,5 @@
-//! The replica's side of Redis's replication protocol (PSYNC), for one master.
+//! The replica's side of Redis's replication protocol (PSYNC), by which `import --follow` reads one master. The *spool* is a
+//! queue of bytes in temporary files.
 //!
 //! It copies bytes from the socket to the spool without parsing them. After a broken connection or a failover it asks
 //! for the next byte, so the spool holds one unbroken stream: perhaps a snapshot, and then commands.

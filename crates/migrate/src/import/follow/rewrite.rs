@@ -1,4 +1,9 @@
-//! Rewrites the arguments of replicated commands into forms that a client can send, with absolute deadlines.
+//! For `import --follow`, which replays a Redis master's replication stream in the cluster: rewrites commands that would
+//! have another effect there, or when they run later or twice.
+//!
+//! Expiry times (*deadlines*) become absolute, XADD and XTRIM lose the options that the source has already decided, and
+//! FUNCTION commands become repeatable. The caller may then *withhold* a deadline: it stores it far in the future, so that
+//! only the source expires keys (see `deadlines`).
 
 use bytes::Bytes;
 
@@ -12,18 +17,25 @@ pub(super) struct Deadline {
     pub(super) at_ms: i64,
 }
 
-/// Finds the deadline that a command sets, and changes the command to its form for absolute milliseconds. Before 7.0,
-/// Redis replicates relative times; they count from `now_ms`, as on its own replicas. The command's arity must be right.
+/// Finds the deadline that a command sets, and changes the command to its form for absolute milliseconds. The number itself
+/// is left as it is: the caller must write `at_ms`, or its withheld form, at `word`.
+///
+/// Before 7.0, Redis replicates relative times; they count from `now_ms`, as on its own replicas. The command's arity must
+/// be right.
 pub(super) fn deadline(words: &mut Vec<Bytes>, now_ms: i64) -> Option<Deadline> {
     let name = words[0].clone();
+    // `unit` is the original command or option, such as `PEXPIRE` or `EXAT`: `P…` means milliseconds, and `…AT` absolute.
     let (word, unit) = match &name[..] {
         b"EXPIRE" | b"PEXPIRE" | b"EXPIREAT" | b"PEXPIREAT" => {
-            // Redis replicates the command only if its condition held. Here it might compare a withheld deadline with a true one.
+            // Drops NX, XX, GT or LT. Redis replicates the command only if that held, and here it might compare a
+            // withheld deadline with a true one.
             words.truncate(3);
             words[0] = "PEXPIREAT".into();
             (2, name.to_vec())
         }
         b"HEXPIRE" | b"HPEXPIRE" | b"HEXPIREAT" | b"HPEXPIREAT" => {
+            // The condition stays, since it may have held for only some of the fields. All deadlines of fields are
+            // withheld by the same amount, so they compare as at the source.
             words[0] = "HPEXPIREAT".into();
             (2, name[1..].to_vec())
         }

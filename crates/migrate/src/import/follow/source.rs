@@ -1,4 +1,5 @@
-//! Finds the servers to replicate, also after a failover, and asks how far their streams have come.
+//! Finds the Redis servers that `import --follow` must replicate: one server, or each master of a Redis Cluster, and their
+//! successors after a failover. Also asks how far their replication streams have come.
 
 use quorate_client::Endpoint;
 use quorate_client::slots::{SLOTS, SlotMap};

@@ -1,4 +1,5 @@
-//! Tells an operator that a cluster has an unfinished following import.
+//! The warning of `ctl status` that an `import --follow` into the cluster has not been finished (*cut over*). It is read
+//! from the checkpoint that the import keeps in the cluster.
 
 use super::checkpoint::{Checkpoint, Phase};
 use super::target::watch;

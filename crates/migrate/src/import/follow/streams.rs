@@ -1,4 +1,5 @@
-//! Merges the streams of all masters into one queue of events. Each master has a thread that receives, and one that parses.
+//! For `import --follow`: merges the replication streams of all Redis masters into one queue of events. Each master has a
+//! thread that receives its stream into temporary files (the *spool*), and one that parses it from there.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,5 +1,5 @@
-//! Marks the keys that may differ from the source's although all its commands were replayed. The cutover
-//! [compares and repairs](super::repair) them, so the import can go on meanwhile.
+//! During `import --follow`, marks the keys that may differ from the source Redis's although all its commands were replayed.
+//! The import goes on, and [compares and repairs](super::repair) these *suspects* when it ends (the *cutover*).
 //!
 //! | a key becomes a suspect when | for example |
 //! | --- | --- |

@@ -1,4 +1,5 @@
-//! Commits batches to the cluster, each exactly once.
+//! Commits the batches of `import --follow` to the cluster (its *target*), each exactly once. The *checkpoint* is a key in
+//! the cluster with the import's offsets in the source's replication streams.
 //!
 //! A batch is one transaction that also replaces the checkpoint, under a WATCH of the checkpoint before it. So the stored
 //! offsets always match the data, and neither a delayed attempt nor a second follower can apply anything again. A command

@@ -1,4 +1,6 @@
-//! Turns the keys of a master's snapshot, and the commands of its stream, into writes for the cluster.
+//! For `import --follow`: turns the keys of a Redis master's snapshot, and the commands of its replication stream, into
+//! writes for the cluster. It maps database numbers, *withholds* expiry times (stores them far in the future; see
+//! `deadlines`), marks *suspects* (keys whose replay may not be exact), and halts at a change that the cluster cannot take.
 
 use bytes::Bytes;
 use quorate_model_redis::DATABASES;
