@@ -1,4 +1,5 @@
-//! The inputs, effects and settings of a store.
+//! The boundary between a store, which does no I/O, and its *driver* (a worker's event loop in the server, or the simulator).
+//! The driver reports events as `Input`s, and carries out the `Effects` that the store leaves.
 //!
 //! Codes such as L1 name rules in `docs/internals/rules.md`.
 

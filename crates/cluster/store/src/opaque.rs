@@ -1,4 +1,4 @@
-//! [`Opaque`]: a value of a data model that the store only carries.
+//! [`Opaque`]: a value of any type, which the store carries for a data model without knowing the type, as between workers.
 
 use std::any::Any;
 use std::fmt::Debug;

@@ -1,4 +1,5 @@
-//! Which part of a shard a request uses, for finding a border that divides the shard's load.
+//! A request's *extent*: the lowest and highest slot or key that it uses. A leader samples extents to find the point at which
+//! a split would divide its shard's load.
 
 use quorate_proto::addressing::{slots_of_op, slots_of_query};
 use quorate_proto::ordered::KeyRange;

@@ -1,4 +1,5 @@
-//! [`Io`]: how a model reaches beyond its own state.
+//! [`Io`]: what a data model (the code that gives commands their meaning) may ask of the store, such as to answer a request or
+//! send a message. `WorkerStatus` goes the other way: it tells the store which calls the model needs.
 //!
 //! Codes such as O5 name rules in `docs/internals/rules.md`.
 

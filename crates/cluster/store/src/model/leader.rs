@@ -1,4 +1,5 @@
-//! [`Leader`]: what a model keeps in memory at a shard's leader.
+//! [`Leader`]: an optional trait of a data model, for state that exists only in the memory of a shard's Raft leader. It sees
+//! each request before it is proposed or served, and may *keep* it and let it go on later. See `plugin.rs`.
 
 use quorate_model_common::metrics::Counters;
 use quorate_proto::{Call, Op, OpaqueCall, Query};

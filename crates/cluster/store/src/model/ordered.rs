@@ -1,4 +1,6 @@
-//! Makes a [`Model`] of a [`DataModel`]: the store exports, digests and deletes such a shard by the model's ranges.
+//! Adapts a [`DataModel`], the small trait that the model of an ordered key space implements, to the store's full [`Model`]
+//! and `ShardModel`. The model names the ranges of the engine that have a shard's rows. From those, this derives the
+//! shard's snapshots, its digest (a hash by which replicas are compared) and its deletion.
 
 use std::hash::Hasher as _;
 

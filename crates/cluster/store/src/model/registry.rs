@@ -1,4 +1,5 @@
-//! [`Models`]: chooses the model of a shard or a request.
+//! [`Models`]: the table of data models, which give requests and rows their meaning: Redis's for the hash slots, and one for
+//! each ordered key space. It finds a shard's model, and answers questions about a request that depend on the model.
 //!
 //! Codes such as S4 name rules in `docs/internals/rules.md`.
 

@@ -1,5 +1,5 @@
 //! Backpressure for large read results (rule 6 of `ordering_queues`). This file also has `take_response`, through which
-//! the response to any forwarded request arrives, because a large one may have to wait for a deferred read.
+//! the final response to any forwarded request arrives, because a large one may have to wait for an earlier read.
 //!
 //! A read can carry a limit on the size of its answer. If the answer would be larger, the read is *deferred*: it
 //! returns to its ordering queue (one connection's requests for one slot), and the driver (the server or the simulator)
