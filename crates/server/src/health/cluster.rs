@@ -1,4 +1,5 @@
-//! Merges the lists and the nodes' reports into one picture of the cluster.
+//! For the verdict on a cluster's health: merges the lists of stores and shards, and the nodes' own reports, into one picture.
+//! Its methods find what is wrong in it, such as shards without a leader. A `Row` is one record of such a list.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -146,10 +147,12 @@ impl ClusterHealth {
         links
     }
 
+    /// The shards in which a cross-shard transaction has held locks for too long.
     pub(super) fn held(&self) -> BTreeSet<u64> {
         self.shards_beyond(HELD_MS_MAX, |report| &report.held_ms)
     }
 
+    /// The shards that have had expired or deleted data to remove (*sweep*) for too long.
     pub(super) fn unswept(&self) -> BTreeSet<u64> {
         self.shards_beyond(SWEEP_BACKLOG_MS_MAX, |report| &report.sweep_backlog_ms)
     }

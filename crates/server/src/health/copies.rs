@@ -1,4 +1,6 @@
-//! Judges what keeps the past: archives, following exports, the last backup, and the holds on the safe point of garbage collection.
+//! The part of the cluster's health report about its *copies*: archives (continuous backups), exports that keep another server
+//! up to date, and the last backup. It also covers *holds*, by which a service keeps the garbage collector from removing old
+//! MVCC versions. It gives their ages, and warns of those that lag or look forgotten.
 
 use serde::Serialize;
 

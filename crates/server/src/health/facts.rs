@@ -1,4 +1,5 @@
-//! The facts from which the verdict is made.
+//! The inputs of the verdict on a cluster's health (`ctl status`, `/v1/health`): the lists of stores and shards that the
+//! controller and the asked node have, and each node's report on itself. A `Row` is one record of such a list.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,7 +61,7 @@ pub struct NodeReport {
     pub held_ms: Vec<(u64, u64)>,
     /// Shards, each with the time for which it has had expired or deleted data to remove.
     pub sweep_backlog_ms: Vec<(u64, u64)>,
-    /// The shards that are saturated there.
+    /// The shards that have more work there than they finish.
     pub saturated: Vec<(u64, Saturation)>,
     /// Its wall clock.
     pub wall_ms: Option<u64>,

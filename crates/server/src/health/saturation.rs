@@ -1,4 +1,5 @@
-//! The rule on shards that have more work than they finish.
+//! The part of the cluster's health report about *saturated* shards, which get more work than they finish. It names the shard
+//! at which requests wait longest, and the clients that send most of them.
 
 use serde::{Deserialize, Serialize};
 
