@@ -1,5 +1,5 @@
-//! Collects the sampled commands for the store's next heartbeat. The schedulers learn from them where clients connect,
-//! and which slots they use together.
+//! Samples Redis commands for this node's next heartbeat to the controller. Its schedulers, which place and split shards,
+//! learn from them where clients connect, and which slots they use together.
 
 use quorate_model_redis::slot_of;
 use quorate_proto::{CommandSample, SAMPLED_ONE_IN, TRAFFIC_SAMPLES_MAX, Traffic};

@@ -1,4 +1,5 @@
-//! ONCE STATUS: collects what the shards know of an exactly-once write, and replies with a state and an answer for each key.
+//! `ONCE` is Quorate's wrapper for exactly-once writes, and `ONCE STATUS` asks whether such a write has run. This collects
+//! the shards' answers, and replies for each key with a state (`ran`, `never` or `forgotten`) and the stored answer.
 //!
 //! Codes such as W3 name rules in `docs/internals/rules.md`.
 
