@@ -59,7 +59,7 @@ pub(crate) async fn destroy(session: &Session, request: pb::UnsafeDestroyRangeRe
         }
         Ok(())
     };
-    // The Go client would take a response with a region error for a success.
+    // The Go client would treat a response with a region error as a success.
     audited(session, call, work).await.map_err(|error| match error {
         Error::Region(error) => Status::unavailable(error.message).into(),
         other => other,

@@ -1,5 +1,5 @@
-//! The little that clients need of the etcd inside PD, which they reach directly or as PD's meta storage. Nothing can be
-//! written to it, so it has no keys.
+//! TiKV's placement driver (PD) embeds an etcd, which TiKV's clients query directly or as PD's "meta storage". This gives the
+//! few answers that they need. Nothing can be written to it, so it has no keys. The real etcd front end is `quorate_etcd`.
 
 use tonic::Status;
 

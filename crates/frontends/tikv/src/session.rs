@@ -1,4 +1,5 @@
-//! What a call knows of its client and its node.
+//! The context of a gRPC call of a TiKV client. `Node` is what this front end needs of the server; its *typed calls* pass a
+//! request to a worker thread that has the shards. `Session` is the connection's state, with the call's headers.
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Runs one call's evaluation on the pool's threads, a short slice at a time, and spools its answer in between.
+//! Runs the SQL evaluation of one `Coprocessor` call on a thread pool, in *slices* of a few milliseconds, so that calls share
+//! the threads. After each slice its output goes to the *spool*, which keeps the response in memory or a temporary file.
 
 use std::time::{Duration, Instant};
 
