@@ -1,4 +1,5 @@
-//! What the front end needs of its node.
+//! What the etcd front end needs of the server that it runs in. A *typed call* passes a request to a worker, the thread that
+//! checks permissions and reaches the shard of the key space.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

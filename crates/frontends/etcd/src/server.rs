@@ -1,4 +1,5 @@
-//! What all connections of a node share.
+//! The state that all etcd connections of a node share, above all its *tenants*. A cluster can hold several independent etcd
+//! key spaces, each with a name; a tenant is what this node keeps for the clients of one of them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

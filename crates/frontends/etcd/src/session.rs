@@ -1,4 +1,6 @@
-//! What a call knows of its client and its node.
+//! The context of one call of an etcd client: its login, and its *tenant* (the one of the cluster's etcd key spaces that its
+//! user has). Handlers read and write through it. It chooses the replica for a read, and repeats calls during a short
+//! outage, as etcd's clients expect.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};

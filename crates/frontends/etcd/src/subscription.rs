@@ -1,4 +1,6 @@
-//! The watches of one call, and the task that polls the shard for all watches of a key space.
+//! Gets the events for etcd's watches. A `Subscription` has the watches of one call. One async task for each key space polls
+//! the shard's leader for new events, and puts them into the *feed*, which all watches of that key space on this node share.
+//! A watch that needs older events than the feed has reads them from the shard.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;

@@ -1,7 +1,8 @@
-//! What a node keeps for the clients of one key space, and their share of its resources.
+//! A *tenant*: what a node keeps for the clients of one etcd key space, of which a cluster can have several, and their share
+//! of its resources.
 //!
-//! Memory, watches and connections are divided by one rule, [`is_fair_share`]. Calls wait instead of failing, so each
-//! tenant has a few places of its own for them, and competes for the others with a bounded number of calls.
+//! Memory, watches and connections are divided by one rule, [`is_fair_share`]. Calls wait instead of failing: each needs a
+//! *place* (a semaphore's permit). A tenant has a few of its own, and competes for the others with a bounded number of calls.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;

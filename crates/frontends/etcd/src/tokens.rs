@@ -1,7 +1,8 @@
-//! How long tokens last.
+//! The lifetime of the tokens that etcd's clients get when they log in.
 //!
-//! A token names its end, so that all nodes accept it without a shared list. But etcd prolongs a token with each use, and
-//! some clients never log in again. So a node remembers the tokens that are in use around their end, and goes on accepting those.
+//! A token contains its expiry time (its *end*), so that all nodes accept it without a shared list. But etcd prolongs a token
+//! with each use, and some clients never log in again. So a node remembers the tokens that are in use around their end, and
+//! goes on accepting those.
 
 use std::collections::HashMap;
 
