@@ -1,4 +1,5 @@
-//! The borders that the scheduler may remove: `ctl release-borders`, and the ids of first shards that it has merged.
+//! `ctl release-borders`: allows the cluster's scheduler to merge shards across each *border* (the slot at which a shard
+//! starts). Also finds the successor of an initial shard that a command line names, but that has been merged since.
 
 use quorate_store::SLOTS;
 use serde_json::json;

@@ -1,4 +1,5 @@
-//! `ctl moves`, and waiting until shards have moved.
+//! `ctl moves`: lists the shards that are moving between stores, and the scheduler's blocked, running or recent operations.
+//! Also has the flag `--wait`, by which other commands wait for the moves that they cause.
 
 use clap::Args;
 

@@ -1,4 +1,5 @@
-//! Asks the cluster whether shards lack replicas or stores, and the user whether to go on if a command would cause that.
+//! For the commands of `ctl`: finds out whether the cluster has a *shortage*, that is, shards with too few replicas, or too
+//! few stores for them. Also asks the user for confirmation before a command that would cause one.
 
 use std::io::{BufRead, IsTerminal as _};
 use std::time::Instant;

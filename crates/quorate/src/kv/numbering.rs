@@ -1,4 +1,5 @@
-//! Maps `--select` to a database. In single mode, Redis clients number the databases differently from the cluster.
+//! Maps `--select`, a database's number as Redis clients see it, to the cluster's own number. They differ in *single mode*,
+//! in which the cluster appears as a standalone Redis: clients call its database 1 "0", and its sharded database 0 "15".
 
 use quorate_client::resp::Reply;
 use quorate_model_redis::DATABASES;
