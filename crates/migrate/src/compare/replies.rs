@@ -1,4 +1,4 @@
-//! Takes apart the replies by which values are read in pages.
+//! Helpers with which `compare` takes RESP replies apart, as it reads values in pages. A reply of another shape gives `None`.
 
 use bytes::Bytes;
 use quorate_client::resp::Reply;

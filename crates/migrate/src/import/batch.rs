@@ -1,4 +1,5 @@
-//! Reads a source and splits it into batches. This runs on another thread, while the previous batch is being sent.
+//! For `import`: reads the source (a Redis or a file), and splits its writes into batches that are sent to the cluster one
+//! after the other. This runs on another thread, while the previous batch is being sent.
 
 use std::collections::HashMap;
 use std::sync::mpsc::{self, Receiver};

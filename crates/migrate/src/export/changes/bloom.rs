@@ -1,4 +1,4 @@
-//! Changes a Bloom filter in place, with a BF.LOADCHUNK for each page that differs.
+//! For `export --follow`: changes a Bloom filter in place, with a BF.LOADCHUNK for each page that differs.
 //!
 //! Quorate also takes the new header that way. RedisBloom does not, so its count is raised by adding a dummy item, and a
 //! filter with a new layer is written whole.

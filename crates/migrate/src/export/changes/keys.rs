@@ -1,7 +1,8 @@
-//! Decides for each changed key of a database whether it is renamed, changed in place, or written whole.
+//! For `export --follow`: decides whether a key that differs between two snapshots of the cluster is renamed, changed in
+//! place, or written whole on the *target* (the Redis that is kept up to date).
 //!
-//! The target has the true deadlines, so a key may expire there while its renewal is on the way. A change in place would
-//! then leave a fragment. So such a key is guarded (see `follow::guard`), and written whole if it has expired.
+//! The target has the true expiry times, so a key may expire there while its renewal is on the way. A change in place would
+//! then leave a fragment. So such a key is *guarded* (see `follow::guard`), and written whole if it has expired.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,6 +58,7 @@ impl<'a> KeyWriter<'a> {
         old: Option<KeyValue<'a>>,
         new: Option<KeyValue<'a>>,
     ) -> Result<(), Failure> {
+        // A large value's rows are stored under a *generation* number, which a rename leaves as it is.
         let generation = |value: &Option<KeyValue<'_>>| Some(value.as_ref()?.rows()?.generation);
         if generation(&old) != generation(&new) && self.replaced.len() < REPLACED_MAX {
             self.replaced.push((old, new));

@@ -1,4 +1,4 @@
-//! Changes a large list in place.
+//! For `export --follow`: changes a large list in place on the *target* (the Redis that is kept up to date).
 //!
 //! Its elements have consecutive positions, which pushes and pops leave as they are. So the target keeps a range of the
 //! positions that both versions have, and the elements around that range are pushed.

@@ -1,4 +1,5 @@
-//! Changes a set, a sorted set or a hash in place.
+//! For `export --follow`: changes a set, a sorted set or a hash in place on the *target* (the Redis that is kept up to date).
+//! The changes are found from the *rows* (key-value pairs of the storage engine) that differ between two snapshots.
 //!
 //! The changed rows only name candidates, since a rehash moves members between rows. Each candidate is looked up in both
 //! versions, and sent as it is now. So it does no harm that one may come twice, or that a field has expired on the target.

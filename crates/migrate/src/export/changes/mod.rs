@@ -1,4 +1,5 @@
-//! Derives the commands that turn one moment of a cluster into the next.
+//! For `export --follow`: derives the Redis commands that turn one *moment* of a cluster (a consistent snapshot of its keys)
+//! into the next. A *row* is a key-value pair of the storage engine; a large Redis value takes many.
 //!
 //! The commands come from the two states and not from the log, because the entries of scripts and of cross-shard
 //! transactions hold rows, and others depend on time and chance. Only the rows that were written in between are read.

@@ -1,4 +1,5 @@
-//! Finds the rows that differ between two snapshots of the mirror's engine.
+//! For `export --follow`: finds the rows (key-value pairs of the storage engine) that differ between two snapshots of the
+//! export's local copy of the cluster. If it is known which rows were written in between, only those are read.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;

@@ -1,4 +1,4 @@
-//! Changes a large stream in place.
+//! For `export --follow`: makes the commands that turn the old version of a large stream into the new one, in place.
 //!
 //! The order of the commands matters. XCLAIM can make only an existing entry pending, so entries are added first and
 //! removed last, and one that has come and gone but is still pending gets a placeholder. The counters are set after that,

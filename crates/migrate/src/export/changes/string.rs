@@ -1,4 +1,4 @@
-//! Changes a long string in place, with a SETRANGE for each chunk that differs.
+//! For `export --follow`: changes a long string in place, with a SETRANGE for each of its stored chunks that differs.
 
 use bytes::Bytes;
 use quorate_model_redis::backup::KeyValue;

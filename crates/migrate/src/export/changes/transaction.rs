@@ -1,4 +1,5 @@
-//! Collects commands for the target.
+//! Collects and encodes the commands that `export --follow` sends in one transaction to its *target* (the Redis that it keeps
+//! up to date), within size limits. `Variadic` divides a long command, such as SADD, into several.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Writes a whole key, a page at a time.
+//! For `export --follow`: makes the commands that create a key from scratch. A large value is read and sent page by page.
 
 use quorate_model_redis::backup::{KeyValue, Piece};
 use quorate_model_redis::commands::dump::Value;

@@ -1,4 +1,5 @@
-//! Checks that a server can hold an exact copy, and that the first copy destroys nothing there.
+//! The checks that `export --follow` makes of its *target* (the server that it keeps up to date): that this can hold an exact
+//! copy, that the first copy destroys nothing there, and later that it has evicted no keys and kept its slots.
 
 use quorate_client::resp::Reply;
 use quorate_model_redis::DATABASES;

@@ -1,4 +1,5 @@
-//! Ends a following export for good: frees its target, and makes the cluster forget it.
+//! Ends an `export --follow` for good (`--detach`), so that applications may write to its *target*, the server that it has kept
+//! up to date. Removes the export's *marker* key there and its local files, and tells the cluster to keep no logs for it.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! The directory of a following export. Besides the feed's folders it has one file, which holds the export's random number
-//! and is locked while a process uses the directory.
+//! The local state directory of `export --follow`. It has the folders of the *feed*, which archives and replays the cluster's
+//! logs, and one file, which holds the export's random number and is locked while a process uses the directory.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::hash::{BuildHasher as _, RandomState};

@@ -1,4 +1,7 @@
-//! Sends one transaction that replaces the marker, and learns whether all its commands have succeeded.
+//! Sends one transaction of `export --follow` to its target server, and learns whether all its commands have succeeded.
+//!
+//! Each transaction also replaces the *marker*, a key that says which state of the cluster the target holds, and deletes the
+//! *guard* key (see `guard`). If the reply is lost, the marker's *receipt* says where the outcome can still be found.
 
 use quorate_client::resp::Reply;
 

@@ -1,4 +1,6 @@
-//! Takes the target from one moment of the feed to the next.
+//! The main loop of `export --follow`; the *follower* is this process, not a Raft follower. Its *feed* yields *moments*:
+//! consistent snapshots of the cluster. It copies the first to the *target* (a Redis, or each master of a Redis Cluster),
+//! and from then on sends the difference between one moment and the next.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,5 @@
-//! The key on the target that says who writes it, and what it holds. Its value is JSON, for operators to read.
+//! The *marker*: a key that `export --follow` keeps on its target server. It says which export writes there, and which
+//! *moment* (consistent snapshot of the cluster) the server holds. Its value is JSON, for operators to read.
 
 use quorate_client::resp::Reply;
 use serde::{Deserialize, Serialize};
