@@ -130,7 +130,7 @@ impl ReadContext<'_> {
         }
     }
 
-    /// Answers a request once the Pub/Sub messages of its shard's applied entries are delivered, which is usually at once.
+    /// Answers a request once the Pub/Sub messages of its shard's applied entries are delivered (E9).
     #[inline]
     pub(super) fn answer_after_delivery(
         &mut self,
