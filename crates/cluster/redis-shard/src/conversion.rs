@@ -1,5 +1,5 @@
-//! Migrates large keys from the encodings of older versions (docs/adr/0026). The leader proposes a few conversions at
-//! each tick.
+//! Migrates a shard's large keys from the encodings of older versions (docs/adr/0026). At each tick the leader searches for
+//! a few such keys, and proposes log entries that convert them.
 
 use quorate_model_common::Txn;
 use quorate_model_redis::encodings::Stage;

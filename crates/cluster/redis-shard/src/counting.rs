@@ -1,5 +1,5 @@
-//! Builds a shard's key statistics for the first time. The leader proposes one `CountKeys` step after another until all
-//! keys are counted.
+//! Builds the key statistics (the stored counts behind DBSIZE) of a shard that has none yet. The leader proposes one
+//! `CountKeys` entry after another, each of which counts some more keys, until all are counted.
 
 use quorate_model_redis::key_stats;
 use quorate_proto::Op;

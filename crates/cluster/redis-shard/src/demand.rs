@@ -1,4 +1,9 @@
-//! Describes Redis's commands to admission control: which earlier ones they resemble, and how much work they may be.
+//! Estimates the work of a Redis request for admission control, by which a leader limits the work that it has accepted and
+//! not yet applied (its *window*). Work is counted in *rows*: key-value pairs of the storage engine.
+//!
+//! The result is a `Demand`. Its *kind* is a hash of the names of the commands or scripts and of their rough size, under
+//! which the store learns what such requests really cost. Its size and its guess come from the arguments, and from the
+//! stored values that they name.
 
 use std::hash::{Hash as _, Hasher as _};
 use std::mem::discriminant;
@@ -41,7 +46,7 @@ pub(crate) fn of_transaction(request: &CrossShard) -> Demand {
             Demand::of_size(kind, work.keys().count() as u64, bytes)
         }
     };
-    // A coordinator also fetches the rows, so it learns other costs than a shard does for the same commands.
+    // A coordinator also fetches the rows, so the same commands cost more or less there, and get another kind.
     demand.kind = !demand.kind;
     // It takes a commit to measure a script here, so a small window would cost round trips.
     demand.guessed_rows = demand.guessed_rows.min(WORK_PER_ROW * UNSEEN_ROWS);

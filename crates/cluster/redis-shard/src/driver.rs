@@ -1,4 +1,6 @@
-//! [`RedisStore`]: what a driver (the server or the simulator) asks of the Redis model of a store.
+//! [`RedisStore`]: the Redis-specific methods of a store (the state machine that runs one thread's shards), for the *driver*
+//! that runs it: the server or the simulator. They hand over pub/sub messages and the results of scripts, and report
+//! figures.
 
 use std::sync::Arc;
 

@@ -1,4 +1,6 @@
-//! What the clients that subscribe or track keys give to the Redis model of a store, and get from it.
+//! The types by which pub/sub and client-side caching (CLIENT TRACKING) cross the border between a store and its *driver*,
+//! the server or the simulator, which has the clients' connections. `RedisInput` tells the store what the clients subscribe
+//! to or track. `ForClients` has the messages and invalidations that the driver must deliver.
 //!
 //! Codes such as E4 name rules in `docs/internals/rules.md`.
 

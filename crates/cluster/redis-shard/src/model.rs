@@ -1,4 +1,8 @@
-//! [`HashSlots`]: what the store asks of the Redis model without a replica.
+//! [`HashSlots`] plugs Redis's data model into the generic store, which replicates shards without knowing what their keys
+//! mean.
+//!
+//! It implements the store's calls that need no replica's in-memory state: opening a shard, snapshots, splits and merges,
+//! routing and cost estimates. Most only delegate. The calls on one replica are in `shard`.
 
 use quorate_model_common::{Exported, Space, Spaces, Txn};
 use quorate_model_redis::{self as kv, dedicated};

@@ -1,4 +1,6 @@
-//! Reads the shards of a [`Replay`], which no replica serves, with the answers that a backup would get from their leaders.
+//! Reads Redis data from a [`Replay`]: shards that were rebuilt by applying their logs outside a cluster. It gives the keys
+//! and functions in the form in which a backup gets them from a leader, and the state of unfinished cross-shard
+//! transactions.
 
 #![allow(
     clippy::missing_errors_doc,

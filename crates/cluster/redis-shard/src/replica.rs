@@ -1,4 +1,5 @@
-//! [`Redis`]: what a replica of a shard of hash slots keeps in memory.
+//! [`Redis`]: the in-memory state of one replica of a shard of Redis keys. It has the leader's concurrency control
+//! (`sequencer`), and the progress of background work such as expiry. The keys themselves are in the storage engine.
 
 use std::any::Any;
 use std::collections::BTreeMap;

@@ -1,4 +1,6 @@
-//! Tells apart the requests that a worker's model makes of shards, so that each outcome finds its way back.
+//! Request ids for the requests that this crate itself sends to shards, as opposed to those of clients. Three parts of a
+//! worker (one thread of a node) send such requests. The id encodes which one, so that the response can be handed back to
+//! it.
 
 use quorate_store::RequestId;
 
@@ -6,6 +8,7 @@ use quorate_store::RequestId;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Requester {
     Coordinator,
+    /// Asks a coordinator for the outcome of cross-shard transactions that stay prepared.
     InDoubt,
     CodeCache,
 }

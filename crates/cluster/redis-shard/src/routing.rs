@@ -1,6 +1,9 @@
-//! Asks the Redis model's router where an encoded request runs, and gives the request the form for that destination.
+//! Decides whether a Redis request goes to a shard, or to a coordinator of cross-shard transactions, and where it goes next
+//! if it is returned. The rules are in the router of `quorate-model-redis`; this file applies them to encoded requests.
 //!
-//! Only the body changes. The request keeps its session and its target, and so its place among those of its connection.
+//! The two destinations take different encodings. Converting changes only the body, so a request keeps its exactly-once
+//! session and its order within its connection. `question_about` builds the request that finds out whether a write took
+//! effect.
 //!
 //! Codes such as Q3 name rules in `docs/internals/rules.md`.
 

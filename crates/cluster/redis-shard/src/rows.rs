@@ -1,4 +1,8 @@
-//! The rows of a shard of hash slots as a whole: their kinds and ranges, and what a split or a merge does to them.
+//! Describes the storage of a Redis shard to the generic store, which measures, deletes, splits, merges and backs up shards
+//! without knowing their format.
+//!
+//! A *row* is a key-value pair of the storage engine. A shard's rows lie under two key prefixes, its *spaces*: one for the
+//! keys of database 0, and one (`sessions`) for what survives their flush, such as the databases 1 to 15.
 
 use quorate_model_common::{Spaces, Txn};
 use quorate_model_redis::dedicated::{MoveState, staging};

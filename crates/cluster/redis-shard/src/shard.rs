@@ -1,4 +1,5 @@
-//! Answers the store's calls for one replica of a shard of hash slots. Each goes to the file that has its subject.
+//! Implements `ShardModel` for Redis: the calls that the generic store makes on one replica of a shard, to apply entries,
+//! serve reads and do background work. Most only delegate to the module that has their subject.
 //!
 //! Codes such as V5 name rules in `docs/internals/rules.md`.
 

@@ -1,6 +1,9 @@
-//! After a background job has applied a large write, the reactor must still break watches, wake blocked clients,
-//! invalidate optimistic reads and schedule expiry. The job picks out the rows that matter for this, so that the
-//! reactor need not scan them all.
+//! What a replica's in-memory state needs to know about the rows (key-value pairs of the storage engine) that applied log
+//! entries have changed. It uses them to abort WATCHes, wake blocked clients, invalidate optimistic reads and schedule
+//! expiry.
+//!
+//! `Changes` passes those rows on. A large write is applied by a background job, which also builds a `Summary`: the few rows
+//! that matter for these purposes, so that the event loop need not scan them all.
 
 use std::collections::BTreeSet;
 
@@ -9,14 +12,22 @@ use quorate_model_redis::cross_shard::participant::slot_of_key_row;
 use quorate_model_redis::waits::{Changed, changed};
 use quorate_model_redis::{self as kv, FutureGarbage, SweepCursor};
 
+/// A changed row: its engine key, and its new value or `None` if it was deleted.
 type Row = (Bytes, Option<Bytes>);
 
+/// The part of a large write's rows that has the same effect on the replica's in-memory state as all of them.
 #[derive(Default)]
 pub(crate) struct Summary {
-    /// The tables of databases, the first rows to sweep, the earliest deadline, and one key of each slot.
+    /// The rows to pass on as `Changes`:
+    ///
+    /// - the table of databases, which changes when one is flushed or swapped, and so affects watches and blocked clients;
+    /// - the first new rows of each kind that garbage collection searches with a cursor, so that it does not skip them;
+    /// - the earliest new deadline in database 0, so that the search for expired keys resumes in time;
+    /// - one key of each changed slot, because optimistic cross-shard reads are validated by slot.
     pub(crate) rows: Vec<Row>,
-    /// The rows of all keys, in the order of their names.
+    /// The rows of all changed Redis keys, sorted by key name. `pick` passes on those that clients watch or are blocked on.
     keys: Vec<(Bytes, Row)>,
+    /// How many of the written rows garbage collection may have to remove later. That sets its pace.
     pub(crate) future_garbage: FutureGarbage,
 }
 
@@ -27,6 +38,7 @@ impl Summary {
             ..Self::default()
         };
         let (mut slots, mut to_sweep) = (BTreeSet::new(), Vec::new());
+        // The expiry index is sorted by deadline, so its least new row has the earliest one.
         summary
             .rows
             .extend(rows.iter().filter(|row| kv::needs_sweep(row)).min().cloned());
@@ -37,6 +49,7 @@ impl Summary {
                     slot_of_key_row(&row.0).is_some_and(|slot| slots.insert(slot))
                 }
                 Some(Changed::Database) => true,
+                // A new garbage marker, or a new deadline in the databases 1 to 15.
                 None if SweepCursor::must_hear_of(row) => {
                     to_sweep.push(row);
                     false
@@ -49,6 +62,8 @@ impl Summary {
         }
         to_sweep.sort_unstable();
         to_sweep.dedup_by_key(|row| &row.0);
+        // The first byte of an engine key is the kind of its row, and each kind has its own `SweepCursor`. A cursor
+        // remembers `KNOWN_MAX` rows. One more makes it overflow, so that it reads the rest from the engine later.
         for of_kind in to_sweep.chunk_by(|one, other| one.0[0] == other.0[0]) {
             let first = of_kind.iter().take(SweepCursor::KNOWN_MAX + 1);
             summary.rows.extend(first.copied().cloned());
@@ -75,12 +90,12 @@ impl Summary {
     }
 }
 
-/// The rows that a run of entries changes in a shard.
+/// The rows that consecutive log entries, which were applied together, have changed in a shard.
 pub(crate) struct Changes<'a> {
     pub(crate) rows: &'a [(Bytes, Option<Bytes>)],
-    /// Whether the run has emptied the shard.
+    /// Whether the entries have emptied the shard.
     pub(crate) has_flushed: bool,
-    /// Whether the run has written expiry deadlines.
+    /// Whether the entries have given a key of database 0 an expiry deadline.
     pub(crate) needs_sweep: bool,
 }
 

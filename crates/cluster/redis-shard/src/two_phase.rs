@@ -1,5 +1,5 @@
-//! The answers that the coordinator of a cross-shard batch and its participants give each other, in two-phase locking and
-//! two-phase commit.
+//! The answers that a coordinator of cross-shard transactions and the shards (its participants) give each other, in
+//! two-phase locking and two-phase commit. Both work on a *batch*: a set of transactions that commit together.
 //!
 //! They travel as an [`Answer`], like the replies to clients, and only this file converts them. Nodes of the previous
 //! release read the same values, so a change of the encoding needs a cluster version.

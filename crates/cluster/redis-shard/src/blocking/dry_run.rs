@@ -1,4 +1,5 @@
-//! Decides which blocked clients to wake, by a dry run of their commands on a transaction that is then discarded (W1).
+//! Decides which blocked clients (BLPOP and the like) a shard's leader wakes, by a dry run of their commands on a
+//! transaction that is then discarded (W1). A client that was woken earlier and has not popped yet has a *reservation*.
 //!
 //! The commands of clients with reservations run first, which removes the elements that they will take. The candidates
 //! follow in arrival order. So a push wakes exactly as many clients as it can serve.

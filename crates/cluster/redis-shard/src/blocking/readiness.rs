@@ -1,5 +1,9 @@
-//! Keeps the ready keys (see `ready_keys`) up to date as writes are proposed and clients are served, and reports them to
-//! cross-shard batches.
+//! Tracks which keys are *ready* at a shard's leader: a write to them may wake blocked clients (BLPOP and the like), which
+//! must be served before other requests use the keys. `ready_keys` has the data structure.
+//!
+//! A key becomes ready when such a write is proposed, and stops being so when its clients are served. A coordinator of
+//! cross-shard transactions gets a report of the blocked clients on the keys that it locks, so that it can let them go
+//! first.
 
 use std::collections::{BTreeMap, BTreeSet};
 

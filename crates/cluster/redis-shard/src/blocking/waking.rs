@@ -1,5 +1,6 @@
-//! The sequencer's handling of blocked clients: registers them, and wakes them when a dry run shows that their commands
-//! would find something (rules W). See `waits` for an overview.
+//! Registers blocked clients (BLPOP and the like) at a shard's leader, and wakes them when a *dry run* of their commands,
+//! whose changes are discarded, shows that they would find something (rules W). These are methods of the `Sequencer`, the
+//! leader's concurrency control. See `waits` for an overview.
 //!
 //! Codes such as W1 name rules in `docs/internals/rules.md`.
 

@@ -1,4 +1,7 @@
-//! The requests that a leader has set aside until blocked clients are served. `yielding` decides which those are.
+//! The requests that a shard's leader has set aside so that blocked clients (BLPOP and the like) are served first.
+//! `yielding` decides which those are: the ones on *ready* keys, which have had a write that may wake such a client.
+//!
+//! An *ordering queue* is the sequence of one connection's requests for one slot, which must keep their order.
 //!
 //! Codes such as O8 name rules in `docs/internals/rules.md`.
 

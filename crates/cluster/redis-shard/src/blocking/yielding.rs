@@ -1,8 +1,10 @@
-//! Makes requests yield to blocked clients, so that these are served before the next command on their keys (W5, W6).
+//! Makes the requests at a shard's leader yield to blocked clients (BLPOP and the like), so that these are served before the
+//! next command on their keys, as in Redis (W5, W6).
 //!
-//! A request that reaches the head of the main queue while one of its keys is ready (see `ready_keys`) is set aside, and
-//! the queue moves on. Later requests that may be from its connection follow it. Whenever the ready keys change, all of
-//! them return to the head of the queue, and are checked again.
+//! A request that reaches the head of the leader's main queue is set aside if one of its keys is *ready*: it has had a write
+//! that may wake clients, who are not served yet (see `ready_keys`). Then the queue moves on. Later requests that may be
+//! from its connection follow it. Whenever the ready keys change, all of them return to the head of the queue, and are
+//! checked again.
 //!
 //! Nothing deadlocks, because a woken client's command never yields, and a request holds no lock while it does. Nothing
 //! starves, because a request yields only to clients that arrived before it, and only for a limited time.

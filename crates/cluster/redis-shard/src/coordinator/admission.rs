@@ -1,8 +1,9 @@
-//! Chooses the waiting transactions that enter a batch.
+//! Chooses which of the cross-shard transactions that wait at a coordinator enter a *batch*: a set of transactions that lock
+//! their keys and commit together. A coordinator runs several batches at once.
 //!
-//! A transaction can run if no other batch of its coordinator has one of its locks or a transaction of its connection.
-//! Runnable transactions that share a lock or a connection form a *group*, since they would have to wait for each other
-//! anyway. A batch is as slow as its slowest transaction, so groups share a batch only if they are of the same [`Kind`].
+//! A transaction can run if no other batch has one of its locks or a transaction of its client's connection. Runnable
+//! transactions that share a lock or a connection form a *group*, since they would have to wait for each other anyway. A
+//! batch is as slow as its slowest transaction, so groups share a batch only if they are of the same [`Kind`].
 //!
 //! Codes such as C10 name rules in `docs/internals/rules.md`.
 
@@ -89,6 +90,8 @@ impl Queue {
         let mut chosen = BTreeSet::new();
         for ((at, _), node) in runnable.into_iter().zip(batch.members.len()..) {
             let (root, kind) = (groups.root(node), groups.nodes[0].1);
+            // Node 0 is in the batch's own group; in a new batch it is the first runnable transaction. That group always
+            // joins.
             if root == 0 || groups.nodes[root].1 == kind && !kind.is_apart && !kind.waits {
                 chosen.insert(at);
                 batch.is_mixed |= root > 0;
@@ -141,6 +144,7 @@ impl Queue {
                 || waits && !members.is_empty() && !batch.kind.waits
                 || next.locks.iter().any(is_taken)
             {
+                // Keeps later transactions from taking its locks, so that it does not starve.
                 if next.is_alone || waits || now_us >= next.since_us + pace.overtaking_us() {
                     reserved.extend(next.locks.iter());
                 }

@@ -1,4 +1,7 @@
-//! The transactions that share a batch, and what they have in common.
+//! The cross-shard transactions that a coordinator has put into one *batch*, to lock their keys and commit together.
+//!
+//! Transactions that share a lock or a client's connection form a *group*. `admission` puts several groups into a batch only
+//! if they are of the same `Kind`, so that a slow group does not delay quick ones.
 //!
 //! Codes such as C17 name rules in `docs/internals/rules.md`.
 
@@ -10,13 +13,16 @@ use super::member::Member;
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) struct Kind {
     pub(super) has_script: bool,
+    /// A shard that it needs, and whose last answer to a request for locks was late.
     pub(super) slow_shard: Option<ShardId>,
+    /// Whether it shares a batch with no other group, because it was in a batch whose scripts ran for too long.
     pub(super) is_apart: bool,
     /// Whether its batch waits for the locks of others (C17).
     pub(super) waits: bool,
 }
 
 impl Kind {
+    /// The kind of the union of two groups.
     pub(super) fn join(self, other: Self) -> Self {
         Self {
             has_script: self.has_script || other.has_script,

@@ -1,4 +1,5 @@
-//! The state machine of one cross-shard batch.
+//! The state machine of one *batch* at a coordinator: a set of cross-shard transactions (its *members*) that lock their keys
+//! at the shards, run one after another, and commit together.
 //!
 //! A script's keys are not all known in advance. So the batch alternates between locking keys, which also fetches
 //! their rows, and a *pass*, which executes its transactions on the rows fetched so far. Once no transaction misses a

@@ -1,5 +1,8 @@
-//! Keeps the transactions of a batch from being delayed by each other. Those whose locks are refused leave the batch. If
-//! a shard or a script turns out slow, the batch is dropped, and its transactions are grouped anew.
+//! Keeps the cross-shard transactions that a coordinator commits together (a *batch*) from delaying each other.
+//!
+//! A transaction leaves the batch if a shard refuses one of its locks, or if a blocked client (BLPOP and the like) must be
+//! served first. If a shard or a script turns out slow, the whole batch is aborted and *regrouped*: its transactions return
+//! to the queue, from which the slow ones get separate batches.
 //!
 //! Codes such as C17 name rules in `docs/internals/rules.md`.
 
@@ -87,7 +90,7 @@ impl Batch {
         }
     }
 
-    /// Checks whether the batch has just turned out slow. Returns whether it is to be dropped for that.
+    /// Checks whether the batch has just turned out slow, and marks the cause. Returns whether to abort and regroup it.
     pub(super) fn regroups(&mut self, env: &Environment<'_>, pace: &mut Pace) -> bool {
         let now_us = env.times.mono_us;
         if self.slow_from_us(pace).is_none_or(|from_us| now_us < from_us) {

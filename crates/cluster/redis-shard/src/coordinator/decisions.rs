@@ -1,4 +1,5 @@
-//! The commit log of the two-phase commit, which is the coordinator's only replicated state.
+//! The commit log of the two-phase commit of cross-shard transactions, which is their coordinator's only replicated state.
+//! The unit of commit is a *batch* of transactions.
 //!
 //! A `Decide` entry writes a row for a committed batch. The leader sends `Finish` to each written shard until all have
 //! acknowledged it, and a later `Decide` then deletes the row. A new leader reads the remaining rows and resumes.

@@ -1,8 +1,8 @@
-//! Decides when the cluster gets further coordinators.
+//! Decides when the cluster gets further coordinators, which run the transactions whose keys are in several shards.
 //!
-//! Each coordinator takes its share of the transactions, and the scheduler spreads their leaders. But the more there are,
-//! the smaller are their batches, and the more log entries does a transaction cost. So a cluster starts with one, and a
-//! busy coordinator asks the controller for another.
+//! Each coordinator takes a share of those transactions, and commits them in batches. More coordinators spread the work over
+//! more threads, but have smaller batches, so that each transaction costs more log entries. So a cluster starts with one,
+//! and a busy coordinator asks the controller (the shard that manages the cluster) for more.
 
 use quorate_request::COORDINATORS_MAX;
 
@@ -42,7 +42,8 @@ pub(crate) struct Cluster {
     pub(crate) workers_per_store: usize,
 }
 
-/// How many coordinators a cluster should have that has `now`, if one of them commits so many transactions per second.
+/// How many coordinators the cluster should have, if it has `now` and one of them commits `per_second` transactions. The
+/// number at most doubles, and never falls.
 pub(crate) fn wanted(cluster: Cluster, now: u8, per_second: u64) -> u8 {
     let most = match per_second {
         0..SPREADS_PER_SECOND => 0,

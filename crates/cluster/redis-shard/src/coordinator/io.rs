@@ -1,5 +1,8 @@
-//! The coordinator's inputs and outputs. It does no I/O itself: the store passes in its state and carries out the
-//! output.
+//! The inputs and outputs of a coordinator, which runs cross-shard transactions in batches with two-phase commit.
+//!
+//! The coordinator does no I/O itself. At each step it reads an `Environment`, and fills an `Output` with answers, requests
+//! to shards and log entries, which `worker::coordinating` carries out. The `Outbox` also remembers why each request was
+//! sent.
 //!
 //! Codes such as E12 name rules in `docs/internals/rules.md`.
 
@@ -28,7 +31,7 @@ pub(super) const BACKGROUND: Timeout = Timeout {
 #[derive(Clone, Copy)]
 pub(super) struct Timeout {
     pub(super) ms: u32,
-    /// Whether it begins anew whenever the shard makes progress (O5).
+    /// Whether the timeout restarts whenever the shard makes progress (O5).
     pub(super) is_renewed: bool,
 }
 
@@ -46,8 +49,8 @@ pub(crate) struct Environment<'a> {
     pub(crate) cluster_version: u16,
     pub(crate) budget: Budget,
     pub(crate) pubsub: &'a PubSub,
-    /// Whether the replica has applied its whole log, which ends with an entry of its own, and the messages in it have their
-    /// receipts (E12).
+    /// Whether the replica has applied its whole log, which ends with an entry of its own, and the pub/sub messages in it
+    /// have their *receipts*: acknowledgements from the nodes with subscribers (E12).
     pub(crate) has_applied_all: bool,
     pub(crate) applied: Index,
     /// The last index that the replica has given to an entry.
@@ -71,6 +74,7 @@ pub(crate) struct Output {
     pub(crate) requests: Vec<ClientRequest>,
     /// Entries to propose in this iteration of the event loop, or never (C7).
     pub(crate) proposals: Vec<(ShardId, Op)>,
+    /// Executions of a batch's transactions, to run on a script thread.
     pub(crate) passes: Vec<Pass>,
     pub(crate) committed: u64,
     pub(crate) aborted: u64,
@@ -117,7 +121,8 @@ pub(super) struct Outbox {
     /// The requests in flight, each with the slot by which it was routed.
     pub(super) asked: BTreeMap<RequestId, (u16, Purpose)>,
     sent: u64,
-    /// The number of the last batch. It does not begin again with a coordinator's state, which may within a term.
+    /// The number of the last batch. It is kept here because a coordinator's state may be reset within a term, and numbers
+    /// must not repeat.
     pub(super) batches: u64,
 }
 

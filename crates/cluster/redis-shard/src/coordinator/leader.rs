@@ -1,4 +1,8 @@
-//! One coordinator, during one term of its leader: begins batches, advances them, and ends them.
+//! The main loop of one coordinator of cross-shard transactions, for one Raft term of its leader.
+//!
+//! It takes waiting transactions from its queue, and begins a *batch* for them: a set that locks its keys and commits
+//! together. It advances the running batches, and ends each by replying or by putting its transactions back. Each running
+//! batch occupies a numbered *lane*. A shard admits only one batch of a lane at a time.
 //!
 //! Codes such as C8 name rules in `docs/internals/rules.md`.
 
@@ -29,7 +33,8 @@ const LANES: u8 = 128;
 /// Once the batches that have just begun have so many transactions, further ones are collected for a while.
 const LINGERS_FROM: usize = 4;
 
-/// With so many transactions that cannot run, not every new one makes the coordinator look at all of them again.
+/// If this many transactions wait and none can run, arrivals are ignored for a while, so that not each causes a scan of the
+/// queue.
 const RESTS_FROM: usize = 64;
 
 pub(super) struct Coordinator {
@@ -37,7 +42,7 @@ pub(super) struct Coordinator {
     pub(super) term: Term,
     pub(super) queue: Queue,
     pub(super) batches: VecDeque<Batch>,
-    /// When a batch last committed, and when there last was evidence that delayed transactions get on; see `progress`.
+    /// When a batch last committed, and when there last was evidence that delayed transactions make progress; see `progress`.
     pub(super) committed_us: u64,
     pub(super) evidence_us: u64,
     last_lane: u8,
@@ -194,7 +199,7 @@ impl Coordinator {
         let elected_us = *self.elected_us.get_or_insert(now_us);
         if env.has_applied_all {
             self.decisions.catch_up();
-            // The first entry of the term tells the pace before any decision does.
+            // The time that the term's first entry took is the first estimate of the commit time.
             self.pace.begin_with(now_us - elected_us);
         }
         let has_ticked = std::mem::take(&mut self.has_ticked);
@@ -211,7 +216,7 @@ impl Coordinator {
         self.begin_batches(env, out);
         if has_ticked {
             self.queue.tick(env, out);
-            // A decision in flight takes the deletions along.
+            // Deletes the records of finished batches. While batches are deciding, a later entry does that.
             if !self.is_deciding() {
                 self.decisions.propose(env.shard, None, Vec::new(), out);
             }
@@ -277,6 +282,7 @@ impl Coordinator {
             .batches
             .iter()
             .filter(|batch| ends_us(batch) > env.times.mono_us);
+        // Once the recently begun batches have enough transactions, the next one waits to collect more.
         let lingers = young.clone().map(|batch| batch.members().len()).sum::<usize>() >= LINGERS_FROM;
         Some(young.filter(|_| lingers).map(ends_us).fold(at_us, u64::max))
     }

@@ -1,4 +1,9 @@
-//! A transaction at its coordinator: what it needs, what it has been through, and who waits for it.
+//! `Member`: one cross-shard transaction at its coordinator, with the rows and locks that it needs, its failed attempts, and
+//! the client that waits for it.
+//!
+//! It waits in the queue, and then runs in a *batch* of transactions that commit together. A *pass* executes a batch on the
+//! rows fetched so far, and finds further *needs*: rows to lock and fetch. A transaction that takes many passes is
+//! *preempted*, and continues in batches of its own, each limited to a time slice.
 //!
 //! Codes such as C17 name rules in `docs/internals/rules.md`.
 
@@ -108,7 +113,7 @@ impl Member {
             resumes_with: Vec::new(),
             preemptions: 0,
             failures: 0,
-            // It would hardly ever find all shards free.
+            // One that needs all shards would hardly ever find them free, so it waits for its locks from the start.
             refusals: if needs_all_shards { REFUSALS_MAX } else { 0 },
             must_yield: false,
             yields: 0,

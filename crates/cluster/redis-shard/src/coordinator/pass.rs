@@ -1,5 +1,7 @@
-//! A pass: one execution of a batch's transactions on the rows fetched so far. The driver (the server or the simulator)
-//! runs it on a script thread.
+//! A *pass*: one execution of a batch of cross-shard transactions at their coordinator, on the rows fetched from the shards
+//! so far. It reports the rows that were missing, which the coordinator fetches for the next pass.
+//!
+//! A pass may run Lua, so it is packed up here as a task, which the server or the simulator runs on a script thread.
 
 use std::cell::RefCell;
 use std::sync::Arc;

@@ -1,10 +1,11 @@
-//! Decides whether the transactions at a coordinator make progress, so that they do not time out (O5).
+//! Extends the timeouts of the cross-shard transactions at a coordinator for as long as they make progress (O5).
 //!
-//! A coordinator retries a transaction whose shard is slow or whose lock is refused, and a retry that fails again is no
-//! progress. So there are two standards. A transaction on its first attempt gets on while the coordinator has any batch at
-//! work. One that is *delayed* needs evidence that the cause is passing: a shard has renewed a request, a long transaction
-//! or a decision is being worked on, or another delayed transaction has committed. One that waits for a shard gets on while
-//! that shard does. Later transactions of its connection wait for it, and need the same.
+//! The coordinator retries a transaction whose shard is slow or whose lock is refused, and a retry that fails again is no
+//! progress. So there are two standards. A transaction on its first attempt makes progress while any batch of transactions
+//! does. One that is *delayed* by failed attempts needs evidence that the cause is passing: a shard has reported progress on
+//! a request, a long transaction or a commit decision is being worked on, or another delayed transaction has committed. One
+//! that waits for a shard makes progress while that shard does. Later transactions of its connection wait for it, and are
+//! held to the same standard.
 //!
 //! Codes such as O5 name rules in `docs/internals/rules.md`.
 
@@ -42,6 +43,8 @@ impl Coordinator {
         batches.any(|batch| batch.id == id && batch.progress_us < since_us)
     }
 
+    /// Passes the time of each transaction's last progress to `renew`, which extends its timeout. `log_us` is when the
+    /// coordinator's own log last made progress.
     pub(super) fn renew(&mut self, log_us: u64, timeouts: Timeouts, renew: &mut Renew<'_>) {
         let now_us = timeouts.now_us;
         let mut renew_member = |member: &mut Member, progress_us: u64| {

@@ -1,9 +1,10 @@
-//! The transactions that wait for a batch. `admission` chooses those that enter the next one.
+//! The cross-shard transactions that wait at a coordinator for a *batch*: a set that locks its keys and commits together.
+//! `admission` chooses those that enter the next one.
 //!
-//! A transaction that needs an unresponsive shard is set aside until that shard answers a probe, so that it does not
-//! stall the others. Later transactions of the same connection wait with it, to keep their order. So they do behind
-//! one that was refused a lock, and behind one that was *preempted*: it has needed so many round trips that its batch was
-//! dropped to let others run.
+//! Three kinds are held back, so that they do not stall the others. One that needs an unresponsive shard waits until that
+//! shard answers a probe. One that was refused a lock pauses, or is *sent back* to its node to go to the first coordinator.
+//! One that was *preempted*, because it needed many round trips, goes to the end. In each case the later transactions of the
+//! same connection follow it, to keep their order.
 //!
 //! Codes such as C20 name rules in `docs/internals/rules.md`.
 

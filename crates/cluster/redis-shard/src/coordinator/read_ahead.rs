@@ -1,8 +1,10 @@
-//! Prefetching: what earlier batches tell about the reads of the next one, so that its first round trip fetches them.
+//! Prefetching at a coordinator of cross-shard transactions. It fetches rows from the shards for each batch of transactions,
+//! and every row that it did not foresee costs another round trip. So it predicts a batch's reads from earlier batches:
 //!
 //! - When a key is locked, the element ranges that the last batch read in its slot are fetched too. That serves repeated pops
 //!   from the ends of a queue.
-//! - A script that read more than its declared keys when it last ran gets a reconnaissance pass on [`RecentKeys`].
+//! - A script that read more than its declared keys when it last ran gets a *reconnaissance pass*: it first runs without
+//!   locks on [`RecentKeys`], the values that recent batches have left, to find out what it reads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! The model of a coordinator's shard, whose log has the commit decisions. The coordinator itself belongs to the worker.
+//! The Raft state machine of a coordinator's shard. That shard has no keys: its log records which batches of cross-shard
+//! transactions have committed (the decisions of two-phase commit), and the pub/sub messages that they publish.
+//!
+//! This file only applies those entries, on every replica. The coordinator that proposes them is kept by the worker (the
+//! thread that runs the replica), and is told of each applied decision.
 //!
 //! Codes such as C7 name rules in `docs/internals/rules.md`.
 

@@ -1,4 +1,5 @@
-//! Computes how long a Redis shard may hibernate before it has expiry work to do (Z4).
+//! Computes when a Redis shard next has keys to expire. An idle shard *hibernates*, which means that it gets no ticks, and
+//! it may do so only until then, and only if it has no other background work (Z4).
 //!
 //! Codes such as Z4 name rules in `docs/internals/rules.md`.
 

@@ -1,4 +1,7 @@
-//! The leader's in-memory state for active expiry and garbage collection. The searches that use it are in `sweeps`.
+//! What a shard's leader remembers between its searches for expired keys and for the rows of deleted collections, so that it
+//! need not read the same ranges again. The searches are in `sweeps`.
+//!
+//! A *sweep* is a log entry that removes some of what was found. A *cycle* is one search, and the applying of its sweeps.
 
 use bytes::Bytes;
 use quorate_model_redis::{SweepCursor, Sweeps};
@@ -11,7 +14,9 @@ use crate::expiry::pace::Pace;
 #[derive(Debug, Default)]
 pub(crate) struct Frontiers {
     term: Option<Term>,
+    /// The cursor over the garbage markers of database 0, each of which stands for a deleted large collection.
     pub(crate) marks: SweepCursor,
+    /// The cursors over the garbage markers and the expiry index of the databases 1 to 15.
     pub(crate) database_marks: SweepCursor,
     pub(crate) database_deadlines: SweepCursor,
     /// The background search that has borrowed the three cursors.
@@ -62,7 +67,8 @@ pub(crate) struct DueKeys {
 #[derive(Debug, Default)]
 pub(crate) struct Expiry {
     pub(crate) pace: Pace,
-    /// The steady time of the last tick. Cycles between two ticks remove what was due then.
+    /// The time of the last tick, by the clock that ignores brief jumps (`SteadyClock`). Cycles between two ticks remove
+    /// what was due then.
     pub(crate) steady_ms: u64,
     /// Whether the next cycle searches for the expired keys of database 0.
     pub(crate) wants_keys: bool,

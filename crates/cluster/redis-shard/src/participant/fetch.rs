@@ -1,5 +1,6 @@
-//! Grants a coordinator's request for locks (`LockSlots`) and reads the rows that it asks for, once all earlier requests for
-//! those keys have completed. `gate` has marked the locks before, so that no later request gets in between.
+//! A shard leader's answer to `LockSlots`, by which a coordinator of cross-shard transactions asks for locks and rows. Once
+//! all earlier requests for those keys have completed, this file grants the locks and reads the rows. `gate` has *marked*
+//! the locks on arrival, so that no later request gets in between.
 
 use quorate_model_common::Txn;
 use quorate_model_common::sessions::{Standing, standing};

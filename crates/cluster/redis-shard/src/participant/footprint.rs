@@ -1,7 +1,8 @@
-//! The locks that a request needs, or that make it wait (C1).
+//! Computes the *footprint* of a request at a shard: the locks (on keys, slots or the whole shard) that concern it (C1).
 //!
-//! A request conflicts by key if its keys are all that it can use. Otherwise, as with a script, it conflicts with every
-//! lock in its slots.
+//! Only cross-shard transactions take locks, with `LockSlots`, and write under them, with `Prepare`. An ordinary read or
+//! write waits while a lock in its footprint is taken. It conflicts by key if its declared keys are all that it can use.
+//! Otherwise, as with a script, it conflicts with every lock in its slots.
 //!
 //! Codes such as C10 name rules in `docs/internals/rules.md`.
 

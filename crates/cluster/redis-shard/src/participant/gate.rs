@@ -1,5 +1,6 @@
-//! Enforces locks at the leader: decides which requests pass while cross-shard batches have locks, and moves each batch
-//! from locked to prepared to finished.
+//! Enforces the locks of cross-shard transactions at a shard's leader. Their coordinator locks and commits them in
+//! *batches*. This file decides which requests pass while batches have locks, and moves each batch from locked to prepared
+//! to finished.
 //!
 //! Locking takes two steps. A `LockSlots` first *marks* its locks (in `marking`), so that later requests for them wait.
 //! It then queues behind the earlier requests, and is *granted* (in `fetch`) when those have completed.

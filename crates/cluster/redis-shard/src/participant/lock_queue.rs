@@ -1,4 +1,7 @@
-//! The requests that wait for the locks of cross-shard batches, in the order of their arrival.
+//! The requests that wait at a shard's leader because a *batch* (cross-shard transactions that commit together) has locked
+//! their keys, in the order of their arrival.
+//!
+//! An *ordering queue* is the sequence of one connection's requests for one slot, which must keep their order.
 //!
 //! Codes such as R8 name rules in `docs/internals/rules.md`.
 
@@ -45,7 +48,7 @@ impl LockQueue {
                 }
                 self.wanted.extend(footprint);
             }
-            // It waits only for the batches that it has met.
+            // A read of the whole shard waits only for the batches that began before it, so it need not keep new ones out.
             Waiting::Read(read) if is_whole && !matches!(read.query, Query::LockSlots(_)) => {}
             Waiting::Read(_) => self.wanted.extend(footprint),
         }

@@ -1,7 +1,8 @@
-//! Decides which of the locks that a `LockSlots` asks for its batch gets, and whether the request waits for the others
-//! (C17).
+//! Decides at a shard's leader which locks a *batch* (cross-shard transactions that commit together) gets when its
+//! coordinator asks with `LockSlots`, and whether the request waits for the others (C17). A lock is *marked* at once, so
+//! that later requests wait, and granted when the earlier ones have completed.
 //!
-//! An ordinary batch never waits for an undecided one. It does without the lock, and its coordinator takes the
+//! An ordinary batch never waits for one whose commit is undecided. It does without the lock, and its coordinator takes the
 //! transactions that need it out of the batch. Only one batch in the cluster at a time may wait, so no cycle can form.
 //!
 //! Codes such as C17 name rules in `docs/internals/rules.md`.
@@ -25,7 +26,8 @@ enum Obstacle {
     Lasting,
 }
 
-/// Whether the existence of `new` shows that its coordinator has given up `old`, unless that is decided.
+/// Whether the existence of `new` shows that its coordinator has given up `old`, unless that is decided. A coordinator runs
+/// one batch at a time in each *lane*.
 fn supersedes(new: BatchId, old: BatchId) -> bool {
     lane_of(new) == lane_of(old) && old < new || new.coordinator == old.coordinator && old.term < new.term
 }

@@ -1,4 +1,5 @@
-//! Applies the Stage, Prepare and Finish entries of the two-phase commit.
+//! Applies a shard's log entries for the two-phase commit of a *batch* of cross-shard transactions: Stage, Prepare and
+//! Finish.
 //!
 //! Prepare stores a batch's writes in one row, and Finish applies or discards them. All replicas must agree, so these
 //! depend only on replicated state, never on the leader's in-memory locks.

@@ -1,5 +1,6 @@
-//! Remembers which slots have writes in the log, so that a coordinator's request for locks (`LockSlots`) waits only for the
-//! entries that concern it (C2).
+//! Remembers at a shard's leader which slots have writes in the log. A coordinator of cross-shard transactions may read the
+//! keys that it locks (`LockSlots`) only after the earlier writes to them. With this table it waits only for the entries
+//! that concern it (C2).
 //!
 //! Codes such as C2 name rules in `docs/internals/rules.md`.
 

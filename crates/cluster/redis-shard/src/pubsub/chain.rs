@@ -1,5 +1,8 @@
-//! What applied entries publish. Each such entry names the previous one of its shard, so they form a chain in which a
-//! receiver can detect a gap (E5).
+//! Collects the pub/sub messages that a replica's applied log entries publish, until they are sent to the subscribers'
+//! nodes.
+//!
+//! The messages of one entry are a `Link`, which names the shard's previous publishing entry. So the links form a chain, in
+//! which a receiver can detect a lost one (E5).
 //!
 //! Codes such as E5 name rules in `docs/internals/rules.md`.
 
@@ -23,7 +26,7 @@ pub(crate) struct Link {
     pub(super) published: Published,
     /// The local replica's term when it applied the entry, or when it was last elected.
     pub(super) sent_in: Term,
-    /// The stores whose receipts the replica has waited for in that term.
+    /// The stores whose receipts (acknowledgements of these messages) the replica has waited for in that term.
     pub(super) awaited: Vec<StoreId>,
 }
 
@@ -52,7 +55,7 @@ pub(crate) enum SenderRole {
     Follower,
 }
 
-/// What a run of applied entries publishes. It is sent once their rows are written to the engine.
+/// What entries that are applied together publish. It is sent once their rows are written to the engine.
 #[derive(Default)]
 pub(crate) struct Outbox {
     /// The messages of each entry.

@@ -1,7 +1,8 @@
 //! Delays the reply to SUBSCRIBE until the whole cluster knows of the subscription (E4).
 //!
-//! The worker sends a probe after announcing the subscription. Connections keep their order, so a worker that answers
-//! the probe has also seen the announcement.
+//! The client's worker (a thread of its node) announces the subscription, and then sends a *probe*, which every worker of
+//! every store answers with an *echo*. Connections keep their order, so a worker that answers has also seen the
+//! announcement.
 //!
 //! Codes such as E4 name rules in `docs/internals/rules.md`.
 
@@ -40,6 +41,8 @@ struct Answers {
 }
 
 impl Answers {
+    /// Whether to wait for this store: one of its workers has not answered this probe, and all have caught up with
+    /// `missed_us`.
     fn holds_up(&self, sent_us: u64) -> bool {
         let answered_us = self.workers.iter().min().unwrap_or(&0);
         (self.missed_us..sent_us).contains(answered_us)

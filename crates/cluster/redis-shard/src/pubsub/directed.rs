@@ -1,9 +1,10 @@
-//! Sends an entry's messages only to the stores and workers that have subscribers for them (E13, docs/adr/0053).
+//! Sends the pub/sub messages of a log entry only to the stores (nodes) and workers (their threads) that have subscribers
+//! for them (E13, docs/adr/0053).
 //!
 //! A receiver detects losses by its shard's chain of publishing entries, so it must learn of those that were left out.
-//! The sender remembers them as one run for each receiver and shard, and sends that run ahead of the next message that
-//! refers to the chain. Only the receiver can tell whether the sender knew all its subscriptions: see
-//! `Listening::take_skipped`.
+//! The sender remembers them as one *run* (a range of skipped entries) for each receiver and shard, and sends that run ahead
+//! of the next message that refers to the chain. Only the receiver can tell whether the sender knew all its subscriptions:
+//! see `Listening::take_skipped`.
 //!
 //! A leader does this for stores. The worker that gets an entry from its leader does the same for the other workers of its
 //! store.

@@ -1,4 +1,8 @@
-//! Chooses the stores and workers that get a message. `directed` keeps track of those that are left out.
+//! Chooses which stores (nodes), and which other workers (threads) of this store, get a pub/sub message. Those without a
+//! matching subscriber are left out.
+//!
+//! Receivers detect losses by the chain of a shard's publishing entries, whose *links* are the messages of one entry. So
+//! `directed` records what each was not sent, and reports that as a *run* of skipped entries before its next message.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,6 @@
-//! Detects lost messages (E5). Each message names its shard's previous publishing entry. If the worker has not seen
+//! Detects lost pub/sub messages at the worker (a node's thread) that has the subscribers (E5).
+//!
+//! Messages are published by log entries, and each names its shard's previous publishing entry. If the worker has not seen
 //! that entry, something is missing.
 //!
 //! Codes such as E5 name rules in `docs/internals/rules.md`.

@@ -1,8 +1,9 @@
-//! Keeps the counts of subscribers that a store reports while its messages are ignored (U3).
+//! Keeps the counts of subscribers that another store (node) reports while this one ignores that store's messages (U3), so
+//! that they can take effect when it stops doing so.
 //!
-//! A store reports each count once on a connection, and is only sent the messages that match one (E13). The connection
-//! outlasts the time in which the store is ignored, so a count that was dropped would leave its subscribers without
-//! messages for good.
+//! A store reports each count only once on a connection, and is only sent the pub/sub messages for which it has reported
+//! subscribers (E13). The connection outlasts the time in which the store is ignored, so a dropped count would leave those
+//! subscribers without messages for good.
 //!
 //! Codes such as U3 name rules in `docs/internals/rules.md`.
 

@@ -1,4 +1,6 @@
-//! Message ordering across shards, on the receiving side (E11). The sending side is in `receipts`.
+//! Keeps pub/sub messages of different shards in causal order, at the worker (a node's thread) that has the subscribers
+//! (E11). If a client publishes A, gets the reply, and then publishes B, subscribers must see A first. The sending side is
+//! in `receipts`.
 //!
 //! A worker delivers messages in arrival order. That is correct for every message that arrives before its write is
 //! answered, and leaders normally wait for that. But a leader stops waiting for a store that is too slow, and a later
@@ -11,8 +13,9 @@
 //! 3. The leader grants a lease afterwards, without having logged first that this store is overdue. Until then the
 //!    message is held back, along with all later ones.
 //!
-//! A message is also held back, with all later ones, if matching it against the subscribed patterns exceeds the budget of the turn.
-//! Jobs then do that (E15). Its order must be checked on arrival, so the check assumes that it has subscribers.
+//! A message is also held back, with all later ones, if matching it against the subscribed patterns would take the event
+//! loop too long. Background jobs then do that (E15). Its order must be checked on arrival, so the check assumes that it has
+//! subscribers.
 //!
 //! Codes such as E11 name rules in `docs/internals/rules.md`.
 

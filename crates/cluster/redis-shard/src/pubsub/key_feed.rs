@@ -1,8 +1,8 @@
-//! The sending side of invalidations for client-side caching (E6).
+//! The sending side of invalidations for client-side caching, or CLIENT TRACKING (E6).
 //!
-//! A worker's leaders report the keys that they change to every store that has recently asked in a probe, as far as
-//! they have the prefixes that it has asked for. Reports are numbered for each receiver,
-//! so that it can detect a lost one: see `key_sources`.
+//! A worker (a node's thread) with tracking clients regularly sends a *probe*, which lists the key prefixes that they track.
+//! The shards' leaders report the changed keys with those prefixes to every store that has recently asked. Reports are
+//! numbered for each receiver, so that it can detect a lost one: see `key_sources`.
 //!
 //! Codes such as E6 name rules in `docs/internals/rules.md`.
 

@@ -1,5 +1,5 @@
-//! Probes, by which a worker finds out whether its subscribers and tracking clients have missed anything
-//! (docs/adr/0018).
+//! Probes, by which a worker (a node's thread) finds out whether its pub/sub subscribers have missed messages, or its CLIENT
+//! TRACKING clients invalidations (docs/adr/0018).
 //!
 //! A worker with such clients probes all workers of all stores once per election timeout. The answer, an *echo*,
 //! reports how far each replica has applied and published. It travels after the messages and reports sent before it, so

@@ -1,7 +1,9 @@
-//! Counts the receivers of a PUBLISH, which are its reply, before the leader proposes it.
+//! Counts the subscribers that will get a PUBLISH. That number is the command's reply, and the shard's leader adds it to the
+//! command before it proposes it.
 //!
-//! Usually that is done when the write arrives. If matching its channels against the subscribed patterns exceeds the budget of the
-//! turn, the write is *incomplete*. It then waits in the main queue, as for a script, while jobs do the matching (E15).
+//! Usually that is done when the write arrives. If matching its channels against the subscribed patterns would take the
+//! event loop too long, the write is *incomplete*. It then waits in the leader's main queue, while background jobs do the
+//! matching (E15).
 //!
 //! Codes such as E15 name rules in `docs/internals/rules.md`.
 

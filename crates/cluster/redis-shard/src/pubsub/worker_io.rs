@@ -1,4 +1,5 @@
-//! The interface through which publish/subscribe reaches beyond its own worker.
+//! `WorkerIo`: all that the pub/sub code of one worker (a thread of a node) needs from outside: sending to other stores
+//! (nodes) and workers, and delivering to its own clients. `Wires` implements it on the real store.
 
 use bytes::Bytes;
 use quorate_proto::{Answer, Feature, PeerMessage, Topic};
@@ -32,7 +33,7 @@ pub(crate) trait WorkerIo {
     fn tell_subscribers(&mut self, topic: Topic, before: u32, now: u32);
     /// Gives the driver (the server or the simulator) messages for its clients.
     fn deliver(&mut self, delivery: Delivery);
-    /// The budget of this turn, and the way to jobs.
+    /// Runs work within the budget of this iteration of the event loop, or else as a background job.
     fn searcher(&mut self) -> &mut dyn Searcher;
     fn notify(&mut self, notice: Notice);
     /// Answers a `RedisInput::Confirm`.

@@ -1,4 +1,5 @@
-//! What a read can find on another thread that only the leader's state can turn into an answer.
+//! The results of a Redis read on a background thread that are not yet an answer. The shard's leader finishes them on its
+//! event loop, because that takes its in-memory state or a log entry.
 //!
 //! Codes such as T2 name rules in `docs/internals/rules.md`.
 

@@ -1,4 +1,7 @@
-//! The fast path for reads that need nothing but the applied state.
+//! The fast path for Redis reads at a shard's leader: answers a read at once from the applied state.
+//!
+//! It gives up if the read must wait for a lock or an earlier write, finds an expired key, or needs more than the stored
+//! keys. The caller then takes the ordinary path, in `leader`.
 //!
 //! Codes such as T2 name rules in `docs/internals/rules.md`.
 

@@ -1,7 +1,7 @@
 //! Serves Redis reads from the applied state, at a leader whose leadership is confirmed.
 //!
-//! `serve_on_reactor` answers on the reactor. If that would block or take too long, `reading` packs the read up for a background
-//! job, and `take_finding` finishes it with the job's result.
+//! `serve_on_reactor` answers on the event loop (the *reactor*). If that would block or take too long, `reading` packs the
+//! read up for a background job, and `take_finding` finishes it with the job's result.
 //!
 //! Codes such as T2 name rules in `docs/internals/rules.md`.
 

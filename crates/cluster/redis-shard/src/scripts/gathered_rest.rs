@@ -1,8 +1,8 @@
-//! Remembers since when the rest of a gathered pipeline has waited, for the reports of saturated shards.
+//! Tracks how long the commands of a pipeline have really waited at a shard's leader, for the reports of overloaded shards.
 //!
-//! A node gathers consecutive commands of a pipeline into one request, in which each is a step. The leader ends that request
-//! after a few milliseconds of scripts, and the node sends the remaining steps as a new one. By the arrival of that request
-//! alone, they would never seem to wait for longer than one script.
+//! A node *gathers* consecutive commands of a pipeline into one request, in which each is a *step*. The leader ends that
+//! request after a few milliseconds of scripts, and the node sends the remaining steps as a new one. Measured from the
+//! arrival of that new request, their wait would always look short. So the time of their first arrival is kept here.
 
 use std::collections::BTreeMap;
 

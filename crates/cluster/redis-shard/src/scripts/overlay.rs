@@ -1,9 +1,9 @@
 //! The rows that a leader's unapplied entries will write. Laid over a snapshot of the applied state, they show a script
 //! the state at the end of the log, so that it need not wait for those entries to be committed (X1).
 //!
-//! An overlay is passed from each round of scripts to the next. It holds only what commands write, and not the key
-//! statistics that are derived from that when a batch is applied. So it is valid on a snapshot at any index up to its
-//! own, and each round takes a fresh one.
+//! An overlay is passed from each *round* (scripts that run together) to the next. It holds only what commands write, and
+//! not the key statistics that are derived from that when a batch is applied. So it is valid on a snapshot at any index up
+//! to its own, and each round takes a fresh one.
 //!
 //! Codes such as X1 name rules in `docs/internals/rules.md`.
 

@@ -1,7 +1,9 @@
-//! The sequencer's main queue: the scripts that run or are next, and the requests after them (rules X).
+//! The *main queue* of a shard's leader: the Lua scripts that run or are next, and the requests that wait behind them (rules
+//! X).
 //!
-//! A script must see the state after all entries before its own. So nothing is proposed between the beginning of its round
-//! and its entry. A transaction with a WATCH waits here too, until its watches can be checked (V2).
+//! Waiting scripts run together on another thread, as a *round*. A script must see the state after all log entries before
+//! its own, so nothing is proposed between the beginning of its round and its entry. A transaction with a WATCH waits here
+//! too, until its watches can be checked (V2).
 //!
 //! The rules are listed in `docs/internals/rules.md`.
 

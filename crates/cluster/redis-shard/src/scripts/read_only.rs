@@ -1,7 +1,8 @@
 //! Serves read-only scripts as reads (X6): without a log entry, and without delaying any write.
 //!
-//! Such a read is confirmed like any other. Then it takes a snapshot of the applied state, and the driver (the server or
-//! the simulator) runs it on a script thread. The store keeps its place meanwhile, as it does for a job.
+//! The leader confirms its leadership for such a read, as for any other. Then it takes a snapshot of the applied state, and
+//! the driver (the server or the simulator) runs it on a script thread. The store keeps its place meanwhile, as it does for
+//! a job.
 //!
 //! Codes such as X6 name rules in `docs/internals/rules.md`.
 

@@ -1,4 +1,6 @@
-//! Answers the store's calls for one worker.
+//! The calls that the generic store makes on the Redis model once for each worker (a thread of a node, with its shards), as
+//! opposed to once for each replica. Most are passed on to pub/sub, the coordinators of cross-shard transactions, or
+//! scripts.
 //!
 //! Codes such as V5 name rules in `docs/internals/rules.md`.
 

@@ -1,4 +1,6 @@
-//! Hands a shard's waiting scripts to the driver as one *round*, and proposes their effects when it has ended (see `rounds`).
+//! Starts and ends a *round*: the Lua scripts that wait at a shard's leader, which run together on another thread. This file
+//! hands the round to the server or the simulator, and proposes the scripts' effects when it has ended.
+//! `scripts::scheduling` decides what is in a round.
 
 use quorate_storage::ShardId;
 use quorate_store::StoreError;

@@ -1,4 +1,5 @@
-//! [`Worker`]: what the Redis model keeps at one worker, because it outlives a replica or belongs to no single shard.
+//! [`Worker`]: what the Redis model keeps once for each worker (a thread of a node, with its shards), because it outlives a
+//! replica or belongs to no single shard.
 //!
 //! Codes such as E9 name rules in `docs/internals/rules.md`.
 

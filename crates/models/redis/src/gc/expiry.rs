@@ -1,5 +1,10 @@
-//! Active expiry in database 0: finds the keys whose deadline has passed, and applies the sweep that removes
-//! them (T3).
+//! Active expiry: removes expired keys and hash fields that no command touches (T3). The *expiry index* has an entry
+//! (deadline, key) for each key with a deadline. The leader searches it with `due`, and proposes *sweeps*: log entries that
+//! list some due index entries. Every replica applies those with `Keys::sweep`.
+//!
+//! A hash is indexed under the earliest deadline of itself and its fields. If more fields expire than one sweep may remove,
+//! the rest are its *backlog*, and it is indexed under `ALWAYS_DUE` until they are gone. The search here is for database 0;
+//! `databases` has the one for the others.
 //!
 //! Codes such as T3 name rules in `docs/internals/rules.md`.
 
@@ -36,8 +41,8 @@ impl Due {
             .is_some_and(|(due_ms, _)| *due_ms == ALWAYS_DUE)
     }
 
-    /// Makes the sweep of these entries expire all hash fields that are due by `until_ms`. A sweep takes its
-    /// time from its latest entry, so this appends a dummy entry.
+    /// Makes the sweep of these index entries expire all hash fields that are due by `until_ms`. A sweep expires fields up
+    /// to the latest deadline that it lists, so this lists the last key once more, with `until_ms` as its deadline.
     pub fn reach(&mut self, until_ms: u64) {
         if let Some((_, key)) = self.entries.last() {
             self.entries.push((until_ms, key.clone()));
@@ -47,6 +52,7 @@ impl Due {
     /// The log entries that remove these keys, and their fields that are due by `until_ms`.
     #[must_use]
     pub fn sweeps(&self, until_ms: u64, quota: SweepQuota) -> Sweeps {
+        // `of_fields` has the sweeps of hashes with a backlog, which are proposed several times.
         let (mut sweeps, mut of_fields) = (Sweeps::default(), Vec::new());
         for entries in self.entries.chunks(KEYS_SWEPT) {
             let mut part = Self {
@@ -98,6 +104,7 @@ pub fn due<V: View + ?Sized>(
         start = [after, &[0]].concat();
     }
     let end = match until_ms.checked_add(1) {
+        // The end is exclusive, so it is the first index entry of the following millisecond.
         Some(behind) => expiry_key(spaces.data, behind, b""),
         None => end_of_index,
     };
@@ -192,8 +199,8 @@ impl Keys<'_, '_> {
     /// Removes the keys of `due` that have expired, and their entries in the expiry index, which may be stale (T3).
     pub(crate) fn sweep(&mut self, due: &[(u64, Bytes)]) -> Result<Answer, EngineError> {
         let (mut removed, mut expired) = (0, Vec::new());
-        // The leader proposes only deadlines that its steady clock has reached. The entry's wall clock may
-        // have jumped ahead.
+        // Fields expire only up to the latest listed deadline. The leader chose that by its *steady clock*, which ignores
+        // brief forward jumps of the wall clock. The time in this log entry is the wall clock's, and may have jumped.
         let steady_ms = due.iter().map(|(deadline_ms, _)| *deadline_ms).max();
         let until_ms = steady_ms.filter(|ms| *ms != FOUND_BY_READ).unwrap_or(u64::MAX);
         let mut budget = FIELDS_SWEPT;
@@ -209,7 +216,7 @@ impl Keys<'_, '_> {
         Ok(Answer::Int(removed))
     }
 
-    /// Removes an entry of the expiry index, and its key if that has expired. Returns the key's deadline if
+    /// Removes the index entry (`deadline_ms`, `key`), and the key if that has expired. Returns the key's deadline if
     /// it was removed. An entry that is not due yet stays, because without it nothing would remove its key.
     ///
     /// A hash that has not expired loses the fields that are due by `until_ms`. `budget` limits how many of
@@ -231,17 +238,21 @@ impl Keys<'_, '_> {
             .as_ref()
             .filter(|stored| stored.field_times().is_some() && !stored.is_expired(until_ms))
         {
+            // Otherwise the index entry is stale: the hash is now indexed under another time.
             let is_current = hash.due_ms() == Some(deadline_ms);
             if !is_current {
                 self.txn.delete(entry);
             }
+            // Newly due fields expire even without budget, since hiding them removes no rows. Without such fields there is
+            // at most a backlog, which is worked on only through the current index entry, and while budget is left.
             if hash.has_fields_due(until_ms) || is_current && *budget > 0 {
                 self.expire_fields(key, hash, until_ms, budget)?;
             }
             return Ok(None);
         }
         self.txn.delete(entry);
-        // The key may have been written since, with a later deadline or none.
+        // The key may have been written since, with a later deadline or none. `has_ended` compares its deadline with the
+        // clock under which it was set: the wall clock, or for old log entries the shard's time, which never goes back.
         let ended = found.filter(|stored| stored.has_ended(self.read_time()));
         Ok(ended.and_then(|stored| {
             self.counts.expired += 1;

@@ -1,4 +1,6 @@
-//! Passes the elements of a batch's [deferred copies](super::DeferredCopy) from shard to shard, while it keeps its locks (C23).
+//! Moves the elements of a large value that a cross-shard transaction copies or renames. The command has only noted a
+//! [deferred copy](super::DeferredCopy). The coordinator carries it out here, after all transactions of the batch have run
+//! and before the shards vote, while the batch keeps its locks (C23).
 //!
 //! One page is under way at a time: it is fetched from the old key's shard, and then staged in the new key's.
 //!

@@ -1,4 +1,7 @@
-//! The passes of a batch: begins them, takes their results, and stops them.
+//! Begins, ends and stops the *passes* of a batch of cross-shard transactions at their coordinator.
+//!
+//! A pass executes the transactions on a script thread, on the rows fetched from the shards so far. Reading any other row is
+//! a *miss*: the coordinator then fetches the row, and begins another pass. SCRIPT KILL is handled here too.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -45,7 +48,7 @@ impl Batch {
         out: &mut Outbox,
     ) {
         self.executor.recent = Some(recent);
-        // Nothing of this pass counts, so it is stopped as soon as one that has missed a row.
+        // Nothing of this pass counts, so it starts with a miss, and `watch_pass` stops it like any pass that has one.
         let signals = Signals::default();
         signals.misses.store(1, Ordering::Relaxed);
         self.run_pass(signals, env, out);
