@@ -1,6 +1,6 @@
-//! Stores a filter: its header in the key's value, and its bits in small pages. An item's bits are scattered over its
-//! layer, so an addition writes up to one page for each hash. A page without a set bit has no row, so an empty filter of
-//! any capacity costs nothing.
+//! Stores a scalable Bloom filter, which is a chain of plain ones (*layers*): its header in the key's value, and its bits in
+//! small pages. An item's bits are scattered over its layer, so an addition writes up to one page for each hash. A page
+//! without a set bit has no row, so an empty filter of any capacity costs nothing.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

@@ -1,4 +1,5 @@
-//! The sizes and counts of a filter's layers, in the encoding of the first chunk of BF.SCANDUMP.
+//! The header of a scalable Bloom filter: the sizes and counts of its *layers*, the plain filters of which it consists. It
+//! has the encoding of the first chunk of BF.SCANDUMP.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 

@@ -1,4 +1,5 @@
-//! The two forms of a page's row: its bytes, or a shorter list of its set bits.
+//! The two encodings of a *page*, the part of a Bloom filter's bits that one row stores: its bytes, or a shorter list of its
+//! set bits.
 //!
 //! The first items of a large filter each set a single bit in pages of their own. With whole pages, a filter would
 //! reach its full size, and outgrow the caches, at a few thousandths of its capacity.

@@ -1,4 +1,5 @@
-//! Follows a chain of keys, each of which names the next, without running the transaction for each step.
+//! Prefetches a chain of keys, each of which names the next, for a cross-shard transaction. Its coordinator executes it in
+//! *passes*, each on the rows fetched so far, and fetches the keys that a pass has missed for the next one.
 //!
 //! A pass finds only the next key of such a chain, and starts from the first one. So a chain of *n* keys would take *n*
 //! passes, and *n*² / 2 commands. But if the name of the missed key contains a value that the transaction has just read,

@@ -1,4 +1,6 @@
-//! The rows that a cross-shard batch has fetched from its shards, and the needs that are still open.
+//! The coordinator's copy of the shards' data, on which a *batch* of cross-shard transactions runs: the rows (key-value
+//! pairs of the storage engine) that the shards have returned, and which keys and ranges are locked. It also tells which of
+//! a transaction's *needs* (rows, ranges and locks) must still be requested.
 //!
 //! Codes such as C18 name rules in `docs/internals/rules.md`.
 

@@ -1,4 +1,5 @@
-//! Matches the pattern of KEYS or SCAN at the shards, so that the coordinator fetches only the keys that it needs.
+//! Matches the pattern of a KEYS or SCAN in a cross-shard transaction at the shards, so that the transaction's coordinator
+//! fetches only the keys that it needs.
 //!
 //! The coordinator can only ask for ranges of rows. So each pattern has a virtual copy of the rows of keys, whose names
 //! are the real ones after a prefix:

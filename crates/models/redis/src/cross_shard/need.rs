@@ -1,4 +1,6 @@
-//! What a cross-shard transaction needs from the shards, and how that is put into requests.
+//! `Need`: a row, a range or a lock that a cross-shard transaction requires from a shard. The transaction runs at a
+//! coordinator, on copies of the shards' rows (key-value pairs of the storage engine). The coordinator collects the needs
+//! into one `LockSlots` request for each shard, which takes the locks and returns the rows.
 
 use std::ops::Range;
 

@@ -1,4 +1,5 @@
-//! Decides which transactions of a batch must yield to blocked clients (W5).
+//! Decides which cross-shard transactions must yield to blocked clients (BLPOP and the like), which Redis serves before the
+//! next command on their keys (W5). A coordinator runs such transactions in *batches*, which lock their keys together.
 //!
 //! A woken client's command needs the locks that the batch has, or is itself a transaction. So a transaction cannot wait
 //! for it inside the batch. The shards report their blocked clients with the rows, and a transaction that would overtake

@@ -1,11 +1,12 @@
-//! The keys as recent batches have left them, from which a *reconnaissance pass* predicts what a script will read.
+//! A cache at a coordinator of cross-shard transactions: the values of keys as its recent batches of transactions have left
+//! them. A *reconnaissance pass* runs a script on these values, to predict which keys it will read.
 //!
 //! A job queue's script reads a counter or a list, and then the key that it names. That takes a round trip for the
 //! declared keys and another for each such step. But the coordinator has usually written those keys itself a moment ago.
 //! So it first runs the script on these old values, without locks, and asks for everything that it has read at once.
 //! Calvin predicts the keys of a transaction in the same way.
 //!
-//! The values may be stale, so the pass only yields needs.
+//! The values may be stale, so the pass only tells what to fetch. Its writes and replies are discarded.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,8 @@
-//! The coordinator's names for rows. Rows travel between stores without their space (a shard's row prefix).
+//! Parses and builds the names by which a coordinator of cross-shard transactions refers to the shards' rows.
+//!
+//! A row's key in the storage engine is a byte for its kind, a four-byte *space*, and the rest. The space is a shard's
+//! prefix, and differs between stores, so rows travel without it. The coordinator puts the rows that it fetches into the
+//! space `FETCHED`.
 
 use bytes::Bytes;
 

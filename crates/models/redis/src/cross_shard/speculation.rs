@@ -1,7 +1,9 @@
-//! Guesses that a key that is not fetched yet has the same value as a fetched key with a similar name.
+//! Guesses the values of keys that a coordinator of cross-shard transactions has not fetched yet, to save round trips.
 //!
-//! Normally such a key is guessed to be absent. But a script that sums up keys fails at the first absent one,
-//! so each pass would find only one miss.
+//! The coordinator executes a transaction in *passes*. Each finds *misses*, the keys to fetch for the next one, and only a
+//! pass without misses counts. Normally a missed key is guessed to be absent. But a script that sums up keys fails at the
+//! first absent one, so each pass would find only one miss. Here it gets the value of a fetched key with a similar name
+//! instead.
 
 use std::collections::{BTreeMap, VecDeque};
 

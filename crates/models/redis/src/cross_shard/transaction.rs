@@ -1,4 +1,5 @@
-//! One cross-shard transaction: what it needs, how it runs, and how a retry of it is recognized.
+//! One transaction whose keys are in several shards, as its coordinator runs it on rows fetched from those shards: which
+//! rows and locks it is known to need, how it runs, and how the client's exactly-once session recognizes a retry of it.
 //!
 //! Codes such as C10 name rules in `docs/internals/rules.md`.
 

@@ -1,4 +1,5 @@
-//! Exactly-once writes that run in one batch of the coordinator (C10).
+//! Decides which exactly-once writes may share a *batch*: the cross-shard transactions that a coordinator commits together
+//! (C10). A shard's *session table* records the answer of each such write, so that a retry does not run again.
 //!
 //! The writes of a batch are all looked up in the shards' session tables before any is recorded there. So a write must not
 //! share a batch with an earlier one that would have changed the result of its lookup.

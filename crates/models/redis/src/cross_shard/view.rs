@@ -1,6 +1,7 @@
-//! The fetched rows as a [`View`] for commands. Each read of a row that is not fetched is recorded as a need.
+//! The [`View`] on which a coordinator runs the commands of cross-shard transactions: the rows that it has fetched from the
+//! shards. Reading any other row is a *miss*. It is recorded, so that the row is fetched for the next execution, or *pass*.
 //!
-//! A missing key is guessed, so that one pass finds many misses: whatever value a key has, the database is in
+//! The value of a missed key is guessed, so that one pass finds many misses: whatever value a key has, the database is in
 //! a valid state. That is not true of the elements of a collection, so reading one
 //! [fails](crate::keys::misses), and so does a scan where it leaves the fetched range.
 

@@ -1,5 +1,5 @@
-//! Finds the next keys to convert. The progress is replicated, so a new leader continues where the old one
-//! stopped.
+//! The leader's search for large keys that still have an old encoding. It returns the log entries that convert them, and
+//! that advance the *walk* over all keys. The progress is replicated, so a new leader continues where the old one stopped.
 
 use bytes::Bytes;
 use quorate_proto::Op;

@@ -1,4 +1,5 @@
-//! A cursor for the garbage collector's searches.
+//! A cursor with which a shard's leader searches a range of the storage engine for garbage: markers of deleted collections,
+//! or entries of an expiry index.
 //!
 //! Garbage is removed from the front of its range, which leaves tombstones there until the engine compacts
 //! its tables. A search that started at the front each time would get slower with every removed row. The
@@ -22,8 +23,8 @@ pub struct SweepCursor {
 }
 
 impl SweepCursor {
-    /// The most keys that are remembered. Of a batch that inserts more into its range, a cursor needs to see only the
-    /// least ones, up to one more than this.
+    /// The most keys that are remembered. If a write inserts more into the range, it is enough to pass the least `KNOWN_MAX
+    /// + 1` to `note`. The extra one overflows `known`, and so marks the rest of the range as unread.
     pub const KNOWN_MAX: usize = 256;
 
     /// Whether a change inserts a row of a kind that is searched with a cursor, and so must be passed to

@@ -1,5 +1,9 @@
-//! Garbage collection for the unsharded databases (1 to 15): expired keys, deleted collections and flushed
-//! databases.
+//! Garbage collection for the databases 1 to 15, which are not sharded: expired keys, deleted collections and flushed
+//! databases. The leader searches with `database_sweeps`, and proposes *sweeps*: log entries that each remove a bounded
+//! number of rows. Every replica applies those with `sweep_due` and `sweep_garbage`.
+//!
+//! The rows of a database or a large collection are stored under a unique number, its *generation*. Flushing or deleting it
+//! only writes a *garbage marker* for that number. Keys with deadlines are listed in the *expiry index*.
 
 use bytes::Bytes;
 use quorate_proto::Op;
@@ -55,6 +59,7 @@ fn sweeps_of_keys(
     let Some((earliest, _)) = earliest.pop().filter(|(entry, _)| *entry < end) else {
         return Ok(sweeps);
     };
+    // The sweeps of hashes that have more expired fields than one sweep removes. They are proposed several times.
     let mut of_fields = Vec::new();
     for (at, pair) in view.scan(&earliest, &end).enumerate() {
         let (entry, _) = pair?;
@@ -109,6 +114,7 @@ pub(crate) fn sweep_due(keys: &mut Keys<'_, '_>, from: &[u8], until_ms: u64) -> 
         let ended_ms = keys.sweep_key(deadline_ms, &key, until_ms, &mut budget)?;
         match database {
             Some(database) => expired.extend(ended_ms.map(|ended_ms| (ended_ms, database, key))),
+            // The key's database was flushed, so its expiry publishes no event.
             None => keys.publications.truncate(published),
         }
     }

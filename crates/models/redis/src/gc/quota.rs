@@ -1,5 +1,8 @@
-//! Limits for garbage collection. The leader scans for expired keys and deleted collections, and proposes entries that remove
-//! them. This file counts how much garbage writes leave, and how many rows one scan may collect.
+//! The bookkeeping that paces garbage collection. A shard's leader searches for expired keys and deleted collections, and
+//! proposes *sweeps*: log entries that each remove a bounded number of rows (key-value pairs of the storage engine).
+//!
+//! `FutureGarbage` counts how much work clients' writes may leave for sweeps. From that the leader derives a `SweepQuota`,
+//! which limits one search. `Sweeps` is the search's result.
 
 use std::ops::AddAssign;
 
@@ -61,7 +64,8 @@ pub struct SweepQuota {
     pub keys: usize,
     /// Garbage markers; at least 1.
     pub marks: usize,
-    /// Elements and expired fields. What the markers leave of this goes to repeated sweeps of large collections.
+    /// Elements and expired fields. What remains of this after one sweep for each marker goes to repeated sweeps of large
+    /// collections.
     pub rows: usize,
     /// How many rows the sweep of one marker is expected to remove.
     pub rows_per_mark: usize,

@@ -1,4 +1,5 @@
-//! Finds the brackets and commas of canonical text, and so the end of an array or object, 64 bytes at a time.
+//! Finds the brackets and commas in *canonical text* (validated, compact JSON), and so the end of an array or object, 64
+//! bytes at a time.
 //!
 //! As in simdjson (Langdale and Lemire, 2019), vector instructions turn a block into a bit mask for each kind of character.
 //! The quotes' mask tells which bytes are in strings. Only the brackets outside them are then looked at one by one.

@@ -1,4 +1,5 @@
-//! Validates JSON and rewrites it as canonical text, without building a tree.
+//! Validates JSON and rewrites it as *canonical text* (compact, with one spelling for each string and number), without
+//! building a tree.
 
 use jiter::{Jiter, JiterError, Peek};
 use xxhash_rust::xxh3::xxh3_64;

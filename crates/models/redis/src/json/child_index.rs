@@ -1,5 +1,5 @@
-//! Indexes the large arrays and objects in which a command looks up several children. Without an index each lookup
-//! scans its value from the start, so a few hundred names would use up the command's steps.
+//! Indexes the large JSON arrays and objects in which a command looks up several children. Without an index each lookup
+//! scans its value from the start, so a few hundred names would exceed the command's limit on work.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

@@ -1,4 +1,4 @@
-//! Finds values of a document in a later version of it, by the names and indexes that led to them.
+//! Finds values of a JSON document in a later version of it, by the names and indexes that led to them.
 
 use std::collections::BTreeMap;
 

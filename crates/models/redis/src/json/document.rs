@@ -1,4 +1,4 @@
-//! Stores the text of a document: a short one in its key's value, a long one in chunks that the key's value lists.
+//! Stores the text of a JSON document: a short one in its key's value, a long one in chunks that the key's value lists.
 //!
 //! Chunks vary in length. So a change that shifts the rest of the text rewrites only the chunks that it touches. From
 //! cluster version 19 on, a write adds a [summary](super::summary) of each chunk to the list, and then later changes

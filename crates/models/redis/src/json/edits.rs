@@ -1,4 +1,5 @@
-//! Collects the changes of one command, and makes them in one pass. So all offsets are those of the old document.
+//! Collects the changes that one command makes to a JSON document's text, and makes them in one pass. So all offsets are
+//! those of the old document.
 
 use std::ops::Range;
 

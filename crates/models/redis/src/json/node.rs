@@ -1,5 +1,5 @@
-//! Navigates canonical text. That is known to be valid and has no white space, so the end of a value is found by
-//! counting brackets.
+//! Navigates *canonical text*, the form in which JSON documents are stored. That is known to be valid and has no white
+//! space, so the end of a value is found by counting brackets.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;

@@ -1,4 +1,4 @@
-//! Matches the regular expressions of `=~`, within the limits on a command's work and memory.
+//! Matches the regular expressions of JSONPath's operator `=~`, within the limits on a command's work and memory.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Lays canonical text out with the INDENT, NEWLINE and SPACE of JSON.GET.
+//! Formats a stored JSON document, which is compact text, with the INDENT, NEWLINE and SPACE of JSON.GET.
 
 use super::canonical::check_length;
 use super::node::string_length;

@@ -1,4 +1,5 @@
-//! Gives a command the values of a document, alike whether its whole text is loaded or its chunks are read on demand.
+//! Gives a command the values of a JSON document, in the same way whether its whole text is loaded or its chunks are read on
+//! demand.
 
 use std::borrow::Cow;
 

@@ -1,5 +1,6 @@
-//! Follows a definite path through a document in chunks. It reads the chunks in which the values on the path begin and
-//! end, and passes over the others by their [summaries](super::summary).
+//! Follows a *definite* JSON path (one with at most one match) through a long document, which is stored in chunks. It reads
+//! the chunks in which the values on the path begin and end, and passes over the others by their
+//! [summaries](super::summary).
 //!
 //! Summaries count children but do not list names. So the search for a name reads all chunks in which an earlier member
 //! of the same object begins.

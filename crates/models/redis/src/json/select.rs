@@ -1,4 +1,4 @@
-//! Finds the values that a path matches. Each segment maps a list of values to the next, as in RFC 9535.
+//! Finds the values that a JSONPath matches. Each segment maps a list of values to the next, as in RFC 9535.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;

@@ -1,5 +1,5 @@
-//! Where a value is in its document. Commands work with spans, so that they need not read the text of a long array or
-//! object to change a part of it.
+//! A *span* says where a value is in the text of its JSON document. Commands work with spans, so that they need not read the
+//! text of a long array or object to change a part of it.
 
 use std::ops::Range;
 

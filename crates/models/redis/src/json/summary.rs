@@ -1,4 +1,5 @@
-//! What a search must know about a chunk of a document to pass over it, or to begin in it, without the text before it.
+//! A long JSON document is stored as chunks of text. The *summary* of a chunk has what a search must know to skip that
+//! chunk, or to begin in it, without reading the text before it.
 
 use super::brackets::{Context, Mark, Strings};
 

@@ -1,9 +1,10 @@
-//! The watermark of an expiry index: before it there are only tombstones, which counting the expired keys can
-//! skip.
+//! Speeds up counting the expired keys, which DBSIZE must leave out. They are at the front of the *expiry index*, which
+//! lists keys by deadline, but so are the tombstones of all keys that were removed. The *watermark* is a stored position in
+//! that index before which there are only tombstones, so that a count can begin there.
 //!
-//! The watermark is the shard's first index entry, or the moment after its last sweep if that is earlier. So
-//! it does not depend on how entries are batched. Without the time, each short-lived key would move it back
-//! and forth over the same tombstones.
+//! The watermark is the shard's first index entry, or the moment after its last sweep (a log entry that removes expired
+//! keys) if that is earlier. So it does not depend on how entries are batched. Without the time, each short-lived key would
+//! move it back and forth over the same tombstones.
 
 use std::ops::Range;
 

@@ -1,4 +1,5 @@
-//! Chooses the time of a cross-shard batch in each of its shards (T5 to T7).
+//! Chooses the time by which keys expire in each shard, for a *batch*: the cross-shard transactions that a coordinator runs
+//! and commits together (T5 to T7).
 //!
 //! A key expires by the clock of its shard's leader, which each answer to a LockSlots request reports. The
 //! answers come at different moments, but time must not advance within a transaction. So the batch picks one

@@ -1,4 +1,6 @@
-//! What happens when a command at the cross-shard coordinator reads an element that is not fetched yet (C13).
+//! What happens when a command of a cross-shard transaction reads an element of a collection that its coordinator has not
+//! fetched yet (C13). That is a *miss*: the coordinator fetches the element, and executes the transaction again, in a new
+//! *pass*.
 //!
 //! The elements of a collection must be consistent with each other and with the counts in its key, and
 //! commands rely on that. So an element is never guessed: the read fails, and the command is rolled back.

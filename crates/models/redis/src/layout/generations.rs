@@ -1,5 +1,8 @@
-//! Generations: the unique numbers under which the rows of large collections, chunked strings and unsharded
-//! databases are stored.
+//! The counter that gives out *generations*: the unique numbers in the engine keys of a large collection, a chunked string
+//! or one of the databases 1 to 15. Deleting such a value thus changes one row, and its other rows are garbage collected
+//! later.
+//!
+//! The counter also caches how far the shard has converted its keys to new encodings, and this file advances that `Walk`.
 
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;

@@ -1,4 +1,5 @@
-//! Which rows of a large write can go to disk.
+//! Which rows of a very large write may be *spilled*: kept in a temporary engine on disk, instead of in memory, until the
+//! write is applied.
 
 use quorate_model_common::layout::ANSWER;
 

@@ -1,4 +1,8 @@
-//! The times that commands use instead of a clock.
+//! The times by which commands decide whether a key has expired. Replicas must agree, so a write reads no clock, and uses
+//! the times in its log entry.
+//!
+//! There are two. The *shard's time* is the highest timestamp in its log, and never goes back. The leader's *wall clock* may
+//! go back. Each deadline records which of them it is compared with (`Clock`).
 //!
 //! Codes such as T1 name rules in `docs/internals/rules.md`.
 

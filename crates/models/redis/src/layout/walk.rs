@@ -1,4 +1,6 @@
-//! The row that records how far a shard has converted its keys to the new encodings: `pass:u64 LE, flags:u8,
+//! Stores how far a shard has converted its large keys from old encodings to the current ones (see `encodings`).
+//!
+//! The leader *walks* over all keys, in one or more *passes*. The progress is one replicated row: `pass:u64 LE, flags:u8,
 //! next`.
 
 use bytes::Bytes;

@@ -1,4 +1,7 @@
-//! What the router and a connection's pipeline ask about a request, whether it is typed or already encoded.
+//! `View`: the questions that decide where a client's request runs and how it is ordered within its pipeline, such as which
+//! keys it names. It is implemented both for a typed request and for one that is already encoded.
+//!
+//! A request consists of *steps*: commands, script calls or internal operations. Its `Scope` sums up which data they use.
 
 use bytes::Bytes;
 

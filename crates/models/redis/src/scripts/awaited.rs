@@ -1,4 +1,5 @@
-//! Tells how commands and changed rows affect *awaited* keys, on which clients are blocked (W5).
+//! Tells how commands and changed rows affect *awaited* keys: those on which clients are blocked, by BLPOP and the like
+//! (W5).
 //!
 //! Redis serves blocked clients between any two commands. So whatever runs several commands in one go (a round of
 //! scripts, a gathered pipeline, a cross-shard batch) must stop where a client may have been woken.

@@ -1,5 +1,7 @@
-//! Lets a script or transaction at the coordinator continue after a command needed an element that is not
-//! fetched yet, so that one pass finds as many missing rows as possible (C13).
+//! Guesses the replies of commands in a cross-shard script or transaction, to save round trips (C13).
+//!
+//! Its coordinator executes it in *passes*, on the rows fetched from the shards so far. A command that reads an element that
+//! is not fetched has a *miss*, and fails. With a guessed reply the script can continue, so that one pass finds many misses.
 //!
 //! Codes such as C13 name rules in `docs/internals/rules.md`.
 
@@ -16,7 +18,7 @@ use crate::keys::Keys;
 use crate::keys::misses::is_missed_element;
 use crate::txn::Txn;
 
-/// How many more repeats than distinct missed commands a script may have before it is aborted.
+/// A script is aborted once it has repeated missed commands this many times more than it has distinct ones.
 const REPEATS_MAX: usize = 16;
 
 /// Limits on the replies that a script keeps as examples.

@@ -1,4 +1,6 @@
-//! Which keys of database 0 a script may use at a shard. For any other it needs the cross-shard coordinator.
+//! Decides which keys of database 0 a Lua script may use while it runs at one shard's leader. If it uses any other, it must
+//! run at a coordinator of cross-shard transactions instead. Those lock keys in *batches*, whose locks a script must
+//! respect.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -1,4 +1,6 @@
-//! Gaps: ranges of ids in which a stream's queue has only tombstones, and which scans skip.
+//! *Gaps*: ranges of ids from which all rows of a stream's *queue* (its entries, or a list of pending entries) were removed.
+//! The storage engine has only tombstones there, which are slow to scan. So the stream records its gaps, and scans skip
+//! them.
 
 use std::iter;
 

@@ -1,4 +1,5 @@
-//! The index of a large stream, which keeps reads away from tombstones.
+//! The index of a large stream, which keeps scans away from the tombstones that removed rows leave in the storage engine. A
+//! *queue* is the stream's entries, or a list of pending entries. A *gap* is a range of a queue that has only tombstones.
 //!
 //! Each queue remembers a few gaps itself. One tree here holds the remaining gaps of all queues; it stays
 //! empty while entries are removed in about the order in which they were added. A second tree lists the other rows

@@ -1,4 +1,4 @@
-//! Bulk insertion: adds many keys in one traversal, which reads and writes each page once.
+//! Bulk insertion into a collection's B+tree: adds many keys in one traversal, which reads and writes each page once.
 
 use quorate_storage::engine::EngineError;
 

@@ -1,4 +1,4 @@
-//! Checks the invariants of a tree, for tests and the simulator.
+//! Checks the invariants of a collection's B+tree, for tests and the simulator.
 
 use std::collections::BTreeSet;
 

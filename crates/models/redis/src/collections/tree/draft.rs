@@ -1,5 +1,6 @@
-//! Changes trees, and keeps the changed pages parsed until they are written. Every change rewrites the root, and many
-//! share the pages below it, so a command with many changes would otherwise store and parse those again and again.
+//! A write buffer for the B+trees that index large collections: it keeps the pages that a command changes parsed until they
+//! are written. Every change rewrites the root, and many share the pages below it, so a command with many changes would
+//! otherwise store and parse those again and again.
 
 use std::ops::Range;
 

@@ -1,5 +1,5 @@
-//! Changes a leaf, and updates the pages above it: their counts, and the splits and merges that keep them
-//! within their size limits.
+//! Changes a leaf of a collection's B+tree, and updates the pages above it: their counts, and the splits and merges that
+//! keep them within their size limits.
 
 use std::borrow::Cow;
 

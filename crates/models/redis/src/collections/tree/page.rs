@@ -1,4 +1,4 @@
-//! The pages of a tree.
+//! The pages of the counted B+tree that indexes a large collection. Each is one row of the storage engine.
 //!
 //! ```text
 //! page:  height:1  cell...                          a leaf has height 0

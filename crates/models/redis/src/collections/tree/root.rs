@@ -1,4 +1,5 @@
-//! The handle of a tree, which its owner stores, and the names of the tree's rows.
+//! `Tree`: the handle of a B+tree that indexes a large collection, which is the number of its root page and its count of
+//! keys. The collection stores the handle, and each page is one of its rows. This file also builds the names of those rows.
 
 use quorate_storage::engine::EngineError;
 

@@ -1,4 +1,4 @@
-//! Finds entries of a tree, by key or by rank.
+//! Finds entries of a collection's counted B+tree, by key or by rank.
 
 use std::cmp::Ordering;
 use std::ops::Range;
