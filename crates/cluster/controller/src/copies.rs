@@ -1,7 +1,8 @@
-//! Tracks the cluster's archives and its last backup.
+//! Tracks how recent the copies of the cluster's data are: its last backup, and its *archives*, which continuously copy the
+//! shards' Raft logs. Their progress is reported to the controller, which replicates it and tells the stores a *summary*.
 //!
-//! Invariant: while any archive is tracked, the summary has the one that is furthest behind. Stores keep their logs by
-//! the summary, so a healthy archive can neither hide a stopped one nor cost it entries.
+//! Invariant: while any archive is tracked, the summary has the one that is furthest behind. Stores keep log entries until
+//! the summary shows them archived, so a healthy archive can neither hide a stopped one nor cost it entries.
 
 use bytes::Bytes;
 use quorate_proto::{

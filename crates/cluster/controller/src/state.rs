@@ -1,4 +1,6 @@
-//! The replicated state, and what each command does to it.
+//! `Controller`: the replicated state machine that manages the cluster, and what each command in its Raft log does to it. It
+//! knows the stores, hands out ids and timestamps, and keeps the *configs*: numbered versions of the desired placement of
+//! shards.
 //!
 //! Codes such as P7 name rules in `docs/internals/rules.md`.
 

@@ -1,8 +1,10 @@
-//! Gives each new key space a shard that begins at its name.
+//! Gives each new etcd key space a shard of its own. Key spaces are ordered by name, and a shard serves the one whose name
+//! is its first key.
 //!
-//! The request arrives at the shard of the preceding name. That leader splits its shard, and returns the request to be routed
-//! anew. The new shard's leader then fixes its border, in the log entry before the creation. It releases the border only
-//! when it knows that no key space is there. So the scheduler merges the shards of deleted key spaces, and never any other.
+//! The request to create one thus arrives at the shard of the preceding name. That leader splits its shard at the new name,
+//! and returns the request to be routed anew. The new shard's leader then *fixes* its start, which forbids merging the shard
+//! with the one before it, in the log entry before the creation. It releases the start only when it knows that no key space
+//! is there. So the controller merges the shards of deleted key spaces, and never any other.
 
 use std::collections::VecDeque;
 

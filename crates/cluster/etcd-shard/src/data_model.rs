@@ -1,4 +1,5 @@
-//! etcd's model as a [`DataModel`].
+//! Plugs etcd's data model into the generic store: implements [`DataModel`] by decoding each call, and passing it to the
+//! functions of `quorate-model-etcd`. `offline_pieces` reads a backup from a shard that was rebuilt from an archive.
 
 use bytes::Bytes;
 use quorate_model_common::Txn;

@@ -1,5 +1,8 @@
-//! What the leader of an etcd key space keeps in memory: the clock and the timers of its leases, and whether compacted
-//! or deleted rows await removal. It has at most one request of its own under way for each kind of work.
+//! The in-memory state and background work of the leader of a shard that holds an etcd key space.
+//!
+//! It keeps the timers of leases and proposes their expiry. It also starts the *sweep*, which removes the rows of compacted
+//! revisions, and the *purge*, which removes those of a deleted key space. For each kind of work (`Task`) it has at most one
+//! request of its own under way.
 
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};

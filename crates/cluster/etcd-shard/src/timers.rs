@@ -1,4 +1,5 @@
-//! When each lease needs the leader's attention.
+//! The timers of etcd leases at a shard's leader. A timer fires when its lease may have expired, or needs a *checkpoint*: a
+//! log entry that records how much of its TTL is used, so that a new leader does not start it over.
 //!
 //! Only the times of renewals must be right. Everything else is a hint: the log entry decides from the lease's row whether
 //! it has expired, so a timer that fires too early does no harm. That matters, because the leader sees grants and

@@ -1,7 +1,8 @@
-//! Tracks the leases that are affected by log entries which the leader has proposed but not yet applied.
+//! Tracks the etcd leases that are affected by log entries which the leader has proposed but not yet applied.
 //!
-//! A renewal of such a lease must wait: it has to fail after an expiry, and to notice a checkpoint. All other renewals pass the
-//! log, so that no slow write can make a lease expire (R10).
+//! Renewals normally bypass the log, so that no slow write can make a lease expire (R10). A renewal of such a lease must
+//! wait, though: it has to fail if the entry expires the lease, and to notice if the entry records its used time (a
+//! *checkpoint*).
 //!
 //! Codes such as R10 name rules in `docs/internals/rules.md`.
 

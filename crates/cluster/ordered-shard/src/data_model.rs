@@ -1,4 +1,5 @@
-//! The store's [`DataModel`] for `raw` and `txn`.
+//! Plugs TiKV's two key spaces, `raw` and `txn`, into the generic store: implements [`DataModel`] by passing each call to
+//! the functions of `quorate-model-ordered`.
 
 use bytes::Bytes;
 use quorate_model_common::Txn;

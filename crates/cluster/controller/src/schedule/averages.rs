@@ -1,8 +1,10 @@
-//! Averages of noisy measurements, and the dead band that keeps their remaining noise from the schedulers (M6).
+//! Smooths the measured work (processor time) of shards for the controller's schedulers, which balance it over the stores
+//! (M6).
 //!
-//! The schedulers compare work with many thresholds, and wherever they leave a store, it may be close to one. Noise would
-//! take it across sooner or later, however wide the margins are. So once the load has stopped changing, the schedulers
-//! get the same figures in every run, until it changes again. With constant figures their moves end.
+//! The schedulers compare work with many thresholds, and a store may end up close to one. Even after averaging, noise would
+//! take it across sooner or later, and cause another move. So once the load has stopped changing, the figures are frozen:
+//! the schedulers get the same ones in every run, until the load clearly changes again. With constant figures their moves
+//! end.
 //!
 //! Codes such as M6 name rules in `docs/internals/rules.md`.
 
@@ -10,7 +12,7 @@ use super::usage::{IDLE_US, scale};
 
 /// Reported amounts are cut to this, so that no sum of them overflows.
 pub(super) const AMOUNT_MAX: u64 = 1 << 42;
-/// The load is steady when it has not changed for this many windows. The averages have then all but caught up with it.
+/// The load is steady when it has not changed for this many windows. The averages have then nearly caught up with it.
 const SETTLE_WINDOWS: u64 = 4;
 
 /// An exponentially weighted moving average. It uses fixed-point numbers, which give the same result on every machine.

@@ -1,4 +1,6 @@
-//! The replica balancers: even out the bytes within a group of stores, and then the number of replicas.
+//! The controller's replica balancers: they move replicas so that the stores of a *group* (the stores that a shard is
+//! assigned to) hold about equally many bytes, and then equally many replicas. Each returns an `Operator`, the order for one
+//! move.
 
 use std::cmp::Reverse;
 

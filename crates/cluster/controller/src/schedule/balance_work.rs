@@ -1,4 +1,5 @@
-//! The load balancer: relieves stores that have clearly more work than the others of their group.
+//! The controller's load balancer: relieves stores that have clearly more *work* (processor time for requests) than the
+//! others of their *group*, the stores that a shard is assigned to.
 //!
 //! Leaderships move first, because that copies nothing. Replicas move only once the store has been overloaded for about
 //! as long as the copy will take. A shard that outweighs all others stays where it is; only a split helps there.

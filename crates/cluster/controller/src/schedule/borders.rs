@@ -1,9 +1,11 @@
-//! Decides whether borders between slots give more than they cost: removes those that do not, restores them when that
-//! changes, and allows new ones (M10 in `docs/internals/rules.md`).
+//! Decides whether Redis's slots should be in many shards or in few (M10 in `docs/internals/rules.md`). A *border* is where
+//! two shards meet. Borders let more cores share the load, but a command whose keys *cross* one needs two-phase commit. So
+//! this scheduler merges borders away if they cost more than they give, restores them when that changes, and allows or
+//! forbids new splits.
 //!
-//! It weighs them only while every store has every shard. They can then come within seconds, without copying anything.
-//! The controller's log records them before the first merge, so that a later leader restores them too, and so that no
-//! border comes back which an operator has removed. A new cluster may begin with its borders recorded as removed.
+//! It weighs borders only while every store has every shard, so that they can come back within seconds, without copying. The
+//! controller's log records them before the first merge, so that a later leader restores them too, and so that no border
+//! comes back which an operator has removed. A new cluster may begin with its borders recorded as removed.
 
 use std::collections::BTreeSet;
 
@@ -64,7 +66,7 @@ impl BorderPlanner {
         let fits = is_fully_replicated(view);
         let (verdict, crossed) = if fits && splits::are_allowed(view) && view.has_load {
             let mut borders = &present | &wanted;
-            // No command crosses the border of a single shard, so the cost of its first split stands in.
+            // No command crosses the border of a single shard, so this judges the border that its first split would make.
             if borders.len() == 1 {
                 borders.insert(SLOTS / 2);
             }

@@ -1,7 +1,9 @@
-//! Weighs what spreading a load costs against what it gives (docs/adr/0061).
+//! A cost model by which the controller's schedulers decide whether to spread a load over the cluster or to concentrate it
+//! (docs/adr/0061).
 //!
-//! A command is cheapest if one shard has all its keys, and its client's store leads that shard. Spreading makes it
-//! dearer, but lets more cores share the work. [`Capacity::verdict`] decides between the two, for leaders and for borders.
+//! A command is cheapest if one shard has all its keys, and the store (node) of its client leads that shard. Spreading adds
+//! forwarding and cross-shard commits, but lets more cores share the work. [`Capacity::verdict`] decides between the two,
+//! both for where leaders go and for how many shards there are.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +19,7 @@ const FORWARD_US: f64 = 15.0;
 const RELAXED: f64 = 0.6;
 /// Workers that are busier than this limit the throughput.
 const SATURATED: f64 = 0.85;
-/// A load is spread only for this factor of throughput. The gap to 1 is the hysteresis.
+/// A load is spread only if that multiplies the throughput by this factor. The gap to 1 is the hysteresis.
 const GAIN_MIN: f64 = 1.25;
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]

@@ -1,4 +1,5 @@
-//! Exponential backoff for changes that a swinging load could cause again and again.
+//! Exponential backoff for the controller's schedulers. After a change such as moving a leader, it imposes a pause before
+//! the next, so that a fluctuating load cannot cause the same changes again and again.
 
 /// The longest pause: a day.
 const PAUSE_MAX_US: u64 = 24 * 3_600_000_000;

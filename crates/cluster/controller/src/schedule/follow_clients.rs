@@ -1,7 +1,7 @@
 //! Moves a shard's leadership to the store at which most of its commands arrive, which saves forwarding them (M10 in
 //! `docs/internals/rules.md`).
 //!
-//! Cluster clients go to whichever store leads, so their commands count against every store.
+//! Redis Cluster clients connect to whichever store leads. So their commands count in the total, but for no store.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use super::usage::IDLE_US;
 use super::view::{ClusterView, ShardView};
 use super::{Operator, balance_leaders, far_leaders};
 
-/// A store gets a leadership for this fraction of the commands, and keeps it for the lower one.
+/// A store becomes a shard's leader if this fraction of the commands arrives there, and stays so down to the lower one.
 const SHARE_TO_MOVE: f64 = 0.7;
 const SHARE_TO_STAY: f64 = 0.55;
 /// A shard with fewer samples goes by those of the whole cluster, unless its own contradict them.

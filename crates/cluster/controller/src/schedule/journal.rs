@@ -1,5 +1,6 @@
-//! The operations that have ended lately and those that are impossible, kept so that operators can see why shards
-//! change, or do not. Only the controller's leader has them, in its memory.
+//! The schedulers' operations (moves, splits and merges of shards) that have ended lately, and those that are needed but
+//! impossible. They are kept so that an administrator can see why shards change, or do not. Only the controller's leader has
+//! them, in its memory.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,6 @@
-//! What a run of the schedulers derives from its view: the groups of stores, and what each store holds and leads.
+//! The totals that one run of the controller's schedulers works with: the replicas, leaders and load of each store, and the
+//! *groups* of stores that shards are assigned to. They are updated for each planned move, so that later decisions of the
+//! same run take it into account.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
-//! The conditions that every move of a replica for balance must meet, whether it balances load, bytes or numbers.
+//! The checks that the controller's balancers share before they move a replica to another store, whether they balance load,
+//! bytes or numbers of replicas: which replicas of a shard may move, and where to. A shard stays within its *group*, the set
+//! of stores that it is assigned to.
 
 use quorate_proto::{Reason, Task};
 use quorate_storage::{ShardId, StoreId};

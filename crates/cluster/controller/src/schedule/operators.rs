@@ -1,4 +1,5 @@
-//! Tracks operators from one run of the schedulers to the next.
+//! Tracks *operators* from one run of the controller's schedulers to the next. An operator is the order for one change to
+//! one shard: new members, a new leader, a split or a merge.
 //!
 //! Each run plans from scratch; an operator that is planned again keeps its age. A shard has at most one operator,
 //! which ends in one of four ways:

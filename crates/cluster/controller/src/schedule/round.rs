@@ -1,4 +1,6 @@
-//! One run of the schedulers: their order, which shards each of them sees first, and the limits.
+//! One run, or *round*, of the controller's schedulers, which plan *operators*: moves, leader transfers, splits and merges
+//! of shards. This file sets the order of the schedulers and of the shards that each looks at, and limits how many changes
+//! are under way.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

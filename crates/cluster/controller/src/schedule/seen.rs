@@ -1,4 +1,5 @@
-//! Builds the schedulers' view of the cluster from the config and the heartbeats.
+//! Builds the input of the controller's schedulers, a `ClusterView`. It combines the *config*, which says where shards
+//! should be, with the heartbeats, which say where they are and which stores are up.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,9 @@
-//! Splits shards so that their load can be spread: the widest ranges of slots until each worker can lead two, and any
-//! shard that has too large a part of the load. A shard's leader splits it by size without an order.
+//! The controller's scheduler that splits shards so that their load can be spread. It halves the widest ranges of slots
+//! until each worker (a store's thread) can lead two, and splits any shard that has too large a part of the load. Splits by
+//! size are not ordered here: a shard's leader makes those by itself.
 //!
-//! Slots are split only while `borders` finds that it pays. Nothing is split in a cluster without load, nor into shards
-//! with very little load. So the splits end.
+//! Slots are split only while `borders` finds that this gains more than commands over several shards would cost. Nothing is
+//! split in a cluster without load, nor into shards with very little load. So the splits end.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

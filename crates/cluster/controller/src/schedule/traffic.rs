@@ -1,4 +1,6 @@
-//! What the controller's leader remembers of the clients' commands and of the stores' processors.
+//! The controller's recent samples of clients' commands, and its averages of the stores' processor use. Stores report both
+//! in their heartbeats. The schedulers learn from them where commands arrive, which of them use several shards, and whether
+//! cores are idle. A *load window* is the time over which loads are averaged.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -28,7 +30,7 @@ pub(super) struct Sample {
 }
 
 impl Sample {
-    /// The work of the commands that the sample stands for, in reads of one key.
+    /// The work of the commands that the sample stands for. The unit is one read of one key.
     pub(super) fn weight(&self) -> u64 {
         let factor = |is_dear| if is_dear { 3 } else { 1 };
         let command = self.command;

@@ -1,8 +1,8 @@
 //! What the controller's leader remembers of sizes and loads over time, and of its own recent changes. The schedulers
 //! get it as the figures of their view, and so need no memory of their own.
 //!
-//! Shards are remembered by their spans, not by their ids. So the halves of a split and the result of a merge inherit
-//! what was known, and a new leader of a shard changes nothing.
+//! Shards are remembered by their spans (ranges of slots or keys), not by their ids. So the halves of a split and the result
+//! of a merge inherit what was known, and a new leader of a shard changes nothing.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Adds up the work and the bytes of each store, and says which differences between stores matter.
+//! Adds up the *work* (processor time, in microseconds per second) and the bytes of each store for the controller's
+//! balancers, and sets the thresholds above which a difference between stores is worth a move.
 //!
 //! Replicas that are being moved count at their destination, and so do those that the current run has planned to move.
 //!
