@@ -1,4 +1,6 @@
-//! The state that the archiver's program shares with the simulator, and the calls with which the program waits.
+//! Connects the simulated archiver, which copies the shards' Raft logs for point-in-time restores, to the simulator's event
+//! loop. The archiver is an async program. To wait, it leaves an `Action` in the shared state, and the simulator resumes it
+//! when that is done.
 
 use std::cell::{RefCell, RefMut};
 use std::rc::Rc;

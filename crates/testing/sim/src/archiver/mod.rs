@@ -1,5 +1,6 @@
-//! An archiver: a client that speaks RESP, and passes the answers to the production [`Progress`]. Its archive is in
-//! memory, and its clock is always right. `heal/restores` replays the archive.
+//! The simulator's archiver: a client that copies the shards' Raft logs for point-in-time restores. It speaks RESP, and
+//! passes the answers to the production [`Progress`]. Its archive is in memory, and its clock is always right.
+//! `heal/restores` replays the archive. Each *round* of reading the logs stores one *piece* of it.
 //!
 //! This file runs the program, and checks each piece: a complete round has all that was applied before it began (Y5), and
 //! there is no gap unless the plan has a cause for one (Y6).

@@ -1,4 +1,8 @@
-//! The archiver's requests, in the order of the production archiver but one at a time. That one needs a runtime and files.
+//! The simulated archiver, which copies the shards' Raft logs for point-in-time restores. It makes the production archiver's
+//! requests in the same order, but one at a time; that one cannot run here, because it needs an async runtime and files.
+//!
+//! Each *round* reads the shards' new entries, and stores them as one *piece* of the archive. A *base* is a shard's whole
+//! state, and a *checkpoint* is a place from which every shard has one.
 
 use quorate_archive::follow::{Error, Older, Progress, Round};
 use quorate_client_core::resp::Reply;

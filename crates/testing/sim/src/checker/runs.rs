@@ -1,5 +1,5 @@
-//! Translates commands on a key group, and their replies, into the terms of the linearizability checker's model of
-//! Redis.
+//! Translates commands on a *key group* (the workload's keys with one hash tag), and their replies, into the terms of the
+//! linearizability checker's model of Redis.
 
 use bytes::Bytes;
 use quorate_proto::{Answer, ForwardBody, Op, Query, Run, Token, double};

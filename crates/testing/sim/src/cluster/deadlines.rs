@@ -1,6 +1,6 @@
 //! Checks that a worker answers each client request exactly once, and within its timeout of the last progress (O5 in
 //! `docs/internals/rules.md`). The check cannot tell what a request waits for. It takes as progress the success of another
-//! request of its ordering queue, and any renewal of a deadline that the worker counts.
+//! request of its *ordering queue* (the same connection and target), and any renewal of a deadline that the worker counts.
 
 use std::collections::BTreeMap;
 

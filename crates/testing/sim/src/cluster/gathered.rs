@@ -1,10 +1,11 @@
-//! Lets the checkers find the writes of a gathered pipeline in a shard's log.
+//! Lets the simulator's checkers find the writes of a *gathered pipeline* in a shard's log. That is several commands of one
+//! connection, its *steps*, which the server's session sends to the shard as one request.
 //!
 //! The log has only the pipeline's effects and replies, which do not say whose they are. So on its way from the session
 //! to the store the pipeline gets a first step that echoes a unique tag, and on the way back that reply is removed.
 //!
-//! A coordinator logs no replies. So a pipeline for a coordinator is refused, as it is while a shard is down, and the
-//! session sends its steps one by one. All this concerns only the connections of `requests`.
+//! A coordinator of cross-shard transactions logs no replies. So a pipeline for a coordinator is refused, as it is while a
+//! shard is down, and the session sends its steps one by one. All this concerns only the connections of `requests`.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! The operator of a rolling upgrade: installs releases, rolls nodes back while the upgrade is held, and finishes it.
+//! Plays the administrator of a rolling upgrade in the simulator: installs the new release on one node after another, and
+//! finishes the upgrade. While an upgrade is *held*, the cluster keeps its old version, and nodes may also be rolled back.
 
 use quorate_proto::CLUSTER_VERSION_MAX;
 use quorate_store::Input;

@@ -1,4 +1,5 @@
-//! The commands of the crowd.
+//! Builds the commands of the *crowd*: the connections that overload a simulated cluster, each with one long pipeline of
+//! costly commands.
 
 use crate::cluster::POLL_ROWS;
 use crate::plan::{CrowdPlan, Heavy, ROW_BYTES};

@@ -1,5 +1,5 @@
-//! Recognizes the steps of a merge in a node's turn, for the faults that wait for one. A merge takes a few ticks, so
-//! faults at random times would rarely hit it.
+//! Recognizes the steps of a merge of two shards in what a simulated node has done in one *turn* (iteration of its event
+//! loop), so that a fault can hit exactly there. A merge takes a few ticks, so faults at random times would rarely hit it.
 
 use quorate_proto::{Commands, MergeBody, MergeStep, Op, PeerMessage};
 use quorate_raft::{Entry, Payload};

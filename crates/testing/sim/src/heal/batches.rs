@@ -1,4 +1,5 @@
-//! Liveness check: cross-shard batches leave no locks, prepared state or commit decisions behind.
+//! Liveness check, after the simulator's faults have ended: the two-phase commits of cross-shard transactions, which run in
+//! *batches*, leave no locks, prepared writes or commit decisions behind.
 
 use quorate_redis_shard::RedisStore as _;
 use quorate_store::Store;

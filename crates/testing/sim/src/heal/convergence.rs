@@ -1,5 +1,5 @@
-//! Liveness check: all replicas of a shard converge to the same applied index and content, and every store has routes
-//! to all shards.
+//! Liveness check, after the simulator's faults have ended: all replicas of a shard converge to the same applied index and
+//! content, and every store has routes to all shards.
 
 use quorate_raft::Role;
 use quorate_request::KeySpace;

@@ -1,5 +1,5 @@
-//! Liveness check: garbage collection finishes. No node keeps rows of a shard that has moved away, or of deleted
-//! collections and flushed databases.
+//! Liveness check, after the simulator's faults have ended: garbage collection finishes. No node keeps rows of a shard that
+//! has moved away, or of deleted collections and flushed databases.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,7 @@
-//! Liveness check: the schedulers reach the configured placement. Every shard has the right number of replicas, all on
-//! stores of its group and spread over zones. Draining and removed stores hold nothing, and removed stores know that
-//! they were removed. Regions that were split automatically and have been emptied are merged again (M5).
+//! Liveness check, after the simulator's faults have ended: the schedulers reach the configured placement. Every shard has
+//! the right number of replicas, all on stores of its group and spread over zones. Draining and removed stores hold nothing,
+//! and removed stores know that they were removed. Regions that were split automatically and have been emptied are merged
+//! again (M5).
 //!
 //! Codes such as M5 name rules in `docs/internals/rules.md`.
 

@@ -1,5 +1,5 @@
-//! Liveness check: the archive reaches the present. Replays of it have the content that the replicas had at the same
-//! log positions.
+//! Liveness check, after the simulator's faults have ended: the *archive*, a continuous copy of the shards' Raft logs,
+//! reaches the present. Restores from it have the content that the replicas had at the same log positions.
 
 use quorate_archive::replay::{Fault, State};
 use quorate_storage::ShardId;

@@ -1,5 +1,6 @@
-//! Liveness check: the controller's view matches the cluster. Its shard map agrees with every shard's leader, its
-//! config has every split, all stores are listed as up, and old configs are returned unchanged.
+//! Liveness check, after the simulator's faults have ended: the controller's view matches the cluster. Its shard map agrees
+//! with every shard's leader, its config has every split, all stores are listed as up, and old configs are returned
+//! unchanged.
 
 use std::collections::BTreeMap;
 

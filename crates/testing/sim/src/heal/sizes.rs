@@ -1,4 +1,5 @@
-//! Liveness check: the controller knows the size of every shard within a fifth (M7 in `docs/internals/rules.md`).
+//! Liveness check, after the simulator's faults have ended: the controller knows the size of every shard within a fifth (M7
+//! in `docs/internals/rules.md`).
 
 use quorate_model_redis as kv;
 use quorate_storage::ShardId;

@@ -26,7 +26,7 @@ pub(super) use words;
 pub(super) enum Lost {
     /// The shard has forgotten the session, or the write's answer.
     Forgotten,
-    /// A clock has jumped, and the shard takes the session for one of the future.
+    /// A clock has jumped, so that the session seems to the shard to have been opened in the future.
     FromFuture,
 }
 

@@ -1,4 +1,5 @@
-//! An element whose size lies around the limits, and the commands that store, read and remove it.
+//! The test data of the simulator's workload for size limits: an element of a string, a collection or a document, whose size
+//! lies around the limits. This file builds the commands that store it by each `Route`, read it back and remove it.
 
 use bytes::Bytes;
 use quorate_client_core::resp::Reply;

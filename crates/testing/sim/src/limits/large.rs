@@ -1,4 +1,6 @@
-//! A client that builds collections of several times the shrunken budget, and then copies, renames, sorts and trims them (A13, A14).
+//! A simulated client that checks commands on collections that are several times larger than the *budget*, the memory that
+//! one write may use. It builds them, and then copies, renames, sorts and trims them (A13, A14). These simulations shrink
+//! the budget, so that this is cheap.
 //!
 //! Codes such as A13 name rules in `docs/internals/rules.md`.
 

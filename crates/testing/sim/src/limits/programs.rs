@@ -1,4 +1,6 @@
-//! The clients' programs. Each goes on until the faults have ended, and then takes one more round.
+//! The clients of the simulator's workload for size limits, as async programs. They store elements whose sizes lie around
+//! the limits, or ask for very long replies, and check the properties that the constants below name. Each goes on until the
+//! faults have ended, and then makes one more iteration.
 
 use bytes::Bytes;
 use quorate_client_core::resp::Reply;

@@ -1,5 +1,6 @@
-//! Oracle: a shard is merged only when all of its replicas are frozen, and no crash thaws one of them (F2). Otherwise a
-//! store could not build the new shard, or a deposed leader could serve reads of keys that the new shard has changed.
+//! Oracle: a shard is merged only when all of its replicas are *frozen* (have stopped serving for the merge), and no crash
+//! thaws one of them (F2). Otherwise a store could not build the new shard, or a deposed leader could serve reads of keys
+//! that the new shard has changed.
 //!
 //! Codes such as F2 name rules in `docs/internals/rules.md`.
 

@@ -1,4 +1,4 @@
-//! The keys that the clients of ordered keys contend for, and random ranges over them.
+//! The few keys that the simulated clients of TiKV's ordered key spaces contend for, and random ranges over them.
 
 use bytes::Bytes;
 use quorate_client_core::ordered::Range;
@@ -27,7 +27,8 @@ pub(super) fn any_key(rng: &mut Rng) -> Bytes {
     KEYS[rng.below(KEYS.len() as u64) as usize].into()
 }
 
-/// One of the last keys, which are the most likely to share a shard with the receipts.
+/// One of the last keys, which are the most likely to share a shard with the *receipts*: the keys that show which
+/// transactions committed.
 pub(super) fn last_key(rng: &mut Rng) -> Bytes {
     KEYS[KEYS.len() - 1 - usize::from(rng.one_in(4))].into()
 }

@@ -1,7 +1,9 @@
-//! The parameters of a run under overload.
+//! Derives the parameters of a simulation under overload, in which a *crowd* of connections sends long pipelines of costly
+//! commands.
 //!
-//! A simulated row takes about a hundred times as long as a real one, and links are as much slower. So a few hundred
-//! commands on small values are a backlog of several timeouts, and a run stays cheap.
+//! Work is counted in *rows* (key-value pairs of the storage engine). A simulated row takes about a hundred times as long as
+//! a real one, and links are as much slower. So a few hundred commands on small values are a backlog of several timeouts,
+//! and a run stays cheap.
 
 use quorate_store::StoreOptions;
 
@@ -11,8 +13,9 @@ use crate::rng::Rng;
 /// Admission control counts this many bytes as one row.
 pub(crate) const ROW_BYTES: u64 = 64;
 
-/// The smallest window holds a write of each neighbor, and no costly command. If the neighbors could fill it, they would be
-/// a backlog of their own, and rightly get as large a share as the crowd's connections.
+/// The least *window*: the work that a leader admits before any of it is applied. It holds a write of each *neighbor* (a
+/// light client beside the crowd), and no costly command. If the neighbors could fill it, they would be a backlog of their
+/// own, and rightly get as large a share as the crowd's connections.
 const WINDOW_ROWS_MIN: u64 = 64;
 
 impl Plan {

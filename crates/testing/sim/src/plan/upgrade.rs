@@ -1,4 +1,5 @@
-//! Draws a rolling upgrade for the safety phase.
+//! Derives from a simulation's seed whether it has a rolling upgrade while faults are injected, and when each node is
+//! upgraded or rolled back. The *founders* are the nodes with which the cluster begins.
 
 use quorate_proto::CLUSTER_VERSION_MIN;
 

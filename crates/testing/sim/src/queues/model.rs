@@ -1,5 +1,6 @@
-//! The reference model of a key group for the `queues` workload: its state, and the replies of jobs. It shares no code
-//! with the store.
+//! The reference model for the simulator's `queues` workload, which tests scripts, blocking commands and streams. It has the
+//! state of one *key group* (keys with a common hash tag), and gives the expected replies of each *job* (one client
+//! operation). It shares no code with the store.
 //!
 //! Codes such as X3 name rules in `docs/internals/rules.md`.
 
