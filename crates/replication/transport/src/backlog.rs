@@ -1,4 +1,5 @@
-//! The messages that wait for a link, and the choice of which goes next (rules N4 to N6; ADR 65).
+//! The messages that wait for a congested *link* (a connection to another node), and the choice of which goes next (rules N4
+//! to N6; ADR 65).
 //!
 //! | where a message waits | what | when it goes |
 //! | --- | --- | --- |

@@ -1,5 +1,5 @@
-//! The bytes of a message that waits for its link. Its long byte strings are references to the sender's, so a value that
-//! waits for several followers is in memory once.
+//! An encoded message that is queued for a connection to another node. Its long byte strings are not copied but shared with
+//! the sender, so a value that waits for several followers is in memory once.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,5 @@
-//! The bytes that go to a socket next. Their order is final, so the buffer is kept short.
+//! The send buffer of a connection to another node: *frames* (a checksummed header, and messages) that go to the socket
+//! next. No urgent message can overtake what is in here, so the buffer is kept short.
 
 use std::io::{self, ErrorKind, Write};
 

@@ -1,5 +1,5 @@
-//! What a link with a backlog must know of each kind of message: which earlier messages it must not overtake, how urgent
-//! it is, and what bounds the memory that such messages take.
+//! Classifies the messages between nodes for the time when a connection, or *link*, is congested and they queue up: which
+//! earlier messages each must not overtake, how urgent it is, and whether it may be dropped.
 //!
 //! Codes such as E5 name rules in `docs/internals/rules.md`.
 

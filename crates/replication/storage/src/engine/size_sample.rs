@@ -1,4 +1,5 @@
-//! The size of a key range, and how it is distributed over the keys.
+//! `SizeSample`: an estimate of the bytes in a key range of the storage engine, and of how they are distributed over its
+//! keys.
 
 use bytes::Bytes;
 

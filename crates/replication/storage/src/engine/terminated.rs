@@ -1,4 +1,5 @@
-//! Byte strings as parts of keys. They keep their order, and none is the beginning of another: 0 becomes 0 255, and 0 1 ends them.
+//! Encodes a byte string so that more can follow it in an engine key. Each zero byte becomes `0 255`, and `0 1` ends the
+//! string. Encoded strings sort like the originals, and none is a prefix of another.
 
 /// Appends a string.
 pub fn put_terminated(out: &mut Vec<u8>, bytes: &[u8]) {

@@ -1,4 +1,5 @@
-//! Copies recovered shards into an empty log. Used when the number of workers changes.
+//! Copies the recovered entries and states of shards into an empty Raft log. Each worker thread has one log for all its
+//! shards, so they must be redistributed when the number of workers changes.
 
 use quorate_raft::Entry;
 

@@ -1,4 +1,5 @@
-//! The bounds of a log: the numbers of its oldest and its newest segment, by which recovery notices a lost one (P10).
+//! The bounds of a Raft log: the numbers of its oldest and its newest *segment* (log file), by which recovery notices a lost
+//! one (P10).
 //!
 //! Each segment links to its predecessor, which reveals a gap in the middle. But a log without its oldest segment looks
 //! as if that had been freed, and one without its newest as if that had never been begun. A separate file with the

@@ -1,4 +1,4 @@
-//! Finds the segments of a log, and checks that none is missing or cut short (P10). Nothing here changes a file.
+//! Finds the *segments* (files) of a Raft log, and checks that none is missing or cut short (P10). Nothing here changes a file.
 //!
 //! Each segment's begin record links it to the previous one, forming a chain. The newest segment says how far the
 //! chain must reach at both ends.

@@ -1,4 +1,5 @@
-//! Encodes log operations as a frame, in a buffer that is reused from batch to batch.
+//! Encodes a batch of Raft log operations as a *frame*, the checksummed unit that is written to a log file. The buffer is
+//! reused from batch to batch.
 
 use std::io;
 

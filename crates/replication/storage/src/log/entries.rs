@@ -1,4 +1,4 @@
-//! The entries of one shard while the log is replayed.
+//! Collects the entries of one shard while the Raft log, which many shards share, is replayed at startup.
 //!
 //! Nearly always they form one contiguous run that grows at its end. Gaps arise only temporarily, because garbage
 //! collection moves old entries to a newer segment, so they are replayed after their successors.

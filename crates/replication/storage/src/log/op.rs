@@ -1,4 +1,5 @@
-//! The encoding of the operations in a frame's body.
+//! Encodes and decodes the operations of the Raft log, such as an append, a new hard state or a compaction. They form the
+//! body of a *frame*: one checksummed batch in a log file.
 
 use bytes::Bytes;
 use quorate_raft::{

@@ -1,4 +1,5 @@
-//! Replays the frames when the log is opened: builds the index and collects the entries.
+//! Replays the *frames* (checksummed batches of writes) of the Raft log when it is opened. That rebuilds the index of live
+//! records, collects each shard's entries, and marks the shards that a corrupt range, or *hole*, may have affected.
 //!
 //! Codes such as P3 name rules in `docs/internals/rules.md`.
 

@@ -1,4 +1,5 @@
-//! Splits a segment into valid frames and the holes between them, for recovery.
+//! Splits a *segment* (one file of the Raft log) into valid *frames* (checksummed batches of writes) and the *holes* between
+//! them. Crash recovery then decides whether a hole is corruption or a torn tail.
 //!
 //! Codes such as P3 name rules in `docs/internals/rules.md`.
 

@@ -1,4 +1,5 @@
-//! Joins [`Circuits`] to the direct connections that carry them.
+//! Connects [`Circuits`] to the sockets of `Peers`. A *circuit* is a connection that a third node relays while two nodes
+//! cannot reach each other. Its messages travel on the direct connections to that node.
 
 use bytes::Bytes;
 use quorate_proto::{CircuitHello, PeerMessage};

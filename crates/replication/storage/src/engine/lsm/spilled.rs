@@ -1,4 +1,6 @@
-//! The temporary engines of [spills](crate::engine::Spill), and a cursor over a spill that has become part of a memtable.
+//! The LSM engine's support for [spills](crate::engine::Spill): the part of a write batch that is too large for memory, and
+//! is kept in a temporary engine on disk. This file creates those engines, and has the cursor that reads a spill once it has
+//! become part of a memtable.
 
 use std::fs;
 use std::path::PathBuf;

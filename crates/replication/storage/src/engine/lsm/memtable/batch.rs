@@ -1,4 +1,5 @@
-//! Writes a batch to a memtable, one [group](crate::engine::lsm::group) of changes at a time.
+//! Writes a batch of changes to a memtable. They are inserted in small [groups](crate::engine::lsm::group), so that their
+//! CPU cache misses overlap, and readers never wait long for a lock. A *stripe* is one hash partition of the memtable.
 
 use std::sync::atomic::Ordering::{Relaxed, Release};
 

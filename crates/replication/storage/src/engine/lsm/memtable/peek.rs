@@ -1,4 +1,5 @@
-//! Reads a [group](crate::engine::lsm::group) of keys from a memtable.
+//! Looks up several keys in a memtable together, as a [group](crate::engine::lsm::group), so that their CPU cache misses
+//! overlap. A *stripe* is one hash partition of the memtable.
 
 use std::hint::black_box;
 use std::sync::atomic::Ordering::Acquire;

@@ -1,8 +1,9 @@
-//! Decides whether a non-blocking read of a data block asks the page cache.
+//! Decides whether an event loop's non-blocking read of a table's data block tries the page cache, or fails at once. A read
+//! that fails is repeated by a background job, which may wait for the disk.
 //!
-//! If the block is not there, Linux submits the disk's read on the calling thread before it returns the failure. With far more
-//! data than memory, that takes two fifths of a reactor's time. So after several misses in a row, the next reads fail without
-//! asking, and the jobs that repeat them submit in parallel.
+//! If the block is not cached, Linux submits the disk's read on the calling thread before it returns the failure. With far
+//! more data than memory, that takes two fifths of the event loop's time. So after several misses in a row, the next reads
+//! fail without trying, and the jobs submit theirs in parallel.
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 

@@ -1,7 +1,8 @@
-//! Reads a [group](crate::engine::lsm::group) of keys from the tables.
+//! Looks up several keys in the on-disk tables together, as a [group](crate::engine::lsm::group), so that their CPU cache
+//! misses overlap. It uses only blocks that are in memory.
 //!
-//! A new key must be rejected by a Bloom filter of every run, and during a bulk load there are twenty runs. So the
-//! filters are probed for the whole group, and only the few keys that pass are looked up one by one.
+//! A new key must be rejected by a Bloom filter of every sorted run of tables, and during a bulk load there are twenty runs.
+//! So the filters are probed for the whole group, and only the few keys that pass are looked up one by one.
 
 use bytes::Bytes;
 

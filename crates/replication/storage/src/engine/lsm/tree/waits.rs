@@ -1,4 +1,4 @@
-//! Notices a blocking read of a table that does not return, without a clock and without a list of the reads.
+//! Detects that a read of an on-disk table hangs, without a clock and without a list of the reads.
 //!
 //! Each read counts itself in the current *epoch*. The epoch rises only when no read of the one before is left. So it
 //! stands still while any read hangs, however many others succeed.
