@@ -1,4 +1,5 @@
-//! What all parts of one evaluation share: the statement's flags, its warnings, and its use of memory and work.
+//! What all parts of the evaluation of one SQL query plan share: the statement's flags, its warnings, and its use of memory
+//! and work.
 
 use crate::error::{Error, Limit};
 use crate::messages::SqlError;

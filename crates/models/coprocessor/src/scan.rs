@@ -1,4 +1,4 @@
-//! The first executor of every plan: it turns a pair of a table or of an index into a row of values.
+//! The first executor of every SQL query plan: it turns a stored key-value pair of a table or of an index into a row of values.
 
 use bytes::Bytes;
 

@@ -1,4 +1,5 @@
-//! Backups have the leases and the present keys, with their revisions and versions, but no history.
+//! Backup and restore of an etcd key space, page by page. A backup has the leases and the present keys, with their revisions
+//! and versions, but no history.
 //!
 //! A restore clears the key space, loads the pages, and opens it again. Clients are refused meanwhile. It then has a
 //! revision that no client can have seen.

@@ -1,4 +1,5 @@
-//! The names of key spaces.
+//! The names of etcd key spaces. A cluster can hold many, each of which looks like an etcd of its own. The name is also the
+//! address by which requests are routed to its shard.
 
 use std::fmt;
 

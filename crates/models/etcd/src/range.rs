@@ -1,7 +1,7 @@
-//! Reads a range of keys at a revision.
+//! etcd's `Range` call: reads a range of keys at a revision.
 //!
-//! The scan goes over the heads. Only a key that has changed since the revision needs a seek among its versions, and only
-//! the keys that are returned need their values.
+//! The scan goes over the *heads*: one small row for each key, which describes its newest version. Only a key that has
+//! changed since the revision needs a seek among its versions, and only the keys that are returned need their values.
 //!
 //! Codes such as A13 name rules in `docs/internals/rules.md`.
 

@@ -1,4 +1,4 @@
-//! Writes the changes of one revision.
+//! Writes the puts and deletes that make up one revision of an etcd key space, with the events that watches read.
 
 use bytes::Bytes;
 use quorate_model_common::Txn;
