@@ -23,8 +23,8 @@ pub struct SweepCursor {
 }
 
 impl SweepCursor {
-    /// The most keys that are remembered. If a write inserts more into the range, it is enough to pass the least `KNOWN_MAX
-    /// + 1` to `note`. The extra one overflows `known`, and so marks the rest of the range as unread.
+    /// The most keys that are remembered. If a write inserts more into the range, it is enough to pass the least ones to
+    /// `note`, up to one more than this. The extra one overflows `known`, and so marks the rest of the range as unread.
     pub const KNOWN_MAX: usize = 256;
 
     /// Whether a change inserts a row of a kind that is searched with a cursor, and so must be passed to
