@@ -30,7 +30,8 @@ use crate::blocking::reservations::{
     Arrival, BlockedClient, Line, Reservation, Reservations, lines_named, lines_of,
 };
 
-/// How many clients at the head of a line stand for all of it, so that a write to a key with thousands stays cheap.
+/// How many clients at the head of a key's queue are looked at in place of all, so that a write to a key with thousands
+/// stays cheap.
 const FIRST_CLIENTS: usize = 8;
 
 /// A client is expected to renew its wait if it has this much time left. The margin is for the difference between clocks.

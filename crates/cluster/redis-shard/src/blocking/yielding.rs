@@ -35,7 +35,7 @@ pub(crate) fn run_of(query: &Query) -> Option<&Run> {
 
 /// Which requests yield.
 impl Sequencer {
-    /// A quick test that spares most requests all others.
+    /// Whether any request may have to yield now. If not, the other checks are skipped.
     #[inline(always)]
     pub(crate) fn may_yield(&self) -> bool {
         !self.waits.ready.is_empty() || !self.yielding.is_empty()
@@ -94,6 +94,8 @@ impl Sequencer {
             && !(queued.op.commands()).is_some_and(|(_, run)| self.waits.is_woken(run.seed))
     }
 
+    /// Whether a write is a push in a *burst*: once `BURST_PUSHES` pushes are set aside, they go on together without
+    /// yielding.
     fn is_in_burst(&self, queued: &QueuedWrite) -> bool {
         queued.since_us < self.yielding.burst_end_us && self.pushes_of(&queued.op) > 0
     }
@@ -108,7 +110,7 @@ impl Sequencer {
 
     fn first_client_for_read(&self, query: &Query) -> Option<u64> {
         match query {
-            // It takes its place in the line.
+            // A blocking command does not yield: it queues behind the clients that are already blocked.
             Query::Wait(_) => None,
             query => self.waits.ready.first_on(kv::keys_of_query(query)),
         }

@@ -35,7 +35,7 @@ use crate::two_phase::{LockResult, Vote};
 /// After this many passes, or fetches that follow the first pass, the transactions that have completed commit
 /// without waiting for the others.
 const SHARED_PASSES_MAX: u32 = 8;
-/// So they do after two passes and this time.
+/// They also commit without the others once the batch has made two passes and has run for this long.
 const SHARED_US_MAX: u64 = 500_000;
 
 /// A transaction that has fetched or written so many bytes is long, however few passes it needs.
@@ -72,7 +72,7 @@ pub(super) struct Batch {
     /// When the outstanding `LockSlots` requests were sent. No others are sent until all are answered.
     pub(super) asked_us: u64,
     passes: u32,
-    /// How long they have taken together.
+    /// How long the passes have taken together.
     passes_us: u64,
     /// How often rows were asked for after the first pass.
     fetches: u32,
@@ -325,8 +325,8 @@ impl Batch {
         }
         let fetched = self.executor.fetched.bytes() as u64;
         if ran == 0 && fetched > env.budget.bytes / 8 && fetched < env.largest_batch_bytes {
-            // A15: it cannot wait with its locks, which those that have the memory may need. The largest batch goes on,
-            // because its own rows may be what makes memory short.
+            // A15: the node is short of memory, so the batch is dropped. It must not wait with its locks, which the requests
+            // that have the memory may need. The largest batch goes on, because its own rows may be what makes memory short.
             self.cut(1, queue);
             self.admitted.members[0].paused_until_us = env.times.mono_us + MEMORY_PAUSE_US;
             return self.fail(End::Dropped);
@@ -341,7 +341,7 @@ impl Batch {
             if is_too_large {
                 self.refuse_next(OVER_BUDGET);
             } else if self.has_run_for(self.admitted.members[0].time_slice_us(), env.times.mono_us) {
-                // C14: others may be waiting for its keys.
+                // C14: its time slice is over, and others may be waiting for its keys.
                 self.admitted.members[0].preempt(&self.executor.fetched);
                 return self.fail(End::Dropped);
             }

@@ -60,7 +60,8 @@ pub(super) struct Batch {
     pub(super) is_awaited: bool,
     /// New requests that conflict with these locks wait in the lock queue.
     pub(super) marked: LockSet,
-    /// The locks that it never gets. A repeated request must not mark what an earlier copy is then served with.
+    /// The locks that were refused, and that it never gets later. A repeated request must not mark what an earlier copy is
+    /// then served with.
     pub(super) refused: LockSet,
     /// The locks whose `LockSlots` was served. Earlier requests have completed, and nothing else writes under these
     /// locks (C2).
@@ -204,7 +205,8 @@ impl SlotLocks {
         self.batches.iter().any(Batch::is_slow)
     }
 
-    /// O5: when the batch that is slowest to get on last did, if the main queue did at `queue_us`.
+    /// O5: the oldest of the times at which the batches last made progress. A decided batch only waits for the main queue,
+    /// which last made progress at `queue_us`.
     pub(crate) fn progress_us(&self, queue_us: u64, timeouts: Timeouts) -> u64 {
         let of_batch = |batch: &Batch| match batch.phase {
             // It loses its locks as soon as its coordinator stops renewing them.
@@ -283,7 +285,8 @@ impl SlotLocks {
         let is_blocked = match footprint[..] {
             // A wait conflicts with no lock. But ahead of a push of its own pipeline, it could time out on an empty list.
             [] => follows && matches!(query, Query::Wait(_)),
-            // It is no snapshot of several slots, so it may as well have come before later batches.
+            // A read of the whole shard promises no snapshot of several slots, so it need not wait for batches that began
+            // later.
             [Lock::Shard] => self.awaits_batch(&footprint, begun),
             _ => {
                 self.awaits_batch(&footprint, u64::MAX)

@@ -229,7 +229,7 @@ impl Inbox {
             match self.check_order(now_us, io.election_timeout_us(), published, sending, newest_us) {
                 MessageOrder::InOrder => {}
                 MessageOrder::InDoubt(found) => doubt = Some(found),
-                // The entry will not be delivered. Whether anybody misses it remains to be seen.
+                // The entry will not be delivered. Whether it had subscribers is known only after its patterns are matched.
                 MessageOrder::MayBeOvertaken if unmatched.is_some() => {
                     let overtaken = Some(confirmed_us);
                     (unmatched, subscribed) = (Some(Unmatched { number, overtaken }), None);

@@ -534,7 +534,7 @@ impl PubSub {
         let (now_us, timeout_us) = (local.now_us, io.election_timeout_us());
         self.listening.tick(io, local);
         self.directions.tick(io);
-        // Subscribers of a disconnected store are remembered twice as long as that store relies on.
+        // Subscribers of a disconnected store are remembered for twice the time that that store counts on.
         let kept_us = 2 * REMEMBERED_TIMEOUTS * timeout_us;
         self.absent
             .retain_mut(|(since_us, _)| *since_us.get_or_insert(now_us) + kept_us > now_us);

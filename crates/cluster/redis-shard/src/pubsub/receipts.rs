@@ -342,7 +342,7 @@ impl Receipts {
         self.release();
     }
 
-    /// Takes a store's word that it has the entries, and that its receipt follows.
+    /// Handles a store's answer that it has the entries, and will send its receipt later.
     pub(super) fn postponed(&mut self, from: StoreId, receipt: &Receipt, now_us: u64, timeout_us: u64) {
         if let Some(subscriber) = self.stores.get_mut(&from) {
             subscriber.answered(receipt, now_us, timeout_us);

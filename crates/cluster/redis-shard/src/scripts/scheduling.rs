@@ -147,7 +147,7 @@ impl Sequencer {
     fn may_begin_round(&self, shard: &ShardState<'_>) -> bool {
         let (applied, last) = (shard.applied, shard.last_taken());
         let known = (self.overlay.as_ref()).map_or(applied.index, |overlay| overlay.state.last.index);
-        // Of the entries of earlier terms the sequencer does not know whether an overlay can hold them.
+        // Entries of earlier terms must be applied first: the sequencer does not know whether an overlay can hold them.
         let can_execute = applied.term == shard.raft.term()
             && applied.index >= self.rounds_await
             && last.0.saturating_sub(known.max(applied.index).0) <= ENTRIES_MAX;
