@@ -1,7 +1,7 @@
-//! Stores how far a shard has converted its large keys from old encodings to the current ones (see `encodings`).
+//! Stores how far a shard has converted its large keys from old encodings to the current ones (see `encodings`). The leader
+//! *walks* over all keys, in one or more *passes*.
 //!
-//! The leader *walks* over all keys, in one or more *passes*. The progress is one replicated row: `pass:u64 LE, flags:u8,
-//! next`.
+//! The progress is one replicated row: `pass:u64 LE, flags:u8, next`.
 
 use bytes::Bytes;
 use quorate_storage::engine::{EngineError, View};
