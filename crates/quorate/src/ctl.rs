@@ -221,9 +221,19 @@ pub fn run(args: CtlArgs) -> Result<(), Failure> {
         _ => Format::Short,
     };
     dispatch(&args.target, args.command, format).map_err(|mut failure| {
-        failure.message = reword_for_cli(&failure.message);
+        failure.message = too_old(&args.target).unwrap_or_else(|| reword_for_cli(&failure.message));
         failure
     })
+}
+
+/// Says so if the first endpoint is of a cluster whose replies this release does not understand.
+fn too_old(target: &Target) -> Option<String> {
+    let brief = Target {
+        timeout_ms: target.timeout_ms.min(500),
+        ..target.clone()
+    };
+    let (nodes, _) = target.credentials.with(&target.endpoints, 0).ok()?;
+    quorate_server::too_old(&mut brief.node(nodes.first()?).ok()?)
 }
 
 fn dispatch(target: &Target, mut command: Command, format: Format) -> Result<(), Failure> {

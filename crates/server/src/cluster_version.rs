@@ -1,7 +1,7 @@
 //! Decides in which cluster version a store starts.
 //!
 //! This release serves only beside the previous one, from [`CLUSTER_VERSION_MIN`] on. A store of an older release is raised to
-//! that version when it opens, which is safe without the other stores: old and new nodes refuse each other, and each side needs a
+//! that version when it opens, which is safe without the other stores: the transport refuses peers that have an older version in force, and each side needs a
 //! majority. But a rolling upgrade would then stall halfway. So the node asks its peers first, and does not start beside one
 //! that has an older version in force (G4).
 //!
@@ -13,6 +13,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use std::{io, thread};
 
+use quorate_client::plain::Client;
+use quorate_client::resp::Reply;
 use quorate_proto::CLUSTER_VERSION_MIN;
 use quorate_resolver::Lookup;
 use quorate_storage::engine::{Engine, LsmEngine};
@@ -69,12 +71,30 @@ pub(crate) fn inquire(
 #[derive(Debug, thiserror::Error)]
 #[error(
     "store {peer} at {address} has cluster version {version}, and this release needs {CLUSTER_VERSION_MIN} or later: either \
-     stop all nodes before you start them with this release, or first finish an upgrade to {PREVIOUS_RELEASE}"
+     stop all nodes before you start them with this release, or first finish an upgrade to {PREVIOUS_RELEASE}, with all members up \
+     and, if it is held, by `quorate ctl finish-upgrade`"
 )]
 pub struct OlderPeer {
     peer: StoreId,
     address: String,
     version: u16,
+}
+
+/// Says so if the node behind `client` is too old for this release. `None` also if it does not tell.
+pub fn too_old(client: &mut Client) -> Option<String> {
+    let Ok(Reply::Bulk(info)) = client.command(&[b"INFO", b"server"]) else {
+        return None;
+    };
+    let info = String::from_utf8_lossy(&info);
+    let field = |name| info.lines().find_map(|line| line.strip_prefix(name));
+    let release = field("quorate_version:")?;
+    let version = field("quorate_cluster_version:").and_then(|version| version.parse().ok());
+    (version < Some(CLUSTER_VERSION_MIN)).then(|| {
+        format!(
+            "the cluster runs release {release} in a cluster version below {CLUSTER_VERSION_MIN}, so use that release's own \
+             executable until an upgrade to {PREVIOUS_RELEASE} is finished (docs/upgrading.md)"
+        )
+    })
 }
 
 /// The newest version that a store of `cluster` has in force. `None` if none has answered.

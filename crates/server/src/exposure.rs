@@ -11,6 +11,7 @@ use quorate_proto::{Feature, KeySpace};
 use quorate_store::Store;
 use tokio_rustls::rustls::ServerConnection;
 
+use crate::cluster_version::PREVIOUS_RELEASE;
 use crate::config::{ConfigError, ServerConfig};
 
 const DAY_S: u64 = 86_400;
@@ -112,7 +113,8 @@ pub(crate) fn check_grants(
 ) -> Result<(), ConfigError> {
     match missing_grants(stores, users).filter(|_| !config.hold_upgrades) {
         Some(missing) => Err(ConfigError::Unusable(format!(
-            "upgrade all nodes with QUORATE_HOLD_UPGRADES=on: {missing} (CHANGELOG.md)"
+            "upgrade all nodes with QUORATE_HOLD_UPGRADES=on: {missing}; the hold leaves a way back to {PREVIOUS_RELEASE}, but to \
+             no earlier release (CHANGELOG.md)"
         ))),
         None => Ok(()),
     }

@@ -104,6 +104,7 @@ mod users;
 mod view;
 mod zones;
 
+pub use cluster_version::too_old;
 pub use data_dir::DataDirError;
 pub use memory::for_cache_mib;
 pub use run::{RunError, check, run, run_and_notify};

@@ -221,10 +221,15 @@ fn join(
                         (store.store, address)
                     });
                     let (peers, cluster, store) = (peers.collect(), admission.cluster, admission.store);
-                    let version = cluster_version::of_peers(cluster, &inquire(&peers, (cluster, store), tls)).map_err(|older| RunError::Join {
-dir: config.data.clone(),
-reason: format!("{older}. Then start this node again, or remove store {store}, which the cluster now expects"),
-})?;
+                    let answers = inquire(&peers, (cluster, store), tls);
+                    let version = cluster_version::of_peers(cluster, &answers).map_err(|older| {
+                        let reason =
+                            format!("{older}. Then start this node again, or drain and remove store {store}");
+                        RunError::Join {
+                            dir: config.data.clone(),
+                            reason,
+                        }
+                    })?;
                     dir.save_peers(&peers)?;
                     let identity = Identity {
                         cluster,
@@ -249,6 +254,10 @@ reason: format!("{older}. Then start this node again, or remove store {store}, w
                         reason,
                     });
                 }
+                Err(NotJoined::TooOld(reason)) => {
+                    let dir = config.data.clone();
+                    return Err(RunError::Join { dir, reason });
+                }
                 Err(NotJoined::NotYet(reason)) => {
                     tracing::info!(%node, reason, "not joined yet");
                     reasons.push(format!("{node}: {reason}"));
@@ -270,6 +279,10 @@ fn ask_to_join(
     incarnation: Incarnation,
 ) -> Result<(Admission, Inherited), NotJoined> {
     let mut client = Client::open(&config.security.joining.at(node), JOIN_ATTEMPT_TIMEOUT)?;
+    // Asked first, because the cluster would go on expecting a store that it has admitted.
+    if let Some(reason) = cluster_version::too_old(&mut client) {
+        return Err(NotJoined::TooOld(reason));
+    }
     let mut words = vec![
         "QUORATE".to_owned(),
         "JOIN".to_owned(),
@@ -301,6 +314,7 @@ fn ask_to_join(
 enum NotJoined {
     /// The login or TLS has failed, so asking again would not help.
     LockedOut(String),
+    TooOld(String),
     NotYet(String),
 }
 

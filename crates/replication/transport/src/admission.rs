@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_proto::{CLUSTER_VERSION_FIRST, CLUSTER_VERSION_MIN};
 use quorate_storage::{Identity, Incarnation, StoreId};
 
 use crate::Channel;
@@ -12,6 +13,31 @@ use crate::inquiry::UNFORMATTED;
 
 /// The incarnation that each store id is bound to, as learned at first contact.
 pub(crate) type Bindings = BTreeMap<StoreId, Incarnation>;
+
+/// G4: refuses a peer whose cluster version is too old. The previous release also serves in such versions, for example while its
+/// own upgrade is held, and would pass this release's entries on to nodes that apply them differently.
+///
+/// A store that has just joined has the first version too. It is admitted if `is_confirmed`: the controller has logged this
+/// store's version.
+pub(crate) fn check_in_force(
+    own: Identity,
+    peer: StoreId,
+    version: u16,
+    is_confirmed: bool,
+) -> Result<(), Refusal> {
+    if version >= CLUSTER_VERSION_MIN || version == CLUSTER_VERSION_FIRST && is_confirmed {
+        return Ok(());
+    }
+    Err(Refusal {
+        code: RefusalCode::Version,
+        by: own,
+        reason: format!(
+            "store {peer} has cluster version {version}, and store {0} needs {CLUSTER_VERSION_MIN} or later: start all nodes \
+             with the release of store {0}",
+            own.store
+        ),
+    })
+}
 
 /// Checks the other side's hello. `spoken` is the range of protocol versions of this side, and `versions` that of the
 /// other. `dialed` is the store that this side wanted to reach, if it dialed.

@@ -128,6 +128,23 @@ fn a_connection_to_itself_or_to_the_wrong_store_is_refused() {
 }
 
 #[test]
+fn the_previous_release_is_refused_while_it_has_an_older_version_in_force() {
+    for version in [1, 17] {
+        let mut net = Net::default();
+        let mut by_hand = ByHand::connect(net.add(1));
+        by_hand.write(&greeting(1, (version, 19), &hello(identity(2), 1)));
+        let mut answer = vec![];
+        net.until("the refusal", |_| by_hand.read(&mut answer));
+        let (store, reason, is_fatal) = net.node(1).refused().unwrap();
+        assert_eq!((store, is_fatal), (Some(2), false));
+        assert!(
+            reason.starts_with(&format!("store 2 has cluster version {version},")),
+            "{reason}"
+        );
+    }
+}
+
+#[test]
 fn a_version_from_the_future_is_told_what_is_spoken_here() {
     let mut net = Net::default();
     let mut by_hand = ByHand::connect(net.add(1));

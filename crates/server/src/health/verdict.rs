@@ -220,7 +220,7 @@ impl ClusterHealth {
         verdict.add(Warning, BACKUP, self.copies.old_backup());
         verdict.add(Warning, "safe-point", self.copies.forgotten_hold());
         verdict.add(Warning, "upgrade", self.mixed_versions());
-        let text = "the upgrade is held, so nodes can go back; `quorate ctl finish-upgrade` makes it final";
+        let text = "the upgrade is held, so nodes can go back to the previous release; `quorate ctl finish-upgrade` makes it final";
         verdict.add(
             Warning,
             "upgrade",

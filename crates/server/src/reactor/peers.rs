@@ -200,6 +200,9 @@ impl Reactor {
     pub(super) fn adopt_version(&mut self) {
         if let Some(links) = &mut self.links {
             links.speak_from(self.store.version());
+            if self.store.is_version_confirmed() {
+                links.peers.confirm_version();
+            }
         }
     }
 

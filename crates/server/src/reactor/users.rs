@@ -233,10 +233,10 @@ impl Reactor {
             .map(|end_s| end_s.saturating_sub(self.times.wall_ms / 1000));
         let (is_first, access) = (self.worker().is_first(), self.view.access());
         let mut warnings = exposure::warnings(&self.config, access.users.default_user().is_open(), left_s);
-        warnings.extend(exposure::missing_grants(
-            std::slice::from_ref(&self.store),
-            &access.users,
-        ));
+        // A node that has joined was not checked at its start, because it knew no users yet.
+        let missing_grants = exposure::missing_grants(std::slice::from_ref(&self.store), &access.users);
+        self.store.hold_upgrade(missing_grants.is_some());
+        warnings.extend(missing_grants);
         for warning in warnings
             .iter()
             .filter(|warning| is_first && !access.warnings.contains(warning))

@@ -41,7 +41,11 @@ impl Control {
             return Ok(());
         }
         let since = host.ticks().saturating_sub(self.peer_connected);
-        if since >= FIRST_ASK_TICKS && since.is_power_of_two() && may_have_missed_a_switch(host, shards) {
+        // A founder may have registered before the controller had logged its first state and version.
+        let lacks_something = || {
+            self.replicas().is_none() || !host.version.is_confirmed || may_have_missed_a_switch(host, shards)
+        };
+        if since >= FIRST_ASK_TICKS && since.is_power_of_two() && lacks_something() {
             self.client.register(host);
         }
         if host.ticks().is_multiple_of(HEARTBEAT_EVERY_TICKS) && decides(shards) {
@@ -108,7 +112,7 @@ fn decides(shards: &Shards) -> bool {
 }
 
 fn has_hold(host: &Host) -> bool {
-    host.options.hold_upgrades || host.peers.any_holds_upgrades()
+    host.options.hold_upgrades || host.peers.any_holds_upgrades() || host.version.is_held_by_driver
 }
 
 /// Whether all connected peers support a newer version than the one in force here, and no local replica of shard 0

@@ -34,6 +34,10 @@ pub(crate) struct ClusterVersion {
     announced: u16,
     /// Whether some store holds upgrades. Set by the first worker at each tick, and copied by the others.
     pub(crate) is_held: bool,
+    /// Whether the controller has told of a version in which this release serves, since the store was opened.
+    pub(crate) is_confirmed: bool,
+    /// Whether the driver holds upgrades for the time being, whatever the options say.
+    pub(crate) is_held_by_driver: bool,
 }
 
 impl ClusterVersion {
@@ -44,6 +48,8 @@ impl ClusterVersion {
             in_force,
             announced: in_force,
             is_held: false,
+            is_confirmed: false,
+            is_held_by_driver: false,
         })
     }
 
@@ -55,6 +61,7 @@ impl ClusterVersion {
     /// then make its record durable, and call `record_is_durable`.
     pub(crate) fn switched(&mut self, version: u16) -> Result<bool, StoreError> {
         check_known(version)?;
+        self.is_confirmed |= version >= CLUSTER_VERSION_MIN;
         let is_news = version > self.announced;
         self.announced = self.announced.max(version);
         Ok(is_news)

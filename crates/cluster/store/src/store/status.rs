@@ -321,6 +321,19 @@ impl Store {
         self.services.key_counts
     }
 
+    /// Whether the controller has logged a version in which this release serves. Until then, [`Self::version`] may only be this
+    /// store's assumption.
+    #[must_use]
+    pub fn is_version_confirmed(&self) -> bool {
+        self.host.version.is_confirmed
+    }
+
+    /// While `is_held`, this store does not switch the cluster's version unless an operator asks. Unlike
+    /// [`StoreOptions::hold_upgrades`](crate::StoreOptions::hold_upgrades), that counts only while it leads the controller.
+    pub fn hold_upgrade(&mut self, is_held: bool) {
+        self.host.version.is_held_by_driver = is_held;
+    }
+
     /// The version that the cluster has switched to, as far as this store knows. It never falls.
     #[must_use]
     pub fn version(&self) -> u16 {

@@ -124,6 +124,12 @@ impl<M: PeerCodec> Peers<M> {
             connection.dialed,
             versions,
             hello,
+        )?;
+        admission::check_in_force(
+            self.config.identity,
+            hello.identity.store,
+            versions.0,
+            self.is_version_confirmed,
         )
     }
 

@@ -40,6 +40,8 @@ pub struct Peers<M = PeerMessage> {
     config: PeerConfig,
     /// The oldest and the newest protocol version that this node speaks.
     versions: (u16, u16),
+    /// See [`Self::confirm_version`].
+    is_version_confirmed: bool,
     bindings: Bindings,
     settings: String,
     tls: Option<PeerTls>,
@@ -162,6 +164,7 @@ impl<M: PeerCodec> Peers<M> {
             random: SplitMix64::new(config.process ^ own.0),
             config,
             versions: (PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX),
+            is_version_confirmed: false,
             bindings,
             settings: String::new(),
             tls: None,
@@ -226,6 +229,12 @@ impl<M: PeerCodec> Peers<M> {
     /// Refuses peers from now on whose newest protocol version is older than this one. Connections that are up stay.
     pub fn speak_from(&mut self, version: u16) {
         self.versions.0 = version.clamp(PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX);
+    }
+
+    /// The controller has logged a cluster version in which this release serves. From now on, a peer that knows no version yet
+    /// is admitted.
+    pub fn confirm_version(&mut self) {
+        self.is_version_confirmed = true;
     }
 
     /// Sets a text that peers get in later handshakes, and so before any message. Open connections stay.

@@ -102,7 +102,9 @@ impl DirectLinks for Peers {
             expected,
             hello.versions,
             &theirs,
-        ) {
+        )
+        .and_then(|()| admission::check_in_force(own, store, hello.versions.0, self.is_version_confirmed))
+        {
             if self.should_log("refusing a relayed peer", store, None, &refusal.reason) {
                 tracing::warn!(%store, reason = refusal.reason, "refusing a relayed peer");
             }
