@@ -123,6 +123,11 @@ pub(crate) fn restore(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
             slot,
             records: args.bytes(4),
         },
+        // The previous release's `restore` sends a long page in several arguments.
+        (b"load", 6..) => Op::Load {
+            slot,
+            records: args.iter().skip(4).collect::<Vec<_>>().concat().into(),
+        },
         (b"functions", 5 | 6) => {
             ctx.audit(&Args::of(&[0, 1, 2].map(|at| args.bytes(at))));
             let subcommand = if args.len() == 5 { "add" } else { "restore" };
