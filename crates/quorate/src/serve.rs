@@ -36,8 +36,8 @@ const FIRST_START: &str = "A first start:
     after_long_help = format!(
         "{FIRST_START}\n\nFlags override environment variables, and these override the --config file (TOML, the same names \
          with _ instead of -). Sizes are numbers of bytes, or have a unit: 64KiB, 16MiB, 1GiB.\n\nOn SIGTERM or SIGINT, the \
-         node transfers its leaderships, answers the requests that it has accepted, and exits with 0. This takes 7 seconds \
-         at most. A second signal ends it at once.\n\ndocs/operations.md explains how to start a cluster."
+         node transfers its leaderships, answers the requests that it has accepted, and exits with 0. This takes a few seconds, \
+         or up to two minutes behind slow writes. A second signal ends it at once.\n\ndocs/operations.md explains how to start a cluster."
     )
 )]
 pub struct ServeArgs {

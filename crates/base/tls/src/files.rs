@@ -36,7 +36,12 @@ pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
     if read.map_err(unread)? as u64 == BYTES_MAX {
         return Err(wrong(path, "too large for a certificate, a key or a secret"));
     }
-    Ok(without_mark(&bytes).map_err(|why| wrong(path, why))?.to_vec())
+    // Files are concatenated when an authority or a secret is rotated, so any line may begin with a byte order mark.
+    let lines: Result<Vec<_>, _> = bytes
+        .split_inclusive(|byte| *byte == b'\n')
+        .map(without_mark)
+        .collect();
+    Ok(lines.map_err(|why| wrong(path, why))?.concat())
 }
 
 /// Refuses a file that others can read or write. If it belongs to another user, its group may read it: that is how

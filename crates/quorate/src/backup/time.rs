@@ -56,7 +56,7 @@ fn unix_time(text: &str) -> Option<u64> {
 
 /// UTC is the only name of a zone that is taken, because others are ambiguous: CST is used in America and in China.
 fn calendar_time(text: &str) -> Option<i64> {
-    let text = text.to_ascii_uppercase().replace("UTC", "Z");
+    let text = text.to_ascii_uppercase().replace("UTC", "Z").replace(',', ".");
     let time = FORMATS
         .iter()
         .find_map(|format| DateTime::parse_from_str(&text, format).ok())?;
