@@ -234,7 +234,7 @@ fn moves_are_what_is_elsewhere_or_on_its_way() {
     let row = |from: &[u64], to: &[u64], ready: &[u64]| MoveRow {
         shard: ShardId(1),
         group: Some(DEFAULT_GROUP),
-        reason: None,
+        reason: Some(quorate_proto::Reason::Misplaced),
         from: ids(from).into_iter().collect(),
         to: ids(to).into_iter().collect(),
         ready: ids(ready).into_iter().collect(),
@@ -249,14 +249,7 @@ fn moves_are_what_is_elsewhere_or_on_its_way() {
         2,
         &[member(6, Voter, false), member(2, Voter, false)],
     );
-    assert_eq!(
-        moves(&hosted),
-        [MoveRow {
-            reason: Some(quorate_proto::Reason::Misplaced),
-            ..row(&[6], &[], &[])
-        }],
-        "it has to go"
-    );
+    assert_eq!(moves(&hosted), [row(&[6], &[], &[])], "it has to go");
     // With a new replica id (M3).
     let back = |role, is_pending| ShardMember {
         replica: ReplicaId(110),
@@ -276,7 +269,14 @@ fn moves_are_what_is_elsewhere_or_on_its_way() {
         service: Service::Draining,
     };
     hosted.machine.apply(7, &draining, &mut Vec::new());
-    assert_eq!(moves(&hosted), [row(&[2], &[], &[])], "it is to be empty");
+    assert_eq!(
+        moves(&hosted),
+        [MoveRow {
+            reason: Some(quorate_proto::Reason::Draining),
+            ..row(&[2], &[], &[])
+        }],
+        "it is to be empty"
+    );
     let bytes: Vec<_> = plan(&hosted, &PlacementCommand::Rebalance).unwrap();
     assert_eq!(bytes, []);
     hosted

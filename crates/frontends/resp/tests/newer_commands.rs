@@ -141,15 +141,14 @@ fn only_calls_that_have_arrived_share_a_read_of_their_library() {
         client.complete(&read, ClientOutcome::Done(Answer::Reply(code.clone())));
         client.session.release_ahead(usize::MAX);
         client.with(|session, ctx| session.process(ctx));
-        let mut requests = client.take();
+        let mut requests = Vec::new();
         // A change of libraries must end before the next command begins.
-        for write in requests
-            .iter()
-            .filter(|request| matches!(request.body, ForwardBody::Write(_)))
-        {
-            client.complete(write, ClientOutcome::Done(Answer::Ok));
+        while let Some(request) = (!client.requests.is_empty()).then(|| client.requests.remove(0)) {
+            if matches!(request.body, ForwardBody::Write(_)) {
+                client.complete(&request, ClientOutcome::Done(Answer::Ok));
+            }
+            requests.push(request);
         }
-        requests.extend(client.take());
         let kinds = requests.into_iter().map(|request| match request.body {
             ForwardBody::Write(_) => "write",
             _ => "read",

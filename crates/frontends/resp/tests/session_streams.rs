@@ -151,8 +151,6 @@ pub(crate) fn run(seed: u64) {
     view.config.wire.frame_bytes_max = ARGUMENT_BYTES_MAX;
     view.config.pipeline_depth_max = 1 + random.below(40);
     view.config.output_bytes_max = random.below(3000);
-    // Only a real store runs gathered pipelines.
-    view.config.pipeline_order = quorate_resp::PipelineOrder::Slot;
     let mut store = FakeStore::new(view.routes.clone());
     let mut node = Harness::new(view, 7);
     let pipe_bytes = 1 + random.below(4000);

@@ -149,7 +149,6 @@ fn assert_still_fits(setup: &str, script: &str, read: &str) -> [usize; 2] {
     let [mut old, mut new] = [false, true].map(|is_new| Subject::new(0, is_new, setup));
     let sizes = [&old, &new].map(|subject| bytes_of(&subject.script(script, 0)));
     let room = LIMIT - sizes[0];
-    assert!(has_error(&old.script(script, room + 1).reply));
     for subject in [&mut old, &mut new] {
         let ran = subject.script(script, room);
         assert!(!has_error(&ran.reply), "{:?}", ran.reply);

@@ -28,6 +28,8 @@ fn a_burst_of_requests_leaves_no_room_behind() {
         assert_eq!(done.count(), 10_000);
         for node in &mut cluster.nodes {
             node.log = Vec::new();
+            // The simulated disk keeps each batch until it is durable.
+            node.store.engine().durability().make_durable().unwrap();
             node.store.free_buffers();
         }
     });

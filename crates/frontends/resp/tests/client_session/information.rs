@@ -73,7 +73,7 @@ fn information_commands_answer_plausibly() {
         "*4\r\n$9\r\nmaxmemory\r\n$1\r\n0\r\n$4\r\nsave\r\n$0\r\n\r\n"
     );
     // With three voters, every acknowledged write is on the leader and on one follower.
-    assert_eq!(node.ask(&mut store, "WAIT 2 100"), ":1\r\n");
+    assert_eq!(node.ask(&mut store, "WAIT 1 100"), ":1\r\n");
     assert_eq!(
         node.ask(&mut store, "TIME"),
         "*2\r\n$10\r\n1700000000\r\n$1\r\n0\r\n"

@@ -19,9 +19,7 @@ use crate::client_support::{FakeStore, Harness, Random, view};
 const SHARDS: [u16; 5] = [0, 3000, 6000, 9000, 12_000];
 
 fn harness() -> (Harness, FakeStore) {
-    let mut view = view(&SHARDS);
-    // Only a real store runs gathered pipelines.
-    view.config.pipeline_order = quorate_resp::PipelineOrder::Slot;
+    let view = view(&SHARDS);
     let store = FakeStore::new(view.routes.clone());
     (Harness::new(view, 7), store)
 }

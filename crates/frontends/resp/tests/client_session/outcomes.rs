@@ -127,7 +127,7 @@ fn outcomes_have_their_error_texts() {
         (
             cluster,
             "EXISTS {a}1 {a}2",
-            vec![done(), moved()],
+            vec![moved()],
             "MOVED 15495 10.0.0.2:7002",
         ),
         // Refused without a request.

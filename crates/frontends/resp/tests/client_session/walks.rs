@@ -48,7 +48,10 @@ fn walks_cover_every_shard_and_every_key_once() {
     }
     assert_eq!(scan_all(&mut node, &mut store, "COUNT 1000").1, 1);
     assert_eq!(scan_all(&mut node, &mut store, "MATCH key:49?").0.len(), 10);
-    assert_eq!(scan_all(&mut node, &mut store, "TYPE list"), (vec![], 1));
+    assert_eq!(
+        scan_all(&mut node, &mut store, "TYPE list COUNT 1000"),
+        (vec![], 1)
+    );
     assert_eq!(
         node.ask(&mut store, "SCAN 70368744177664"),
         "*2\r\n$1\r\n0\r\n*0\r\n"

@@ -6,14 +6,18 @@ pub mod redis;
 
 use std::collections::VecDeque;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::ops::Range;
 
 use bytes::Bytes;
 use quorate_acl::{Digest, SlowHash};
+use quorate_model_redis::request::wire::{Marker, gathered_steps};
 use quorate_model_redis::watches::{Origin, Watches};
 use quorate_model_redis::{self as kv, Read, ReadTime, Space, Txn, watches};
-use quorate_proto::{Answer, ForwardBody, Op, OptimisticAnswer, Query, ReadVersion, Work};
+use quorate_proto::{
+    Answer, ForwardBody, Op, OptimisticAnswer, Query, ReadVersion, Reply, ReplyWriter, Run, Work,
+};
 use quorate_raft::{Index, Term};
-use quorate_request::Span;
+use quorate_request::{SLOTS, Span};
 use quorate_resp::system::{CpuTimes, System};
 use quorate_resp::{
     ClientContext, ClientLimits, ClientSession, NodeCommand, NodeStats, NodeView, Numbering, PendingAction,
@@ -57,11 +61,46 @@ impl FakeStore {
         self.engine.write(batch).unwrap();
     }
 
+    fn flush(&mut self, slots: Range<u16>) {
+        let (start, end) = kv::data_range(SPACE);
+        let keys: Vec<Bytes> = self
+            .engine
+            .scan(&start, &end)
+            .map(|pair| pair.unwrap().0)
+            .collect();
+        let slot_of = |key: &Bytes| u16::from_be_bytes([key[5], key[6]]);
+        let held = keys.into_iter().filter(|key| slots.contains(&slot_of(key)));
+        let changes = held.map(|key| (key, None)).collect();
+        self.write(WriteBatch { changes });
+    }
+
     pub fn answer(&mut self, request: &ClientRequest, wall_ms: u64) -> Answer {
         let with = |body| ClientRequest {
             body,
             ..request.clone()
         };
+        if let ForwardBody::Write(op) = &request.body
+            && let Some((database, run)) = op.commands()
+            && !matches!(op, Op::CrossShard(_))
+        {
+            if gathered_steps(run).next().is_some() {
+                let answer_step = |(marker, commands): (Marker, &[Vec<Bytes>])| {
+                    let step = Run {
+                        commands: commands.to_vec(),
+                        is_transaction: marker.is_transaction,
+                        ..run.clone()
+                    };
+                    self.answer(&with(step.into_body(database, true)), wall_ms)
+                };
+                return gathered_answer(gathered_steps(run).map(answer_step).collect());
+            }
+            if database == 0
+                && matches!(&run.commands[..], [words] if words[0].to_ascii_lowercase().starts_with(b"flush"))
+            {
+                self.flush(0..SLOTS);
+                return Answer::Reply(Reply::of(ReplyWriter::ok));
+            }
+        }
         match &request.body {
             ForwardBody::Manage(_) => Answer::Ok,
             // One engine needs no coordinator.
@@ -124,17 +163,7 @@ impl FakeStore {
                 let Target::Slots { start, end } = request.target else {
                     panic!("flushes name their slots")
                 };
-                let slots = start..end;
-                let (start, end) = kv::data_range(SPACE);
-                let keys: Vec<Bytes> = self
-                    .engine
-                    .scan(&start, &end)
-                    .map(|pair| pair.unwrap().0)
-                    .collect();
-                let slot_of = |key: &Bytes| u16::from_be_bytes([key[5], key[6]]);
-                let held = keys.into_iter().filter(|key| slots.contains(&slot_of(key)));
-                let changes = held.map(|key| (key, None)).collect();
-                self.write(WriteBatch { changes });
+                self.flush(start..end);
                 Answer::Ok
             }
             ForwardBody::Write(op) => {
@@ -155,6 +184,20 @@ impl FakeStore {
             }
         }
     }
+}
+
+/// The answer to a gathered pipeline whose steps have these answers.
+fn gathered_answer(steps: Vec<Answer>) -> Answer {
+    Answer::Reply(Reply::of(|reply| {
+        reply.array(1 + steps.len());
+        reply.array(0);
+        for step in steps {
+            let Answer::Reply(step) = step else {
+                panic!("{step:?}")
+            };
+            reply.reply(&step);
+        }
+    }))
 }
 
 /// Three stores; shard 1 + i begins at `starts[i]` and is led by store 1 + i % 3.

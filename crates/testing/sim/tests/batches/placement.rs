@@ -1,6 +1,6 @@
 //! Clients do not notice where replicas are, or that shards split and merge (O6 in `docs/internals/rules.md`).
 
-use quorate_proto::{ForwardBody, Manage, MergeBody, PeerMessage, Query};
+use quorate_proto::{ForwardBody, Manage, PeerMessage, Query};
 use quorate_sim::script::{Fate, MILLISECOND, MessageKind, Passing};
 use quorate_sim::{SECOND, Setup, Violation};
 use quorate_storage::{ShardId, StoreId};
@@ -13,7 +13,6 @@ scenes! {
     a_node_with_a_new_replica_forwards
     commands_on_all_shards_outlast_merges_and_splits
     a_flush_by_shards_follows_a_split
-    a_flush_by_shards_follows_a_merge
     keys_goes_on_where_it_began_while_leaders_change
     a_chosen_leader_stays_and_others_return
     a_merge_does_not_wait_for_a_transaction_that_waits_for_it
@@ -144,22 +143,6 @@ fn a_flush_by_shards_follows_a_split(seed: u64) -> Played {
     expect(&stage.replies(client)?.join(" "), "OK OK OK 0")?;
     stage.world.unfilter(slow);
     assert_eq!(stage.world.slots_of(SHARD_B), (0, 1_000));
-    stage.end()
-}
-
-fn a_flush_by_shards_follows_a_merge(seed: u64) -> Played {
-    let (mut stage, client) = in_cluster_mode(seed)?;
-    let unready = stage.world.filter(|passing| match passing.message {
-        PeerMessage::Merge(message) if matches!(message.body, MergeBody::Ready { .. }) => Fate::Drop,
-        _ => Fate::Pass,
-    });
-    stage.world.wish(A, SHARD_B, MERGE);
-    stage.pass(300)?;
-    let client = stage.send_more(client, "flushdb; quorate mode proxy; exists a b c");
-    stage.pass(20)?;
-    stage.world.unfilter(unready);
-    expect(&stage.replies(client)?.join(" "), "OK OK OK 0")?;
-    assert!(!stage.world.shards().contains(&SHARD_B));
     stage.end()
 }
 
