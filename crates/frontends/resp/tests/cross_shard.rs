@@ -128,23 +128,23 @@ fn a_pipeline_waits_where_its_order_asks_for_it() {
         ("SET a 1; SET b 1; GET c", ["abc", "abc", "a bc"]),
         (
             "HSET a f 1; LPUSH q a; HSET b f 1; LPUSH q b",
-            ["aqbq", "ab qq", "a q b q"],
+            ["aqbq", "ab qq", "a *3"],
         ),
         ("SET a 1; ZADD q 1 a; ZCARD q; GET b", ["aqqb", "ab qq", "a qq b"]),
         (
             "GET a; LPUSH b 1; LPUSH c 1; SADD d 1",
-            ["abcd", "abc d", "a b c d"],
+            ["abcd", "abc d", "a bc d"],
         ),
         ("SET a 1; LPUSH a 1; LPUSH b 1", ["aab", "aa b", "aa b"]),
         ("SET a 1; MULTI; SET b 1; EXEC", ["ab", "a b", "a b"]),
         (
             "EVAL x 1 a; EVAL x 1 a; EVAL x 1 b; GET c",
-            ["aabc", "a a b c", "a a b c"],
+            ["aabc", "*3 c", "*3 c"],
         ),
-        ("SET a 1; EVAL x 1 a; GET a", ["aaa", "aa a", "aa a"]),
+        ("SET a 1; EVAL x 1 a; GET a", ["aaa", "aa a", "a a a"]),
         (
             "SET a 1; PUBLISH news 1; SET b 1; PUBLISH news 2",
-            ["ab ??", "ab ??", "a ? b ?"],
+            ["ab ??", "ab ??", "a *3"],
         ),
         (
             "GET a; RENAME a b; RENAME b c; GET c",
@@ -152,17 +152,14 @@ fn a_pipeline_waits_where_its_order_asks_for_it() {
         ),
         (
             "RENAME c d; EVAL x 2 a b; EVAL x 2 a c; EVAL x 2 b c",
-            ["****", "* ** *", "* ** *"],
+            ["****", "*4", "*4"],
         ),
     ] {
         let orders = [PipelineOrder::Slot, PipelineOrder::Work, PipelineOrder::Full];
         for (order, expected) in orders.into_iter().zip(expected) {
             let mut node = session(order);
             send(&mut node, pipeline);
-            let sent = waves(&mut node, succeed);
-            if sent != expected {
-                eprintln!("DIFF {pipeline} {order:?}: {sent} / {expected}");
-            }
+            expect_sent(&waves(&mut node, succeed), expected);
             assert!(node.session.has_answered());
         }
     }

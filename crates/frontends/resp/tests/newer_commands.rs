@@ -127,7 +127,8 @@ fn only_calls_that_have_arrived_share_a_read_of_their_library() {
     });
     // What arrives before the first read and during it, and the requests that follow it.
     for (before, during, expected) in [
-        ("FCALL f 0\r\nFCALL f 0", "", "write write"),
+        // One request has both calls.
+        ("FCALL f 0\r\nFCALL f 0", "", "write"),
         ("FCALL f 0", "FCALL f 0\r\n", "write read"),
         ("FCALL f 0\r\nFCALL g 0", "", "write read"),
         ("FCALL f 0\r\nFUNCTION FLUSH\r\nFCALL f 0", "", "write write read"),
@@ -144,7 +145,13 @@ fn only_calls_that_have_arrived_share_a_read_of_their_library() {
         let mut requests = Vec::new();
         // A change of libraries must end before the next command begins.
         while let Some(request) = (!client.requests.is_empty()).then(|| client.requests.remove(0)) {
-            if matches!(request.body, ForwardBody::Write(_)) {
+            let is_gathered = |run| {
+                quorate_model_redis::request::wire::gathered_steps(run)
+                    .next()
+                    .is_some()
+            };
+            if matches!(&request.body, ForwardBody::Write(op) if op.commands().is_some_and(|(_, run)| !is_gathered(run)))
+            {
                 client.complete(&request, ClientOutcome::Done(Answer::Ok));
             }
             requests.push(request);

@@ -14,13 +14,15 @@ use crate::client_support::{FakeStore, Harness, Random, view};
 
 const ARGUMENT_BYTES_MAX: usize = 3000;
 const LINE_BYTES_MAX: usize = 64 << 10;
-const REFUSED: &str = "-ERR transactions (MULTI) are not supported; the command was not run\r\n";
 
 /// A session that runs one command after the other.
 #[derive(Default)]
 struct Model {
     values: BTreeMap<String, String>,
-    in_transaction: bool,
+    /// The commands after MULTI.
+    queued: Option<Vec<Vec<String>>>,
+    /// Whether one of them was refused.
+    is_aborted: bool,
 }
 
 fn bulk(text: &str) -> String {
@@ -30,30 +32,39 @@ fn bulk(text: &str) -> String {
 impl Model {
     fn reply(&mut self, words: &[String]) -> String {
         if let Some(word) = words.iter().find(|word| word.len() > ARGUMENT_BYTES_MAX) {
+            self.is_aborted = true;
             return format!(
                 "-ERR an argument of {} bytes is longer than the {ARGUMENT_BYTES_MAX} that are allowed \
                  (frame_bytes_max); nothing was run\r\n",
                 word.len()
             );
         }
-        let began = std::mem::take(&mut self.in_transaction);
-        match (words[0].as_str(), began) {
-            ("MULTI", _) => self.in_transaction = true,
-            ("EXEC", true) => {
-                return "-EXECABORT transactions (MULTI) are not supported; nothing was run\r\n".into();
+        match (words[0].as_str(), self.queued.take()) {
+            ("MULTI", None) => (self.queued, self.is_aborted) = (Some(Vec::new()), false),
+            ("MULTI", queued) => {
+                self.queued = queued;
+                return "-ERR MULTI calls can not be nested\r\n".into();
             }
-            ("EXEC", false) => return "-ERR EXEC without MULTI\r\n".into(),
-            ("DISCARD", false) => return "-ERR DISCARD without MULTI\r\n".into(),
-            ("DISCARD", true) => {}
+            ("EXEC", Some(_)) if self.is_aborted => {
+                return "-EXECABORT Transaction discarded because of previous errors.\r\n".into();
+            }
+            ("EXEC", Some(queued)) => {
+                let replies = String::from_iter(queued.iter().map(|words| self.run(words)));
+                return format!("*{}\r\n{replies}", queued.len());
+            }
+            ("EXEC" | "DISCARD", None) => return format!("-ERR {} without MULTI\r\n", words[0]),
+            ("DISCARD", Some(_)) => {}
             ("RESET", _) => return "+RESET\r\n".into(),
-            (_, true) => {
-                self.in_transaction = true;
-                return REFUSED.into();
+            ("NOPE", queued) => {
+                (self.queued, self.is_aborted) = (queued, true);
+                return self.run(words);
             }
-            (_, false) => return self.run(words),
-        }
-        if words[0] == "MULTI" && began {
-            return "-ERR MULTI calls can not be nested\r\n".into();
+            (_, Some(mut queued)) => {
+                queued.push(words.to_vec());
+                self.queued = Some(queued);
+                return "+QUEUED\r\n".into();
+            }
+            (_, None) => return self.run(words),
         }
         "+OK\r\n".into()
     }
@@ -129,11 +140,24 @@ fn stream(random: &mut Random) -> (Vec<u8>, String) {
             bytes.resize(bytes.len() + LINE_BYTES_MAX + 1 + random.below(10), b'x');
             bytes.push(b'\n');
             replies += "-ERR Protocol error: too big inline request\r\n";
+            model.is_aborted = true;
             continue;
         }
         let words = random_command(random);
+        // The model knows no limit for a transaction, and only a real coordinator can count all keys in one.
+        if let Some(queued) = &model.queued {
+            let bytes: usize = queued
+                .iter()
+                .flatten()
+                .chain(&words)
+                .map(|word| word.len() + 32)
+                .sum();
+            if words[0] == "DBSIZE" || words.len() > 1 && bytes > ARGUMENT_BYTES_MAX / 2 {
+                continue;
+            }
+        }
         replies += &model.reply(&words);
-        if random.below(4) == 0 && !words.iter().any(|word| word.contains('\n')) {
+        if random.below(4) == 0 && !words.iter().any(|word| word.is_empty() || word.contains('\n')) {
             bytes.extend_from_slice((words.join(" ") + "\r\n").as_bytes());
         } else {
             let words: Vec<&[u8]> = words.iter().map(String::as_bytes).collect();
@@ -192,6 +216,7 @@ pub(crate) fn run(seed: u64) {
             let (request, answer) = answered.swap_remove(random.below(answered.len()));
             node.complete(&request, ClientOutcome::Done(answer));
         }
+        assert_eq!(String::from_utf8_lossy(&got), want[..got.len().min(want.len())]);
         let now = [
             unsent.len(),
             to_node.len(),

@@ -168,6 +168,7 @@ fn a_version_from_the_future_is_told_what_is_spoken_here() {
 fn a_version_range_that_overlaps_is_welcome() {
     let mut net = Net::default();
     let mut by_hand = ByHand::connect(net.add(1));
+    net.node(1).peers.confirm_version();
     by_hand.write(&greeting(1, (1, 99), &hello(identity(2), 1)));
     by_hand.write(&greeting(2, (1, 99), &[]));
     net.until("up", |net| net.node(1).peers.is_up(StoreId(2)));

@@ -123,7 +123,11 @@ fn requests_name_their_connection_and_are_handed_over_in_the_order_of_the_comman
     let (mut node, _) = harness();
     node.send(b"GET a\r\nMSET a 2 a 3\r\nGET a\r\n");
     let requests = node.take();
-    assert!(requests.iter().all(|request| request.stream == 7));
+    assert!(
+        requests
+            .iter()
+            .all(|request| request.stream & !ClientRequest::ACROSS_SLOTS == 7)
+    );
     let writes: Vec<bool> = requests
         .iter()
         .map(|request| matches!(request.body, ForwardBody::Write(_)))

@@ -156,31 +156,12 @@ fn outcomes_have_their_error_texts() {
             "CROSSSLOT Keys in request don't hash to the same slot",
         ),
         (
-            proxy,
-            "MSETNX a 1 b 2",
-            vec![],
-            "CROSSSLOT Keys in request don't hash to the same slot; nothing was run. Give them a common {tag}, or end the URL in /1 \
-             (SELECT 1): that database keeps all its keys together",
-        ),
-        (
             cluster,
             "SELECT 1",
             vec![],
             "ERR SELECT is not allowed in cluster mode",
         ),
-        (proxy, "SELECT 1", vec![], "ERR DB index is out of range"),
-        (
-            proxy,
-            "WATCH a",
-            vec![],
-            "ERR unknown command 'WATCH', with args beginning with: 'a' ",
-        ),
-        (
-            proxy,
-            "SUBSCRIBE 'a b' c",
-            vec![],
-            "ERR unknown command 'SUBSCRIBE', with args beginning with: 'a b' 'c' ",
-        ),
+        (proxy, "SELECT 16", vec![], "ERR DB index is out of range"),
         (
             proxy,
             "CLIENT SETINFO lib-name 'a b'",

@@ -457,44 +457,48 @@ fn x_22_power_loss_while_a_shard_is_split() {
     });
 }
 
-/// T1: the new shard's time is not before that of the shard that was split, whatever the clock of its leader says.
+/// T1: a new shard inherits the time of the one that was split, but its deadlines go by its leader's wall clock.
 #[test]
-fn t1_a_new_shard_inherits_the_shards_time() {
-    row("t1_a_new_shard_inherits_the_shards_time", CLUSTER_SEEDS, |seed| {
-        let mut world = Setup::new(3).seed(seed).start();
-        let leader = world.await_leader(1)?;
-        let client = world.client("a");
-        let put = |key: &str| {
-            let op = Op::Set {
-                key: Bytes::copy_from_slice(key.as_bytes()),
-                value: Bytes::from_static(b"v"),
-                expiry: SetExpiry::Set(Expiry::In(60_000)),
-                condition: SetCondition::Always,
-                get: false,
+fn t1_a_time_that_was_ahead_before_a_split_delays_no_deadline() {
+    row(
+        "t1_a_time_that_was_ahead_before_a_split_delays_no_deadline",
+        CLUSTER_SEEDS,
+        |seed| {
+            let mut world = Setup::new(3).seed(seed).start();
+            let leader = world.await_leader(1)?;
+            let client = world.client("a");
+            let put = |key: &str| {
+                let op = Op::Set {
+                    key: Bytes::copy_from_slice(key.as_bytes()),
+                    value: Bytes::from_static(b"v"),
+                    expiry: SetExpiry::Set(Expiry::In(60_000)),
+                    condition: SetCondition::Always,
+                    get: false,
+                };
+                Call::new(key.as_bytes(), ForwardBody::Write(op)).retry(Retry::Always)
             };
-            Call::new(key.as_bytes(), ForwardBody::Write(op)).retry(Retry::Always)
-        };
-        let deadline = |world: &mut World, key: &str| -> Result<i64, Violation> {
-            let query = Query::Deadline {
-                key: Bytes::copy_from_slice(key.as_bytes()),
+            let deadline = |world: &mut World, key: &str| -> Result<i64, Violation> {
+                let query = Query::Deadline {
+                    key: Bytes::copy_from_slice(key.as_bytes()),
+                };
+                let ended = world.ask(client, Call::new(key.as_bytes(), ForwardBody::Read(query)))?;
+                match ended.answer() {
+                    Some(Answer::Int(at_ms)) => Ok(*at_ms),
+                    other => panic!("{key}: {other:?}"),
+                }
             };
-            let ended = world.ask(client, Call::new(key.as_bytes(), ForwardBody::Read(query)))?;
-            match ended.answer() {
-                Some(Answer::Int(at_ms)) => Ok(*at_ms),
-                other => panic!("{key}: {other:?}"),
-            }
-        };
-        world.jump_wall_clock(leader, 600_000);
-        assert!(world.ask(client, put("bar").via(leader))?.is_done());
-        world.jump_wall_clock(leader, -600_000);
-        let child = split(&mut world, leader, 1, 9000)?;
-        world.await_leader(child)?;
-        assert!(world.ask(client, put("foo"))?.is_done());
-        let (left, right) = (deadline(&mut world, "bar")?, deadline(&mut world, "foo")?);
-        assert!(
-            right >= left,
-            "{right} on the new shard, {left} before on the old one"
-        );
-        close(world)
-    });
+            world.jump_wall_clock(leader, 600_000);
+            assert!(world.ask(client, put("bar").via(leader))?.is_done());
+            world.jump_wall_clock(leader, -600_000);
+            let child = split(&mut world, leader, 1, 9000)?;
+            world.await_leader(child)?;
+            assert!(world.ask(client, put("foo"))?.is_done());
+            let (left, right) = (deadline(&mut world, "bar")?, deadline(&mut world, "foo")?);
+            assert!(
+                right + 500_000 < left,
+                "{right} on the new shard, {left} before on the old one"
+            );
+            close(world)
+        },
+    );
 }

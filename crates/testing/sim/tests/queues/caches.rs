@@ -19,9 +19,16 @@ scenes! {
     no_cache_stays_stale_while_a_leader_has_not_heard_of_a_prefix
 }
 
+/// A cluster that has finished starting. Until all its connections are up, everything may be invalidated.
+fn settled(seed: u64) -> Result<Scene, Violation> {
+    let mut scene = Scene::new(seed)?;
+    scene.world.run_for(SECOND)?;
+    Ok(scene)
+}
+
 /// Clients of the second node track keys.
 fn begin(seed: u64) -> Result<Scene, Violation> {
-    let mut scene = Scene::new(seed)?;
+    let mut scene = settled(seed)?;
     let node = scene.nodes[1];
     scene.world.track(node, true);
     scene.confirm(node)?;
@@ -202,7 +209,7 @@ fn nothing_is_sent_when_nobody_tracks(seed: u64) -> Result<(), Violation> {
 
 /// Clients of the second node track the keys that begin with `{t}a`.
 fn begin_with_prefix(seed: u64) -> Result<Scene, Violation> {
-    let mut scene = Scene::new(seed)?;
+    let mut scene = settled(seed)?;
     scene.world.track_prefixes(scene.nodes[1], &["{t}a"]);
     scene.confirm(scene.nodes[1])?;
     invalidated(&mut scene);

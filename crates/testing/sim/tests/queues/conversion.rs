@@ -39,7 +39,7 @@ fn begin(seed: u64, strings: u64) -> Result<Scene, Violation> {
     Ok(scene)
 }
 
-/// Restarts the followers with the newest release, and returns as soon as one of them leads.
+/// Restarts all nodes with the newest release, the leader last. Returns as soon as the conversion may begin.
 fn upgrade(scene: &mut Scene) -> Result<(), Violation> {
     scene.world.set_release(CLUSTER_VERSION_MAX);
     for node in [scene.nodes[1], scene.nodes[2]] {
@@ -47,7 +47,11 @@ fn upgrade(scene: &mut Scene) -> Result<(), Violation> {
         scene.world.run_for(600 * MILLISECOND)?;
     }
     scene.nodes.swap(0, 1);
-    scene.world.transfer_leader(1, scene.nodes[0]).map(drop)
+    scene.world.transfer_leader(1, scene.nodes[0])?;
+    scene
+        .world
+        .restart_with_release(scene.nodes[1], CLUSTER_VERSION_MAX);
+    Ok(())
 }
 
 fn await_end(scene: &mut Scene) -> Result<u64, Violation> {
@@ -120,10 +124,11 @@ fn a_conversion_breaks_no_watch_and_hides_no_write(seed: u64) -> Result<(), Viol
 
 fn a_conversion_invalidates_no_cache(seed: u64) -> Result<(), Violation> {
     let mut scene = begin(seed, 2)?;
+    upgrade(&mut scene)?;
     let leader = scene.nodes[0];
     scene.world.track(leader, true);
+    assert!(!scene.world.is_converted(), "the conversion is paced");
     scene.confirm(leader)?;
-    upgrade(&mut scene)?;
     await_end(&mut scene)?;
     scene.ask(leader, "setbit {t}1 0 1", "0")?;
     scene.world.run_for(SOON_US)?;
