@@ -8,6 +8,7 @@ use quorate_proto::{Answer, CommandError, LockSlots, TimedLockedSlots};
 
 /// A participant's answer to `LockSlots`.
 #[derive(PartialEq, Debug)]
+#[allow(clippy::large_enum_variant, reason = "nearly every result is the large one")]
 pub(crate) enum LockResult {
     /// The batch has the locks that the answer does not list as refused, and gets their rows.
     Granted(TimedLockedSlots),

@@ -92,7 +92,8 @@ pub(crate) fn send_late() {
         // What a store tells each peer that connects.
         first.effects().sends.clear();
         pass_mail(&mut second, &mut first);
-        let is_answered = matches!(first.effects().sends[..], [(PEER, PeerMessage::ShardInfo(_))]);
+        let is_answered =
+            (first.effects().sends.iter()).any(|sent| matches!(sent, (PEER, PeerMessage::ShardInfo(_))));
         assert!(
             is_answered != reconnects,
             "a message goes out on the connection that its worker knew of"

@@ -48,6 +48,8 @@ pub(crate) struct Disks {
     pub(crate) stalled_until_us: u64,
     /// The time at which the last I/O that was slowed or stalled completes.
     late_until_us: u64,
+    /// When the last of the flushes ends that the workers have begun.
+    flushes_end_us: u64,
     /// No new file can be created before this time.
     pub(crate) full_until_us: u64,
     /// Bytes of the log that no sync has begun to write.
@@ -69,6 +71,7 @@ impl Disks {
             flush_us: 0,
             stalled_until_us: 0,
             late_until_us: 0,
+            flushes_end_us: 0,
             full_until_us: 0,
             unsynced_bytes: 0,
             armed: None,
@@ -185,11 +188,19 @@ impl Disks {
         takes_us
     }
 
+    /// A worker's flush has ended. That of another worker may go on, and then still shows progress.
+    pub(crate) fn flush_ended(&self, now_us: u64) {
+        if now_us < self.flushes_end_us {
+            self.engine.begin_make_durable();
+        }
+    }
+
     /// Begins to make the engine durable, and returns how long that takes.
     pub(crate) fn durable_us(&mut self, sim: &mut Sim) -> u64 {
         self.engine.begin_make_durable();
         let slowness = self.slowness(sim.now_us);
         let takes_us = sim.rng.range(50, sim.plan.disk.durable_us_max) * slowness + self.flush_us;
+        self.flushes_end_us = self.flushes_end_us.max(sim.now_us + takes_us);
         (self.engine).set_flush_moving(slowness == 1 && sim.now_us >= self.stalled_until_us);
         if slowness > 1 || self.flush_us > 0 {
             self.late_until_us = self.late_until_us.max(sim.now_us + takes_us);

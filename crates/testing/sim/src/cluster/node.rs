@@ -212,7 +212,9 @@ impl Node {
             identity: self.identity,
             process: sim.rng.next_u64(),
             release: self.release,
-            first_version: self.first_version,
+            // A machine that joins during an upgrade takes the version of its peers.
+            first_version: (sim.plan.upgrade.as_ref())
+                .map_or(self.first_version, |upgrade| upgrade.from.min(self.first_version)),
             labels: sim.plan.labels_of(self.at),
             workers: sim.plan.workers[(self.at + self.life as usize) % sim.plan.workers.len()],
             machines: sim.plan.nodes + sim.plan.spares,
@@ -466,6 +468,7 @@ impl Node {
             }
             Due::Durable { worker, up_to } => {
                 process.workers[worker].made_durable(up_to)?;
+                self.disks.flush_ended(sim.now_us);
                 self.wake(sim);
             }
             Due::Round { worker, number } => {
