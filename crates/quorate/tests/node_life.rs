@@ -102,17 +102,22 @@ fn a_node_without_a_quorum_answers_within_the_deadline() {
     cluster.nodes[1].kill();
     cluster.nodes[2].kill();
     // At first the node still leads some shards, and writes to those are unknown. Later it leads none.
-    let mut client = cluster.client(0);
+    // After a while it closes its connections once, for the sake of Sentinel's clients.
+    let ask_anew = |line: &str| {
+        let words = Vec::from_iter(line.split(' ').map(str::as_bytes));
+        let attempt = || cluster.client(0).command(&words);
+        attempt().or_else(|_| attempt()).unwrap()
+    };
     for key in 0..5 {
-        let write = error_of(ask(&mut client, &format!("SET key-{key} v")));
+        let write = error_of(ask_anew(&format!("SET key-{key} v")));
         assert!(
             write.starts_with("UNKNOWN ") || write.starts_with("NOTAPPLIED "),
             "{write}"
         );
-        let read = error_of(ask(&mut client, &format!("GET key-{key}")));
+        let read = error_of(ask_anew(&format!("GET key-{key}")));
         assert!(read.starts_with("CLUSTERDOWN "), "{read}");
     }
-    assert_eq!(ask(&mut client, "PING"), Reply::Simple("PONG".into()));
+    assert_eq!(ask_anew("PING"), Reply::Simple("PONG".into()));
 }
 
 fn error_of(reply: Reply) -> String {
