@@ -60,6 +60,14 @@ with Nodes(free_base(3), shards=None) as nodes:
         until("the old cluster takes a write", lambda key=key: ask(nodes, 1, "SET", key, key))
     has_all_keys(nodes)
 
+    told = subprocess.run([NEW, "ctl", "--endpoints", nodes.endpoints(), "transfer", "999", "1"], capture_output=True, text=True, check=False)
+    assert "that release's own executable" in told.stderr, told
+    joiner = [NEW, "serve", "--data", str(nodes.directory / "joiner"), "--join", f"127.0.0.1:{nodes.port(1)}"]
+    for flag, offset in (("--listen", 0), ("--peer", 100), ("--http", 200)):
+        joiner += [flag, f"127.0.0.1:{nodes.port(0) + offset}"]
+    told = subprocess.run(joiner, capture_output=True, text=True, check=False, timeout=60)
+    assert "that release's own executable" in told.stderr, told
+
     stop(nodes, 1)
     before = files(nodes, 1)
     is_refused(nodes, "stop all nodes")

@@ -233,7 +233,7 @@ fn too_old(target: &Target) -> Option<String> {
         ..target.clone()
     };
     let (nodes, _) = target.credentials.with(&target.endpoints, 0).ok()?;
-    quorate_server::too_old(&mut brief.node(nodes.first()?).ok()?)
+    quorate_server::too_old(&mut brief.node(nodes.first()?).ok()?).ok()?
 }
 
 fn dispatch(target: &Target, mut command: Command, format: Format) -> Result<(), Failure> {

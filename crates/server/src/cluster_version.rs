@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use std::{io, thread};
 
-use quorate_client::plain::Client;
+use quorate_client::plain::{Client, ClientError};
 use quorate_client::resp::Reply;
 use quorate_proto::CLUSTER_VERSION_MIN;
 use quorate_resolver::Lookup;
@@ -81,11 +81,17 @@ pub struct OlderPeer {
 }
 
 /// Says so if the node behind `client` is too old for this release. `None` also if it does not tell.
-pub fn too_old(client: &mut Client) -> Option<String> {
-    let Ok(Reply::Bulk(info)) = client.command(&[b"INFO", b"server"]) else {
-        return None;
-    };
-    let info = String::from_utf8_lossy(&info);
+///
+/// # Errors
+/// If the connection fails.
+pub fn too_old(client: &mut Client) -> Result<Option<String>, ClientError> {
+    Ok(match client.command(&[b"INFO", b"server"])? {
+        Reply::Bulk(info) => too_old_by(&String::from_utf8_lossy(&info)),
+        _ => None,
+    })
+}
+
+fn too_old_by(info: &str) -> Option<String> {
     let field = |name| info.lines().find_map(|line| line.strip_prefix(name));
     let release = field("quorate_version:")?;
     let version = field("quorate_cluster_version:").and_then(|version| version.parse().ok());

@@ -280,7 +280,7 @@ fn ask_to_join(
 ) -> Result<(Admission, Inherited), NotJoined> {
     let mut client = Client::open(&config.security.joining.at(node), JOIN_ATTEMPT_TIMEOUT)?;
     // Asked first, because the cluster would go on expecting a store that it has admitted.
-    if let Some(reason) = cluster_version::too_old(&mut client) {
+    if let Some(reason) = cluster_version::too_old(&mut client)? {
         return Err(NotJoined::TooOld(reason));
     }
     let mut words = vec![
