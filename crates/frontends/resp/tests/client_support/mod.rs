@@ -94,10 +94,12 @@ impl FakeStore {
                 };
                 return gathered_answer(gathered_steps(run).map(answer_step).collect());
             }
-            if database == 0
-                && matches!(&run.commands[..], [words] if words[0].to_ascii_lowercase().starts_with(b"flush"))
-            {
+            let is = |name: &[u8]| matches!(&run.commands[..], [words] if words[0].to_ascii_lowercase().starts_with(name));
+            if is(b"flushall") || database == 0 && is(b"flushdb") {
                 self.flush(0..SLOTS);
+                if is(b"flushall") {
+                    self.answer(&with(ForwardBody::Write(Op::FlushDatabases)), wall_ms);
+                }
                 return Answer::Reply(Reply::of(ReplyWriter::ok));
             }
         }
