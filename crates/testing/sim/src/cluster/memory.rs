@@ -60,7 +60,8 @@ impl Memory {
             return Violation::err("a node stays within its memory", detail);
         }
         // The log keeps entries until they are flushed. A real engine has limited memtables, and so stops the store in time.
-        let is_congested = has_limit && held > self.budget_bytes;
+        // It lets the store go on after a flush, although entries that are not applied yet may still fill the log.
+        let is_congested = has_limit && held > self.budget_bytes && engine.pending() > 0;
         if std::mem::replace(&mut self.is_congested, is_congested) || is_congested {
             engine.set_congested(is_congested);
         }
