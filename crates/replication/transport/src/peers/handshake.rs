@@ -44,7 +44,7 @@ impl<M: PeerCodec> Peers<M> {
         let phase = std::mem::replace(&mut connection.phase, Phase::AwaitHello);
         match (phase, greeting.body) {
             (Phase::AwaitHello, GreetingBody::Hello(hello)) => {
-                if let Err(refusal) = self.check(connection, greeting.versions, &hello) {
+                if let Err(refusal) = self.check(connection.dialed, greeting.versions, &hello) {
                     let store = hello.identity.store;
                     if refusal.code == RefusalCode::Direction && !hello.peer_address.is_empty() {
                         self.on_announcement(store, &hello.peer_address);
@@ -84,7 +84,7 @@ impl<M: PeerCodec> Peers<M> {
                 if connection.worker_links.len() == self.worker_link_count(&hello) =>
             {
                 // Checked again: another connection may have bound the id to another incarnation meanwhile.
-                match self.check(connection, greeting.versions, &hello) {
+                match self.check(connection.dialed, greeting.versions, &hello) {
                     Err(refusal) => self.refuse(connection, hello.identity.store, refusal, out),
                     Ok(()) => self.establish(connection, *hello, greeting.versions, out),
                 }
@@ -116,12 +116,18 @@ impl<M: PeerCodec> Peers<M> {
         }
     }
 
-    fn check(&self, connection: &Connection, versions: (u16, u16), hello: &Hello) -> Result<(), Refusal> {
+    /// Whether a peer is admitted, on a direct or a relayed connection. See [`admission::check`] for the arguments.
+    pub(super) fn check(
+        &self,
+        dialed: Option<(StoreId, Channel)>,
+        versions: (u16, u16),
+        hello: &Hello,
+    ) -> Result<(), Refusal> {
         admission::check(
             self.config.identity,
             self.versions,
             &self.bindings,
-            connection.dialed,
+            dialed,
             versions,
             hello,
         )?;

@@ -9,13 +9,12 @@ use super::Peers;
 use crate::connection::Connection;
 use crate::greeting::Hello;
 use crate::inquiry::UNFORMATTED;
-use crate::{Channel, Circuits, DirectLinks, PeerEvent, admission};
+use crate::{Channel, Circuits, DirectLinks, PeerEvent};
 
 impl Peers {
     /// Moves the events of the direct connections from `direct` to `out`. A message of a circuit (a relayed connection)
     /// is replaced by the events of its circuit, or is forwarded if this store is the relay. Connections that break
-    /// meanwhile are reported in
-    /// `direct`.
+    /// meanwhile are reported in `direct`.
     #[inline]
     pub fn run_circuits(
         &mut self,
@@ -94,17 +93,7 @@ impl DirectLinks for Peers {
             },
             ..self.hello(own.store, Channel::Raft)
         };
-        let expected = Some((store, Channel::Raft));
-        if let Err(refusal) = admission::check(
-            own,
-            self.versions,
-            &self.bindings,
-            expected,
-            hello.versions,
-            &theirs,
-        )
-        .and_then(|()| admission::check_in_force(own, store, hello.versions.0, self.is_version_confirmed))
-        {
+        if let Err(refusal) = self.check(Some((store, Channel::Raft)), hello.versions, &theirs) {
             if self.should_log("refusing a relayed peer", store, None, &refusal.reason) {
                 tracing::warn!(%store, reason = refusal.reason, "refusing a relayed peer");
             }
