@@ -130,3 +130,13 @@ pub(crate) fn mismatch(certificate: &Path, key: &Path, error: &rustls::Error) ->
         format!("it cannot be used with the key {}: {error}", key.display()),
     )
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn concatenated_files_may_each_begin_with_a_byte_order_mark() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "\u{feff}old\r\n\u{feff}new\r\n").unwrap();
+        assert_eq!(super::read(file.path()).unwrap(), b"old\r\nnew\r\n");
+    }
+}

@@ -524,6 +524,16 @@ fn only_administrators_with_all_keys_may_back_up_and_restore() {
 }
 
 #[test]
+fn the_arguments_of_a_load_are_joined_into_one_page() {
+    let cluster = start(1, 1, &[]);
+    let mut client = patient(&cluster);
+    // The last record of the list "l", with the element "x", split as the previous release splits a long page.
+    let load = "QUORATE RESTORE LOAD 0 \0\x01l\0 \0\x01\x01 \x01\x01x";
+    assert_eq!(say(&mut client, load), Reply::Int(1));
+    assert_eq!(say(&mut client, "LPOP l"), Reply::Bulk(b"x".to_vec()));
+}
+
+#[test]
 fn a_page_that_is_sent_twice_is_written_once_and_wrong_steps_are_refused() {
     let cluster = start(1, 1, &[]);
     let mut client = patient(&cluster);
