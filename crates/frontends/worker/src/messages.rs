@@ -94,7 +94,7 @@ pub(crate) fn deliver_published(driver: &mut impl Driver) {
         };
         for publication in &published.publications {
             match publication {
-                // Sessions refuse to publish these, but a node of an older release does not.
+                // Sessions refuse to publish these, but a script can, and would forge an event of Sentinel.
                 Publication::Message { channel, .. } if is_sentinel_channel(channel) => {}
                 Publication::Message {
                     channel,

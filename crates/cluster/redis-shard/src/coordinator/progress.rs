@@ -1,11 +1,17 @@
-//! Extends the timeouts of the cross-shard transactions at a coordinator for as long as they make progress (O5).
+//! Extends the timeouts of cross-shard transactions for as long as they make progress (O5), so that a long queue or a large
+//! value does not fail a client's command, while an outage still does.
 //!
-//! The coordinator retries a transaction whose shard is slow or whose lock is refused, and a retry that fails again is no
-//! progress. So there are two standards. A transaction on its first attempt makes progress while any batch of transactions
-//! does. One that is *delayed* by failed attempts needs evidence that the cause is passing: a shard has reported progress on
-//! a request, a long transaction or a commit decision is being worked on, or another delayed transaction has committed. One
-//! that waits for a shard makes progress while that shard does. Later transactions of its connection wait for it, and are
-//! held to the same standard.
+//! The coordinator of two-phase commit runs transactions in *batches*, and calls each transaction a `Member`. If a batch
+//! fails, for example because a lock is refused, its transactions are retried in a later one. What counts as progress
+//! depends on where a transaction is:
+//!
+//! - In a batch: that batch advances. Merely beginning a retry does not count, or retries could go on for ever.
+//! - Queued for its first attempt: any batch that is not a retry advances, so the queue is moving.
+//! - Queued after a failed attempt (*delayed*): there is *evidence* that the cause is passing. A shard has reported progress
+//!   on a request, a long transaction or a commit decision is being worked on, or another delayed transaction has committed.
+//! - Waiting for a certain shard: that shard reports progress.
+//!
+//! A connection's transactions run in order, so one that is queued behind another of its connection is judged like that one.
 //!
 //! Codes such as O5 name rules in `docs/internals/rules.md`.
 

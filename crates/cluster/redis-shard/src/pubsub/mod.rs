@@ -1,12 +1,20 @@
 //! Cluster-wide publish/subscribe (rules E, docs/adr/0018 and 0030).
 //!
+//! A subscriber may be connected to any *store* (node), on any of its *workers* (event-loop threads). Each worker has one
+//! [`PubSub`]. It knows how many subscribers each store has for each channel or pattern, sends the messages of the shards
+//! that the worker leads, and receives those for the worker's own clients. This file has that state, and dispatches
+//! its inputs to the files in the table below.
+//!
 //! PUBLISH and keyspace events go through a shard's Raft log. When the entry is applied, the leader sends its messages
-//! to the stores that have subscribers for them. Every replica keeps the most recent messages and resends them
-//! if it becomes leader, since it cannot know which ones its predecessor sent. Receivers drop duplicates.
+//! (together a `Link`) to the stores that have subscribers for them. Every replica keeps the most recent messages (the
+//! `tail`) and resends them if it becomes leader, since it cannot know which ones its predecessor sent. Receivers drop
+//! duplicates.
 //!
 //! A subscriber never silently misses a message. Each message names the shard's previous publishing entry, so a
 //! receiver detects a gap, and then disconnects its subscribers. Messages of different shards keep their causal order:
 //! a write is not answered until the stores with matching subscribers have acknowledged its messages with a *receipt*.
+//! A worker with subscribers also sends *probes* to the other stores. Their answers (*echoes*) show that its subscriptions
+//! are known there, and how far each shard has published.
 //!
 //! The same channel carries the invalidations for client-side caching (CLIENT TRACKING).
 //!

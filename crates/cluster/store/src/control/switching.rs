@@ -42,10 +42,10 @@ impl Control {
         }
         let since = host.ticks().saturating_sub(self.peer_connected);
         // A founder may have registered before the controller had logged its first state and version.
-        let lacks_something = || {
+        let must_register_again = || {
             self.replicas().is_none() || !host.version.is_confirmed || may_have_missed_a_switch(host, shards)
         };
-        if since >= FIRST_ASK_TICKS && since.is_power_of_two() && lacks_something() {
+        if since >= FIRST_ASK_TICKS && since.is_power_of_two() && must_register_again() {
             self.client.register(host);
         }
         if host.ticks().is_multiple_of(HEARTBEAT_EVERY_TICKS) && decides(shards) {
