@@ -2,8 +2,7 @@
 //! a few such keys, and proposes log entries that convert them.
 
 use quorate_model_common::Txn;
-use quorate_model_redis::encodings::Stage;
-use quorate_model_redis::{Generations, encodings};
+use quorate_model_redis::{EncodingLevel, Generations, encodings};
 use quorate_proto::Op;
 use quorate_raft::Index;
 use quorate_storage::engine::EngineError;
@@ -30,8 +29,9 @@ impl Conversion {
         shard: &ShardState<'_>,
         tick: Tick,
     ) -> Result<Vec<Op>, EngineError> {
+        let wanted = EncodingLevel::of_version(tick.cluster_version);
         if let Some(stage) = searcher.try_here(|rows| generations.stage(&Txn::new(rows)))? {
-            self.has_ended = stage == Stage::Converted;
+            self.has_ended = stage.is_converted && stage.level >= wanted;
         }
         self.has_ended |= shard.descriptor.span.is_empty();
         // A converted key takes twice its space until the engine has compacted.
@@ -41,7 +41,7 @@ impl Conversion {
         let spaces = shard.descriptor.spaces();
         let Some(mut ops) = self
             .search
-            .run(searcher, move |rows| encodings::search(rows, spaces))?
+            .run(searcher, move |rows| encodings::search(rows, spaces, wanted))?
         else {
             return Ok(Vec::new());
         };

@@ -6,7 +6,6 @@
 
 use quorate_model_common::{Spaces, Txn};
 use quorate_model_redis::dedicated::{MoveState, staging};
-use quorate_model_redis::encodings::Stage;
 use quorate_model_redis::{self as kv, Generations, ReadTime, backup, database_ranges, dedicated, key_stats};
 use quorate_proto::CommandError;
 use quorate_request::{Address, Span};
@@ -82,7 +81,9 @@ pub(crate) fn address_of_row(descriptor: &Descriptor, row: &[u8]) -> Option<Addr
 /// Whether the first count of a shard's keys, and their conversion to new encodings, have ended.
 pub(crate) fn is_migrated(view: &dyn View, descriptor: &Descriptor) -> Result<bool, EngineError> {
     Ok(key_stats::is_complete(view, descriptor.spaces())?
-        && Generations::new(descriptor.sessions).stage(&Txn::new(view))? == Stage::Converted)
+        && Generations::new(descriptor.sessions)
+            .stage(&Txn::new(view))?
+            .is_converted)
 }
 
 /// Whether a split can take a database out of the shard now. If so, whether it was staged; otherwise it is empty.
@@ -129,8 +130,7 @@ pub(crate) fn merge(
     merged: &Descriptor,
 ) -> Result<(), EngineError> {
     key_stats::merge(txn, merged.spaces(), &left.span.slots(), &right.span.slots())?;
-    let last = Generations::new(right.sessions).last(txn)?;
-    Generations::new(merged.sessions).raise(txn, last)
+    Generations::new(merged.sessions).merge(txn, &mut Generations::new(right.sessions))
 }
 
 /// Where the backup of a shard begins, if it starts at `slot`.

@@ -95,6 +95,7 @@ pub fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, EngineError
             };
             Ok(Answer::Int((expired + sweep_garbage(shard, buried)?) as i64))
         }
+        Op::BeginPacking => Walk::begin_packing(shard.txn, shard.generations).map(|()| Answer::Ok),
         Op::ConversionProgress { pass, next } => {
             Walk::advance(shard.txn, shard.generations, *pass, next.clone()).map(|()| Answer::Ok)
         }

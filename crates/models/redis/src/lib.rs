@@ -104,7 +104,7 @@ use quorate_model_common::{counts, meter, txn};
 
 pub use apply::{apply, apply_to};
 pub use changed_keys::changed_keys;
-pub use collections::check_tree;
+pub use collections::{check_pages, check_tree};
 pub use commands::{Part, part};
 pub use counts::KeyCounts;
 pub use gc::cursor::SweepCursor;
@@ -120,6 +120,7 @@ pub use layout::spillable::is_spillable;
 pub use layout::times::{Clock, EntryTime, ReadTime};
 pub use layout::unsharded::ranges as database_ranges;
 pub use layout::value::{Kind, Stored};
+pub use layout::walk::EncodingLevel;
 pub use layout::{
     DATABASES_SLOT, KEY_BYTES_MAX, Space, Spaces, VALUE_BYTES_MAX, answer_range, control_key, control_range,
     data_key, data_range, element_range, expiry_key, expiry_range, garbage_range, generations_range,

@@ -197,6 +197,7 @@ impl Model {
             | Op::Merge(_)
             | Op::Each(_)
             | Op::Ran(_)
+            | Op::BeginPacking
             | Op::ConversionProgress { .. }
             | Op::Convert { .. }
             | Op::SweepDatabases { .. } => unreachable!("not generated"),

@@ -66,7 +66,7 @@ impl Subject {
     fn new(database: u8, is_new: bool, lines: &str) -> Self {
         let mut view = MapView::default();
         if is_new {
-            view.run(1, &Op::ConversionProgress { pass: 0, next: None });
+            view.run(1, &Op::BeginPacking);
         }
         let mut subject = Self { view, database };
         subject.run(lines);

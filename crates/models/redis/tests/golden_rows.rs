@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_model_redis::{Generations, Space, Txn, apply, commands};
+use quorate_model_redis::{EncodingLevel, Generations, Space, Txn, apply, commands};
 use quorate_proto::{Answer, Op, Run};
 use quorate_random::{Rng, hash_bytes, mix};
 use quorate_storage::engine::{Engine, ModelDisk, ModelEngine};
@@ -42,7 +42,7 @@ fn digest_of(templates: &[&str]) -> u64 {
     let (mut rng, mut digest) = (Rng::new(1), 0);
     for members in [40, 200, 4000] {
         let mut engine = ModelEngine::open(&ModelDisk::new()).unwrap();
-        let mut generations = Generations::new(SPACE).with_new_encodings(true);
+        let mut generations = Generations::new(SPACE).with_level(EncodingLevel::Indexed);
         for seed in 0..300 {
             let template = templates[rng.below(templates.len() as u64) as usize];
             let mut words = words_of(template, &mut rng, members);

@@ -53,7 +53,7 @@ fn run(view: &mut MapView, lines: &str) -> Vec<Token> {
 
 /// Returns whether the conversion had work.
 fn convert(view: &mut MapView) -> bool {
-    let ops = encodings::search(view, SPACES).unwrap();
+    let ops = encodings::search(view, SPACES, quorate_model_redis::EncodingLevel::Packed).unwrap();
     // An entry may come twice.
     for op in ops.iter().chain(ops.last()) {
         assert_eq!(view.run(1, op), Answer::Ok);

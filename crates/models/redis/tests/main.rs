@@ -16,6 +16,7 @@ mod long_strings;
 mod model;
 mod module_types;
 mod ops;
+mod packed;
 mod random_picks;
 mod raw;
 mod redis;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_model_redis::{
-    Generations, Space, Stored, Txn, apply, check_tree, commands, data_key, element_range,
+    EncodingLevel, Generations, Space, Stored, Txn, apply, check_tree, commands, data_key, element_range,
 };
 use quorate_proto::{Answer, Op, Run, Token};
 use quorate_random::Rng;
@@ -30,7 +30,11 @@ impl Shard {
     }
 
     fn attempt(&self, op: &Op) -> Result<(Answer, WriteBatch), EngineError> {
-        let mut generations = Generations::new(SPACE).with_new_encodings(self.has_new_forms);
+        let mut generations = Generations::new(SPACE).with_level(if self.has_new_forms {
+            EncodingLevel::Indexed
+        } else {
+            EncodingLevel::First
+        });
         let mut txn = Txn::new(&self.engine);
         Ok((apply(&mut txn, SPACE, 1, &mut generations, op)?, txn.into_batch()))
     }
@@ -328,7 +332,7 @@ fn many_new_members_read_and_write_each_page_once() {
     let line = format!("zadd k {}", many(1000, "#0 new#"));
     let (mut txn, mut generations) = (
         Txn::new(&shard.engine),
-        Generations::new(SPACE).with_new_encodings(true),
+        Generations::new(SPACE).with_level(EncodingLevel::Packed),
     );
     apply(&mut txn, SPACE, 1, &mut generations, &op_of(&line)).unwrap();
     assert!(
@@ -356,7 +360,7 @@ fn many_changed_or_removed_members_read_and_write_each_page_once() {
         format!("zadd k {}", many(1000, "#7 m#0")),
         format!("zrem k {}", many(1000, "m#0")),
     ] {
-        let mut generations = Generations::new(SPACE).with_new_encodings(true);
+        let mut generations = Generations::new(SPACE).with_level(EncodingLevel::Packed);
         let mut txn = Txn::new(&shard.engine);
         apply(&mut txn, SPACE, 1, &mut generations, &op_of(&line)).unwrap();
         assert!(

@@ -149,10 +149,7 @@ fn the_dedicated_shard_gets_exactly_the_rows_of_its_database() {
             view: MapView::default(),
             space: SPACE,
         });
-        let mut entries = vec![
-            (0, Op::ConversionProgress { pass: 0, next: None }),
-            (0, Op::CountKeys),
-        ];
+        let mut entries = vec![(0, Op::BeginPacking), (0, Op::CountKeys)];
         single.apply(&entries);
         for now_ms in 1..80 + rng.below(200) {
             let op = match (rng.below(20), single.next_sweep()) {

@@ -416,6 +416,7 @@ fn op(of: &Op) -> String {
         Op::SweepDatabases { until_ms, .. } => {
             format!("(databases 1 to 15: what has expired by {until_ms} or is gone is removed)")
         }
+        Op::BeginPacking => "(the packing of lists and streams begins)".to_owned(),
         Op::ConversionProgress { pass: 0, .. } => "(the conversion of large keys begins)".to_owned(),
         Op::ConversionProgress { pass, next: None } => {
             format!("(conversion of large keys: pass {pass} ends)")

@@ -16,7 +16,7 @@ pub const CLUSTER_VERSION_MIN: u16 = 19;
 
 /// The newest cluster version that this build supports. It is also its newest peer protocol version, which is how other
 /// nodes learn what it supports.
-pub const CLUSTER_VERSION_MAX: u16 = 21;
+pub const CLUSTER_VERSION_MAX: u16 = 22;
 
 /// A feature that requires a cluster version above [`CLUSTER_VERSION_MIN`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -41,6 +41,8 @@ pub enum Feature {
     /// A store need not be told that `MSET`, `DEL` and flushes over several slots are atomic. Used between any two stores
     /// that support it.
     AlwaysAtomic,
+    /// Large lists and streams have many elements in each row.
+    PackedElements,
 }
 
 impl Feature {
@@ -54,6 +56,7 @@ impl Feature {
             | Self::RaisedRevisions
             | Self::VersionOverhead
             | Self::AlwaysAtomic => 21,
+            Self::PackedElements => 22,
         }
     }
 }

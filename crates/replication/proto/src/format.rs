@@ -46,11 +46,13 @@ pub enum Format {
     OpaqueCalls = 19,
     /// The budget in the header, and values that move between shards in pages.
     Budgets = 20,
+    /// The conversion of lists and streams to rows of many elements.
+    PackedElements = 22,
 }
 
 impl Format {
     /// The newest format that this build reads.
-    pub const NEWEST: Self = Self::Budgets;
+    pub const NEWEST: Self = Self::PackedElements;
 
     /// The format of the entries that make a key space.
     #[must_use]

@@ -120,7 +120,8 @@ pub use merge::{
     Frozen, MERGE_BYTES_MAX, Merge, MergeBody, MergeMessage, MergeSide, MergeState, MergeStep, replaces,
 };
 pub use messages::{
-    NodeMessages, Pairs, PeerMessages, decode_elements, decode_pairs, encode_element, encode_pair, pair_at,
+    NodeMessages, Pairs, PeerMessages, decode_elements, decode_pairs, element_at, encode_element,
+    encode_number, encode_pair, number_at, pair_at,
 };
 pub use node::{NodeMessage, NodeSnapshotAck, NodeSnapshotChunk};
 pub use op::{CalledCommand, ExpireCondition, Op, Ran, Run, RunIn, ScriptCalls, Split};

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::codec::{DecodeError, LeftOut, Reader, Sharing, Wire, only, put_bytes};
+use crate::codec::{DecodeError, LeftOut, Reader, Sharing, Wire, only, put_bytes, put_varint};
 use crate::{NodeMessage, PeerMessage};
 
 /// A cursor over consecutive encoded values.
@@ -102,23 +102,41 @@ pub fn decode_pairs(source: Bytes) -> Pairs {
 #[must_use]
 #[inline(always)]
 pub fn pair_at(source: &Bytes, at: usize) -> Option<[Range<usize>; 2]> {
+    let key = element_at(source, at)?;
+    let value = element_at(source, key.end)?;
+    Some([key, value])
+}
+
+/// Like [`pair_at`], for what [`encode_element`] writes.
+#[must_use]
+#[inline(always)]
+pub fn element_at(source: &Bytes, at: usize) -> Option<Range<usize>> {
     // Most lengths take one byte.
-    let short = |at: usize| {
-        let end = at + 1 + usize::from(*source.get(at).filter(|length| **length < 0x80)?);
-        (end <= source.len()).then_some(at + 1..end)
-    };
-    if let Some(key) = short(at)
-        && let Some(value) = short(key.end)
-    {
-        return Some([key, value]);
+    match *source.get(at)? {
+        length @ ..0x80 => {
+            Some(at + 1..at + 1 + usize::from(length)).filter(|place| place.end <= source.len())
+        }
+        _ => long_element_at(source, at),
     }
-    long_pair_at(source, at)
 }
 
 #[inline(never)]
-fn long_pair_at(source: &Bytes, at: usize) -> Option<[Range<usize>; 2]> {
+fn long_element_at(source: &Bytes, at: usize) -> Option<Range<usize>> {
+    Reader::starting_at(source, at).range("element").ok()
+}
+
+/// Appends a number as a varint.
+#[inline]
+pub fn encode_number(out: &mut Vec<u8>, number: u64) {
+    put_varint(out, number);
+}
+
+/// The varint that begins at `at`, and where it ends. `None` if there is no whole one.
+#[must_use]
+#[inline]
+pub fn number_at(source: &Bytes, at: usize) -> Option<(u64, usize)> {
     let mut reader = Reader::starting_at(source, at);
-    Some([reader.range("key").ok()?, reader.range("value").ok()?])
+    Some((reader.varint("number").ok()?, reader.at()))
 }
 
 /// The pairs in a buffer, in order. After an error there are no more.

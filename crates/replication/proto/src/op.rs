@@ -262,6 +262,9 @@ wire! {
             /// The key.
             key: Bytes,
         } = 101,
+        /// From this entry on, the shard packs the elements of large lists and streams. It begins a pass over all keys, which
+        /// converts the old ones. Answers Ok.
+        BeginPacking = 102,
         /// Declares that a store is too slow to acknowledge published messages, by publishing [`Publication::Overdue`]
         /// (E10). Answers Ok. Proposed by the shard's leader only.
         Overdue(StoreId) = 180,
@@ -448,6 +451,7 @@ impl Op {
             Op::Each(_) => Some(Format::SharedEntries),
             Op::ConversionProgress { .. } | Op::Convert { .. } => Some(Format::LargeKeys),
             Op::Stage(_) => Some(Format::Budgets),
+            Op::BeginPacking => Some(Format::PackedElements),
             Op::Prepare(_) | Op::Finish(_) | Op::CrossShard(_) | Op::Decide(_) => Some(Format::CrossShard),
             Op::Overdue(_) | Op::DecideAndPublish { .. } => Some(Format::MessageOrder),
             Op::Control(command) => command.format(),
@@ -503,6 +507,7 @@ impl Op {
             | Op::FlushDatabases
             | Op::SweepDatabases { .. }
             | Op::SweepElements { .. }
+            | Op::BeginPacking
             | Op::ConversionProgress { .. }
             | Op::Load { .. }
             | Op::ForgetSessions { .. }

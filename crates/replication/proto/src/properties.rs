@@ -108,6 +108,7 @@ pub fn frees_space(op: &Op, of_commands: impl Fn(&Run) -> bool) -> bool {
         | Op::IncrementFloat { .. }
         | Op::SetAllIfAbsent { .. }
         | Op::CompareAndSet { .. }
+        | Op::BeginPacking
         | Op::ConversionProgress { .. }
         | Op::Convert { .. }
         | Op::MoveDatabase { .. }

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use quorate_model_redis::commands::{self, Spec};
 use quorate_model_redis::scripts::{self, Runner, ScriptCall, ScriptMode, Setting, Shard};
-use quorate_model_redis::{self as kv, Budget, Generations, KeyEvents, Read, ReadTime, Space, Txn};
+use quorate_model_redis::{
+    self as kv, Budget, EncodingLevel, Generations, KeyEvents, Read, ReadTime, Space, Txn,
+};
 use quorate_proto::{Answer, CLUSTER_VERSION_MAX, ForwardBody, Library, Op, Ran, Reply, Run, Token, limits};
 use quorate_random::Rng;
 use quorate_storage::engine::View;
@@ -92,11 +94,11 @@ impl Database {
     fn of(subject: &Subject, number: u8) -> Self {
         let mut database = Self {
             disk: Disk::default(),
-            generations: Generations::new(SPACE).with_new_encodings(true),
+            generations: Generations::new(SPACE).with_level(EncodingLevel::Packed),
             number,
             has_pending_entries: subject.name == "pending_stream",
         };
-        database.fill(&Op::ConversionProgress { pass: 0, next: None });
+        database.fill(&Op::BeginPacking);
         for line in subject.lines() {
             database.fill(&database.op_of(&commands_of(&line), false));
         }

@@ -34,7 +34,8 @@ fn put_old(scene: &mut Scene, line: &str) {
         Vec::from_iter(rows.map(|(row, value)| (Bytes::from([&row[..1], &row[5..]].concat()), value)));
     let (_, value) = changes.iter().rfind(|(name, _)| *name == row("a")).unwrap();
     assert!(kv::encodings::is_old(
-        &kv::Stored::decode(value.as_ref().unwrap()).unwrap()
+        &kv::Stored::decode(value.as_ref().unwrap()).unwrap(),
+        kv::EncodingLevel::Indexed
     ));
     let ran = Ran {
         changes,

@@ -72,6 +72,8 @@ pub struct Tick {
     pub number: u64,
     /// The time that removals may trust: the wall clock, but without sudden jumps ahead.
     pub steady_ms: u64,
+    /// The cluster version that the store knows to be in force.
+    pub cluster_version: u16,
     /// See [`StoreOptions::converts_old_data`](crate::StoreOptions::converts_old_data).
     pub converts_old_data: bool,
     /// Whether the shard refuses writes that need space (H1).

@@ -163,6 +163,7 @@ impl Replica {
         let tick = Tick {
             number,
             steady_ms,
+            cluster_version: host.version.in_force(),
             converts_old_data: host.options.converts_old_data,
             is_out_of_space: self.lacks_space(host),
             work_rows_max: host.options.work_rows_max,

@@ -5,6 +5,8 @@
 
 use std::ops::Range;
 
+use bytes::Bytes;
+use quorate_model_redis::Order;
 use quorate_model_redis::backup::ElementRows;
 
 use super::rows::{Versions, number};
@@ -25,15 +27,16 @@ pub(super) fn patch(
     let length = |range: &Range<u64>| range.end.saturating_sub(range.start);
     let longer = |one, other| std::cmp::max_by_key(one, other, length);
 
-    // LINSERT and LREM move all elements on one side. Then only the longest unchanged run is kept.
+    // LINSERT and LREM change the positions of all elements on one side. Then only the longest unchanged run is kept.
     let (mut longest, mut run_start, mut replaced) = (0..0, common.start, 0);
-    for row in versions.elements(from, to) {
-        let position = number(&row?.0);
-        if common.contains(&position) {
-            (longest, run_start, replaced) =
-                (longer(longest, run_start..position), position + 1, replaced + 1);
-        }
-    }
+    visit_changes(versions, (from, to), |position, _| {
+        (longest, run_start, replaced) = (
+            longer(longest.clone(), run_start..position),
+            position + 1,
+            replaced + 1,
+        );
+        Ok(())
+    })?;
     let longest = longer(longest, run_start..common.end);
     let uses_lset = length(&common) - length(&longest) > PUSHES_PER_LSET * replaced;
     let kept = if uses_lset { common } else { longest };
@@ -41,7 +44,7 @@ pub(super) fn patch(
         return Ok(false);
     }
 
-    let (key, view) = (&versions.new.key, versions.new.view);
+    let key = &versions.new.key;
     if kept != old {
         out.push(vec![
             "LTRIM".into(),
@@ -50,29 +53,41 @@ pub(super) fn patch(
             text(kept.end - 1 - old.start),
         ])?;
     }
-    for row in versions.elements(from, to).take_while(|_| uses_lset) {
-        if let (name, _, Some(element)) = row?
-            && kept.contains(&number(&name))
-        {
+    if uses_lset {
+        visit_changes(versions, (from, to), |position, element| {
             out.push(vec![
                 "LSET".into(),
                 key.clone(),
-                text(number(&name) - kept.start),
+                text(position - kept.start),
                 element,
-            ])?;
-        }
+            ])
+        })?;
     }
-    let row = |position: u64| [&to.range.start[..], &position.to_be_bytes()].concat();
-    let left = view.scan_reverse(&row(new.start), &row(kept.start));
-    for (name, pairs) in [
-        ("LPUSH", left),
-        ("RPUSH", view.scan(&row(kept.end), &row(new.end))),
+    for (name, pushed) in [
+        ("LPUSH", (new.start..kept.start, Order::Descending)),
+        ("RPUSH", (kept.end..new.end, Order::Ascending)),
     ] {
         let mut push = Variadic::new(name, key);
-        for pair in pairs {
-            push.add(&[pair?.1], out)?;
-        }
+        versions
+            .new
+            .visit_elements(pushed, |element| push.add(&[element], out))?;
         push.flush(out)?;
     }
     Ok(true)
+}
+
+/// Passes `visitor` the new elements at the positions where the old version has others, in ascending order.
+fn visit_changes(
+    versions: &Versions<'_>,
+    (from, to): (&ElementRows, &ElementRows),
+    mut visitor: impl FnMut(u64, Bytes) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let unpacked = versions.new.visit_changed_elements(versions.old, &mut visitor)?;
+    if unpacked.is_empty() {
+        return Ok(());
+    }
+    versions.elements(from, to).try_for_each(|row| match row? {
+        (name, _, Some(element)) if unpacked.contains(&number(&name)) => visitor(number(&name), element),
+        _ => Ok(()),
+    })
 }

@@ -49,11 +49,22 @@ pub(super) fn patch(
         of_groups: Vec::new(),
         positions: Vec::new(),
     };
+    let mut is_possible = true;
+    versions.new.visit_changed_entries(versions.old, |id, fields| {
+        match fields {
+            Some(fields) => is_possible &= patch.put_entry(id, &fields)?,
+            None => patch.remove_entry(id)?,
+        }
+        Ok::<_, Failure>(())
+    })?;
+    if !is_possible {
+        return Ok(false);
+    }
     for row in rows {
         let (name, old, new) = row?;
         let piece = |row: Option<Bytes>| row.map_or(Ok(None), |row| Stored::in_row(&name, row));
         match (piece(old)?, piece(new)?) {
-            (Some(old), None) => patch.remove(old),
+            (Some(old), None) => patch.remove(old)?,
             (old, Some(new)) if old.as_ref() != Some(&new) => {
                 note_losses(&new, out);
                 if !patch.put(old.as_ref(), new)? {
@@ -90,7 +101,7 @@ impl Patch<'_> {
             .collect()
     }
 
-    fn remove(&mut self, piece: Stored) {
+    fn remove(&mut self, piece: Stored) -> Result<(), Failure> {
         let command = match piece {
             Stored::Entry(id, _) => return self.remove_entry(id.0),
             Stored::Group { name, .. } => {
@@ -100,32 +111,41 @@ impl Patch<'_> {
             Stored::Consumer { group, .. } | Stored::Pending { group, .. }
                 if self.destroyed_groups.contains(&group) =>
             {
-                return;
+                return Ok(());
             }
             Stored::Consumer { group, name, .. } => self.command("XGROUP DELCONSUMER", [group, name]),
             Stored::Pending { group, id, .. } => self.command("XACK", [group, id_text(id.0)]),
-            Stored::History(_) | Stored::Idempotence(_) | Stored::Message(..) => return,
+            Stored::History(_) | Stored::Idempotence(_) | Stored::Message(..) => return Ok(()),
         };
         self.of_groups.push(command);
+        Ok(())
     }
 
-    fn remove_entry(&mut self, id: Id) {
-        if self.new.first_id.is_some_and(|first| id > first) {
+    /// Takes an entry that has left its place. It may only have been packed, by the conversion of an old stream.
+    fn remove_entry(&mut self, id: Id) -> Result<(), Failure> {
+        if self.new.first_id.is_some_and(|first| id > first) && self.versions.new.entry(id)?.is_none() {
             self.deleted.insert(id);
         }
+        Ok(())
+    }
+
+    /// Takes an entry that is new in its place. Returns false if the target lacks it, and it cannot be appended.
+    fn put_entry(&mut self, id: Id, fields: &Bytes) -> Result<bool, Failure> {
+        if id <= self.old.history.last_id.0 {
+            return Ok(self.versions.old.entry(id)?.as_ref() == Some(fields));
+        }
+        let fields = decode_elements(fields.clone()).collect::<Result<_, _>>();
+        self.added.insert(
+            id,
+            fields.map_err(|_| Failure::new("an entry of a stream cannot be read"))?,
+        );
+        Ok(true)
     }
 
     /// Takes a new or changed piece. Returns false if it needs an entry that cannot be appended.
     fn put(&mut self, old: Option<&Stored>, new: Stored) -> Result<bool, Failure> {
         match &new {
-            Stored::Entry(id, fields) => {
-                let fields = decode_elements(fields.clone()).collect::<Result<_, _>>();
-                self.added.insert(
-                    id.0,
-                    fields.map_err(|_| Failure::new("an entry of a stream cannot be read"))?,
-                );
-                return Ok(*id > self.old.history.last_id);
-            }
+            Stored::Entry(id, fields) => return self.put_entry(id.0, fields),
             Stored::Group { name, last_id, read } => {
                 let position = [
                     name.clone(),
@@ -136,13 +156,13 @@ impl Patch<'_> {
                 self.positions.push(self.command("XGROUP SETID", position));
             }
             Stored::Pending { id, .. }
-                if !self.added.contains_key(&id.0) && !self.versions.old.has_entry(id.0)? =>
+                if !self.added.contains_key(&id.0) && self.versions.old.entry(id.0)?.is_none() =>
             {
                 if *id <= self.old.history.last_id {
                     return Ok(false);
                 }
                 self.added.insert(id.0, vec!["x".into(), "x".into()]);
-                self.remove_entry(id.0);
+                self.remove_entry(id.0)?;
             }
             _ => {}
         }

@@ -12,7 +12,7 @@ use super::load::put;
 use crate::collections::stream::Piece;
 use crate::error::Stop;
 use crate::keys::Keys;
-use crate::layout::{Generations, Space};
+use crate::layout::{EncodingLevel, Generations, Space};
 use crate::txn::Txn;
 
 /// Checks the records of a backup in their order.
@@ -68,7 +68,7 @@ impl DryRun {
         };
         let (mut txn, mut generations) = (
             Txn::new(&self.empty),
-            Generations::default().with_new_encodings(true),
+            Generations::default().with_level(EncodingLevel::Packed),
         );
         match put(
             &mut Keys::for_write(&mut txn, Space(0), 0, &mut generations, 0),

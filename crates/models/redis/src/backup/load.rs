@@ -65,9 +65,12 @@ pub(super) fn put(keys: &mut Keys<'_, '_>, record: Record) -> Result<(), Stop> {
             ops::apply(keys, &set)?;
             return Ok(());
         }
-        Content::List(elements) => extend(keys, place, elements, |keys, list: &mut List, slot, element| {
-            list.push(keys, slot, End::Right, element)
-        })?,
+        Content::List(elements) => extend(
+            keys,
+            place,
+            vec![elements],
+            |keys, list: &mut List, slot, elements| list.push(keys, slot, End::Right, elements),
+        )?,
         Content::Set(members) => extend(keys, place, members, |keys, set: &mut Set, slot, member| {
             set.0.insert(keys, slot, &member, Bytes::new()).map(drop)
         })?,

@@ -11,14 +11,14 @@ use quorate_storage::engine::{EngineError, View};
 
 use super::read::{Taken, content_of};
 use crate::bloom::{Filter, Header};
-use crate::collections::stream::{History, Piece, Stream};
-use crate::collections::{Collection, Hash, List, Members};
+use crate::collections::stream::{History, Id, Stream};
+use crate::collections::{Collection, Hash, LargeList, List, Members};
 use crate::keys::Keys;
 use crate::layout::{
     CHUNK_BYTES, Databases, FieldTimes, Generations, Kind, Location, ReadTime, Space, Stored, generations_of,
     malformed, slot_of,
 };
-use crate::txn::Txn;
+use crate::txn::{Order, Txn};
 
 /// Where a shard stores the keys of a database. A flush, a swap, a merge or a move changes it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -181,12 +181,53 @@ impl KeyValue<'_> {
         self.read(|keys| keys.part(&self.key, &self.stored, range))
     }
 
-    /// The positions of a large list's elements. An element's name is its position, in big-endian order.
-    pub fn list_positions(&self) -> Result<Range<u64>, EngineError> {
+    fn large_list(&self) -> Result<LargeList, EngineError> {
         match self.decode()? {
-            List::Large { at, .. } => Ok(at),
-            List::Small(_) => Ok(0..0),
+            List::Large(list) => Ok(list),
+            List::Small(_) => Err(malformed("list without rows")),
         }
+    }
+
+    /// The positions of a large list's elements. Pushes and pops leave those of the other elements as they are.
+    pub fn list_positions(&self) -> Result<Range<u64>, EngineError> {
+        Ok(self.large_list()?.positions())
+    }
+
+    /// Passes `visitor` a large list's elements at these positions.
+    pub fn visit_elements<E: From<EngineError>>(
+        &self,
+        (positions, order): (Range<u64>, Order),
+        mut visitor: impl FnMut(Bytes) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let (list, first) = (self.decode::<List>()?, self.list_positions()?.start);
+        let indices = positions.start - first..positions.end - first;
+        self.read(|keys| {
+            list.range(keys, indices, order)
+                .try_for_each(|element| visitor(element?))
+        })
+    }
+
+    /// Passes `visitor` the elements of a large list that differ from those of an older version at the same positions. Leaves out,
+    /// and returns, the positions at which both have a row for each element. Such a row's name is its position, in big-endian order.
+    pub fn visit_changed_elements<E: From<EngineError>>(
+        &self,
+        old: &KeyValue<'_>,
+        visitor: impl FnMut(u64, Bytes) -> Result<(), E>,
+    ) -> Result<Range<u64>, E> {
+        let (before, after) = (old.large_list()?, self.large_list()?);
+        old.read(|old| self.read(|new| LargeList::visit_changes((&before, old), (&after, new), visitor)))
+    }
+
+    /// Passes `visitor` the ids at which the packed entries of a stream differ from those of an older version, with the new fields
+    /// if there are any. Leaves out the ids before the first entry. Other entries have [a row each](super::Piece::in_row).
+    pub fn visit_changed_entries<E: From<EngineError>>(
+        &self,
+        old: &KeyValue<'_>,
+        mut visitor: impl FnMut(u128, Option<Bytes>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let (before, after) = (old.decode::<Stream>()?, self.decode::<Stream>()?);
+        let visitor = |id: Id, fields| visitor(id.0, fields);
+        old.read(|old| self.read(|new| Stream::visit_packed_changes((&before, old), (&after, new), visitor)))
     }
 
     /// The members of a set, sorted set or hash, and those of them that have deadlines.
@@ -237,12 +278,9 @@ impl KeyValue<'_> {
         })
     }
 
-    /// Whether a large stream has the entry with this id.
-    pub fn has_entry(&self, id: u128) -> Result<bool, EngineError> {
-        let rows = self.rows().ok_or_else(|| malformed("stream without rows"))?;
-        Ok(self
-            .view
-            .get(&[rows.range.start, Piece::entry_name(id)].concat())?
-            .is_some())
+    /// The encoded fields of a stream's entry.
+    pub fn entry(&self, id: u128) -> Result<Option<Bytes>, EngineError> {
+        let stream: Stream = self.decode()?;
+        self.read(|keys| stream.entry(keys, Id(id)))
     }
 }

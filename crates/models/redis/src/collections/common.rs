@@ -1,6 +1,7 @@
 //! Size limits and helpers that all collection types share.
 
 use bytes::Bytes;
+use quorate_proto::limits;
 use quorate_storage::engine::EngineError;
 
 use crate::layout::{LARGE, SMALL, malformed};
@@ -47,6 +48,21 @@ pub(crate) fn to_copy<T>(
         all.push(element);
     }
     Ok(Some(all))
+}
+
+/// The elements that one step of a conversion moves: a few thousand at most, and at least one.
+pub(super) fn next_to_convert<T>(
+    elements: impl Iterator<Item = Result<T, EngineError>>,
+    bytes_of: impl Fn(&T) -> usize,
+) -> Result<Vec<T>, EngineError> {
+    let (mut step, mut bytes) = (Vec::new(), 0);
+    for element in elements.take(4 * ROWS_SWEPT) {
+        bytes += bytes_of(step.push_mut(element?));
+        if bytes >= limits::current().row_step {
+            break;
+        }
+    }
+    Ok(step)
 }
 
 /// Flattens a fallible iterator: yields its items, or its error as the only item.

@@ -14,7 +14,7 @@ use quorate_storage::engine::{EngineError, Pair};
 use super::Rows;
 use super::rows::{NamedRows, TOMBSTONES_MIN};
 use crate::keys::Keys;
-use crate::layout::malformed;
+use crate::layout::{EncodingLevel, malformed};
 use crate::txn::Order;
 
 pub(super) const POSITION_BYTES: usize = 6;
@@ -171,7 +171,8 @@ impl Rehash {
         bytes: usize,
     ) -> Result<(), EngineError> {
         if count == 0
-            || !rows.is_extended && (rows.removed() < TOMBSTONES_MIN || !keys.has_new_encodings()?)
+            || !rows.is_extended
+                && (rows.removed() < TOMBSTONES_MIN || !keys.creates(EncodingLevel::Indexed)?)
         {
             return Ok(());
         }

@@ -34,7 +34,8 @@ pub(crate) struct Rows {
     /// The rows removed since the last rebuild or rehash: an estimate of the tombstones.
     removed: u64,
     /// Whether the key's value has a part that only the new encodings have: the rehash state, a stream's
-    /// index, or the summaries of a document's chunks. Of a Bloom filter it says that pages may be lists of bits.
+    /// index, or the summaries of a document's chunks. Of a Bloom filter it says that pages may be lists of bits, and of a list
+    /// that it has a packed part.
     pub(crate) is_extended: bool,
     /// Whether the current command has allocated the generation, so that all its rows are among the transaction's changes.
     is_new: bool,

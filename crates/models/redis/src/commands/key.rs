@@ -10,7 +10,7 @@ use super::{Args, Compact, Done, Failure, Function, Parsed, Words, commands};
 use crate::collections::stream::Stream;
 use crate::collections::{Collection, Hash, List, Members, Set, SortedSet};
 use crate::keys::{Class, Keys, Steps};
-use crate::layout::{Kind, Stored, slot_of};
+use crate::layout::{EncodingLevel, Kind, Stored, slot_of};
 use crate::txn::Order;
 
 commands! {
@@ -334,7 +334,7 @@ fn copy(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
     }
     let is_free = replace || keys.find(to)?.is_none();
     if is_free {
-        if keys.spans_shards || stored.is_chunked || matches!(stored.kind, Kind::Json | Kind::Bloom) {
+        if keys.spans_shards || is_copied_by_rows(keys, &stored)? {
             let copy = keys.copy_elements((location, from), to, &stored)?;
             keys.put_stored(to, &copy)?;
         } else {
@@ -349,7 +349,22 @@ fn copy(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
     Ok(())
 }
 
-/// Copies a value to the key `to`, with the elements of a large collection. `slot` is the source key's slot.
+/// Whether COPY takes a value's rows as they are. That is the faster way, but it scans the tombstones of all that were removed.
+fn is_copied_by_rows(keys: &mut Keys<'_, '_>, stored: &Stored) -> Result<bool, Stop> {
+    Ok(match stored.kind {
+        Kind::String => stored.is_chunked,
+        Kind::Json | Kind::Bloom => true,
+        Kind::List if keys.creates(EncodingLevel::Packed)? => {
+            List::decode(&stored.payload, 0)?.has_few_tombstones()
+        }
+        Kind::Stream if keys.creates(EncodingLevel::Packed)? => {
+            Stream::decode(&stored.payload, 0)?.has_few_tombstones()
+        }
+        _ => false,
+    })
+}
+
+/// Copies a value to the key `to` by adding each element anew. `slot` is the source key's slot.
 fn put_copy(keys: &mut Keys<'_, '_>, to: &[u8], slot: u16, stored: &Stored) -> Done {
     if crate::layout::value::generations_of(stored).next().is_none() {
         return keys.put_stored(to, stored);

@@ -8,6 +8,7 @@ use quorate_storage::engine::EngineError;
 
 use super::{Failure, Spec};
 use crate::keys::{Keys, Revision};
+use crate::layout::EncodingLevel;
 use crate::meter::Meter;
 
 pub(super) const REPLY_TOO_LONG: Failure =
@@ -138,7 +139,8 @@ pub(super) fn check_field(field: &[u8], value: &[u8]) -> Result<(), Failure> {
 pub(super) fn has_written_too_much(keys: &mut Keys<'_, '_>) -> Result<bool, EngineError> {
     let bytes = keys.txn.meter.as_ref().map_or(0, Meter::bytes);
     let limits = limits::current();
-    Ok(bytes > limits.written_in_old_encodings && (bytes > limits.written || !keys.has_new_encodings()?))
+    Ok(bytes > limits.written_in_old_encodings
+        && (bytes > limits.written || !keys.creates(EncodingLevel::Indexed)?))
 }
 
 /// BITOP and SORT BY keep a string in memory once for each time that it is named.

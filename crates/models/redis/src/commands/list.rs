@@ -1,7 +1,5 @@
 //! List commands.
 
-use std::ops::Range;
-
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
@@ -195,10 +193,8 @@ pub(super) fn pop_event(end: End) -> &'static str {
 fn push(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let key = args.get(1)?;
     let mut list = keys.open::<List>(key)?;
-    let slot = slot_of(key);
-    for element in args.from(2) {
-        list.value.push(keys, slot, end_of(args), element.clone())?;
-    }
+    list.value
+        .push(keys, slot_of(key), end_of(args), args.from(2).iter().cloned())?;
     reply.length(list.value.len());
     keys.close_with(key, list, Class::List, push_event(end_of(args)));
     Ok(())
@@ -254,11 +250,10 @@ fn pop_many(
 ) -> Result<(), Stop> {
     let count = count.min(list.len());
     reply.array(count as usize);
-    for _ in 0..count {
-        pop_one(keys, list, end, reply)?;
-        check_reply(reply)?;
-    }
-    Ok(())
+    list.pop_many(keys, (end, count), |keys, element| {
+        reply_popped(keys, reply, element);
+        Ok(check_reply(reply)?)
+    })
 }
 
 /// Parses the keys, the end and the count of LMPOP.
@@ -308,13 +303,13 @@ fn move_element(
     let element = source.value.pop(keys, from_end)?;
     reply_popped(keys, reply, &element);
     if from == to {
-        source.value.push(keys, slot_of(to), to_end, element)?;
+        source.value.push(keys, slot_of(to), to_end, [element])?;
         keys.notify(Class::List, push_event(to_end), to);
         keys.close_with(from, source, Class::List, pop_event(from_end));
         return Ok(());
     }
     let mut target = keys.open::<List>(to)?;
-    target.value.push(keys, slot_of(to), to_end, element)?;
+    target.value.push(keys, slot_of(to), to_end, [element])?;
     keys.close_with(to, target, Class::List, push_event(to_end));
     keys.close_with(from, source, Class::List, pop_event(from_end));
     Ok(())
@@ -349,7 +344,7 @@ fn insert(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
     }
     let length = list.value.len();
     keys.txn.set_holds_reads(false);
-    let Some(pivot) = find(keys, &list.value, args.get(3)?, 0..length)? else {
+    let Some(pivot) = find(keys, &list.value, args.get(3)?)? else {
         reply.int(-1);
         return Ok(());
     };
@@ -360,14 +355,14 @@ fn insert(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
     Ok(())
 }
 
-/// The first index in a range whose element equals `wanted`.
-fn find(keys: &Keys<'_, '_>, list: &List, wanted: &Bytes, range: Range<u64>) -> Result<Option<u64>, Stop> {
-    for (index, element) in (range.start..).zip(list.range(keys, range, Order::Ascending)) {
-        if element? == *wanted {
-            return Ok(Some(index));
-        }
-    }
-    Ok(None)
+/// The first index whose element equals `wanted`.
+fn find(keys: &Keys<'_, '_>, list: &List, wanted: &[u8]) -> Result<Option<u64>, Stop> {
+    let mut passed = 0;
+    let is_absent = list.visit(keys, (0..list.len(), Order::Ascending), |element| {
+        passed += 1;
+        element != wanted
+    })?;
+    Ok((!is_absent).then(|| passed - 1))
 }
 
 /// LREM: from the left, from the right if the count is negative, or all if it is 0.
@@ -464,21 +459,26 @@ fn position(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -
         Some(0) => u64::MAX,
         Some(count) => count,
     };
-    let (mut passed, mut found) = (1, Vec::new());
+    let (wanted, range) = (
+        &args.get(2)?[..],
+        if rank < 0 {
+            length - looked_at..length
+        } else {
+            0..looked_at
+        },
+    );
+    let (mut passed, mut matches, mut found, mut held) = (0, 0, Vec::new(), Ok(()));
     keys.txn.set_holds_reads(false);
-    for (index, element) in (0..looked_at).zip(list.range(keys, 0..length, order)) {
-        if element? != *args.get(2)? {
-            continue;
-        }
-        if passed >= rank.unsigned_abs() {
-            keys.txn.hold(2 * size_of::<u64>())?;
-            found.push(if rank < 0 { length - 1 - index } else { index });
-            if found.len() as u64 == most {
-                break;
-            }
-        }
+    list.visit(keys, (range, order), |element| {
         passed += 1;
-    }
+        matches += u64::from(element == wanted);
+        if element == wanted && matches >= rank.unsigned_abs() {
+            held = keys.txn.hold(2 * size_of::<u64>());
+            found.push(if rank < 0 { length - passed } else { passed - 1 });
+        }
+        held.is_ok() && (found.len() as u64) < most
+    })?;
+    held?;
     match (count, found.first()) {
         (None, None) => reply.nil(),
         (None, Some(first)) => reply.length(*first),

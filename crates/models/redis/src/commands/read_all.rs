@@ -11,6 +11,7 @@ use super::limits::{REPLY_TOO_LONG, ReplyLimit};
 use super::{Args, Done, Stop};
 use crate::collections::{Hash, List, Set};
 use crate::keys::Keys;
+use crate::txn::Order;
 
 /// The data that a command replies with.
 enum Source {
@@ -130,7 +131,7 @@ fn put_elements(
     reply: &mut ReplyWriter,
 ) -> Result<Option<u64>, EngineError> {
     let (mut index, mut next) = (range.start, None);
-    list.visit(keys, range, |element| {
+    list.visit(keys, (range, Order::Ascending), |element| {
         if reply.len() >= limit {
             next = Some(index);
             return false;

@@ -19,7 +19,8 @@ use crate::apply::apply_to;
 use crate::commands;
 use crate::keys::Keys;
 use crate::layout::{
-    DATABASES, DATABASES_SLOT, Databases, FETCHED, Generations, data_key, slot_of, unsharded, without_space,
+    DATABASES, DATABASES_SLOT, Databases, EncodingLevel, FETCHED, Generations, data_key, slot_of, unsharded,
+    without_space,
 };
 use crate::scripts::effects::SizeLimit;
 use crate::scripts::gathered::{self, Replies};
@@ -318,7 +319,8 @@ impl Transaction {
         pairs: &[(Bytes, Option<Bytes>)],
     ) -> Result<Effects, EngineError> {
         let known = AnswersPerKey::look_up((0..pairs.len()).map(|nth| self.settled(view, nth)))?;
-        let mut generations = Generations::new(FETCHED).with_new_encodings(true);
+        let mut generations =
+            Generations::new(FETCHED).with_level(EncodingLevel::of_version(setting.cluster_version));
         let mut keys = Keys::for_write(txn, FETCHED, setting.time, &mut generations, 0);
         keys.key_events = setting.key_events;
         keys.clock = Some(&view.clock);

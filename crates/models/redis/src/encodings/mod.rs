@@ -1,12 +1,13 @@
-//! Online conversion of large keys to the encodings of cluster version 11:
-//! chunked strings, trees for sorted sets, incremental rehash, and stream indexes (docs/adr/0026).
+//! Online conversion of large keys to the encodings of a higher [`EncodingLevel`] (docs/adr/0026).
 //!
-//! A shard creates the new encodings from its first [`Op::ConversionProgress`](quorate_proto::Op::ConversionProgress) on. Its leader
-//! then walks over all keys with [`search`], and proposes a conversion step for each old one. Commands handle
-//! both encodings at any time, because a cross-shard transaction can write either.
+//! A log entry raises a shard's level: its first [`Op::ConversionProgress`](quorate_proto::Op::ConversionProgress), or
+//! [`Op::BeginPacking`](quorate_proto::Op::BeginPacking). From then on the shard creates the new encodings. Its leader
+//! walks over all keys with [`search`], and proposes a conversion step for each old one. Commands handle
+//! all encodings at any time, because a cross-shard transaction can write any.
 //!
 //! Codes such as T3 name rules in `docs/internals/rules.md`.
 
+mod packing;
 mod scan;
 mod sorted_sets;
 mod tombstones;
@@ -14,20 +15,45 @@ mod tombstones;
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
+use crate::collections::Collection;
 use crate::keys::Keys;
-use crate::layout::{self, Generations, Kind, Stored, WHOLE_BYTES_MAX, Walk, unsharded};
+use crate::layout::{
+    self, EncodingLevel, Generations, Kind, Stored, WHOLE_BYTES_MAX, Walk, slot_of, unsharded,
+};
 use crate::txn::Txn;
 
 pub use crate::layout::walk::Stage;
 pub use scan::search;
 
-/// Whether a value is still to be converted.
+/// Whether a shard of this level has yet to convert a value. For the first level, the answer is that for the second.
 #[must_use]
-pub fn is_old(stored: &Stored) -> bool {
+pub fn is_old(stored: &Stored, level: EncodingLevel) -> bool {
     match stored.kind {
         Kind::String => stored.payload.len() > WHOLE_BYTES_MAX,
-        _ => sorted_sets::is_old(stored) || tombstones::is_old(stored),
+        _ => {
+            sorted_sets::is_old(stored)
+                || tombstones::is_old(stored)
+                || level >= EncodingLevel::Packed && packing::is_old(stored)
+        }
     }
+}
+
+/// Like [`is_old`], for this shard's level. That is looked up only if it matters.
+fn is_old_here(stored: &Stored, txn: &Txn<'_>, generations: &mut Generations) -> Result<bool, EngineError> {
+    Ok(is_old(stored, EncodingLevel::Packed) && is_old(stored, generations.stage(txn)?.level))
+}
+
+/// Decodes a collection, lets `step` change it, and writes it back.
+fn change<T: Collection>(
+    keys: &mut Keys<'_, '_>,
+    key: &[u8],
+    stored: &Stored,
+    step: impl FnOnce(&mut T, &mut Keys<'_, '_>) -> Result<(), EngineError>,
+) -> Result<(), EngineError> {
+    let mut value = T::decode(&stored.payload, slot_of(key))?;
+    step(&mut value, keys)?;
+    keys.write_collection(key, &value, Some(stored));
+    Ok(())
 }
 
 /// Does one bounded step of converting a key. No command can tell the difference.
@@ -39,7 +65,8 @@ fn convert(keys: &mut Keys<'_, '_>, key: &[u8], stored: &Stored) -> Result<(), E
             Ok(())
         }
         _ if sorted_sets::is_old(stored) => sorted_sets::convert(keys, key, stored),
-        _ => tombstones::convert(keys, key, stored),
+        _ if tombstones::is_old(stored) => tombstones::convert(keys, key, stored),
+        _ => packing::convert(keys, key, stored),
     }
 }
 
@@ -51,7 +78,7 @@ impl Keys<'_, '_> {
             self.enter(database)?;
         }
         match self.load_even_expired(&self.at(key))? {
-            Some(stored) if is_old(&stored) => convert(self, key, &stored),
+            Some(stored) if is_old_here(&stored, self.txn, self.generations)? => convert(self, key, &stored),
             _ => Ok(()),
         }
     }
@@ -59,7 +86,7 @@ impl Keys<'_, '_> {
     /// Encodes a value that moves to `key` from elsewhere. The walk may have passed `key` already, so an old
     /// string is converted now, and an old collection requests another pass.
     pub(crate) fn adopt(&mut self, key: &[u8], stored: &Stored) -> Result<Bytes, EngineError> {
-        if is_old(stored) && self.has_new_encodings()? {
+        if is_old_here(stored, self.txn, self.generations)? && self.creates(EncodingLevel::Indexed)? {
             if stored.kind == Kind::String {
                 return Ok(self.put_in_chunks(key, stored)?.encode());
             }
@@ -81,12 +108,14 @@ pub fn note_batch(
     generations: &mut Generations,
     changes: &[(Bytes, Option<Bytes>)],
 ) -> Result<(), EngineError> {
-    let mut values = changes
+    let values = changes
         .iter()
         .filter(|(row, _)| matches!(row.first(), Some(&(layout::DATA | unsharded::KEY))))
         .filter_map(|(_, value)| Stored::decode(value.as_ref()?).ok());
-    if values.any(|stored| is_old(&stored)) {
-        Walk::repeat(txn, generations)?;
+    for stored in values {
+        if is_old_here(&stored, txn, generations)? {
+            return Walk::repeat(txn, generations);
+        }
     }
     Ok(())
 }

@@ -7,8 +7,8 @@ use quorate_storage::engine::{EngineError, View};
 
 use super::is_old;
 use crate::layout::{
-    DATA, Databases, HEADER_BYTES, Kind, Location, Spaces, Stored, Walk, malformed, own_keys, range_of,
-    unsharded, without_space,
+    DATA, Databases, EncodingLevel, HEADER_BYTES, Kind, Location, Spaces, Stored, Walk, malformed, own_keys,
+    range_of, unsharded, without_space,
 };
 use crate::txn::Txn;
 
@@ -19,15 +19,19 @@ const FOUND_MAX: usize = 16;
 /// How many steps are proposed at once for a collection that the previous search did not finish.
 const STEPS_OF_LARGE: usize = 4;
 
-/// The log entries that advance a shard's conversion; none if it is complete. The walk moves past a key only
+/// The log entries that advance a shard's conversion to the level `wanted`; none if it is complete. The walk moves past a key only
 /// when a later search sees it converted, so any entry may be lost or duplicated.
 ///
 /// # Errors
 ///
 /// Fails if the storage engine fails or holds corrupt data.
-pub fn search(view: &dyn View, spaces: Spaces) -> Result<Vec<Op>, EngineError> {
-    let Some(Walk { pass, next, .. }) = Walk::load(view, spaces.sessions)? else {
-        return Ok(vec![Op::ConversionProgress { pass: 0, next: None }]);
+pub fn search(view: &dyn View, spaces: Spaces, wanted: EncodingLevel) -> Result<Vec<Op>, EngineError> {
+    let (level, pass, next) = match Walk::load(view, spaces.sessions)? {
+        Some(Walk {
+            level, pass, next, ..
+        }) if level >= wanted => (level, pass, next),
+        _ if wanted == EncodingLevel::Packed => return Ok(vec![Op::BeginPacking]),
+        _ => return Ok(vec![Op::ConversionProgress { pass: 0, next: None }]),
     };
     let Some(from) = next else {
         return Ok(Vec::new());
@@ -47,7 +51,7 @@ pub fn search(view: &dyn View, spaces: Spaces) -> Result<Vec<Op>, EngineError> {
         }
         bytes += row.len() + value.len();
         let stored = Stored::decode(&value)?;
-        if is_old(&stored)
+        if is_old(&stored, level)
             && let Some(convert) = conversion_of(&row, spaces, &databases)?
         {
             let is_large = stored.kind != Kind::String && without_space(&row) == from;

@@ -4,10 +4,11 @@
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
+use super::change;
 use crate::collections::stream::Stream;
 use crate::collections::{Collection, Hash, Members, Set, SortedSet};
 use crate::keys::Keys;
-use crate::layout::{Kind, Stored, generation_offsets, slot_of};
+use crate::layout::{Kind, Stored, generation_offsets};
 
 pub(super) fn is_old(stored: &Stored) -> bool {
     heads_of(stored).any(|head| match stored.kind {
@@ -27,18 +28,6 @@ pub(super) fn convert(keys: &mut Keys<'_, '_>, key: &[u8], stored: &Stored) -> R
         Kind::Hash => change(keys, key, stored, Hash::convert_members),
         Kind::SortedSet => change(keys, key, stored, SortedSet::convert_members),
     }
-}
-
-fn change<T: Collection>(
-    keys: &mut Keys<'_, '_>,
-    key: &[u8],
-    stored: &Stored,
-    step: impl FnOnce(&mut T, &mut Keys<'_, '_>) -> Result<(), EngineError>,
-) -> Result<(), EngineError> {
-    let mut value = T::decode(&stored.payload, slot_of(key))?;
-    step(&mut value, keys)?;
-    keys.write_collection(key, &value, Some(stored));
-    Ok(())
 }
 
 /// For each large part of a value, the payload from that part's header on.

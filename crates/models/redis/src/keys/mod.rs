@@ -32,8 +32,8 @@ use self::deferred_copies::DeferredCopies;
 use crate::counts::KeyCounts;
 use crate::error::{Failure, Stop};
 use crate::layout::{
-    Clock, DATABASES, Databases, EntryTime, Generations, Head, Kind, Location, ReadTime, Space, Stored,
-    generations_of, slot_of, value,
+    Clock, DATABASES, Databases, EncodingLevel, EntryTime, Generations, Head, Kind, Location, ReadTime,
+    Space, Stored, generations_of, slot_of, value,
 };
 use crate::txn::Txn;
 
@@ -444,10 +444,14 @@ impl<'t, 'v> Keys<'t, 'v> {
         }
     }
 
-    /// Whether the new encodings may be created. This is replicated state, so it is the same on every replica
+    /// Whether the shard creates the encodings of this level. This is replicated state, so it is the same on every replica
     /// and in every replay.
-    pub(crate) fn has_new_encodings(&mut self) -> Result<bool, EngineError> {
-        self.generations.has_new_encodings(self.txn)
+    pub(crate) fn creates(&mut self, level: EncodingLevel) -> Result<bool, EngineError> {
+        Ok(self.encoding_level()? >= level)
+    }
+
+    pub(crate) fn encoding_level(&mut self) -> Result<EncodingLevel, EngineError> {
+        Ok(self.generations.stage(self.txn)?.level)
     }
 
     /// Whether `bytes` may be written for maintenance that a later command or a sweep could do as well, such

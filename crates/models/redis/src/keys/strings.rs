@@ -14,7 +14,9 @@ use quorate_storage::engine::{EngineError, View};
 
 use super::{Keys, absent_if_missed};
 use crate::error::Stop;
-use crate::layout::{CHUNK_BYTES, Head, Location, Space, Stored, WHOLE_BYTES_MAX, data_key, slot_of};
+use crate::layout::{
+    CHUNK_BYTES, EncodingLevel, Head, Location, Space, Stored, WHOLE_BYTES_MAX, data_key, slot_of,
+};
 
 /// Up to this many chunks are removed together with their key, because clients can write and delete such
 /// strings faster than sweeps would collect them. This number is part of the format.
@@ -122,7 +124,7 @@ impl Keys<'_, '_> {
     /// Whether a string of this length is written in chunks.
     #[inline]
     pub(crate) fn needs_chunks(&mut self, length: usize) -> Result<bool, EngineError> {
-        Ok(length > WHOLE_BYTES_MAX && self.has_new_encodings()?)
+        Ok(length > WHOLE_BYTES_MAX && self.creates(EncodingLevel::Indexed)?)
     }
 
     /// Replaces the value `old` by a string.

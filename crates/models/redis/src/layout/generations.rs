@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
-use super::walk::{Stage, Walk};
+use super::walk::{EncodingLevel, Stage, Walk};
 use super::{Space, generations_key, malformed};
 use crate::txn::Txn;
 
@@ -34,21 +34,14 @@ impl Generations {
         }
     }
 
-    /// Sets whether new [encodings](crate::encodings) may be created, for callers that have no shard to read
-    /// this from.
+    /// Sets which [encodings](crate::encodings) are created, for callers that have no shard to read this from.
     #[must_use]
-    pub fn with_new_encodings(self, has_them: bool) -> Self {
-        let stage = Some(if has_them { Stage::Converting } else { Stage::Old });
+    pub fn with_level(self, level: EncodingLevel) -> Self {
+        let stage = Some(Stage {
+            level,
+            is_converted: false,
+        });
         Self { stage, ..self }
-    }
-
-    /// Whether the shard may create new [encodings](crate::encodings).
-    ///
-    /// # Errors
-    ///
-    /// Fails if the storage engine fails or holds corrupt data.
-    pub fn has_new_encodings(&mut self, txn: &Txn<'_>) -> Result<bool, EngineError> {
-        Ok(self.stage(txn)? != Stage::Old)
     }
 
     /// Which encodings the shard has.
@@ -59,14 +52,14 @@ impl Generations {
     pub fn stage(&mut self, txn: &Txn<'_>) -> Result<Stage, EngineError> {
         let stage = match self.stage {
             Some(stage) => stage,
-            None => Walk::load(txn, self.space)?.map_or(Stage::Old, |walk| walk.stage()),
+            None => Walk::stage(uncounted(txn, || Walk::load(txn, self.space))?.as_ref()),
         };
         Ok(*self.stage.insert(stage))
     }
 
     pub(crate) fn put_walk(&mut self, txn: &mut Txn<'_>, walk: &Walk) {
         walk.save(txn, self.space);
-        self.stage = Some(walk.stage());
+        self.stage = Some(Walk::stage(Some(walk)));
     }
 
     /// The shard's session space.
@@ -89,6 +82,19 @@ impl Generations {
             walk.save(txn, space);
         }
         Ok(())
+    }
+
+    /// Takes over from a shard that is merged into this one: its counter, and the keys that it has yet to convert.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the storage engine fails or holds corrupt data.
+    pub fn merge(&mut self, txn: &mut Txn<'_>, other: &mut Self) -> Result<(), EngineError> {
+        if other.stage(txn)?.level < self.stage(txn)?.level {
+            Walk::repeat(txn, self)?;
+        }
+        let last = other.last(txn)?;
+        self.raise(txn, last)
     }
 
     /// Whether any generation was ever given out. If not, no key has elements or chunks.
@@ -135,7 +141,7 @@ impl Generations {
         if let Some(last) = self.last {
             return Ok(last);
         }
-        let last = match txn.get(&generations_key(self.space))? {
+        let last = match uncounted(txn, || txn.get(&generations_key(self.space)))? {
             None => 0,
             Some(bytes) => {
                 let last = <[u8; 8]>::try_from(&bytes[..]).map_err(|_| malformed("count of generations"))?;
@@ -145,6 +151,14 @@ impl Generations {
         self.last = Some(last);
         Ok(last)
     }
+}
+
+/// Reads a row that is then cached. Replicas differ in what they have cached, so it must not count against a command's budget.
+fn uncounted<T>(txn: &Txn<'_>, read: impl FnOnce() -> T) -> T {
+    let start = txn.mark();
+    let found = read();
+    txn.waive(start);
+    found
 }
 
 fn save(txn: &mut Txn<'_>, space: Space, last: u64) {
@@ -163,12 +177,22 @@ impl Walk {
         next: Option<Bytes>,
     ) -> Result<(), EngineError> {
         let walk = match Self::load(txn, generations.space())? {
-            None => Self::begin(1),
+            None => Self::begin(EncodingLevel::Indexed, 1),
             Some(walk) if walk.pass != pass || walk.next.is_none() => return Ok(()),
-            Some(walk) if walk.repeats && next.is_none() => Self::begin(pass + 1),
+            Some(walk) if walk.repeats && next.is_none() => Self::begin(walk.level, pass + 1),
             Some(walk) => Self { next, ..walk },
         };
         generations.put_walk(txn, &walk);
+        Ok(())
+    }
+
+    /// Applies [`Op::BeginPacking`](quorate_proto::Op::BeginPacking). The new pass also does what an unfinished one has left.
+    pub(crate) fn begin_packing(txn: &mut Txn<'_>, generations: &mut Generations) -> Result<(), EngineError> {
+        let pass = match Self::load(txn, generations.space())? {
+            Some(walk) if walk.level >= EncodingLevel::Packed => return Ok(()),
+            walk => walk.map_or(0, |walk| walk.pass),
+        };
+        generations.put_walk(txn, &Self::begin(EncodingLevel::Packed, pass + 1));
         Ok(())
     }
 
@@ -177,7 +201,7 @@ impl Walk {
     pub(crate) fn repeat(txn: &mut Txn<'_>, generations: &mut Generations) -> Result<(), EngineError> {
         let walk = match Self::load(txn, generations.space())? {
             None => return Ok(()),
-            Some(walk) if walk.next.is_none() => Self::begin(walk.pass + 1),
+            Some(walk) if walk.next.is_none() => Self::begin(walk.level, walk.pass + 1),
             Some(walk) => Self {
                 repeats: true,
                 ..walk

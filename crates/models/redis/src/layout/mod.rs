@@ -36,7 +36,7 @@ pub use quorate_request::{DATABASES_SLOT, slot_of};
 pub(crate) use string_head::{CHUNK_BYTES, Head, WHOLE_BYTES_MAX};
 pub(crate) use times::{Clock, EntryTime, ReadTime};
 pub(crate) use value::{Kind, Stored, generation_offsets, generations_of, is_listed};
-pub(crate) use walk::Walk;
+pub(crate) use walk::{EncodingLevel, Walk};
 
 /// Whether a user key belongs to this shard. After a split, two shards share a data space and its expiry
 /// index.

@@ -4,6 +4,7 @@
 //! The progress is one replicated row: `pass:u64 LE, flags:u8, next`.
 
 use bytes::Bytes;
+use quorate_proto::Feature;
 use quorate_storage::engine::{EngineError, View};
 
 use super::{Space, generations_key, malformed};
@@ -14,21 +15,44 @@ pub(crate) const WALK: &[u8] = b"f";
 
 const UNDER_WAY: u8 = 1;
 const REPEATS: u8 = 2;
+const PACKS: u8 = 4;
+
+/// The encodings that a shard creates for large keys. Each level includes those before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum EncodingLevel {
+    /// A row for each string and for each element.
+    First,
+    /// From cluster version 11: strings in chunks, trees for sorted sets, incremental rehash, and an index for streams.
+    Indexed,
+    /// From cluster version 22: many elements of a list or a stream in each row.
+    Packed,
+}
+
+impl EncodingLevel {
+    /// The highest level that a cluster of this version may use.
+    #[must_use]
+    pub fn of_version(version: u16) -> Self {
+        match version >= Feature::PackedElements.since() {
+            true => Self::Packed,
+            false => Self::Indexed,
+        }
+    }
+}
 
 /// Which encodings of large keys a shard has.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Stage {
-    /// The shard creates the old encodings.
-    Old,
-    /// The shard creates the new encodings, and may still have old ones.
-    Converting,
-    /// The shard has no old encodings left.
-    Converted,
+pub struct Stage {
+    /// What it creates.
+    pub level: EncodingLevel,
+    /// Whether it has converted all its keys to that level. Never true of the first.
+    pub is_converted: bool,
 }
 
 /// The progress of the conversion's walk over a shard's keys.
 #[derive(Debug)]
 pub(crate) struct Walk {
+    /// The level to which it converts. Not the first.
+    pub(crate) level: EncodingLevel,
     /// The number of the pass, from 1, so that a duplicated entry cannot end a later pass.
     pub(crate) pass: u64,
     /// The row, without its space, at which the pass continues; `None` if the walk has ended.
@@ -39,8 +63,9 @@ pub(crate) struct Walk {
 }
 
 impl Walk {
-    pub(super) fn begin(pass: u64) -> Self {
+    pub(super) fn begin(level: EncodingLevel, pass: u64) -> Self {
         Self {
+            level,
             pass,
             next: Some(Bytes::new()),
             repeats: false,
@@ -57,6 +82,11 @@ impl Walk {
             return Err(malformed("state of the conversion"));
         };
         Ok(Some(Self {
+            level: if flags & PACKS == 0 {
+                EncodingLevel::Indexed
+            } else {
+                EncodingLevel::Packed
+            },
             pass: u64::from_le_bytes(*pass),
             next: (flags & UNDER_WAY != 0).then(|| row.slice_ref(next)),
             repeats: flags & REPEATS != 0,
@@ -64,7 +94,9 @@ impl Walk {
     }
 
     pub(crate) fn save(&self, txn: &mut Txn<'_>, space: Space) {
-        let flags = u8::from(self.next.is_some()) * UNDER_WAY + u8::from(self.repeats) * REPEATS;
+        let flags = u8::from(self.next.is_some()) * UNDER_WAY
+            + u8::from(self.repeats) * REPEATS
+            + u8::from(self.level == EncodingLevel::Packed) * PACKS;
         let next = self.next.as_deref().unwrap_or_default();
         txn.put(
             key(space),
@@ -72,10 +104,10 @@ impl Walk {
         );
     }
 
-    pub(crate) fn stage(&self) -> Stage {
-        match self.next {
-            Some(_) => Stage::Converting,
-            None => Stage::Converted,
+    pub(crate) fn stage(walk: Option<&Self>) -> Stage {
+        Stage {
+            level: walk.map_or(EncodingLevel::First, |walk| walk.level),
+            is_converted: walk.is_some_and(|walk| walk.next.is_none()),
         }
     }
 }

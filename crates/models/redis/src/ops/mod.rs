@@ -66,6 +66,7 @@ pub fn resolve(mut op: Op, now_ms: u64) -> Op {
         | Op::SweepElements { .. }
         | Op::RunIn(_)
         | Op::FlushDatabases
+        | Op::BeginPacking
         | Op::ConversionProgress { .. }
         | Op::Convert { .. }
         | Op::SweepDatabases { .. }

@@ -6,7 +6,7 @@ use quorate_storage::engine::EngineError;
 
 use super::{WRONG_TYPE, bulk_or_nil};
 use crate::keys::{Class, Edit, Keys};
-use crate::layout::{Kind, Stored, WHOLE_BYTES_MAX, fits_value};
+use crate::layout::{EncodingLevel, Kind, Stored, WHOLE_BYTES_MAX, fits_value};
 
 const TOO_LONG: Answer = Answer::Error(CommandError::TooLong);
 
@@ -23,8 +23,8 @@ impl Keys<'_, '_> {
         (value, within): (&[u8], &Bytes),
         expiry: Option<Expiry>,
     ) -> Result<Answer, EngineError> {
-        let is_long =
-            !fits_value(value.len() as u64) || value.len() > WHOLE_BYTES_MAX && self.has_new_encodings()?;
+        let is_long = !fits_value(value.len() as u64)
+            || value.len() > WHOLE_BYTES_MAX && self.creates(EncodingLevel::Indexed)?;
         if is_long || self.generations.any(self.txn)? {
             let expiry = expiry.map_or(SetExpiry::Clear, SetExpiry::Set);
             return self.set(key, &within.slice_ref(value), expiry, SetCondition::Always);

@@ -23,7 +23,7 @@ use crate::commands::{self, functions};
 use crate::error::Stop;
 use crate::keys::{Keys, Time};
 use crate::layout::spillable::is_spillable;
-use crate::layout::{Databases, Generations, without_space};
+use crate::layout::{Databases, EncodingLevel, Generations, without_space};
 use crate::query::Read;
 use crate::request::{Internal, ScriptCall, ScriptMode, StepView};
 use crate::txn::Txn;
@@ -387,7 +387,7 @@ fn step_on<T>(
     if place.scope.is_none() {
         // Replicas store the coordinator's rows as they are, so it need not follow the shards' own stage of
         // conversion.
-        generations = generations.with_new_encodings(true);
+        generations = generations.with_level(EncodingLevel::of_version(setting.cluster_version));
     }
     let mut keys = Keys::for_write(txn, setting.spaces.data, setting.time, &mut generations, seed);
     if place.reading.is_some() {

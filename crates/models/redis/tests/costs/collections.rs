@@ -123,17 +123,17 @@ fn members_that_come_and_go_do_not_slow_down_the_others() {
 }
 
 #[test]
-fn lrem_moves_no_element_twice() {
+fn lrem_rewrites_no_page_twice() {
     let mut shard = Shard::default();
     shard.fill("rpush k # x", ELEMENTS);
     assert_eq!(shard.run("lrem k 0 x"), [ELEMENTS.to_string()]);
-    shard.has_cost_at_most(6 * ELEMENTS + 10, "lrem");
+    shard.has_cost_at_most(ELEMENTS / 20, "lrem");
     let left = shard.run("lrange k 0 -1");
     assert!(
         left.into_iter()
             .eq((0..ELEMENTS).map(|number| format!("{number:06}")))
     );
-    assert_eq!(shard.rows(), ELEMENTS + 1);
+    assert!(shard.rows() < ELEMENTS / 100);
 }
 
 /// Members that differ by a last zero byte have no name between them, so that a gap can be empty.

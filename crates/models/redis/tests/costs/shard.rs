@@ -4,8 +4,8 @@ use bytes::Bytes;
 use quorate_model_common::Budgeted;
 use quorate_model_redis::commands::{self, Internal};
 use quorate_model_redis::{
-    Generations, Read, ReadTime, Space, SweepCursor, SweepQuota, Txn, apply, database_sweeps, element_sweeps,
-    encodings, key_stats, part, query,
+    EncodingLevel, Generations, Read, ReadTime, Space, SweepCursor, SweepQuota, Txn, apply, database_sweeps,
+    element_sweeps, encodings, key_stats, part, query,
 };
 use quorate_proto::{Answer, Op, Query, Run, RunIn, Token};
 use quorate_request::SLOTS;
@@ -41,7 +41,7 @@ impl Shard {
     /// A shard that writes large keys in the new encodings.
     pub(crate) fn in_database(database: u8) -> Self {
         Self {
-            generations: Generations::new(SPACE).with_new_encodings(true),
+            generations: Generations::new(SPACE).with_level(EncodingLevel::Packed),
             ..Self::of_old_forms(database)
         }
     }
@@ -72,7 +72,9 @@ impl Shard {
 
     /// Converts and counts all keys, as a leader does after an upgrade.
     pub(crate) fn upgrade(&mut self) {
-        while let ops @ [_, ..] = &encodings::search(&self.rows, SPACE.into()).unwrap()[..] {
+        while let ops @ [_, ..] =
+            &encodings::search(&self.rows, SPACE.into(), EncodingLevel::Packed).unwrap()[..]
+        {
             ops.iter().for_each(|op| drop(self.apply(op)));
         }
         while !self.counts_keys {
@@ -88,7 +90,7 @@ impl Shard {
     /// Allows the new forms, and takes one step of a key's conversion.
     pub(crate) fn convert_once(&mut self, key: &'static str) {
         let (database, key) = (self.database, key.into());
-        self.apply(&Op::ConversionProgress { pass: 0, next: None });
+        self.apply(&Op::BeginPacking);
         self.apply(&Op::Convert { database, key });
     }
 

@@ -283,7 +283,7 @@ fn many_elements_of_large_values_take_few_passes() {
         (parse(&format!("zmscore z {}", many(100, "m#7"))), 3),
         (parse(&format!("zrem z {}", many(100, "m#9"))), 6),
         (parse(&format!("zadd z {}", many(100, "#00 m#8"))), 6),
-        (parse(&format!("xclaim x g c 0 {}", many(100, "1#7-1"))), 4),
+        (parse(&format!("xclaim x g c 0 {}", many(100, "1#7-1"))), 5),
         (parse(&format!("mget {}", many(20, "t#"))), 3),
         (parse("sort l by nosort limit 0 20 get wide*->f"), 7),
         (parse(&each("hget h f#7; zincrby z 1000 m#3")), 6),
@@ -300,9 +300,11 @@ fn many_elements_of_large_values_take_few_passes() {
 #[test]
 fn a_script_that_repeats_an_undone_command_is_cut_off() {
     let mut shards = Shards::new();
-    ask(&mut shards, &format!("rpush l {}", many(1000, "#")));
+    // Each element is too long to share a row.
+    let elements = many(1000, &format!("{:->250}", "#"));
+    ask(&mut shards, &format!("rpush l {elements}"));
     let replies = shards.run(&[script_of(&[line("lpop l")], 1000)]);
-    assert_eq!(text_of(&replies[0]), many(1000, "#"));
+    assert_eq!(text_of(&replies[0]), elements);
     // Each pass would make all 1,000 calls otherwise.
     assert!(
         shards.calls < 600 * shards.passes,

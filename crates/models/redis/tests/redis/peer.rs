@@ -7,8 +7,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use quorate_model_redis::{
-    EntryTime, Generations, KeyEvents, Keys, ReadTime, Space, SweepCursor, SweepQuota, Txn, apply, commands,
-    database_sweeps,
+    EncodingLevel, EntryTime, Generations, KeyEvents, Keys, ReadTime, Space, SweepCursor, SweepQuota, Txn,
+    apply, commands, database_sweeps,
 };
 use quorate_proto::{CLUSTER_VERSION_MAX, Publication, ReplyWriter, Resp};
 use quorate_storage::engine::{EngineError, Pairs, View};
@@ -65,7 +65,8 @@ impl Redis {
 pub(crate) struct Ours {
     rows: Rows,
     generations: Generations,
-    pub(crate) has_old_forms: bool,
+    /// The newest, if `None`.
+    pub(crate) level: Option<EncodingLevel>,
     /// The newest, if `None`.
     pub(crate) cluster_version: Option<u16>,
     /// The real time, if `None`.
@@ -80,7 +81,10 @@ impl Ours {
     /// What a client would be sent.
     pub(crate) fn run(&mut self, args: &[Bytes], version: Resp) -> Vec<u8> {
         self.commands += 1;
-        self.generations = self.generations.clone().with_new_encodings(!self.has_old_forms);
+        self.generations = self
+            .generations
+            .clone()
+            .with_level(self.level.unwrap_or(EncodingLevel::Packed));
         if args[0].eq_ignore_ascii_case(b"flushall") {
             self.rows = Rows::default();
             return b"+OK\r\n".to_vec();

@@ -104,6 +104,7 @@ pub(crate) fn meaning(body: &ForwardBody) -> Meaning {
         | Op::CountKeys
  | Op::MoveDatabase { .. }
         | Op::FlushDatabases
+        | Op::BeginPacking
         | Op::ConversionProgress { .. }
         | Op::Convert { .. }
         | Op::SweepDatabases { .. }

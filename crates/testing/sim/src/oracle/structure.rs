@@ -5,18 +5,20 @@
 //! checks:
 //!
 //! - A collection that is stored in several rows has as many rows as its key says.
-//! - A tree is ordered, balanced and correctly counted, according to [`kv::check_tree`].
+//! - A tree is ordered, balanced and correctly counted, according to [`kv::check_tree`]. So are the pages of a list or a
+//!   stream, according to [`kv::check_pages`].
 //! - Every element, and every key outside database 0, has a generation that is live or awaits garbage collection.
 //! - No generation is used twice in a slot, or is above the shard's counter.
 //! - Every chunk is within its string, and a shard that is marked as converted has no key in an old encoding.
 //! - The earliest expiry time of each key and its fields is in the expiry index.
 //!
-//! Apart from trees, rows are decoded as docs/internals/formats-engine.md specifies, independently of the code that
+//! Apart from trees and pages, rows are decoded as docs/internals/formats-engine.md specifies, independently of the code that
 //! writes them.
 
 use std::collections::BTreeMap;
 
-use quorate_model_redis::{self as kv, Kind, Spaces, Stored, database_ranges};
+use bytes::Bytes;
+use quorate_model_redis::{self as kv, EncodingLevel, Kind, Spaces, Stored, database_ranges};
 use quorate_storage::engine::{Pair, View};
 use quorate_store::SLOTS;
 
@@ -53,7 +55,8 @@ struct Scan<'a> {
     spaces: Spaces,
     /// The last generation that was given out.
     last: u64,
-    is_converted: bool,
+    /// The level to which all keys are converted, if any.
+    converted: Option<EncodingLevel>,
     uses: BTreeMap<(SlotOfRow, u64), Use>,
 }
 
@@ -63,7 +66,7 @@ pub(super) fn check(view: &dyn View, spaces: Spaces) -> Result<u64, Violation> {
         view,
         spaces,
         last: 0,
-        is_converted: false,
+        converted: None,
         uses: BTreeMap::new(),
     };
     let (start, end) = spaces.only.unwrap_or((0, SLOTS));
@@ -72,7 +75,13 @@ pub(super) fn check(view: &dyn View, spaces: Spaces) -> Result<u64, Violation> {
     scan.each(kv::generations_range(space), |scan, (row, value)| {
         match row.len() {
             HEADER => scan.last = u64::from_le_bytes(field(value, 0)?),
-            _ if row.ends_with(b"f") => scan.is_converted = field(value, 8)? == [0],
+            _ if row.ends_with(b"f") => {
+                scan.converted = match field(value, 8)? {
+                    [0] => Some(EncodingLevel::Indexed),
+                    [4] => Some(EncodingLevel::Packed),
+                    _ => None,
+                }
+            }
             _ => {}
         }
         Ok(())
@@ -155,7 +164,11 @@ impl Scan<'_> {
             return Err(orphan(row));
         }
         let stored = Stored::decode(value).map_err(Violation::unreadable)?;
-        if self.is_converted && kv::encodings::is_old(&stored) && self.is_of_clients(row)? {
+        if self
+            .converted
+            .is_some_and(|level| kv::encodings::is_old(&stored, level))
+            && self.is_of_clients(row)?
+        {
             let detail = format!("\"{}\" has one", row.escape_ascii());
             return Violation::err("a converted shard has no old forms", detail);
         }
@@ -166,8 +179,8 @@ impl Scan<'_> {
             due_ms = Some(fields_ms.min(due_ms.unwrap_or(u64::MAX)));
             let length = number(4)? as usize;
             let (fields, deadlines) = stored.payload[1 + 5 * 8..].split_at(length);
-            self.collection(place, Kind::Hash, fields)?;
-            self.collection(place, Kind::SortedSet, deadlines)?;
+            self.collection(place, Kind::Hash, &value.slice_ref(fields))?;
+            self.collection(place, Kind::SortedSet, &value.slice_ref(deadlines))?;
         }
         if let Some(deadline_ms) = due_ms {
             let (space, body) = (&row[1..HEADER], &row[HEADER..]);
@@ -200,7 +213,7 @@ impl Scan<'_> {
         Ok(generation != SCRIPTS && matches!(self.uses.get(&(None, generation)), Some(Use::Database)))
     }
 
-    fn collection(&mut self, place: SlotOfRow, kind: Kind, payload: &[u8]) -> Result<(), Violation> {
+    fn collection(&mut self, place: SlotOfRow, kind: Kind, payload: &Bytes) -> Result<(), Violation> {
         if kind == Kind::String || payload.first() != Some(&1) {
             return Ok(());
         }
@@ -220,30 +233,41 @@ impl Scan<'_> {
             Kind::Stream if number(2)? >> 63 == 1 => {
                 let tree =
                     |nth: usize| self.tree(place, number(0)?, &field::<12>(payload, 1 + 4 * 8 + 12 * nth)?);
-                number(3)? + tree(0)?.1 + tree(1)?.1
+                (number(3)? & u64::MAX >> 1) + tree(0)?.1 + tree(1)?.1
             }
             _ => number(3)?,
         };
-        self.claim(number(0)?, place, Use::Collection(rows, 0))
+        let generation = number(0)?;
+        let pages =
+            kv::check_pages(kind, payload, &|name| self.row(place, generation, name)).map_err(|error| {
+                Violation::new(
+                    "pages keep their invariants",
+                    format!("generation {generation}: {error}"),
+                )
+            })?;
+        self.claim(generation, place, Use::Collection(rows + pages, 0))
     }
 
-    /// Checks a tree. Returns the numbers of its entries and of its rows.
-    fn tree(&self, place: SlotOfRow, generation: u64, tree: &[u8]) -> Result<(u64, u64), Violation> {
+    /// Looks up a row of a collection.
+    fn row(&self, place: SlotOfRow, generation: u64, name: &[u8]) -> Option<Bytes> {
         let prefix = match place {
             Some(slot) => [&b"e"[..], &self.spaces.data.0.to_be_bytes(), &slot.to_be_bytes()].concat(),
             None => [&b"E"[..], &self.spaces.sessions.0.to_be_bytes()].concat(),
         };
-        let row = |name: &[u8]| {
-            self.view
-                .get(&[&prefix[..], &generation.to_be_bytes(), name].concat())
-                .ok()?
-        };
-        let (entries, rows) = kv::check_tree(tree, &row).map_err(|error| {
-            Violation::new(
-                "a tree keeps its invariants",
-                format!("generation {generation}: {error}"),
-            )
-        })?;
+        self.view
+            .get(&[&prefix[..], &generation.to_be_bytes(), name].concat())
+            .ok()?
+    }
+
+    /// Checks a tree. Returns the numbers of its entries and of its rows.
+    fn tree(&self, place: SlotOfRow, generation: u64, tree: &[u8]) -> Result<(u64, u64), Violation> {
+        let (entries, rows) =
+            kv::check_tree(tree, &|name| self.row(place, generation, name)).map_err(|error| {
+                Violation::new(
+                    "a tree keeps its invariants",
+                    format!("generation {generation}: {error}"),
+                )
+            })?;
         Ok((entries.len() as u64, rows))
     }
 

@@ -24,7 +24,7 @@ use super::common::{SMALL_ELEMENTS_MAX, to_copy};
 use super::members::position_of;
 use super::{Collection, Draft, Members, Rows, Tree};
 use crate::keys::{Keys, Sink, Steps};
-use crate::layout::{Kind, malformed};
+use crate::layout::{EncodingLevel, Kind, malformed};
 use crate::txn::Order;
 
 pub(crate) use bulk::Bulk;
@@ -89,7 +89,7 @@ impl SortedSet {
     /// Builds a set from distinct members. `slot` is the key's slot.
     pub(crate) fn of(keys: &mut Keys<'_, '_>, slot: u16, mut all: Vec<Scored>) -> Result<Self, EngineError> {
         let mut set = Self::default();
-        if all.len() <= SMALL_ELEMENTS_MAX || !keys.has_new_encodings()? {
+        if all.len() <= SMALL_ELEMENTS_MAX || !keys.creates(EncodingLevel::Indexed)? {
             for (member, score) in all {
                 set.insert(keys, slot, &member, score)?;
             }
@@ -176,7 +176,7 @@ impl SortedSet {
             }
         } else if self.members.rows().is_some() {
             let mut all: Vec<_> = self.unordered(keys).collect::<Result<_, _>>()?;
-            if keys.has_new_encodings()? {
+            if keys.creates(EncodingLevel::Indexed)? {
                 self.build_tree(keys, &mut all)?;
             } else {
                 let (rows, legacy) = (
@@ -459,7 +459,7 @@ impl SortedSet {
             return Ok(());
         };
         legacy.make_gaps(rows, keys, edges, count)?;
-        if keys.has_new_encodings()? {
+        if keys.creates(EncodingLevel::Indexed)? {
             return Ok(());
         }
         let Some(slot) = self.members.take_rebuild_due() else {

@@ -3,7 +3,8 @@
 //! The first byte of a row's name is its kind. A `counted` name is prefixed by its length.
 //!
 //! ```text
-//! 'e' id                                   ->  fields and values
+//! 0 number                                 ->  a page of packed entries: see `entries`
+//! 'e' id                                   ->  the fields and values of an entry that is not packed
 //! 'g' group                                ->  its last delivered id and counters
 //! 'k' counted group, consumer              ->  when it was seen, and when it last got an entry
 //! 'l' counted group, time, id              ->  (a pending entry, to be found by the time of its delivery)
@@ -14,6 +15,7 @@
 //! ```
 
 mod codec;
+mod entries;
 mod gap;
 mod groups;
 mod id;
@@ -30,14 +32,15 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
-use self::codec::{Decoder, ENTRY};
+use self::codec::Decoder;
+use self::entries::Entries;
 use self::gap::Mark;
-use self::queue::Queue;
 use self::table::Table;
+use super::sequence::visit_differences;
 use super::{Collection, Opened};
 use crate::error::Stop;
 use crate::keys::Keys;
-use crate::layout::{Kind, slot_of};
+use crate::layout::{EncodingLevel, Kind, slot_of};
 use crate::txn::Order;
 
 pub(crate) use codec::NAME_BYTES_MAX;
@@ -75,25 +78,13 @@ impl History {
 }
 
 /// A stream.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Stream {
     table: Table,
     pub(crate) history: History,
     group_count: u64,
-    pub(crate) entries: Queue,
+    pub(crate) entries: Entries,
     pub(crate) idempotence: Idempotence,
-}
-
-impl Default for Stream {
-    fn default() -> Self {
-        Self {
-            table: Table::default(),
-            history: History::default(),
-            group_count: 0,
-            entries: Queue::new(vec![ENTRY]),
-            idempotence: Idempotence::default(),
-        }
-    }
 }
 
 impl Collection for Stream {
@@ -103,22 +94,22 @@ impl Collection for Stream {
         let (table, head) = Table::decode(payload, slot)?;
         let mut head = Decoder(head);
         Ok(Self {
-            table,
             history: History::decode(&mut head)?,
             group_count: head.number()?,
-            entries: Queue::decode(vec![ENTRY], &mut head)?,
+            entries: Entries::decode(&table, &mut head)?,
             idempotence: if head.0.is_empty() {
                 Idempotence::default()
             } else {
                 Idempotence::decode(&mut head)?
             },
+            table,
         })
     }
 
     fn encode(&self, out: &mut Vec<u8>) {
         let mut head = self.history.encode();
         head.extend_from_slice(&self.group_count.to_le_bytes());
-        self.entries.encode(&mut head);
+        self.entries.encode(&self.table, &mut head);
         if self.idempotence != Idempotence::default() {
             self.idempotence.encode(&mut head);
         }
@@ -151,7 +142,54 @@ impl Stream {
         keys: &mut Keys<'_, '_>,
         key: &[u8],
     ) -> Result<(), EngineError> {
-        self.table.promote_if_large(keys, slot_of(key))
+        if !self.table.has_outgrown_key() {
+            return Ok(());
+        }
+        if !keys.creates(EncodingLevel::Packed)? {
+            return self.table.promote(keys, slot_of(key));
+        }
+        let entries = self.entries.take_to_pack(&mut self.table, keys)?;
+        self.table.promote(keys, slot_of(key))?;
+        self.entries.pack(&mut self.table, keys, entries)
+    }
+
+    /// Whether it is large and some of its entries have a row each, as before cluster version 22.
+    pub(crate) fn is_unpacked(&self) -> bool {
+        self.table.rows().is_some() && !self.entries.are_packed(&self.table)
+    }
+
+    /// Whether it is large and packed, and has lost fewer rows than its entries take.
+    pub(crate) fn has_few_tombstones(&self) -> bool {
+        !self.is_unpacked()
+            && (self.table.rows()).is_some_and(|rows| rows.removed() <= self.entries.page_count())
+    }
+
+    /// Does one bounded step of converting an [unpacked](Self::is_unpacked) stream.
+    pub(crate) fn pack_next(&mut self, keys: &mut Keys<'_, '_>) -> Result<(), EngineError> {
+        let entries = self.entries.take_to_pack(&mut self.table, keys)?;
+        self.entries.pack(&mut self.table, keys, entries)
+    }
+
+    /// Compares the packed entries of two versions of a stream, from the new version's first id on. Passes `visitor` each id that
+    /// differs, with its new fields if it has any.
+    pub(crate) fn visit_packed_changes<E: From<EngineError>>(
+        (old, old_keys): (&Self, &Keys<'_, '_>),
+        (new, new_keys): (&Self, &Keys<'_, '_>),
+        mut visitor: impl FnMut(Id, Option<Bytes>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let first = new.entries.first().unwrap_or(Id::MAX);
+        match (
+            old.entries.packed_from(&old.table, old_keys, first),
+            new.entries.packed_from(&new.table, new_keys, first),
+        ) {
+            (Some(old), Some(new)) => visit_differences((old, 0), (new, 0), |id, entry| {
+                visitor(
+                    Id(id),
+                    entry.map(entries::unpack).transpose()?.map(|(_, fields)| fields),
+                )
+            }),
+            _ => Ok(()),
+        }
     }
 
     /// Whether the stream became large under the old encodings, and its index is not complete yet.
@@ -161,13 +199,13 @@ impl Stream {
 
     /// Does one bounded step of building the index.
     pub(crate) fn convert(&mut self, keys: &mut Keys<'_, '_>) -> Result<(), EngineError> {
-        let first = self.entries.name(self.entries.first().unwrap_or(Id::MAX));
+        let first = Piece::entry_name(self.entries.first().unwrap_or(Id::MAX));
         self.table.convert(keys, first.into())
     }
 
     /// The encoded fields and values of an entry.
     pub(crate) fn entry(&self, keys: &Keys<'_, '_>, id: Id) -> Result<Option<Bytes>, EngineError> {
-        self.entries.get(&self.table, keys, id)
+        Ok(self.entries.get(&self.table, keys, id)?.map(|(_, fields)| fields))
     }
 
     pub(crate) fn range<'k>(
@@ -176,7 +214,13 @@ impl Stream {
         ids: RangeInclusive<Id>,
         order: Order,
     ) -> impl Iterator<Item = Result<(Id, Bytes), EngineError>> + 'k {
-        self.entries.range(&self.table, keys, ids, order)
+        let entries = self.entries.range(&self.table, keys, ids, order);
+        entries.map(|entry| entry.map(|(mark, fields)| (mark.id, fields)))
+    }
+
+    /// How many entries have an id less than this one, but at most `limit`.
+    pub(crate) fn count_before(&self, keys: &Keys<'_, '_>, id: Id, limit: u64) -> Result<u64, EngineError> {
+        self.entries.count_before(&self.table, keys, id, limit)
     }
 
     /// The entries from an id on, as [`Stream::deliver_marked`] takes them.
@@ -186,7 +230,7 @@ impl Stream {
         id: Id,
     ) -> impl Iterator<Item = Result<(Mark, Bytes), EngineError>> + 'k {
         self.entries
-            .rows(&self.table, keys, id..=Id::MAX, Order::Ascending)
+            .range(&self.table, keys, id..=Id::MAX, Order::Ascending)
     }
 
     /// Adds an entry whose id is greater than the last one.
@@ -198,12 +242,12 @@ impl Stream {
     ) -> Result<(), EngineError> {
         self.history.last_id = id;
         self.history.added = self.history.added.wrapping_add(1);
-        self.entries.insert(&mut self.table, keys, (id, None), fields)
+        self.entries.append(&mut self.table, keys, id, fields)
     }
 
     /// Removes an entry. Returns whether it was there.
     pub(crate) fn delete(&mut self, keys: &mut Keys<'_, '_>, id: Id) -> Result<bool, EngineError> {
-        let was_there = self.entries.remove(&mut self.table, keys, id)?.is_some();
+        let was_there = self.entries.remove(&mut self.table, keys, id)?;
         if was_there {
             self.history.deleted_id = self.history.deleted_id.max(id);
         }

@@ -15,6 +15,7 @@ use super::gap::Mark;
 use super::groups::prefix;
 use super::{Consumer, Group, Id, Stream};
 use crate::keys::{Keys, Steps};
+use crate::layout::EncodingLevel;
 use crate::txn::Order;
 
 /// The delivery state of a pending entry.
@@ -134,7 +135,7 @@ impl Stream {
         id: Id,
         delivery: (u64, u64),
     ) -> Result<(), EngineError> {
-        let entry = self.entries.row(&self.table, keys, id)?;
+        let entry = self.entries.get(&self.table, keys, id)?;
         self.make_pending(
             keys,
             (group, Some(consumer)),
@@ -151,7 +152,7 @@ impl Stream {
         id: Id,
         (place, count): (u64, u64),
     ) -> Result<(), EngineError> {
-        let entry = self.entries.row(&self.table, keys, id)?;
+        let entry = self.entries.get(&self.table, keys, id)?;
         self.make_pending(
             keys,
             (group, None),
@@ -192,7 +193,14 @@ impl Stream {
             consumer: consumer.as_ref().map(|consumer| consumer.name.clone()),
         };
         let row = delivery.encode();
-        let place = (id, if keys.has_new_encodings()? { ordinal } else { None });
+        let place = (
+            id,
+            if keys.creates(EncodingLevel::Indexed)? {
+                ordinal
+            } else {
+                None
+            },
+        );
         let before = self.delivery(keys, group, id)?;
         match &before {
             None => group.pending.insert(&mut self.table, keys, place, &row)?,
@@ -337,7 +345,7 @@ impl Stream {
         for (owner, ids) in by_owner {
             // The key's value counts row writes, and older releases write the consumer once per id. Replicas
             // must agree.
-            if !keys.has_new_encodings()? {
+            if !keys.creates(EncodingLevel::Indexed)? {
                 ids.iter()
                     .try_for_each(|id| self.take_from(keys, group, &owner, *id))?;
                 continue;

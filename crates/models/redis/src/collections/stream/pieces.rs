@@ -6,9 +6,11 @@ use quorate_proto::decode_elements;
 use quorate_storage::engine::{EngineError, Pairs};
 
 use super::codec::{BY_AGE, CONSUMER, Decoder, ENTRY, GROUP, PENDING, counted, damaged};
+use super::queue::first_id_from;
 use super::{Consumer, Delivery, Group, History, Id, Idempotence, Message, Stream};
 use crate::collections::common::flattened;
 use crate::keys::Keys;
+use crate::txn::Order;
 
 const HISTORY: u8 = b'a';
 // Pieces that need the behavior of Redis 8 begin with a capital letter, by which a node can tell that without decoding them.
@@ -150,9 +152,9 @@ impl Piece {
         })
     }
 
-    /// The name of an entry's row.
-    pub(crate) fn entry_name(id: u128) -> Vec<u8> {
-        [&[ENTRY], &Id(id).bytes()[..]].concat()
+    /// The name of an entry's row, or its place among the pieces if it is packed.
+    pub(super) fn entry_name(id: Id) -> Vec<u8> {
+        [&[ENTRY], &id.bytes()[..]].concat()
     }
 
     /// The piece in a row of a large stream; `None` if the row only serves as an index. Fails if the row is corrupt.
@@ -218,27 +220,35 @@ impl Stream {
                     Piece::Idempotence(self.idempotence),
                 ))
             });
+        let first = first_id_from(&[ENTRY], from);
+        let entries = first
+            .into_iter()
+            .flat_map(move |first| self.range(keys, first..=Id::MAX, Order::Ascending));
+        let entries: Box<dyn Iterator<Item = _> + 'k> =
+            Box::new(entries.map(|entry| {
+                entry.map(|(id, fields)| (Piece::entry_name(id).into(), Piece::Entry(id, fields)))
+            }));
         let has_messages = self.idempotence.producers > 0;
         let (from, end) = (Bytes::copy_from_slice(from), &[CONSUMER + 1][..]);
-        let rows: Pairs<'k> =
-            Box::new(
-                [ENTRY, GROUP, BY_AGE, PENDING]
-                    .into_iter()
-                    .flat_map(move |kind| match kind {
-                        ENTRY => self.entries.pairs_from(&self.table, keys, &from),
-                        GROUP => self.table.list(keys, (&from[..]).clamp(&[GROUP], end), end),
-                        BY_AGE if has_messages => {
-                            let end = &[BY_AGE + 1][..];
-                            self.table.list(keys, (&from[..]).clamp(&[BY_AGE], end), end)
-                        }
-                        BY_AGE => Box::new(std::iter::empty()),
-                        _ => self.pending_from(keys, from.clone()),
-                    }),
-            );
-        history.into_iter().chain(idempotence).chain(rows.map(|row| {
-            let (name, row) = row?;
-            Piece::of_row(&name, row).map(|piece| (name, piece))
-        }))
+        let rows: Pairs<'k> = Box::new([GROUP, BY_AGE, PENDING].into_iter().flat_map(
+            move |kind| match kind {
+                GROUP => self.table.list(keys, (&from[..]).clamp(&[GROUP], end), end),
+                BY_AGE if has_messages => {
+                    let end = &[BY_AGE + 1][..];
+                    self.table.list(keys, (&from[..]).clamp(&[BY_AGE], end), end)
+                }
+                BY_AGE => Box::new(std::iter::empty()),
+                _ => self.pending_from(keys, from.clone()),
+            },
+        ));
+        history
+            .into_iter()
+            .chain(idempotence)
+            .chain(entries)
+            .chain(rows.map(|row| {
+                let (name, row) = row?;
+                Piece::of_row(&name, row).map(|piece| (name, piece))
+            }))
     }
 
     /// The rows of all groups' pending entries, from a name on.
@@ -259,7 +269,7 @@ impl Stream {
             Piece::Entry(id, fields)
                 if id > self.entries.last().unwrap_or(Id::ZERO) && id <= self.history.last_id =>
             {
-                self.entries.insert(&mut self.table, keys, (id, None), &fields)?;
+                self.entries.append(&mut self.table, keys, id, &fields)?;
             }
             Piece::Group { name, last_id, read } if self.group(keys, &name)?.is_none() => {
                 self.save_group(keys, Group::new(name, last_id, read))?;

@@ -1,4 +1,4 @@
-//! A queue of rows sorted by id: the entries of a stream, or the pending entries of a group or a consumer.
+//! A queue of rows sorted by id: the pending entries of a group or a consumer, or the entries of a stream that are not packed.
 //!
 //! A queue eventually removes nearly all its rows, and scanning their tombstones would be slow. So it
 //! remembers its first and last row, and a few gaps between rows, such as the gap after an entry that is
@@ -87,9 +87,15 @@ impl Queue {
         self.count
     }
 
-    /// The average length of its values.
-    pub(crate) fn bytes_each(&self) -> u64 {
-        self.bytes / self.count.max(1)
+    /// The total size of its values.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Gives out the next ordinal, for a row that is stored elsewhere.
+    pub(super) fn take_ordinal(&mut self) -> u64 {
+        self.inserted += 1;
+        self.inserted - 1
     }
 
     pub(crate) fn first(&self) -> Option<Id> {
@@ -412,12 +418,10 @@ impl Queue {
 
     /// The queue's raw rows, starting at `name`, which may be the name of any row of the stream.
     pub(super) fn pairs_from<'k>(&self, table: &'k Table, keys: &'k Keys<'_, '_>, name: &[u8]) -> Pairs<'k> {
-        let start = match name.strip_prefix(&self.prefix[..]) {
-            Some(id) => Id(id.first_chunk().copied().map_or(0, u128::from_be_bytes)),
-            None if name < &self.prefix[..] => Id::ZERO,
-            None => return Box::new(std::iter::empty()),
-        };
-        self.pairs(table, keys, start..=Id::MAX, Order::Ascending)
+        match first_id_from(&self.prefix, name) {
+            Some(start) => self.pairs(table, keys, start..=Id::MAX, Order::Ascending),
+            None => Box::new(std::iter::empty()),
+        }
     }
 
     fn pairs<'k>(
@@ -451,6 +455,14 @@ impl Queue {
 
     pub(super) fn name(&self, id: Id) -> Vec<u8> {
         [&self.prefix[..], &id.bytes()].concat()
+    }
+}
+
+/// The least id whose row in the queue with this prefix is not before the row `name`.
+pub(super) fn first_id_from(prefix: &[u8], name: &[u8]) -> Option<Id> {
+    match name.strip_prefix(prefix) {
+        Some(id) => Some(Id(id.first_chunk().copied().map_or(0, u128::from_be_bytes))),
+        None => (name < prefix).then_some(Id::ZERO),
     }
 }
 

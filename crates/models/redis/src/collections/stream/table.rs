@@ -15,17 +15,22 @@ use super::index::{Index, is_listed};
 use crate::collections::common::{SMALL_BYTES_MAX, SMALL_ELEMENTS_MAX, begin_small, flattened};
 use crate::collections::{Rows, split_encoding};
 use crate::keys::Keys;
+use crate::layout::EncodingLevel;
 use crate::txn::Order;
+
+/// The bit in the stored count of rows that holds `packs_entries`.
+const PACKS_ENTRIES: u64 = 1 << 63;
 
 /// Rows by their names.
 #[derive(Clone, Debug)]
 pub(super) enum Table {
     Small(BTreeMap<Bytes, Bytes>),
-    /// `count` excludes the rows of the index. A stream in the old encoding has no index.
+    /// `count` excludes the pages of the index and of packed entries. A stream in the old encoding has no index.
     Large {
         rows: Rows,
         count: u64,
         index: Option<Index>,
+        packs_entries: bool,
     },
 }
 
@@ -43,8 +48,17 @@ impl Table {
             let (rows, rest) = Rows::decode(&rest, slot)?;
             let mut rest = Decoder(rest);
             let count = rest.number()?;
+            let (count, packs_entries) = (count & !PACKS_ENTRIES, count & PACKS_ENTRIES != 0);
             let index = rows.is_extended.then(|| Index::decode(&mut rest)).transpose()?;
-            return Ok((Self::Large { rows, count, index }, rest.0));
+            return Ok((
+                Self::Large {
+                    rows,
+                    count,
+                    index,
+                    packs_entries,
+                },
+                rest.0,
+            ));
         }
         let rows: Result<BTreeMap<_, _>, _> = decode_pairs(rest).collect();
         let mut rows = rows.map_err(|_| damaged())?;
@@ -62,14 +76,54 @@ impl Table {
                     encode_pair(out, name, value);
                 }
             }
-            Self::Large { rows, count, index } => {
+            Self::Large {
+                rows,
+                count,
+                index,
+                packs_entries,
+            } => {
                 rows.encode(out);
-                out.extend_from_slice(&count.to_le_bytes());
+                let flag = if *packs_entries { PACKS_ENTRIES } else { 0 };
+                out.extend_from_slice(&(count | flag).to_le_bytes());
                 if let Some(index) = index {
                     index.encode(out);
                 }
                 out.extend_from_slice(head);
             }
+        }
+    }
+
+    /// Whether the stream's entries have a packed part.
+    pub(super) fn packs_entries(&self) -> bool {
+        matches!(
+            self,
+            Self::Large {
+                packs_entries: true,
+                ..
+            }
+        )
+    }
+
+    /// Gives the entries of a large stream a packed part.
+    pub(super) fn begin_packing(&mut self) {
+        if let Self::Large { packs_entries, .. } = self {
+            *packs_entries = true;
+        }
+    }
+
+    /// The rows of a large stream.
+    pub(super) fn rows(&self) -> Option<&Rows> {
+        match self {
+            Self::Small(_) => None,
+            Self::Large { rows, .. } => Some(rows),
+        }
+    }
+
+    /// The same for a stream that must be large.
+    pub(super) fn rows_mut(&mut self) -> Result<&mut Rows, EngineError> {
+        match self {
+            Self::Small(_) => Err(damaged()),
+            Self::Large { rows, .. } => Ok(rows),
         }
     }
 
@@ -243,21 +297,26 @@ impl Table {
         }
     }
 
-    pub(super) fn promote_if_large(&mut self, keys: &mut Keys<'_, '_>, slot: u16) -> Result<(), EngineError> {
+    /// Whether it is small, and has too much for that.
+    pub(super) fn has_outgrown_key(&self) -> bool {
+        let Self::Small(small) = self else { return false };
+        let bytes = small.iter().map(|(name, value)| name.len() + value.len());
+        small.len() > SMALL_ELEMENTS_MAX || bytes.sum::<usize>() > SMALL_BYTES_MAX
+    }
+
+    /// Moves the rows out of the key's value.
+    pub(super) fn promote(&mut self, keys: &mut Keys<'_, '_>, slot: u16) -> Result<(), EngineError> {
         let Self::Small(small) = self else {
             return Ok(());
         };
-        let bytes = small.iter().map(|(name, value)| name.len() + value.len());
-        if small.len() <= SMALL_ELEMENTS_MAX && bytes.sum::<usize>() <= SMALL_BYTES_MAX {
-            return Ok(());
-        }
         let (mut rows, small) = (Rows::new(keys, slot)?, std::mem::take(small));
-        rows.is_extended = keys.has_new_encodings()?;
+        rows.is_extended = keys.creates(EncodingLevel::Indexed)?;
         let index = rows.is_extended.then(Index::default);
         *self = Self::Large {
             rows,
             count: 0,
             index,
+            packs_entries: false,
         };
         small
             .into_iter()

@@ -166,11 +166,7 @@ impl Built {
                 return keys.put_stored(key, &stored);
             }
             Value::Json(_) | Value::Bloom(_) => unreachable!("the types of modules have other encodings"),
-            Value::List(elements) => {
-                for element in elements {
-                    self.list.push(keys, slot, End::Right, element)?;
-                }
-            }
+            Value::List(elements) => self.list.push(keys, slot, End::Right, elements)?,
             Value::Set(members) => {
                 for member in members {
                     refuse_twice(self.members.insert(keys, slot, &member, Bytes::new())?)?;

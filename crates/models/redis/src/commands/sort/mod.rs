@@ -138,10 +138,12 @@ fn store(
     results: Vec<Option<Bytes>>,
 ) -> Done {
     let mut list = List::default();
-    let slot = slot_of(target);
-    for result in results {
-        list.push(keys, slot, End::Right, result.unwrap_or_default())?;
-    }
+    list.push(
+        keys,
+        slot_of(target),
+        End::Right,
+        results.into_iter().map(Option::unwrap_or_default),
+    )?;
     reply.length(list.len());
     keys.store(target, list, Class::List, "sortstore")
 }

@@ -144,11 +144,7 @@ impl Trim {
         let mut count = match self.keep {
             None => 0,
             Some(Keep::Newest(kept)) => length.saturating_sub(kept).min(limit),
-            Some(Keep::From(id)) => {
-                let older = Id::ZERO..=id.previous().unwrap_or(Id::ZERO);
-                let mut older = stream.range(keys, older, Order::Ascending).take(limit as usize);
-                older.try_fold(0, |count, entry| entry.map(|_| count + 1))?
-            }
+            Some(Keep::From(id)) => stream.count_before(keys, id, limit)?,
         };
         // The last block need not be full.
         if self.is_rough && count < length {

@@ -1,0 +1,280 @@
+//! Reads a part of a [`Sequence`] in either direction, a page at a time.
+
+use std::ops::{Range, RangeInclusive};
+
+use bytes::Bytes;
+use quorate_storage::engine::EngineError;
+
+use super::Sequence;
+use super::page::{Describe, Link, Page, Summary};
+use crate::collections::Rows;
+use crate::collections::common::flattened;
+use crate::keys::Keys;
+use crate::keys::misses::is_missed_element;
+use crate::txn::Order;
+
+/// When a cross-shard transaction meets a page that its coordinator has not fetched, it asks for this many further ones, and
+/// `AHEAD_FACTOR` more for each that it has read. So the number of round trips is logarithmic.
+const AHEAD_PAGES: usize = 32;
+const AHEAD_FACTOR: usize = 4;
+
+/// Which elements a [`Cursor`] reads.
+#[derive(Clone, Debug)]
+pub(crate) enum Selection {
+    Indexes(Range<u64>),
+    Keys(RangeInclusive<u128>),
+}
+
+/// A page that a cursor has yet to read.
+pub(super) struct Unread {
+    /// The index of its first element.
+    index: u64,
+    pub(super) height: usize,
+    pub(super) source: Source,
+}
+
+pub(super) enum Source {
+    Inline(Page),
+    Row(Link),
+}
+
+/// The selected elements of one page.
+pub(super) struct Leaf {
+    /// The index of the first one. If there is none, the index at which it would be.
+    pub(super) index: u64,
+    pub(super) bytes: Bytes,
+    pub(super) places: Vec<Range<usize>>,
+}
+
+/// A depth-first walk over the pages that have selected elements.
+pub(crate) struct Cursor<'k, 't, 'v> {
+    rows: Rows,
+    keys: &'k Keys<'t, 'v>,
+    describe: Describe,
+    /// The first and the last selected key, or index.
+    bounds: RangeInclusive<u128>,
+    is_by_key: bool,
+    order: Order,
+    /// The next page is the last one.
+    pub(super) unread: Vec<Unread>,
+    pages_read: usize,
+}
+
+impl Sequence {
+    pub(crate) fn select<'k, 't, 'v>(
+        &self,
+        rows: &Rows,
+        keys: &'k Keys<'t, 'v>,
+        selection: Selection,
+        order: Order,
+    ) -> Cursor<'k, 't, 'v> {
+        let (is_by_key, is_empty, bounds) = match selection {
+            Selection::Indexes(range) => {
+                let last = range.end.saturating_sub(1);
+                (false, range.is_empty(), range.start.into()..=last.into())
+            }
+            Selection::Keys(range) => (true, range.is_empty(), range),
+        };
+        let mut cursor = Cursor {
+            rows: rows.clone(),
+            keys,
+            describe: self.describe,
+            bounds,
+            is_by_key,
+            order,
+            unread: Vec::new(),
+            pages_read: 0,
+        };
+        let pages = self.inline_pages().filter_map(|(height, end)| {
+            let page = &self.ends[height][end as usize];
+            (!page.is_empty() && !is_empty).then(|| (height, Source::Inline(page.clone())))
+        });
+        cursor.add_selected(0, pages);
+        cursor
+    }
+
+    /// How many elements have a key less than this one.
+    pub(crate) fn rank(&self, rows: &Rows, keys: &Keys<'_, '_>, key: u128) -> Result<u64, EngineError> {
+        let mut cursor = self.select(rows, keys, Selection::Keys(key..=key), Order::Ascending);
+        Ok(cursor.next_leaf()?.map_or(0, |leaf| leaf.index))
+    }
+}
+
+impl Source {
+    fn summary(&self) -> Summary {
+        match self {
+            Self::Inline(page) => page.summary,
+            Self::Row(link) => link.summary,
+        }
+    }
+}
+
+impl<'k, 't, 'v> Cursor<'k, 't, 'v> {
+    /// The elements with their indexes.
+    pub(crate) fn elements(
+        mut self,
+    ) -> impl Iterator<Item = Result<(u64, Bytes), EngineError>> + use<'k, 't, 'v> {
+        let order = self.order;
+        std::iter::from_fn(move || self.next_leaf().transpose()).flat_map(move |leaf| {
+            flattened(leaf.map(|leaf| {
+                let nths = leaf.in_order(order);
+                nths.map(move |nth| {
+                    Ok((
+                        leaf.index + nth as u64,
+                        leaf.bytes.slice(leaf.places[nth].clone()),
+                    ))
+                })
+            }))
+        })
+    }
+
+    /// Lends the elements to `visitor`, for as long as it returns true. Returns whether it always has. This is faster than
+    /// [`Self::elements`].
+    pub(crate) fn visit(mut self, mut visitor: impl FnMut(&[u8]) -> bool) -> Result<bool, EngineError> {
+        while let Some(leaf) = self.next_leaf()? {
+            if !(leaf.in_order(self.order)).all(|nth| visitor(&leaf.bytes[leaf.places[nth].clone()])) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    fn next_leaf(&mut self) -> Result<Option<Leaf>, EngineError> {
+        while let Some(next) = self.unread.pop() {
+            match self.open(next) {
+                Ok(None) => {}
+                Ok(leaf) => return Ok(leaf),
+                Err(error) => {
+                    if is_missed_element(&error) {
+                        self.read_ahead();
+                    }
+                    self.unread.clear();
+                    return Err(error);
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reads further pages only so that the coordinator notes those that it lacks.
+    fn read_ahead(&mut self) {
+        for _ in 0..AHEAD_PAGES + AHEAD_FACTOR * self.pages_read {
+            let Some(next) = self.unread.pop() else { return };
+            if self.open(next).is_err_and(|error| !is_missed_element(&error)) {
+                return;
+            }
+        }
+    }
+
+    /// Reads a page. Returns its elements, or adds the pages below it to the unread ones.
+    pub(super) fn open(
+        &mut self,
+        Unread {
+            index,
+            height,
+            source,
+        }: Unread,
+    ) -> Result<Option<Leaf>, EngineError> {
+        let page = match source {
+            Source::Inline(page) => page,
+            Source::Row(link) => {
+                let page = link.follow(&self.rows, self.keys, height)?;
+                self.pages_read += 1;
+                page
+            }
+        };
+        let mut places = page.places(height)?;
+        if height > 0 {
+            let mut failure = Ok(None);
+            let links = places.iter().map_while(|place| {
+                let link = Link::decode(&page.bytes, place.start).map_err(|error| failure = Err(error));
+                Some((height - 1, Source::Row(link.ok()?)))
+            });
+            self.add_selected(index, links);
+            return failure;
+        }
+        let (first, last) = (*self.bounds.start(), *self.bounds.end());
+        let start = self.count_while(&page, &places, index, |position| position < first)?;
+        places.truncate(self.count_while(&page, &places, index, |position| position <= last)?);
+        places.drain(..start);
+        Ok(Some(Leaf {
+            index: index + start as u64,
+            bytes: page.bytes,
+            places,
+        }))
+    }
+
+    /// A binary search: how many of a page's elements, from the first on, have a key or index that `holds`.
+    fn count_while(
+        &self,
+        page: &Page,
+        places: &[Range<usize>],
+        index: u64,
+        holds: impl Fn(u128) -> bool,
+    ) -> Result<usize, EngineError> {
+        let (mut low, mut high) = (0, places.len());
+        while low < high {
+            let middle = low.midpoint(high);
+            match holds(self.position_of((&page.bytes, places[middle].clone()), index + middle as u64)?) {
+                true => low = middle + 1,
+                false => high = middle,
+            }
+        }
+        Ok(low)
+    }
+
+    /// The key or the index of an element, whichever the selection uses.
+    pub(super) fn position_of(
+        &self,
+        (bytes, place): (&Bytes, Range<usize>),
+        index: u64,
+    ) -> Result<u128, EngineError> {
+        Ok(match self.is_by_key {
+            true => (self.describe)(bytes, place)?.0,
+            false => index.into(),
+        })
+    }
+
+    /// The same for the first element of a page.
+    pub(super) fn start_of(&self, page: &Unread) -> u128 {
+        match self.is_by_key {
+            true => page.source.summary().first_key,
+            false => page.index.into(),
+        }
+    }
+
+    /// Of consecutive pages whose elements begin at `index`, adds those that may have selected ones.
+    fn add_selected(&mut self, mut index: u64, pages: impl Iterator<Item = (usize, Source)>) {
+        let others = self.unread.len();
+        for (height, source) in pages {
+            let page = Unread {
+                index,
+                height,
+                source,
+            };
+            index += page.source.summary().count;
+            let start = self.start_of(&page);
+            if start > *self.bounds.end() {
+                break;
+            }
+            if start <= *self.bounds.start() {
+                self.unread.truncate(others);
+            }
+            self.unread.push(page);
+        }
+        if self.order == Order::Ascending {
+            self.unread[others..].reverse();
+        }
+    }
+}
+
+impl Leaf {
+    /// The numbers of its places.
+    fn in_order(&self, order: Order) -> impl Iterator<Item = usize> + use<> {
+        let count = self.places.len();
+        (0..count).map(move |nth| match order {
+            Order::Ascending => nth,
+            Order::Descending => count - 1 - nth,
+        })
+    }
+}
