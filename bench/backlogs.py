@@ -50,7 +50,6 @@ def backlogs() -> Iterable[Backlog]:
         yield Backlog(name, sorted_set(f"{queue}:delayed", jobs, length), ["EVAL", MOVE_DUE_JOBS, 3, f"{queue}:delayed", queue, f"{queue}:notify"])
     hashes: list[Command] = [["HSET", f"job:{n}", "data", n] for n in range(8000)]
     yield Backlog("delete 8,000 jobs by ZSCAN", sorted_set("ids", 8000) + hashes, ["EVAL", DELETE_JOBS, 1, "ids"])
-    yield Backlog("RENAME of 500,000 members", sorted_set("board:new", 500_000), ["RENAME", "board:new", "board"])
 
 
 def drain_ms(server: Server, backlog: Backlog) -> float:

@@ -25,7 +25,6 @@ import report
 import simulated
 import strings
 import trips
-import values
 from reference import unwind_on_signals
 from workloads import DOCUMENTS, EVERYDAY, LARGE
 
@@ -36,6 +35,11 @@ class Part(NamedTuple):
     programs: str = ""
     """The names of the flags for the programs that it runs."""
     is_in_manual: bool = True
+
+
+def sweep(module: str, stack: contextlib.ExitStack, given: argparse.Namespace) -> None:
+    # Imported only now, so that the other parts run without gRPC's libraries.
+    importlib.import_module(f"sweep.{module}").measure(stack, given)
 
 
 PARTS = {
@@ -49,29 +53,41 @@ PARTS = {
     "trips": Part("round trips between nodes; needs bullmq and ioredis in NODE_PATH", trips.measure),
     "simulated": Part("3, 9 and 27 simulated nodes", simulated.measure),
     "waits": Part("round trips beside slow requests and far nodes; needs tikv-client, and so Python 3.11", trips.measure_waits, is_in_manual=False),
-    "values": Part("commands that copy or change one large value", values.measure, "valkey load", is_in_manual=False),
+    "sweep": Part("every command on keys, at each of --sizes", partial(sweep, "redis_commands"), "valkey", is_in_manual=False),
+    "sweep-etcd": Part("etcd's calls, at each of --sizes; needs grpcio-tools and redis", partial(sweep, "etcd_calls"), "etcd", is_in_manual=False),
+    "sweep-tikv": Part("TiKV's calls beside Redis commands; needs the same", partial(sweep, "tikv_calls"), is_in_manual=False),
+    "sweep-transfers": Part("backup, restore, export and import, at each of --sizes", partial(sweep, "transfers"), "valkey", is_in_manual=False),
     "latency": Part("latency at a fixed rate, with warm and cold caches", disk.measure_latency, "valkey kvrocks kvload", is_in_manual=False),
     "beyond": Part("five times as much data as memory; needs the right to make cgroups", disk.measure_beyond_memory, "kvrocks kvload", is_in_manual=False),
 }
 PROGRAMS = {
     "valkey": os.environ.get("QUORATE_VALKEY", "valkey-server"),
     "kvrocks": "kvrocks",
+    "etcd": os.environ.get("QUORATE_ETCD", "etcd"),
     "load": "redis-benchmark",
     "kvload": str(pathlib.Path(__file__).parent / "kvload/target/release/kvload"),
 }
-VERSIONED = {"binary": "Quorate", "valkey": "Valkey", "kvrocks": "Kvrocks"}
+VERSIONED = {"binary": "Quorate", "valkey": "Valkey", "kvrocks": "Kvrocks", "etcd": "etcd"}
+
+
+def sizes(text: str) -> list[int]:
+    numbers = sorted(set(map(int, text.split(","))))
+    if numbers[0] < 10:
+        raise argparse.ArgumentTypeError("a size must be at least 10")
+    return numbers
 
 
 def parse_arguments() -> argparse.Namespace:
     """Also finds all programs, so that a missing one does not end a long run."""
-    parts = "parts:\n" + "".join(f"  {name:<11}{part.summary}\n" for name, part in PARTS.items())
+    parts = "parts:\n" + "".join(f"  {name:<17}{part.summary}\n" for name, part in PARTS.items())
     parser = argparse.ArgumentParser(description=__doc__, epilog=parts, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", help="a release build")
-    parser.add_argument("parts", nargs="*", help="default: those of the manual, which are all but the last four")
+    parser.add_argument("parts", nargs="*", help="default: those of the manual, which are those up to `simulated`")
     parser.add_argument("--write", action="store_true", help="replace the manual's tables and chart; needs matplotlib")
-    parser.add_argument("--before", metavar="BINARY", help="another build, which takes turns with the others in the first four parts and `values`")
+    parser.add_argument("--before", metavar="BINARY", help="another build, which takes turns with the others in the first four parts and the sweeps")
     parser.add_argument("--rows", metavar="REGEX", default="", help="only the workloads whose name matches, such as '^GET|script'")
     parser.add_argument("--rounds", type=int, default=3, help="of each workload on each server (3)")
+    parser.add_argument("--sizes", type=sizes, default="10,1000,200000", help="the numbers of elements in the sweeps (10,1000,200000)")
     parser.add_argument("--seconds", type=float, default=0.5, help="of a round (0.5); three times that under kvload")
     parser.add_argument("--node", type=int, choices=(1, 2, 3), default=2, help="to which the clients of those parts connect (2)")
     parser.add_argument("--adapt", type=float, default=30, help="those parts follow a mixed load that has changed no shard for so many seconds (30)")

@@ -1,6 +1,7 @@
 """The servers that are compared. Each listens on loopback, syncs before it answers, and ends with its exit stack."""
 
 import contextlib
+import ctypes
 import dataclasses
 import os
 import pathlib
@@ -16,6 +17,16 @@ from nodes import Nodes, free_base, until
 from placement import wait_for_stable_leaders
 from redis_data import Command, Connection, Refusal
 from reference import ask, last_lines
+
+LIBC = ctypes.CDLL(None)
+
+
+def cpu_clock(pid: int) -> int:
+    """The clock of all threads of a process. It counts nanoseconds, where /proc counts ticks of 10 ms."""
+    clock = ctypes.c_int()
+    if error := LIBC.clock_getcpuclockid(pid, ctypes.byref(clock)):
+        raise OSError(error, f"no clock for the process {pid}: {os.strerror(error)}")
+    return clock.value
 
 
 @dataclasses.dataclass(frozen=True)
@@ -38,8 +49,7 @@ class Server:
                 sys.exit(f"a pipeline that begins with {commands[0][0]} failed on {self.name}: {reply}")
 
     def cpu_seconds(self) -> float:
-        stats = (pathlib.Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split() for process in self.processes)
-        return sum(int(fields[11]) + int(fields[12]) for fields in stats) / os.sysconf("SC_CLK_TCK")
+        return sum(time.clock_gettime(cpu_clock(process.pid)) for process in self.processes)
 
     def peak_memory(self) -> str:
         """That of the process which has needed most."""
@@ -89,8 +99,8 @@ def start_quorate(stack: contextlib.ExitStack, binary: str, launcher: Sequence[s
     return as_server(start_nodes(stack, binary, 3, launcher, shards))
 
 
-def start_valkey(stack: contextlib.ExitStack, program: str, copies: int = 3) -> Server:
-    flags = ["--save", "", "--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0"]
+def start_valkey(stack: contextlib.ExitStack, program: str, copies: int = 3, more_flags: Sequence[str] = ()) -> Server:
+    flags = [*more_flags, "--save", "", "--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0"]
     # A rewrite of its log is a child process, whose work would go on unseen during the next server's turn.
     return start_with_replicas(stack, "Valkey", [program, *flags, "--auto-aof-rewrite-percentage", "0"], copies)
 
