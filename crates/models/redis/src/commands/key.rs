@@ -6,7 +6,7 @@ use quorate_proto::{ExpireCondition, Op, Query, ReplyWriter};
 
 use super::database::copy_target;
 use super::time::Unit;
-use super::{Args, Compact, Done, Failure, Function, Parsed, Words, commands};
+use super::{Args, Compact, Done, Failure, Function, Parsed, Stop, Words, commands};
 use crate::collections::stream::Stream;
 use crate::collections::{Collection, Hash, List, Members, Set, SortedSet};
 use crate::keys::{Class, Keys, Steps};

@@ -16,6 +16,10 @@ use crate::violation::Violation;
 const SUCCEEDS: &str = "a copy, a rename or a trim succeeds at any size";
 const KEEPS_ELEMENTS: &str = "a large collection has the elements that its commands leave";
 
+/// On slower links a collection is only as large as one budget. Building it and moving it to another shard sends it over them many
+/// times, and two such rounds must fit into the time that clients get after the faults.
+const SLOW_BYTES_PER_MS: u64 = 1000;
+
 const CALL: &str = "return redis.call(unpack(ARGV))";
 
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -158,7 +162,8 @@ async fn live_through(
     let (harness, limits) = (client.harness.clone(), limits::current());
     let kind = [Kind::List, Kind::SortedSet, Kind::Stream, Kind::Hash][harness.below(4) as usize];
     let width = [200, 1000][harness.below(2) as usize];
-    let count = (1 + harness.below(3) as usize) * limits.budget_min / width;
+    let is_slow = (1..SLOW_BYTES_PER_MS).contains(&harness.link_bytes_per_ms);
+    let count = (1 + harness.below(if is_slow { 1 } else { 3 }) as usize) * limits.budget_min / width;
     let mut large = Large {
         key: key.clone(),
         kind,

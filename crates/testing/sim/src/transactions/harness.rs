@@ -12,7 +12,7 @@ use super::draw::Draw;
 use super::leader_clock::LeaderClock;
 use super::serial::{Outcome, Record};
 use crate::counts::TransactionCounts;
-use crate::plan::TransactionPlan;
+use crate::plan::{Plan, TransactionPlan};
 use crate::rng::Rng;
 
 /// Each write with an unknown outcome multiplies the orders that the checker must try. Clients therefore move to a new
@@ -69,10 +69,12 @@ pub(super) struct Shared {
 pub(crate) struct Harness {
     shared: Rc<RefCell<Shared>>,
     pub(super) plan: TransactionPlan,
+    /// The bandwidth of each link per virtual millisecond. Zero for unlimited.
+    pub(crate) link_bytes_per_ms: u64,
 }
 
 impl Harness {
-    pub(super) fn new(seed: u64, plan: TransactionPlan) -> Self {
+    pub(super) fn new(seed: u64, plan: &Plan) -> Self {
         let mut rng = Rng::new(seed ^ 0xAC20_5500);
         let shared = Shared {
             now_us: 0,
@@ -91,7 +93,8 @@ impl Harness {
         };
         Self {
             shared: Rc::new(RefCell::new(shared)),
-            plan,
+            plan: plan.transactions.unwrap_or_default(),
+            link_bytes_per_ms: plan.net.bytes_per_ms,
         }
     }
 

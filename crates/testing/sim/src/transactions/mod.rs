@@ -60,7 +60,7 @@ pub(crate) struct Transactions {
 
 impl Transactions {
     pub(crate) fn new(seed: u64, cluster: &mut Cluster) -> Self {
-        let harness = Harness::new(seed, cluster.sim.plan.transactions.unwrap_or_default());
+        let harness = Harness::new(seed, &cluster.sim.plan);
         let mut all = Self {
             harness: harness.clone(),
             programs: Vec::new(),

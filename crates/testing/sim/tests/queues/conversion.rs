@@ -15,6 +15,7 @@ scenes! {
     a_conversion_breaks_no_watch_and_hides_no_write
     a_conversion_invalidates_no_cache
     a_key_that_is_renamed_behind_the_walk_is_converted
+    lists_and_streams_are_used_while_they_are_packed
     chunks_go_with_their_strings
 }
 
@@ -156,6 +157,36 @@ fn a_key_that_is_renamed_behind_the_walk_is_converted(seed: u64) -> Result<(), V
         scene.world.run_for(5 * MILLISECOND)?;
     }
     await_end(&mut scene)?;
+    scene.end()
+}
+
+fn lists_and_streams_are_used_while_they_are_packed(seed: u64) -> Result<(), Violation> {
+    const LENGTH: usize = 9000;
+    let mut scene = begin(seed, 0)?;
+    let elements = Vec::from_iter((0..LENGTH).map(|nth| nth.to_string())).join(" ");
+    scene.ask(scene.nodes[0], &format!("rpush {{t}}list {elements}"), "9000")?;
+    let adds = "eval for n = 1, 9000 do redis.call('xadd', '{t}stream', n, 'f', n) end return 1";
+    scene.ask(scene.nodes[0], adds, "1")?;
+    upgrade(&mut scene)?;
+    for round in 1..=20 {
+        let (middle, entries) = (round * 431, LENGTH - 2 * round);
+        for (line, reply) in [
+            (
+                format!("linsert {{t}}list before {middle} new"),
+                (LENGTH + 1).to_string(),
+            ),
+            (format!("lindex {{t}}list {middle}"), "new".into()),
+            ("lrem {t}list -1 new".into(), "1".into()),
+            (format!("xdel {{t}}stream {middle}"), "1".into()),
+            (format!("xtrim {{t}}stream maxlen {entries}"), "1".into()),
+        ] {
+            scene.ask(scene.nodes[0], &line, &reply)?;
+        }
+    }
+    await_end(&mut scene)?;
+    scene.ask(scene.nodes[0], "ltrim {t}list 3000 -1", "OK")?;
+    scene.ask(scene.nodes[0], "lpos {t}list 8999", "5999")?;
+    scene.ask(scene.nodes[0], "xlen {t}stream", "8960")?;
     scene.end()
 }
 
