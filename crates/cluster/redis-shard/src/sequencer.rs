@@ -10,8 +10,9 @@
 //!          (rules C)              (rules W)                 (rules X, V)
 //! ```
 //!
-//! A request skips the stages that do not concern it. At the head of the main queue it may still have to let blocked
-//! clients go first (see `blocking::yielding`).
+//! A *batch* is a set of cross-shard transactions that commit together. A *round* is a set of scripts that run together on
+//! another thread, and whose effects are then proposed. A request skips the stages that do not concern it. At the head of
+//! the main queue it may still have to let blocked clients go first (see `blocking::yielding`).
 //!
 //! The sequencer also keeps the clients that are blocked on keys
 //! (BLPOP and others), and the tables by which WATCH and optimistic reads are validated. All of this is in memory and
@@ -49,20 +50,24 @@ use crate::scripts::read_only::ScriptReads;
 
 #[derive(Default)]
 pub(crate) struct Sequencer {
+    /// The locks of cross-shard batches, and the lock queue.
     pub(crate) locks: SlotLocks,
+    /// The main queue.
     pub(crate) queue: Queue,
     pub(crate) leftovers: Leftovers,
-    /// What the last round of scripts has left for the next.
+    /// The rows that unapplied entries will write, which the last round of scripts has left for the next.
     pub(crate) overlay: Option<Overlay>,
     /// No round begins until this index is applied, because the entries up to it cannot be executed in advance.
     pub(crate) rounds_await: Index,
     pub(crate) script_reads: ScriptReads,
     pub(crate) function_leases: FunctionLeases,
+    /// The blocked clients, and the reservations of those that were woken.
     pub(crate) waits: Waits,
+    /// The requests that are set aside until blocked clients are served.
     pub(crate) yielding: YieldQueue,
     pub(crate) optimistic_reads: OptimisticReads,
     pub(crate) watches: Watches,
-    /// The term in which this replica led when `watches` was last used.
+    /// The term in which this replica led when `watches` was last used. `None` if it did not lead.
     pub(crate) watches_term: Option<Term>,
     /// Another leader's watches and the index at which they are intact, until the replica has applied that.
     pub(crate) inheritance: Option<(Index, Vec<IntactWatch>)>,
@@ -70,6 +75,7 @@ pub(crate) struct Sequencer {
     pub(crate) watches_unused_since_us: Option<u64>,
     /// The keys of the writes in the Raft log, with their indexes.
     pub(crate) logged: WrittenKeys,
+    /// The same by slot, for the locks of batches (C2).
     pub(crate) logged_slots: WrittenSlots,
     /// `shard` passes this to the store after each call that may end a request.
     pub(crate) output: Output,
@@ -240,7 +246,7 @@ impl Sequencer {
         self.queue.is_empty() && !self.has_blocked() && self.watches.is_empty()
     }
 
-    /// Whether the command with this seed is that of a blocked client which has been woken.
+    /// Whether a command is that of a blocked client which has been woken. Its random seed identifies it.
     pub(crate) fn has_woken(&self, seed: u64) -> bool {
         self.waits.is_woken(seed)
     }
@@ -253,7 +259,8 @@ impl Sequencer {
         }
     }
 
-    /// The cost of the writes that wait here.
+    /// The estimated cost of the writes that wait here, for admission control. Those in the main queue count against the
+    /// whole shard, and those that wait for a lock or a blocked client only against their own client (A8).
     pub(crate) fn held(&self, log_us: u64, timeouts: Timeouts) -> Held {
         let mut held = Held::default();
         let running = self.queue.running.iter().flat_map(|round| &round.writes);
@@ -271,8 +278,9 @@ impl Sequencer {
         held
     }
 
-    /// The writes that wait for a script, with the running one, whose client is the cause. A gathered pipeline counts as its
-    /// steps, because the rest of a connection's backlog stays in that connection. Empty if a script holds up nobody.
+    /// The writes that wait for a script, with the running one, whose client is the cause. Pipelined commands that were
+    /// gathered into one request count singly, because the rest of a connection's backlog stays in that connection. Empty
+    /// if a script holds up nobody.
     pub(crate) fn backlogs(&self) -> Vec<Backlog> {
         let Some(round) = &self.queue.running else {
             return Vec::new();

@@ -1,6 +1,9 @@
 //! A shard leader's answer to `LockSlots`, by which a coordinator of cross-shard transactions asks for locks and rows. Once
 //! all earlier requests for those keys have completed, this file grants the locks and reads the rows. `gate` has *marked*
 //! the locks on arrival, so that no later request gets in between.
+//!
+//! A *batch* is a set of such transactions that commit together. `locks.unbroken` finds it only while it still has its
+//! locks, which a timeout or an election breaks.
 
 use quorate_model_common::Txn;
 use quorate_model_common::sessions::{Standing, standing};
@@ -21,6 +24,8 @@ use crate::worker::state::Worker;
 const SILENCE_US_LIMIT: u64 = 30_000_000;
 
 impl Sequencer {
+    /// Grants the marked locks, and begins to read the rows. The answer leaves out what needs a lock that was refused.
+    /// `generations` is the shard's counter for the numbers under which large collections are stored.
     #[inline(never)]
     pub(crate) fn serve_lock(
         &mut self,
@@ -53,6 +58,7 @@ impl Sequencer {
         batch.phase = Phase::Locked {
             until_us: deadline_us,
         };
+        // Keeps a snapshot of the engine under this number, from which a KEYS then reads the shard's keys in pages.
         if let Some(number) = lock.listing {
             let (descriptor, listings) = (shard.descriptor, &Worker::in_use(context.worker).listings);
             let part = (number, descriptor.shard, shard.raft.term());
@@ -74,6 +80,8 @@ impl Sequencer {
         held
     }
 
+    /// Reads what the coordinator needs to run the transactions: the requested rows and ranges, and the stored outcomes of
+    /// their exactly-once writes, in case these are retries.
     fn fetch(
         &mut self,
         context: &Context<'_>,

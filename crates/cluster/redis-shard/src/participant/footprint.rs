@@ -4,6 +4,8 @@
 //! write waits while a lock in its footprint is taken. It conflicts by key if its declared keys are all that it can use.
 //! Otherwise, as with a script, it conflicts with every lock in its slots.
 //!
+//! The databases 1 to 15 are not sharded. Their commands (`RunIn`) all count as being in one slot, `DATABASES_SLOT`.
+//!
 //! Codes such as C10 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
@@ -84,7 +86,8 @@ pub(super) fn slot_of_watch(watched: &WatchedKey) -> u16 {
 
 /// The locks that a `LockSlots` asks this shard for, each with the slot that it concerns.
 pub(super) fn asked_by(lock: &LockSlots, shard: &Descriptor) -> Vec<(u16, Lock)> {
-    // The clients of a dedicated shard name slot 0, and the coordinator the slot of its database.
+    // A shard that holds only one of the databases 1 to 15 is always locked as a whole. Its clients name slot 0, but the
+    // coordinator names the database's own slot, so a lock on either would miss the other.
     if lock.is_whole || lock.opens_view || lock.listing.is_some() || shard.span.database().is_some() {
         return vec![(shard.span.first_slot(), Lock::Shard)];
     }

@@ -1,9 +1,27 @@
 //! Enforces the locks of cross-shard transactions at a shard's leader. Their coordinator locks and commits them in
-//! *batches*. This file decides which requests pass while batches have locks, and moves each batch from locked to prepared
-//! to finished.
+//! *batches*, with two-phase commit. This file decides which requests pass while batches have locks. Those that pass join
+//! the sequencer's *main queue*, which leads to the Raft log. The others are *parked* in the *lock queue* until a batch
+//! ends.
 //!
-//! Locking takes two steps. A `LockSlots` first *marks* its locks (in `marking`), so that later requests for them wait.
-//! It then queues behind the earlier requests, and is *granted* (in `fetch`) when those have completed.
+//! A batch sends a shard these requests, which change its `Phase` there:
+//!
+//! 1. `LockSlots` (`Locked`) first *marks* its locks (in `marking`), so that later requests for them wait. It then queues
+//!    behind the earlier requests, and is *granted* (in `fetch`) when those have completed.
+//! 2. `Stage` (still `Locked`) stores one page of a large value that the batch copies. Most batches have none.
+//! 3. `Prepare` (`Prepared`) logs the batch's writes, and is answered with the shard's vote. A shard that was only read
+//!    gets `Release` instead, which ends the batch there.
+//! 4. `Finish` (`Finishing`) commits or aborts. The batch ends as soon as that entry is in the log.
+//!
+//! Until the Prepare, locks are only in the leader's memory, and a timeout or an election *breaks* them. `locks.unbroken`
+//! finds a batch only if that has not happened, and it is not prepared yet. A request's *footprint* is the list of locks
+//! that would conflict with it.
+//!
+//! The fields of `locks` that end in `_in` hold a Raft term, and mean yes while that is the current one. So an election
+//! resets them all:
+//!
+//! - `known_in`: this leader has restored the locks of the batches that earlier leaders have prepared.
+//! - `open_in`: moreover no batch is here, so requests skip this file.
+//! - `serves_followers_in`: followers serve reads, so batches must lock whole slots instead of keys (C19).
 //!
 //! Codes such as C2 name rules in `docs/internals/rules.md`.
 
@@ -47,6 +65,7 @@ fn lock_request(request: &Waiting) -> Option<&LockSlots> {
     }
 }
 
+/// Whether a request is garbage collection or a conversion of stored keys. The leader proposes those again by itself.
 fn is_background(request: &Waiting) -> bool {
     matches!(request, Waiting::Write(queued) if matches!(
         queued.op,
@@ -54,6 +73,7 @@ fn is_background(request: &Waiting) -> bool {
     ))
 }
 
+/// Whether a request freezes this shard as the right one of a merge. The left shard is frozen first.
 fn is_second_freeze(request: &Waiting, shard: &ShardState<'_>) -> bool {
     let Waiting::Write(queued) = request else {
         return false;
@@ -82,6 +102,7 @@ impl Sequencer {
             self.locks.serves_followers_in = shard.raft.term();
         }
         let may_follow = in_order && !self.locks.queue.is_empty();
+        // `u64::MAX`: the read has only just come, so it must wait for any batch that conflicts, however new.
         self.locks.known_in != shard.raft.term()
             || self.locks.blocks_read(query, may_follow, u64::MAX).is_some()
             || self.locks.awaits_finish(query, shard.applied.index)
@@ -94,14 +115,17 @@ impl Sequencer {
         self.locks.counts.waited += u64::from(is_parked);
     }
 
-    /// Returns whether the request has to wait for locks.
+    /// Sends a request on, parks it or answers it. Returns whether it has to wait for locks. `begun` is the number of
+    /// batches that had begun in this shard when the request came: a read of the whole shard waits only for those.
     fn admit(&mut self, shard: &ShardState<'_>, (request, begun): Parked) -> bool {
         let unless = |footprint: Option<Vec<Lock>>| footprint.map_or(Passage::Pass, Passage::Wait);
         let verdict = match &request {
+            // C5: any key may be locked by an earlier leader's Prepare, so all requests wait for `inherit_locks`.
             _ if self.locks.known_in != shard.raft.term() => Passage::Wait(Vec::new()),
             Waiting::Read(read) => match &read.query {
                 Query::LockSlots(lock) => self.mark(shard, lock, read.deadline.at_us()),
-                // The follower then forwards its reads to this leader, where those of unlocked keys can proceed.
+                // A read index would have to wait for the slow batch, so it is refused. The follower then forwards its
+                // reads to this leader, where those of unlocked keys can proceed.
                 Query::ReadIndex if self.locks.has_slow_batch() => Passage::Answer(Answer::Nil),
                 query => {
                     let follows = read.in_order && self.locks.queue.has(read.ordering_queue());
@@ -134,7 +158,9 @@ impl Sequencer {
         false
     }
 
-    /// Moves on the pops that have waited for earlier ones. Their keys may have been locked meanwhile.
+    /// The pop of a woken client (BLPOP and the like) waits in `reservations` for the pops of clients that were woken
+    /// before it. This moves those whose turn has come to the main queue, or parks them if a batch has locked their keys
+    /// meanwhile.
     pub(crate) fn queue_due_pops(&mut self) {
         for pop in self.waits.reservations.take_due() {
             if let Some(footprint) = self.locks.blocks_write(&pop) {
@@ -148,7 +174,10 @@ impl Sequencer {
         }
     }
 
-    /// C23: without the lock, the garbage marker might already be swept, or the generation be another value's.
+    /// Lets a Stage pass only while its batch has the lock on the whole slot (C23). The staged elements are stored under a
+    /// new *generation* (the number that ties them to their key), with a marker that makes them garbage unless the batch
+    /// commits. Without the lock, garbage collection might have removed them already, or another value might have got that
+    /// generation.
     fn take_stage(&mut self, shard: &ShardState<'_>, stage: &Stage) -> Passage {
         let batch = self.locks.unbroken(shard, stage.batch, stage.lock_token);
         match batch.is_some_and(|batch| batch.was_granted([Lock::Slot(stage.at.slot())].into_iter())) {
@@ -157,6 +186,8 @@ impl Sequencer {
         }
     }
 
+    /// Votes no unless the batch still has the locks for all that it writes. Otherwise the Prepare goes to the log, and the
+    /// vote follows when it is applied.
     fn take_prepare(&mut self, shard: &ShardState<'_>, prepare: &Prepare) -> Passage {
         let Some(batch) = self.locks.unbroken(shard, prepare.batch, prepare.lock_token) else {
             return Passage::Answer(Vote::No.into());
@@ -180,6 +211,7 @@ impl Sequencer {
         Passage::Pass
     }
 
+    /// A Finish goes through the log, unless it aborts a batch that is not prepared here and so has left nothing in it.
     fn take_finish(&mut self, shard: &ShardState<'_>, finish: &Finish) -> Passage {
         let position = self.locks.position(finish.batch);
         if let Some(batch) = position
@@ -294,6 +326,7 @@ impl Sequencer {
                     .push((std::mem::take(&mut batch.marked), index));
                 self.end_batch(shard, position);
             } else {
+                // Raft has refused the proposal. The batch keeps its locks until its Finish is sent again.
                 batch.phase = Phase::Prepared;
             }
         }
@@ -329,6 +362,7 @@ impl Sequencer {
     /// Resubmits the requests of the lock queue. Those of batches go last, so that a request for one key never waits for
     /// two batches.
     fn resubmit(&mut self, shard: &ShardState<'_>, parked: Vec<Parked>) {
+        // Writes that were set aside for blocked clients (see `blocking::yielding`) may have waited for these locks too.
         self.retry_yielding();
         let (of_batches, others): (Vec<_>, _) =
             (parked.into_iter()).partition(|(request, _)| lock_request(request).is_some());
@@ -371,7 +405,9 @@ impl Sequencer {
         let (left, parked): (Vec<_>, _) =
             (locks.queue.take_all().into_iter()).partition(|(request, _)| must_leave(request));
         for (request, _) in left {
-            // The shard does answer, and a timeout would make the coordinator avoid it.
+            // A `LockSlots` that has waited in vain gets `Busy`, because a timeout would make the coordinator avoid this
+            // shard as unresponsive. A *lane* is a batch's place at its coordinator. Lanes count from 1; lane 0 is an old
+            // format, whose batches always wait for their locks.
             let is_busy =
                 !locks.batches.is_empty() && lock_request(&request).is_some_and(|lock| lock.batch.lane > 0);
             match request {

@@ -19,7 +19,7 @@ pub(super) struct LockQueue {
     requests: Vec<Parked>,
     /// What the requests wait to use. No new batch gets these locks, or overlapping batches could starve them (C17).
     pub(super) wanted: LockSet,
-    /// What the writes among them will change (R8).
+    /// What the writes among them will change. Later reads of these keys wait for them (R8).
     pub(super) written: LockSet,
     /// The ordering queues of the requests. Later requests of these wait too, whatever their keys are (O8).
     ordering_queues: BTreeSet<OrderingQueueId>,

@@ -1,7 +1,12 @@
 //! The leader's in-memory lock table: the cross-shard batches that have locks in this shard, and their phases.
 //!
 //! A batch is a coordinator's unit of two-phase commit. It locks with `LockSlots`, then logs a Prepare and a Finish. A
-//! coordinator runs several batches at a time, each in a lane of its own.
+//! coordinator runs several batches at a time, each in a numbered *lane* of its own.
+//!
+//! A lock is *marked* when its `LockSlots` arrives, so that later requests wait, and *granted* when the earlier ones have
+//! completed. A request's *footprint* is the list of locks that would conflict with it. A request that must wait is
+//! *parked* in the lock queue. Its *ordering queue* is the sequence of its connection's requests that must keep their
+//! order.
 //!
 //! Codes such as C5 name rules in `docs/internals/rules.md`.
 
@@ -28,16 +33,18 @@ pub(super) const SLOW_TICKS: u64 = 2;
 /// batch that is marked as awaited.
 #[derive(Default)]
 pub(crate) struct SlotLocks {
-    /// The leader's term while no request needs to be checked against locks, and otherwise 0.
+    /// The leader's term while no request needs to be checked against locks: `known_in` is that term, no batch is here, and
+    /// every Finish is applied. Otherwise 0 or an earlier term.
     pub(super) open_in: Term,
     /// The term in which this leader has read what earlier leaders prepared (C5).
     pub(super) known_in: Term,
-    /// The last term in which a follower has asked for a read index (C19).
+    /// The last term in which a follower has asked for a read index. In that term batches lock slots instead of keys (C19).
     pub(super) serves_followers_in: Term,
     /// The job that reads the prepared rows, and the term in which it began.
     pub(super) inheriting: (Term, Search<Vec<Batch>>),
     pub(super) batches: Vec<Batch>,
-    /// How many batches have begun here.
+    /// How many batches have begun here. A parked request keeps the value that it found, to tell older batches from newer
+    /// ones.
     pub(super) begun: u64,
     /// For each coordinator and lane, the newest batch that has ended here. No batch up to it gets a lock (C3).
     pub(super) ended: BTreeMap<(ShardId, u8), BatchId>,
@@ -66,14 +73,16 @@ pub(super) struct Batch {
     /// The locks whose `LockSlots` was served. Earlier requests have completed, and nothing else writes under these
     /// locks (C2).
     pub(super) granted: LockSet,
-    /// The end of the log when its first `LockSlots` was served.
+    /// The end of the log when its first `LockSlots` was served. `None` until then, and 0 if the batch is inherited.
     pub(super) granted_at: Option<Index>,
     /// The slots that its Prepare writes; `None` for all.
     pub(super) written_slots: Option<BTreeSet<u16>>,
     /// The keys that its Prepare writes, if the shard had blocked clients then (W5).
     pub(super) written_keys: Option<UsedKeys>,
-    /// The index of the last entry by which a request that came before the locks removes an expired key.
+    /// The index of the last entry by which a request that came before the locks removes an expired key. No lock is granted
+    /// before that is applied.
     pub(super) removals_until: Index,
+    /// Its age in ticks; see [`SLOW_TICKS`].
     pub(super) ticks: u64,
     /// When its coordinator last said that it is at work on the decision.
     pub(super) pending_us: u64,
@@ -81,7 +90,9 @@ pub(super) struct Batch {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Phase {
+    /// The locks are only in memory.
     Locked {
+        /// They time out at this monotonic time, unless the coordinator renews them.
         until_us: u64,
     },
     /// The batch's Prepare was accepted, and may be in the log.
@@ -105,7 +116,8 @@ pub(super) fn lock_token_of(shard: &ShardState<'_>) -> LockToken {
     }
 }
 
-/// The prepared row that a batch would have. Lane 0 of all coordinators shares one.
+/// The key of the row that a batch's Prepare would write: one for each coordinator and lane. Lane 0 occurs only in old
+/// logs, and all coordinators share its row.
 pub(super) fn lane_of(batch: BatchId) -> (ShardId, u8) {
     match batch.lane {
         0 => (ShardId(0), 0),
@@ -114,7 +126,8 @@ pub(super) fn lane_of(batch: BatchId) -> (ShardId, u8) {
 }
 
 fn conflict(held: &LockSet, footprint: &[Lock]) -> bool {
-    // Even a batch without a lock has a token, which a split would void.
+    // A request for the whole shard, such as a split, conflicts even with a batch that has no lock yet. That batch has a
+    // lock token (this shard and term), which a split would void.
     (footprint.iter()).any(|lock| *lock == Lock::Shard || held.conflicts_with(*lock))
 }
 
@@ -249,7 +262,8 @@ impl SlotLocks {
         (self.batches.iter()).any(|batch| batch.is_slow() && batch.marked.conflicts_with(Lock::Slot(slot)))
     }
 
-    /// Whether one of the first `begun` batches conflicts with a request, which is then taken to wait for it.
+    /// Whether one of the first `begun` batches conflicts with a request; `u64::MAX` means any batch. If so, that batch is
+    /// marked as awaited.
     fn awaits_batch(&mut self, footprint: &[Lock], begun: u64) -> bool {
         let mut batches = self.batches.iter_mut();
         let holder = batches.find(|batch| batch.serial <= begun && conflict(&batch.marked, footprint));
@@ -313,6 +327,7 @@ impl SlotLocks {
         }
     }
 
+    /// Whether a read conflicts with a batch whose Finish is in the log, but not applied yet.
     pub(super) fn awaits_finish(&self, query: &Query, applied: Index) -> bool {
         if self.finishing.iter().all(|(_, index)| *index <= applied) {
             return false;

@@ -5,6 +5,9 @@
 //! An ordinary batch never waits for one whose commit is undecided. It does without the lock, and its coordinator takes the
 //! transactions that need it out of the batch. Only one batch in the cluster at a time may wait, so no cycle can form.
 //!
+//! A batch that asks for the first time has no *lock token* yet: the shard and term under which it was granted earlier
+//! locks. A *lane* is its place at the coordinator. Lanes count from 1; lane 0 is an old format, whose batches always wait.
+//!
 //! Codes such as C17 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{BatchId, Lock, LockSlots};
@@ -51,7 +54,8 @@ impl Sequencer {
             if other.id > id {
                 return Passage::Answer(LockResult::Lost.into());
             }
-            // It has the prepared row that this batch may need.
+            // The lane's previous batch is still prepared. A shard has only one row for a lane's Prepare, so this one
+            // waits.
             other.is_awaited = true;
             return Passage::Wait(Vec::new());
         }
@@ -59,7 +63,8 @@ impl Sequencer {
             return Passage::Answer(LockResult::Lost.into());
         }
 
-        // C19: a follower reads several keys of a slot at any later index, so no part of a slot may then change alone.
+        // C19: once followers serve reads in this term, a key's lock is widened to its slot. A follower reads at any later
+        // index, and could otherwise see a locked key from before the batch together with a later write in its slot.
         let is_by_slot = locks.serves_followers_in == shard.raft.term();
         let widened = |asked| match asked {
             Lock::Key { slot, .. } if is_by_slot => Lock::Slot(slot),

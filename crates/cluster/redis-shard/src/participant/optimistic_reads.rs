@@ -1,7 +1,8 @@
 //! Optimistic cross-shard reads, which need neither locks nor the coordinator (C12).
 //!
-//! The client's node reads its keys from each shard and gets a version with them. It then asks the shards to validate
-//! that the slots have not changed since that version. If none has, all values were current at one moment.
+//! The client's node reads its keys from each shard and gets a version with them, called a *mark*: the shard, and the term
+//! and index of its last applied entry. It then asks the shards to validate that the slots have not changed since that
+//! version. If none has, all values were current at one moment.
 //!
 //! For this the leader tracks when each slot last changed, but only while such reads are in use.
 //!
@@ -35,7 +36,7 @@ struct Table {
     /// The index of the latest version that was handed out.
     latest: Index,
     slots: Range<u16>,
-    /// For each slot, the value of `latest` when the slot last changed.
+    /// For each of `slots`, the value of `latest` when the slot last changed. Versions up to that index fail validation.
     outdated: Vec<Index>,
     idle_ticks: u32,
 }
@@ -81,6 +82,7 @@ impl OptimisticReads {
         })
     }
 
+    /// The version of the applied state. Begins to track writes, unless that has begun in the same term.
     fn mark(&mut self, shard: &ShardState<'_>) -> ReadVersion {
         let mark = ReadVersion {
             shard: shard.descriptor.shard,

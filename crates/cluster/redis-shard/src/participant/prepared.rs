@@ -4,6 +4,10 @@
 //! Prepare stores a batch's writes in one row, and Finish applies or discards them. All replicas must agree, so these
 //! depend only on replicated state, never on the leader's in-memory locks.
 //!
+//! Stage stores a page of a large value ahead of the Prepare (C23). A *lock token* names the shard and the term in which
+//! the batch got its locks. A *lane* is a batch's place at its coordinator, and a shard has one prepared row for each. A
+//! *session* deduplicates retried writes, so a Prepare also carries the answers that it must record.
+//!
 //! Codes such as C7 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
@@ -135,6 +139,8 @@ impl Redis {
         Ok(Vote::Yes)
     }
 
+    /// Writes a batch's rows. `generation` is the highest number that it has given to a large collection; the shard's
+    /// counter is raised to that, so that none is used twice.
     fn write_for_batch(
         &mut self,
         batch: &mut Execution<'_>,
